@@ -106,10 +106,10 @@ groups:
           dashboard: /d/cloudlysis?viewPanel=15
       # The other causes for which sagas wait have their own rules: see docs/operations/monitoring.md.
       - alert: CloudlysisSagasStuck
-        expr: sum by (saga) (cloudlysis_saga_waiting_instances{cause="stuck"}) > 0
+        expr: sum by (saga) (cloudlysis_saga_waiting_instances{cause=~"stuck|recovery|not_rebuilt"}) > 0
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} instances of {{ $labels.saga }} are stuck until an operator acts. `cloudlysis saga ls --status stuck` lists them."
+          summary: "{{ $value }} instances of {{ $labels.saga }} are stuck until an operator acts. `cloudlysis saga causes` says why."
           dashboard: /d/cloudlysis?viewPanel=20
       - alert: CloudlysisSagaCommandsDenied
         expr: sum by (instance) (cloudlysis_saga_waiting_instances{cause="command_denied"}) > 0

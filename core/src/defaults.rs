@@ -4,7 +4,7 @@
 use cloudlysis_aggregate::aggregate;
 use cloudlysis_consumer::consumer;
 use cloudlysis_delivery::{effect, outbox};
-use cloudlysis_runner::schedule;
+use cloudlysis_runner::timers;
 
 pub use cloudlysis_consumer::fairness::SLICE_NS;
 
@@ -40,7 +40,7 @@ pub const AGGREGATE: aggregate::Limits = aggregate::Limits {
     attempts_max: 8,
     load_messages_max: 256,
     loading_ms_max: 10_000,
-    answer_timeout_ms: 8_000,
+    response_timeout_ms: 8_000,
     audit_ms: 2_000,
     confirm_ms: 15_000,
     backoff_ms: 50,
@@ -62,14 +62,14 @@ pub const OUTBOX: outbox::Limits = outbox::Limits {
     retry_ms_max: 86_400_000,
 };
 
-pub const SCHEDULE: schedule::Limits =
-    schedule::Limits { fired_max: 256, clock_check_ms_max: 1_000, settle_ms: 25 };
+pub const SCHEDULE: timers::Limits =
+    timers::Limits { fired_max: 256, clock_check_ms_max: 1_000, settle_ms: 25 };
 
 pub const EFFECT: effect::Limits = effect::Limits {
     in_flight_max: 512,
     tracked_max: 4_096,
     throttles_max: 8_192,
-    answer_slack_ms: 5_000,
+    response_slack_ms: 5_000,
     circuit: effect::CircuitLimits {
         // Five failures in a row are unlikely to be a coincidence.
         failures_max: 5,

@@ -28,7 +28,7 @@
 //! | [`saga`] | saga instances: their next steps, and compensation |
 //! | [`outbox`] | entries that were decided and are not delivered yet |
 //! | [`effect`] | calls to services: attempts, limits, idempotency keys |
-//! | [`schedule`], [`recurring`] | timers of sagas, and occurrences of schedules |
+//! | [`timers`], [`schedules`] | timers of sagas, and occurrences of schedules |
 //! | [`dead_letters`], [`drain`] | messages that cannot be applied; how a node stops |
 //! | [`fairness`] | time slices: one tenant cannot delay the messages of the others |
 //! | [`erasure`] | how a tenant is erased, and which messages may be missing afterwards |
@@ -52,8 +52,8 @@
 //!
 //! # Three rules to know before you change anything
 //!
-//! - An [`Outcome`] is `Done`, `Refused` or `Unknown`. It is definite only if an answer proves it (INV-ANS-1).
-//! - An answer carries the [`Token`] of the attempt that it belongs to. The answer to an old attempt changes nothing.
+//! - An [`Outcome`] is `Done`, `Refused` or `Unknown`. It is definite only if a response proves it (INV-ANS-1).
+//! - A response carries the [`Token`] of the attempt that it belongs to. The response to an old attempt changes nothing.
 //! - Every [`Invariant`] has a check or an oracle that notices when it is broken, and an [`InjectedFault`] that the oracle
 //!   must catch. `sim-tests/src/exemptions.rs` lists the exceptions, each with its reason.
 
@@ -81,4 +81,4 @@ pub use cloudlysis_machine::{
 };
 pub use cloudlysis_manifest::{access, cel, manifest, program, source};
 pub use cloudlysis_projection::{projection, query};
-pub use cloudlysis_runner::{batch, recurring, runner, saga, schedule};
+pub use cloudlysis_runner::{batch, runner, saga, schedules, timers};

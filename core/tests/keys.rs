@@ -4,7 +4,7 @@ use cloudlysis_core::store::KEY_BYTES_MAX;
 use cloudlysis_core::time::Wall;
 use cloudlysis_core::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_core::wire::keys::position;
-use cloudlysis_core::{aggregate, effect, projection, recurring, saga, schedule};
+use cloudlysis_core::{aggregate, effect, projection, saga, schedules, timers};
 
 #[test]
 fn the_longest_keys_fit_into_the_limit() {
@@ -20,7 +20,7 @@ fn the_longest_keys_fit_into_the_limit() {
         projection::keys::view(&tenant, &name, &id),
         projection::keys::view_source(&tenant, &name, &name, &id),
         effect::keys::effect(&tenant, &command_id),
-        schedule::keys::timer_due(Wall::from_ms(u64::MAX), &tenant, &command_id),
+        timers::keys::timer_due(Wall::from_ms(u64::MAX), &tenant, &command_id),
     ] {
         assert!(key.len() <= KEY_BYTES_MAX, "{} bytes", key.len());
     }
@@ -46,7 +46,7 @@ fn ids_can_be_read_back_from_keys() {
         Some((tenant.clone(), name.clone(), id))
     );
     assert_eq!(
-        recurring::keys::parse_recurring(&recurring::keys::recurring(&name, &tenant)),
+        schedules::keys::parse_recurring(&schedules::keys::recurring(&name, &tenant)),
         Some((name.clone(), tenant.clone()))
     );
     assert_eq!(

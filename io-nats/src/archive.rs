@@ -7,7 +7,7 @@
 //!
 //! An archive has no consumers: nodes create them again from their checkpoints.
 
-use crate::client::{ApiAnswer, JetStreamClient};
+use crate::client::{ApiResponse, JetStreamClient};
 use async_nats::{Request, RequestError, RequestErrorKind, StatusCode};
 use bytes::Bytes;
 use cloudlysis_core::wire::jetstream::{ApiError, err_code};
@@ -89,7 +89,7 @@ pub enum ArchiveError {
     #[error(
         "the broker does not respond; check that it runs, and that this user has the permissions of `operator`"
     )]
-    NoAnswer,
+    NoResponse,
     #[error(
         "after {waited_s} s, not all of its replicas have copied it; check that all NATS servers run and stay connected, \
          and repeat the command"
@@ -99,11 +99,11 @@ pub enum ArchiveError {
     File(#[from] io::Error),
 }
 
-fn answer<T>(answer: ApiAnswer<T>) -> Result<T, ArchiveError> {
-    match answer {
-        ApiAnswer::Ok(answer) => Ok(answer),
-        ApiAnswer::Error(error) => Err(ArchiveError::Refused(error.description)),
-        ApiAnswer::NoAnswer => Err(ArchiveError::NoAnswer),
+fn respond<T>(response: ApiResponse<T>) -> Result<T, ArchiveError> {
+    match response {
+        ApiResponse::Ok(response) => Ok(response),
+        ApiResponse::Error(error) => Err(ArchiveError::Refused(error.description)),
+        ApiResponse::NoResponse => Err(ArchiveError::NoResponse),
     }
 }
 
@@ -113,8 +113,10 @@ fn answer<T>(answer: ApiAnswer<T>) -> Result<T, ArchiveError> {
 /// If the broker refuses or does not answer.
 pub async fn describe(broker: &JetStreamClient, stream: &str) -> Result<Option<Description>, ArchiveError> {
     match broker.api(&format!("STREAM.INFO.{stream}"), &Value::Null).await {
-        ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => Ok(None),
-        other @ (ApiAnswer::Ok(_) | ApiAnswer::Error(_) | ApiAnswer::NoAnswer) => answer(other).map(Some),
+        ApiResponse::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => Ok(None),
+        other @ (ApiResponse::Ok(_) | ApiResponse::Error(_) | ApiResponse::NoResponse) => {
+            respond(other).map(Some)
+        }
     }
 }
 
@@ -124,7 +126,7 @@ pub(crate) async fn create(
     stream: &str,
     description: &Description,
 ) -> Result<(), ArchiveError> {
-    answer(broker.api::<Value>(&format!("STREAM.CREATE.{stream}"), &description.config).await).map(drop)
+    respond(broker.api::<Value>(&format!("STREAM.CREATE.{stream}"), &description.config).await).map(drop)
 }
 
 /// Gives a stream the configuration in `description`.
@@ -136,7 +138,7 @@ pub async fn update(
     stream: &str,
     description: &Description,
 ) -> Result<(), ArchiveError> {
-    answer(broker.api::<Value>(&format!("STREAM.UPDATE.{stream}"), &description.config).await).map(drop)
+    respond(broker.api::<Value>(&format!("STREAM.UPDATE.{stream}"), &description.config).await).map(drop)
 }
 
 /// Deletes a stream with all its messages.
@@ -144,7 +146,7 @@ pub async fn update(
 /// # Errors
 /// If the broker refuses or does not answer.
 pub async fn delete(broker: &JetStreamClient, stream: &str) -> Result<(), ArchiveError> {
-    answer(broker.api::<Value>(&format!("STREAM.DELETE.{stream}"), &Value::Null).await).map(drop)
+    respond(broker.api::<Value>(&format!("STREAM.DELETE.{stream}"), &Value::Null).await).map(drop)
 }
 
 /// Writes the archive of a stream. It has at least the messages that were stored before this call.
@@ -158,18 +160,18 @@ pub async fn save(
 ) -> Result<Description, ArchiveError> {
     let client = broker.connection().client();
     let inbox = client.new_inbox();
-    let mut chunks = client.subscribe(inbox.clone()).await.map_err(|_| ArchiveError::NoAnswer)?;
+    let mut chunks = client.subscribe(inbox.clone()).await.map_err(|_| ArchiveError::NoResponse)?;
 
     let request = json!({ "deliver_subject": inbox, "no_consumers": true, "chunk_size": CHUNK_BYTES });
     let reconnects = broker.connection().reconnects();
-    let description = answer(broker.api(&format!("STREAM.SNAPSHOT.{stream}"), &request).await)?;
+    let description = respond(broker.api(&format!("STREAM.SNAPSHOT.{stream}"), &request).await)?;
 
     loop {
         let chunk = tokio::time::timeout(CHUNK_WITHIN, chunks.next()).await;
-        let chunk = chunk.ok().flatten().ok_or(ArchiveError::NoAnswer)?;
+        let chunk = chunk.ok().flatten().ok_or(ArchiveError::NoResponse)?;
         // Chunks that were sent while the connection was lost are missing.
         if broker.connection().reconnects() != reconnects {
-            return Err(ArchiveError::NoAnswer);
+            return Err(ArchiveError::NoResponse);
         }
 
         // An empty message ends the archive. Its status says whether the archive is complete.
@@ -209,7 +211,7 @@ pub async fn restore(
     }
 
     let RestoreResponse { deliver_subject } =
-        answer(broker.api(&format!("STREAM.RESTORE.{stream}"), description).await)?;
+        respond(broker.api(&format!("STREAM.RESTORE.{stream}"), description).await)?;
 
     loop {
         let mut chunk = Vec::new();
@@ -228,7 +230,7 @@ pub async fn restore(
             reply = send_until_received(send) => reply.ok(),
             _ = changes.changed() => None,
         };
-        let reply = reply.ok_or(ArchiveError::NoAnswer)?.payload;
+        let reply = reply.ok_or(ArchiveError::NoResponse)?.payload;
 
         match serde_json::from_slice(&reply) {
             Ok(ChunkResponse { error: Some(error) }) => return Err(ArchiveError::Refused(error.description)),

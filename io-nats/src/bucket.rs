@@ -1,6 +1,6 @@
 //! Creates key-value buckets, for the placement and for the records of erasures.
 
-use crate::client::{ApiAnswer, JetStreamClient};
+use crate::client::{ApiResponse, JetStreamClient};
 use cloudlysis_core::wire::jetstream::{StreamInfo, err_code};
 use serde_json::json;
 
@@ -13,7 +13,7 @@ pub(crate) async fn make_bucket(
     name: &str,
     revisions: u32,
     replicas: u32,
-) -> ApiAnswer<()> {
+) -> ApiResponse<()> {
     let mut config = json!({
         "name": format!("KV_{name}"), "subjects": [format!("$KV.{name}.>")], "retention": "limits", "storage": "file",
         "max_msgs_per_subject": revisions, "max_consumers": -1, "max_msgs": -1, "max_bytes": -1, "max_age": 0,
@@ -22,18 +22,18 @@ pub(crate) async fn make_bucket(
     });
 
     let endpoint = format!("STREAM.CREATE.KV_{name}");
-    let mut answer = broker.api::<StreamInfo>(&endpoint, &config).await;
+    let mut response = broker.api::<StreamInfo>(&endpoint, &config).await;
 
     // The server reserves the size of a stream, so a bucket gets a limit only where it must have one.
-    if matches!(&answer, ApiAnswer::Error(error) if error.err_code == err_code::MAX_BYTES_REQUIRED) {
+    if matches!(&response, ApiResponse::Error(error) if error.err_code == err_code::MAX_BYTES_REQUIRED) {
         config["max_bytes"] = BYTES_MAX.into();
-        answer = broker.api(&endpoint, &config).await;
+        response = broker.api(&endpoint, &config).await;
     }
 
-    match answer {
-        ApiAnswer::Ok(_) => ApiAnswer::Ok(()),
-        ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NAME_EXISTS => ApiAnswer::Ok(()),
-        ApiAnswer::Error(error) => ApiAnswer::Error(error),
-        ApiAnswer::NoAnswer => ApiAnswer::NoAnswer,
+    match response {
+        ApiResponse::Ok(_) => ApiResponse::Ok(()),
+        ApiResponse::Error(error) if error.err_code == err_code::STREAM_NAME_EXISTS => ApiResponse::Ok(()),
+        ApiResponse::Error(error) => ApiResponse::Error(error),
+        ApiResponse::NoResponse => ApiResponse::NoResponse,
     }
 }

@@ -1,7 +1,7 @@
 //! The JetStream client: publishes messages and sends requests to the JetStream API over one connection.
 //!
 //! Requests are plain NATS requests with our own JSON types. We do not use the JetStream layer of async-nats: it reports a
-//! missing leader as "stream not found", hides error codes, and takes any reply for success. Here an answer is mapped only
+//! missing leader as "stream not found", hides error codes, and takes any reply for success. Here a response is mapped only
 //! to what it proves.
 
 use crate::connect::Connection;
@@ -11,9 +11,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use cloudlysis_core::ns_of_rfc3339;
-use cloudlysis_core::wire::answer::PublishAnswer;
 use cloudlysis_core::wire::headers::{Headers, NATS_EXPECTED_STREAM};
 use cloudlysis_core::wire::jetstream::{ApiError, err_code};
+use cloudlysis_core::wire::response::PublishResponse;
 use cloudlysis_core::wire::stream::PlatformStream;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -26,19 +26,19 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The result of a request to the API.
 #[derive(Debug)]
-pub enum ApiAnswer<T> {
+pub enum ApiResponse<T> {
     Ok(T),
     /// The API returned an error.
     Error(ApiError),
-    /// The result is unknown: no answer, no leader, no connection, or an answer that cannot be read.
-    NoAnswer,
+    /// The result is unknown: no response, no leader, no connection, or a response that cannot be read.
+    NoResponse,
 }
 
-impl<T> ApiAnswer<T> {
+impl<T> ApiResponse<T> {
     pub fn ok(self) -> Option<T> {
         match self {
             Self::Ok(value) => Some(value),
-            Self::Error(_) | Self::NoAnswer => None,
+            Self::Error(_) | Self::NoResponse => None,
         }
     }
 }
@@ -94,24 +94,24 @@ impl JetStreamClient {
     }
 
     /// Publishes and waits for the acknowledgement.
-    pub async fn publish(&self, subject: String, headers: &Headers, payload: Bytes) -> PublishAnswer {
+    pub async fn publish(&self, subject: String, headers: &Headers, payload: Bytes) -> PublishResponse {
         if !self.connection.is_connected() {
             // async-nats would queue the message and send it when the server is back, long after the caller gave up.
-            return PublishAnswer::Disconnected;
+            return PublishResponse::Disconnected;
         }
 
         let headers = header_map(headers, self.names());
         let request = Request::new().payload(payload).headers(headers).timeout(Some(REQUEST_TIMEOUT));
         match self.connection.client().send_request(subject, request).await {
-            Ok(message) => publish_answer(&message.payload),
+            Ok(message) => publish_response(&message.payload),
             Err(error) => match error.kind() {
-                RequestErrorKind::NoResponders => PublishAnswer::NoResponders,
-                RequestErrorKind::TimedOut => PublishAnswer::TimedOut,
-                RequestErrorKind::MaxPayloadExceeded => PublishAnswer::Error {
+                RequestErrorKind::NoResponders => PublishResponse::NoResponders,
+                RequestErrorKind::TimedOut => PublishResponse::TimedOut,
+                RequestErrorKind::MaxPayloadExceeded => PublishResponse::Error {
                     err_code: err_code::MESSAGE_EXCEEDS_MAXIMUM,
                     description: "the message is larger than the broker's max_payload".into(),
                 },
-                RequestErrorKind::InvalidSubject | RequestErrorKind::Other => PublishAnswer::Disconnected,
+                RequestErrorKind::InvalidSubject | RequestErrorKind::Other => PublishResponse::Disconnected,
             },
         }
     }
@@ -141,7 +141,7 @@ impl JetStreamClient {
     }
 
     /// Sends a request to the JetStream API.
-    pub async fn api<T: DeserializeOwned>(&self, endpoint: &str, body: &impl Serialize) -> ApiAnswer<T> {
+    pub async fn api<T: DeserializeOwned>(&self, endpoint: &str, body: &impl Serialize) -> ApiResponse<T> {
         #[derive(Deserialize)]
         struct Failure {
             error: Option<ApiError>,
@@ -149,7 +149,7 @@ impl JetStreamClient {
 
         if !self.connection.is_connected() {
             // As in `publish`: the request must not be queued.
-            return ApiAnswer::NoAnswer;
+            return ApiResponse::NoResponse;
         }
 
         let body = serde_json::to_vec(body).expect("API requests serialise");
@@ -160,19 +160,19 @@ impl JetStreamClient {
         let reply = self.connection.client().send_request(self.names().api(endpoint), request).await;
         let is_unheard = reply.as_ref().is_err_and(|error| error.kind() == RequestErrorKind::NoResponders);
         self.connection.record_jetstream(!is_unheard);
-        let Ok(message) = reply else { return ApiAnswer::NoAnswer };
+        let Ok(message) = reply else { return ApiResponse::NoResponse };
 
-        // An error replaces the fields of `T`, so the answer is first read only for that.
+        // An error replaces the fields of `T`, so the response is first read only for that.
         match serde_json::from_slice(&message.payload) {
-            Ok(Failure { error: Some(error) }) => return ApiAnswer::Error(error),
+            Ok(Failure { error: Some(error) }) => return ApiResponse::Error(error),
             Ok(Failure { error: None }) => {}
-            Err(_) => return ApiAnswer::NoAnswer,
+            Err(_) => return ApiResponse::NoResponse,
         }
         match serde_json::from_slice(&message.payload) {
-            Ok(answer) => ApiAnswer::Ok(answer),
+            Ok(response) => ApiResponse::Ok(response),
             Err(error) => {
                 tracing::error!(endpoint, %error, "a response of the broker cannot be read");
-                ApiAnswer::NoAnswer
+                ApiResponse::NoResponse
             }
         }
     }
@@ -183,9 +183,9 @@ impl JetStreamClient {
         &self,
         stream: &str,
         which: MessageSelector<'_>,
-    ) -> ApiAnswer<Option<StoredMessage>> {
+    ) -> ApiResponse<Option<StoredMessage>> {
         #[derive(Deserialize)]
-        struct Answer {
+        struct Response {
             message: Raw,
         }
         #[derive(Deserialize)]
@@ -206,26 +206,26 @@ impl JetStreamClient {
             MessageSelector::NextOn(subject, seq) => json!({ "next_by_subj": subject, "seq": seq }),
         };
         let Raw { subject, seq, hdrs, data, time } =
-            match self.api::<Answer>(&format!("STREAM.MSG.GET.{stream}"), &body).await {
-                ApiAnswer::Ok(answer) => answer.message,
-                ApiAnswer::Error(error) if error.err_code == err_code::NO_MESSAGE_FOUND => {
-                    return ApiAnswer::Ok(None);
+            match self.api::<Response>(&format!("STREAM.MSG.GET.{stream}"), &body).await {
+                ApiResponse::Ok(response) => response.message,
+                ApiResponse::Error(error) if error.err_code == err_code::NO_MESSAGE_FOUND => {
+                    return ApiResponse::Ok(None);
                 }
-                ApiAnswer::Error(error) => return ApiAnswer::Error(error),
-                ApiAnswer::NoAnswer => return ApiAnswer::NoAnswer,
+                ApiResponse::Error(error) => return ApiResponse::Error(error),
+                ApiResponse::NoResponse => return ApiResponse::NoResponse,
             };
 
         let (Ok(block), Ok(payload)) = (BASE64.decode(hdrs), BASE64.decode(data)) else {
-            return ApiAnswer::NoAnswer;
+            return ApiResponse::NoResponse;
         };
         let headers = Headers::decode(&String::from_utf8_lossy(&block)).unwrap_or_default();
         let stored_at_ns = ns_of_rfc3339(&time);
-        ApiAnswer::Ok(Some(StoredMessage { subject, seq, headers, payload: payload.into(), stored_at_ns }))
+        ApiResponse::Ok(Some(StoredMessage { subject, seq, headers, payload: payload.into(), stored_at_ns }))
     }
 }
 
 /// Reads the reply to a publish.
-fn publish_answer(payload: &[u8]) -> PublishAnswer {
+fn publish_response(payload: &[u8]) -> PublishResponse {
     #[derive(Deserialize)]
     struct Ack {
         #[serde(default)]
@@ -236,11 +236,11 @@ fn publish_answer(payload: &[u8]) -> PublishAnswer {
     }
     match serde_json::from_slice(payload) {
         Ok(Ack { error: Some(error), .. }) => {
-            PublishAnswer::Error { err_code: error.err_code, description: error.description }
+            PublishResponse::Error { err_code: error.err_code, description: error.description }
         }
-        Ok(Ack { error: None, seq, duplicate }) if seq > 0 => PublishAnswer::Acked { seq, duplicate },
+        Ok(Ack { error: None, seq, duplicate }) if seq > 0 => PublishResponse::Acked { seq, duplicate },
         // The reply did not come from a stream, so it proves nothing.
-        Ok(_) | Err(_) => PublishAnswer::TimedOut,
+        Ok(_) | Err(_) => PublishResponse::TimedOut,
     }
 }
 
@@ -275,17 +275,17 @@ mod tests {
     #[test]
     fn only_a_real_ack_counts_as_acknowledged() {
         assert_eq!(
-            publish_answer(br#"{"stream":"S","seq":7}"#),
-            PublishAnswer::Acked { seq: 7, duplicate: false }
+            publish_response(br#"{"stream":"S","seq":7}"#),
+            PublishResponse::Acked { seq: 7, duplicate: false }
         );
         assert_eq!(
-            publish_answer(br#"{"stream":"S","seq":7,"duplicate": true}"#),
-            PublishAnswer::Acked { seq: 7, duplicate: true }
+            publish_response(br#"{"stream":"S","seq":7,"duplicate": true}"#),
+            PublishResponse::Acked { seq: 7, duplicate: true }
         );
         let error = br#"{"error":{"code":400,"err_code":10071,"description":"wrong last sequence: 3"},"stream":"S","seq":0}"#;
-        assert!(matches!(publish_answer(error), PublishAnswer::Error { err_code: 10_071, .. }));
+        assert!(matches!(publish_response(error), PublishResponse::Error { err_code: 10_071, .. }));
         for payload in [&b"{}"[..], b"", b"null", b"hello"] {
-            assert_eq!(publish_answer(payload), PublishAnswer::TimedOut);
+            assert_eq!(publish_response(payload), PublishResponse::TimedOut);
         }
     }
 }

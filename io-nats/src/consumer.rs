@@ -10,7 +10,7 @@
 //! which it arrives. A delivery keeps the subject on which it was published, and names no pull.
 
 use crate::client::{
-    ApiAnswer, JetStreamClient, MessageSelector, REQUEST_TIMEOUT, StoredMessage, core_headers,
+    ApiResponse, JetStreamClient, MessageSelector, REQUEST_TIMEOUT, StoredMessage, core_headers,
 };
 use crate::erasure;
 use crate::task;
@@ -111,7 +111,7 @@ impl<S: ReportSink> ConsumerAdapter<S> {
                 let broker = self.broker.clone();
                 task::spawn_on(&self.runtime, async move {
                     let endpoint = broker.names().consumer_endpoint("DELETE", stream, consumer.as_str());
-                    let _: ApiAnswer<Value> = broker.api(&endpoint, &Value::Null).await;
+                    let _: ApiResponse<Value> = broker.api(&endpoint, &Value::Null).await;
                 });
             }
 
@@ -291,11 +291,11 @@ async fn create_once(
 
 /// Sends one request of a sequence and reads its reply.
 async fn send(client: &JetStreamClient, request: Request) -> Reply {
-    fn reply<T>(answer: ApiAnswer<T>, read: impl FnOnce(T) -> Reply) -> Reply {
-        match answer {
-            ApiAnswer::Ok(answer) => read(answer),
-            ApiAnswer::Error(error) => Reply::Error(error),
-            ApiAnswer::NoAnswer => Reply::NoReply,
+    fn reply<T>(response: ApiResponse<T>, read: impl FnOnce(T) -> Reply) -> Reply {
+        match response {
+            ApiResponse::Ok(response) => read(response),
+            ApiResponse::Error(error) => Reply::Error(error),
+            ApiResponse::NoResponse => Reply::NoReply,
         }
     }
 
@@ -323,31 +323,31 @@ async fn send(client: &JetStreamClient, request: Request) -> Reply {
 
     match request {
         Request::StreamInfo(stream) => {
-            let answer = client.api(&format!("STREAM.INFO.{}", names.stream(stream)), none).await;
-            reply(answer, |info| Reply::StreamInfo(Box::new(info)))
+            let response = client.api(&format!("STREAM.INFO.{}", names.stream(stream)), none).await;
+            reply(response, |info| Reply::StreamInfo(Box::new(info)))
         }
         Request::ErasedMessages(stream, incarnation) => {
             erasure::losses(client, stream, &incarnation).await.map_or(Reply::NoReply, Reply::ErasedMessages)
         }
         Request::ConsumerInfo(stream, consumer) => {
-            let answer = client.api(&names.consumer_endpoint("INFO", stream, &consumer), none).await;
-            reply(answer, consumer_info)
+            let response = client.api(&names.consumer_endpoint("INFO", stream, &consumer), none).await;
+            reply(response, consumer_info)
         }
         Request::ConsumerNames(stream, offset) => {
             let endpoint = format!("CONSUMER.NAMES.{}", names.stream(stream));
-            let answer = client.api(&endpoint, &json!({ "offset": offset })).await;
-            reply(answer, |Page { total, consumers }| Reply::ConsumerNames {
+            let response = client.api(&endpoint, &json!({ "offset": offset })).await;
+            reply(response, |Page { total, consumers }| Reply::ConsumerNames {
                 names: consumers.iter().flatten().map(|name| names.without_consumer_prefix(name)).collect(),
                 total,
             })
         }
         Request::Message(stream, seq) => {
-            let answer = client.message(names.stream(stream), MessageSelector::At(seq)).await;
-            reply(answer, |message| Reply::Message(message.map(subject_and_fingerprint)))
+            let response = client.message(names.stream(stream), MessageSelector::At(seq)).await;
+            reply(response, |message| Reply::Message(message.map(subject_and_fingerprint)))
         }
         Request::DeleteConsumer(stream, consumer) => {
-            let answer = client.api(&names.consumer_endpoint("DELETE", stream, &consumer), none).await;
-            reply(answer, |_: Value| Reply::Deleted)
+            let response = client.api(&names.consumer_endpoint("DELETE", stream, &consumer), none).await;
+            reply(response, |_: Value| Reply::Deleted)
         }
         Request::CreateConsumer(stream, mut config) => {
             let consumer = config.durable_name.take().unwrap_or_default();

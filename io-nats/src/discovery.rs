@@ -1,7 +1,7 @@
 //! Finds the [names](crate::names) of an installation on its NATS server. Verbs do this instead of taking them from flags, so that
 //! an operator cannot name the wrong streams.
 
-use crate::client::{ApiAnswer, JetStreamClient};
+use crate::client::{ApiResponse, JetStreamClient};
 use crate::erasure::all_streams;
 use cloudlysis_core::wire::jetstream::{StreamInfo, err_code};
 use cloudlysis_core::wire::stream::{CONSUMER_PREFIX_METADATA, MIRROR_METADATA, PlatformStream};
@@ -34,9 +34,9 @@ async fn find_stream(broker: &JetStreamClient, stream: PlatformStream) -> Option
     }
 
     match broker.api(&format!("STREAM.INFO.{stream}"), &Value::Null).await {
-        ApiAnswer::Ok(info) => return Some(info),
-        ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => {}
-        ApiAnswer::Error(_) | ApiAnswer::NoAnswer => return None,
+        ApiResponse::Ok(info) => return Some(info),
+        ApiResponse::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => {}
+        ApiResponse::Error(_) | ApiResponse::NoResponse => return None,
     }
 
     let page: Page = broker.api("STREAM.NAMES", &json!({ "subject": stream.subjects()[0] })).await.ok()?;

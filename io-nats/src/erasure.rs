@@ -23,17 +23,17 @@ pub use streams::{TenantMessages, consumers, copies, forget_consumers, messages_
 pub(crate) use streams::{all_streams, purge};
 
 use crate::bucket::make_bucket;
-use crate::client::{ApiAnswer, JetStreamClient, MessageSelector, StoredMessage};
+use crate::client::{ApiResponse, JetStreamClient, MessageSelector, StoredMessage};
 use bytes::Bytes;
 use cloudlysis_core::Outcome;
 use cloudlysis_core::erasure::losses::{Extent, Losses, Purge};
 use cloudlysis_core::erasure::sweep::Counts;
 use cloudlysis_core::erasure::{ERASED_MAX, Erased, ErasureId};
 use cloudlysis_core::faults::InjectedFaults;
-use cloudlysis_core::wire::answer::{PublishRefused, publish_outcome};
 use cloudlysis_core::wire::headers::{self, Headers};
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::wire::jetstream::{ApiError, StreamInfo, err_code};
+use cloudlysis_core::wire::response::{PublishRefused, publish_outcome};
 use cloudlysis_core::wire::stream::{PlatformStream, have_same_id, incarnation};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -60,7 +60,7 @@ pub enum ErasureError {
     #[error("the broker refused {what}: {} ({})", error.description, error.err_code)]
     Refused { what: String, error: ApiError },
     #[error("the broker does not respond; retry later")]
-    NoAnswer,
+    NoResponse,
     /// The bucket or the disk is full.
     #[error("the broker has no space left for bucket {BUCKET}")]
     Full,
@@ -184,12 +184,12 @@ pub(crate) async fn losses(
     incarnation: &str,
 ) -> Option<Losses> {
     let message = match broker.message(STREAM, MessageSelector::LastOn(&stream_subject(stream))).await {
-        ApiAnswer::Ok(Some(message)) => message,
-        ApiAnswer::Ok(None) => return Some(Losses::default()),
-        ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => {
+        ApiResponse::Ok(Some(message)) => message,
+        ApiResponse::Ok(None) => return Some(Losses::default()),
+        ApiResponse::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => {
             return Some(Losses::default());
         }
-        ApiAnswer::Error(_) | ApiAnswer::NoAnswer => {
+        ApiResponse::Error(_) | ApiResponse::NoResponse => {
             tracing::warn!(%stream, "bucket {BUCKET} cannot be read, so the check for erased messages is repeated later");
             return None;
         }
@@ -229,12 +229,12 @@ impl Bucket {
     /// If the broker does not answer. A missing bucket counts as empty.
     pub async fn read(&mut self) -> Result<ErasureRequests, ErasureError> {
         let info = match self.broker.api::<StreamInfo>(&format!("STREAM.INFO.{STREAM}"), &Value::Null).await {
-            ApiAnswer::Ok(info) => info,
-            ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => {
+            ApiResponse::Ok(info) => info,
+            ApiResponse::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => {
                 return Ok(ErasureRequests::default());
             }
-            ApiAnswer::Error(error) => return Err(refused("to describe the bucket", error)),
-            ApiAnswer::NoAnswer => return Err(ErasureError::NoAnswer),
+            ApiResponse::Error(error) => return Err(refused("to describe the bucket", error)),
+            ApiResponse::NoResponse => return Err(ErasureError::NoResponse),
         };
         if self.created.as_ref() != Some(&info.created) {
             *self = Self { created: Some(info.created), ..Self::new(self.broker.clone()) };
@@ -329,7 +329,7 @@ impl Bucket {
                 return Ok((record.clone(), false));
             }
         }
-        Err(ErasureError::NoAnswer)
+        Err(ErasureError::NoResponse)
     }
 
     /// Requests that all nodes count the rows of a tenant.
@@ -461,33 +461,33 @@ impl Bucket {
         }
 
         let payload = Bytes::from(serde_json::to_vec(record).expect("a record serialises"));
-        let answer =
+        let response =
             self.broker.publish(self.broker.names().bucket_subject(subject), &headers, payload).await;
-        match publish_outcome(answer, InjectedFaults::NONE) {
+        match publish_outcome(response, InjectedFaults::NONE) {
             Outcome::Done(_) => Ok(true),
             Outcome::Refused(PublishRefused::Conflict) => Ok(false),
             Outcome::Refused(PublishRefused::Misconfigured { err_code, description }) => {
                 Err(refused("to store a record", ApiError { code: 400, err_code, description }))
             }
             Outcome::Refused(PublishRefused::Full | PublishRefused::TooLarge) => Err(ErasureError::Full),
-            Outcome::Unknown => Err(ErasureError::NoAnswer),
+            Outcome::Unknown => Err(ErasureError::NoResponse),
         }
     }
 
     /// Reads a record of the bucket; `None` if there is no such record, or no bucket.
     async fn message(&self, which: MessageSelector<'_>) -> Result<Option<StoredMessage>, ErasureError> {
         match self.broker.message(STREAM, which).await {
-            ApiAnswer::Ok(message) => Ok(message),
-            ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => Ok(None),
-            ApiAnswer::Error(error) => Err(refused("to read a record", error)),
-            ApiAnswer::NoAnswer => Err(ErasureError::NoAnswer),
+            ApiResponse::Ok(message) => Ok(message),
+            ApiResponse::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => Ok(None),
+            ApiResponse::Error(error) => Err(refused("to read a record", error)),
+            ApiResponse::NoResponse => Err(ErasureError::NoResponse),
         }
     }
 
     pub(crate) async fn create_if_missing(&self, replicas: u8) -> Result<(), ErasureError> {
         let revisions = 1;
-        let answer = make_bucket(&self.broker, BUCKET, revisions, u32::from(replicas)).await;
-        result_of("to create the bucket", answer)
+        let response = make_bucket(&self.broker, BUCKET, revisions, u32::from(replicas)).await;
+        result_of("to create the bucket", response)
     }
 }
 
@@ -503,11 +503,11 @@ fn is_abandoned(last_change: &mut Option<(u64, Instant)>, revision: u64) -> bool
 }
 
 /// `what` names the request in the error.
-fn result_of<T>(what: &str, answer: ApiAnswer<T>) -> Result<T, ErasureError> {
-    match answer {
-        ApiAnswer::Ok(value) => Ok(value),
-        ApiAnswer::Error(error) => Err(refused(what, error)),
-        ApiAnswer::NoAnswer => Err(ErasureError::NoAnswer),
+fn result_of<T>(what: &str, response: ApiResponse<T>) -> Result<T, ErasureError> {
+    match response {
+        ApiResponse::Ok(value) => Ok(value),
+        ApiResponse::Error(error) => Err(refused(what, error)),
+        ApiResponse::NoResponse => Err(ErasureError::NoResponse),
     }
 }
 

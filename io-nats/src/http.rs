@@ -5,7 +5,7 @@
 //!
 //! | what happened | outcome |
 //! |---|---|
-//! | a response with a status | `Done`; `answer` reads its body |
+//! | a response with a status | `Done`; `response` reads its body |
 //! | the target is not in the egress list, or is not a URL | `Refused`, permanently |
 //! | no connection was established, or a secret or a token is not available | `Refused`, for now |
 //! | any later error | `Unknown` |
@@ -16,7 +16,7 @@
 //! After status 401 for a cached token, the call is repeated once with a new one. In a response that is no success, the
 //! secrets of the call are replaced by `***`, because some services repeat a key that they refuse.
 //!
-//! Limits: at most [`ANSWER_BYTES_MAX`] of a body are read. Only gzip and deflate are decoded, and only once. For a longer body
+//! Limits: at most [`RESPONSE_BYTES_MAX`] of a body are read. Only gzip and deflate are decoded, and only once. For a longer body
 //! or another encoding, the result is the status with a `null` body.
 
 mod body;
@@ -32,7 +32,7 @@ pub use connector::Stream;
 pub use errors::{SetupError, causes, with_causes};
 pub use other_requests::client;
 
-use crate::answer::{self, TooLong};
+use crate::response::{self, TooLong};
 use crate::secrets::{CredentialError, SecretReader, Secrets};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -40,7 +40,7 @@ use body::BodyError;
 use bytes::Bytes;
 use clients::{Clients, Profile};
 use cloudlysis_core::Outcome;
-use cloudlysis_core::effect::{Answered, NotSent, Obstacle};
+use cloudlysis_core::effect::{NotSent, Obstacle, Responded};
 use cloudlysis_core::manifest::{
     Allowed, Auth, Delivery, EffectDef, Egress, HttpRequest, Meaning, NOT_NOW_STATUSES, OAuth2,
     SIGNATURE_HEADERS,
@@ -57,7 +57,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 /// Size of the longest response body that is read, in bytes.
-pub const ANSWER_BYTES_MAX: usize = 1 << 20;
+pub const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// The number of headers of a usual call.
 const USUAL_HEADERS: usize = 12;
@@ -67,28 +67,28 @@ const BASIC_SCHEME: &str = "Basic ";
 /// The result of a call.
 #[derive(Clone, PartialEq, Debug)]
 pub struct CallResult {
-    pub outcome: Outcome<Answered, NotSent>,
+    pub outcome: Outcome<Responded, NotSent>,
     /// The reason for a missing response, with its causes.
-    pub no_answer: Option<String>,
+    pub no_response: Option<String>,
 }
 
 impl CallResult {
-    pub(crate) const fn answered(answered: Answered) -> Self {
-        Self { outcome: Outcome::Done(answered), no_answer: None }
+    pub(crate) const fn responded(responded: Responded) -> Self {
+        Self { outcome: Outcome::Done(responded), no_response: None }
     }
 
     /// No service received the request.
     pub(crate) const fn not_sent(not_sent: NotSent) -> Self {
-        Self { outcome: Outcome::Refused(not_sent), no_answer: None }
+        Self { outcome: Outcome::Refused(not_sent), no_response: None }
     }
 
     pub(crate) const fn unknown(reason: String) -> Self {
-        Self { outcome: Outcome::Unknown, no_answer: Some(reason) }
+        Self { outcome: Outcome::Unknown, no_response: Some(reason) }
     }
 
     /// Removes secrets from a response that is no success.
     pub(crate) fn redacted(mut self, attempt: Attempt<'_>, secrets: &SecretReader<'_>) -> Self {
-        if let Outcome::Done(Answered { status, body, .. }) = &mut self.outcome
+        if let Outcome::Done(Responded { status, body, .. }) = &mut self.outcome
             && !attempt.is_success(*status)
         {
             redact(body, secrets);
@@ -248,7 +248,7 @@ impl HttpProvider {
         let token = self.tokens.get(request, None, attempt.timeout / 2).await.map_err(no_credentials)?;
         secrets.remember(&token.value);
         let result = prepared.with_token(&token.value)?.send(remaining()).await;
-        if !matches!(result.outcome, Outcome::Done(Answered { status: 401, .. }))
+        if !matches!(result.outcome, Outcome::Done(Responded { status: 401, .. }))
             || token.requested_at >= started
         {
             return Ok(result);
@@ -283,8 +283,8 @@ impl Prepared {
     }
 
     async fn send(self, attempt: Attempt<'_>) -> CallResult {
-        match self.client.send(self.request, attempt.timeout, ANSWER_BYTES_MAX).await {
-            Ok(response) => answered(response, attempt),
+        match self.client.send(self.request, attempt.timeout, RESPONSE_BYTES_MAX).await {
+            Ok(response) => responded(response, attempt),
             Err(NoResponse::NotSent(not_sent)) => CallResult::not_sent(not_sent),
             Err(NoResponse::Interrupted(reason)) => CallResult::unknown(reason),
         }
@@ -363,12 +363,12 @@ fn parse_header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), No
 }
 
 /// Reads the response. A partial body is never returned, because the caller could not distinguish it from a complete one.
-fn answered(Response { status, headers, body }: Response, attempt: Attempt<'_>) -> CallResult {
+fn responded(Response { status, headers, body }: Response, attempt: Attempt<'_>) -> CallResult {
     let header = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
     let retry_after_ms = header(RETRY_AFTER).and_then(|value| retry_after_ms(value, SystemTime::now()));
 
     let body = match body {
-        Ok(bytes) => answer::body_of(&bytes, header(CONTENT_TYPE)),
+        Ok(bytes) => response::body_of(&bytes, header(CONTENT_TYPE)),
         Err(BodyError::TooLong) => Err(TooLong),
         // A retry would get the same encoding.
         Err(BodyError::UnsupportedEncoding(encoding)) => {
@@ -389,7 +389,7 @@ fn answered(Response { status, headers, body }: Response, attempt: Attempt<'_>) 
     let body = body.unwrap_or_else(|TooLong| {
         tracing::warn!(
             status,
-            bytes_max = answer::BODY_BYTES_MAX,
+            bytes_max = response::BODY_BYTES_MAX,
             "a response is too long: its body is ignored"
         );
         Value::Null
@@ -401,7 +401,7 @@ fn answered(Response { status, headers, body }: Response, attempt: Attempt<'_>) 
             serde_json::json!({ "headers": selected_headers(&headers, names), "body": body })
         }
     };
-    CallResult::answered(Answered { status, body, retry_after_ms })
+    CallResult::responded(Responded { status, body, retry_after_ms })
 }
 
 /// UTF-8, or else Latin-1, which HTTP once prescribed.

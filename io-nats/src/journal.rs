@@ -1,7 +1,7 @@
 //! The stream of a partition's journal: creates and checks it, performs the requests of its owner and its followers, and
 //! carries their presence.
 
-use crate::client::{ApiAnswer, JetStreamClient, MessageSelector};
+use crate::client::{ApiResponse, JetStreamClient, MessageSelector};
 use async_nats::{StatusCode, Subscriber};
 use bytes::Bytes;
 use cloudlysis_core::journal::members::Member;
@@ -11,9 +11,9 @@ use cloudlysis_core::journal::request::{
 };
 use cloudlysis_core::journal::stream::{JournalName, Part, SUBJECTS};
 use cloudlysis_core::partitions::{self, Layout, Origin, Partition};
-use cloudlysis_core::wire::answer::{PublishRefused, publish_outcome};
 use cloudlysis_core::wire::headers::{Headers, NATS_EXPECTED_LAST_SEQUENCE};
 use cloudlysis_core::wire::jetstream::{ApiError, StreamInfo, err_code};
+use cloudlysis_core::wire::response::{PublishRefused, publish_outcome};
 use cloudlysis_core::wire::stream::{INCARNATION_METADATA, Mismatch, validate};
 use cloudlysis_core::{InjectedFaults, Outcome};
 use futures_util::{Stream, StreamExt};
@@ -34,7 +34,7 @@ pub enum JournalError {
     #[error(
         "the broker gives no response for the journals of the runners: check that this user may use the streams PARTITION_…"
     )]
-    NoAnswer,
+    NoResponse,
     #[error("journal {0} does not exist")]
     Missing(JournalName),
     #[error(
@@ -96,7 +96,7 @@ pub async fn names(broker: &JetStreamClient) -> Result<Vec<JournalName>, Journal
     let mut names = Vec::new();
     loop {
         let request = json!({ "subject": SUBJECTS, "offset": names.len() });
-        let page: Page = answered(broker.api("STREAM.NAMES", &request).await)?;
+        let page: Page = responded(broker.api("STREAM.NAMES", &request).await)?;
         let streams = page.streams.unwrap_or_default();
         let is_last = streams.is_empty() || names.len() + streams.len() >= page.total;
         names.extend(streams);
@@ -109,13 +109,13 @@ pub async fn names(broker: &JetStreamClient) -> Result<Vec<JournalName>, Journal
     }
 }
 
-fn answered<T>(answer: ApiAnswer<T>) -> Result<T, JournalError> {
-    match answer {
-        ApiAnswer::Ok(answer) => Ok(answer),
-        ApiAnswer::Error(error) if error.err_code != err_code::NOT_AVAILABLE => {
+fn responded<T>(response: ApiResponse<T>) -> Result<T, JournalError> {
+    match response {
+        ApiResponse::Ok(response) => Ok(response),
+        ApiResponse::Error(error) if error.err_code != err_code::NOT_AVAILABLE => {
             Err(JournalError::Refused(error))
         }
-        ApiAnswer::Error(_) | ApiAnswer::NoAnswer => Err(JournalError::NoAnswer),
+        ApiResponse::Error(_) | ApiResponse::NoResponse => Err(JournalError::NoResponse),
     }
 }
 
@@ -147,10 +147,12 @@ impl Journal {
     /// If the stream is missing, or the broker refuses or does not respond.
     pub async fn call<T: DeserializeOwned>(&self, verb: &str, body: &Value) -> Result<T, JournalError> {
         match self.broker.api(&format!("STREAM.{verb}.{}", self.name), body).await {
-            ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => {
+            ApiResponse::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => {
                 Err(JournalError::Missing(self.name))
             }
-            answer @ (ApiAnswer::Ok(_) | ApiAnswer::Error(_) | ApiAnswer::NoAnswer) => answered(answer),
+            response @ (ApiResponse::Ok(_) | ApiResponse::Error(_) | ApiResponse::NoResponse) => {
+                responded(response)
+            }
         }
     }
 
@@ -260,11 +262,11 @@ impl Journal {
     async fn get(&self, from: u64) -> Response {
         let subject = self.name.subject();
         match self.broker.message(&self.name.to_string(), MessageSelector::NextOn(&subject, from)).await {
-            ApiAnswer::Ok(found) => Response::Messages(Vec::from_iter(
+            ApiResponse::Ok(found) => Response::Messages(Vec::from_iter(
                 found.map(|found| Stored { seq: found.seq, bytes: found.payload }),
             )),
-            ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => Response::NoStream,
-            ApiAnswer::Error(_) | ApiAnswer::NoAnswer => Response::Unknown,
+            ApiResponse::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => Response::NoStream,
+            ApiResponse::Error(_) | ApiResponse::NoResponse => Response::Unknown,
         }
     }
 

@@ -6,7 +6,7 @@
 //! | [`access`] | credentials files and certificates |
 //! | [`connect`] | one connection to NATS, its reconnect policy and its state |
 //! | [`names`], [`discovery`] | the JetStream domain, and the names of streams and consumers on the server |
-//! | [`client`] | publishing and the JetStream API; every answer is mapped to what it proves |
+//! | [`client`] | publishing and the JetStream API; every response is mapped to what it proves |
 //! | [`streams`] | streams are created at bootstrap and always validated |
 //! | [`links`] | finds another installation that receives our messages over a leaf link |
 //! | [`archive`] | saves and restores whole streams |
@@ -20,7 +20,7 @@
 //! | [`worker`] | a thread with a runtime of its own, for a partition or the broker |
 //! | [`http`] | effects over HTTP, only to hosts in the allow-list |
 //! | [`service`] | effects as requests to NATS services, with the same allow-list |
-//! | `answer` | reads the response bodies of both |
+//! | `response` | reads the response bodies of both |
 //! | [`secrets`] | header values for both, from files and the environment |
 //!
 //! Nothing is decided here: an adapter reports what happened, and the core decides. This crate does not retry; the machines
@@ -28,7 +28,6 @@
 
 pub mod access;
 pub mod address;
-mod answer;
 pub mod archive;
 mod bucket;
 pub mod client;
@@ -44,6 +43,7 @@ pub mod mirrors;
 pub mod names;
 pub mod placement;
 pub mod replicas;
+mod response;
 pub mod restored;
 pub mod secrets;
 pub mod servers;

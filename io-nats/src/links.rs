@@ -18,9 +18,9 @@ use serde_json::Value;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long the first answer may take.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// How long a starting node waits for a second answer. Every start takes so much longer.
+/// How long the first response may take.
+const RESPOND_WITHIN: Duration = Duration::from_secs(2);
+/// How long a starting node waits for a second response. Every start takes so much longer.
 const WAIT_AT_START: Duration = Duration::from_millis(250);
 
 /// How many streams with one name receive our messages.
@@ -32,7 +32,7 @@ pub enum Receivers {
     Several,
 }
 
-/// Checks the streams to which a starting node publishes. A probe without an answer does not stop the node.
+/// Checks the streams to which a starting node publishes. A probe without a response does not stop the node.
 ///
 /// # Errors
 /// [`StreamsError::Joined`] if another installation receives the messages too.
@@ -49,7 +49,7 @@ pub async fn check(broker: &JetStreamClient, streams: &[PlatformStream]) -> Resu
     }
 }
 
-/// Probes the subjects of a stream. `wait` is how much later than the first answer a second one may come.
+/// Probes the subjects of a stream. `wait` is how much later than the first response a second one may come.
 pub async fn probe(broker: &JetStreamClient, stream: PlatformStream, wait: Duration) -> Receivers {
     match probe_once(broker, stream, wait).await {
         // While the leader of a stream changes, two servers can answer for it.
@@ -71,7 +71,7 @@ async fn probe_once(broker: &JetStreamClient, stream: PlatformStream, wait: Dura
 
     let client = broker.connection().client();
     let inbox = client.new_inbox();
-    let Ok(mut answers) = client.subscribe(inbox.clone()).await else { return Receivers::Unknown };
+    let Ok(mut responses) = client.subscribe(inbox.clone()).await else { return Receivers::Unknown };
 
     let mut headers = HeaderMap::new();
     headers.append(NATS_EXPECTED_STREAM, "NO_SUCH_STREAM");
@@ -79,10 +79,10 @@ async fn probe_once(broker: &JetStreamClient, stream: PlatformStream, wait: Dura
         return Receivers::Unknown;
     }
 
-    if timeout(ANSWER_WITHIN, next_refusal(&mut answers, broker.stream(stream))).await != Ok(true) {
+    if timeout(RESPOND_WITHIN, next_refusal(&mut responses, broker.stream(stream))).await != Ok(true) {
         return Receivers::Unknown;
     }
-    if timeout(wait, next_refusal(&mut answers, broker.stream(stream))).await == Ok(true) {
+    if timeout(wait, next_refusal(&mut responses, broker.stream(stream))).await == Ok(true) {
         Receivers::Several
     } else {
         Receivers::One
@@ -91,10 +91,10 @@ async fn probe_once(broker: &JetStreamClient, stream: PlatformStream, wait: Dura
 
 /// Waits for a refusal from a stream with this name; `false` if the connection is closed. Other answers are skipped: a
 /// stream with another name, such as an archive, is no installation.
-async fn next_refusal(answers: &mut async_nats::Subscriber, stream: &str) -> bool {
-    while let Some(message) = answers.next().await {
-        let answer: Value = serde_json::from_slice(&message.payload).unwrap_or_default();
-        if answer["stream"] == stream && answer["error"]["err_code"] == err_code::STREAM_NOT_MATCH {
+async fn next_refusal(responses: &mut async_nats::Subscriber, stream: &str) -> bool {
+    while let Some(message) = responses.next().await {
+        let response: Value = serde_json::from_slice(&message.payload).unwrap_or_default();
+        if response["stream"] == stream && response["error"]["err_code"] == err_code::STREAM_NOT_MATCH {
             return true;
         }
     }

@@ -14,7 +14,7 @@
 //! Both steps can be repeated. Limit: journals are not mirrored, and no deletion reaches a mirror.
 
 use crate::archive::{self, ArchiveError, Description};
-use crate::client::{ApiAnswer, JetStreamClient, MessageSelector};
+use crate::client::{ApiResponse, JetStreamClient, MessageSelector};
 use crate::discovery::discover;
 use crate::erasure::{self, ErasureError};
 use crate::names::Names;
@@ -153,8 +153,8 @@ async fn check_last_message(
     }
 
     let read = async |client: &JetStreamClient| match client.message(name, MessageSelector::At(seq)).await {
-        ApiAnswer::Ok(message) => Ok(message),
-        ApiAnswer::Error(_) | ApiAnswer::NoAnswer => {
+        ApiResponse::Ok(message) => Ok(message),
+        ApiResponse::Error(_) | ApiResponse::NoResponse => {
             Err(MirrorError::NotCompared { stream: name.to_owned(), seq })
         }
     };
@@ -231,7 +231,7 @@ async fn promote_one(
     stream: PlatformStream,
     name: &str,
 ) -> Result<(), ArchiveError> {
-    let mut description = archive::describe(broker, name).await?.ok_or(ArchiveError::NoAnswer)?;
+    let mut description = archive::describe(broker, name).await?.ok_or(ArchiveError::NoResponse)?;
     if !description.config["mirror"].is_object() {
         return Ok(());
     }

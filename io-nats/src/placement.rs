@@ -4,21 +4,21 @@
 //! $KV.TENANT_PLACEMENT.<tenant>    {"partition": 1}, and after its views have moved: {"partition": 1, "views": [2]}
 //! ```
 //!
-//! The bucket is read as a log, one revision after the other, so an outdated answer changes nothing. The partition of a
+//! The bucket is read as a log, one revision after the other, so an outdated response changes nothing. The partition of a
 //! tenant is written only once: a second write returns the existing value.
 //!
 //! Not here: how a node reacts to a changed placement.
 
 use crate::bucket::make_bucket;
-use crate::client::{ApiAnswer, JetStreamClient, MessageSelector, StoredMessage};
+use crate::client::{ApiResponse, JetStreamClient, MessageSelector, StoredMessage};
 use crate::erasure::{ErasureError, purge};
 use bytes::Bytes;
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::placement::{PARTITION_MAX, Placement, PlacementError, TENANTS_MAX};
-use cloudlysis_core::wire::answer::{PublishRefused, publish_outcome};
 use cloudlysis_core::wire::headers::Headers;
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::wire::jetstream::{ApiError, StreamInfo, err_code};
+use cloudlysis_core::wire::response::{PublishRefused, publish_outcome};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::wire::subject::tenant_of;
 use cloudlysis_core::{CollectTree, Outcome};
@@ -40,7 +40,7 @@ pub enum BucketError {
     #[error("the broker refused bucket {BUCKET}: {} ({})", .0.description, .0.err_code)]
     Refused(ApiError),
     #[error("the broker does not respond; retry later")]
-    NoAnswer,
+    NoResponse,
     /// The bucket or the disk is full.
     #[error("the broker has no space left for bucket {BUCKET}")]
     Full,
@@ -68,10 +68,10 @@ pub async fn messages_by_tenant(broker: &JetStreamClient) -> Result<BTreeMap<Ten
         let endpoint = format!("STREAM.INFO.{}", broker.stream(PlatformStream::AggregateEvents));
         let request = json!({ "subjects_filter": ">", "offset": offset });
         let page = match broker.api::<StreamInfo>(&endpoint, &request).await {
-            ApiAnswer::Ok(info) => info.state.subjects,
-            ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => return Ok(counts),
-            ApiAnswer::Error(error) => return Err(BucketError::Refused(error)),
-            ApiAnswer::NoAnswer => return Err(BucketError::NoAnswer),
+            ApiResponse::Ok(info) => info.state.subjects,
+            ApiResponse::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => return Ok(counts),
+            ApiResponse::Error(error) => return Err(BucketError::Refused(error)),
+            ApiResponse::NoResponse => return Err(BucketError::NoResponse),
         };
         if page.is_empty() {
             return Ok(counts);
@@ -125,12 +125,12 @@ impl Bucket {
     /// If the bucket does not exist, the broker does not answer, or there are too many tenants.
     pub async fn read(&mut self) -> Result<Placement, BucketError> {
         let info = match self.broker.api::<StreamInfo>(&format!("STREAM.INFO.{STREAM}"), &Value::Null).await {
-            ApiAnswer::Ok(info) => info,
-            ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => {
+            ApiResponse::Ok(info) => info,
+            ApiResponse::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => {
                 return Err(BucketError::Missing);
             }
-            ApiAnswer::Error(error) => return Err(BucketError::Refused(error)),
-            ApiAnswer::NoAnswer => return Err(BucketError::NoAnswer),
+            ApiResponse::Error(error) => return Err(BucketError::Refused(error)),
+            ApiResponse::NoResponse => return Err(BucketError::NoResponse),
         };
         if self.created.as_ref() != Some(&info.created) {
             *self = Self { created: Some(info.created), ..Self::new(self.broker.clone()) };
@@ -138,9 +138,9 @@ impl Bucket {
 
         while self.next_revision <= info.state.last_seq {
             let filter = format!("{PREFIX}>");
-            let answer =
+            let response =
                 self.broker.message(STREAM, MessageSelector::NextOn(&filter, self.next_revision)).await;
-            let Some(message) = result_of(answer)? else { break };
+            let Some(message) = result_of(response)? else { break };
             self.apply(&message);
         }
         Ok(Placement::of(self.placed.clone())?.with_moved_views(self.moved.clone()))
@@ -226,12 +226,12 @@ impl Bucket {
             return Ok(true);
         }
 
-        // The tenant is already placed: by another process, or by an earlier request of ours whose answer was lost.
+        // The tenant is already placed: by another process, or by an earlier request of ours whose response was lost.
         self.read().await?;
         match self.placed.get(tenant) {
             Some(placed) if *placed == partition => Ok(false),
             Some(placed) => Err(BucketError::Elsewhere { tenant: tenant.token(), partition: *placed }),
-            None => Err(BucketError::NoAnswer),
+            None => Err(BucketError::NoResponse),
         }
     }
 
@@ -260,16 +260,16 @@ impl Bucket {
         headers.append("Nats-Expected-Last-Subject-Sequence", &last.to_string());
         let entry = serde_json::to_vec(entry).expect("an entry serialises");
         let subject = self.broker.names().bucket_subject(subject);
-        let answer = self.broker.publish(subject, &headers, Bytes::from(entry)).await;
+        let response = self.broker.publish(subject, &headers, Bytes::from(entry)).await;
 
-        match publish_outcome(answer, InjectedFaults::NONE) {
+        match publish_outcome(response, InjectedFaults::NONE) {
             Outcome::Done(_) => Ok(true),
             Outcome::Refused(PublishRefused::Conflict) => Ok(false),
             Outcome::Refused(PublishRefused::Misconfigured { err_code, description }) => {
                 Err(BucketError::Refused(ApiError { code: 400, err_code, description }))
             }
             Outcome::Refused(PublishRefused::Full | PublishRefused::TooLarge) => Err(BucketError::Full),
-            Outcome::Unknown => Err(BucketError::NoAnswer),
+            Outcome::Unknown => Err(BucketError::NoResponse),
         }
     }
 
@@ -297,24 +297,24 @@ impl Bucket {
     }
 }
 
-/// Reads the answer to a request for the last revision of a key.
-fn is_placed(answer: ApiAnswer<Option<StoredMessage>>) -> Result<bool, ErasureError> {
-    match answer {
+/// Reads the response to a request for the last revision of a key.
+fn is_placed(response: ApiResponse<Option<StoredMessage>>) -> Result<bool, ErasureError> {
+    match response {
         // The marker of a deleted key has no payload.
-        ApiAnswer::Ok(message) => Ok(message.is_some_and(|message| !message.payload.is_empty())),
-        ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => Ok(false),
-        ApiAnswer::Error(error) => {
+        ApiResponse::Ok(message) => Ok(message.is_some_and(|message| !message.payload.is_empty())),
+        ApiResponse::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => Ok(false),
+        ApiResponse::Error(error) => {
             Err(ErasureError::Refused { what: format!("to read bucket {BUCKET}"), error })
         }
-        ApiAnswer::NoAnswer => Err(ErasureError::NoAnswer),
+        ApiResponse::NoResponse => Err(ErasureError::NoResponse),
     }
 }
 
-fn result_of<T>(answer: ApiAnswer<T>) -> Result<T, BucketError> {
-    match answer {
-        ApiAnswer::Ok(value) => Ok(value),
-        ApiAnswer::Error(error) => Err(BucketError::Refused(error)),
-        ApiAnswer::NoAnswer => Err(BucketError::NoAnswer),
+fn result_of<T>(response: ApiResponse<T>) -> Result<T, BucketError> {
+    match response {
+        ApiResponse::Ok(value) => Ok(value),
+        ApiResponse::Error(error) => Err(BucketError::Refused(error)),
+        ApiResponse::NoResponse => Err(BucketError::NoResponse),
     }
 }
 
@@ -325,7 +325,7 @@ mod tests {
     #[test]
     fn only_a_missing_bucket_means_that_no_tenant_is_placed() {
         let after = |err_code| {
-            is_placed(ApiAnswer::Error(ApiError { code: 503, err_code, description: String::new() }))
+            is_placed(ApiResponse::Error(ApiError { code: 503, err_code, description: String::new() }))
         };
         let unavailable = 10_008;
 

@@ -7,7 +7,7 @@
 //! minutes without progress, and at the latest after ten minutes plus one second for each MiB of the stream.
 
 use crate::archive::ArchiveError;
-use crate::client::{ApiAnswer, JetStreamClient};
+use crate::client::{ApiResponse, JetStreamClient};
 use serde_json::Value;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -32,7 +32,7 @@ enum Replication {
 }
 
 impl Replication {
-    /// Reads an answer to `STREAM.INFO`.
+    /// Reads a response to `STREAM.INFO`.
     fn of(info: &Value) -> Self {
         let wanted = info["config"]["num_replicas"].as_u64().unwrap_or(1);
         if wanted <= 1 {
@@ -103,8 +103,8 @@ pub async fn wait(broker: &JetStreamClient, stream: &str, stream_bytes: u64) -> 
     let mut progress = Progress::new(stream_bytes);
     loop {
         let replication = match broker.api::<Value>(&format!("STREAM.INFO.{stream}"), &Value::Null).await {
-            ApiAnswer::Ok(info) => Replication::of(&info),
-            ApiAnswer::Error(_) | ApiAnswer::NoAnswer => Replication::Unknown,
+            ApiResponse::Ok(info) => Replication::of(&info),
+            ApiResponse::Error(_) | ApiResponse::NoResponse => Replication::Unknown,
         };
         if let Some(result) = progress.observe(replication, began.elapsed()) {
             return result;

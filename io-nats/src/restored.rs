@@ -12,7 +12,7 @@
 //! Limit: ids are searched in a sample of 256 messages of each stream. Effects that are dispatched inside the commit leave no
 //! message at all.
 
-use crate::client::{ApiAnswer, JetStreamClient, MessageSelector, StoredMessage};
+use crate::client::{ApiResponse, JetStreamClient, MessageSelector, StoredMessage};
 use crate::erasure;
 use crate::streams::{StreamsError, describe};
 use cloudlysis_core::manifest::{App, CLAIMS};
@@ -135,7 +135,7 @@ async fn has_owned_consumer(broker: &JetStreamClient, runner: EmptyRunner<'_>) -
 
     let consumers = erasure::consumers(broker, stream)
         .await
-        .map_err(|_| StreamsError::NoAnswer(broker.stream(stream).to_owned()))?;
+        .map_err(|_| StreamsError::NoResponse(broker.stream(stream).to_owned()))?;
     Ok(consumers.iter().filter(|consumer| role.is_of(&consumer.name)).any(|consumer| {
         let metadata = &consumer.config.metadata;
         let tenants = metadata.get(TENANTS_METADATA).and_then(|text| Tenants::decode(text));
@@ -202,10 +202,10 @@ async fn next_message(
     from_seq: u64,
 ) -> Result<Option<StoredMessage>, StreamsError> {
     match broker.message(broker.stream(stream), MessageSelector::NextOn(filter, from_seq)).await {
-        ApiAnswer::Ok(message) => Ok(message),
+        ApiResponse::Ok(message) => Ok(message),
         // The stream was described a moment ago, so an error is temporary too.
-        ApiAnswer::Error(_) | ApiAnswer::NoAnswer => {
-            Err(StreamsError::NoAnswer(broker.stream(stream).to_owned()))
+        ApiResponse::Error(_) | ApiResponse::NoResponse => {
+            Err(StreamsError::NoResponse(broker.stream(stream).to_owned()))
         }
     }
 }

@@ -14,14 +14,14 @@
 //! If a stream stores the subject, it acknowledges the request too. That ack is not the reply of a service, so the provider
 //! continues to wait.
 
-use crate::answer::{self, TooLong};
 use crate::connect::Connection;
 use crate::http::{Attempt, CallResult, forbidden, unreachable};
+use crate::response::{self, TooLong};
 use crate::secrets::{SecretReader, Secrets};
 use async_nats::client::PublishErrorKind;
 use async_nats::{HeaderMap, HeaderName, HeaderValue, Message, StatusCode, Subscriber};
 use bytes::Bytes;
-use cloudlysis_core::effect::{Answered, NotSent};
+use cloudlysis_core::effect::{NotSent, Responded};
 use cloudlysis_core::manifest::{Egress, NatsRequest};
 use cloudlysis_core::wire::subject::Subject;
 use futures_util::StreamExt;
@@ -60,11 +60,11 @@ impl ServiceProvider {
         };
 
         let mut stored_by = None;
-        match tokio::time::timeout(timeout, first_answer(&mut replies, &mut stored_by)).await {
+        match tokio::time::timeout(timeout, first_response(&mut replies, &mut stored_by)).await {
             Ok(Some(reply)) if reply.status == Some(StatusCode::NO_RESPONDERS) => {
                 CallResult::not_sent(unreachable(format!("no service listens on {subject}")))
             }
-            Ok(Some(reply)) => CallResult::answered(answered(&reply)).redacted(attempt, &secrets),
+            Ok(Some(reply)) => CallResult::responded(responded(&reply)).redacted(attempt, &secrets),
             Ok(None) => CallResult::unknown("the connection to the broker was closed".into()),
             Err(_) => {
                 let stored = stored_by.map(|stream| format!("; stream `{stream}` stored the request"));
@@ -140,7 +140,7 @@ impl ServiceProvider {
 
 /// A request that can never be sent.
 /// The first reply that is not the ack of a stream. `stored_by` is set to the stream that acknowledged the request.
-async fn first_answer(replies: &mut Subscriber, stored_by: &mut Option<String>) -> Option<Message> {
+async fn first_response(replies: &mut Subscriber, stored_by: &mut Option<String>) -> Option<Message> {
     loop {
         let reply = replies.next().await?;
         match acknowledging_stream(&reply) {
@@ -151,13 +151,13 @@ async fn first_answer(replies: &mut Subscriber, stored_by: &mut Option<String>) 
     }
 }
 
-/// The answer of a stream that captures the subject.
+/// The response of a stream that captures the subject.
 enum StreamAck {
     StoredBy(String),
     Refused,
 }
 
-/// The answer of a stream, if this reply comes from a stream and not from a service.
+/// The response of a stream, if this reply comes from a stream and not from a service.
 fn acknowledging_stream(reply: &Message) -> Option<StreamAck> {
     const FIELDS: [&str; 8] = ["stream", "seq", "domain", "duplicate", "val", "batch", "count", "error"];
 
@@ -180,7 +180,7 @@ fn acknowledging_stream(reply: &Message) -> Option<StreamAck> {
 }
 
 /// The status and the body of a service's reply: see the table in the module documentation.
-fn answered(reply: &Message) -> Answered {
+fn responded(reply: &Message) -> Responded {
     let header =
         |name: &str| reply.headers.as_ref().and_then(|headers| headers.get(name)).map(HeaderValue::as_str);
     let error = header("Nats-Service-Error");
@@ -193,10 +193,10 @@ fn answered(reply: &Message) -> Answered {
         }
     };
 
-    let body = answer::body_of(&reply.payload, None).unwrap_or_else(|TooLong| {
+    let body = response::body_of(&reply.payload, None).unwrap_or_else(|TooLong| {
         tracing::warn!(
             status,
-            bytes_max = answer::BODY_BYTES_MAX,
+            bytes_max = response::BODY_BYTES_MAX,
             "a reply is too long: its body is ignored"
         );
         Value::Null
@@ -204,5 +204,5 @@ fn answered(reply: &Message) -> Answered {
     // Services often describe an error only in the headers.
     let only_in_headers = body.is_null() && status != OK && (error.is_some() || code.is_some());
     let body = if only_in_headers { json!({ "code": code, "error": error }) } else { body };
-    Answered::new(status, body)
+    Responded::new(status, body)
 }

@@ -5,7 +5,7 @@
 //! not mix. A stream without a name was created by release 0.1.0 or by hand. It gets the name of the first application
 //! that starts with it. It also records the prefix of our consumers: nodes find each other by the names of their consumers.
 
-use crate::client::{ApiAnswer, JetStreamClient};
+use crate::client::{ApiResponse, JetStreamClient};
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::jetstream::{ApiError, Compression, StreamConfig, StreamInfo, err_code};
@@ -74,7 +74,7 @@ pub enum StreamsError {
     #[error(
         "the broker gives no response for stream {0}: is JetStream enabled (`nats-server -js`), or does it need a domain (--broker-domain)?"
     )]
-    NoAnswer(String),
+    NoResponse(String),
 }
 
 const fn advice(error: &ApiError) -> &'static str {
@@ -220,7 +220,7 @@ impl StreamsError {
     /// A cluster without a majority refuses every request. That ends by itself, like the silence of a server.
     fn of(stream: String, error: ApiError) -> Self {
         if error.err_code == err_code::NOT_AVAILABLE {
-            Self::NoAnswer(stream)
+            Self::NoResponse(stream)
         } else {
             Self::Refused { stream, error }
         }
@@ -237,10 +237,10 @@ pub async fn describe(
 ) -> Result<Option<StreamInfo>, StreamsError> {
     let stream = broker.stream(stream).to_owned();
     match broker.api(&format!("STREAM.INFO.{stream}"), &Value::Null).await {
-        ApiAnswer::Ok(info) => Ok(Some(info)),
-        ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => Ok(None),
-        ApiAnswer::Error(error) => Err(StreamsError::of(stream, error)),
-        ApiAnswer::NoAnswer => Err(StreamsError::NoAnswer(stream)),
+        ApiResponse::Ok(info) => Ok(Some(info)),
+        ApiResponse::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => Ok(None),
+        ApiResponse::Error(error) => Err(StreamsError::of(stream, error)),
+        ApiResponse::NoResponse => Err(StreamsError::NoResponse(stream)),
     }
 }
 
@@ -258,13 +258,13 @@ async fn create(
     }
 
     match broker.api::<StreamInfo>(&format!("STREAM.CREATE.{stream}"), &config).await {
-        ApiAnswer::Ok(_) => {
+        ApiResponse::Ok(_) => {
             tracing::info!(%stream, "stream created");
             Ok(true)
         }
-        ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NAME_EXISTS => Ok(false),
-        ApiAnswer::Error(error) => Err(StreamsError::of(stream, error)),
-        ApiAnswer::NoAnswer => Err(StreamsError::NoAnswer(stream)),
+        ApiResponse::Error(error) if error.err_code == err_code::STREAM_NAME_EXISTS => Ok(false),
+        ApiResponse::Error(error) => Err(StreamsError::of(stream, error)),
+        ApiResponse::NoResponse => Err(StreamsError::NoResponse(stream)),
     }
 }
 
@@ -312,8 +312,8 @@ async fn write_name(
     let stream = broker.stream(stream).to_owned();
 
     // The configuration is read as untyped JSON, so that fields which this release does not know are preserved.
-    let answer = broker.api::<Value>(&format!("STREAM.INFO.{stream}"), &Value::Null).await;
-    let ApiAnswer::Ok(mut found) = answer else { return Err(StreamsError::NoAnswer(stream)) };
+    let response = broker.api::<Value>(&format!("STREAM.INFO.{stream}"), &Value::Null).await;
+    let ApiResponse::Ok(mut found) = response else { return Err(StreamsError::NoResponse(stream)) };
 
     let mut config = found["config"].take();
     if !config["metadata"].is_object() {
@@ -324,13 +324,13 @@ async fn write_name(
     }
 
     match broker.api::<Value>(&format!("STREAM.UPDATE.{stream}"), &config).await {
-        ApiAnswer::Ok(_) => {
+        ApiResponse::Ok(_) => {
             tracing::info!(%stream, application = %name, "the name of the application was written to the stream")
         }
-        ApiAnswer::Error(error) => {
+        ApiResponse::Error(error) => {
             tracing::warn!(%stream, %error.description, "the name of the application cannot be written to the stream: another application could use it too");
         }
-        ApiAnswer::NoAnswer => return Err(StreamsError::NoAnswer(stream)),
+        ApiResponse::NoResponse => return Err(StreamsError::NoResponse(stream)),
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 //! The consumer acknowledges nothing and is stored in memory. The messages that it returns are in order and without gaps.
 //! They may not be all messages: the replica that serves the consumer may be behind the leader.
 
-use crate::client::{ApiAnswer, JetStreamClient, core_headers};
+use crate::client::{ApiResponse, JetStreamClient, core_headers};
 use crate::consumer::sequences;
 use cloudlysis_core::aggregate::StoredEvents;
 use cloudlysis_core::wire::stream::PlatformStream;
@@ -51,8 +51,10 @@ impl SubjectReader {
         let stream = broker.stream(stream).to_owned();
         let body = json!({ "stream_name": stream, "config": config });
         match broker.api::<Created>(&format!("CONSUMER.CREATE.{stream}"), &body).await {
-            ApiAnswer::Ok(Created { name }) => Some(Self { broker: broker.clone(), stream, consumer: name }),
-            ApiAnswer::Error(_) | ApiAnswer::NoAnswer => None,
+            ApiResponse::Ok(Created { name }) => {
+                Some(Self { broker: broker.clone(), stream, consumer: name })
+            }
+            ApiResponse::Error(_) | ApiResponse::NoResponse => None,
         }
     }
 
@@ -60,7 +62,7 @@ impl SubjectReader {
     pub async fn read(self, messages_max: usize) -> Vec<StoredEvents> {
         let messages = self.pull(messages_max).await;
         let endpoint = format!("CONSUMER.DELETE.{}.{}", self.stream, self.consumer);
-        let _: ApiAnswer<Value> = self.broker.api(&endpoint, &Value::Null).await;
+        let _: ApiResponse<Value> = self.broker.api(&endpoint, &Value::Null).await;
         messages
     }
 

@@ -3,7 +3,7 @@
 //! | here | stands in for | additional abilities |
 //! |---|---|---|
 //! | [`node`] | the processes of `nodes` | crashes at every point of a turn |
-//! | [`server`] | the NATS server | crashes, loses what a real server may lose, gives wrong answers on request |
+//! | [`server`] | the NATS server | crashes, loses what a real server may lose, gives wrong responses on request |
 //! | [`client`] | `io_nats::client`, `io_nats::consumer` | requests can be dropped or delayed, answers can be late |
 //! | [`store`] | `io_nats::store` | fails or crashes at every point around a commit |
 //! | [`clock`] | `io_nats::clock` | jumps |
@@ -20,6 +20,7 @@ pub mod client;
 pub mod clock;
 pub mod network;
 pub mod node;
+pub mod reads;
 pub mod replicas;
 pub mod rng;
 pub mod server;

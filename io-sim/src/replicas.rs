@@ -38,7 +38,7 @@ pub enum Leader {
     Elected,
     /// There is no leader: requests are refused with a 503.
     Missing,
-    /// There is no leader: requests get no answer.
+    /// There is no leader: requests get no response.
     Silent,
 }
 
@@ -53,7 +53,7 @@ struct Proposal {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 struct Asset {
     epoch: u64,
-    /// Until when there is no leader, and whether requests are refused (otherwise they get no answer).
+    /// Until when there is no leader, and whether requests are refused (otherwise they get no response).
     leaderless: Option<(u64, bool)>,
     proposals: Vec<Proposal>,
     extents: VecDeque<(u64, Extent)>,
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_leader_requests_are_refused_or_get_no_answer() {
+    fn without_a_leader_requests_are_refused_or_get_no_response() {
         let mut replicas = Replicas::default();
         assert_eq!((replicas.leader(S, 0), replicas.epoch(S)), (Leader::Elected, 0));
         replicas.lose_leader(S, 10, false);

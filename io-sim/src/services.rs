@@ -7,7 +7,7 @@
 //!
 //! Every execution is recorded with its time and its key: oracles count what was really carried out, not what was answered.
 
-use cloudlysis_core::effect::Answered;
+use cloudlysis_core::effect::Responded;
 use cloudlysis_core::manifest::EffectRequest;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 /// How a service treats idempotency keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Keys {
-    /// A request with a repeated key gets the first answer, and is not carried out.
+    /// A request with a repeated key gets the first response, and is not carried out.
     Honoured,
     /// The same, but only for a while. Then the key is forgotten, and the request is carried out again.
     Lost,
@@ -64,14 +64,14 @@ pub enum Known {
     Nothing,
     /// The request is still being processed.
     Busy,
-    Answered(Answered),
+    Responded(Responded),
 }
 
 /// The services.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Services {
-    /// By key: when the last request was finished, and its answer.
-    answers: BTreeMap<String, (u64, Answered)>,
+    /// By key: when the last request was finished, and its response.
+    responses: BTreeMap<String, (u64, Responded)>,
     executions: Vec<Execution>,
     payments_and_parcels: Keys,
     busy_status: u16,
@@ -82,15 +82,15 @@ impl Services {
     /// still being processed gets the status `busy_status`.
     #[must_use]
     pub const fn new(payments_and_parcels: Keys, busy_status: u16) -> Self {
-        Self { answers: BTreeMap::new(), executions: Vec::new(), payments_and_parcels, busy_status }
+        Self { responses: BTreeMap::new(), executions: Vec::new(), payments_and_parcels, busy_status }
     }
 
     #[must_use]
     pub fn known(&self, now_ns: u64, key: &str) -> Known {
-        match self.answers.get(key) {
+        match self.responses.get(key) {
             None => Known::Nothing,
             Some((over_ns, _)) if now_ns < *over_ns => Known::Busy,
-            Some((_, answer)) => Known::Answered(answer.clone()),
+            Some((_, response)) => Known::Responded(response.clone()),
         }
     }
 
@@ -111,22 +111,22 @@ impl Services {
     }
 
     /// Receives a request. If it is new, the service processes it for `takes_ns`.
-    pub fn call(&mut self, at_ns: u64, takes_ns: u64, request: &EffectRequest, key: &str) -> Answered {
+    pub fn call(&mut self, at_ns: u64, takes_ns: u64, request: &EffectRequest, key: &str) -> Responded {
         let service = match request {
             EffectRequest::Http(request) => service_of(&request.url),
             EffectRequest::Nats(request) => service_of(&request.subject.replace('.', "/")),
             EffectRequest::Job(_) => None,
-            // A built-in effect calls no service: its request contains the answer.
+            // A built-in effect calls no service: its request contains the response.
             EffectRequest::Builtin(request) => {
-                return Answered::new(request.status, request.body.clone());
+                return Responded::new(request.status, request.body.clone());
             }
         };
         let Some(service) = service else {
-            return Answered::new(404, Value::Null);
+            return Responded::new(404, Value::Null);
         };
 
-        if let Some(answer) = self.answer_to_repeat(at_ns, service, key) {
-            return answer;
+        if let Some(response) = self.response_to_repeat(at_ns, service, key) {
+            return response;
         }
 
         let body = request.body().cloned().unwrap_or_default();
@@ -136,23 +136,23 @@ impl Services {
         let charged_ns = self.charged_ns(&tenant, &order);
 
         let id = self.executions.len() + 1;
-        let answer = match service {
+        let response = match service {
             Service::Charge if body["card"] == "declined" => {
-                Answered::new(402, json!({ "error": "card declined" }))
+                Responded::new(402, json!({ "error": "card declined" }))
             }
             Service::Parcel if body["sku"] == "unshippable" => {
-                Answered::new(422, json!({ "error": "no carrier takes it" }))
+                Responded::new(422, json!({ "error": "no carrier takes it" }))
             }
-            Service::Charge => Answered::new(201, json!({ "id": format!("charge-{id}") })),
+            Service::Charge => Responded::new(201, json!({ "id": format!("charge-{id}") })),
             Service::Refund if charged_ns.is_some_and(|over_ns| at_ns < over_ns) => {
                 // This refusal is not recorded, so that a retry with the same key is processed.
-                return Answered::new(409, json!({ "error": "the charge is still being processed" }));
+                return Responded::new(409, json!({ "error": "the charge is still being processed" }));
             }
-            Service::Refund if charged_ns.is_none() => Answered::new(200, json!({ "id": null })),
-            Service::Refund => Answered::new(201, json!({ "id": format!("refund-{id}") })),
-            Service::Parcel => Answered::new(201, json!({ "id": format!("parcel-{id}") })),
-            Service::Receipt => Answered::new(202, json!({ "id": format!("receipt-{id}") })),
-            Service::Counter => Answered::new(200, json!({ "counted": id })),
+            Service::Refund if charged_ns.is_none() => Responded::new(200, json!({ "id": null })),
+            Service::Refund => Responded::new(201, json!({ "id": format!("refund-{id}") })),
+            Service::Parcel => Responded::new(201, json!({ "id": format!("parcel-{id}") })),
+            Service::Receipt => Responded::new(202, json!({ "id": format!("receipt-{id}") })),
+            Service::Counter => Responded::new(200, json!({ "counted": id })),
         };
 
         let until_ns = at_ns + takes_ns;
@@ -165,10 +165,10 @@ impl Services {
             tenant,
             order,
             cents: body["cents"].as_u64().unwrap_or_default(),
-            done: answer.status < 300 && !has_nothing_to_refund,
+            done: response.status < 300 && !has_nothing_to_refund,
         });
-        self.answers.insert(key.to_owned(), (until_ns, answer.clone()));
-        answer
+        self.responses.insert(key.to_owned(), (until_ns, response.clone()));
+        response
     }
 
     /// When the last charge for an order is finished; `None` if it was never charged.
@@ -182,9 +182,9 @@ impl Services {
         self.executions.iter().filter(is_charge).map(|execution| execution.until_ns).max()
     }
 
-    /// The answer to a request whose key the service remembers.
-    fn answer_to_repeat(&self, at_ns: u64, service: Service, key: &str) -> Option<Answered> {
-        let (until_ns, answer) = self.answers.get(key)?;
+    /// The response to a request whose key the service remembers.
+    fn response_to_repeat(&self, at_ns: u64, service: Service, key: &str) -> Option<Responded> {
+        let (until_ns, response) = self.responses.get(key)?;
         let is_remembered = match self.keys_of(service) {
             Keys::Honoured => true,
             Keys::Lost => at_ns < until_ns + REMEMBERED_NS,
@@ -195,12 +195,12 @@ impl Services {
         }
 
         if at_ns < *until_ns {
-            return Some(Answered::new(
+            return Some(Responded::new(
                 self.busy_status,
                 json!({ "error": "this key is still being processed" }),
             ));
         }
-        Some(answer.clone())
+        Some(response.clone())
     }
 }
 

@@ -13,9 +13,9 @@ pub enum DiesAt {
     C1,
     /// The commit is refused.
     C2,
-    /// The commit has no answer, and is not stored.
+    /// The commit has no response, and is not stored.
     C3,
-    /// The commit has no answer, but is stored.
+    /// The commit has no response, but is stored.
     C3Landed,
     /// After the commit, before any output is performed.
     C4,

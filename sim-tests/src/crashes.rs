@@ -46,8 +46,8 @@ pub enum CrashOutcome {
     SomeEffects,
     /// All outputs were carried out.
     AllEffects,
-    /// Requests were in flight, and their answers are lost.
-    Unanswered,
+    /// Requests were in flight, and their responses are lost.
+    WithoutResponse,
 }
 
 impl CrashPoint {
@@ -62,7 +62,7 @@ impl CrashPoint {
             Self::C3 => &[CrashOutcome::NotLanded, CrashOutcome::LandedUntold],
             Self::C4 => &[CrashOutcome::Nothing, CrashOutcome::NoEffects],
             Self::C5 => &[CrashOutcome::SomeEffects, CrashOutcome::AllEffects],
-            Self::C6 => &[CrashOutcome::Nothing, CrashOutcome::Unanswered],
+            Self::C6 => &[CrashOutcome::Nothing, CrashOutcome::WithoutResponse],
         }
     }
 
@@ -80,7 +80,7 @@ impl CrashPoint {
 
 /// Why a cell is always zero.
 fn explained(cell: (Kind, CrashPoint, CrashOutcome)) -> Option<&'static str> {
-    (cell == (Kind::Projection, CrashPoint::C6, CrashOutcome::Unanswered))
+    (cell == (Kind::Projection, CrashPoint::C6, CrashOutcome::WithoutResponse))
         .then_some("views ask for nothing but messages, which come again")
 }
 

@@ -67,6 +67,19 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
         test: "the_first_saga_of_an_application_ignores_old_events",
     },
     Exemption {
+        invariant: invariants::SAGA_20,
+        reason: "Worlds that lose the runner check it, but none of them deletes the events of an erased aggregate. The test \
+                 catches `SagaHidesLostInstance`.",
+        file: "core/crates/runner/src/runner/tests/holds.rs",
+        test: "an_instance_whose_first_event_was_erased_is_listed",
+    },
+    Exemption {
+        invariant: invariants::SAGA_22,
+        reason: "Generated worlds check how a step ends, but not why a second start fails. The test catches `SagaStartsChildTwice`.",
+        file: "core/crates/runner/src/runner/tests/children.rs",
+        test: "a_second_start_fails_while_the_parent_waits_for_that_child",
+    },
+    Exemption {
         invariant: invariants::AGG_8,
         reason: "A world breaks it only in a disaster, and there the oracle reports the more general INV- \
                  DIV-1. It catches `AggregateTrustSequence` and `AggregateNeverAudit` in this way.",
@@ -119,4 +132,11 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     faults::AGGREGATE_TAKES_OPEN_CLAIM,
     // See INV-SAGA-15 above.
     faults::SAGA_FIRST_READS_OLD_EVENTS,
+    // See INV-SAGA-20 and INV-SAGA-22 above.
+    faults::SAGA_HIDES_LOST_INSTANCE,
+    faults::SAGA_STARTS_CHILD_TWICE,
+    // These only cost time or decisions, which no oracle counts.
+    faults::SAGA_ANY_CHILD_DELAYS_END,
+    faults::TIMER_WAITS_FOR_OLDER_EVENT,
+    faults::RECURRING_SKIPS_LATE,
 ];

@@ -43,22 +43,22 @@ fault_kinds! {
     BrokerCrash = broker_crash;
     /// A request to the broker is lost.
     RequestLost = request_lost;
-    /// An answer or a delivery of the broker is lost.
-    AnswerLost = answer_lost;
+    /// A response or a delivery of the broker is lost.
+    ResponseLost = answer_lost;
     /// The broker answers a publish with an error, which may or may not prove that nothing was stored.
-    AnswerWrong = answer_wrong;
+    ResponseWrong = answer_wrong;
     /// Something that a real cluster does by itself, such as redelivering messages.
     BrokerMoves = broker_moves;
     /// A node's connection is cut.
     ConnectionCut = connection_cut;
     /// The whole network is slow for a while.
     SlowNetwork = slow_network;
-    /// A command between nodes, or its answer, is lost.
+    /// A command between nodes, or its response, is lost.
     RpcLost = rpc_lost;
     /// A call to a service fails, before or after it was carried out.
     CallFails = call_fails;
-    /// The answer of a service arrives long after the timeout.
-    AnswerLate = answer_late;
+    /// The response of a service arrives long after the timeout.
+    ResponseLate = answer_late;
     /// The clock of a node jumps.
     ClockJump = clock_jump;
     /// A stored message is published again.

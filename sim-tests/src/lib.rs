@@ -22,6 +22,7 @@
 //! | [`exemptions`] | the invariants without an injected fault in a world, and why |
 //! | [`grid`] | how each kind of node reacted to each disaster |
 //! | [`crashes`] | counts at which points processes crashed, and with which result |
+//! | [`meetings`] | counts which actions of operators have met which kinds of steps |
 //! | [`report`] | the text output for `sim` and for the tests |
 //! | [`app`] | the applications that worlds run: the example shop, the club, the hotel, and generated ones |
 //! | [`generated`] | the manifests and the requests of an application that a seed generates |
@@ -48,6 +49,7 @@ pub mod fault_kinds;
 pub mod generated;
 pub mod grid;
 pub mod hotel;
+pub mod meetings;
 pub mod mutants;
 pub mod node_id;
 pub mod oracles;

@@ -15,7 +15,7 @@ use crate::hotel::Guest;
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::saga::Dispatch;
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_core::{Checks, aggregate, consumer, effect, fairness, outbox, schedule};
+use cloudlysis_core::{Checks, aggregate, consumer, effect, fairness, outbox, timers};
 use cloudlysis_io_sim::network::Delays;
 use cloudlysis_io_sim::rng::Rng;
 use cloudlysis_io_sim::services::Keys;
@@ -38,7 +38,7 @@ pub enum Scenario {
     Services,
     /// Two owners of the aggregates at the same time.
     Owners,
-    /// Faults of a cluster: leader changes, slow quorums, server restarts, outdated answers, and full disks.
+    /// Faults of a cluster: leader changes, slow quorums, server restarts, outdated responses, and full disks.
     Cluster,
     /// Faults that violate the contract: lost messages, and streams that disappear and return.
     Disaster,
@@ -150,7 +150,7 @@ pub struct Plan {
     /// Their status for a key whose first request is still being processed.
     pub busy_status: u16,
     pub delays: Delays,
-    /// How long an adapter waits for an answer, in milliseconds.
+    /// How long an adapter waits for a response, in milliseconds.
     pub request_timeout_ms: u64,
     /// Limits of the consumers.
     pub consumer: consumer::Limits,
@@ -163,7 +163,7 @@ pub struct Plan {
     /// Limits of the effects.
     pub effect: effect::Limits,
     /// Limits of the timers.
-    pub schedule: schedule::Limits,
+    pub schedule: timers::Limits,
     /// How effects are dispatched.
     pub dispatch: Dispatch,
     /// Whether sagas and effects run in two processes.
@@ -223,6 +223,7 @@ impl Plan {
         // No oracle reads the histories of a second runner.
         self.duplicate = None;
         self.club.outages = (0..rng.within(0, 2)).map(|_| Outage::draw(&mut rng)).collect();
+        self.operators |= rng.one_in(3);
         self
     }
 
@@ -293,7 +294,7 @@ impl Plan {
         let faults = draw_faults(scenario, replicas, &mut rng);
         let request_timeout_ms = *rng.pick(&[500, 2_000, 5_000]);
         // An adapter always answers before the machine's timeout, except for the fault `answer_late`.
-        let answer_timeout_ms = request_timeout_ms * 4;
+        let response_timeout_ms = request_timeout_ms * 4;
         let batch = *rng.pick(&[1, 2, 7, 64]);
         let fairness = draw_fairness(&mut rng.fork("fairness"));
         let two_owners = scenario == Scenario::Owners || (scenario == Scenario::Everything && rng.one_in(4));
@@ -330,13 +331,13 @@ impl Plan {
             request_timeout_ms,
             consumer: consumer::Limits {
                 max_deliver: draw_max_deliver(seed, injected),
-                ..draw_consumer_limits(batch, answer_timeout_ms, &mut rng)
+                ..draw_consumer_limits(batch, response_timeout_ms, &mut rng)
             },
             fairness,
-            aggregate: draw_aggregate_limits(answer_timeout_ms, fairness.slice_ns, &mut rng),
-            outbox: draw_outbox_limits(answer_timeout_ms, disaster.is_some(), &mut rng),
+            aggregate: draw_aggregate_limits(response_timeout_ms, fairness.slice_ns, &mut rng),
+            outbox: draw_outbox_limits(response_timeout_ms, disaster.is_some(), &mut rng),
             effect: draw_effect_limits(&mut rng),
-            schedule: schedule::Limits {
+            schedule: timers::Limits {
                 fired_max: *rng.pick(&[1, 4, 64]),
                 clock_check_ms_max: 1_000,
                 settle_ms: 25,
@@ -381,14 +382,14 @@ fn draw_max_deliver(seed: u64, injected: InjectedFaults) -> u64 {
     if injected == InjectedFaults::NONE && Rng::new(seed).fork("max_deliver").one_in(4) { 1_000 } else { 0 }
 }
 
-fn draw_consumer_limits(batch: u64, answer_timeout_ms: u64, rng: &mut Rng) -> consumer::Limits {
+fn draw_consumer_limits(batch: u64, response_timeout_ms: u64, rng: &mut Rng) -> consumer::Limits {
     consumer::Limits {
         batch,
         in_flight_max: batch * rng.within(1, 2),
         ack_wait_ms: *rng.pick(&[1_000, 10_000]),
         pull_expires_ms: *rng.pick(&[2_000, 10_000]),
         heartbeat_ms: 500,
-        request_timeout_ms: answer_timeout_ms,
+        request_timeout_ms: response_timeout_ms,
         confirm_ms: CONFIRM_MS,
         audit_ms: AUDIT_MS,
         rebind_ms: 20,
@@ -397,14 +398,14 @@ fn draw_consumer_limits(batch: u64, answer_timeout_ms: u64, rng: &mut Rng) -> co
     }
 }
 
-fn draw_aggregate_limits(answer_timeout_ms: u64, slice_ns: u64, rng: &mut Rng) -> aggregate::Limits {
+fn draw_aggregate_limits(response_timeout_ms: u64, slice_ns: u64, rng: &mut Rng) -> aggregate::Limits {
     aggregate::Limits {
         commands_max: *rng.pick(&[4, 64]),
         commands_per_aggregate_max: *rng.pick(&[1, 2, 16]),
         attempts_max: *rng.pick(&[2, 4, 8]),
         load_messages_max: *rng.pick(&[1, 3, 64]),
         loading_ms_max: *rng.fork("loading").pick(&[20, 1_000, 10_000]),
-        answer_timeout_ms,
+        response_timeout_ms,
         audit_ms: AUDIT_MS,
         confirm_ms: CONFIRM_MS,
         backoff_ms: 20,
@@ -414,13 +415,13 @@ fn draw_aggregate_limits(answer_timeout_ms: u64, slice_ns: u64, rng: &mut Rng) -
     }
 }
 
-fn draw_outbox_limits(answer_timeout_ms: u64, has_disaster: bool, rng: &mut Rng) -> outbox::Limits {
+fn draw_outbox_limits(response_timeout_ms: u64, has_disaster: bool, rng: &mut Rng) -> outbox::Limits {
     outbox::Limits {
         in_flight_max: *rng.pick(&[1, 3, 64]),
         in_flight_tenant_max: *rng.fork("tenant places").pick(&[1, 2, 64]),
         tracked_max: *rng.pick(&[2, 8, 256]),
         tracked_tenant_max: *rng.fork("tenant window").pick(&[1, 8, 256]),
-        attempt_timeout_ms: answer_timeout_ms * 4,
+        attempt_timeout_ms: response_timeout_ms * 4,
         backoff_ms: 20,
         backoff_ms_max: 1_000,
         // After a disaster no operator releases dead letters.
@@ -437,7 +438,7 @@ fn draw_effect_limits(rng: &mut Rng) -> effect::Limits {
         in_flight_max: *rng.pick(&[1, 3, 64]),
         tracked_max: *rng.pick(&[2, 8, 256]),
         throttles_max: *rng.fork("lanes").pick(&[1, 2, 64, 64, 64, 64, 64, 64]),
-        answer_slack_ms: 500,
+        response_slack_ms: 500,
         circuit: effect::CircuitLimits {
             failures_max: *rng.fork("circuit").pick(&[1, 2, 5]),
             pause_ms: 100,

@@ -117,6 +117,7 @@ fn print_summary(out: &mut impl Write, summary: &Summary, duration: Duration) ->
         let hits = marks.count(mark);
         writeln!(out, "  {hits:>10}  {:<28} {}", mark.id(), mark.sentence())?;
     }
+    stats.meetings.print(out)?;
     writeln!(out, "{} violations", failed.len())
 }
 

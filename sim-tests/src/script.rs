@@ -20,7 +20,7 @@
 //! |---|---|
 //! | `NODE dies C1` | it crashes before its next turn |
 //! | `NODE dies C2` | its next commit is refused, and it crashes |
-//! | `NODE dies C3`, `C3-landed` | its next commit has no answer and is not stored, or is stored, and it crashes |
+//! | `NODE dies C3`, `C3-landed` | its next commit has no response and is not stored, or is stored, and it crashes |
 //! | `NODE dies C4`, `C5` | it crashes after its next turn, before or after the outputs are carried out |
 //! | `NODE dies` | it crashes between two turns (C6) |
 //! | `NODE drains 3s` | it is drained, with this deadline |

@@ -17,7 +17,7 @@ use cloudlysis_projection::projection;
 use cloudlysis_runner::saga::keys;
 use cloudlysis_runner::sweep::tables::{Removal, Search, removal};
 use cloudlysis_runner::sweep::{Finished, ROWS_MAX, Stage, Sweep, count};
-use cloudlysis_runner::{batch, recurring, schedule};
+use cloudlysis_runner::{batch, schedules, timers};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
@@ -83,9 +83,9 @@ fn fill(store: &mut MemoryStore, tenant_name: &str) {
         put(Table::Outbox, outbox::keys::outbox(&tenant_id, position), b"x");
     }
     put(Table::Deferred, fairness::keys::deferred(&tenant_id, &name, 1), b"x");
-    put(Table::Timer, schedule::keys::timer(&tenant_id, &command), &keys::position(9));
-    put(Table::TimerDue, schedule::keys::timer_due(Wall::from_ms(9), &tenant_id, &command), b"x");
-    put(Table::Recurring, recurring::keys::recurring(&name, &tenant_id), b"x");
+    put(Table::Timer, timers::keys::timer(&tenant_id, &command), &keys::position(9));
+    put(Table::TimerDue, timers::keys::timer_due(Wall::from_ms(9), &tenant_id, &command), b"x");
+    put(Table::Recurring, schedules::keys::recurring(&name, &tenant_id), b"x");
     let batch = batch::BatchKey {
         tenant: tenant_id.clone(),
         id: batch::BatchId::derive(batch::ItemKind::Saga, &command),

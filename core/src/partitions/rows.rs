@@ -7,7 +7,6 @@ use crate::placement::{Share, Tenants};
 use crate::store::STORE_ID;
 use crate::wire::stream::{ConsumerName, ConsumerRole};
 use crate::{Halt, ReadTxn, Table, WriteBatch};
-use std::ops::ControlFlow;
 
 const ROLES: [ConsumerRole; 3] =
     [ConsumerRole::SagaEvents, ConsumerRole::SagaResults, ConsumerRole::EffectCommands];
@@ -51,11 +50,7 @@ pub fn divide(parent: u32, child: &Child, txn: &dyn ReadTxn) -> Result<Option<(W
 
 /// The rows of a recovery cannot be removed by tenant.
 fn is_recovering(partition: u32, txn: &dyn ReadTxn) -> Result<bool, Halt> {
-    let mut is_recovering = false;
-    txn.scan(Table::Recovery, b"", &mut |_, _| {
-        is_recovering = true;
-        ControlFlow::Break(())
-    })?;
+    let mut is_recovering = Table::Recovery.has_any(txn, b"")?;
 
     for role in ROLES {
         let before = PreviousOwner::read(&ConsumerName::new(role, None, partition), txn)?;

@@ -22,10 +22,10 @@ pub mod invariants {
     pub use cloudlysis_manifest::program::registry::invariants::*;
     pub use cloudlysis_projection::projection::registry::invariants::*;
     pub use cloudlysis_runner::batch::registry::invariants::*;
-    pub use cloudlysis_runner::recurring::registry::invariants::*;
     pub use cloudlysis_runner::runner::registry::invariants::*;
     pub use cloudlysis_runner::saga::registry::invariants::*;
-    pub use cloudlysis_runner::schedule::registry::invariants::*;
+    pub use cloudlysis_runner::schedules::registry::invariants::*;
+    pub use cloudlysis_runner::timers::registry::invariants::*;
 
     /// The lists of all machines.
     pub const ALL: &[&[Invariant]] = &[
@@ -39,8 +39,8 @@ pub mod invariants {
         cloudlysis_runner::saga::registry::invariants::ALL,
         cloudlysis_runner::runner::registry::invariants::ALL,
         cloudlysis_delivery::effect::registry::invariants::ALL,
-        cloudlysis_runner::schedule::registry::invariants::ALL,
-        cloudlysis_runner::recurring::registry::invariants::ALL,
+        cloudlysis_runner::timers::registry::invariants::ALL,
+        cloudlysis_runner::schedules::registry::invariants::ALL,
         cloudlysis_aggregate::aggregate::registry::invariants::ALL,
         cloudlysis_projection::projection::registry::invariants::ALL,
         cloudlysis_machine::drain::registry::invariants::ALL,
@@ -66,10 +66,10 @@ pub mod marks {
     pub use cloudlysis_delivery::outbox::registry::marks::*;
     pub use cloudlysis_machine::drain::registry::marks::*;
     pub use cloudlysis_projection::projection::registry::marks::*;
-    pub use cloudlysis_runner::recurring::registry::marks::*;
     pub use cloudlysis_runner::runner::registry::marks::*;
     pub use cloudlysis_runner::saga::registry::marks::*;
-    pub use cloudlysis_runner::schedule::registry::marks::*;
+    pub use cloudlysis_runner::schedules::registry::marks::*;
+    pub use cloudlysis_runner::timers::registry::marks::*;
 
     /// The lists of all machines.
     pub const ALL: &[&[Mark]] = &[
@@ -80,8 +80,8 @@ pub mod marks {
         cloudlysis_runner::saga::registry::marks::ALL,
         cloudlysis_runner::runner::registry::marks::ALL,
         cloudlysis_delivery::effect::registry::marks::ALL,
-        cloudlysis_runner::schedule::registry::marks::ALL,
-        cloudlysis_runner::recurring::registry::marks::ALL,
+        cloudlysis_runner::timers::registry::marks::ALL,
+        cloudlysis_runner::schedules::registry::marks::ALL,
         cloudlysis_aggregate::aggregate::registry::marks::ALL,
         cloudlysis_projection::projection::registry::marks::ALL,
         cloudlysis_machine::drain::registry::marks::ALL,
@@ -107,10 +107,10 @@ pub mod faults {
     pub use cloudlysis_machine::wire::registry::faults::*;
     pub use cloudlysis_projection::projection::registry::faults::*;
     pub use cloudlysis_runner::batch::registry::faults::*;
-    pub use cloudlysis_runner::recurring::registry::faults::*;
     pub use cloudlysis_runner::runner::registry::faults::*;
     pub use cloudlysis_runner::saga::registry::faults::*;
-    pub use cloudlysis_runner::schedule::registry::faults::*;
+    pub use cloudlysis_runner::schedules::registry::faults::*;
+    pub use cloudlysis_runner::timers::registry::faults::*;
 
     /// The lists of all machines.
     pub const ALL: &[&[InjectedFault]] = &[
@@ -123,8 +123,8 @@ pub mod faults {
         cloudlysis_runner::saga::registry::faults::ALL,
         cloudlysis_runner::runner::registry::faults::ALL,
         cloudlysis_delivery::effect::registry::faults::ALL,
-        cloudlysis_runner::schedule::registry::faults::ALL,
-        cloudlysis_runner::recurring::registry::faults::ALL,
+        cloudlysis_runner::timers::registry::faults::ALL,
+        cloudlysis_runner::schedules::registry::faults::ALL,
         cloudlysis_aggregate::aggregate::registry::faults::ALL,
         cloudlysis_projection::projection::registry::faults::ALL,
         cloudlysis_machine::drain::registry::faults::ALL,

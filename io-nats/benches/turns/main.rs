@@ -8,7 +8,7 @@
 //! sagas, as a test.
 
 use cloudlysis_core::consumer::{self, Delivery, Siblings, StreamFacts};
-use cloudlysis_core::effect::{self, Answered};
+use cloudlysis_core::effect::{self, Responded};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::erasure::losses::Losses;
 use cloudlysis_core::faults::InjectedFaults;
@@ -21,7 +21,7 @@ use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::{Event, EventMessage};
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_core::{
-    Checks, Driver, Mono, Now, Outcome, Store, Table, Token, Txn, Wall, fairness, outbox, schedule,
+    Checks, Driver, Mono, Now, Outcome, Store, Table, Token, Txn, Wall, fairness, outbox, timers,
 };
 use cloudlysis_io_nats::store::{HeedStore, MapSize};
 use std::collections::BTreeMap;
@@ -103,10 +103,10 @@ impl World {
             wall: Wall::from_ms(STARTED_AT_MS + self.at_ms),
         };
         let released = self.driver.turn(&mut self.store, now, inputs).expect("a turn");
-        released.into_outputs().into_iter().filter_map(|output| self.answer(output)).collect()
+        released.into_outputs().into_iter().filter_map(|output| self.respond(output)).collect()
     }
 
-    fn answer(&mut self, output: Output) -> Option<Input> {
+    fn respond(&mut self, output: Output) -> Option<Input> {
         match output {
             Output::Consumer { source, output: consumer::Output::Inspect { token, .. } } => {
                 let facts = StreamFacts {
@@ -134,7 +134,7 @@ impl World {
                 let EffectRequest::Builtin(BuiltinRequest { status, body, .. }) = request else {
                     unreachable!("effects of ours are built in")
                 };
-                let outcome = Outcome::Done(Answered::new(status, body));
+                let outcome = Outcome::Done(Responded::new(status, body));
                 Some(Input::Effect(effect::Input::Returned { token, outcome, why: None }))
             }
             Output::Finished(_) => {
@@ -147,8 +147,8 @@ impl World {
             | Output::StartIgnored(_)
             | Output::OutOfOrder(_)
             | Output::KeyBlocked(_)
-            | Output::Answered(_)
-            | Output::JobAnswered(_)
+            | Output::Responded(_)
+            | Output::JobResponded(_)
             | Output::JobsQueued(_)
             | Output::ReadEvents(_)
             | Output::Drained(_) => None,
@@ -242,10 +242,10 @@ fn config(app: &App) -> Config {
             in_flight_max: 512,
             tracked_max: 4_096,
             throttles_max: 8_192,
-            answer_slack_ms: 5_000,
+            response_slack_ms: 5_000,
             circuit: effect::CircuitLimits { failures_max: 5, pause_ms: 1_000, pause_ms_max: 30_000 },
         },
-        schedule_limits: schedule::Limits { fired_max: 256, clock_check_ms_max: 1_000, settle_ms: 25 },
+        schedule_limits: timers::Limits { fired_max: 256, clock_check_ms_max: 1_000, settle_ms: 25 },
         retention_ms: 3_600_000,
         dead_letters_max: 1_000,
         gas_max: cloudlysis_core::program::GAS_MAX_DEFAULT,

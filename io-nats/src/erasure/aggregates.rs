@@ -66,8 +66,8 @@ fn is_behind(consumer: &ConsumerInfo, seq: u64) -> bool {
 impl ErasedAggregate {
     /// `None` if the last event on this subject is another one.
     async fn find(broker: &JetStreamClient, subject: String) -> Result<Option<Self>, ErasureError> {
-        let answer = broker.message(broker.stream(EVENTS), MessageSelector::LastOn(&subject)).await;
-        let last = result_of("to read a message", answer)?;
+        let response = broker.message(broker.stream(EVENTS), MessageSelector::LastOn(&subject)).await;
+        let last = result_of("to read a message", response)?;
         let erasure = last.filter(|last| EventMessage::decode_erasure(&subject, &last.payload).is_some());
         Ok(erasure.map(|erasure| Self { subject, seq: erasure.seq }))
     }
@@ -101,8 +101,8 @@ impl ErasedAggregate {
 /// # Errors
 /// If the broker refuses the request or does not answer.
 pub async fn is_replica_away(broker: &JetStreamClient) -> Result<bool, ErasureError> {
-    let answer = broker.api::<Value>(&format!("STREAM.INFO.{}", broker.stream(EVENTS)), &Value::Null).await;
-    Ok(has_absent_follower(&result_of("to describe the event stream", answer)?))
+    let response = broker.api::<Value>(&format!("STREAM.INFO.{}", broker.stream(EVENTS)), &Value::Null).await;
+    Ok(has_absent_follower(&result_of("to describe the event stream", response)?))
 }
 
 /// Whether each replica responds after the start of this call. A server that has just died still counts as present for a while.
@@ -113,7 +113,7 @@ async fn are_replicas_alive(broker: &JetStreamClient) -> Result<bool, ErasureErr
     Ok(!is_replica_away(broker).await?)
 }
 
-/// Reads an answer to `STREAM.INFO`. A follower that only lags applies each deletion by itself.
+/// Reads a response to `STREAM.INFO`. A follower that only lags applies each deletion by itself.
 fn has_absent_follower(info: &Value) -> bool {
     let followers = info["cluster"]["replicas"].as_array().map(Vec::as_slice).unwrap_or_default();
     let is_present = |follower: &&Value| {

@@ -1,7 +1,7 @@
 //! The messages of a tenant in streams: counting them, purging them, and finding consumers and copies of these streams.
 
 use super::{ErasureError, Report, extent, refused, result_of};
-use crate::client::{ApiAnswer, JetStreamClient, MessageSelector};
+use crate::client::{ApiResponse, JetStreamClient, MessageSelector};
 use cloudlysis_core::erasure::losses::Extent;
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::wire::jetstream::{ConsumerInfo, StreamInfo, err_code};
@@ -59,12 +59,12 @@ pub async fn messages_of(
         total.messages += info.state.subjects.values().sum::<u64>();
     }
 
-    let mut count = count.ok_or(ErasureError::NoAnswer)?;
+    let mut count = count.ok_or(ErasureError::NoResponse)?;
 
     // If the tenant's last message is beyond that extent, it arrived during the count.
     if count.messages > 0 {
-        let answer = broker.message(broker.stream(stream), MessageSelector::LastOn(&filter)).await;
-        let last = result_of("to read a message", answer)?;
+        let response = broker.message(broker.stream(stream), MessageSelector::LastOn(&filter)).await;
+        let last = result_of("to read a message", response)?;
         count.is_exact = last.is_some_and(|last| last.seq <= count.extent.last_seq);
     }
     Ok(count)
@@ -115,10 +115,10 @@ pub async fn forget_consumers(
                 .api::<Value>(&broker.names().consumer_endpoint("DELETE", stream, &name), &Value::Null)
                 .await
             {
-                ApiAnswer::Ok(_) => {}
-                ApiAnswer::Error(error) if error.err_code == err_code::CONSUMER_NOT_FOUND => {}
-                ApiAnswer::Error(error) => return Err(refused("to delete a consumer", error)),
-                ApiAnswer::NoAnswer => return Err(ErasureError::NoAnswer),
+                ApiResponse::Ok(_) => {}
+                ApiResponse::Error(error) if error.err_code == err_code::CONSUMER_NOT_FOUND => {}
+                ApiResponse::Error(error) => return Err(refused("to delete a consumer", error)),
+                ApiResponse::NoResponse => return Err(ErasureError::NoResponse),
             }
         }
     }
@@ -158,7 +158,7 @@ pub async fn consumers(
     Ok(consumers)
 }
 
-/// The items of all pages of a list. `field` is the field of an answer that contains them. A missing stream has none.
+/// The items of all pages of a list. `field` is the field of a response that contains them. A missing stream has none.
 async fn list<T: DeserializeOwned>(
     broker: &JetStreamClient,
     endpoint: &str,
@@ -167,10 +167,10 @@ async fn list<T: DeserializeOwned>(
     let mut all = Vec::new();
     loop {
         let mut page = match broker.api::<Value>(endpoint, &json!({ "offset": all.len() })).await {
-            ApiAnswer::Ok(page) => page,
-            ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => return Ok(all),
-            ApiAnswer::Error(error) => return Err(refused("to list streams or consumers", error)),
-            ApiAnswer::NoAnswer => return Err(ErasureError::NoAnswer),
+            ApiResponse::Ok(page) => page,
+            ApiResponse::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => return Ok(all),
+            ApiResponse::Error(error) => return Err(refused("to list streams or consumers", error)),
+            ApiResponse::NoResponse => return Err(ErasureError::NoResponse),
         };
 
         let total = page["total"].as_u64().unwrap_or_default();
@@ -206,9 +206,9 @@ pub(super) async fn stream_info(
     body: &Value,
 ) -> Result<StreamInfo, ErasureError> {
     match broker.api::<StreamInfo>(&format!("STREAM.INFO.{stream}"), body).await {
-        ApiAnswer::Ok(info) => Ok(info),
-        ApiAnswer::Error(error) => Err(refused(&format!("to describe stream {stream}"), error)),
-        ApiAnswer::NoAnswer => Err(ErasureError::NoAnswer),
+        ApiResponse::Ok(info) => Ok(info),
+        ApiResponse::Error(error) => Err(refused(&format!("to describe stream {stream}"), error)),
+        ApiResponse::NoResponse => Err(ErasureError::NoResponse),
     }
 }
 
@@ -231,14 +231,14 @@ pub(super) async fn overwrite(
 
         next = message.seq + 1;
         let which = json!({ "seq": message.seq });
-        let answer = broker.api::<Value>(&format!("STREAM.MSG.DELETE.{stream}"), &which).await;
-        let Err(error) = result_of("to delete a message", answer) else {
+        let response = broker.api::<Value>(&format!("STREAM.MSG.DELETE.{stream}"), &which).await;
+        let Err(error) = result_of("to delete a message", response) else {
             deleted += 1;
             continue;
         };
 
         // Another process may have deleted it.
-        if !matches!(broker.message(stream, MessageSelector::At(message.seq)).await, ApiAnswer::Ok(None)) {
+        if !matches!(broker.message(stream, MessageSelector::At(message.seq)).await, ApiResponse::Ok(None)) {
             return Err(error);
         }
     }
@@ -265,9 +265,9 @@ pub(crate) async fn purge(
         None => json!({ "filter": filter }),
     };
     match broker.api::<Purged>(&format!("STREAM.PURGE.{stream}"), &body).await {
-        ApiAnswer::Ok(Purged { purged }) => Ok(purged),
-        ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => Ok(0),
-        ApiAnswer::Error(error) => Err(refused(&format!("to purge stream {stream}"), error)),
-        ApiAnswer::NoAnswer => Err(ErasureError::NoAnswer),
+        ApiResponse::Ok(Purged { purged }) => Ok(purged),
+        ApiResponse::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => Ok(0),
+        ApiResponse::Error(error) => Err(refused(&format!("to purge stream {stream}"), error)),
+        ApiResponse::NoResponse => Err(ErasureError::NoResponse),
     }
 }

@@ -3,7 +3,7 @@
 mod connections;
 
 use super::*;
-use crate::answer::BODY_BYTES_MAX;
+use crate::response::BODY_BYTES_MAX;
 use serde_json::json;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -57,7 +57,7 @@ fn read_request(stream: &mut BufReader<TcpStream>) -> Option<String> {
 }
 
 /// Starts a server that answers one request with these bytes and closes the connection.
-fn answering_once(bytes: impl Into<Vec<u8>>) -> String {
+fn responding_once(bytes: impl Into<Vec<u8>>) -> String {
     let bytes = bytes.into();
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
@@ -76,58 +76,61 @@ async fn called(address: &str, request: &HttpRequest, timeout_ms: u64) -> CallRe
     provider(address).execute(request, Delivery::AtLeastOnce, attempt(timeout)).await
 }
 
-async fn call(address: &str) -> Outcome<Answered, NotSent> {
+async fn call(address: &str) -> Outcome<Responded, NotSent> {
     called(address, &request(&format!("http://{address}/x")), 5_000).await.outcome
 }
 
 #[tokio::test]
 async fn the_status_and_body_of_a_response_are_returned() {
     let address =
-        answering_once("HTTP/1.1 402 Payment Required\r\ncontent-length: 13\r\n\r\n{\"no\":\"card\"}");
+        responding_once("HTTP/1.1 402 Payment Required\r\ncontent-length: 13\r\n\r\n{\"no\":\"card\"}");
     let outcome = call(&address).await;
-    assert_eq!(outcome, Outcome::Done(Answered::new(402, json!({ "no": "card" }))));
+    assert_eq!(outcome, Outcome::Done(Responded::new(402, json!({ "no": "card" }))));
 }
 
 #[tokio::test]
 async fn answers_without_a_body_are_null() {
     for head in ["204 No Content\r\n\r\n", "200 OK\r\ncontent-length: 0\r\n\r\n"] {
-        let outcome = call(&answering_once(format!("HTTP/1.1 {head}"))).await;
-        assert!(matches!(&outcome, Outcome::Done(Answered { body: Value::Null, .. })), "{head}: {outcome:?}");
+        let outcome = call(&responding_once(format!("HTTP/1.1 {head}"))).await;
+        assert!(
+            matches!(&outcome, Outcome::Done(Responded { body: Value::Null, .. })),
+            "{head}: {outcome:?}"
+        );
     }
 }
 
 #[tokio::test]
 async fn a_compressed_answer_is_decoded_although_compression_was_not_requested() {
-    let mut answer =
+    let mut response =
         format!("HTTP/1.1 200 OK\r\ncontent-encoding: gzip\r\ncontent-length: {}\r\n\r\n", GZIPPED.len())
             .into_bytes();
-    answer.extend(GZIPPED);
+    response.extend(GZIPPED);
     assert_eq!(
-        call(&answering_once(answer)).await,
-        Outcome::Done(Answered::new(200, json!({ "id": "p-1" })))
+        call(&responding_once(response)).await,
+        Outcome::Done(Responded::new(200, json!({ "id": "p-1" })))
     );
 }
 
 #[tokio::test]
 async fn a_body_that_is_too_long_is_dropped_and_the_status_is_returned() {
-    let answering_with = |bytes: usize| {
+    let responding_with = |bytes: usize| {
         let body = format!("\"{}\"", "x".repeat(bytes - 2));
-        answering_once(format!("HTTP/1.1 201 Created\r\ncontent-length: {bytes}\r\n\r\n{body}"))
+        responding_once(format!("HTTP/1.1 201 Created\r\ncontent-length: {bytes}\r\n\r\n{body}"))
     };
-    let Outcome::Done(longest) = call(&answering_with(BODY_BYTES_MAX)).await else { panic!("no response") };
+    let Outcome::Done(longest) = call(&responding_with(BODY_BYTES_MAX)).await else { panic!("no response") };
     assert_eq!(longest.body.as_str().map(str::len), Some(BODY_BYTES_MAX - 2));
-    for bytes in [BODY_BYTES_MAX + 1, ANSWER_BYTES_MAX, ANSWER_BYTES_MAX + 1, 3 * ANSWER_BYTES_MAX] {
-        let outcome = call(&answering_with(bytes)).await;
-        assert_eq!(outcome, Outcome::Done(Answered::new(201, Value::Null)), "{bytes}");
+    for bytes in [BODY_BYTES_MAX + 1, RESPONSE_BYTES_MAX, RESPONSE_BYTES_MAX + 1, 3 * RESPONSE_BYTES_MAX] {
+        let outcome = call(&responding_with(bytes)).await;
+        assert_eq!(outcome, Outcome::Done(Responded::new(201, Value::Null)), "{bytes}");
     }
 }
 
 #[tokio::test]
 async fn retry_after_is_read_as_seconds_or_as_a_date() {
     let address =
-        answering_once("HTTP/1.1 503 Service Unavailable\r\nretry-after: 7\r\ncontent-length: 0\r\n\r\n");
-    let Outcome::Done(answered) = call(&address).await else { panic!("no response") };
-    assert_eq!((answered.status, answered.retry_after_ms), (503, Some(7_000)));
+        responding_once("HTTP/1.1 503 Service Unavailable\r\nretry-after: 7\r\ncontent-length: 0\r\n\r\n");
+    let Outcome::Done(responded) = call(&address).await else { panic!("no response") };
+    assert_eq!((responded.status, responded.retry_after_ms), (503, Some(7_000)));
     let now = UNIX_EPOCH + Duration::from_secs(784_111_777);
     for (value, wait_ms) in [
         ("120", Some(120_000)),
@@ -145,12 +148,12 @@ async fn retry_after_is_read_as_seconds_or_as_a_date() {
 #[tokio::test]
 async fn redirects_are_not_followed() {
     let address =
-        answering_once("HTTP/1.1 302 Found\r\nlocation: http://127.0.0.1:1/\r\ncontent-length: 0\r\n\r\n");
-    assert!(matches!(call(&address).await, Outcome::Done(Answered { status: 302, .. })));
+        responding_once("HTTP/1.1 302 Found\r\nlocation: http://127.0.0.1:1/\r\ncontent-length: 0\r\n\r\n");
+    assert!(matches!(call(&address).await, Outcome::Done(Responded { status: 302, .. })));
 }
 
 /// Starts a server that keeps connections open. It reports each request with the number of its connection.
-fn keeping_connections_open(stop_answering: bool) -> (String, mpsc::Receiver<(usize, String)>) {
+fn keeping_connections_open(stop_responding: bool) -> (String, mpsc::Receiver<(usize, String)>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
     let (report, requests) = mpsc::channel();
@@ -159,7 +162,7 @@ fn keeping_connections_open(stop_answering: bool) -> (String, mpsc::Receiver<(us
             let (mut stream, report) = (BufReader::new(stream.expect("a caller")), report.clone());
             std::thread::spawn(move || {
                 while let Some(head) = read_request(&mut stream) {
-                    if report.send((number, head)).is_err() || stop_answering {
+                    if report.send((number, head)).is_err() || stop_responding {
                         continue;
                     }
                     drop(stream.get_mut().write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}"));
@@ -202,10 +205,10 @@ async fn a_post_without_a_body_has_content_length_zero() {
 async fn an_error_after_the_request_was_sent_is_unknown_and_has_a_reason() {
     let half = "HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf";
     for (bytes, expected) in [("", "connection closed"), (half, "end of file")] {
-        let address = answering_once(bytes);
+        let address = responding_once(bytes);
         let called = called(&address, &request(&format!("http://{address}/x")), 5_000).await;
         assert_eq!(called.outcome, Outcome::Unknown);
-        let reason = called.no_answer.expect("a reason");
+        let reason = called.no_response.expect("a reason");
         assert!(reason.contains(expected) && !reason.contains(&address), "{reason}");
     }
     let (address, _requests) = keeping_connections_open(true);

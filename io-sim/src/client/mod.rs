@@ -11,7 +11,7 @@
 //!                  n<node>.<connection>.g<consumer>.<generation>.<pull>        deliveries and statuses
 //! ```
 
-mod answer;
+mod response;
 
 use bytes::Bytes;
 use cloudlysis_core::aggregate::{Tail, TailReader};
@@ -20,8 +20,8 @@ use cloudlysis_core::consumer::{
     Delivery, Input as ConsumerInput, NoStream, Output as ConsumerOutput, PositionRefused, StreamFacts,
 };
 use cloudlysis_core::outbox::{Found, SubjectEnd};
-use cloudlysis_core::wire::answer::{PublishAnswer, PublishRefused, Published, publish_outcome};
 use cloudlysis_core::wire::headers::Headers;
+use cloudlysis_core::wire::response::{PublishRefused, PublishResponse, Published, publish_outcome};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::{InjectedFaults, Outcome, Token};
 use cloudlysis_nats_core::jetstream::{
@@ -85,7 +85,7 @@ impl Outgoing {
     }
 }
 
-/// What an answer leads to.
+/// What a response leads to.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Next {
     /// The next request of the same sequence, in a new conversation.
@@ -291,7 +291,7 @@ impl SimClient {
                 ))
             }
             ConsumerOutput::Remove { stream, consumer } => {
-                // Nobody waits for the answer: no conversation has this reply subject.
+                // Nobody waits for the response: no conversation has this reply subject.
                 let reply = self.next_reply_subject();
                 let request = Request::ConsumerDelete {
                     stream: stream.name().to_owned(),
@@ -343,7 +343,7 @@ impl SimClient {
     fn unknown_outcome(&self, conversation: Conversation) -> Fact {
         match conversation {
             Conversation::Publish { publisher, token } => {
-                Fact::Published(publisher, token, publish_outcome(PublishAnswer::TimedOut, self.faults))
+                Fact::Published(publisher, token, publish_outcome(PublishResponse::TimedOut, self.faults))
             }
             Conversation::Inspect { index, token, .. } => inspected(index, token, Outcome::Unknown),
             Conversation::Create { index, token, .. } => created(index, token, Outcome::Unknown),

@@ -9,7 +9,7 @@ use cloudlysis_core::consumer::requests::Inspect;
 use cloudlysis_core::drain::Report;
 use cloudlysis_core::projection::redrive::OperatorReply;
 use cloudlysis_core::projection::{self, Projection};
-use cloudlysis_core::runner::operate::Answered;
+use cloudlysis_core::runner::operate::Responded;
 use cloudlysis_core::runner::{self, Runner, Source};
 use cloudlysis_core::wire::envelope::Command;
 use cloudlysis_core::wire::id::Name;
@@ -24,18 +24,18 @@ pub enum Action {
     Send(Outgoing),
     /// Send a command of the runner to an aggregate node.
     Submit { token: Token, command: Box<Command> },
-    /// Send the answer of an aggregate node to the sender of the command.
+    /// Send the response of an aggregate node to the sender of the command.
     Reply { request: RequestId, reply: Reply },
     /// Call a service.
     Call(Box<effect::Output>),
-    /// Give an operator the answer of the runner.
-    RunnerAnswered(Box<Answered>),
-    /// Give a worker the answer of the runner.
-    JobAnswered(Box<runner::JobAnswered>),
+    /// Give an operator the response of the runner.
+    RunnerResponded(Box<Responded>),
+    /// Give a worker the response of the runner.
+    JobResponded(Box<runner::JobResponded>),
     /// Wake the workers that wait.
     JobsQueued(effect::job::JobsQueued),
-    /// Give an operator the answer of the projection node about its dead letters.
-    ProjectionAnswered(Box<OperatorReply>),
+    /// Give an operator the response of the projection node about its dead letters.
+    ProjectionResponded(Box<OperatorReply>),
     /// The node has drained, so its process may end.
     Drained(Report),
 }
@@ -109,10 +109,10 @@ impl NodeMachine for Projection {
             projection::Output::Consumer { view, output } => {
                 client.consumer(views.index(&view), output).map(Action::Send)
             }
-            projection::Output::Answered(answer) => Some(Action::ProjectionAnswered(answer)),
+            projection::Output::Responded(response) => Some(Action::ProjectionResponded(response)),
             projection::Output::Drained(report) => Some(Action::Drained(report)),
             // For logs, and for callers that no simulator has.
-            projection::Output::ViewAnswered(_)
+            projection::Output::ViewResponded(_)
             | projection::Output::RowChanged(_)
             | projection::Output::Progressed { .. }
             | projection::Output::KeyBlocked(_) => None,
@@ -135,7 +135,7 @@ impl NodeMachine for Runner {
                 Some(runner::Input::Delivered { source: source(index)?, delivery })
             }
             Fact::Published(Publisher::Outbox, token, outcome) => {
-                Some(runner::Input::Outbox(outbox::Input::PublishAnswered { token, outcome }))
+                Some(runner::Input::Outbox(outbox::Input::PublishResponded { token, outcome }))
             }
             Fact::MessageRead(token, outcome) => {
                 Some(runner::Input::Outbox(outbox::Input::MessageRead { token, outcome }))
@@ -151,7 +151,7 @@ impl NodeMachine for Runner {
             }
             runner::Output::Outbox(output) => Some(route_outbox(output, client)),
             runner::Output::Effect(call) => Some(Action::Call(Box::new(call))),
-            runner::Output::Answered(answer) => Some(Action::RunnerAnswered(answer)),
+            runner::Output::Responded(response) => Some(Action::RunnerResponded(response)),
             runner::Output::Drained(report) => Some(Action::Drained(report)),
             // For statistics and logs.
             runner::Output::EntryEnded(_)
@@ -161,7 +161,7 @@ impl NodeMachine for Runner {
             | runner::Output::KeyBlocked(_) => None,
             // Only a batch requests them, and no simulated operator starts one.
             runner::Output::ReadEvents(_) => None,
-            runner::Output::JobAnswered(answer) => Some(Action::JobAnswered(answer)),
+            runner::Output::JobResponded(response) => Some(Action::JobResponded(response)),
             runner::Output::JobsQueued(queued) => Some(Action::JobsQueued(queued)),
         }
     }

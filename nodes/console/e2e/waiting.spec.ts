@@ -101,13 +101,15 @@ test("a call waits for credentials and for its circuit breaker", async ({ page, 
 
 test("an overdue timer names the dead letter that it waits for", async ({ page, system }) => {
   const programs = `
-  plan.started: { timers: [{ name: deadline, after: 1s }] }
+  plan.started: {}
+  plan.shared: { timers: [{ name: deadline, after: 1s }] }
   plan.noted: {}
   deadline.fired: { complete: true }`;
-  writeSaga(system, "timed", programs, ", plan.noted: event.payload.missing");
+  writeSaga(system, "timed", programs, ", plan.shared: event.aggregate_id, plan.noted: event.payload.missing");
   await system.dev();
-  await system.command("acme", "plan.note", "p-2", {});
   await system.command("acme", "plan.start", "p-1", {});
+  await system.command("acme", "plan.note", "p-2", {});
+  await system.command("acme", "plan.share", "p-1", { among: 1 });
 
   const why = await open(page, system, "timed");
   await expect(why).toContainText("and has not fired");

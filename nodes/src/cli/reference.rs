@@ -144,7 +144,7 @@ const JSON: [(&str, &str); 76] = [
     ),
     (
         "saga why",
-        "`status`, `paused`, `intervention`, `quarantined`, `waits_for`, `causes`, `still_open`, `run`, `waiting_starts`, `ignored_starts`",
+        "`status`, `paused`, `intervention`, `quarantined`, `waits_for`, `causes`, `still_open`, `run`, `waiting_starts`, `inbox`, `ignored_starts`",
     ),
     (
         "schedule ls",

@@ -3,8 +3,8 @@
 mod claim;
 mod erase;
 
-use super::answer::Answer;
 use super::request::call;
+use super::response::NodeResponse;
 use super::{VerbError, print};
 use crate::cli::{Aggregate, ReasonArgument};
 use cloudlysis_backends::admin::messages::aggregates::{GapAccepted, ReasonBody, ShowQuery, ShownAggregate};
@@ -15,7 +15,7 @@ pub(super) async fn run(command: Aggregate) -> Result<(), VerbError> {
     match command {
         Aggregate::Show { node, kind, id, at } => {
             EntityId::parse(&id).map_err(|error| VerbError::Argument(format!("ID: {error}")))?;
-            let shown: Answer<ShownAggregate> =
+            let shown: NodeResponse<ShownAggregate> =
                 call(&node, Operation::AggregateShow, &[&kind, &id], &ShowQuery { at }).await?;
             print(&if node.json { shown.to_string() } else { format!("{shown:#}") });
             if let Some(problem) = shown.read()?.problem {
@@ -26,7 +26,7 @@ pub(super) async fn run(command: Aggregate) -> Result<(), VerbError> {
         Aggregate::Erase(arguments) => erase::run(&arguments).await?,
         Aggregate::AcceptGap { node, kind, id, because: ReasonArgument { reason } } => {
             let body = ReasonBody { reason };
-            let accepted: Answer<GapAccepted> =
+            let accepted: NodeResponse<GapAccepted> =
                 call(&node, Operation::AggregateAcceptGap, &[&kind, &id], &body).await?;
             accepted.print(&node, |GapAccepted { changed }| {
                 if changed {

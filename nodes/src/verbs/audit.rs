@@ -1,8 +1,8 @@
 //! `cloudlysis audit`: reports which effects were carried out, and which saga instances are affected by lost events.
 
-use super::answer::Answer;
 use super::output::{cell, tenant};
 use super::request::{call, for_each};
+use super::response::NodeResponse;
 use super::{VerbError, print};
 use crate::cli::{Audit, NodeArguments};
 use cloudlysis_backends::admin::messages::effects::{AuditPage, AuditQuery, UnknownCommands};
@@ -25,7 +25,7 @@ pub(super) async fn run(command: Audit) -> Result<(), VerbError> {
 /// `audit lost`: lists the affected instances. Prints each page immediately, because their number is not limited.
 async fn lost(node: &NodeArguments, from_seq: u64) -> Result<(), VerbError> {
     let query = |after| LostQuery { from_seq, after, limit: None };
-    for_each::<InstancesPage<Answer<AffectedInstance>>, _>(
+    for_each::<InstancesPage<NodeResponse<AffectedInstance>>, _>(
         node,
         Operation::AuditLost,
         &[],
@@ -86,7 +86,7 @@ async fn effects(node: &NodeArguments) -> Result<(), VerbError> {
     let mut doubtful = Vec::new();
     let mut after = String::new();
     loop {
-        let page: Answer<AuditPage<Answer<Doubtful>>> =
+        let page: NodeResponse<AuditPage<NodeResponse<Doubtful>>> =
             call(node, Operation::AuditEffects, &[], &AuditQuery { after }).await?;
         let page = page.read()?;
         for (effect, page_counts) in page.counts {
@@ -98,7 +98,7 @@ async fn effects(node: &NodeArguments) -> Result<(), VerbError> {
             None => break,
         }
     }
-    let unknown: Answer<UnknownCommands> = call(node, Operation::AuditUnknownEffects, &[], &()).await?;
+    let unknown: NodeResponse<UnknownCommands> = call(node, Operation::AuditUnknownEffects, &[], &()).await?;
 
     if node.json {
         print(&json!({ "counts": counts, "doubtful": doubtful, "stream": unknown }).to_string());

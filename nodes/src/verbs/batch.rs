@@ -4,11 +4,11 @@
 
 mod report;
 
-use super::answer::Answer;
 use super::output::tenant;
 use super::request::{
     self, Kind, PAGE, RequestError, call, call_with, check_exists, for_each, with_idempotency_key,
 };
+use super::response::NodeResponse;
 use super::{VerbError, exit, progress};
 use crate::cli::{self, BatchOptions, EffectBatch, InstanceBatch, NamedBatch, NodeArguments, UnsettledStage};
 use cloudlysis_backends::admin::messages::PageRequest;
@@ -265,10 +265,10 @@ async fn start<F: Serialize, I: Serialize>(
 
     let mut started = Vec::new();
     for node in nodes {
-        let answer =
+        let response =
             call_with(&node, operation, &[], &body, |request| with_idempotency_key(request, Some(&key)))
                 .await;
-        let answer: Answer<Batch> = match answer {
+        let response: NodeResponse<Batch> = match response {
             // The items of this tenant have stopped matching since they were listed.
             Err(RequestError::Refused { code, .. }) if all_tenants && code == "nothing_selected" => continue,
             Err(error) if error.exit_code() == exit::UNAVAILABLE || !started.is_empty() => {
@@ -278,12 +278,12 @@ async fn start<F: Serialize, I: Serialize>(
                 ));
                 return Err(error.into());
             }
-            answer => answer?,
+            response => response?,
         };
 
-        let batch = answer.read()?;
+        let batch = response.read()?;
         if detach {
-            answer.print(&node, |batch| report::line(&batch))?;
+            response.print(&node, |batch| report::line(&batch))?;
         } else if !node.json {
             progress(&report::line(&batch));
         }
@@ -302,10 +302,10 @@ async fn finish(batches: &[(NodeArguments, BatchId)]) -> Result<(), VerbError> {
     let mut refused = 0;
     let mut left = 0;
     for (node, id) in batches {
-        let answer = wait_for_end(node, id).await?;
-        report::summary(node, &answer).await?;
+        let response = wait_for_end(node, id).await?;
+        report::summary(node, &response).await?;
 
-        let batch = answer.read()?;
+        let batch = response.read()?;
         refused += batch.counts.refused;
         if batch.state == BatchState::Stopped {
             left += batch.items - batch.counts.total();
@@ -314,19 +314,19 @@ async fn finish(batches: &[(NodeArguments, BatchId)]) -> Result<(), VerbError> {
     if refused + left == 0 { Ok(()) } else { Err(VerbError::BatchIncomplete { refused, left }) }
 }
 
-async fn wait_for_end(node: &NodeArguments, id: &BatchId) -> Result<Answer<Batch>, RequestError> {
+async fn wait_for_end(node: &NodeArguments, id: &BatchId) -> Result<NodeResponse<Batch>, RequestError> {
     let mut polls: u32 = 0;
     loop {
-        let answer = show(node, id).await.inspect_err(|error| {
+        let response = show(node, id).await.inspect_err(|error| {
             if error.exit_code() == exit::UNAVAILABLE {
                 let tenant =
                     node.tenant.as_ref().map(|tenant| format!(" --tenant={tenant}")).unwrap_or_default();
                 progress(&format!("the batch goes on; to wait again, run `batch show {id} --wait{tenant}`"));
             }
         })?;
-        let batch = answer.read()?;
+        let batch = response.read()?;
         if batch.state.has_ended() {
-            return Ok(answer);
+            return Ok(response);
         }
 
         polls += 1;
@@ -337,6 +337,6 @@ async fn wait_for_end(node: &NodeArguments, id: &BatchId) -> Result<Answer<Batch
     }
 }
 
-async fn show(node: &NodeArguments, id: &BatchId) -> Result<Answer<Batch>, RequestError> {
+async fn show(node: &NodeArguments, id: &BatchId) -> Result<NodeResponse<Batch>, RequestError> {
     call(node, routes(id.kind()).show, &[id.as_str()], &()).await
 }

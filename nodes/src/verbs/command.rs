@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! new id ─► POST /v1/commands/TYPE/ID ─► accepted, or refused
-//!                     ▲        └─ no answer, or "try again"
+//!                     ▲        └─ no response, or "try again"
 //!                     └───────────┘ with the same id, for at most REPEAT_WITHIN
 //! ```
 
@@ -19,10 +19,10 @@ use std::time::{Duration, Instant};
 
 /// A command is not sent again after this time.
 const REPEAT_WITHIN: Duration = Duration::from_secs(60);
-/// The pause before a command is sent again, if the answer does not say how long to wait.
+/// The pause before a command is sent again, if the response does not say how long to wait.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The timeout of one attempt: longer than the default deadline of a gateway, so that its answer arrives.
-const ANSWER_WITHIN: Duration = Duration::from_secs(35);
+/// The timeout of one attempt: longer than the default deadline of a gateway, so that its response arrives.
+const RESPOND_WITHIN: Duration = Duration::from_secs(35);
 /// How long `--wait` waits: as long as a gateway allows.
 const WAIT: Duration = Duration::from_secs(30);
 
@@ -36,43 +36,43 @@ pub(super) async fn run(arguments: CommandArguments) -> Result<(), VerbError> {
     let command_id = command_id.unwrap_or_else(|| uuid::Uuid::now_v7().to_string());
     let body = json!({ "command": name, "payload": payload, "command_id": command_id }).to_string();
 
-    let (answer, attempts) =
+    let (response, attempts) =
         submit(&node, &["v1", "commands", &aggregate, &id], &body, if_version, wait.as_deref())
             .await
             .map_err(|error| error.with_id(&command_id))?;
 
     if node.json {
-        print(&answer.body.to_string());
+        print(&response.body.to_string());
     }
-    if !answer.status.is_success() {
-        return Err(refusal(&answer, &command_id));
+    if !response.status.is_success() {
+        return Err(refusal(&response, &command_id));
     }
     if !node.json {
         // If the command was sent several times, the earlier one is probably from this process.
-        let is_known = answer.body["duplicate"] == true && attempts == 1;
+        let is_known = response.body["duplicate"] == true && attempts == 1;
         let note = if is_known { " (unchanged: this command was accepted before)" } else { "" };
-        print(&format!("accepted at version {}{note}", answer.body["version"]));
-        if let Some(reply) = answer.body.get("reply") {
+        print(&format!("accepted at version {}{note}", response.body["version"]));
+        if let Some(reply) = response.body.get("reply") {
             print(&format!("reply: {reply}"));
         }
     }
-    wait.map_or(Ok(()), |saga| report_saga(&node, &saga, &answer, command_id))
+    wait.map_or(Ok(()), |saga| report_saga(&node, &saga, &response, command_id))
 }
 
 /// Prints the result of the saga for which the command has waited. It is an error if the instance has not completed.
 fn report_saga(
     node: &NodeArguments,
     saga: &str,
-    answer: &Response,
+    response: &Response,
     command_id: String,
 ) -> Result<(), VerbError> {
-    let awaited = &answer.body["saga"];
+    let awaited = &response.body["saga"];
     if !node.json && !awaited["result"].is_null() {
         print(&format!("result: {}", awaited["result"]));
     }
 
     let status = awaited["status"].as_str().unwrap_or("unknown");
-    if answer.status == StatusCode::ACCEPTED {
+    if response.status == StatusCode::ACCEPTED {
         Err(VerbError::StillRunning { saga: saga.to_owned(), command_id })
     } else if status == "completed" {
         Ok(())
@@ -104,7 +104,7 @@ fn read_payload(name: &str) -> Result<String, VerbError> {
     Ok(text)
 }
 
-/// Sends the command until its outcome is known, and returns the answer and the number of attempts. All attempts have the
+/// Sends the command until its outcome is known, and returns the response and the number of attempts. All attempts have the
 /// same id, so the command is carried out at most once.
 async fn submit(
     node: &NodeArguments,
@@ -120,8 +120,8 @@ async fn submit(
             let request = match wait {
                 Some(saga) => request
                     .query(&json!({ "wait": saga, "wait_ms": WAIT.as_millis() }))
-                    .timeout(ANSWER_WITHIN + WAIT),
-                None => request.timeout(ANSWER_WITHIN),
+                    .timeout(RESPOND_WITHIN + WAIT),
+                None => request.timeout(RESPOND_WITHIN),
             };
             let request = request.body(body.to_owned());
             match if_version {
@@ -135,12 +135,12 @@ async fn submit(
         attempts += 1;
 
         let (pause, reason) = match &result {
-            Ok(answer) if answer.body["retryable"] == true => {
-                let pause = answer.body["retry_after_ms"].as_u64().map_or(PAUSE, Duration::from_millis);
-                (pause, answer.refusal().to_string())
+            Ok(response) if response.body["retryable"] == true => {
+                let pause = response.body["retry_after_ms"].as_u64().map_or(PAUSE, Duration::from_millis);
+                (pause, response.refusal().to_string())
             }
             // Without a connection, the first attempt was not sent. Then the address is probably wrong.
-            Err(error @ RequestError::NoAnswer { source, .. }) if attempts > 1 || !source.is_connect() => {
+            Err(error @ RequestError::NoResponse { source, .. }) if attempts > 1 || !source.is_connect() => {
                 (PAUSE, error.to_string())
             }
             Ok(_) | Err(_) => return Ok((result?, attempts)),
@@ -154,9 +154,9 @@ async fn submit(
     }
 }
 
-/// The error for an answer that is not a success.
-fn refusal(answer: &Response, command_id: &str) -> VerbError {
-    match (answer.status, answer.refusal()) {
+/// The error for a response that is not a success.
+fn refusal(response: &Response, command_id: &str) -> VerbError {
+    match (response.status, response.refusal()) {
         (
             StatusCode::GONE | StatusCode::PRECONDITION_FAILED | StatusCode::UNPROCESSABLE_ENTITY,
             RequestError::Refused { code, detail, .. },
@@ -169,7 +169,7 @@ fn refusal(answer: &Response, command_id: &str) -> VerbError {
 mod tests {
     use super::*;
 
-    fn answer(status: StatusCode) -> Response {
+    fn respond(status: StatusCode) -> Response {
         let body = json!({ "code": "sold_out", "detail": "no tea" });
         Response { status, version: None, body }
     }
@@ -178,11 +178,11 @@ mod tests {
     fn a_refusal_has_its_own_exit_code() {
         for (status, code) in [(422, 4), (412, 4), (410, 4), (404, 3), (400, 2), (503, 6), (500, 1)] {
             let status = StatusCode::from_u16(status).expect("a status");
-            assert_eq!(refusal(&answer(status), "c-1").exit_code(), code, "{status}");
+            assert_eq!(refusal(&respond(status), "c-1").exit_code(), code, "{status}");
         }
-        let text = refusal(&answer(StatusCode::UNPROCESSABLE_ENTITY), "c-1").to_string();
+        let text = refusal(&respond(StatusCode::UNPROCESSABLE_ENTITY), "c-1").to_string();
         assert_eq!(text, "refused: sold_out: no tea");
-        let unknown = refusal(&answer(StatusCode::GATEWAY_TIMEOUT), "c-1").to_string();
+        let unknown = refusal(&respond(StatusCode::GATEWAY_TIMEOUT), "c-1").to_string();
         assert!(unknown.ends_with("add --id c-1"), "{unknown}");
     }
 

@@ -18,6 +18,7 @@ use cloudlysis_process::placement::PartitionTenants;
 use cloudlysis_process::probes::Probes;
 use cloudlysis_process::settings::{Key, Settings};
 use cloudlysis_process::shutdown::Signals;
+use cloudlysis_process::status::is_halt_reason;
 use cloudlysis_process::token::{Guard, Token};
 use cloudlysis_process::{erasure, server, telemetry};
 use cloudlysis_serve::node::{self, Common};
@@ -47,7 +48,7 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), VerbError> {
 
     let (guard, listener) = bind_gateway(&arguments, &settings.gateway, &app).await?;
     let listener = listener.with_admin_routes(stores.check_routes(), &guard);
-    let (starting, listener) = listener.answer_while_starting(&settings.gateway)?;
+    let (starting, listener) = listener.respond_while_starting(&settings.gateway)?;
 
     let url = listener.url();
     let dev_services = if arguments.services { &app.dev_services[..] } else { &[] };
@@ -177,7 +178,7 @@ async fn print_readiness(probes: &Probes, started: Instant) {
             return;
         }
 
-        let halted = reasons.iter().any(|reason| reason.contains("halted"));
+        let halted = reasons.iter().any(|reason| is_halt_reason(reason));
         if !is_reported && (halted || waiting_since.elapsed() > READY_WITHIN) {
             print("not ready:");
             reasons.iter().for_each(|reason| print(&format!("  {reason}")));

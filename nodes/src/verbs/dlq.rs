@@ -2,10 +2,10 @@
 //!
 //! Not here: verbs that replay, discard or change dead letters ([`redrive`](super::redrive)).
 
-use super::answer::Answer;
 use super::output::Table;
 use super::redrive::Client;
 use super::request::{RequestError, call, for_each};
+use super::response::NodeResponse;
 use super::{VerbError, print};
 use crate::cli::{Dlq, DlqNode, NodeArguments};
 use cloudlysis_backends::admin::messages::dead_letters::{
@@ -95,13 +95,13 @@ async fn print_list<P, T, Q>(
     row: fn(DlqNode, T) -> String,
 ) -> Result<(), VerbError>
 where
-    P: Page<Item = Answer<T>> + DeserializeOwned,
+    P: Page<Item = NodeResponse<T>> + DeserializeOwned,
     T: DeserializeOwned,
     Q: Serialize,
 {
     let mut table = Table::new(header.to_owned());
     let mut missing = None;
-    let mut has_answer = false;
+    let mut has_response = false;
     for kind in kinds(node_kind) {
         let arguments = [kind.as_str()];
         let listed = for_each::<P, Q>(node, operation, &arguments, &query, |item| {
@@ -113,14 +113,14 @@ where
             Ok(())
         });
         match listed.await {
-            Ok(()) => has_answer = true,
+            Ok(()) => has_response = true,
             Err(refused @ RequestError::Refused { status: 404, .. }) => missing = Some(refused),
             Err(error) => return Err(error.into()),
         }
     }
 
     match missing {
-        Some(refused) if !has_answer => Err(refused.into()),
+        Some(refused) if !has_response => Err(refused.into()),
         Some(_) | None => Ok(()),
     }
 }
@@ -141,7 +141,7 @@ async fn show_at(node: &NodeArguments, kind: DlqNode, key: &str) -> Result<(), R
     let mut from = 0;
     loop {
         let query = MessagesQuery { key: key.to_owned(), from, limit: None };
-        let page: Answer<Messages<Answer<BlockedKey>, Answer<DeadLetter>>> =
+        let page: NodeResponse<Messages<NodeResponse<BlockedKey>, NodeResponse<DeadLetter>>> =
             call(node, Operation::DlqShow, &[kind.as_str()], &query).await?;
         let Messages { key, failed_line, messages, next } = page.read()?;
 

@@ -1,8 +1,8 @@
 //! `cloudlysis effect`: inspects, retries and settles effects through `/admin` of a running node.
 
-use super::answer::Answer;
 use super::output::{Table, cell, tenant};
 use super::request::{self, Kind, PAGE, RequestError, call, for_each};
+use super::response::NodeResponse;
 use super::{VerbError, print, progress};
 use crate::cli::{Effect, EffectStage, NodeArguments, Outcome, ReasonArgument, RetriedEffects};
 use cloudlysis_backends::admin::messages::effects::{
@@ -29,7 +29,7 @@ pub(super) async fn run(command: Effect) -> Result<(), VerbError> {
             list(&node, effect.as_deref(), stage, |effect| effect.print_row(&node, &mut table, row)).await
         }
         Effect::Show { node, id } => {
-            let effect: Answer<ShownEffect> = call(&node, Operation::EffectShow, &[&id], &()).await?;
+            let effect: NodeResponse<ShownEffect> = call(&node, Operation::EffectShow, &[&id], &()).await?;
             print(&if node.json { effect.to_string() } else { format!("{effect:#}") });
             Ok(())
         }
@@ -50,8 +50,8 @@ pub(super) async fn run(command: Effect) -> Result<(), VerbError> {
 
 async fn retry(node: &NodeArguments, ids: &[String], body: &OperationBody) -> Result<(), VerbError> {
     for id in ids {
-        let answer = call(node, Operation::EffectRetry, &[id], body).await?;
-        print_changed(node, id, &answer, |changed| {
+        let response = call(node, Operation::EffectRetry, &[id], body).await?;
+        print_changed(node, id, &response, |changed| {
             if changed { format!("{id} is retried") } else { format!("{id} is open (unchanged)") }
         })?;
     }
@@ -73,24 +73,24 @@ async fn settle(
     let body =
         OperationBody { reason, outcome: Some(outcome.to_owned()), payload, ..OperationBody::default() };
 
-    let answer = call(node, Operation::EffectSettle, &[id], &body).await?;
-    print_changed(node, id, &answer, |changed| {
+    let response = call(node, Operation::EffectSettle, &[id], &body).await?;
+    print_changed(node, id, &response, |changed| {
         let unchanged = if changed { "" } else { " (unchanged)" };
         format!("{id} is settled as {outcome}{unchanged}")
     })?;
     Ok(())
 }
 
-/// Prints the answer to an operation, and its warning. `text` describes whether the effect has changed.
+/// Prints the response to an operation, and its warning. `text` describes whether the effect has changed.
 fn print_changed(
     node: &NodeArguments,
     id: &str,
-    answer: &Answer<ChangedEffect>,
+    response: &NodeResponse<ChangedEffect>,
     text: impl FnOnce(bool) -> String,
 ) -> Result<(), RequestError> {
     // With `--json` the closure is not called: the warning is a part of the printed answer.
     let mut warning = None;
-    answer.print(node, |effect| {
+    response.print(node, |effect| {
         warning = effect.warning;
         text(effect.changed)
     })?;
@@ -109,17 +109,23 @@ async fn list(
     node: &NodeArguments,
     effect: Option<&str>,
     stage: Option<Stage>,
-    mut visit: impl FnMut(Answer<ListedEffect>) -> Result<(), RequestError>,
+    mut visit: impl FnMut(NodeResponse<ListedEffect>) -> Result<(), RequestError>,
 ) -> Result<(), VerbError> {
     let query = |after| {
         let effect = effect.map(str::to_owned);
         EffectsQuery { effect, stage, newest_first: false, after, limit: Some(PAGE) }
     };
     let mut is_empty = true;
-    for_each::<EffectsPage<Answer<ListedEffect>>, _>(node, Operation::EffectList, &[], query, |effect| {
-        is_empty = false;
-        visit(effect)
-    })
+    for_each::<EffectsPage<NodeResponse<ListedEffect>>, _>(
+        node,
+        Operation::EffectList,
+        &[],
+        query,
+        |effect| {
+            is_empty = false;
+            visit(effect)
+        },
+    )
     .await?;
 
     // The list may be empty because the name is mistyped.
@@ -144,12 +150,12 @@ async fn retry_parked(
     let mut report = RetryReport::default();
     let parked = find_parked(node, effect, &mut report).await?;
 
-    let mut answers = futures_util::stream::iter(&parked)
+    let mut responses = futures_util::stream::iter(&parked)
         .map(|(tenant, id)| async move { (id, tenant, retry_of_tenant(node, tenant, id, body).await) })
         .buffered(IN_FLIGHT_MAX)
         .enumerate();
-    while let Some((index, (id, tenant, answer))) = answers.next().await {
-        if let Err(error) = report.record(node, tenant, id, answer) {
+    while let Some((index, (id, tenant, response))) = responses.next().await {
+        if let Err(error) = report.record(node, tenant, id, response) {
             progress(&format!("{index} of {} processed; repeat the command for the others", parked.len()));
             return Err(error.into());
         }
@@ -206,15 +212,15 @@ struct RetryReport {
 }
 
 impl RetryReport {
-    /// Returns the error of the answer, unless it concerns only this effect.
+    /// Returns the error of the response, unless it concerns only this effect.
     fn record(
         &mut self,
         node: &NodeArguments,
         tenant: &TenantId,
         id: &CommandId,
-        answer: Result<ChangedEffect, RequestError>,
+        response: Result<ChangedEffect, RequestError>,
     ) -> Result<(), RequestError> {
-        match answer {
+        match response {
             Ok(ChangedEffect { warning, .. }) => {
                 self.retried += 1;
                 if let Some(warning) = warning {

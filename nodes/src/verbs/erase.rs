@@ -195,7 +195,7 @@ impl Run {
         let unfinished = nodes.iter().filter(|node| node.report.removed.is_none()).count();
         if self.json {
             let nodes: Vec<Value> = nodes.iter().map(|node| node.to_json(Reports::Removed)).collect();
-            let answer = json!({
+            let response = json!({
                 "tenant_id": self.tenant,
                 "erasure": self.erasure.as_str(),
                 "reason": record.reason,
@@ -207,7 +207,7 @@ impl Run {
                 "still_holds": REMAINING_DATA,
                 "copies": copies,
             });
-            print(&answer.to_string());
+            print(&response.to_string());
         } else {
             for node in &nodes {
                 let removed = rows(node.report.removed.as_ref(), "has not finished");

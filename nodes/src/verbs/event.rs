@@ -1,8 +1,8 @@
 //! `cloudlysis event`: shows the events of aggregates through `/admin` of a running node.
 
-use super::answer::Answer;
 use super::output::{Table, cell, pipe_closed};
 use super::request::{RequestError, call, call_with};
+use super::response::NodeResponse;
 use super::{VerbError, exit, print, progress};
 use crate::cli::{Event, EventsArguments, NodeArguments};
 use cloudlysis_backends::admin::events::{Content, EventsPage, Record, RecordDetails, WAIT_MAX};
@@ -19,7 +19,7 @@ const PAGE: u64 = 1_000;
 /// The longest part of a payload in a list, in characters.
 const PAYLOAD_SHOWN: usize = 160;
 /// The timeout of a request that waits for events.
-const ANSWER_WITHIN: Duration = Duration::from_secs(WAIT_MAX.as_secs() + 20);
+const RESPOND_WITHIN: Duration = Duration::from_secs(WAIT_MAX.as_secs() + 20);
 /// The pause before `event tail` asks a node again that does not answer.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -33,8 +33,8 @@ pub(super) async fn run(command: Event) -> Result<(), VerbError> {
     }
 }
 
-fn parse<T: DeserializeOwned>(answer: Value) -> Result<T, VerbError> {
-    serde_json::from_value(answer).map_err(VerbError::Answer)
+fn parse<T: DeserializeOwned>(response: Value) -> Result<T, VerbError> {
+    serde_json::from_value(response).map_err(VerbError::Response)
 }
 
 /// Requests a page of events.
@@ -49,8 +49,9 @@ async fn page(
     let options = options.iter().map(|(name, value)| (*name, value.clone()));
     let query: Vec<_> = filter.chain(options).collect();
 
-    let with_timeout = |request: RequestBuilder| request.timeout(ANSWER_WITHIN);
-    let page: Answer<EventsPage> = call_with(node, Operation::EventList, &[], &query, with_timeout).await?;
+    let with_timeout = |request: RequestBuilder| request.timeout(RESPOND_WITHIN);
+    let page: NodeResponse<EventsPage> =
+        call_with(node, Operation::EventList, &[], &query, with_timeout).await?;
     Ok(page.into_json())
 }
 
@@ -108,11 +109,11 @@ async fn tail(node: &NodeArguments, which: &EventsArguments, since: Duration) ->
     loop {
         let options =
             [start, ("limit", PAGE), ("wait_ms", wait_ms)].map(|(name, value)| (name, value.to_string()));
-        let answer = tokio::select! {
-            answer = page(node, which, &options) => answer,
+        let response = tokio::select! {
+            response = page(node, which, &options) => response,
             () = pipe_closed() => return Ok(()),
         };
-        let answer = match answer {
+        let response = match response {
             // The node may be restarting. The next request continues after the last event.
             Err(error) if has_begun && error.exit_code() == exit::UNAVAILABLE => {
                 if !is_interrupted {
@@ -122,10 +123,10 @@ async fn tail(node: &NodeArguments, which: &EventsArguments, since: Duration) ->
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }
-            answer => answer?,
+            response => response?,
         };
 
-        let page: EventsPage<Value> = parse(answer)?;
+        let page: EventsPage<Value> = parse(response)?;
         start = ("after", page.up_to);
         has_begun = true;
         is_interrupted = false;
@@ -135,13 +136,13 @@ async fn tail(node: &NodeArguments, which: &EventsArguments, since: Duration) ->
 
 async fn show(node: &NodeArguments, seq: u64) -> Result<(), VerbError> {
     let seq = seq.to_string();
-    let answer: Answer<RecordDetails> = call(node, Operation::EventShow, &[&seq], &()).await?;
+    let response: NodeResponse<RecordDetails> = call(node, Operation::EventShow, &[&seq], &()).await?;
     if node.json {
-        print(&answer.to_string());
+        print(&response.to_string());
         return Ok(());
     }
 
-    let details: RecordDetails = parse(answer.into_json())?;
+    let details: RecordDetails = parse(response.into_json())?;
     let RecordDetails { record, subject, headers, payload_bytes, payload } = details;
     print(&format!("sequence   {}\nstored at  {}\nsubject    {subject}", record.seq, record.stored_at));
     if let Content::Events { command_id: Some(id), .. } | Content::Refused { command_id: Some(id), .. } =

@@ -66,7 +66,7 @@ impl GatewayListener {
     }
 
     /// Serves the console, and answers other requests with 503, until the first result is dropped.
-    pub(super) fn answer_while_starting(self, settings: &Settings) -> Result<(Starting, Self), VerbError> {
+    pub(super) fn respond_while_starting(self, settings: &Settings) -> Result<(Starting, Self), VerbError> {
         let routes = console::router(settings);
         let endpoint = Endpoint { address: self.address, access: &self.access, tls: self.tls.clone() };
         let socket = Socket::new(self.listener)?;

@@ -1,7 +1,7 @@
 //! `cloudlysis health`: the health check of a container that has no shell.
 //!
 //! Every failure has the exit code 1, because Docker reserves the others. By default a halted node passes: a restart does not
-//! repair it, and an operator needs its answers.
+//! repair it, and an operator needs its responses.
 
 use super::{VerbError, print};
 use crate::cli::HealthArguments;
@@ -9,7 +9,7 @@ use cloudlysis_io_nats::http;
 use serde::Deserialize;
 use std::time::{Duration, Instant};
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+const RESPOND_WITHIN: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Deserialize)]
@@ -21,7 +21,7 @@ struct Readiness {
 pub(super) async fn run(arguments: &HealthArguments) -> Result<(), VerbError> {
     // The certificate of a node does not name 127.0.0.1. So the CA certificates are not needed, and are not even read.
     let client = http::client(|client| {
-        client.no_proxy().timeout(ANSWER_WITHIN).tls_certs_only([]).tls_danger_accept_invalid_certs(true)
+        client.no_proxy().timeout(RESPOND_WITHIN).tls_certs_only([]).tls_danger_accept_invalid_certs(true)
     })?;
     let node = &arguments.node;
     let deadline = Instant::now() + Duration::from_secs(arguments.wait);
@@ -30,8 +30,8 @@ pub(super) async fn run(arguments: &HealthArguments) -> Result<(), VerbError> {
     };
 
     loop {
-        let answer: reqwest::Result<Readiness> = ask().await;
-        let problem = match answer {
+        let response: reqwest::Result<Readiness> = ask().await;
+        let problem = match response {
             Ok(Readiness { ready: true, .. }) => break print("ready"),
             Ok(Readiness { reasons, .. }) if !arguments.ready => {
                 break print(&format!("running, but not ready: {}", reasons.join("; ")));

@@ -1,4 +1,4 @@
-//! The answer of `/info`: what a process runs at the time of the request.
+//! The response of `/info`: what a process runs at the time of the request.
 
 use super::installation::{Fingerprints, ManifestsInfo};
 use crate::cli::ApplicationArguments;

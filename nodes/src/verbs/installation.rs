@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The answer of `/info`. Earlier releases, and nodes that are starting, lack some fields.
+/// The response of `/info`. Earlier releases, and nodes that are starting, lack some fields.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct NodeInfo {

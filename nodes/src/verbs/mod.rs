@@ -2,7 +2,6 @@
 
 mod access;
 mod aggregate;
-mod answer;
 mod audit;
 mod backup;
 mod batch;
@@ -36,6 +35,7 @@ mod partition;
 mod query;
 mod redrive;
 mod request;
+mod response;
 mod saga;
 mod saga_history;
 mod saga_list;
@@ -267,7 +267,7 @@ pub enum VerbError {
     #[error("--payload {name}: {source}")]
     PayloadFile { name: String, source: std::io::Error },
     #[error("the response cannot be read: {0}; the node and the command line may have different versions")]
-    Answer(serde_json::Error),
+    Response(serde_json::Error),
 }
 
 impl VerbError {
@@ -286,7 +286,7 @@ impl VerbError {
             | Self::TestsFailed { .. }
             | Self::Report { .. }
             | Self::Broker(StartError::Recovery(_) | StartError::System(_))
-            | Self::Answer(_)
+            | Self::Response(_)
             | Self::Unhealthy(_)
             | Self::IncompleteState { .. }
             | Self::Reported
@@ -342,7 +342,7 @@ impl VerbError {
             | Self::StillSplitting(_)
             | Self::StillBuilding { .. } => exit::UNAVAILABLE,
             Self::Erasure(error) => match error {
-                ErasureError::NoAnswer => exit::UNAVAILABLE,
+                ErasureError::NoResponse => exit::UNAVAILABLE,
                 ErasureError::StillPublished(_) | ErasureError::TooMany => exit::CONFLICT,
                 ErasureError::Refused { .. } | ErasureError::Full | ErasureError::Unreadable { .. } => {
                     exit::FAILED
@@ -353,7 +353,7 @@ impl VerbError {
                 BucketError::Elsewhere { .. } | BucketError::Changed { .. } | BucketError::Placement(_) => {
                     exit::CONFLICT
                 }
-                BucketError::NoAnswer => exit::UNAVAILABLE,
+                BucketError::NoResponse => exit::UNAVAILABLE,
                 BucketError::Refused(_) | BucketError::Full => exit::FAILED,
             },
             Self::Split(SplitError::Unknown(_)) => exit::NOT_FOUND,
@@ -364,7 +364,7 @@ impl VerbError {
                 | SplitError::Unfinished(_),
             ) => exit::CONFLICT,
             Self::Journal(error) => match error {
-                JournalError::NoAnswer => exit::UNAVAILABLE,
+                JournalError::NoResponse => exit::UNAVAILABLE,
                 JournalError::Missing(_) => exit::NOT_FOUND,
                 JournalError::Refused(_) | JournalError::Mismatch(_) => exit::CONFLICT,
             },
@@ -378,7 +378,7 @@ impl VerbError {
                 | MirrorError::Differs { .. } => exit::CONFLICT,
             },
             Self::Streams(error) => match error {
-                StreamsError::NoAnswer(_) => exit::UNAVAILABLE,
+                StreamsError::NoResponse(_) => exit::UNAVAILABLE,
                 StreamsError::Missing(_) => exit::NOT_FOUND,
                 StreamsError::Mismatch(_)
                 | StreamsError::Gone(_)

@@ -1,9 +1,9 @@
 //! `cloudlysis node`: lists, drains or reloads running nodes through `/admin`.
 
 use super::VerbError;
-use super::answer::Answer;
 use super::output::Table;
 use super::request::{RequestError, call, call_with};
+use super::response::NodeResponse;
 use crate::cli::{NodeArguments, NodeVerb};
 use cloudlysis_backends::admin::messages::process::{
     Change, DeadlineBody, Difference, DrainReport, ReloadReport, Remaining,
@@ -25,9 +25,10 @@ pub(super) async fn run(command: NodeVerb) -> Result<(), VerbError> {
 }
 
 async fn list(node: &NodeArguments) -> Result<(), VerbError> {
-    let answer: Answer<Nodes<Answer<NodeStatus>>> = call(node, Operation::NodeList, &[], &()).await?;
+    let response: NodeResponse<Nodes<NodeResponse<NodeStatus>>> =
+        call(node, Operation::NodeList, &[], &()).await?;
     let mut table = Table::new(columns("NAME", "VERSION", "STATE"));
-    for status in answer.read()?.nodes {
+    for status in response.read()?.nodes {
         status.print_row(node, &mut table, row)?;
     }
     Ok(())
@@ -48,33 +49,34 @@ async fn call_with_deadline<T>(
     node: &NodeArguments,
     operation: Operation,
     deadline_ms: Option<u64>,
-) -> Result<Answer<T>, RequestError> {
+) -> Result<NodeResponse<T>, RequestError> {
     let timeout = Duration::from_millis(deadline_ms.unwrap_or_default()) + SLACK;
     let body = DeadlineBody { deadline_ms };
     call_with(node, operation, &[], &body, |request| request.timeout(timeout)).await
 }
 
 async fn drain(node: &NodeArguments, deadline_ms: Option<u64>) -> Result<(), VerbError> {
-    let answer: Answer<DrainReport> = call_with_deadline(node, Operation::NodeDrain, deadline_ms).await?;
-    answer.print(node, |report| {
+    let response: NodeResponse<DrainReport> =
+        call_with_deadline(node, Operation::NodeDrain, deadline_ms).await?;
+    response.print(node, |report| {
         let Remaining { clean, in_flight, waiting } = report.all;
         let result = if clean { "drained" } else { "not drained in time" };
         format!("{result}: {in_flight} in flight, {waiting} stored for later delivery")
     })?;
 
-    let Remaining { clean, in_flight, .. } = answer.read()?.all;
+    let Remaining { clean, in_flight, .. } = response.read()?.all;
     if clean { Ok(()) } else { Err(ServeError::Unclean { in_flight }.into()) }
 }
 
 async fn reload(node: &NodeArguments, deadline_ms: Option<u64>) -> Result<(), VerbError> {
-    let mut answer = call_with_deadline(node, Operation::NodeReload, deadline_ms).await;
+    let mut response = call_with_deadline(node, Operation::NodeReload, deadline_ms).await;
 
     // Only a process that can reload has this route. The general message would not say so.
-    if let Err(RequestError::Refused { status: 404, detail, .. }) = &mut answer {
+    if let Err(RequestError::Refused { status: 404, detail, .. }) = &mut response {
         "only `cloudlysis dev` and `cloudlysis serve runner` can reload; restart this process"
             .clone_into(detail);
     }
-    Ok(answer?.print(node, reload_text)?)
+    Ok(response?.print(node, reload_text)?)
 }
 
 fn reload_text(report: ReloadReport) -> String {

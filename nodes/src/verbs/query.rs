@@ -115,23 +115,23 @@ async fn get(
 ) -> Result<Response, VerbError> {
     let started = Instant::now();
     loop {
-        let answer = if query.contains_key("filter") {
+        let response = if query.contains_key("filter") {
             // A filter can be too long for a URL.
             exchange(node, Method::POST, path, |request| request.body(json!(query).to_string())).await?
         } else {
             exchange(node, Method::GET, path, |request| request.query(query)).await?
         };
-        if answer.status.is_success() {
-            return Ok(answer);
+        if response.status.is_success() {
+            return Ok(response);
         }
 
         // A refusal after the first page would leave the user with a part of the rows.
         let is_further_page = query.contains_key("after");
-        match answer.body["retry_after_ms"].as_u64().map(Duration::from_millis) {
+        match response.body["retry_after_ms"].as_u64().map(Duration::from_millis) {
             Some(pause) if is_further_page && started.elapsed() + pause < REPEAT_WITHIN => {
                 tokio::time::sleep(pause).await;
             }
-            Some(_) | None => return Err(answer.refusal().into()),
+            Some(_) | None => return Err(response.refusal().into()),
         }
     }
 }

@@ -2,9 +2,9 @@
 //!
 //! The node processes a selection by itself. The verb only waits for the end, and can be interrupted.
 
-use super::answer::Answer;
 use super::output::{Table, cell, tenant};
 use super::request::{self, RequestError};
+use super::response::NodeResponse;
 use super::{VerbError, progress};
 use crate::cli::{DlqNode, KeyArguments, NodeArguments, SelectionArguments};
 use cloudlysis_backends::admin::messages::dead_letters::{
@@ -48,11 +48,15 @@ impl<'n> Client<'n> {
     }
 
     /// Sends a request about the dead letters of the node.
-    async fn call<T>(&self, operation: Operation, input: &impl Serialize) -> Result<Answer<T>, RequestError> {
+    async fn call<T>(
+        &self,
+        operation: Operation,
+        input: &impl Serialize,
+    ) -> Result<NodeResponse<T>, RequestError> {
         request::call(self.node, operation, &[self.kind.as_str()], input).await
     }
 
-    async fn show_selection(&self, id: &str) -> Result<Answer<NamedSelection>, RequestError> {
+    async fn show_selection(&self, id: &str) -> Result<NodeResponse<NamedSelection>, RequestError> {
         request::call(self.node, Operation::DlqShowSelection, &[self.kind.as_str(), id], &()).await
     }
 
@@ -62,10 +66,10 @@ impl<'n> Client<'n> {
         operation: Operation,
         id: &str,
         body: &RunBody,
-    ) -> Result<Answer<NamedSelection>, RequestError> {
-        let answer: Answer<ChangedSelection<_>> =
+    ) -> Result<NodeResponse<NamedSelection>, RequestError> {
+        let response: NodeResponse<ChangedSelection<_>> =
             request::call(self.node, operation, &[self.kind.as_str(), id], body).await?;
-        Ok(answer.read()?.selection)
+        Ok(response.read()?.selection)
     }
 
     /// Selects blocked keys. Creates several selections if one cannot contain all keys.
@@ -73,14 +77,14 @@ impl<'n> Client<'n> {
         &self,
         keys: &KeyArguments,
         reason: &str,
-    ) -> Result<Vec<Answer<NamedSelection>>, VerbError> {
+    ) -> Result<Vec<NodeResponse<NamedSelection>>, VerbError> {
         let mut selections = Vec::new();
         let mut after = String::new();
         loop {
             let KeyArguments { group, key, all: _ } = keys.clone();
             let body = SelectBody { group, key, after, reason: reason.to_owned() };
             let changed: ChangedSelection<_> = match self.call(Operation::DlqSelect, &body).await {
-                Ok(answer) => answer.read()?,
+                Ok(response) => response.read()?,
                 // No other key matches.
                 Err(RequestError::Refused { status: 404 | 409, .. }) if !selections.is_empty() => {
                     return Ok(selections);
@@ -111,11 +115,11 @@ impl<'n> Client<'n> {
     }
 
     pub(super) async fn selections(&self) -> Result<(), VerbError> {
-        let answer: Answer<Selections<Answer<NamedSelection>>> =
+        let response: NodeResponse<Selections<NodeResponse<NamedSelection>>> =
             self.call(Operation::DlqListSelections, &()).await?;
         let mut table =
             Table::new("ID     STATE      SELECTED                  KEYS AND MESSAGES, REASON".to_owned());
-        for selection in answer.read()?.selections {
+        for selection in response.read()?.selections {
             selection.print_row(self.node, &mut table, line)?;
         }
         Ok(())
@@ -211,8 +215,8 @@ impl<'n> Client<'n> {
     async fn wait_for_end(
         &self,
         id: &str,
-        mut selection: Answer<NamedSelection>,
-    ) -> Result<Answer<NamedSelection>, VerbError> {
+        mut selection: NodeResponse<NamedSelection>,
+    ) -> Result<NodeResponse<NamedSelection>, VerbError> {
         let mut polls: u32 = 0;
         while !selection.read()?.selection.has_ended() {
             tokio::time::sleep(POLL_EVERY).await;

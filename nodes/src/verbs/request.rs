@@ -4,8 +4,8 @@ mod response;
 
 pub(super) use response::{Response, download, download_with, exchange};
 
-use super::answer::Answer;
 use super::exit;
+use super::response::NodeResponse;
 use crate::cli::NodeArguments;
 use cloudlysis_backends::admin::messages::Page;
 use cloudlysis_backends::admin::verbs::Operation;
@@ -42,7 +42,7 @@ pub enum RequestError {
         "{url} does not respond: {}; check that the node is running, and its address (--node)",
         http::with_causes(source)
     )]
-    NoAnswer { url: Address, source: reqwest::Error },
+    NoResponse { url: Address, source: reqwest::Error },
     #[error("the node has stopped sending its response")]
     Stalled,
     #[error("{flags}: {detail}")]
@@ -94,7 +94,7 @@ impl RequestError {
             Self::Refused { status: 404, .. } => exit::NOT_FOUND,
             Self::Refused { status: 409, .. } => exit::CONFLICT,
             Self::Refused { status: 401 | 403, .. } => exit::DENIED,
-            Self::NoAnswer { .. } | Self::Stalled | Self::Refused { status: 429 | 503 | 504, .. } => {
+            Self::NoResponse { .. } | Self::Stalled | Self::Refused { status: 429 | 503 | 504, .. } => {
                 exit::UNAVAILABLE
             }
             Self::Refused { .. } => exit::FAILED,
@@ -188,9 +188,9 @@ pub(super) async fn get<T>(
     node: &NodeArguments,
     path: &[&str],
     query: &impl Serialize,
-) -> Result<Answer<T>, RequestError> {
+) -> Result<NodeResponse<T>, RequestError> {
     let request = prepare(node, Method::GET, path)?.query(query);
-    fetch(node, request).await.map(Answer::new)
+    fetch(node, request).await.map(NodeResponse::new)
 }
 
 /// Asks a node for an operation. `arguments` are for the parameters of its route. `input` is sent as the query of a `GET`,
@@ -200,9 +200,9 @@ pub(super) async fn call<T>(
     operation: Operation,
     arguments: &[&str],
     input: &impl Serialize,
-) -> Result<Answer<T>, RequestError> {
+) -> Result<NodeResponse<T>, RequestError> {
     let request = prepare_call(node, operation, arguments, input)?;
-    fetch(node, request).await.map(Answer::new)
+    fetch(node, request).await.map(NodeResponse::new)
 }
 
 /// Like [`call`]. `with` can add headers and a timeout.
@@ -212,9 +212,9 @@ pub(super) async fn call_with<T>(
     arguments: &[&str],
     input: &impl Serialize,
     with: impl FnOnce(RequestBuilder) -> RequestBuilder,
-) -> Result<Answer<T>, RequestError> {
+) -> Result<NodeResponse<T>, RequestError> {
     let request = with(prepare_call(node, operation, arguments, input)?);
-    fetch(node, request).await.map(Answer::new)
+    fetch(node, request).await.map(NodeResponse::new)
 }
 
 fn prepare_call(
@@ -245,7 +245,7 @@ pub(super) async fn for_each<P: Page + DeserializeOwned, Q: Serialize>(
 ) -> Result<(), RequestError> {
     let mut after = String::new();
     loop {
-        let page: Answer<P> = call(node, operation, arguments, &query(after)).await?;
+        let page: NodeResponse<P> = call(node, operation, arguments, &query(after)).await?;
         let (items, next) = page.read()?.into_parts();
         items.into_iter().try_for_each(&mut visit)?;
         match next {
@@ -281,10 +281,10 @@ pub(super) enum Kind {
 
 /// Fails if the runner has no saga or effect with this name. An empty list alone does not show this.
 pub(super) async fn check_exists(node: &NodeArguments, kind: Kind, name: &str) -> Result<(), RequestError> {
-    let info: Answer<Info> = match get(node, &["info"], &()).await {
+    let info: NodeResponse<Info> = match get(node, &["info"], &()).await {
         // The caller is not allowed to read `/info`, so the name cannot be checked.
         Err(RequestError::Refused { status: 403, .. }) => return Ok(()),
-        answer => answer?,
+        response => response?,
     };
     // The process may have no runner.
     let Ok(Info { nodes: InfoOfNodes { runner } }) = info.read() else { return Ok(()) };

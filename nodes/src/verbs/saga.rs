@@ -1,7 +1,7 @@
 //! `cloudlysis saga`: inspects and controls saga instances through `/admin` of a running node.
 
-use super::answer::Answer;
 use super::request::{self, RequestError, call, call_with, with_idempotency_key};
+use super::response::NodeResponse;
 use super::saga_why::{print_still_open, print_why, state};
 use super::{VerbError, print, progress, saga_history, saga_list};
 use crate::cli::{NodeArguments, ReasonArgument, Saga, SagaInstance};
@@ -72,7 +72,10 @@ pub(super) fn arguments(instance: &SagaInstance) -> [&str; 2] {
     [&instance.saga, &instance.correlation]
 }
 
-async fn show(node: &NodeArguments, instance: &SagaInstance) -> Result<Answer<ShownInstance>, RequestError> {
+async fn show(
+    node: &NodeArguments,
+    instance: &SagaInstance,
+) -> Result<NodeResponse<ShownInstance>, RequestError> {
     call(node, Operation::SagaShow, &arguments(instance), &()).await
 }
 
@@ -89,7 +92,7 @@ async fn send_signal(
 
     let arguments = [&instance.saga, &instance.correlation, signal];
     let with_id = |request| with_idempotency_key(request, id);
-    let stored: Answer<StoredSignal> =
+    let stored: NodeResponse<StoredSignal> =
         call_with(node, Operation::SagaSignal, &arguments, &body, with_id).await?;
     print(&stored.to_string());
     Ok(())
@@ -103,13 +106,13 @@ async fn operate(
     reason: Option<String>,
 ) -> Result<(), VerbError> {
     let body = OperationBody { reason };
-    let answer: Answer<ChangedInstance> = call(node, operation, &arguments(instance), &body).await?;
+    let response: NodeResponse<ChangedInstance> = call(node, operation, &arguments(instance), &body).await?;
 
     // A kill does not stop work that was already requested, so the operator is shown what is still open.
     let killed = if operation == Operation::SagaKill { Some(show(node, instance).await?) } else { None };
 
     if node.json {
-        let mut json = answer.into_json();
+        let mut json = response.into_json();
         if let Some(killed) = killed {
             json["still_open"] = killed.json()["still_open"].clone();
         }
@@ -117,7 +120,7 @@ async fn operate(
         return Ok(());
     }
 
-    let ChangedInstance { status, paused, changed, released } = answer.read()?;
+    let ChangedInstance { status, paused, changed, released } = response.read()?;
     let unchanged = match changed {
         true => "",
         false if operation == Operation::SagaRetry => {
@@ -129,7 +132,7 @@ async fn operate(
         0 => String::new(),
         count => format!("; {count} held message(s) are applied"),
     };
-    // `false`: this answer does not say whether the instance is quarantined.
+    // `false`: this response does not say whether the instance is quarantined.
     let state = state(&status, paused, false);
     print(&format!("{} {} is {state}{unchanged}{released}", instance.saga, instance.correlation));
     if let Some(killed) = killed {
@@ -140,13 +143,13 @@ async fn operate(
 
 /// Restarts an instance. For a dry run, only prints what the instance would request.
 async fn restart(node: &NodeArguments, instance: &SagaInstance, body: RestartBody) -> Result<(), VerbError> {
-    let restarted: Answer<RestartedInstance> =
+    let restarted: NodeResponse<RestartedInstance> =
         call(node, Operation::SagaRestart, &arguments(instance), &body).await?;
     restarted.print(node, |RestartedInstance { status, paused, changed, asks }| {
         let requests: Vec<&str> = asks.iter().map(|name| name.as_str()).collect();
         let requests = if requests.is_empty() { "nothing".to_owned() } else { requests.join(", ") };
         let name = format!("{} {}", instance.saga, instance.correlation);
-        // `false`: this answer does not say whether the instance is quarantined.
+        // `false`: this response does not say whether the instance is quarantined.
         let state = state(&status, paused, false);
 
         if body.dry_run {
@@ -160,14 +163,14 @@ async fn restart(node: &NodeArguments, instance: &SagaInstance, body: RestartBod
     Ok(())
 }
 
-/// Replays events with several requests. Each answer contains the sequence at which the next request starts. After a
+/// Replays events with several requests. Each response contains the sequence at which the next request starts. After a
 /// failure, the operator can continue from there.
 async fn replay(node: &NodeArguments, saga: &str, mut body: ReplayBody) -> Result<(), VerbError> {
     let mut messages = 0;
     let mut sums = ReplayCounts::default();
     loop {
-        let answer = call(node, Operation::SagaReplay, &[saga], &body).await;
-        let report = answer.and_then(|answer: Answer<ReplayReport>| answer.read());
+        let response = call(node, Operation::SagaReplay, &[saga], &body).await;
+        let report = response.and_then(|response: NodeResponse<ReplayReport>| response.read());
         let report =
             report.inspect_err(|_| progress(&format!("to continue, use --from-seq {}", body.from_seq)))?;
 

@@ -1,7 +1,7 @@
 //! `cloudlysis saga show --history`, `saga export` and `saga migrate --dry-run`: the verbs that read the history of an instance.
 
-use super::answer::Answer;
 use super::request::{self, Kind, PAGE, RequestError, call};
+use super::response::NodeResponse;
 use super::saga::arguments;
 use super::{VerbError, print, progress};
 use crate::cli::{NodeArguments, SagaInstance};
@@ -14,7 +14,8 @@ use cloudlysis_core::saga::history::SagaHistory;
 use cloudlysis_simulator::simulation::describe_difference;
 
 pub(super) async fn timeline(node: &NodeArguments, instance: &SagaInstance) -> Result<(), VerbError> {
-    let timeline: Answer<Timeline> = call(node, Operation::SagaTimeline, &arguments(instance), &()).await?;
+    let timeline: NodeResponse<Timeline> =
+        call(node, Operation::SagaTimeline, &arguments(instance), &()).await?;
     Ok(timeline.print(node, timeline_text)?)
 }
 
@@ -59,7 +60,7 @@ pub(super) async fn export(
             limit: Some(PAGE),
             ..InstancesQuery::default()
         };
-        let page: Answer<InstancesPage> = call(node, Operation::SagaList, &[], &query).await?;
+        let page: NodeResponse<InstancesPage> = call(node, Operation::SagaList, &[], &query).await?;
         let page = page.read()?;
 
         for listed in page.instances.into_iter().map(|item| item.listed) {
@@ -83,7 +84,8 @@ pub(super) async fn export(
 }
 
 async fn export_one(node: &NodeArguments, instance: &SagaInstance) -> Result<(), RequestError> {
-    let history: Answer<SagaHistory> = call(node, Operation::SagaHistory, &arguments(instance), &()).await?;
+    let history: NodeResponse<SagaHistory> =
+        call(node, Operation::SagaHistory, &arguments(instance), &()).await?;
     print(&history.to_string());
     Ok(())
 }
@@ -93,7 +95,7 @@ pub(super) async fn preview_migration(
     node: &NodeArguments,
     instance: &SagaInstance,
 ) -> Result<(), VerbError> {
-    let preview: Answer<MigrationPreview> =
+    let preview: NodeResponse<MigrationPreview> =
         call(node, Operation::SagaPreviewMigration, &arguments(instance), &()).await?;
     preview.print(node, |preview| preview_text(instance, preview))?;
 

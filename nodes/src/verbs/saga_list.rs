@@ -1,8 +1,8 @@
 //! `cloudlysis saga ls|totals|causes`: many saga instances at once.
 
-use super::answer::Answer;
 use super::output::{Table, cell, tenant};
 use super::request::{self, Kind, PAGE, RequestError, call};
+use super::response::NodeResponse;
 use super::saga_why::{details, run_text, state};
 use super::{VerbError, print, progress};
 use crate::cli::NodeArguments;
@@ -61,7 +61,7 @@ pub(super) async fn list(
 
     while printed < limit {
         query.limit = Some(PAGE.min(limit - printed));
-        let page: Answer<InstancesPage<Answer<ListItem>>> =
+        let page: NodeResponse<InstancesPage<NodeResponse<ListItem>>> =
             call(node, Operation::SagaList, &[], &query).await?;
         let InstancesPage { instances, next } = page.read()?;
 
@@ -89,8 +89,8 @@ pub(super) async fn list(
 
 /// Names the steps that have instances, if this one has none. It is only a hint, because the step can be valid.
 async fn hint_at_steps(node: &NodeArguments, step: &str) -> Result<(), RequestError> {
-    let answer: Answer<Totals> = call(node, Operation::SagaTotals, &[], &()).await?;
-    let Totals { totals, .. } = answer.read()?;
+    let response: NodeResponse<Totals> = call(node, Operation::SagaTotals, &[], &()).await?;
+    let Totals { totals, .. } = response.read()?;
 
     let steps: BTreeSet<&str> =
         totals.iter().filter_map(|total| total.group.step.as_ref()).map(Name::as_str).collect_tree();
@@ -104,13 +104,13 @@ async fn hint_at_steps(node: &NodeArguments, step: &str) -> Result<(), RequestEr
 }
 
 pub(super) async fn totals(node: &NodeArguments) -> Result<(), VerbError> {
-    let answer: Answer<Totals> = call(node, Operation::SagaTotals, &[], &()).await?;
+    let response: NodeResponse<Totals> = call(node, Operation::SagaTotals, &[], &()).await?;
     if node.json {
-        print(&answer.to_string());
+        print(&response.to_string());
         return Ok(());
     }
 
-    let Totals { totals, complete, .. } = answer.read()?;
+    let Totals { totals, complete, .. } = response.read()?;
     if !complete {
         progress("the runner is still building its index of instances: try again later");
         return Err(VerbError::Reported);
@@ -130,13 +130,13 @@ pub(super) async fn totals(node: &NodeArguments) -> Result<(), VerbError> {
 }
 
 pub(super) async fn causes(node: &NodeArguments) -> Result<(), VerbError> {
-    let answer: Answer<Causes> = call(node, Operation::SagaCauses, &[], &()).await?;
+    let response: NodeResponse<Causes> = call(node, Operation::SagaCauses, &[], &()).await?;
     if node.json {
-        print(&answer.to_string());
+        print(&response.to_string());
         return Ok(());
     }
 
-    let Causes { causes, complete } = answer.read()?;
+    let Causes { causes, complete } = response.read()?;
     causes.iter().for_each(print_cause);
     if !complete {
         print("more instances may wait: not all could be counted");
@@ -180,6 +180,8 @@ fn repair_command(group: &WaitingGroup) -> Option<String> {
             format!("batch retry-stuck --saga {saga} --status stuck --step {}", step.as_ref()?)
         }
         WaitCause::Paused => format!("batch resume --saga {saga} --status paused"),
+        WaitCause::Recovery => format!("batch resume --saga {saga} --cause recovery"),
+        WaitCause::NotRebuilt => format!("batch kill --saga {saga} --cause not_rebuilt"),
         WaitCause::ParkedEffect => format!("batch retry --effect {} --stage parked", effect.as_ref()?),
         WaitCause::EffectUnauthorized | WaitCause::CircuitOpen | WaitCause::EffectFailing => {
             format!("batch retry --effect {} --stage open", effect.as_ref()?)

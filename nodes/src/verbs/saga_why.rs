@@ -1,21 +1,22 @@
 //! `cloudlysis saga why`: what an instance waits for, why, and what an operator can do.
 
-use super::answer::Answer;
 use super::output::cell;
 use super::print;
 use super::request::RequestError;
+use super::response::NodeResponse;
 use crate::cli::SagaInstance;
 use cloudlysis_backends::admin::messages::sagas::{ShownCause, ShownInstance};
 use cloudlysis_core::Wall;
 use cloudlysis_core::dead_letters::Cause;
 use cloudlysis_core::effect::queries::Stage;
 use cloudlysis_core::saga::ForcedEnd;
-use cloudlysis_core::saga::queries::{EffectWaited, Remedy, WaitCause, WaitingStart, WaitsFor};
+use cloudlysis_core::saga::queries::{EffectWaited, InboxSummary, Remedy, WaitCause, WaitingStart, WaitsFor};
 use cloudlysis_core::wire::id::CommandId;
 use serde_json::Value;
 
 /// A list of work items can have a thousand causes of the same kind.
 const CAUSES_SHOWN_MAX: usize = 5;
+const MESSAGES_SHOWN_MAX: usize = 10;
 
 /// The state of an instance: `running`, or `running, paused`, or `running, blocked`.
 pub(super) fn state(status: &str, is_paused: bool, is_blocked: bool) -> String {
@@ -32,7 +33,7 @@ pub(super) fn run_text(run: u64) -> String {
 /// Prints the state of an instance, and one line for each thing that it waits for.
 pub(super) fn print_why(
     instance: &SagaInstance,
-    shown: &Answer<ShownInstance>,
+    shown: &NodeResponse<ShownInstance>,
     as_json: bool,
 ) -> Result<(), RequestError> {
     if as_json {
@@ -46,6 +47,7 @@ pub(super) fn print_why(
             "quarantined",
             "run",
             "waiting_starts",
+            "inbox",
             "ignored_starts",
         ];
         let fields = fields.map(|field| (field, shown.json()[field].clone()));
@@ -63,6 +65,7 @@ pub(super) fn print_why(
         causes,
         run,
         waiting_starts,
+        inbox,
         ignored_starts,
         parent,
         ..
@@ -75,7 +78,8 @@ pub(super) fn print_why(
     if let Some(parent) = parent {
         print(&format!("  it is the step `{}` of {} {}", parent.work, parent.saga, cell(parent.id.as_str())));
     }
-    if let Some(intervention) = intervention {
+    let has_cause = |cause| causes.iter().any(|shown| shown.wait.cause == cause);
+    if let Some(intervention) = intervention.filter(|_| !has_cause(WaitCause::NotRebuilt)) {
         let verb = match intervention.verb {
             ForcedEnd::Cancelled => "cancelled",
             ForcedEnd::Killed => "killed",
@@ -87,7 +91,9 @@ pub(super) fn print_why(
         print(&format!("  blocked: {}: {kind}: {detail}", blocked.key));
     }
 
-    print_still_open(&still_open);
+    if !has_cause(WaitCause::Recovery) {
+        print_still_open(&still_open);
+    }
     for item in &waits_for {
         print(&format!("  {}", waits_for_text(item)));
     }
@@ -96,6 +102,7 @@ pub(super) fn print_why(
         let at = at.map_or(String::new(), |at| format!(" of {}", at.rfc3339()));
         print(&format!("  start event {trigger}{at} waits until this run has finished"));
     }
+    inbox.iter().for_each(print_inbox);
     if ignored_starts > 0 {
         print(&format!("  ignored {ignored_starts} start event(s) after it had finished"));
     }
@@ -105,6 +112,17 @@ pub(super) fn print_why(
         print(&format!("  --json has {} more cause(s)", causes.len() - CAUSES_SHOWN_MAX));
     }
     Ok(())
+}
+
+fn print_inbox(InboxSummary { waits_for, total, messages }: &InboxSummary) {
+    print(&format!("  inbox: {total} message(s); the first one waits for {}", waits_for.description()));
+    for message in messages.iter().take(MESSAGES_SHOWN_MAX) {
+        print(&format!(
+            "    {}{}",
+            message.trigger,
+            if message.for_next_run { ", for the next run" } else { "" }
+        ));
+    }
 }
 
 fn waits_for_text(item: &WaitsFor) -> String {

@@ -1,8 +1,8 @@
 //! `cloudlysis schedule`: inspects and controls schedules through `/admin` of a running node.
 
-use super::answer::Answer;
 use super::output::{Table, tenant};
 use super::request::{call, call_with, for_each, with_idempotency_key};
+use super::response::NodeResponse;
 use super::{VerbError, print};
 use crate::cli::{NodeArguments, ReasonArgument, Schedule};
 use cloudlysis_backends::admin::messages::PageRequest;
@@ -10,13 +10,13 @@ use cloudlysis_backends::admin::messages::schedules::{
     Backfill, ChangedSchedule, OperationBody, Paused, SchedulesPage, ShownSchedule,
 };
 use cloudlysis_backends::admin::verbs::Operation;
-use cloudlysis_core::recurring::Counts;
+use cloudlysis_core::schedules::Counts;
 
 pub(super) async fn run(command: Schedule) -> Result<(), VerbError> {
     match command {
         Schedule::Ls { node } => list(&node).await,
         Schedule::Show { node, schedule } => {
-            let schedule: Answer<ShownSchedule> =
+            let schedule: NodeResponse<ShownSchedule> =
                 call(&node, Operation::ScheduleShow, &[&schedule], &()).await?;
             print(&if node.json { schedule.to_string() } else { format!("{schedule:#}") });
             Ok(())
@@ -60,13 +60,13 @@ async fn operate(
     id: Option<&str>,
 ) -> Result<(), VerbError> {
     let with_id = |request| with_idempotency_key(request, id);
-    let answer = call_with(node, operation, &[schedule], &body, with_id).await;
-    let answer: Answer<ChangedSchedule> = answer.map_err(|error| match id {
+    let response = call_with(node, operation, &[schedule], &body, with_id).await;
+    let response: NodeResponse<ChangedSchedule> = response.map_err(|error| match id {
         Some(id) => error.with_id(id),
         None => error,
     })?;
 
-    answer.print(node, |changed| format!("{schedule} {}", result(operation, &changed)))?;
+    response.print(node, |changed| format!("{schedule} {}", result(operation, &changed)))?;
     Ok(())
 }
 
@@ -103,7 +103,7 @@ fn result(operation: Operation, schedule: &ChangedSchedule) -> String {
 async fn list(node: &NodeArguments) -> Result<(), VerbError> {
     let mut table = Table::new(columns("TENANT", "SCHEDULE", "WHEN", "NEXT", "OCCURRENCES"));
     let query = |after| PageRequest { after, limit: None };
-    for_each::<SchedulesPage<Answer<ShownSchedule>>, _>(
+    for_each::<SchedulesPage<NodeResponse<ShownSchedule>>, _>(
         node,
         Operation::ScheduleList,
         &[],

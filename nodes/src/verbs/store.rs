@@ -62,7 +62,8 @@ fn downgrade(store: &Path, is_json: bool) -> Result<(), VerbError> {
     if super::serve::read_position(&mut opened)?.is_some() {
         return Err(failed(&"its journal is in a stream: run `cloudlysis partition detach` first"));
     }
-    if let Some(instance) = opened.snapshots().read(long_pause).flatten().map_err(|error| failed(&error))? {
+    let paused = opened.snapshots().read(long_pause).map_err(|error| failed(&error))?;
+    if let Some(instance) = paused.map_err(|halt| failed(&halt))? {
         return Err(failed(&format!(
             "{instance} holds more messages than an earlier release can: resume it first"
         )));

@@ -6,7 +6,7 @@ use crate::cli::Stream;
 use cloudlysis_core::journal::stream::JournalName;
 use cloudlysis_core::wire::jetstream::{Compression, StreamInfo, err_code};
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
+use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient};
 use cloudlysis_io_nats::journal::{self, Journal};
 use cloudlysis_io_nats::mirrors::{self, IfExists};
 use cloudlysis_io_nats::names::api_prefix_of_domain;
@@ -66,7 +66,7 @@ pub(super) async fn run(verb: Stream) -> Result<(), VerbError> {
 
     let mut table = Table::new(row(["STREAM", "MESSAGES", "SIZE", "LIMIT", "COMPRESSED", "FULL IN"]));
     for description in descriptions {
-        let info = StreamInfo::deserialize(description).map_err(VerbError::Answer)?;
+        let info = StreamInfo::deserialize(description).map_err(VerbError::Response)?;
         if at.json { print(&json_of(&info).to_string()) } else { table.row(&text_of(&info)) }
     }
     Ok(())
@@ -101,12 +101,12 @@ async fn call_named(
     body: &Value,
 ) -> Result<Value, StreamsError> {
     match broker.api(&format!("STREAM.{verb}.{stream}"), body).await {
-        ApiAnswer::Ok(description) => Ok(description),
-        ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => {
+        ApiResponse::Ok(description) => Ok(description),
+        ApiResponse::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => {
             Err(StreamsError::Missing(stream))
         }
-        ApiAnswer::Error(error) => Err(StreamsError::Refused { stream, error }),
-        ApiAnswer::NoAnswer => Err(StreamsError::NoAnswer(stream)),
+        ApiResponse::Error(error) => Err(StreamsError::Refused { stream, error }),
+        ApiResponse::NoResponse => Err(StreamsError::NoResponse(stream)),
     }
 }
 

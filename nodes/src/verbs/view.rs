@@ -1,8 +1,8 @@
 //! `cloudlysis view`: shows and changes the versions of views through `/admin` of a running node.
 
-use super::answer::Answer;
 use super::output::{Table, cell, tenant};
 use super::request::call;
+use super::response::NodeResponse;
 use super::{VerbError, print};
 use crate::cli::reference::is_on_command_line;
 use crate::cli::{NodeArguments, View, ViewChange, ViewSwitch};
@@ -17,7 +17,7 @@ pub(super) async fn run(command: View) -> Result<(), VerbError> {
     match command {
         View::Ls { node } => list(&node).await,
         View::Diff { node, view, sample } => {
-            let diff: Answer<Diff> =
+            let diff: NodeResponse<Diff> =
                 call(&node, Operation::ViewDiff, &[&view], &DiffQuery { sample }).await?;
             Ok(diff.print(&node, |diff| describe(&diff))?)
         }
@@ -67,7 +67,7 @@ async fn operate(
 ) -> Result<(), VerbError> {
     let ViewChange { node, view, reason } = change;
     let body = OperationBody { reason, ..body };
-    let changed: Answer<ChangedVersion> = call(&node, operation, &[&view], &body).await?;
+    let changed: NodeResponse<ChangedVersion> = call(&node, operation, &[&view], &body).await?;
     Ok(changed.print(&node, |ChangedVersion { version }| format!("version {version} of {view} {result}"))?)
 }
 

@@ -2,8 +2,8 @@
 
 use crate::timers::ALARM;
 use crate::world::{Node, World};
-use cloudlysis_core::wire::answer::PublishAnswer;
 use cloudlysis_core::wire::headers::Headers;
+use cloudlysis_core::wire::response::PublishResponse;
 use cloudlysis_proto::admin as wire;
 use cloudlysis_proto::admin::runner_admin_client::RunnerAdminClient;
 use cloudlysis_proto::admin::runner_admin_server::SERVICE_NAME;
@@ -55,8 +55,8 @@ pub(crate) async fn admin(node: &Node, token: Option<&'static str>) -> Admin {
 }
 
 /// The gRPC code and the problem code of a refusal.
-pub(crate) fn refusal<T: std::fmt::Debug>(answer: Result<T, Status>) -> (Code, String) {
-    let status = answer.expect_err("a refusal");
+pub(crate) fn refusal<T: std::fmt::Debug>(response: Result<T, Status>) -> (Code, String) {
+    let status = response.expect_err("a refusal");
     let code = status.metadata().get("problem-code").and_then(|code| code.to_str().ok());
     (status.code(), code.unwrap_or_default().to_owned())
 }
@@ -79,8 +79,8 @@ fn show(correlation: &str) -> wire::ShowSagaRequest {
 
 async fn health(node: &Node, service: &str) -> Result<ServingStatus, Status> {
     let mut client = HealthClient::new(channel(node).await);
-    let answer = client.check(HealthCheckRequest { service: service.to_owned() }).await?;
-    Ok(answer.into_inner().status())
+    let response = client.check(HealthCheckRequest { service: service.to_owned() }).await?;
+    Ok(response.into_inner().status())
 }
 
 /// Waits until the health service reports this status.
@@ -98,9 +98,9 @@ async fn services(node: &Node) -> Vec<String> {
     let all = MessageRequest::ListServices(String::new());
     let request = ServerReflectionRequest { host: String::new(), message_request: Some(all) };
     let mut client = ServerReflectionClient::new(channel(node).await);
-    let answers = client.server_reflection_info(stream::iter([request])).await.expect("reflection");
-    let answer = answers.into_inner().message().await.expect("a response").expect("one").message_response;
-    let Some(MessageResponse::ListServicesResponse(list)) = answer else { panic!("{answer:?}") };
+    let responses = client.server_reflection_info(stream::iter([request])).await.expect("reflection");
+    let response = responses.into_inner().message().await.expect("a response").expect("one").message_response;
+    let Some(MessageResponse::ListServicesResponse(list)) = response else { panic!("{response:?}") };
     list.service.into_iter().map(|service| service.name).collect()
 }
 
@@ -134,8 +134,8 @@ pub(crate) async fn operators_can_use_grpc(world: World) {
     let mut operator = admin(&node, Some(TOKEN)).await;
 
     for token in [None, Some("the-token-of-another")] {
-        let answer = admin(&node, token).await.list_sagas(wire::ListSagasRequest::default()).await;
-        assert_eq!(refusal(answer), expected(Code::Unauthenticated, "unauthorised"));
+        let response = admin(&node, token).await.list_sagas(wire::ListSagasRequest::default()).await;
+        assert_eq!(refusal(response), expected(Code::Unauthenticated, "unauthorised"));
     }
     for service in ["", SERVICE_NAME] {
         health_becomes(&node, service, ServingStatus::Serving).await;
@@ -162,8 +162,8 @@ pub(crate) async fn operators_can_use_grpc(world: World) {
     assert_eq!(report.all, Some(all));
     assert_eq!(report.nodes.len(), 3, "{report:?}");
     health_becomes(&node, SERVICE_NAME, ServingStatus::NotServing).await;
-    let answer = operator.pause_saga(change("o-1", "too late")).await;
-    assert_eq!(refusal(answer), expected(Code::Unavailable, "node_draining"));
+    let response = operator.pause_saga(change("o-1", "too late")).await;
+    assert_eq!(refusal(response), expected(Code::Unavailable, "node_draining"));
     node.terminate();
     assert_eq!(next().await, None);
 }
@@ -208,10 +208,10 @@ async fn a_saga_is_shown_paused_and_cancelled(node: &Node, operator: &mut Admin)
     let resume = wire::ResumeSagaRequest { key: Some(alarm("o-1")) };
     let resumed = operator.resume_saga(resume).await.expect("done").into_inner();
     assert_eq!((resumed.paused, resumed.changed), (false, true));
-    let answer = operator.pause_saga(change("o-1", "")).await;
-    let message = answer.as_ref().err().map(|status| status.message().to_owned()).unwrap_or_default();
+    let response = operator.pause_saga(change("o-1", "")).await;
+    let message = response.as_ref().err().map(|status| status.message().to_owned()).unwrap_or_default();
     assert!(message.starts_with("`reason`: "), "{message}");
-    assert_eq!(refusal(answer), expected(Code::InvalidArgument, "invalid_reason"));
+    assert_eq!(refusal(response), expected(Code::InvalidArgument, "invalid_reason"));
     let signal = |name: &str| wire::SignalSagaRequest {
         key: Some(alarm("o-1")),
         signal: name.into(),
@@ -245,8 +245,8 @@ async fn a_saga_is_shown_paused_and_cancelled(node: &Node, operator: &mut Admin)
         (preview.obstacle.as_deref(), preview.complete, preview.differences.len()),
         (Some("the instance has finished"), true, 0)
     );
-    let answer = operator.pause_saga(change("o-1", "late")).await;
-    assert_eq!(refusal(answer), expected(Code::FailedPrecondition, "already_finished"));
+    let response = operator.pause_saga(change("o-1", "late")).await;
+    assert_eq!(refusal(response), expected(Code::FailedPrecondition, "already_finished"));
     assert!(shown.ended_at_ms.is_some() && shown.restarts == 0, "{shown:?}");
     let restart = |dry_run| wire::RestartSagaRequest {
         key: show("o-1").key,
@@ -281,7 +281,7 @@ async fn dead_letters_are_found_and_discarded(world: &World, operator: &mut Admi
     let broker = world.broker().await;
     for _ in 0..2 {
         let stored = broker.publish(SUBJECT.into(), &Headers::default(), "this is no event".into()).await;
-        assert!(matches!(stored, PublishAnswer::Acked { .. }), "{stored:?}");
+        assert!(matches!(stored, PublishResponse::Acked { .. }), "{stored:?}");
     }
     let key = eventually("the runner has a blocked key", async || {
         let request = wire::ListDeadLettersRequest { tenant_id: Some("acme".into()), ..Default::default() };
@@ -334,8 +334,8 @@ async fn dead_letters_are_found_and_discarded(world: &World, operator: &mut Admi
         per_second: Some(0),
         ..Default::default()
     };
-    let answer = operator.replay_selection(replay).await;
-    assert_eq!(refusal(answer), expected(Code::InvalidArgument, "invalid_per_second"));
+    let response = operator.replay_selection(replay).await;
+    assert_eq!(refusal(response), expected(Code::InvalidArgument, "invalid_per_second"));
     let discard = wire::DiscardSelectionRequest { selection: selection.clone(), ..Default::default() };
     operator.discard_selection(discard).await.expect("begun");
     eventually("the message is discarded", async || {
@@ -355,8 +355,8 @@ pub(crate) async fn a_runner_without_sagas_refuses_saga_requests(world: World) {
     let names = services(&node).await;
     assert!(names.iter().any(|name| name == SERVICE_NAME), "{names:?}");
     assert!(names.iter().all(|name| !name.contains("CommandService")), "a runner has no commands: {names:?}");
-    let answer = operator.list_sagas(wire::ListSagasRequest::default()).await;
-    assert_eq!(refusal(answer), expected(Code::Unimplemented, "not_served"));
+    let response = operator.list_sagas(wire::ListSagasRequest::default()).await;
+    assert_eq!(refusal(response), expected(Code::Unimplemented, "not_served"));
     let audited = operator.audit_effects(wire::AuditEffectsRequest::default()).await.expect("a page");
     assert_eq!(audited.into_inner(), wire::AuditEffectsResponse::default());
     let unknown = operator.find_unknown_effects(wire::FindUnknownEffectsRequest::default()).await;
@@ -388,8 +388,8 @@ pub(crate) async fn operators_can_control_schedules_over_grpc(world: World) {
     assert!(operator.pause_schedule(pause).await.expect("done").into_inner().paused);
 
     let trigger = wire::TriggerScheduleRequest { key: beats(), reason: reason(), idempotency_key: None };
-    let answer = operator.trigger_schedule(trigger.clone()).await;
-    assert_eq!(refusal(answer), expected(Code::InvalidArgument, "invalid_idempotency_key"));
+    let response = operator.trigger_schedule(trigger.clone()).await;
+    assert_eq!(refusal(response), expected(Code::InvalidArgument, "invalid_idempotency_key"));
     let trigger = wire::TriggerScheduleRequest { idempotency_key: Some("once".into()), ..trigger };
     let first = eventually("the current run has ended", async || {
         let done = operator.clone().trigger_schedule(trigger.clone()).await;
@@ -407,8 +407,8 @@ pub(crate) async fn operators_can_control_schedules_over_grpc(world: World) {
         from_ms: Some(last.due_ms),
         to_ms: None,
     };
-    let answer = operator.backfill_schedule(fill.clone()).await;
-    assert_eq!(refusal(answer), expected(Code::InvalidArgument, "invalid_to_ms"));
+    let response = operator.backfill_schedule(fill.clone()).await;
+    assert_eq!(refusal(response), expected(Code::InvalidArgument, "invalid_to_ms"));
     let fill = wire::BackfillScheduleRequest { to_ms: Some(last.due_ms), ..fill };
     assert_eq!(operator.backfill_schedule(fill).await.expect("begun").into_inner().left, 1);
     let show = |name: &str| wire::ShowScheduleRequest { key: key(name) };
@@ -429,6 +429,6 @@ pub(crate) async fn operators_can_control_schedules_over_grpc(world: World) {
     let shown = operator.show_schedule(show("beats")).await.expect("a schedule").into_inner();
     let counts = shown.schedule.and_then(|schedule| schedule.counts).unwrap_or_default();
     assert_eq!((counts.triggered, counts.backfilled, counts.dropped), (1, 0, 1));
-    let answer = operator.show_schedule(show("beets")).await;
-    assert_eq!(refusal(answer), expected(Code::NotFound, "unknown_schedule"));
+    let response = operator.show_schedule(show("beets")).await;
+    assert_eq!(refusal(response), expected(Code::NotFound, "unknown_schedule"));
 }

@@ -2,7 +2,7 @@
 
 use crate::world::{Node, World, cloudlysis};
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient, MessageSelector};
+use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient, MessageSelector};
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::Command;
 use serde_json::{Value, json};
@@ -19,7 +19,7 @@ async fn stop(mut node: Node) {
 async fn delete_event(broker: &JetStreamClient, subject: &str, nth: usize) {
     let mut seq = 0;
     for _ in 0..=nth {
-        let ApiAnswer::Ok(Some(message)) =
+        let ApiResponse::Ok(Some(message)) =
             broker.message(EVENTS, MessageSelector::NextOn(subject, seq + 1)).await
         else {
             panic!("there is no message {nth} on {subject}");
@@ -27,8 +27,8 @@ async fn delete_event(broker: &JetStreamClient, subject: &str, nth: usize) {
         seq = message.seq;
     }
     let endpoint = format!("STREAM.MSG.DELETE.{EVENTS}");
-    let answer = broker.api::<Value>(&endpoint, &json!({ "seq": seq })).await;
-    assert!(matches!(&answer, ApiAnswer::Ok(body) if body["success"] == true), "{answer:?}");
+    let response = broker.api::<Value>(&endpoint, &json!({ "seq": seq })).await;
+    assert!(matches!(&response, ApiResponse::Ok(body) if body["success"] == true), "{response:?}");
 }
 
 pub(crate) async fn missing_events_delay_orders_until_the_gap_is_accepted(world: World) {
@@ -45,9 +45,12 @@ pub(crate) async fn missing_events_delay_orders_until_the_gap_is_accepted(world:
     let mut node = world.start_dev("after", &["--adopt"]).await;
     node.ready().await;
     let shop = node.shop();
-    let answer = shop.command(&Command::add_stock("acme", "tea", 5).with_command_id("delivery-3")).await;
-    assert_eq!((answer.status, answer.problem()), (500, "aggregate_unreadable"), "{answer:?}");
-    assert!(answer.body["detail"].as_str().is_some_and(|detail| detail.contains("accept-gap")), "{answer:?}");
+    let response = shop.command(&Command::add_stock("acme", "tea", 5).with_command_id("delivery-3")).await;
+    assert_eq!((response.status, response.problem()), (500, "aggregate_unreadable"), "{response:?}");
+    assert!(
+        response.body["detail"].as_str().is_some_and(|detail| detail.contains("accept-gap")),
+        "{response:?}"
+    );
     shop.accepted(&Command::place("acme", "o-1")).await;
     eventually("the saga retries its command for the tea", async || {
         let commands = shop.metric("cloudlysis_commands_unreadable_total").await?;
@@ -138,6 +141,6 @@ pub(crate) async fn unknown_events_are_reported_until_a_manifest_renames_them(wo
     assert!(code == Some(0) && output.contains("checked 1 of 1 sequences"), "{output}");
     let node = world.dev_of(&folder, "data").await;
     node.shop().accepted(&command("deposit", 2)).await;
-    let answer = node.shop().command(&command("show", 1)).await;
-    assert_eq!(answer.body["detail"], "200", "{answer:?}");
+    let response = node.shop().command(&command("show", 1)).await;
+    assert_eq!(response.body["detail"], "200", "{response:?}");
 }

@@ -54,7 +54,7 @@ pub(crate) async fn ambiguous_calls_are_compensated_or_need_manual_action(world:
     let mut payments = client.subscribe("payments.*").await.expect("subscribed");
     let mut parcels = client.subscribe("parcels.*").await.expect("subscribed");
     client.flush().await.expect("known to the broker");
-    let answer = async |message: &Message, code: &str| {
+    let response = async |message: &Message, code: &str| {
         let mut headers = HeaderMap::new();
         if code != "200" {
             headers.insert("Nats-Service-Error", "as the code says");
@@ -67,19 +67,19 @@ pub(crate) async fn ambiguous_calls_are_compensated_or_need_manual_action(world:
     let shop = node.shop();
     shop.accepted(&Command::add_stock("acme", "tea", 10)).await;
     shop.accepted(&Command::place("acme", "o-1")).await;
-    // The first charge is carried out, but the answer comes too late.
+    // The first charge is carried out, but the response comes too late.
     next(&mut payments).await;
-    answer(&next(&mut payments).await, "409").await;
-    answer(&next(&mut payments).await, "404").await;
+    response(&next(&mut payments).await, "409").await;
+    response(&next(&mut payments).await, "404").await;
     let refund = next(&mut payments).await;
     assert_eq!(refund.subject.as_str(), "payments.refund");
-    answer(&refund, "200").await;
+    response(&refund, "200").await;
     shop.order_becomes("acme", "o-1", "cancelled").await;
 
     shop.accepted(&Command::place("acme", "o-2")).await;
-    answer(&next(&mut payments).await, "200").await;
+    response(&next(&mut payments).await, "200").await;
     next(&mut parcels).await;
-    answer(&next(&mut parcels).await, "404").await;
+    response(&next(&mut parcels).await, "404").await;
     let listed = ["ls", "--stage", "parked", "--json"];
     let parcel: Value = eventually("the parcel is parked", async || {
         let (_, output) = node.run_for_acme(&world, "effect", &listed).await;

@@ -150,7 +150,14 @@ async fn lose_everything_and_restore(mut world: World, finished: u64, modes: &[&
     let (fleet, runners) = start(&world, modes).await;
     let (shop, ledger) = (fleet.gateway.shop(), &runners[runners.len() - 1]);
     let is_open = "status in ['placed', 'paid'] && sku != 'gift-card'";
+    // The backup can have orders whose commands are not in its stream.
+    let send_held_commands = async || {
+        runners[0]
+            .run_for_acme(&world, "batch", &["resume", "--cause", "recovery", "--reason", "restored"])
+            .await;
+    };
     let restored = eventually("the charges of all open orders wait for a decision", async || {
+        send_held_commands().await;
         let (open, parked) =
             (count(&shop, is_open).await?, ledger.shop().metric("cloudlysis_effects_parked").await?);
         if open >= 20 && parked == open as f64 {
@@ -163,6 +170,8 @@ async fn lose_everything_and_restore(mut world: World, finished: u64, modes: &[&
     assert_eq!(requests(&world).await, before, "INV-EFF-11: no service is called");
 
     eventually("the operator has retried charges and parcels", async || {
+        send_held_commands().await;
+
         // The receipts are not retried: their service knows no keys.
         for effect in ["charge_card", "ship_parcel"] {
             ledger
@@ -259,7 +268,7 @@ pub(crate) async fn an_empty_runner_refuses_restored_messages_of_its_tenants(mut
     expect(&world, &["restore", "--from", &folder, "--broker", &world.broker_url()], 0, "restored").await;
 
     let error = "the data directory of this runner is empty";
-    // No runner of this test needs an answer of its gateway.
+    // No runner of this test needs a response of its gateway.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let gateway = format!("http://{}", silent.local_addr().expect("an address"));
     let runner = ["serve", "runner", "--gateway", &gateway];

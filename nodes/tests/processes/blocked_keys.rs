@@ -1,8 +1,8 @@
 //! A problem with one order does not affect other orders.
 
 use crate::world::{Node, World, cloudlysis};
-use cloudlysis_core::wire::answer::PublishAnswer;
 use cloudlysis_core::wire::headers::Headers;
+use cloudlysis_core::wire::response::PublishResponse;
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::{Command, Shop};
 use serde_json::{Value, json};
@@ -87,7 +87,7 @@ pub(crate) async fn an_unreadable_event_blocks_only_its_own_order(world: World) 
     let broker = world.broker().await;
     let publish = async |payload: &'static str| {
         let stored = broker.publish(SUBJECT.into(), &Headers::default(), payload.into()).await;
-        assert!(matches!(stored, PublishAnswer::Acked { .. }), "{stored:?}");
+        assert!(matches!(stored, PublishResponse::Acked { .. }), "{stored:?}");
     };
     publish("this is no event").await;
     for node in ["projection", "runner"] {
@@ -102,8 +102,8 @@ pub(crate) async fn an_unreadable_event_blocks_only_its_own_order(world: World) 
     assert_eq!(shop.get("/ready").await.map(|(status, _)| status), Ok(200));
     assert_eq!(shop.get("/health").await.map(|(status, _)| status), Ok(200));
 
-    let answer = shop.command(&Command::place("acme", "o-poison")).await;
-    assert_eq!((answer.status, answer.problem()), (500, "aggregate_unreadable"), "{answer:?}");
+    let response = shop.command(&Command::place("acme", "o-poison")).await;
+    assert_eq!((response.status, response.problem()), (500, "aggregate_unreadable"), "{response:?}");
 
     // Later messages of the same order are blocked too, even if they are valid. They stay blocked after a restart.
     publish(

@@ -1,8 +1,8 @@
 //! The commands `command`, `query`, `event` and `completions` of the command line.
 
 use crate::world::{Node, World, cloudlysis};
-use cloudlysis_core::wire::answer::PublishAnswer;
 use cloudlysis_core::wire::headers::Headers;
+use cloudlysis_core::wire::response::PublishResponse;
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::process::{Process, Signal};
 use cloudlysis_testkit::shop::Command;
@@ -110,8 +110,8 @@ async fn run_alone(world: &World, arguments: &[&str]) -> (Option<i32>, String, S
     (code, process.out(), process.log())
 }
 
-/// Forwards connections to a node, but closes the first one before its answer arrives.
-async fn without_the_first_answer(node: &Node) -> String {
+/// Forwards connections to a node, but closes the first one before its response arrives.
+async fn without_the_first_response(node: &Node) -> String {
     let node = node.url().trim_start_matches("http://").to_owned();
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
@@ -121,14 +121,14 @@ async fn without_the_first_answer(node: &Node) -> String {
         let mut bytes = vec![0; 1 << 16];
         // The node answers when it has received the whole request, which may arrive in several parts.
         loop {
-            let mut answer = [0; 1];
+            let mut response = [0; 1];
             tokio::select! {
                 count = client.read(&mut bytes) => {
                     let count = count.expect("a request");
                     server.write_all(&bytes[..count]).await.expect("forwarded");
                 }
-                answered = server.read(&mut answer) => {
-                    answered.expect("a response");
+                responded = server.read(&mut response) => {
+                    responded.expect("a response");
                     break;
                 }
             }
@@ -143,13 +143,17 @@ async fn without_the_first_answer(node: &Node) -> String {
     url
 }
 
-pub(crate) async fn a_command_without_an_answer_is_repeated_and_carried_out_once(world: World) {
+pub(crate) async fn a_command_without_a_response_is_repeated_and_carried_out_once(world: World) {
     let node = world.dev("data").await;
-    let url = without_the_first_answer(&node).await;
+    let url = without_the_first_response(&node).await;
     let add = ["command", "stock", "tea", "add", "--payload", "{\"qty\": 2}", "--json"];
     let (code, out, log) = run(&world, &url, &add).await;
-    let answer = &json_lines(&out)[0];
-    assert_eq!((code, &answer["version"], &answer["duplicate"]), (Some(0), &json!(1), &json!(true)), "{log}");
+    let response = &json_lines(&out)[0];
+    assert_eq!(
+        (code, &response["version"], &response["duplicate"]),
+        (Some(0), &json!(1), &json!(true)),
+        "{log}"
+    );
     assert!(log.contains("sending the command again with the same id"), "{log}");
 }
 
@@ -164,7 +168,7 @@ pub(crate) async fn events_are_listed_shown_and_followed(world: World) {
     shop.order_becomes("acme", "o-1", "cancelled").await;
     let subject = "tenant.acme.aggregate.order.o-broken";
     let stored = node.broker().await.publish(subject.into(), &Headers::default(), "no event".into()).await;
-    let PublishAnswer::Acked { seq: broken, .. } = stored else { panic!("{stored:?}") };
+    let PublishResponse::Acked { seq: broken, .. } = stored else { panic!("{stored:?}") };
 
     let list = async |extra: &[&str]| {
         let (code, out, log) = run(&world, &url, &[&["event", "ls"][..], extra].concat()).await;

@@ -12,7 +12,7 @@ use crate::backup::run;
 use crate::world::cluster::{Cluster, SERVERS};
 use crate::world::{Fleet, World};
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
+use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient};
 use cloudlysis_testkit::audit::FinalState;
 use cloudlysis_testkit::process::Signal;
 use cloudlysis_testkit::workload::Workload;
@@ -57,8 +57,8 @@ impl Failure {
             Self::StepDown => {
                 for stream in PlatformStream::ALL {
                     let endpoint = format!("STREAM.LEADER.STEPDOWN.{stream}");
-                    let answer: ApiAnswer<Value> = broker.api(&endpoint, &Value::Null).await;
-                    assert!(matches!(answer, ApiAnswer::Ok(_)), "{stream}: {answer:?}");
+                    let response: ApiResponse<Value> = broker.api(&endpoint, &Value::Null).await;
+                    assert!(matches!(response, ApiResponse::Ok(_)), "{stream}: {response:?}");
                 }
             }
             Self::Kill(at) => {

@@ -1,4 +1,4 @@
-//! SIGKILL at the most dangerous moments for a runner (RUN-14): work is committed but not sent; work is sent but its answer
+//! SIGKILL at the most dangerous moments for a runner (RUN-14): work is committed but not sent; work is sent but its response
 //! has not arrived; a call is in flight; messages that were applied are delivered again.
 //!
 //! For most moments, a proxy first blocks one direction of the connection to the broker, so that the moment does not depend
@@ -26,7 +26,7 @@ const DELAY_MS_MAX: u64 = 60;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Moment {
     CommittedNotSent,
-    SentNotAnswered,
+    SentWithoutResponse,
     CallInFlight,
     Redelivery,
 }
@@ -35,8 +35,8 @@ pub(crate) async fn killed_after_a_commit_before_anything_is_sent(world: World) 
     run(world, Moment::CommittedNotSent).await;
 }
 
-pub(crate) async fn killed_after_work_is_sent_before_its_answer(world: World) {
-    run(world, Moment::SentNotAnswered).await;
+pub(crate) async fn killed_after_work_is_sent_before_its_response(world: World) {
+    run(world, Moment::SentWithoutResponse).await;
 }
 
 pub(crate) async fn killed_during_a_call(world: World) {
@@ -91,7 +91,9 @@ async fn kill_at(world: &World, node: &mut Node, moment: Moment, limit: Duration
             Moment::CommittedNotSent | Moment::Redelivery => {
                 block_and_wait_for_work(world, &shop, Direction::ToBroker, limit).await
             }
-            Moment::SentNotAnswered => block_and_wait_for_work(world, &shop, Direction::ToNodes, limit).await,
+            Moment::SentWithoutResponse => {
+                block_and_wait_for_work(world, &shop, Direction::ToNodes, limit).await
+            }
             Moment::CallInFlight => true,
         };
     node.kill();

@@ -1,4 +1,4 @@
-//! Commands without an answer become dead letters. Operators replay or discard them.
+//! Commands without a response become dead letters. Operators replay or discard them.
 
 use crate::world::{Fleet, Node, World, cloudlysis};
 use cloudlysis_testkit::eventually;
@@ -118,9 +118,9 @@ pub(crate) async fn discarded_dead_letters_are_deleted_and_the_operation_is_reco
         runner_shop.get("/admin/runner/dlq").await.map(|(_, body)| body["keys"][0].is_null()),
         Ok(true)
     );
-    let (_, answer) = runner_shop.get("/admin/runner/dlq/selections").await.expect("a response");
-    let last = answer["selections"].as_array().and_then(|all| all.last()).cloned().unwrap_or_default();
-    assert_eq!((&last["state"], &last["reason"]), (&"ended".into(), &"a rehearsal".into()), "{answer}");
+    let (_, response) = runner_shop.get("/admin/runner/dlq/selections").await.expect("a response");
+    let last = response["selections"].as_array().and_then(|all| all.last()).cloned().unwrap_or_default();
+    assert_eq!((&last["state"], &last["reason"]), (&"ended".into(), &"a rehearsal".into()), "{response}");
 }
 
 pub(crate) async fn a_replay_continues_after_its_process_was_killed(world: World) {
@@ -147,29 +147,29 @@ pub(crate) async fn a_replay_continues_after_its_process_was_killed(world: World
     let (code, output) = run_command(&world, &runner, &replay).await;
     assert_eq!(code, Some(0), "{output}");
     let selection = async |runner: &Node| {
-        let (_, answer) = runner.shop().get("/admin/runner/dlq/selections").await?;
-        let last = answer["selections"].as_array().and_then(|all| all.last()).cloned();
-        last.ok_or_else(|| answer.to_string())
+        let (_, response) = runner.shop().get("/admin/runner/dlq/selections").await?;
+        let last = response["selections"].as_array().and_then(|all| all.last()).cloned();
+        last.ok_or_else(|| response.to_string())
     };
     eventually("the first message is applied", async || {
-        let answer = selection(&runner).await?;
-        if answer["applied"].as_u64() >= Some(1) { Ok(()) } else { Err(answer.to_string()) }
+        let response = selection(&runner).await?;
+        if response["applied"].as_u64() >= Some(1) { Ok(()) } else { Err(response.to_string()) }
     })
     .await;
     runner.kill();
     runner.restart().await;
-    let answer = selection(&runner).await.expect("it is durable");
-    assert_ne!(answer["state"], "ended", "the replay was interrupted: {answer}");
+    let response = selection(&runner).await.expect("it is durable");
+    assert_ne!(response["state"], "ended", "the replay was interrupted: {response}");
     runner.ready().await;
-    let answer = eventually("the selection has ended", async || {
-        let answer = selection(&runner).await?;
-        if answer["state"] == "ended" { Ok(answer) } else { Err(answer.to_string()) }
+    let response = eventually("the selection has ended", async || {
+        let response = selection(&runner).await?;
+        if response["state"] == "ended" { Ok(response) } else { Err(response.to_string()) }
     })
     .await;
     assert_eq!(
-        (&answer["applied"], &answer["released"]),
+        (&response["applied"], &response["released"]),
         (&ORDERS.len().into(), &ORDERS.len().into()),
-        "{answer}"
+        "{response}"
     );
     for order in ORDERS {
         shop.order_becomes("acme", order, "shipped").await;

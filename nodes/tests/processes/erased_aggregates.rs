@@ -6,7 +6,7 @@ use cloudlysis_core::erasure::ErasureId;
 use cloudlysis_core::runner::compression::expand_row;
 use cloudlysis_core::wire::headers::Headers;
 use cloudlysis_core::{ReadTxn, Table, Write, WriteBatch};
-use cloudlysis_io_nats::client::{ApiAnswer, MessageSelector};
+use cloudlysis_io_nats::client::{ApiResponse, MessageSelector};
 use cloudlysis_io_nats::store::{HeedStore, MapSize};
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::{Command, Shop};
@@ -131,8 +131,8 @@ pub(crate) async fn no_file_has_an_erased_address(world: World) {
         "{result}"
     );
 
-    let answer = shop.command(&register("anna", "again@example.com").with_command_id("again")).await;
-    assert_eq!((answer.status, answer.problem()), (422, "aggregate_erased"), "{answer:?}");
+    let response = shop.command(&register("anna", "again@example.com").with_command_id("again")).await;
+    assert_eq!((response.status, response.problem()), (422, "aggregate_erased"), "{response:?}");
     row_becomes(&shop, "cities", "Graz", Some(json!({ "registered": others + 1 }))).await;
     eventually("the other customers have their rows", async || {
         let rows = shop.rows("acme", "customers").await?.len();
@@ -229,7 +229,7 @@ pub(crate) async fn an_aggregate_node_leaves_the_plan_of_a_tenant_alone_and_a_fa
     let broker = world.broker().await;
     let key = "$KV.TENANT_ERASURE.stream.AGGREGATE_EVENTS";
     let mut record = eventually("the deletion is recorded", async || {
-        let ApiAnswer::Ok(Some(stored)) =
+        let ApiResponse::Ok(Some(stored)) =
             broker.message("KV_TENANT_ERASURE", MessageSelector::LastOn(key)).await
         else {
             return Err("no record".to_owned());

@@ -4,7 +4,7 @@ use crate::world::fleet::STREAM_SIZES;
 use crate::world::{Fleet, World, cloudlysis};
 use cloudlysis_core::Table;
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient, MessageSelector};
+use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient, MessageSelector};
 use cloudlysis_io_nats::store::{HeedStore, MapSize};
 use cloudlysis_testkit::process::Process;
 use cloudlysis_testkit::shop::{Command, Shop};
@@ -30,8 +30,8 @@ fn start_erase(world: &World, broker: &str, arguments: &[&str]) -> Process {
 async fn wait_for_result(mut process: Process) -> (Option<i32>, Value) {
     let code = process.exit().await.code();
     let out = process.out();
-    let answer = out.lines().find_map(|line| serde_json::from_str(line).ok());
-    (code, answer.unwrap_or_else(|| Value::String(process.log())))
+    let response = out.lines().find_map(|line| serde_json::from_str(line).ok());
+    (code, response.unwrap_or_else(|| Value::String(process.log())))
 }
 
 const CONFIRMATION: [&str; 4] = ["--yes", "--overwrite", "--reason", "they left"];
@@ -40,9 +40,9 @@ const CONFIRMATION: [&str; 4] = ["--yes", "--overwrite", "--reason", "they left"
 async fn place_orders_until_erased(shop: &Shop) -> usize {
     let mut placed = 0;
     loop {
-        let answer = shop.command(&Command::place(ERASED, &format!("{MARK}-{placed}"))).await;
-        if ![200, 202].contains(&answer.status) {
-            assert_eq!((answer.status, answer.problem()), (410, "tenant_erased"), "{answer:?}");
+        let response = shop.command(&Command::place(ERASED, &format!("{MARK}-{placed}"))).await;
+        if ![200, 202].contains(&response.status) {
+            assert_eq!((response.status, response.problem()), (410, "tenant_erased"), "{response:?}");
             return placed;
         }
         placed += 1;
@@ -104,7 +104,7 @@ async fn messages_of_erased(broker: &JetStreamClient, stream: &str) -> Vec<Strin
     let (mut next, mut found) = (1, Vec::new());
     loop {
         match broker.message(stream, MessageSelector::NextOn(">", next)).await {
-            ApiAnswer::Ok(Some(message)) => {
+            ApiResponse::Ok(Some(message)) => {
                 next = message.seq + 1;
                 let text = format!(
                     "{} {:?} {}",
@@ -117,9 +117,9 @@ async fn messages_of_erased(broker: &JetStreamClient, stream: &str) -> Vec<Strin
                     found.push(text);
                 }
             }
-            ApiAnswer::Ok(None) => return found,
-            ApiAnswer::Error(error) => panic!("{stream}: {error:?}"),
-            ApiAnswer::NoAnswer => panic!("the broker responds"),
+            ApiResponse::Ok(None) => return found,
+            ApiResponse::Error(error) => panic!("{stream}: {error:?}"),
+            ApiResponse::NoResponse => panic!("the broker responds"),
         }
     }
 }
@@ -177,8 +177,8 @@ pub(crate) async fn erasing_a_tenant_removes_its_data_and_nothing_else(world: Wo
     for at in 0..ORDERS_BEFORE {
         shop.order_becomes(OTHER, &format!("o-before-{at}"), "shipped").await;
     }
-    let answer = shop.get_as(ERASED, "/v1/query/order_summary").await.expect("a response");
-    assert_eq!((answer.status, answer.problem()), (410, "tenant_erased"), "{answer:?}");
+    let response = shop.get_as(ERASED, "/v1/query/order_summary").await.expect("a response");
+    assert_eq!((response.status, response.problem()), (410, "tenant_erased"), "{response:?}");
     let (code, result) =
         wait_for_result(start_erase(&world, &url, &[&[ERASED][..], &CONFIRMATION].concat())).await;
     assert_eq!(

@@ -185,7 +185,7 @@ async fn operators_find_the_owner(world: &World, fleet: &Fleet, runners: &[Node;
 
     eventually("the standby refuses operators, and has no gauges of a machine", async || {
         let standby = runners[1 - owner_among(runners, 0..2).await].shop();
-        let refusal = standby.answer("/admin/runner/sagas").await?;
+        let refusal = standby.respond("/admin/runner/sagas").await?;
         let metrics = standby.get("/metrics").await?.1.to_string();
         let is_quiet =
             metrics.contains("cloudlysis_journal_owner{") && !metrics.contains("cloudlysis_outbox_depth{");

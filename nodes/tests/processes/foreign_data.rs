@@ -3,7 +3,7 @@
 use crate::world::{Node, SHOP, World, cloudlysis};
 use cloudlysis_core::wire::jetstream::{Discard, StreamConfig, StreamInfo};
 use cloudlysis_core::wire::stream::{PlatformStream, StreamCapacity};
-use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
+use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient};
 use cloudlysis_io_nats::links;
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::{Command, Shop};
@@ -14,9 +14,9 @@ use serde_json::Value;
 
 async fn ask<T: DeserializeOwned>(broker: &JetStreamClient, endpoint: &str, body: &impl Serialize) -> T {
     match broker.api(endpoint, body).await {
-        ApiAnswer::Ok(answer) => answer,
-        ApiAnswer::Error(error) => panic!("{endpoint}: {error:?}"),
-        ApiAnswer::NoAnswer => panic!("{endpoint}: no response"),
+        ApiResponse::Ok(response) => response,
+        ApiResponse::Error(error) => panic!("{endpoint}: {error:?}"),
+        ApiResponse::NoResponse => panic!("{endpoint}: no response"),
     }
 }
 
@@ -104,8 +104,8 @@ pub(crate) async fn a_data_directory_refuses_a_new_stream_with_an_old_name(world
         }
     })
     .await;
-    let answer = shop.try_command(&Command::place("acme", "o-2")).await.expect("a response");
-    assert_eq!((answer.status, answer.problem()), (503, "busy"), "{answer:?}");
+    let response = shop.try_command(&Command::place("acme", "o-2")).await.expect("a response");
+    assert_eq!((response.status, response.problem()), (503, "busy"), "{response:?}");
     let row = shop.row("acme", "order_summary", "o-1").await.expect("a query");
     assert_eq!(row.expect("the old rows can be read")["status"], "shipped");
     for stream in PlatformStream::ALL {
@@ -144,7 +144,7 @@ pub(crate) async fn a_second_data_directory_takes_over_consumers_only_on_request
 }
 
 /// Answers the probes for a stream like the stream `name` behind a leaf link.
-async fn answer_probes(world: &World, stream: PlatformStream, name: &str) {
+async fn respond_to_probes(world: &World, stream: PlatformStream, name: &str) {
     let client = async_nats::connect(world.broker_url()).await.expect("the broker is there");
     let mut probes = client.subscribe(links::subject(stream)).await.expect("subscribed");
     // The server handles the request after the subscription.
@@ -162,13 +162,13 @@ async fn answer_probes(world: &World, stream: PlatformStream, name: &str) {
 
 pub(crate) async fn a_second_installation_that_receives_our_messages_is_found(world: World) {
     let stream = PlatformStream::AggregateEvents;
-    answer_probes(&world, stream, "ARCHIVE").await;
+    respond_to_probes(&world, stream, "ARCHIVE").await;
     let node = world.dev("data").await;
     let state =
         ask::<StreamInfo>(&world.broker().await, &format!("STREAM.INFO.{stream}"), &Value::Null).await.state;
     assert_eq!(state.last_seq, 0, "a probe is not stored");
 
-    answer_probes(&world, stream, stream.name()).await;
+    respond_to_probes(&world, stream, stream.name()).await;
     let doctor = ["doctor", "--node", &node.url(), "--broker", &world.broker_url()];
     let (code, output) = crate::backup::run(&world, &doctor).await;
     assert!(code != 0 && output.contains("another installation receives the messages"), "{output}");

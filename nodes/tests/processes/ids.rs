@@ -78,9 +78,9 @@ pub(crate) async fn invalid_ids_are_refused(world: World) {
         (Command::place("", "o").with_command_id(""), "invalid_command_id", "command id is empty"),
         (Command::place(&long, "o"), "invalid_tenant_id", "tenant id is 5120 bytes long"),
     ] {
-        let answer = shop.command(&command).await;
-        assert_eq!((answer.status, answer.problem()), (400, code), "{answer:?}");
-        assert!(answer.body["detail"].as_str().is_some_and(|detail| detail.contains(text)), "{answer:?}");
+        let response = shop.command(&command).await;
+        assert_eq!((response.status, response.problem()), (400, code), "{response:?}");
+        assert!(response.body["detail"].as_str().is_some_and(|detail| detail.contains(text)), "{response:?}");
     }
     for id in ["%00", &long] {
         let (status, body) = shop.get(&format!("/v1/query/order_summary/{id}")).await.expect("a response");
@@ -100,9 +100,9 @@ pub(crate) async fn a_payload_over_the_limit_is_refused(world: World) {
     };
     // Just over the limit for payloads, just over the limit for bodies, and far over both.
     for bytes in [256 << 10, 280 << 10, 4 << 20] {
-        let answer = shop.command(&with_note(bytes)).await;
-        assert_eq!((answer.status, answer.problem()), (413, "payload_too_large"), "{bytes}");
-        let detail = answer.body["detail"].as_str().unwrap_or_default();
+        let response = shop.command(&with_note(bytes)).await;
+        assert_eq!((response.status, response.problem()), (413, "payload_too_large"), "{bytes}");
+        let detail = response.body["detail"].as_str().unwrap_or_default();
         assert!(detail.contains("payload") && detail.contains("262144"), "{detail}");
     }
     eventually("the node is ready", async || {

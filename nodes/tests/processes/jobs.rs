@@ -4,7 +4,7 @@ use crate::failover::IN_STREAM;
 use crate::world::fleet::{Fleet, STREAM_SIZES};
 use crate::world::{Node, World};
 use cloudlysis_testkit::eventually;
-use cloudlysis_testkit::shop::{Answer, Command, Shop};
+use cloudlysis_testkit::shop::{Command, Response, Shop};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -36,27 +36,31 @@ fn application(world: &World, effect: &str) -> String {
 }
 
 /// Repeats a request while the gateway asks for that, as a worker does.
-async fn ask(gateway: &Shop, step: &str, tenant: &str, body: &Value) -> Answer {
+async fn ask(gateway: &Shop, step: &str, tenant: &str, body: &Value) -> Response {
     eventually("the gateway decides", async || {
-        let answer = gateway.post_as(tenant, &format!("/v1/jobs/render/{step}"), body.to_string()).await?;
-        if answer.status < 500 && answer.status != 204 { Ok(answer) } else { Err(format!("{answer:?}")) }
+        let response = gateway.post_as(tenant, &format!("/v1/jobs/render/{step}"), body.to_string()).await?;
+        if response.status < 500 && response.status != 204 {
+            Ok(response)
+        } else {
+            Err(format!("{response:?}"))
+        }
     })
     .await
 }
 
 async fn take(gateway: &Shop, tenant: &str) -> Value {
-    let answer = ask(gateway, "take", tenant, &json!({ "worker": "w-1", "wait_ms": 5_000 })).await;
-    assert_eq!(answer.status, 200, "{answer:?}");
-    answer.body
+    let response = ask(gateway, "take", tenant, &json!({ "worker": "w-1", "wait_ms": 5_000 })).await;
+    assert_eq!(response.status, 200, "{response:?}");
+    response.body
 }
 
-async fn report(gateway: &Shop, step: &str, job: &Value, mut body: Value) -> Answer {
+async fn report(gateway: &Shop, step: &str, job: &Value, mut body: Value) -> Response {
     body["id"] = job["id"].clone();
     body["lease"] = job["lease"].clone();
     ask(gateway, step, job["tenant_id"].as_str().expect("a tenant"), &body).await
 }
 
-async fn complete(gateway: &Shop, job: &Value) -> Answer {
+async fn complete(gateway: &Shop, job: &Value) -> Response {
     report(gateway, "complete", job, json!({ "result": { "pages": 2 } })).await
 }
 
@@ -103,9 +107,9 @@ pub(crate) async fn each_job_goes_to_one_of_the_waiting_workers(world: World) {
         ("render/complete", r#"{"id": "j", "lease": "l", "reslt": 1}"#, "invalid_body"),
         ("render/complete", r#"{"id": "j", "lease": "l"}"#, "lease_lost"),
     ] {
-        let answer =
+        let response =
             shop.post_as("acme", &format!("/v1/jobs/{path}"), body.into()).await.expect("a response");
-        assert_eq!(answer.problem(), code, "{path} {body}");
+        assert_eq!(response.problem(), code, "{path} {body}");
     }
 }
 

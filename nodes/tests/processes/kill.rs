@@ -9,7 +9,7 @@ use tokio::sync::watch;
 const ORDERS: usize = 200;
 const CUSTOMERS: usize = 8;
 const KILLS: usize = 5;
-/// A kill follows an answer after a random delay of at most this.
+/// A kill follows a response after a random delay of at most this.
 const DELAY_MS_MAX: u64 = 120;
 
 pub(crate) async fn repeated_kills_lose_and_repeat_nothing(world: World) {

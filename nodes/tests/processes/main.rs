@@ -3,7 +3,7 @@
 //!
 //! | module | what it tests |
 //! |---|---|
-//! | [`orders`] | an order from its command to its parcel, and the answers to the client |
+//! | [`orders`] | an order from its command to its parcel, and the responses to the client |
 //! | [`kill`] | repeated SIGKILL of the process: nothing is lost and nothing is done twice |
 //! | [`crashes`] | SIGKILL at the most dangerous moments, which the test creates on purpose |
 //! | [`broker_outage`] | SIGKILL of the broker |
@@ -12,7 +12,7 @@
 //! | [`sharing`] | several partitions for identical runners; splits; views that move |
 //! | [`drain`] | SIGTERM, and a drain on request |
 //! | [`rolling`] | a rolling restart under load, and SIGKILL after a drain |
-//! | [`dead_letters`] | commands without an answer: dead letters are replayed or discarded |
+//! | [`dead_letters`] | commands without a response: dead letters are replayed or discarded |
 //! | [`blocked_keys`] | a message that cannot be applied blocks only its own key |
 //! | [`aggregates`] | aggregates with missing events, or with events that no manifest defines |
 //! | [`reload`] | new manifests for a running node |
@@ -155,8 +155,9 @@ async fn schedules_continue_after_kills_with_the_embedded_broker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_command_without_an_answer_is_repeated_and_carried_out_once() {
-    client_verbs::a_command_without_an_answer_is_repeated_and_carried_out_once(World::without_broker()).await;
+async fn a_command_without_a_response_is_repeated_and_carried_out_once() {
+    client_verbs::a_command_without_a_response_is_repeated_and_carried_out_once(World::without_broker())
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -96,17 +96,17 @@ pub(crate) async fn effects_that_need_manual_action_are_retried_or_settled(world
     let next = async |requests: &mut async_nats::Subscriber| {
         timeout(PATIENCE, requests.next()).await.expect("in time").expect("a request")
     };
-    let answer = async |message: &Message, body: &str| {
+    let response = async |message: &Message, body: &str| {
         let reply = message.reply.clone().expect("a reply subject");
         client.publish(reply, body.to_owned().into()).await.expect("sent");
     };
     let retry_all = ["retry", "--parked", "--effect", "charge_card", "--reason", "the bank is back"];
     let (code, output) = effect(&world, &node, &retry_all).await;
     assert!(code == Some(0) && output.contains("1 retried, 0 not retried"), "{output}");
-    answer(&next(&mut charges).await, r#"{"id":"c-1"}"#).await;
+    response(&next(&mut charges).await, r#"{"id":"c-1"}"#).await;
     node.shop().order_becomes("acme", "o-1", "shipped").await;
 
-    // The request for the receipt has no answer, so the receipt may have been sent.
+    // The request for the receipt has no response, so the receipt may have been sent.
     next(&mut mail).await;
     let receipt = needing_attention(&world, &node, "send_receipt").await;
     assert_eq!(receipt["ambiguous"], 1, "{receipt}");
@@ -115,7 +115,7 @@ pub(crate) async fn effects_that_need_manual_action_are_retried_or_settled(world
     assert!(code == Some(4) && output.contains("may_repeat"), "{output}");
     let (code, output) = effect(&world, &node, &[&retry[..], &["--may-repeat"]].concat()).await;
     assert!(code == Some(0) && output.contains("is retried"), "{output}");
-    answer(&next(&mut mail).await, "{}").await;
+    response(&next(&mut mail).await, "{}").await;
 
     // The bank is unavailable again: its client is dropped.
     client.flush().await.expect("answered");

@@ -84,7 +84,7 @@ async fn effects_call_services(world: World, dispatch: &str) {
         trace.is_some_and(|trace| trace.as_str().contains(TRACE)),
         "the request contains the trace id: {trace:?}"
     );
-    let answer = async |message: &Message, code: Option<&str>, body: &str| {
+    let response = async |message: &Message, code: Option<&str>, body: &str| {
         let reply = message.reply.clone().expect("a reply subject");
         let mut headers = HeaderMap::new();
         if let Some(code) = code {
@@ -93,17 +93,17 @@ async fn effects_call_services(world: World, dispatch: &str) {
         }
         client.publish_with_headers(reply, headers, body.to_owned().into()).await.expect("sent");
     };
-    answer(&first, Some("503"), "").await;
+    response(&first, Some("503"), "").await;
     let second = next(&mut requests).await;
     assert_eq!(key(&second), key(&first), "the same call");
-    answer(&second, None, r#"{"id":"charge-1"}"#).await;
+    response(&second, None, r#"{"id":"charge-1"}"#).await;
     let row = shop.order_becomes("acme", "o-1", "shipped").await;
     assert_eq!(row["parcel"], "parcel-o-1", "{row}");
 
     shop.accepted(&Command::place("acme", "o-2")).await;
     let refused = next(&mut requests).await;
     assert_ne!(key(&refused), key(&first));
-    answer(&refused, Some("402"), r#"{"why":"no money"}"#).await;
+    response(&refused, Some("402"), r#"{"why":"no money"}"#).await;
     shop.order_becomes("acme", "o-2", "cancelled").await;
 
     // A stream that stores the subject acknowledges the request at once. Only the service's answer counts, and its
@@ -112,10 +112,10 @@ async fn effects_call_services(world: World, dispatch: &str) {
     jetstream::new(client.clone()).create_stream(stream).await.expect("a stream");
     shop.accepted(&Command::place("acme", "o-3")).await;
     let stored = next(&mut requests).await;
-    answer(&stored, Some("card_expired"), "").await;
+    response(&stored, Some("card_expired"), "").await;
     shop.order_becomes("acme", "o-3", "cancelled").await;
 
-    // The charge of o-1 may have been made twice, because the answer 503 proves nothing. The attempt without a receiver
+    // The charge of o-1 may have been made twice, because the response 503 proves nothing. The attempt without a receiver
     // does not count.
     let (url, arguments) = (node.url(), ["audit", "effects", "--json", "--node"]);
     let arguments: Vec<String> = arguments.iter().map(|word| (*word).to_owned()).chain([url]).collect();

@@ -39,7 +39,7 @@ tests_with_broker!(
     orders::lists_are_paginated,
     kill::repeated_kills_lose_and_repeat_nothing,
     crashes::killed_after_a_commit_before_anything_is_sent,
-    crashes::killed_after_work_is_sent_before_its_answer,
+    crashes::killed_after_work_is_sent_before_its_response,
     crashes::killed_during_a_call,
     crashes::killed_during_redelivery,
     broker_outage::a_node_waits_quietly_for_its_broker_and_continues,

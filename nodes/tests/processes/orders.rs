@@ -1,4 +1,4 @@
-//! One order from its command to its parcel, and the answers to the client.
+//! One order from its command to its parcel, and the responses to the client.
 
 use crate::world::World;
 use cloudlysis_testkit::eventually;
@@ -80,9 +80,9 @@ pub(crate) async fn refused_commands_get_a_problem_with_a_code(world: World) {
         (Command::new("", "parcel", "p-1", "place"), 404, "unknown_aggregate"),
         (Command::new("no spaces", "order", "o-1", "place"), 400, "invalid_tenant_id"),
     ] {
-        let answer = shop.command(&command).await;
-        assert_eq!((answer.status, answer.problem()), (status, code), "{answer:?}");
-        assert_eq!(answer.body["retryable"], false);
+        let response = shop.command(&command).await;
+        assert_eq!((response.status, response.problem()), (status, code), "{response:?}");
+        assert_eq!(response.body["retryable"], false);
     }
     let refused = shop.command(&place.with_command_id("another")).await;
     assert_eq!(refused.problem(), "already_placed", "the same id gets the same response");
@@ -93,12 +93,12 @@ pub(crate) async fn refused_commands_get_a_problem_with_a_code(world: World) {
         ("not JSON", "a JSON object with `command`"),
         (r#"{"command": 7}"#, "line 1"),
     ] {
-        let answer = shop.post("/v1/commands/order/o-3", body.to_owned()).await.expect("a response");
-        assert_eq!((answer.status, answer.problem()), (400, "invalid_body"), "{answer:?}");
-        assert!(answer.body["detail"].as_str().is_some_and(|detail| detail.contains(word)), "{answer:?}");
+        let response = shop.post("/v1/commands/order/o-3", body.to_owned()).await.expect("a response");
+        assert_eq!((response.status, response.problem()), (400, "invalid_body"), "{response:?}");
+        assert!(response.body["detail"].as_str().is_some_and(|detail| detail.contains(word)), "{response:?}");
     }
-    let answer = shop.post("/v1/nothing", String::new()).await.expect("a response");
-    assert_eq!((answer.status, answer.problem()), (404, "unknown_route"));
+    let response = shop.post("/v1/nothing", String::new()).await.expect("a response");
+    assert_eq!((response.status, response.problem()), (404, "unknown_route"));
 }
 
 pub(crate) async fn lists_are_paginated(world: World) {
@@ -124,9 +124,9 @@ pub(crate) async fn lists_are_paginated(world: World) {
     for (query, code) in
         [("limit=100000", "invalid_query"), ("limt=2", "invalid_query"), ("limit=x", "invalid_query")]
     {
-        let answer = shop.page("acme", "stock_level", query).await.expect("a response");
-        assert_eq!((answer.status, answer.problem()), (400, code), "{query}: {answer:?}");
+        let response = shop.page("acme", "stock_level", query).await.expect("a response");
+        assert_eq!((response.status, response.problem()), (400, code), "{query}: {response:?}");
     }
-    let answer = shop.page("acme", "no_such_view", "").await.expect("a response");
-    assert_eq!((answer.status, answer.problem()), (404, "unknown_view"));
+    let response = shop.page("acme", "no_such_view", "").await.expect("a response");
+    assert_eq!((response.status, response.problem()), (404, "unknown_view"));
 }

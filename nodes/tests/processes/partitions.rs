@@ -28,9 +28,9 @@ fn partition_arguments<'a>(partition: &'a str, placement: &'a str) -> Vec<&'a st
 
 /// The number of saga instances of a tenant in a runner.
 async fn sagas_of(runner: &Shop, tenant: &str) -> usize {
-    let answer = runner.get_as(tenant, "/admin/runner/sagas").await.expect("a response");
+    let response = runner.get_as(tenant, "/admin/runner/sagas").await.expect("a response");
     let is_of_tenant = |instance: &&Value| instance["tenant_id"] == tenant;
-    answer.body["instances"].as_array().map_or(0, |all| all.iter().filter(is_of_tenant).count())
+    response.body["instances"].as_array().map_or(0, |all| all.iter().filter(is_of_tenant).count())
 }
 
 /// All tenants send orders from the beginning. One tenant after the other is placed in a partition while nodes run and are
@@ -63,8 +63,8 @@ pub(crate) async fn tenants_are_placed_in_two_partitions_under_load(world: World
     }
     let shop = gateway.shop();
     workload.add_stock_for_all(&shop).await;
-    let answer = shop.get_as(TENANTS[0], "/v1/query/stock_level").await.expect("a response");
-    assert_eq!((answer.status, answer.problem()), (404, "tenant_not_placed"), "{answer:?}");
+    let response = shop.get_as(TENANTS[0], "/v1/query/stock_level").await.expect("a response");
+    assert_eq!((response.status, response.problem()), (404, "tenant_not_placed"), "{response:?}");
 
     let (placed, mut placed_count) = watch::channel(0);
     let placements = async {

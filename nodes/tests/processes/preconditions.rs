@@ -2,26 +2,26 @@
 
 use crate::world::World;
 use cloudlysis_testkit::eventually;
-use cloudlysis_testkit::shop::{Answer, Shop};
+use cloudlysis_testkit::shop::{Response, Shop};
 use serde_json::json;
 
 /// Adds stock of an article, with these headers.
-async fn add(shop: &Shop, sku: &str, qty: u64, headers: &[(&str, &str)]) -> Answer {
+async fn add(shop: &Shop, sku: &str, qty: u64, headers: &[(&str, &str)]) -> Response {
     let body = json!({ "command": "add", "payload": { "qty": qty } });
     shop.post_with(&format!("/v1/commands/stock/{sku}"), headers, &body).await
 }
 
-/// Like [`add`], but retries while the answer says that the command is retryable.
-async fn add_until_known(shop: &Shop, sku: &str, qty: u64, headers: &[(&str, &str)]) -> Answer {
+/// Like [`add`], but retries while the response says that the command is retryable.
+async fn add_until_known(shop: &Shop, sku: &str, qty: u64, headers: &[(&str, &str)]) -> Response {
     eventually("the outcome is known", async || {
-        let answer = add(shop, sku, qty, headers).await;
-        if answer.body["retryable"] == true { Err(format!("{answer:?}")) } else { Ok(answer) }
+        let response = add(shop, sku, qty, headers).await;
+        if response.body["retryable"] == true { Err(format!("{response:?}")) } else { Ok(response) }
     })
     .await
 }
 
-fn tag(answer: &Answer) -> &str {
-    answer.headers.get("etag").and_then(|tag| tag.to_str().ok()).unwrap_or("none")
+fn tag(response: &Response) -> &str {
+    response.headers.get("etag").and_then(|tag| tag.to_str().ok()).unwrap_or("none")
 }
 
 pub(crate) async fn a_command_is_carried_out_only_for_the_expected_version(world: World) {
@@ -46,7 +46,7 @@ pub(crate) async fn a_command_is_carried_out_only_for_the_expected_version(world
     );
 
     let shown = eventually("the view shows both", async || {
-        let row = shop.answer("/v1/query/stock_level/tea").await?;
+        let row = shop.respond("/v1/query/stock_level/tea").await?;
         if tag(&row) == "\"2\"" { Ok(row) } else { Err(format!("{row:?}")) }
     })
     .await;

@@ -3,7 +3,7 @@
 
 use crate::world::{Fleet, Node, World, cloudlysis};
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_io_nats::client::ApiAnswer;
+use cloudlysis_io_nats::client::ApiResponse;
 use cloudlysis_testkit::audit::FinalState;
 use cloudlysis_testkit::shop::{Command, Shop};
 use cloudlysis_testkit::workload::Workload;
@@ -35,8 +35,22 @@ async fn needing_attention(world: &World, node: &Node) -> Vec<Value> {
     output.lines().map(|line| serde_json::from_str(line).expect("a line of JSON")).collect()
 }
 
+/// The commands that were on their way when the runner was killed are not in the stream.
+async fn has_held_commands(world: &World, node: &Node) -> bool {
+    let (code, output) = run_command(world, node, &["saga", "ls", "--cause", "recovery", "--json"]).await;
+    assert_eq!(code, Some(0), "{output}");
+    !output.is_empty()
+}
+
 /// Does what the guide says: retries effects whose services remember idempotency keys, and settles the others by hand.
 async fn decide(world: &World, node: &Node) {
+    if has_held_commands(world, node).await {
+        let (code, output) =
+            run_command(world, node, &["batch", "resume", "--cause", "recovery", "--all-tenants", REASON])
+                .await;
+        assert_eq!(code, Some(0), "{output}");
+    }
+
     for effect in IDEMPOTENT_EFFECTS {
         let (code, output) =
             run_command(world, node, &["effect", "retry", "--parked", "--effect", effect, REASON]).await;
@@ -102,7 +116,7 @@ pub(crate) async fn a_runner_that_lost_its_disk_repeats_nothing(world: World) {
         rounds += 1;
         let final_state =
             FinalState::read(world.services.client(), &world.broker().await, &shop, &nodes).await;
-        if needing_attention(&world, &runner).await.is_empty() {
+        if needing_attention(&world, &runner).await.is_empty() && !has_held_commands(&world, &runner).await {
             break final_state;
         }
         assert!(rounds < 12, "there are always new effects that are parked");
@@ -148,14 +162,14 @@ pub(crate) async fn a_halted_node_lists_what_lost_events_had_caused(world: World
     .await;
     let broker = world.broker().await;
     let info: Value = match broker.api("STREAM.INFO.AGGREGATE_EVENTS", &Value::Null).await {
-        ApiAnswer::Ok(info) => info,
-        ApiAnswer::Error(error) => panic!("{error:?}"),
-        ApiAnswer::NoAnswer => panic!("no response"),
+        ApiResponse::Ok(info) => info,
+        ApiResponse::Error(error) => panic!("{error:?}"),
+        ApiResponse::NoResponse => panic!("no response"),
     };
     let last = info["state"]["last_seq"].as_u64().expect("a sequence");
     let delete = format!("STREAM.MSG.DELETE.{}", PlatformStream::AggregateEvents);
-    let deleted: ApiAnswer<Value> = broker.api(&delete, &json!({ "seq": last })).await;
-    assert!(matches!(deleted, ApiAnswer::Ok(_)), "{deleted:?}");
+    let deleted: ApiResponse<Value> = broker.api(&delete, &json!({ "seq": last })).await;
+    assert!(matches!(deleted, ApiResponse::Ok(_)), "{deleted:?}");
     eventually("the runner stops", async || {
         let (_, ready) = shop.get("/ready").await?;
         if ready.to_string().contains("runner: halted") { Ok(()) } else { Err(ready.to_string()) }

@@ -112,8 +112,8 @@ pub(crate) async fn a_running_instance_is_migrated_on_request(world: World) {
     let runner = fleet.runner_of(app, &world, &[]).await;
     let (shop, sagas) = (fleet.gateway.shop(), runner.shop());
     let instance = async |order: &str| {
-        let answer = sagas.get_as("acme", &format!("/admin/runner/sagas/checkout/{order}")).await;
-        answer.expect("a response").body
+        let response = sagas.get_as("acme", &format!("/admin/runner/sagas/checkout/{order}")).await;
+        response.expect("a response").body
     };
     shop.accepted(&Command::add_stock("acme", "tea", 10)).await;
     world.services.pause();

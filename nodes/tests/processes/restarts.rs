@@ -35,8 +35,8 @@ async fn replay_events(world: &World, node: &Node, extra: &[&str]) -> Value {
     let replay = ["replay", "alarm", "--from-seq", "1", "--reason", "it is new", "--json"];
     let (code, output) = saga(world, node, &[&replay[..], extra].concat()).await;
     assert_eq!(code, Some(0), "{output}");
-    let answer = output.lines().rfind(|line| line.starts_with('{')).unwrap_or_default();
-    serde_json::from_str(answer).expect("JSON")
+    let response = output.lines().rfind(|line| line.starts_with('{')).unwrap_or_default();
+    serde_json::from_str(response).expect("JSON")
 }
 
 pub(crate) async fn old_events_can_be_replayed_for_a_new_saga(world: World) {

@@ -5,7 +5,7 @@ use crate::world::World;
 use async_nats::Client;
 use cloudlysis_core::ns_of_rfc3339;
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
+use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient};
 use cloudlysis_testkit::shop::Command;
 use cloudlysis_testkit::{PATIENCE, eventually};
 use futures_util::StreamExt;
@@ -16,9 +16,9 @@ const PART_BYTES: usize = 64 << 10;
 
 async fn api(broker: &JetStreamClient, endpoint: &str, body: &Value) -> Value {
     match broker.api(endpoint, body).await {
-        ApiAnswer::Ok(answer) => answer,
-        ApiAnswer::Error(error) => panic!("{endpoint}: {error:?}"),
-        ApiAnswer::NoAnswer => panic!("{endpoint}: no response"),
+        ApiResponse::Ok(response) => response,
+        ApiResponse::Error(error) => panic!("{endpoint}: {error:?}"),
+        ApiResponse::NoResponse => panic!("{endpoint}: no response"),
     }
 }
 
@@ -26,14 +26,14 @@ async fn api(broker: &JetStreamClient, endpoint: &str, body: &Value) -> Value {
 async fn backup(broker: &JetStreamClient, client: &Client, stream: PlatformStream) -> (Value, Vec<u8>) {
     let inbox = client.new_inbox();
     let mut parts = client.subscribe(inbox.clone()).await.expect("subscribed");
-    let answer =
+    let response =
         api(broker, &format!("STREAM.SNAPSHOT.{stream}"), &json!({ "deliver_subject": inbox })).await;
     let mut archive = Vec::new();
     loop {
         let part =
             tokio::time::timeout(PATIENCE, parts.next()).await.expect("a part in time").expect("a part");
         if part.payload.is_empty() {
-            return (answer["config"].clone(), archive);
+            return (response["config"].clone(), archive);
         }
         archive.extend_from_slice(&part.payload);
         if let Some(reply) = part.reply {
@@ -50,8 +50,8 @@ async fn restore(
     (config, archive): (Value, Vec<u8>),
 ) {
     let body = json!({ "config": config, "state": {} });
-    let answer = api(broker, &format!("STREAM.RESTORE.{stream}"), &body).await;
-    let to = answer["deliver_subject"].as_str().expect("a subject").to_owned();
+    let response = api(broker, &format!("STREAM.RESTORE.{stream}"), &body).await;
+    let to = response["deliver_subject"].as_str().expect("a subject").to_owned();
     for part in archive.chunks(PART_BYTES) {
         client.request(to.clone(), part.to_vec().into()).await.expect("taken");
     }
@@ -121,7 +121,7 @@ pub(crate) async fn an_empty_runner_refuses_the_work_of_a_runner_without_consume
     api(&world.broker().await, "CONSUMER.DELETE.AGGREGATE_EVENTS.saga_events-p0", &Value::Null).await;
     expect_refusal(&world, &["dev"], "has messages of an earlier runner").await;
 
-    // These start: a partition whose tenants are new, and a runner that adopts. Neither needs an answer of its gateway.
+    // These start: a partition whose tenants are new, and a runner that adopts. Neither needs a response of its gateway.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let gateway = format!("http://{}", silent.local_addr().expect("an address"));
     let of_globex = ["--gateway", &gateway, "--placement", "acme=0,globex=1", "--partition", "1"];

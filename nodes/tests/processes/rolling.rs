@@ -29,8 +29,8 @@ async fn restart_gracefully(node: &mut Node) {
 /// Drains a process with a request, kills it and starts it again.
 async fn drain_and_kill(node: &mut Node) {
     let body = json!({ "deadline_ms": 10_000 }).to_string();
-    let answer = node.shop().post("/admin/drain", body).await.expect("a response");
-    assert_eq!((answer.status, &answer.body["clean"]), (200, &json!(true)), "{answer:?}");
+    let response = node.shop().post("/admin/drain", body).await.expect("a response");
+    assert_eq!((response.status, &response.body["clean"]), (200, &json!(true)), "{response:?}");
     node.kill();
     node.restart().await;
     node.ready().await;

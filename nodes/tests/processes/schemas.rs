@@ -71,8 +71,8 @@ async fn amounts_are_added_and_sorted_and_wrong_values_are_refused() {
 
     let path = "/v1/signal/review/b/approve";
     let refused = eventually("the instance has started", async || {
-        let answer = shop.post_as("acme", path, r#"{"payload": {}}"#.to_owned()).await?;
-        if answer.status == 404 { Err(format!("{answer:?}")) } else { Ok(answer) }
+        let response = shop.post_as("acme", path, r#"{"payload": {}}"#.to_owned()).await?;
+        if response.status == 404 { Err(format!("{response:?}")) } else { Ok(response) }
     })
     .await;
     assert_eq!((refused.status, refused.problem()), (422, "invalid_payload"), "{refused:?}");

@@ -260,8 +260,8 @@ pub(crate) async fn the_views_of_a_tenant_move_to_replicas_without_names_and_bac
     let (done, is_done) = watch::channel(false);
     let query = async {
         while !*is_done.borrow() {
-            let answer = shop.get_as("acme", "/v1/query/order_summary/o-1").await.expect("a response");
-            assert_eq!(answer.status, 200, "{answer:?}");
+            let response = shop.get_as("acme", "/v1/query/order_summary/o-1").await.expect("a response");
+            assert_eq!(response.status, 200, "{response:?}");
         }
     };
     let move_away = async {

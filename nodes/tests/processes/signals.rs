@@ -4,7 +4,7 @@ use crate::timers::ALARM;
 use crate::world::World;
 use crate::world::fleet::{Fleet, STREAM_SIZES};
 use cloudlysis_testkit::eventually;
-use cloudlysis_testkit::shop::{Answer, Command, Shop};
+use cloudlysis_testkit::shop::{Command, Response, Shop};
 use reqwest::header::HeaderMap;
 use serde_json::{Value, json};
 
@@ -18,7 +18,7 @@ fn header<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
 }
 
 /// Sends the signal `stop` with an idempotency key.
-async fn stop(shop: &Shop, order: &str, key: &str, who: &str) -> Answer {
+async fn stop(shop: &Shop, order: &str, key: &str, who: &str) -> Response {
     let headers = [("x-tenant-id", "acme"), ("idempotency-key", key), ("x-correlation-id", "c-7")];
     shop.post_with(&path(order, "stop"), &headers, &json!({ "payload": { "who": who } })).await
 }
@@ -28,8 +28,8 @@ async fn set_alarms(shop: &Shop, runner: &Shop, tenant: &str, orders: &[&str]) {
     for order in orders {
         shop.accepted(&Command::place(tenant, order)).await;
         eventually("the alarm is set", async || {
-            let answer = runner.get_as(tenant, &format!("/admin/runner/sagas/alarm/{order}")).await?;
-            if answer.status == 200 { Ok(()) } else { Err(answer.body.to_string()) }
+            let response = runner.get_as(tenant, &format!("/admin/runner/sagas/alarm/{order}")).await?;
+            if response.status == 200 { Ok(()) } else { Err(response.body.to_string()) }
         })
         .await;
     }
@@ -73,8 +73,12 @@ pub(crate) async fn a_signal_from_a_client_is_applied_once(world: World) {
             shop.post_with(&path, &headers, &body).await
         };
         for duplicate in [false, true] {
-            let answer = send("me").await;
-            assert_eq!((answer.status, &answer.body["duplicate"]), (202, &json!(duplicate)), "{answer:?}");
+            let response = send("me").await;
+            assert_eq!(
+                (response.status, &response.body["duplicate"]),
+                (202, &json!(duplicate)),
+                "{response:?}"
+            );
         }
         assert_eq!(send("you").await.problem(), "signal_id_reused");
         is_stopped_by(&shop, "acme", order, "me").await;
@@ -95,8 +99,8 @@ pub(crate) async fn a_signal_from_a_client_is_applied_once(world: World) {
         (path("o-3", "stop"), r#"{"signal_id": ""}"#, 400, "invalid_signal_id"),
         (path("o-3", "stop"), &large, 413, "payload_too_large"),
     ] {
-        let answer = shop.post_as("acme", &path, body.to_owned()).await.expect("a response");
-        assert_eq!((answer.status, answer.problem()), (status, code), "{path} {answer:?}");
+        let response = shop.post_as("acme", &path, body.to_owned()).await.expect("a response");
+        assert_eq!((response.status, response.problem()), (status, code), "{path} {response:?}");
     }
     let conditional = shop.post_with(&path("o-3", "stop"), &[("if-match", "\"1\"")], &json!({})).await;
     assert_eq!((conditional.status, conditional.problem()), (400, "invalid_precondition"));
@@ -106,8 +110,8 @@ pub(crate) async fn a_signal_from_a_client_is_applied_once(world: World) {
     // The runner may not have the event that starts the instance yet.
     for order in (10..16).map(|number| format!("o-{number}")) {
         shop.accepted(&Command::place("acme", &order)).await;
-        let answer = stop(&shop, &order, "at-once", "me").await;
-        assert_ne!(answer.status, 404, "{answer:?}");
+        let response = stop(&shop, &order, "at-once", "me").await;
+        assert_ne!(response.status, 404, "{response:?}");
     }
 }
 
@@ -133,15 +137,15 @@ pub(crate) async fn a_runner_that_is_behind_refuses_no_signal(world: World) {
         let flags = [&["--gateway", &gateway][..], &STREAM_SIZES, flags].concat();
         runner = world.serve_of(app, "runner", "data", &flags).await;
         let path = format!("/admin/runner/sagas/alarm/{round}-{ORDERS}/signals/stop");
-        let answer = eventually("the runner decides", async || {
-            let answer = runner
+        let response = eventually("the runner decides", async || {
+            let response = runner
                 .shop()
                 .post_as("acme", &path, json!({ "payload": { "who": "me" } }).to_string())
                 .await?;
-            if answer.status < 500 { Ok(answer) } else { Err(answer.body.to_string()) }
+            if response.status < 500 { Ok(response) } else { Err(response.body.to_string()) }
         })
         .await;
-        assert_eq!(answer.status, 202, "{round}: {answer:?}");
+        assert_eq!(response.status, 202, "{round}: {response:?}");
     }
 }
 
@@ -173,24 +177,29 @@ pub(crate) async fn a_signal_reaches_the_runner_of_its_tenant(world: World) {
         let runner = runners[partition].shop();
         set_alarms(&shop, &runner, tenant, &["o-1"]).await;
         let body = json!({ "payload": { "who": tenant } });
-        let answer = shop.post_as(tenant, &path("o-1", "stop"), body.to_string()).await.expect("a response");
-        assert_eq!((answer.status, &answer.body["duplicate"]), (202, &Value::Bool(false)), "{answer:?}");
+        let response =
+            shop.post_as(tenant, &path("o-1", "stop"), body.to_string()).await.expect("a response");
+        assert_eq!(
+            (response.status, &response.body["duplicate"]),
+            (202, &Value::Bool(false)),
+            "{response:?}"
+        );
         is_stopped_by(&runner, tenant, "o-1", tenant).await;
     }
-    let answer = shop.post_as("initech", &path("o-1", "stop"), String::new()).await.expect("a response");
-    assert_eq!((answer.status, answer.problem()), (404, "tenant_not_placed"), "{answer:?}");
+    let response = shop.post_as("initech", &path("o-1", "stop"), String::new()).await.expect("a response");
+    assert_eq!((response.status, response.problem()), (404, "tenant_not_placed"), "{response:?}");
 
     runners[1].kill();
     eventually("the gateway knows that the runner is gone", async || {
-        let answer = shop.post_as("globex", &path("o-1", "stop"), String::new()).await.expect("a response");
-        match (answer.status, answer.problem()) {
+        let response = shop.post_as("globex", &path("o-1", "stop"), String::new()).await.expect("a response");
+        match (response.status, response.problem()) {
             (503, "busy") => Ok(()),
             // The signal was written to a connection that seemed open.
-            (504, "outcome_unknown") => Err(format!("{answer:?}")),
-            _ => panic!("{answer:?}"),
+            (504, "outcome_unknown") => Err(format!("{response:?}")),
+            _ => panic!("{response:?}"),
         }
     })
     .await;
-    let answer = shop.post_as("acme", &path("o-1", "stop"), String::new()).await.expect("a response");
-    assert_eq!((answer.status, answer.problem()), (422, "already_finished"), "{answer:?}");
+    let response = shop.post_as("acme", &path("o-1", "stop"), String::new()).await.expect("a response");
+    assert_eq!((response.status, response.problem()), (422, "already_finished"), "{response:?}");
 }

@@ -3,7 +3,7 @@
 use crate::world::World;
 use cloudlysis_core::wire::jetstream::{StreamConfig, StreamInfo};
 use cloudlysis_core::wire::stream::{PlatformStream, StreamCapacity};
-use cloudlysis_io_nats::client::ApiAnswer;
+use cloudlysis_io_nats::client::ApiResponse;
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::Command;
 use serde_json::json;
@@ -15,7 +15,7 @@ pub(crate) async fn a_tenant_cannot_fill_the_stream(world: World) {
     let stream = PlatformStream::AggregateEvents;
     let config = StreamConfig { max_bytes: STREAM_BYTES, ..stream.policy(StreamCapacity::DEVELOPMENT) };
     let created = world.broker().await.api::<StreamInfo>(&format!("STREAM.CREATE.{stream}"), &config).await;
-    assert!(matches!(created, ApiAnswer::Ok(_)), "{created:?}");
+    assert!(matches!(created, ApiResponse::Ok(_)), "{created:?}");
     let node = world.dev("data").await;
     let shop = node.shop();
     shop.accepted(&Command::add_stock("globex", "tea", 10)).await;
@@ -25,9 +25,9 @@ pub(crate) async fn a_tenant_cannot_fill_the_stream(world: World) {
         placed += 1;
         let order = json!({ "sku": "tea", "qty": 1, "cents": 1, "card": card });
         let place = Command::new("acme", "order", &format!("o-{placed}"), "place").with(order);
-        let answer = shop.try_command(&place).await?;
-        let is_refused = answer.status == 503 && answer.body.to_string().contains("tenant_share_used");
-        if is_refused { Ok(()) } else { Err(format!("{placed}: {answer:?}")) }
+        let response = shop.try_command(&place).await?;
+        let is_refused = response.status == 503 && response.body.to_string().contains("tenant_share_used");
+        if is_refused { Ok(()) } else { Err(format!("{placed}: {response:?}")) }
     })
     .await;
     shop.accepted(&Command::place("globex", "o-1")).await;

@@ -78,8 +78,8 @@ pub(crate) async fn a_timer_survives_a_restart_and_a_signal_is_applied_once(worl
     let stop = ["signal", "alarm", "o-1", "stop", "--payload", "{\"who\":\"me\"}", "--id", "s-1"];
     for duplicate in [false, true] {
         let (code, output) = saga(&world, &node, &stop).await;
-        let answer: Value = serde_json::from_str(&output).unwrap_or_default();
-        assert_eq!((code, &answer["duplicate"]), (Some(0), &json!(duplicate)), "{output}");
+        let response: Value = serde_json::from_str(&output).unwrap_or_default();
+        assert_eq!((code, &response["duplicate"]), (Some(0), &json!(duplicate)), "{output}");
     }
     eventually("the signal is applied", async || {
         let instance = alarm(&world, &node).await?;
@@ -173,9 +173,9 @@ pub(crate) async fn a_killed_saga_stays_killed_and_a_cancelled_saga_is_compensat
     for already in [false, true] {
         let (code, output) =
             saga(&world, &node, &["kill", "alarm", "o-1", "--reason", "rings at night", "--json"]).await;
-        let answer: Value = serde_json::from_str(&output).unwrap_or_default();
-        assert_eq!((code, &answer["status"]), (Some(0), &json!("killed")), "{output}");
-        assert_eq!(answer["changed"], json!(!already), "{output}");
+        let response: Value = serde_json::from_str(&output).unwrap_or_default();
+        assert_eq!((code, &response["status"]), (Some(0), &json!("killed")), "{output}");
+        assert_eq!(response["changed"], json!(!already), "{output}");
     }
     let (code, output) = saga(&world, &node, &["cancel", "alarm", "o-2", "--reason", "moved out"]).await;
     assert!(code == Some(0) && output.contains("alarm o-2 is compensated"), "{output}");

@@ -23,7 +23,7 @@ pub(crate) async fn operators_need_a_token_and_probes_do_not(world: World) {
     let info = shop.get("/info").await.expect("a response").1.to_string();
     assert!(info.contains("admin.token_file") && !info.contains(TOKEN), "{info}");
     for path in ["/admin/runner/sagas", "/admin/runner/effects", "/admin/runner/dlq"] {
-        let refused = shop.answer(path).await.expect("a response");
+        let refused = shop.respond(path).await.expect("a response");
         assert_eq!((refused.status, refused.problem()), (401, "unauthorised"), "{path}");
         assert_eq!(refused.headers["www-authenticate"], "Bearer");
     }

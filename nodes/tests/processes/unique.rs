@@ -82,11 +82,11 @@ async fn two_hundred_sign_ups_with_twenty_addresses_give_twenty_customers() {
             node.restart().await;
         }
     };
-    let (answers, ()) = tokio::join!(clients, kills);
+    let (responses, ()) = tokio::join!(clients, kills);
 
     let (accepted, refused): (Vec<_>, Vec<_>) =
-        answers.iter().enumerate().partition(|(_, answer)| answer.status < 300);
-    assert!(refused.iter().all(|(_, answer)| answer.problem() == "email_taken"), "{refused:?}");
+        responses.iter().enumerate().partition(|(_, response)| response.status < 300);
+    assert!(refused.iter().all(|(_, response)| response.problem() == "email_taken"), "{refused:?}");
 
     let stored = eventually("the events are listed", async || stored(&nodes[0]).await).await;
     let (ids, addresses): (BTreeSet<String>, BTreeSet<String>) = stored.iter().cloned().unzip();

@@ -10,7 +10,7 @@ pub(crate) use versions::queries_go_on_while_versions_change_and_replicas_are_ki
 
 use crate::world::{Node, World, shop_with};
 use cloudlysis_core::wire::jetstream::ConsumerInfo;
-use cloudlysis_io_nats::client::ApiAnswer;
+use cloudlysis_io_nats::client::ApiResponse;
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::Command;
 use serde_json::Value;
@@ -24,9 +24,9 @@ async fn stop(mut node: Node) {
 async fn has_consumer(world: &World, view: &str) -> bool {
     let endpoint = format!("CONSUMER.INFO.AGGREGATE_EVENTS.projection-{view}-p0");
     match world.broker().await.api::<ConsumerInfo>(&endpoint, &Value::Null).await {
-        ApiAnswer::Ok(_) => true,
-        ApiAnswer::Error(_) => false,
-        ApiAnswer::NoAnswer => panic!("{endpoint}: no response"),
+        ApiResponse::Ok(_) => true,
+        ApiResponse::Error(_) => false,
+        ApiResponse::NoResponse => panic!("{endpoint}: no response"),
     }
 }
 
@@ -48,9 +48,9 @@ pub(crate) async fn a_changed_view_is_rebuilt_and_a_removed_view_is_deleted(worl
     let shop = node.shop();
     shop.order_becomes("acme", "o-1", "shipped").await;
     eventually("the view is rebuilt", async || {
-        let answer = shop.get_as("acme", "/v1/query/stock_level/tea").await?;
-        assert_eq!(answer.status, 200, "{answer:?}");
-        let row = &answer.body["row"];
+        let response = shop.get_as("acme", "/v1/query/stock_level/tea").await?;
+        assert_eq!(response.status, 200, "{response:?}");
+        let row = &response.body["row"];
         if row["sold"] == 2 && row["lost"] == 0 { Ok(()) } else { Err(row.to_string()) }
     })
     .await;

@@ -3,7 +3,7 @@
 use crate::timers::ALARM;
 use crate::world::{World, write_secret};
 use cloudlysis_testkit::eventually;
-use cloudlysis_testkit::shop::{Answer, Command, Shop};
+use cloudlysis_testkit::shop::{Command, Response, Shop};
 use ring::hmac;
 use serde_json::{Value, json};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -27,7 +27,7 @@ cases: [{ command: { aggregate: stock, id: = body.sku, name: add, payload: { qty
 
 const ACME_KEY: &str = "tr0ub4dor-of-acme";
 
-async fn deliver(shop: &Shop, path: &str, key: &str, age_s: u64, body: &Value) -> Answer {
+async fn deliver(shop: &Shop, path: &str, key: &str, age_s: u64, body: &Value) -> Response {
     let time = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs() - age_s;
     let tag =
         hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes()), format!("{time}.{body}").as_bytes());
@@ -44,8 +44,8 @@ async fn deliver(shop: &Shop, path: &str, key: &str, age_s: u64, body: &Value) -
 }
 
 async fn outcome(shop: &Shop, body: Value) -> String {
-    let answer = deliver(shop, "supplier/acme", ACME_KEY, 0, &body).await;
-    let Answer { status, body, .. } = &answer;
+    let response = deliver(shop, "supplier/acme", ACME_KEY, 0, &body).await;
+    let Response { status, body, .. } = &response;
     let words = [&body["outcome"], &body["code"]].into_iter().filter_map(Value::as_str);
     format!("{status} {}", Vec::from_iter(words).join(" "))
 }
@@ -79,9 +79,9 @@ async fn a_signed_delivery_counts_once_and_any_other_changes_nothing() {
         ("supplier/wayne", "", 0),
         ("supplier", "", 0),
     ] {
-        let answer = deliver(&shop, path, key, age_s, &delivered).await;
-        assert_eq!((answer.status, answer.problem()), (401, "invalid_signature"), "{path} {key}");
-        assert!(!answer.body.to_string().contains("supplier_key"), "{answer:?}");
+        let response = deliver(&shop, path, key, age_s, &delivered).await;
+        assert_eq!((response.status, response.problem()), (401, "invalid_signature"), "{path} {key}");
+        assert!(!response.body.to_string().contains("supplier_key"), "{response:?}");
     }
     assert_eq!(deliver(&shop, "market/acme", "key-of-the-market", 0, &delivered).await.status, 404);
     assert_eq!(deliver(&shop, "market", "key-of-the-market", 0, &delivered).await.status, 200);

@@ -4,6 +4,7 @@ use super::oracle::{FIRST_ROW, LAST_ROW, TENANT_ROW, tenant_of};
 use super::split::{CHILD, IDS, PARENT};
 use super::{Environment, Event, Journal, REPLICAS};
 use crate::oracles::Violation;
+use cloudlysis_core::journal::attach::{self, Attach, Beginning, Found};
 use cloudlysis_core::journal::follower::{self, Follower, Saved};
 use cloudlysis_core::journal::message::{FORMAT, Kind, ProcessId};
 use cloudlysis_core::journal::owner::{self, Confirmation, Lost, Owner};
@@ -187,7 +188,18 @@ impl Replica {
     fn start(&self, environment: &mut Environment<'_>) -> Process {
         let id = ProcessId(environment.next_number());
         let mut process = Process::new(id, self.index / REPLICAS, &self.disk, environment);
-        if self.is_first && position(&self.disk).is_none() {
+        let journal = Found { id: IDS[PARENT], has_begun: environment.journals[PARENT].stream.last > 0 };
+        let position = position(&self.disk);
+        let beginning = Beginning {
+            has_work: self.is_first,
+            has_other_store: false,
+            is_child: self.index >= REPLICAS,
+            is_bootstrap: false,
+        };
+
+        let attach = attach::decide(Some(journal), position.as_ref(), self.is_first);
+        assert_ne!(attach, Attach::Conflict, "no other store begins the journal");
+        if attach == Attach::NotBegun && position.is_none() && beginning.check().is_ok() {
             process.state = State::Following(
                 Follower::begin(environment.now, environment.config(id, PARENT, PARENT), true).into(),
             );

@@ -3,13 +3,17 @@
 //! Clients send commands to an `item`, whose events start sagas. Sagas send commands to a `tally`. Both views count the events
 //! of both.
 
-use super::saga::{DEPTH_MAX, SCHEDULED, Saga};
+use super::saga::sagas;
 use super::{Feature, Shape};
 use cloudlysis_core::manifest::SourceFile;
 use serde_json::Value;
 
 pub(crate) const ITEM: &str = "item";
+const TALLY: &str = "tally";
 pub(crate) const WEBHOOK: &str = "notice";
+
+/// The view with a row for each id of an aggregate.
+pub(crate) const TOTALS: &str = "totals";
 
 const APP: &str = "app: generated\negress: ['127.0.0.1:7070']\n";
 
@@ -19,6 +23,7 @@ initial_state: { label: null }
 commands:
   open: { events: [{ type: opened, payload: = command.payload }] }
   touch: { events: [{ type: touched }] }
+  forget: { erase: true }
   label: { events: [{ type: labelled, payload: = command.payload }] }
 events:
   opened: { set: { is_open: true } }
@@ -65,12 +70,19 @@ catch_up: { policy: all, window: 20s, occurrences_max: 3 }
 #[must_use]
 pub fn files(shape: &Shape, edition: u8) -> Vec<SourceFile> {
     let unique = if shape.has(Feature::UniqueValues) { UNIQUE_LABEL } else { "" };
+    // The oracle of views does not know how an erasure removes dead letters.
+    let failing: &[&str] = match (shape.has(Feature::ViewErrors), shape.has(Feature::Erasures)) {
+        (false, _) => &[],
+        (true, true) => &[TALLY],
+        (true, false) => &[ITEM, TALLY],
+    };
+
     let mut files = vec![
         file("app.yaml", APP),
         file("aggregates/item.yaml", &[ITEM_MANIFEST, unique].concat()),
         file("aggregates/tally.yaml", TALLY_MANIFEST),
-        view("totals", "event.aggregate_id", edition),
-        view("sums", "\"'all'\"", 1),
+        view(TOTALS, "event.aggregate_id", edition, failing),
+        view("sums", "\"'all'\"", 1, &[]),
     ];
 
     let optional = [
@@ -94,29 +106,19 @@ pub fn text_of_sagas(shape: &Shape) -> String {
     Vec::from_iter(sagas(shape).iter().map(|saga| as_yaml(&saga.manifest(1)))).join("---\n")
 }
 
-/// The sagas that events or the schedule start, and the children that they reach.
-fn sagas(shape: &Shape) -> Vec<Saga<'_>> {
-    let mut sagas = Vec::from_iter(shape.roots().map(|name| Saga::draw(shape, name, 0)));
-    if shape.has(Feature::Schedules) {
-        sagas.push(Saga::draw(shape, SCHEDULED.to_owned(), 0));
-    }
-    for depth in 1..=DEPTH_MAX {
-        if sagas.iter().any(|saga| saga.depth == depth - 1 && saga.starts_children()) {
-            sagas.push(Saga::draw(shape, format!("child{depth}"), depth));
-        }
-    }
-    sagas
-}
-
 fn file(path: &str, text: &str) -> SourceFile {
     SourceFile { path: path.to_owned(), text: text.to_owned() }
 }
 
-fn view(name: &str, row_id: &str, edition: u8) -> SourceFile {
-    let count = "'= (view == null ? 0 : view.count) + 1'";
-    let counts =
-        format!("{{ view_id: {row_id}, project: {{ view: {{ count: {count}, edition: {edition} }} }} }}");
-    let text = format!("projection: {name}\non:\n  item.opened: {counts}\n  tally.recorded: {counts}\n");
+/// `failing` has the aggregate types on whose second event it divides by zero.
+fn view(name: &str, row_id: &str, edition: u8, failing: &[&str]) -> SourceFile {
+    let [of_item, of_tally] = [ITEM, TALLY].map(|kind| {
+        let one = if failing.contains(&kind) { "(event.version - 2) / (event.version - 2)" } else { "1" };
+        let count = format!("'= (view == null ? 0 : view.count) + {one}'");
+        format!("{{ view_id: {row_id}, project: {{ view: {{ count: {count}, edition: {edition} }} }} }}")
+    });
+
+    let text = format!("projection: {name}\non:\n  item.opened: {of_item}\n  tally.recorded: {of_tally}\n");
     file(&format!("projections/{name}.yaml"), &text)
 }
 

@@ -8,11 +8,13 @@
 //! Each step and each entity has its own random numbers. So a smaller shape leaves the rest as it is, and `sim shrink` can
 //! reduce the manifests.
 //!
-//! Limit: no generated world has an erasure, a takeover or a split.
+//! Limit: no generated world has a split, and the events of an erased aggregate stay in the stream.
 
 pub mod manifests;
 pub mod requests;
 mod saga;
+
+pub use saga::{STEP_KINDS, kinds_of_steps};
 
 use cloudlysis_io_sim::rng::Rng;
 use std::collections::BTreeSet;
@@ -50,10 +52,14 @@ pub enum Feature {
     UniqueValues,
     Webhooks,
     Schedules,
+    /// A view fails on some events, until an operator discards them.
+    ViewErrors,
+    /// Some of the aggregates whose events start sagas are erased.
+    Erasures,
 }
 
 impl Feature {
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 22] = [
         Self::Branches,
         Self::Effects,
         Self::SingleCalls,
@@ -74,6 +80,8 @@ impl Feature {
         Self::UniqueValues,
         Self::Webhooks,
         Self::Schedules,
+        Self::ViewErrors,
+        Self::Erasures,
     ];
 
     /// The keyword in scripts.
@@ -100,6 +108,8 @@ impl Feature {
             Self::UniqueValues => "unique-values",
             Self::Webhooks => "webhooks",
             Self::Schedules => "schedules",
+            Self::ViewErrors => "view-errors",
+            Self::Erasures => "erasures",
         }
     }
 }
@@ -125,6 +135,10 @@ impl Shape {
 
         let mut features = BTreeSet::new();
         features.extend(Feature::ALL.into_iter().filter(|_| rng.below(4) < on_in_four));
+        if features.contains(&Feature::ViewErrors) {
+            features.insert(Feature::RowReads);
+        }
+
         Self { seed, features, sagas: rng.within(1, 2), steps: rng.within(2, 4), entities: rng.within(2, 6) }
     }
 

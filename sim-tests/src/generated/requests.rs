@@ -11,6 +11,9 @@ use serde_json::{Value, json};
 const LABELS: [&str; 2] = ["red", "blue"];
 const LABEL_PERIOD_MS: u64 = 1_500;
 
+/// The command that erases an entity.
+pub(crate) const FORGET: &str = "forget";
+
 #[derive(Clone, PartialEq, Debug)]
 pub struct Request {
     pub at_ms: u64,
@@ -41,8 +44,8 @@ pub enum Message {
 pub fn draw(shape: &Shape, tenants: u64) -> Vec<Request> {
     let mut requests = Vec::new();
     for number in 0..shape.entities {
-        let id = format!("e{}", number / tenants);
-        let entity = EntityId::parse(&id).expect("an id");
+        let tenant = tenant(number % tenants);
+        let entity = EntityId::parse(&format!("e{}", number / tenants)).expect("an id");
         let rng = &mut shape.rng_of(&format!("entity {number}"));
 
         let mut at_ms = 0;
@@ -50,11 +53,28 @@ pub fn draw(shape: &Shape, tenants: u64) -> Vec<Request> {
             let pause_ms_max = *rng.pick(&[30, 1_000, 5_000]);
             at_ms += rng.within(0, pause_ms_max);
 
-            for (at_ms, kind, message) in draw_round(shape, rng, &id, round, at_ms) {
-                let tenant = tenant(number % tenants);
+            for (at_ms, kind, message) in draw_round(shape, rng, (&tenant, &entity), round, at_ms) {
                 let key = format!("{kind}-{round}");
-                requests.push(Request { at_ms, tenant, entity: entity.clone(), key, message });
+                requests.push(Request {
+                    at_ms,
+                    tenant: tenant.clone(),
+                    entity: entity.clone(),
+                    key,
+                    message,
+                });
             }
+        }
+
+        if rng.one_in(2) && shape.has(Feature::Erasures) {
+            let latest_ms = *rng.pick(&[100, 2_000, 8_000]);
+            let message = Message::Command { name: FORGET, payload: Value::Null };
+            requests.push(Request {
+                at_ms: at_ms + rng.within(0, latest_ms),
+                tenant,
+                entity,
+                key: FORGET.to_owned(),
+                message,
+            });
         }
     }
     requests
@@ -64,11 +84,11 @@ pub fn draw(shape: &Shape, tenants: u64) -> Vec<Request> {
 fn draw_round(
     shape: &Shape,
     rng: &mut Rng,
-    id: &str,
+    (tenant, id): (&TenantId, &EntityId),
     round: u64,
     at_ms: u64,
 ) -> Vec<(u64, &'static str, Message)> {
-    let start = json!({ "id": id, "path": format!("{id}.{round}"), "luck": rng.below(5) });
+    let start = json!({ "id": id, "path": format!("{id}.{round}"), "luck": rng.below(5), "email": email_of(tenant, id) });
     let signal = |saga: &str| Message::Signal { saga: saga.to_owned(), name: SIGNAL };
     let mut messages = vec![(at_ms, "open", Message::Command { name: "open", payload: start })];
 
@@ -93,4 +113,9 @@ fn draw_round(
         messages.push(((round + 1) * LABEL_PERIOD_MS, "label", Message::Command { name: "label", payload }));
     }
     messages
+}
+
+/// The personal data of an entity. Its start events have it.
+pub(crate) fn email_of(tenant: &TenantId, id: &EntityId) -> String {
+    format!("{id}@{}.example.com", tenant.token())
 }

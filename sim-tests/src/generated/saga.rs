@@ -12,6 +12,7 @@
 use super::{Feature, Shape};
 use cloudlysis_io_sim::rng::Rng;
 use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
 
 /// The depth of the last child.
 pub(super) const DEPTH_MAX: u64 = 3;
@@ -94,6 +95,61 @@ fn choose<T: Copy>(rng: &mut Rng, choices: impl Iterator<Item = (T, bool)>) -> T
     let ranked = choices.map(|(choice, is_allowed)| (rng.next_u64(), choice, is_allowed));
     let first = ranked.filter(|(.., is_allowed)| *is_allowed).min_by_key(|(rank, ..)| *rank);
     first.expect("a command is always allowed").1
+}
+
+/// What an instance can be doing when an operator acts.
+pub const STEP_KINDS: [&str; 14] = [
+    "command",
+    "effect",
+    "single call",
+    "job",
+    "state read",
+    "row read",
+    "child",
+    "timer",
+    "signal",
+    "event",
+    "list",
+    "side work",
+    "compensation",
+    "many runs",
+];
+
+/// The kinds of each work item and timer, by the name of its saga and its own.
+#[must_use]
+pub fn kinds_of_steps(shape: &Shape) -> BTreeMap<(String, String), Vec<&'static str>> {
+    let mut kinds = BTreeMap::new();
+    for saga in sagas(shape) {
+        for step in &saga.steps {
+            let mut of_step = vec![step.kind.name()];
+            of_step.extend((step.is_list && matches!(step.kind, Kind::Work(_))).then_some("list"));
+            of_step.extend(saga.has_many_runs.then_some("many runs"));
+
+            let mut add =
+                |prefix: &str, names| kinds.insert((saga.name.clone(), [prefix, &step.name].concat()), names);
+            add("", of_step);
+            add("beside_", vec!["side work"]);
+            add("undo_", vec!["compensation"]);
+        }
+    }
+    kinds
+}
+
+impl Kind {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Work(Work::Command) => "command",
+            Self::Work(Work::Effect) => "effect",
+            Self::Work(Work::SingleCall) => "single call",
+            Self::Work(Work::Job) => "job",
+            Self::Work(Work::StateRead) => "state read",
+            Self::Work(Work::RowRead) => "row read",
+            Self::Work(Work::Child) => "child",
+            Self::Wait(Wait::Timer) => "timer",
+            Self::Wait(Wait::Signal) => "signal",
+            Self::Wait(Wait::Event) => "event",
+        }
+    }
 }
 
 impl Step {
@@ -230,6 +286,9 @@ impl<'s> Saga<'s> {
             case["set"][field] = json!(format!("= event.payload.{field}"));
         }
         case["set"]["edition"] = json!(edition);
+        if self.depth == 0 && self.name != SCHEDULED {
+            case["set"]["email"] = json!("= event.payload.email");
+        }
 
         if let Some(after_ms) = self.deadline_ms {
             push(&mut case["timers"], timer("deadline", after_ms));
@@ -242,6 +301,9 @@ impl<'s> Saga<'s> {
         let mut case = json!({ ending: true });
         if self.shape.has(Feature::Results) {
             case["result"] = json!({ "path": "= state.path", "at": "= state.at" });
+            if self.depth == 0 && self.name != SCHEDULED {
+                case["result"]["email"] = json!("= state.email");
+            }
         }
         case
     }
@@ -366,4 +428,18 @@ fn push(list: &mut Value, item: Value) {
         Some(items) => items.push(item),
         None => *list = json!([item]),
     }
+}
+
+/// The sagas that events or the schedule start, and the children that they reach.
+pub(super) fn sagas(shape: &Shape) -> Vec<Saga<'_>> {
+    let mut sagas = Vec::from_iter(shape.roots().map(|name| Saga::draw(shape, name, 0)));
+    if shape.has(Feature::Schedules) {
+        sagas.push(Saga::draw(shape, SCHEDULED.to_owned(), 0));
+    }
+    for depth in 1..=DEPTH_MAX {
+        if sagas.iter().any(|saga| saga.depth == depth - 1 && saga.starts_children()) {
+            sagas.push(Saga::draw(shape, format!("child{depth}"), depth));
+        }
+    }
+    sagas
 }

@@ -1,11 +1,11 @@
 //! Checks calls to services against the limits of their effects.
 //!
-//! A call is in flight until its answer reaches the runner, or until its timeout. Calls of an earlier process of the runner
+//! A call is in flight until its response reaches the runner, or until its timeout. Calls of an earlier process of the runner
 //! do not count as in flight. The rate, however, includes the calls of all processes.
 
 use super::Violation;
 use crate::app::Editions;
-use cloudlysis_core::effect::{Answered, NotSent, Output, keys};
+use cloudlysis_core::effect::{NotSent, Output, Responded, keys};
 use cloudlysis_core::manifest::{App, EffectDef};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
@@ -48,6 +48,8 @@ struct LastCall {
     until_ns: u64,
     /// Its `Retry-After`: no other call is allowed before.
     retry_at_ns: u64,
+    /// The runner has committed that response.
+    is_stored: bool,
 }
 
 /// The row of the ledger that the idempotency key of a call names.
@@ -80,6 +82,9 @@ impl Calls {
     pub(super) fn on_changes(&mut self, now_ns: u64, changes: &[Change]) {
         for change in changes.iter().filter(|change| change.table == Table::Effect) {
             self.requested_ns.entry(change.key.clone()).or_insert(now_ns);
+            if let Some(last) = self.last.get_mut(&change.key) {
+                last.is_stored = last.retry_at_ns > 0;
+            }
         }
     }
 
@@ -90,8 +95,8 @@ impl Calls {
     }
 
     /// A call is no longer in flight. Its `Retry-After` counts only if it arrives before the timeout.
-    pub(super) fn on_returned(&mut self, now_ns: u64, token: Token, outcome: &Outcome<Answered, NotSent>) {
-        if let Outcome::Done(Answered { retry_after_ms: Some(retry_after_ms), .. }) = outcome
+    pub(super) fn on_returned(&mut self, now_ns: u64, token: Token, outcome: &Outcome<Responded, NotSent>) {
+        if let Outcome::Done(Responded { retry_after_ms: Some(retry_after_ms), .. }) = outcome
             && let Some(last) = self.last.values_mut().find(|last| last.token == token)
             && now_ns < last.until_ns
         {
@@ -134,16 +139,24 @@ impl Calls {
         Err(Violation::new(invariants::EFF_6, detail))
     }
 
-    /// Checks INV-EFF-10 within one process. After a crash, the runner does not remember the `Retry-After`.
+    /// Checks INV-EFF-10. After a restart, the runner has only the wall clock, in whole milliseconds.
     fn check_retry_after(&mut self, now_ns: u64, output: &Output) -> Result<(), Violation> {
         let Output::Execute { idempotency_key, token, timeout_ms, .. } = output;
         let Some(key) = row_of_call(output) else { return Ok(()) };
 
-        let last = LastCall { token: *token, until_ns: now_ns + timeout_ms * 1_000_000, retry_at_ns: 0 };
+        let last = LastCall {
+            token: *token,
+            until_ns: now_ns + timeout_ms * 1_000_000,
+            retry_at_ns: 0,
+            is_stored: false,
+        };
+        let slack_ns = (self.jumped_ms + 2) * 1_000_000;
+        let is_early = |previous: &LastCall| match previous.token.incarnation == token.incarnation {
+            true => now_ns < previous.retry_at_ns,
+            false => previous.is_stored && now_ns + slack_ns < previous.retry_at_ns,
+        };
         match self.last.insert(key, last) {
-            Some(previous)
-                if previous.token.incarnation == token.incarnation && now_ns < previous.retry_at_ns =>
-            {
+            Some(previous) if is_early(&previous) => {
                 let early_ms = (previous.retry_at_ns - now_ns) / 1_000_000;
                 let detail = format!("{idempotency_key} is called {early_ms} ms before its service wants it");
                 Err(Violation::new(invariants::EFF_10, detail))

@@ -1,6 +1,6 @@
 //! Checks that rows lose nothing when a store makes room: INV-KEEP-2 and INV-AGG-12.
 
-use super::erased_aggregates::is_of_erased_guest;
+use super::erased_aggregates::is_of_erased;
 use super::logs::Logs;
 use super::{Turn, Violation};
 use cloudlysis_core::registry::invariants;
@@ -33,7 +33,7 @@ pub(super) fn on_changes(turn: &Turn<'_>, changes: &[Change], logs: &Logs) -> Re
     for change in changes {
         if change.table == Table::Saga
             && change.after.as_ref().is_some_and(|row| row[0] == COMPRESSED)
-            && !is_of_erased_guest(&change.key, logs)
+            && !is_of_erased(&change.key, logs)
         {
             check_history(turn, changes, &change.key)?;
         } else if change.table == Table::Command && change.after.is_none() {

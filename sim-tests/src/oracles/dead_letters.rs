@@ -3,6 +3,7 @@
 use super::logs::Logs;
 use super::{Turn, Violation};
 use crate::club;
+use crate::generated::manifests::TOTALS;
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters, KeyFilter, Subject};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::{Instance, Work, keys};
@@ -52,14 +53,27 @@ pub(super) fn on_changes(turn: &Turn<'_>, changes: &[Change]) -> Result<(), Viol
 /// The positions of the dead letters that a turn has removed, by their blocked key.
 fn removed_positions(changes: &[Change]) -> BTreeMap<&[u8], Vec<u64>> {
     let mut removed: BTreeMap<&[u8], Vec<u64>> = BTreeMap::new();
-    for change in changes.iter().filter(|change| change.table == Table::DeadLetter && change.after.is_none())
-    {
+    // A key can be freed and blocked again in one commit. Its first position then has a new dead letter.
+    let is_removed = |change: &Change| {
+        let is_replaced = || {
+            read(change.before.as_ref())["parked_at"] != read(change.after.as_ref())["parked_at"]
+                && is_blocked_again(changes, change)
+        };
+        change.before.is_some() && (change.after.is_none() || is_replaced())
+    };
+    for change in changes.iter().filter(|change| change.table == Table::DeadLetter && is_removed(change)) {
         // The row key is the blocked key, a colon, and the position in eight bytes.
         let (key, position) = change.key.split_at(change.key.len() - 8);
         let position = position.try_into().map_or(0, u64::from_be_bytes);
         removed.entry(&key[..key.len() - 1]).or_default().push(position);
     }
     removed
+}
+
+fn is_blocked_again(changes: &[Change], dead_letter: &Change) -> bool {
+    let key = &dead_letter.key[..dead_letter.key.len() - 9];
+    let change = changes.iter().find(|change| change.table == Table::DeadLetterKey && change.key == key);
+    change.is_some_and(|change| read(change.before.as_ref())["since"] != read(change.after.as_ref())["since"])
 }
 
 /// Checks INV-DEAD-1: a key loses only its first dead letters, and its row changes with them. Returns how many were removed,
@@ -219,6 +233,12 @@ pub(super) fn check_blocked(turn: &Turn<'_>, change: &Change, logs: &Logs) -> Re
         // A payment of the club may name no member.
         Some(Subject::Events { saga, .. }) if club::SAGAS.contains(&saga.as_str()) => return Ok(()),
         Some(Subject::Source { subject, .. }) if logs.is_poisoned(&subject) => return Ok(()),
+        // A generated view may fail. The oracle of views knows on which events.
+        Some(Subject::Source { consumer, .. })
+            if consumer.contains(TOTALS) && read(change.after.as_ref())["cause"]["kind"] != "version_gap" =>
+        {
+            return Ok(());
+        }
         Some(Subject::Instance { tenant, saga, correlation })
             if read(change.after.as_ref())["cause"]["kind"] == "compensation_refused"
                 && may_be_refused(turn, &tenant, &saga, &correlation) =>

@@ -4,10 +4,10 @@
 //! remains: if the rows of a node no longer match the logs, the node must have noticed. Each function here returns the first
 //! difference. It does not know how a node detects it.
 
-use super::answers::Answers;
 use super::end::COUNT_EFFECT;
 use super::logs::subject_of;
 use super::outbox::{dead_letters_of_lane, position_of};
+use super::responses::Responses;
 use super::views::Views;
 use super::{Turn, Violation};
 use crate::app::Editions;
@@ -19,13 +19,13 @@ use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_core::effect::{LedgerRow, Phase, keys};
 use cloudlysis_core::outbox::{Body, Destination, Row};
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas, contract};
-use cloudlysis_core::recurring::{self, Running};
 use cloudlysis_core::saga::{self, Instance, PendingTimer, WorkState};
+use cloudlysis_core::schedules::{self, Running};
 use cloudlysis_core::wire::envelope::{EventMessage, GapsAccepted};
 use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::wire::subject::Route;
-use cloudlysis_core::{ReadTxn, Table, schedule};
+use cloudlysis_core::{ReadTxn, Table, timers};
 use cloudlysis_io_sim::server::SimulatedServer;
 use cloudlysis_io_sim::store::{Change, Committed};
 use cloudlysis_nats_core::jetstream::StoredMessage;
@@ -46,7 +46,7 @@ pub struct Acknowledged {
 
 impl Acknowledged {
     /// Records entries that the runner removed from its outbox, unless they became dead letters: they were acknowledged.
-    pub(super) fn on_changes(&mut self, turn: &Turn<'_>, changes: &[Change], answers: &Answers) {
+    pub(super) fn on_changes(&mut self, turn: &Turn<'_>, changes: &[Change], responses: &Responses) {
         for change in changes.iter().filter(|change| change.table == Table::Outbox && change.after.is_none())
         {
             let row = change.before.as_deref().and_then(|row| Row::decode(row).ok());
@@ -64,7 +64,7 @@ impl Acknowledged {
                     };
                     self.messages.insert((stream, subject));
                 }
-                Body::Command(command) if answers.was_accepted(&command) => {
+                Body::Command(command) if responses.was_accepted(&command) => {
                     let key = AggregateKey {
                         tenant: command.tenant.clone(),
                         kind: command.aggregate.clone(),
@@ -360,7 +360,7 @@ fn next_timer<'i>(
     instance: &'i Instance,
 ) -> Option<&'i PendingTimer> {
     let is_pending = |timer: &&PendingTimer| {
-        matches!(rows.get(Table::Timer, &schedule::keys::timer(tenant, &timer.id)), Ok(Some(_)))
+        matches!(rows.get(Table::Timer, &timers::keys::timer(tenant, &timer.id)), Ok(Some(_)))
     };
     let lost = instance.timers.iter().filter(|timer| !is_pending(timer)).map(|timer| timer.due).max();
 
@@ -450,7 +450,7 @@ fn was_applied(rows: &Committed<'_>, subject: &str) -> bool {
         Some(Route::EffectResult { effect, command, .. }) if effect.as_str() == COUNT_EFFECT => {
             let running = Some(Running::Work { id: command });
             !any_row(rows, Table::Recurring, |row| {
-                recurring::Row::decode(row).is_some_and(|row| row.running == running)
+                schedules::Row::decode(row).is_some_and(|row| row.running == running)
             })
         }
         Some(Route::EffectResult { command, .. }) => has_ended(rows, &command),

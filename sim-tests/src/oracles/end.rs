@@ -1,10 +1,10 @@
 //! The checks at the end of a run: money and stock are correct, and everything requested was carried out exactly once.
 
-use super::answers::Answers;
 use super::ledger::EffectRequests;
 use super::logs::{Logs, subject_of};
 use super::removed_rows::Forgotten;
 use super::requested::Requested;
+use super::responses::Responses;
 use super::{Violation, bank};
 use crate::app::Editions;
 use crate::plan::Plan;
@@ -12,9 +12,9 @@ use crate::workload::{Bank, GoodsIn, OrderPlan, SKUS};
 use cloudlysis_core::aggregate::AggregateKey;
 use cloudlysis_core::effect::{LedgerRow, Phase, keys};
 use cloudlysis_core::manifest::Delivery;
-use cloudlysis_core::recurring::{Counts, Row, RowKey};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::{self, Instance, Status, Work, WorkState};
+use cloudlysis_core::schedules::{Counts, Row, RowKey};
 use cloudlysis_core::wire::envelope::{EffectOutcome, JobCancellation};
 use cloudlysis_core::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_core::wire::subject::Route;
@@ -72,12 +72,12 @@ fn name(raw: &str) -> Name {
 pub(super) fn check(
     end: &End<'_>,
     logs: &Logs,
-    answers: &Answers,
+    responses: &Responses,
     forgotten: &Forgotten,
     effect_requests: &EffectRequests,
     requested: &Requested,
 ) -> Result<(), Violation> {
-    answers.check_end(logs)?;
+    responses.check_end(logs)?;
     let sagas = sagas(end, forgotten)?;
     let ledger = ledger(&end.effects, forgotten)?;
     check_outcomes(&sagas, &ledger, forgotten)?;
@@ -234,7 +234,7 @@ fn check_executions(
         return Err(violation(invariants::EFF_5, format!("{subject} happened {times} times")));
     }
 
-    // A service that ignores or forgets keys may do the work once more for each attempt without an answer.
+    // A service that ignores or forgets keys may do the work once more for each attempt without a response.
     let keys = if at_most_once { Keys::Ignored } else { end.plan.keys };
     let most = match keys {
         Keys::Honoured => 1,

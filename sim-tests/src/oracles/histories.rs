@@ -4,14 +4,15 @@
 //! |---|---|
 //! | each command, read, call and job was requested by a reaction, and no request has two ids | INV-ONCE-1 |
 //! | each command that a reaction has requested is sent | INV-ONCE-1 |
-//! | a step ends as its child has ended | INV-ONCE-1 |
-//! | a row has the events to which its reader has reacted, and those of its earlier commands | INV-PRJ-7 |
+//! | a step ends as its child has ended | INV-SAGA-22 |
+//! | a row has the events to which its reader has reacted, and those of its earlier commands | INV-PRJ-8 |
 //! | the definition gives each history again, and the same state | INV-SAGA-4 |
 
 use super::logs::{Logs, subject_of};
 use super::rows::unreadable;
 use super::{End, Violation};
 use crate::app::Editions;
+use crate::generated::manifests::TOTALS;
 use cloudlysis_core::aggregate::AggregateKey;
 use cloudlysis_core::manifest::{Trigger, WorkOutcome};
 use cloudlysis_core::outbox::{Origin, Row};
@@ -66,6 +67,15 @@ fn written(changes: &[Change], table: Table) -> impl Iterator<Item = (&[u8], &[u
     of_table.filter_map(|change| Some((change.key.as_slice(), change.after.as_deref()?)))
 }
 
+/// The entries that a commit adds to histories, each with the key of its instance.
+pub(super) fn entries(
+    changes: &[Change],
+) -> impl Iterator<Item = Result<(&[u8], Entry<'static>), Violation>> {
+    written(changes, Table::SagaHistory).map(|(key, row)| {
+        Ok((&key[..key.len() - POSITION_BYTES], Entry::decode(row).map_err(|halt| unreadable(&halt))?))
+    })
+}
+
 /// The step that has this command.
 pub(super) fn target_of(command: &Command) -> Target {
     let Command { aggregate, id, name, payload, .. } = command.clone();
@@ -86,9 +96,9 @@ impl Histories {
             }
         }
 
-        for (key, row) in written(changes, Table::SagaHistory) {
-            let entry = Entry::decode(row).map_err(|halt| unreadable(&halt))?;
-            self.on_entry(&key[..key.len() - POSITION_BYTES], &entry, logs)?;
+        for entry in entries(changes) {
+            let (instance, entry) = entry?;
+            self.on_entry(instance, &entry, logs)?;
         }
 
         for (_, row) in written(changes, Table::Outbox) {
@@ -145,7 +155,10 @@ impl Histories {
         if expected == (outcome, event["payload"].clone()) {
             return Ok(());
         }
-        Err(once(format!("a child has ended with {expected:?}, and its parent gets {event}")))
+        Err(Violation::new(
+            invariants::SAGA_22,
+            format!("a child has ended with {expected:?}, and its parent gets {event}"),
+        ))
     }
 
     /// Called when a command or a read is sent, a call is made, or a job is taken.
@@ -168,12 +181,17 @@ impl Histories {
         let stream = view.as_of(rows)?.stream;
 
         for (key, seq) in self.promised.get(&read.command_id).into_iter().flatten() {
-            let position =
-                Position { seq: *seq, stream, aggregate: Some((key.kind.clone(), key.id.clone())) };
+            // The dead letters of an aggregate do not concern the rows of others.
+            let is_in_row = read.aggregate.as_str() != TOTALS || key.id == read.id;
+            let position = Position {
+                seq: *seq,
+                stream,
+                aggregate: is_in_row.then(|| (key.kind.clone(), key.id.clone())),
+            };
             let status = view.has_reached(rows, &position)?;
             cloudlysis_core::invariant!(
                 status == PositionStatus::Yes,
-                invariants::PRJ_7,
+                invariants::PRJ_8,
                 "{} reads view {}, which lacks {position}: {status:?}",
                 read.command_id,
                 read.aggregate

@@ -4,7 +4,7 @@ use super::rows::{broken, unreadable};
 use super::{Turn, Violation};
 use cloudlysis_core::Table;
 use cloudlysis_core::effect::LedgerRow;
-use cloudlysis_core::effect::job::{JobAnswer, JobRequest};
+use cloudlysis_core::effect::job::{JobRequest, JobResponse};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::id::{CommandId, TenantId};
 use cloudlysis_io_sim::store::Change;
@@ -16,21 +16,25 @@ pub(super) struct Leases(BTreeMap<(TenantId, CommandId), String>);
 
 impl Leases {
     /// Checks INV-EFF-18: after a worker has taken a job, no earlier one extends or ends it.
-    pub(super) fn on_answered(&mut self, request: &JobRequest, answer: &JobAnswer) -> Result<(), Violation> {
-        match (request, answer) {
-            (JobRequest::Take { lease, .. }, JobAnswer::Taken(job)) => {
+    pub(super) fn on_responded(
+        &mut self,
+        request: &JobRequest,
+        response: &JobResponse,
+    ) -> Result<(), Violation> {
+        match (request, response) {
+            (JobRequest::Take { lease, .. }, JobResponse::Taken(job)) => {
                 self.0.insert((job.tenant.clone(), job.id.clone()), lease.clone());
                 Ok(())
             }
             (
                 JobRequest::Report { tenant, id, lease, .. },
-                JobAnswer::Extended { .. } | JobAnswer::Ended { .. },
+                JobResponse::Extended { .. } | JobResponse::Ended { .. },
             ) => {
                 let last = self.0.get(&(tenant.clone(), id.clone()));
                 if last == Some(lease) {
                     return Ok(());
                 }
-                let detail = format!("job {id} has lease {last:?}, and lease {lease} gets {answer:?}");
+                let detail = format!("job {id} has lease {last:?}, and lease {lease} gets {response:?}");
                 Err(Violation::new(invariants::EFF_18, detail))
             }
             (JobRequest::Take { .. } | JobRequest::Report { .. }, _) => Ok(()),

@@ -5,7 +5,7 @@ use super::removed_rows::Forgotten;
 use super::rows::{broken, unreadable};
 use super::{Context, Turn, Violation};
 use cloudlysis_core::effect::operate::Verb;
-use cloudlysis_core::effect::{LedgerRow, Phase};
+use cloudlysis_core::effect::{Call, LedgerRow, Phase};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::envelope::EffectOutcome;
 use cloudlysis_core::{ReadTxn, Table};
@@ -98,10 +98,11 @@ pub(super) fn check_ledger(turn: &Turn<'_>, change: &Change, context: &Context<'
         return Err(broken(invariants::EFF_5, turn, change, &detail));
     }
 
-    // INV-EFF-9: after an attempt without an answer, an effect fails only "in doubt", and only if it can be undone or is a
+    // INV-EFF-9: after an attempt without a response, an effect fails only "in doubt", and only if it can be undone or is a
     // job. A job is cancelled when its saga compensates.
     if let Some(after) = &after
         && after.phase == (Phase::Settled { outcome: EffectOutcome::Failed })
+        && before.phase != after.phase
         && !after.is_settled_by_hand()
         && after.ambiguous > 0
         && !(after.in_doubt
@@ -114,8 +115,16 @@ pub(super) fn check_ledger(turn: &Turn<'_>, change: &Change, context: &Context<'
     // An erasure removes the responses from a settled row, and nothing else.
     let is_erasure = context.logs.timelines().any(|timeline| timeline.is_erased)
         && matches!(before.phase, Phase::Settled { .. })
-        && after == Some(LedgerRow { last: None, failures: Vec::new(), answer: None, ..before.clone() });
-    if is_erasure || may_follow(change, &before, after.as_ref(), context.forgotten, context.effect_requests) {
+        && after == Some(LedgerRow { last: None, failures: Vec::new(), response: None, ..before.clone() });
+    // A parked job records its cancellation, and stays parked.
+    let call = before.call.clone().map(|call| Call { is_cancelled: true, ..call });
+    let is_cancellation = matches!(before.phase, Phase::NeedsAttention { .. })
+        && after == Some(LedgerRow { call, ..before.clone() });
+
+    if is_erasure
+        || is_cancellation
+        || may_follow(change, &before, after.as_ref(), context.forgotten, context.effect_requests)
+    {
         return Ok(());
     }
     let detail = format!("{:?}, and changes to {after:?}", before.phase);

@@ -3,7 +3,7 @@
 //! | file | checks | invariants |
 //! |---|---|---|
 //! | [`logs`] | every message that the broker stores | INV-AGG-1, 2, 13, INV-ONCE-1, INV-TEN-1 |
-//! | [`answers`] | every answer to a command | INV-AGG-2, INV-AGG-7, INV-AGG-10 |
+//! | [`responses`] | every response to a command | INV-AGG-2, INV-AGG-7, INV-AGG-10 |
 //! | [`rows`] | every row that a node commits | INV-AGG-6, INV-CONSUMER-1, INV-CONSUMER-2, INV-CONSUMER-8, INV-DRN-1 |
 //! | | | INV-EFF-1, 2, 4, INV-OUT-2, INV-DEAD-1 |
 //! | `sagas` | every row of a saga instance | INV-SAGA-1 to 3, 6 to 8, 13 |
@@ -24,6 +24,8 @@
 //! | [`bank`] | the balances of all accounts at the end | INV-CONS-1 |
 //! | [`ledger`] | every row of the effect ledger, compared with the operators' requests | INV-EFF-4 |
 //! | `histories` | everything that a runner sends, compared with the histories of its instances | see its table |
+//! | `operations` | everything that operators do to the instances of a generated application | INV-BATCH-1 to 3 |
+//! | `results` | the result of every finished run | INV-SAGA-21 |
 //! | `jobs` | every response to a worker, and every row of a job | INV-EFF-18, INV-EFF-19 |
 //! | `club` | the histories, runs, calls and recoveries of the club | see its table |
 //! | `erased_aggregates` | all rows at the end, for the addresses of the guests | INV-ERS-3 |
@@ -36,7 +38,6 @@
 //! The oracles know the definitions of the application and the plan of the clients. They share no code with the machines,
 //! except the programs of the application and the decoding of envelopes and rows.
 
-pub mod answers;
 pub mod bank;
 pub mod calls;
 mod club;
@@ -52,6 +53,7 @@ mod jobs;
 pub mod ledger;
 pub mod logs;
 mod open_instances;
+pub(crate) mod operations;
 mod order;
 pub mod outbox;
 mod postponed;
@@ -60,27 +62,28 @@ mod publishes;
 pub mod recurring;
 pub mod removed_rows;
 mod requested;
+pub mod responses;
+mod results;
 pub mod rows;
 mod sagas;
 pub mod timers;
 mod upcast;
 pub mod views;
 
-pub use answers::{Definite, of_definite};
 pub use divergence::{Acknowledged, CurrentLogs};
 pub use end::End;
 pub use logs::Injected;
+pub use responses::{Definite, of_definite};
 
 use crate::app::{Application, Editions};
 use crate::node_id::NodeId;
 use crate::plan::{Plan, RETENTION_MS_LONG};
 use crate::trace::EventId;
-use answers::Answers;
 use calls::Calls;
 use cloudlysis_core::aggregate::{self, Reply};
-use cloudlysis_core::effect::job::{JobAnswer, JobRequest};
+use cloudlysis_core::effect::job::{JobRequest, JobResponse};
 use cloudlysis_core::effect::operate::Verb;
-use cloudlysis_core::effect::{self, Answered, LedgerRow, NotSent};
+use cloudlysis_core::effect::{self, LedgerRow, NotSent, Responded};
 use cloudlysis_core::manifest::AggregateDef;
 use cloudlysis_core::program::contract::Target;
 use cloudlysis_core::registry::invariants;
@@ -98,10 +101,13 @@ use histories::Histories;
 use jobs::Leases;
 use ledger::EffectRequests;
 use logs::Logs;
+use operations::Operations;
 use order::Order;
 use publishes::Publishes;
 use removed_rows::Forgotten;
 use requested::Requested;
+use responses::Responses;
+use results::Results;
 use rows::Rows;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -183,7 +189,7 @@ pub struct Turn<'w> {
 struct Context<'o> {
     logs: &'o Logs,
     publishes: &'o Publishes,
-    answers: &'o Answers,
+    responses: &'o Responses,
     forgotten: &'o Forgotten,
     effect_requests: &'o EffectRequests,
     /// How long the outbox retries an entry, in milliseconds.
@@ -195,7 +201,7 @@ struct Context<'o> {
 pub struct Oracles {
     logs: Logs,
     pub(crate) publishes: Publishes,
-    answers: Answers,
+    responses: Responses,
     rows: Rows,
     calls: Calls,
     timers: Timers,
@@ -210,6 +216,8 @@ pub struct Oracles {
     /// Only in generated worlds. In the others, operators edit commands, and schedules request effects.
     histories: Option<Histories>,
     leases: Leases,
+    pub(crate) operations: Operations,
+    results: Results,
     /// Set after the store of the runner was lost. Its rows no longer follow from the earlier ones.
     recovery: Option<Recovery>,
     /// How long the outbox retries an entry, in milliseconds.
@@ -224,7 +232,7 @@ impl Oracles {
         Self {
             logs: Logs::new(editions),
             publishes: Publishes::default(),
-            answers: Answers::of(plan),
+            responses: Responses::of(plan),
             rows: Rows::new(editions),
             calls: Calls::new(editions),
             timers: Timers::default(),
@@ -238,6 +246,8 @@ impl Oracles {
             receivers: Receivers::of(plan),
             histories: (plan.application == Application::Generated).then(Histories::default),
             leases: Leases::default(),
+            operations: Operations::of(plan),
+            results: Results::of(plan),
             recovery: None,
             retry_ms_max: plan.outbox.retry_ms_max,
             suspended: false,
@@ -256,7 +266,7 @@ impl Oracles {
 
         // This goes on after a disaster, because the divergence check needs it.
         if turn.node.is_runner() {
-            self.acknowledged.on_changes(turn, changes, &self.answers);
+            self.acknowledged.on_changes(turn, changes, &self.responses);
         }
         if self.suspended {
             return Ok(());
@@ -266,10 +276,12 @@ impl Oracles {
             if let Some(histories) = &mut self.histories {
                 histories.on_changes(changes, &self.logs)?;
             }
+            self.operations.on_changes(turn, changes)?;
             if let Some(recovery) = &self.recovery {
                 return recovery.on_changes(turn, changes, &self.requested);
             }
             self.requested.on_changes(changes);
+            self.results.on_changes(turn, changes, &self.logs)?;
             jobs::on_changes(turn, changes)?;
             self.check_club(turn, changes)?;
             self.calls.on_changes(turn.now_ns, changes);
@@ -279,7 +291,7 @@ impl Oracles {
         let context = Context {
             logs: &self.logs,
             publishes: &self.publishes,
-            answers: &self.answers,
+            responses: &self.responses,
             forgotten: &self.forgotten,
             effect_requests: &self.effect_requests,
             retry_ms_max: self.retry_ms_max,
@@ -306,9 +318,17 @@ impl Oracles {
 
     /// Called before the store of the runner is replaced.
     pub fn on_runner_lost(&mut self, lost: &Committed<'_>, has_backup: bool) {
+        self.operations.meet_all(if has_backup { "restore" } else { "lost store" }, lost);
         self.recovery = Some(Recovery::of(lost, has_backup));
         self.effect_requests = EffectRequests::default();
         self.leases = Leases::default();
+    }
+
+    /// Called before an operator decides about the instance with this key.
+    pub fn on_decided(&mut self, instance: Vec<u8>) {
+        if let Some(recovery) = &mut self.recovery {
+            recovery.decided.insert(instance);
+        }
     }
 
     /// Called when a commit of a runner begins that takes this long.
@@ -335,7 +355,7 @@ impl Oracles {
 
     /// Called when a command is sent, also when it is repeated.
     pub fn on_submitted(&mut self, command: &Command) {
-        self.answers.on_submitted(command, &self.logs);
+        self.responses.on_submitted(command, &self.logs);
     }
 
     /// Called when the runner sends a command or a read, also when it repeats one.
@@ -352,7 +372,7 @@ impl Oracles {
     /// # Errors
     /// The invariant that does not hold.
     pub fn on_row_read(&mut self, read: &Command, rows: &dyn ReadTxn) -> Result<(), Violation> {
-        self.answers.on_row_read(read);
+        self.responses.on_row_read(read);
         let Some(histories) = &self.histories else { return Ok(()) };
         histories.on_row_read(read, rows).map_err(|halt| Violation::of_halt(NodeId::Projection, &halt))
     }
@@ -375,31 +395,35 @@ impl Oracles {
     ///
     /// # Errors
     /// The invariant that does not hold.
-    pub fn on_job_answered(&mut self, request: &JobRequest, answer: &JobAnswer) -> Result<(), Violation> {
-        if let (JobRequest::Take { effect, .. }, JobAnswer::Taken(job), Some(histories)) =
-            (request, answer, &mut self.histories)
+    pub fn on_job_responded(
+        &mut self,
+        request: &JobRequest,
+        response: &JobResponse,
+    ) -> Result<(), Violation> {
+        if let (JobRequest::Take { effect, .. }, JobResponse::Taken(job), Some(histories)) =
+            (request, response, &mut self.histories)
         {
             let target = Target::Effect { name: effect.clone(), payload: job.payload.clone() };
             histories.on_sent(&job.tenant, &job.id, &target)?;
         }
-        self.leases.on_answered(request, answer)
+        self.leases.on_responded(request, response)
     }
 
     /// Called when an aggregate node answers a command.
     ///
     /// # Errors
     /// The invariant that does not hold.
-    pub fn on_answered(&mut self, command: &Command, reply: &Reply) -> Result<(), Violation> {
-        self.answers.on_replied(command, reply);
-        if self.suspended { Ok(()) } else { self.answers.on_answered(command, reply, &self.logs) }
+    pub fn on_responded(&mut self, command: &Command, reply: &Reply) -> Result<(), Violation> {
+        self.responses.on_replied(command, reply);
+        if self.suspended { Ok(()) } else { self.responses.on_responded(command, reply, &self.logs) }
     }
 
-    /// Called when a client receives the answer to its command.
+    /// Called when a client receives the response to its command.
     ///
     /// # Errors
     /// The invariant that does not hold.
-    pub fn on_heard(&mut self, command: &Command, answer: Option<Definite>) -> Result<(), Violation> {
-        if self.suspended { Ok(()) } else { self.answers.on_heard(command, answer) }
+    pub fn on_heard(&mut self, command: &Command, response: Option<Definite>) -> Result<(), Violation> {
+        if self.suspended { Ok(()) } else { self.responses.on_heard(command, response) }
     }
 
     /// Called before a call is sent to a service.
@@ -457,7 +481,7 @@ impl Oracles {
         now_ns: u64,
         rows: &Committed<'_>,
         token: Token,
-        outcome: &Outcome<Answered, NotSent>,
+        outcome: &Outcome<Responded, NotSent>,
         is_current: bool,
     ) -> Result<(), Violation> {
         self.calls.on_returned(now_ns, token, outcome);
@@ -506,12 +530,13 @@ impl Oracles {
     /// The invariant that does not hold.
     pub fn on_end(&self, end: &End<'_>) -> Result<(), Violation> {
         self.publishes.check_ids()?;
-        erased_aggregates::check(end)?;
+        erased_aggregates::check(end, &self.logs)?;
         for member in &end.plan.club.members {
             club::runs::check_months(member, &self.logs)?;
         }
-        if self.recovery.is_some() {
-            return self.answers.check_end(&self.logs);
+        if let Some(recovery) = &self.recovery {
+            recovery.check_survivors(&end.runner)?;
+            return self.responses.check_end(&self.logs);
         }
 
         if let Some(histories) = &self.histories {
@@ -522,7 +547,7 @@ impl Oracles {
         if end.plan.retention_ms == RETENTION_MS_LONG {
             end.plan.club.members.iter().try_for_each(|member| club::runs::check_ignored(member, end))?;
         }
-        end::check(end, &self.logs, &self.answers, &self.forgotten, &self.effect_requests, &self.requested)
+        end::check(end, &self.logs, &self.responses, &self.forgotten, &self.effect_requests, &self.requested)
     }
 
     /// Whether a message was published by an operator, not by a node.

@@ -8,7 +8,7 @@ use crate::app::Application;
 use crate::node_id::NodeId;
 use crate::plan::Plan;
 use cloudlysis_core::registry::invariants;
-use cloudlysis_core::schedule::Timer;
+use cloudlysis_core::timers::Timer;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
 use cloudlysis_core::wire::subject::Route;
 use cloudlysis_core::{ReadTxn, Table, consumer};

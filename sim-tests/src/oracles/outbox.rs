@@ -37,7 +37,7 @@ pub(super) fn position_of(change: &Change) -> u64 {
 /// Checks INV-OUT-2, INV-OUT-6, INV-OUT-8 and INV-OUT-9: an entry is removed only if it was delivered, definitely refused, or became a
 /// dead letter. While its lane is blocked, no entry is delivered.
 pub(super) fn check_outbox(turn: &Turn<'_>, change: &Change, context: &Context<'_>) -> Result<(), Violation> {
-    let Context { logs, answers, retry_ms_max, .. } = *context;
+    let Context { logs, responses, retry_ms_max, .. } = *context;
     let (Some(before), None) = (&change.before, &change.after) else { return Ok(()) };
     let Row { entry, enqueued_at } = Row::decode(before).map_err(|halt| unreadable(&halt))?;
 
@@ -60,7 +60,7 @@ pub(super) fn check_outbox(turn: &Turn<'_>, change: &Change, context: &Context<'
     }
 
     let is_delivered = match &entry.body {
-        Body::Command(command) => answers.was_answered(command),
+        Body::Command(command) => responses.has_response(command),
         Body::Message { subject, .. } if context.publishes.has_unread_conflict(subject) => {
             return Err(broken(
                 invariants::OUT_6,

@@ -37,7 +37,8 @@ pub(super) fn is_postponed(
     let prefix = saga::keys::saga_waiting_input_prefix(tenant, saga, correlation);
     let is_stored = instance.paused.is_some() && contains_id(turn, Table::SagaHeld, &prefix, id)?;
     let is_late = instance
-        .late
+        .inbox
+        .current()
         .iter()
         .any(|late| String::from_utf8_lossy(&late.message.encode()).contains(id.as_str()));
     Ok(is_stored || is_late || contains_id(turn, Table::Deferred, &keys::deferred_prefix(tenant, saga), id)?)

@@ -1,10 +1,10 @@
-//! Checks what nodes publish, and what they conclude from the answers.
+//! Checks what nodes publish, and what they conclude from the responses.
 
 use super::Violation;
 use crate::node_id::NodeId;
 use cloudlysis_core::registry::invariants;
-use cloudlysis_core::wire::answer::PublishRefused;
 use cloudlysis_core::wire::headers::{NATS_MSG_ID, X_CAUSATION_ID};
+use cloudlysis_core::wire::response::PublishRefused;
 use cloudlysis_core::{Outcome, Token, aggregate, outbox};
 use cloudlysis_io_sim::client::{Fact, Publisher};
 use cloudlysis_nats_core::jetstream::Output;
@@ -31,7 +31,7 @@ struct Append {
 pub(crate) struct Publishes {
     /// The messages of outboxes, by subject.
     messages: BTreeMap<String, Message>,
-    /// The subjects of attempts without an answer.
+    /// The subjects of attempts without a response.
     attempts: BTreeMap<(NodeId, Token), String>,
     /// The last append to each subject that was not read since, while its command is open.
     appends: BTreeMap<(NodeId, String), Append>,
@@ -85,9 +85,9 @@ impl Publishes {
         self.carried_out.insert(reply.to_owned());
     }
 
-    /// Whether this is such an answer.
-    pub(crate) fn was_carried_out(&self, answer: &Output) -> bool {
-        matches!(answer, Output::Reply { to, .. } if self.carried_out.contains(to))
+    /// Whether this is such a response.
+    pub(crate) fn was_carried_out(&self, response: &Output) -> bool {
+        matches!(response, Output::Reply { to, .. } if self.carried_out.contains(to))
     }
 
     /// Checks INV-ANS-1: a publish that was carried out does not count as refused.

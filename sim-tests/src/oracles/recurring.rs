@@ -4,9 +4,9 @@
 //! The schedules of the simulated application are due every five seconds since 1970, so this module can compute the times.
 
 use super::{Turn, Violation};
-use cloudlysis_core::recurring::{Counts, Request, Row, RowKey, Running};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::{Instance, keys};
+use cloudlysis_core::schedules::{Counts, Request, Row, RowKey, Running};
 use cloudlysis_core::wire::id::{CommandId, TenantId};
 use cloudlysis_core::{Invariant, ReadTxn, Table, Wall};
 use cloudlysis_io_sim::store::Change;

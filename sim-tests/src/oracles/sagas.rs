@@ -1,11 +1,11 @@
 //! Checks each change to the row of a saga instance.
 
-use super::erased_aggregates::is_of_erased_guest;
+use super::erased_aggregates::is_of_erased;
 use super::rows::{broken, unreadable};
 use super::{Context, Turn, Violation};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::{Instance, Status, Work, WorkState, keys};
-use cloudlysis_core::schedule::Timer;
+use cloudlysis_core::timers::Timer;
 use cloudlysis_core::wire::id::CommandId;
 use cloudlysis_core::{Halt, ReadTxn, Table};
 use cloudlysis_io_sim::store::Change;
@@ -75,7 +75,7 @@ fn check_finished(
         Some(after) => {
             let has_same_works =
                 after.works.iter().map(|work| &work.id).eq(before.works.iter().map(|work| &work.id));
-            let is_erased = after.state.is_null() && is_of_erased_guest(&change.key, context.logs);
+            let is_erased = after.state.is_null() && is_of_erased(&change.key, context.logs);
             let has_same_data = after.state == before.state && after.result == before.result;
             after.status == before.status && (has_same_data || is_erased) && has_same_works
         }

@@ -7,7 +7,7 @@
 use super::{Turn, Violation};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::{Incoming, Instance, keys};
-use cloudlysis_core::schedule::{self, Timer};
+use cloudlysis_core::timers::{self, Timer};
 use cloudlysis_core::wire::id::{CommandId, TenantId};
 use cloudlysis_core::{Invariant, ReadTxn, Table};
 use cloudlysis_io_sim::store::Change;
@@ -53,7 +53,7 @@ impl Timers {
             let Some((tenant, ..)) = keys::parse_saga(&change.key) else { continue };
             let awaited = awaited_timers(change.after.as_ref());
             for id in awaited_timers(change.before.as_ref()).difference(&awaited) {
-                if turn.rows.get(Table::Timer, &schedule::keys::timer(&tenant, id)).ok().flatten().is_some() {
+                if turn.rows.get(Table::Timer, &timers::keys::timer(&tenant, id)).ok().flatten().is_some() {
                     let detail = format!("timer {id} is to fire, and its saga does not wait for it");
                     return Err(Violation::new(invariants::SCH_2, detail));
                 }
@@ -101,8 +101,8 @@ fn check_removed(turn: &Turn<'_>, changes: &[Change], timer: &Timer) -> Result<(
     };
     let is_late = || {
         let instance = row.as_ref().and_then(|row| Instance::decode(row).ok());
-        let mut late = instance.into_iter().flat_map(|instance| instance.late);
-        late.any(|late| matches!(late.message, Incoming::TimerFired(fired) if fired.id == timer.id))
+        let mut late = instance.iter().flat_map(|instance| instance.inbox.current());
+        late.any(|late| matches!(&late.message, Incoming::TimerFired(fired) if fired.id == timer.id))
     };
     if awaited_timers(row.as_ref()).contains(&timer.id) && !is_stored() && !is_late() {
         return Err(broken(invariants::SCH_2, timer, "vanishes while its saga waits for it"));

@@ -13,6 +13,7 @@ pub use commits::Views;
 use super::postponed::deferred_for;
 use super::progress::Progress;
 use super::{Turn, Violation};
+use crate::hotel::GUEST;
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_core::manifest::ProjectionDef;
 use cloudlysis_core::program::contract::{self, RowChange};
@@ -362,7 +363,8 @@ impl Fold {
         }
 
         // The only view that reads erasures has a row for each aggregate.
-        if let Some(key) = self.row_of(&subject).filter(|_| decoded.is_erasure()) {
+        let loses_row = decoded.is_erasure() && decoded.aggregate.as_str() == GUEST;
+        if let Some(key) = self.row_of(&subject).filter(|_| loses_row) {
             self.rows.remove(&key);
             touched.insert(key);
             return Ok(true);

@@ -5,6 +5,7 @@
 
 use super::World;
 use super::operators::{IRREVERSIBLE, reason};
+use crate::app::Application;
 use crate::node_id::NodeId;
 use cloudlysis_core::batch::operate::{self, NewBatch, Verb};
 use cloudlysis_core::batch::select::Selection;
@@ -27,7 +28,11 @@ impl World {
             open.iter().filter_map(|(key, _)| keys::parse_saga(key)).map(|(tenant, ..)| tenant).collect();
 
         if self.faults_ended_at.is_some() {
-            tenants.into_iter().for_each(|tenant| self.start_batch(tenant, Action::Resume));
+            tenants.into_iter().for_each(|tenant| self.plan_batch(tenant, Action::Resume));
+        } else if let Some((tenant, action, targets)) =
+            self.operators.selected.take_if(|_| self.random.operators.one_in(2))
+        {
+            self.start_batch(tenant, action, targets);
         } else if !tenants.is_empty() {
             let tenant = self.random.operators.pick(&Vec::from_iter(tenants)).clone();
             let action = match self.random.operators.below(12) {
@@ -37,17 +42,32 @@ impl World {
                 4..8 => Action::Pause,
                 _ => Action::Resume,
             };
-            self.start_batch(tenant, action);
+            self.plan_batch(tenant, action);
         }
     }
 
     /// Only paused instances are cancelled or killed. The batch must skip one that was resumed meanwhile, because it could
-    /// have started an irreversible step.
-    fn select_for(&self, tenant: &TenantId, action: &Action) -> Vec<Target> {
-        let is_for_paused = matches!(action, Action::Resume | Action::Cancel | Action::Kill);
+    /// have started an irreversible step. A generated application has no such step, so there any instance can be selected.
+    fn select_for(&mut self, tenant: &TenantId, action: &Action) -> Vec<Target> {
+        let is_free = self.plan.application == Application::Generated
+            && *action != Action::Resume
+            && self.random.operators.one_in(2);
+        let is_for_paused = !is_free && matches!(action, Action::Resume | Action::Cancel | Action::Kill);
+        let listed = self.list_instances(InstanceFilter {
+            tenant: Some(tenant.clone()),
+            open: true,
+            ..InstanceFilter::default()
+        });
+        let causes = Vec::from_iter(listed.into_iter().flatten().map(|instance| instance.cause));
+        let is_by_cause =
+            is_free && !causes.is_empty() && (*action == Action::Pause || self.random.operators.one_in(2));
+        let cause = if is_by_cause { *self.random.operators.pick(&causes) } else { None };
+
         let filter = InstanceFilter {
             tenant: Some(tenant.clone()),
             open: true,
+            cause,
+            moment: cause.and_then(|_| self.moment()),
             status: is_for_paused.then_some(StatusFilter::Paused),
             ..InstanceFilter::default()
         };
@@ -64,13 +84,22 @@ impl World {
         let natives = self.nodes.runner.config.natives.clone();
         let selection =
             Selection::Instances { filter: Box::new(filter), natives, only_by_name: BTreeSet::new() };
-        let mut targets = selection.targets(&rows, tenant).unwrap_or_default();
+        let mut targets = selection.targets(&rows, tenant, self.plan.injected).unwrap_or_default();
         targets.retain(|target| *action != Action::Cancel || !is_irreversible(target));
         targets
     }
 
-    fn start_batch(&mut self, tenant: TenantId, action: Action) {
+    /// A selection by cause is used only at a later turn of the operator, as after a dry run. The cause can end meanwhile.
+    fn plan_batch(&mut self, tenant: TenantId, action: Action) {
         let targets = self.select_for(&tenant, &action);
+        if matches!(targets.first(), Some(Target::Instance { cause: Some(_), .. })) {
+            self.operators.selected = Some((tenant, action, targets));
+        } else {
+            self.start_batch(tenant, action, targets);
+        }
+    }
+
+    fn start_batch(&mut self, tenant: TenantId, action: Action, targets: Vec<Target>) {
         if targets.is_empty() || !self.is_up(NodeId::Runner) {
             return;
         }
@@ -91,8 +120,10 @@ impl World {
 
         let ticket = self.operators.open_request(self.now_ns).ticket;
         let id = BatchId::derive(ItemKind::Saga, &CommandId::derive(&[&ticket.to_string()]));
-        let operation =
-            operate::Operation { key: BatchKey { tenant, id }, verb: Verb::Create(Box::new(new)) };
+        let key = BatchKey { tenant, id };
+        self.oracles.operations.on_batch(&key, &new, &self.nodes.runner.store.committed());
+
+        let operation = operate::Operation { key, verb: Verb::Create(Box::new(new)) };
         let operation = Box::new(Operation::Batch(operation));
         self.push::<Runner>(NodeId::Runner, Input::OperatorRequest { ticket, operation });
     }

@@ -14,45 +14,45 @@ use cloudlysis_core::wire::restores;
 use cloudlysis_core::wire::stream::{INCARNATION_METADATA, PlatformStream, StreamCapacity};
 use cloudlysis_io_sim::client::{Next, Outgoing, SimClient};
 use cloudlysis_io_sim::rng::Rng;
-use cloudlysis_nats_core::jetstream::{Answer, Input, Output, Publish, Request};
+use cloudlysis_nats_core::jetstream::{Input, Output, Publish, Request, Response};
 
 /// The shortest and the longest time until a node reconnects.
 const RECONNECT_NS: (u64, u64) = (10 * MS, 2_000 * MS);
 /// The shortest and the longest time until the broker starts again.
 const BROKER_RESTART_NS: (u64, u64) = (50 * MS, 5_000 * MS);
 
-/// A wrong answer of the broker.
+/// A wrong response of the broker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum WrongAnswer {
+enum WrongResponse {
     /// There is no leader, and the request was not carried out.
     NoResponders,
     /// The stream is not available, and the request was not carried out.
     NotAvailable,
-    /// The message was stored, but the answer is "a message with this id is in process".
+    /// The message was stored, but the response is "a message with this id is in process".
     InProcess,
     /// Another write to the subject is in flight, and the message was not stored.
     InFlight,
-    /// The request was carried out, but the answer is "not available".
+    /// The request was carried out, but the response is "not available".
     DoneButNotAvailable,
 }
 
-impl WrongAnswer {
+impl WrongResponse {
     const fn is_carried_out(self) -> bool {
         matches!(self, Self::InProcess | Self::DoneButNotAvailable)
     }
 
-    fn answer(self) -> Answer {
+    fn respond(self) -> Response {
         let err_code = match self {
-            Self::NoResponders => return Answer::NoResponders { subject: String::new() },
+            Self::NoResponders => return Response::NoResponders { subject: String::new() },
             Self::NotAvailable | Self::DoneButNotAvailable => err_code::NOT_AVAILABLE,
             Self::InFlight => err_code::WRONG_LAST_SEQUENCE_IN_FLIGHT,
             Self::InProcess => err_code::DUPLICATE_IN_PROCESS,
         };
-        Answer::Failed(ApiError { code: 503, err_code, description: format!("simulated {err_code}") })
+        Response::Failed(ApiError { code: 503, err_code, description: format!("simulated {err_code}") })
     }
 }
 
-/// The subject on which the sender of a publish or a request expects the answer.
+/// The subject on which the sender of a publish or a request expects the response.
 fn reply_subject(input: &Input) -> Option<String> {
     if let Input::Published(Publish { reply: Some(reply), .. }) | Input::Requested { reply, .. } = input {
         Some(reply.clone())
@@ -61,7 +61,7 @@ fn reply_subject(input: &Input) -> Option<String> {
     }
 }
 
-/// The same input, but its answer reaches nobody.
+/// The same input, but its response reaches nobody.
 fn without_reply(mut input: Input) -> Input {
     if let Input::Published(publish) = &mut input {
         publish.reply = None;
@@ -95,7 +95,7 @@ impl World {
         self.broker_turn(Input::Requested { reply: "nobody".to_owned(), request })
     }
 
-    /// Sends a message of a node to the broker. A request gets a timeout for its answer.
+    /// Sends a message of a node to the broker. A request gets a timeout for its response.
     pub(super) fn send(&mut self, id: NodeId, message: Outgoing) {
         let Outgoing { conversation, input } = message;
         let connection = self.client(id).connection();
@@ -160,25 +160,28 @@ impl World {
 
         let Some(input) = self.route_through_cluster(id, input)? else { return Ok(()) };
 
-        // A pull has no reply subject. Its only wrong answer is "no responders".
-        if matches!(input, Input::Pulled { .. }) && self.draw_fault(FaultKind::AnswerWrong, id).is_some() {
+        // A pull has no reply subject. Its only wrong response is "no responders".
+        if matches!(input, Input::Pulled { .. }) && self.draw_fault(FaultKind::ResponseWrong, id).is_some() {
             self.refuse(input);
             return Ok(());
         }
         if let Some(reply) = reply_subject(&input)
-            && let Some(rng) = &mut self.draw_fault(FaultKind::AnswerWrong, id)
+            && let Some(rng) = &mut self.draw_fault(FaultKind::ResponseWrong, id)
         {
-            return self.answer_wrongly(reply, input, rng);
+            return self.respond_wrongly(reply, input, rng);
         }
         self.broker_turn(input)
     }
 
     /// Answers a request with a random error. For some errors the request is carried out all the same.
-    fn answer_wrongly(&mut self, reply: String, input: Input, rng: &mut Rng) -> Result<(), Violation> {
-        let mut candidates =
-            vec![WrongAnswer::NoResponders, WrongAnswer::NotAvailable, WrongAnswer::DoneButNotAvailable];
+    fn respond_wrongly(&mut self, reply: String, input: Input, rng: &mut Rng) -> Result<(), Violation> {
+        let mut candidates = vec![
+            WrongResponse::NoResponders,
+            WrongResponse::NotAvailable,
+            WrongResponse::DoneButNotAvailable,
+        ];
         if matches!(input, Input::Published(_)) {
-            candidates.extend([WrongAnswer::InProcess, WrongAnswer::InFlight]);
+            candidates.extend([WrongResponse::InProcess, WrongResponse::InFlight]);
         }
         let wrong = *rng.pick(&candidates);
         self.note(|| format!("the broker answers {wrong:?}"));
@@ -187,7 +190,7 @@ impl World {
             self.oracles.publishes.on_carried_out(&reply);
             self.broker_turn(without_reply(input))?;
         }
-        self.deliver(Output::Reply { to: reply, answer: wrong.answer() });
+        self.deliver(Output::Reply { to: reply, response: wrong.respond() });
         Ok(())
     }
 
@@ -238,11 +241,11 @@ impl World {
         let Some((number, connection)) = SimClient::recipient(&output) else { return };
         let Some(node) = NodeId::of_number(number) else { return };
 
-        let output = self.outdated_answer(output);
+        let output = self.outdated_response(output);
         if self.is_dropped(node, &output) {
             return;
         }
-        if self.draw_fault(FaultKind::AnswerLost, node).is_some() {
+        if self.draw_fault(FaultKind::ResponseLost, node).is_some() {
             self.note(|| format!("lost on the way from the broker: {output:?}"));
             return;
         }

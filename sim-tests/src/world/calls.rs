@@ -5,13 +5,13 @@ use super::{MS, World};
 use crate::chance::Place;
 use crate::fault_kinds::FaultKind;
 use crate::oracles::Violation;
-use cloudlysis_core::effect::{self, Answered, NotSent};
+use cloudlysis_core::effect::{self, NotSent, Responded};
 use cloudlysis_core::manifest::EffectRequest;
 use cloudlysis_core::runner::{Input, Runner};
 use cloudlysis_core::{Outcome, Token};
 use serde_json::json;
 
-/// The shortest and the longest delay of a request or its answer.
+/// The shortest and the longest delay of a request or its response.
 const CALL_NS: (u64, u64) = (MS, 300 * MS);
 
 /// What happens to a call on its way to the service.
@@ -20,7 +20,7 @@ enum Sending {
     /// It never arrives, and the runner gets this outcome.
     Fails {
         after_ns: u64,
-        outcome: Outcome<Answered, NotSent>,
+        outcome: Outcome<Responded, NotSent>,
     },
 }
 
@@ -46,14 +46,14 @@ impl World {
         }
     }
 
-    /// Draws what happens to a call: nothing, a late answer, or one of seven failures.
+    /// Draws what happens to a call: nothing, a late response, or one of seven failures.
     fn draw_call(&mut self, delay_ns: u64, timeout_ms: u64) -> Sending {
         // Drawn for every call, so that its moments do not depend on the other fault.
-        let late = self.draw_fault(FaultKind::AnswerLate, Place::Services);
+        let late = self.draw_fault(FaultKind::ResponseLate, Place::Services);
         let Some(mut rng) = self.draw_fault(FaultKind::CallFails, Place::Services) else {
             return Sending::Arrives(match late {
                 Some(mut rng) => CallFate::Late { late_ms: rng.within(1, 8_000) },
-                None => CallFate::Answered,
+                None => CallFate::Responded,
             });
         };
 
@@ -71,7 +71,7 @@ impl World {
                 Sending::Arrives(CallFate::Unavailable { status: *rng.pick(&[429, 503]), retry_after_ms })
             }
             3 => Sending::Arrives(CallFate::FailsAfterwards),
-            4 => Sending::Arrives(CallFate::AnswerLost),
+            4 => Sending::Arrives(CallFate::ResponseLost),
             // The service closed the idle connection while the request was being sent.
             5 => Sending::Fails { after_ns: delay_ns, outcome: Outcome::Unknown },
             _ => Sending::Arrives(CallFate::Slow { takes_ms: rng.within(timeout_ms, 3 * timeout_ms) }),
@@ -88,31 +88,34 @@ impl World {
         fate: CallFate,
         timeout_ms: u64,
     ) {
-        let failed = |status| Outcome::Done(Answered::new(status, json!({ "error": "simulated" })));
-        let answer_delay = self.call_delay();
-        if let Some(answer) = self.trouble_of(request) {
-            self.after(answer_delay, Event::CallReturned { life, token, outcome: Outcome::Done(answer) });
+        let failed = |status| Outcome::Done(Responded::new(status, json!({ "error": "simulated" })));
+        let response_delay = self.call_delay();
+        if let Some(response) = self.trouble_of(request) {
+            self.after(response_delay, Event::CallReturned { life, token, outcome: Outcome::Done(response) });
             return;
         }
         if let CallFate::Unavailable { status, retry_after_ms } = fate {
             let body = json!({ "error": "simulated" });
-            let outcome = Outcome::Done(Answered { status, body, retry_after_ms });
-            self.after(answer_delay, Event::CallReturned { life, token, outcome });
+            let outcome = Outcome::Done(Responded { status, body, retry_after_ms });
+            self.after(response_delay, Event::CallReturned { life, token, outcome });
             return;
         }
 
         let takes_ms = if let CallFate::Slow { takes_ms } = fate { takes_ms } else { 0 };
-        let answer = Outcome::Done(self.services.call(self.now_ns, takes_ms * MS, request, key));
+        let response = Outcome::Done(self.services.call(self.now_ns, takes_ms * MS, request, key));
 
         let mut returns =
             |after_ns, outcome| self.after(after_ns, Event::CallReturned { life, token, outcome });
         match fate {
-            CallFate::Answered | CallFate::Unavailable { .. } => returns(answer_delay, answer),
-            CallFate::FailsAfterwards => returns(answer_delay, failed(500)),
-            CallFate::AnswerLost | CallFate::Slow { .. } => returns(timeout_ms * MS, Outcome::Unknown),
+            CallFate::Responded | CallFate::Unavailable { .. } => returns(response_delay, response),
+            CallFate::FailsAfterwards => returns(response_delay, failed(500)),
+            CallFate::ResponseLost | CallFate::Slow { .. } => returns(timeout_ms * MS, Outcome::Unknown),
             CallFate::Late { late_ms } => {
                 returns(timeout_ms * MS, Outcome::Unknown);
-                self.after((timeout_ms + late_ms) * MS, Event::CallReturned { life, token, outcome: answer });
+                self.after(
+                    (timeout_ms + late_ms) * MS,
+                    Event::CallReturned { life, token, outcome: response },
+                );
             }
         }
     }
@@ -121,7 +124,7 @@ impl World {
         &mut self,
         life: u64,
         token: Token,
-        outcome: Outcome<Answered, NotSent>,
+        outcome: Outcome<Responded, NotSent>,
     ) -> Result<(), Violation> {
         let id = self.nodes.effects_id();
 

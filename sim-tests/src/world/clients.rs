@@ -1,8 +1,8 @@
 //! Clients: customers of several tenants place orders, cancel some of them, and repeat commands. All tenants use the same
 //! ids.
 //!
-//! A client repeats a command with the same id until it gets a definite answer. It ignores answers to earlier attempts. Some
-//! clients repeat a command even after its answer.
+//! A client repeats a command with the same id until it gets a definite response. It ignores answers to earlier attempts. Some
+//! clients repeat a command even after its response.
 
 use super::club::{self, Signal};
 use super::event::{Caller, Event};
@@ -71,7 +71,7 @@ pub enum Step {
     },
 }
 
-/// A command that needs a definite answer.
+/// A command that needs a definite response.
 #[derive(Clone, PartialEq, Debug)]
 struct Call {
     step: Step,
@@ -258,7 +258,7 @@ impl World {
         Ok(())
     }
 
-    /// Sends the next attempt of a command, unless it has its definite answer.
+    /// Sends the next attempt of a command, unless it has its definite response.
     pub(super) fn send_call(&mut self, call: u64) {
         let Some(pending) = self.clients.calls.get_mut(&call).filter(|pending| !pending.done) else { return };
         pending.attempt += 1;
@@ -275,8 +275,8 @@ impl World {
         }
     }
 
-    /// A client gets an answer, or `None` if the connection broke. Without a definite answer it tries again later.
-    pub(super) fn on_client_answered(
+    /// A client gets a response, or `None` if the connection broke. Without a definite response it tries again later.
+    pub(super) fn on_client_responded(
         &mut self,
         call: u64,
         attempt: u32,
@@ -334,7 +334,7 @@ impl World {
         is_victim || self.had_disaster()
     }
 
-    /// Ends a command that has a definite answer, and schedules what its customer does next.
+    /// Ends a command that has a definite response, and schedules what its customer does next.
     fn finish_call(&mut self, call: u64, accepted: bool) {
         let Some(pending) = self.clients.calls.get_mut(&call) else { return };
         pending.done = true;
@@ -344,7 +344,7 @@ impl World {
             return self.on_billed(member, month);
         }
         if let Step::Guest { guest, request } = step {
-            return self.on_guest_answered(guest, request);
+            return self.on_guest_responded(guest, request);
         }
 
         let Step::Place { order } = step else { return };

@@ -1,4 +1,4 @@
-//! The club in a world: the steps of its clients, its outages, and the answers of its receivers.
+//! The club in a world: the steps of its clients, its outages, and the responses of its receivers.
 //!
 //! A client bills a month, and only after that bill was accepted pays it and bills the next one.
 
@@ -7,7 +7,7 @@ use super::event::Event;
 use super::{MS, World};
 use crate::club::{BROKEN_HOST, DUES, FAILING_INBOX, MEMBER, Member, Outage, Response, TRIAL};
 use crate::oracles::Violation;
-use cloudlysis_core::effect::Answered;
+use cloudlysis_core::effect::Responded;
 use cloudlysis_core::manifest::EffectRequest;
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::{Command, Occurrence, WorkflowEvent};
@@ -116,7 +116,7 @@ impl World {
     }
 
     /// The error with which a receiver of the club answers this request now, if it has a trouble.
-    pub(super) fn trouble_of(&self, request: &EffectRequest) -> Option<Answered> {
+    pub(super) fn trouble_of(&self, request: &EffectRequest) -> Option<Responded> {
         let EffectRequest::Http(http) = request else { return None };
         if !http.url.contains("/members/") {
             return None;
@@ -136,6 +136,6 @@ impl World {
         } else {
             return None;
         };
-        Some(Answered::new(status, json!({ "error": "simulated" })))
+        Some(Responded::new(status, json!({ "error": "simulated" })))
     }
 }

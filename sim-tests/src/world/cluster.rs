@@ -2,11 +2,11 @@
 //!
 //! | fault | simulation |
 //! |---|---|
-//! | `leader_change(stream)` | a stream has no leader for a while: requests get a 503 or no answer, pulls are lost |
+//! | `leader_change(stream)` | a stream has no leader for a while: requests get a 503 or no response, pulls are lost |
 //! | `leader_change(consumer)` | `Fault::PullsLost`, in [`random_faults`](super::random_faults) |
 //! | `consumer_ahead_of_stream` | after a leader change, a consumer skips messages that it never delivered |
 //! | `pub_10158`, `pub_10164` | a publish waits for its quorum, similar ones are refused; then it is stored or lost |
-//! | `info_stale` | a server that lost its cluster gives outdated answers |
+//! | `info_stale` | a server that lost its cluster gives outdated responses |
 //! | `limit_hit` | the disk or a limit is full for a while: 10077 or 10002 |
 //! | `server_shutdown_409` | the server is shut down and starts again |
 //! | `slow_consumer_cut` | a node that gets many messages at once is disconnected |
@@ -30,7 +30,7 @@ use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::wire::subject::Filter;
 use cloudlysis_io_sim::replicas::{Extent, Leader};
 use cloudlysis_io_sim::rng::Rng;
-use cloudlysis_nats_core::jetstream::{Answer, Fault, Input, Output, Publish, PullStatus, Request};
+use cloudlysis_nats_core::jetstream::{Fault, Input, Output, Publish, PullStatus, Request, Response};
 
 /// The shortest and the longest time without a leader.
 const ELECTION_NS: (u64, u64) = (200 * MS, 9_000 * MS);
@@ -244,7 +244,7 @@ impl World {
         let subject = String::new();
         match input {
             Input::Published(Publish { reply: Some(to), .. }) | Input::Requested { reply: to, .. } => {
-                self.deliver(Output::Reply { to, answer: Answer::NoResponders { subject } });
+                self.deliver(Output::Reply { to, response: Response::NoResponders { subject } });
             }
             Input::Pulled { inbox, .. } => {
                 self.deliver(Output::Status { inbox, status: PullStatus::NoResponders });
@@ -272,13 +272,14 @@ impl World {
     fn not_published(&mut self, stream: PlatformStream, publish: Publish, err_code: u32) {
         self.note(|| format!("refused with {err_code}"));
         if let Some(to) = publish.reply {
-            let answer = Answer::NotPublished { stream: stream.name().to_owned(), error: failed(err_code) };
-            self.deliver(Output::Reply { to, answer });
+            let response =
+                Response::NotPublished { stream: stream.name().to_owned(), error: failed(err_code) };
+            self.deliver(Output::Reply { to, response });
         }
     }
 
     /// Decides the publishes that waited for a quorum: they are stored, or the new leader does not know them. Most senders
-    /// no longer wait for the answer.
+    /// no longer wait for the response.
     pub(super) fn on_quorum_decided(
         &mut self,
         stream: PlatformStream,
@@ -296,7 +297,7 @@ impl World {
 
     /// Records the extents of all streams. Called after every turn of the broker.
     pub(super) fn record_extents(&mut self) {
-        // Only outdated answers and disasters need them.
+        // Only outdated responses and disasters need them.
         if self.plan.faults.info_stale == 0 && self.plan.disaster.is_none() {
             return;
         }
@@ -314,17 +315,17 @@ impl World {
         }
     }
 
-    /// The answer of a server that lost its cluster: it describes an earlier state.
-    pub(super) fn outdated_answer(&self, output: Output) -> Output {
+    /// The response of a server that lost its cluster: it describes an earlier state.
+    pub(super) fn outdated_response(&self, output: Output) -> Output {
         let Some((_, lag)) = self.outdated.filter(|(until, _)| self.now_ns < *until) else { return output };
-        let Output::Reply { to, answer: Answer::StreamDescribed { mut info, subjects } } = output else {
+        let Output::Reply { to, response: Response::StreamDescribed { mut info, subjects } } = output else {
             return output;
         };
         if let Some(extent) = self.replicas.stale(&info.config.name, self.now_ns, lag) {
             info.state.messages = extent.messages;
             info.state.last_seq = extent.last_seq;
         }
-        Output::Reply { to, answer: Answer::StreamDescribed { info, subjects } }
+        Output::Reply { to, response: Response::StreamDescribed { info, subjects } }
     }
 
     /// Whether a message to a node is lost: a heartbeat, or a delivery to a slow node, which is disconnected too.

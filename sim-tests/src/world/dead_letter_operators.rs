@@ -2,17 +2,19 @@
 //! cannot be read.
 //!
 //! ```text
-//! committed rows ─► an operation ─► the runner's machine ─► the answer, compared with the selection's row
+//! committed rows ─► an operation ─► the runner's machine ─► the response, compared with the selection's row
 //! ```
 //!
 //! They work on the runner (on both of its processes, if there are two) and on the projection node. On the projection node
-//! they only replay or discard whole keys. There is only one request at a time. If an answer is missing, its result is
+//! they only replay or discard whole keys. There is only one request at a time. If a response is missing, its result is
 //! unknown, so the next request is a different one. After the faults have ended, they replay the lanes that the outbox gave
 //! up, and request nothing else.
 //!
 //! Sometimes they discard a command that the outbox gave up, and cancel its saga, which compensates the finished steps. A
 //! step that was never carried out cannot be compensated. Then the compensation is refused, and the operators retry it or
 //! mark it as done by hand (INV-SAGA-11).
+//!
+//! If a generated view fails, they discard its dead letters at the end, but only when nothing else is left to do (INV-OUT-10).
 //!
 //! They never discard a message of the club. They correct its failed commands and its payments without a member, and replay them.
 
@@ -46,7 +48,7 @@ const PER_SECOND: [u32; 3] = [2, 50, 1_000];
 
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct DeadLetterOperators {
-    /// The request without an answer, and its node.
+    /// The request without a response, and its node.
     waiting: Option<(PendingRequest, NodeId)>,
     /// The row of the saga instance whose command is being discarded.
     discarding: Option<Vec<u8>>,
@@ -67,6 +69,13 @@ fn is_lane(blocked: &BlockedKey) -> bool {
 
 fn is_instance(blocked: &BlockedKey) -> bool {
     matches!(DeadLetterKey::parse(&blocked.key).and_then(|key| key.subject()), Some(Subject::Instance { .. }))
+}
+
+/// The key of the instance whose lane is blocked.
+fn instance_of_lane(blocked: &BlockedKey) -> Option<Vec<u8>> {
+    let Subject::Lane { tenant, lane } = DeadLetterKey::parse(&blocked.key)?.subject()? else { return None };
+    let (saga, correlation) = cloudlysis_core::outbox::instance_of_lane(&lane)?;
+    Some(keys::saga(&tenant, &saga, &correlation))
 }
 
 /// Whether the key has events that one saga could not correlate. Only the club has those.
@@ -153,6 +162,12 @@ impl Overview {
         let which = KeyFilter { key: Some(key), ..KeyFilter::default() };
         Some(Verb::Select { which, after: String::new(), reason: reason() })
     }
+
+    /// The next request that discards all dead letters.
+    fn discard_all(&self) -> Verb {
+        let select = || Verb::Select { which: KeyFilter::default(), after: String::new(), reason: reason() };
+        self.waiting.first().map_or_else(select, |selection| Verb::Discard { selection: *selection })
+    }
 }
 
 impl World {
@@ -218,7 +233,7 @@ impl World {
         let handles_first_message = choice < 3 && id != NodeId::Projection;
 
         if handles_first_message && let Some((verb, row)) = discardable(blocked, &self.rows_of(id)) {
-            // Until the answer comes, the command is only perhaps discarded.
+            // Until the response comes, the command is only perhaps discarded.
             self.dead_letter_operators.discarded.entry(row.clone()).or_default();
             self.dead_letter_operators.discarding = Some(row);
             return Some(verb);
@@ -254,7 +269,13 @@ impl World {
 
     /// The node at whose dead letters the operator looks.
     fn draw_dead_letter_node(&mut self) -> NodeId {
+        let repairs_view =
+            self.faults_ended_at.is_some() && self.has_view_errors() && self.is_only_waiting_for_views();
         let random = &mut self.random.dead_letter_operators;
+        if repairs_view && random.one_in(2) {
+            return NodeId::Projection;
+        }
+
         let is_effects = self.nodes.effects.is_some() && random.one_in(4);
         let is_projection = self.faults_ended_at.is_none() && random.one_in(3);
         if is_projection {
@@ -274,9 +295,21 @@ impl World {
         let verb = match self.faults_ended_at {
             _ if correction.is_some() => correction,
             None => self.draw_dead_letter_verb(id, &overview),
+            Some(_) if id == NodeId::Projection => Some(overview.discard_all()),
             Some(_) => overview.last_request(&self.rows_of(id)),
         };
         let Some(verb) = verb else { return Ok(()) };
+
+        if id == NodeId::Runner && matches!(verb, Verb::Replay { .. }) {
+            for instance in overview
+                .keys
+                .iter()
+                .filter(|blocked| blocked.selection.is_some())
+                .filter_map(instance_of_lane)
+            {
+                self.oracles.operations.meet("replay", &self.nodes.runner.store.committed(), &instance);
+            }
+        }
 
         let pending = self.operators.open_request(self.now_ns);
         self.dead_letter_operators.waiting = Some((pending, id));
@@ -325,26 +358,29 @@ impl World {
         }
     }
 
-    /// Checks INV-DEAD-4: the answer about a selection matches the committed row, or the selection has progressed since.
+    /// Checks INV-DEAD-4: the response about a selection matches the committed row, or the selection has progressed since.
     pub(super) fn on_dead_letter_operator_answered(
         &mut self,
         ticket: u64,
         operation: &DeadLetterOperation,
-        answer: &Result<OperationResult, Refusal>,
+        response: &Result<OperationResult, Refusal>,
     ) -> Result<(), Violation> {
         let waiting = self.dead_letter_operators.waiting.take_if(|(pending, _)| pending.ticket == ticket);
         let Some((_, id)) = waiting else { return Ok(()) };
 
-        // This answer makes it certain that the command is discarded.
+        // This response makes it certain that the command is discarded.
         if let Some(row) = self.dead_letter_operators.discarding.take()
-            && matches!(answer, Ok(OperationResult::DeadLetters(DeadLetterResult::Key { changed: true, .. })))
+            && matches!(
+                response,
+                Ok(OperationResult::DeadLetters(DeadLetterResult::Key { changed: true, .. }))
+            )
         {
             self.dead_letter_operators.discarded.insert(row, true);
         }
 
         let Ok(OperationResult::DeadLetters(DeadLetterResult::Selection {
             id: selection_id, selection, ..
-        })) = answer
+        })) = response
         else {
             return Ok(());
         };

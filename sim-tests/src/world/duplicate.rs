@@ -98,8 +98,8 @@ impl World {
             | Output::StartIgnored(_)
             | Output::OutOfOrder(_)
             | Output::KeyBlocked(_)
-            | Output::Answered(_)
-            | Output::JobAnswered(_)
+            | Output::Responded(_)
+            | Output::JobResponded(_)
             | Output::JobsQueued(_)
             | Output::ReadEvents(_)
             | Output::Drained(_) => false,

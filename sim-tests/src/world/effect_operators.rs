@@ -1,10 +1,10 @@
 //! Operators of effects: at any time they retry effects that need attention, or set their outcomes.
 //!
 //! ```text
-//! committed rows ─► an operation ─► the runner's machine ─► the answer, compared with the row
+//! committed rows ─► an operation ─► the runner's machine ─► the response, compared with the row
 //! ```
 //!
-//! There is only one request at a time. If an answer is missing, its result is unknown, and the next request is sometimes
+//! There is only one request at a time. If a response is missing, its result is unknown, and the next request is sometimes
 //! the same. Without asking the service, operators set only outcomes that do no harm if they are wrong: those of receipts
 //! and counts.
 //!
@@ -20,7 +20,7 @@ use crate::club::MOVING_INBOX;
 use crate::oracles::Violation;
 use crate::oracles::end::COUNT_EFFECT;
 use cloudlysis_core::effect::operate::{Operation as EffectOperation, Verb};
-use cloudlysis_core::effect::{Answered, LedgerRow, Phase, keys};
+use cloudlysis_core::effect::{LedgerRow, Phase, Responded, keys};
 use cloudlysis_core::operator::{Reason, Refusal};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::operate::{Operation, OperationResult};
@@ -40,7 +40,7 @@ const RECEIPT: &str = "send_receipt";
 
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct EffectOperators {
-    /// The request without an answer.
+    /// The request without a response.
     waiting: Option<PendingRequest>,
     /// The last request.
     last: Option<EffectOperation>,
@@ -79,7 +79,7 @@ impl World {
         if scanned.is_ok() { [needs_attention, open] } else { [Vec::new(), Vec::new()] }
     }
 
-    /// The first effect that needs attention and about which its service has an answer, and the operation that follows from
+    /// The first effect that needs attention and about which its service has a response, and the operation that follows from
     /// it.
     fn ask_services(&self) -> Option<(Vec<u8>, EffectOperation)> {
         let rows = self.nodes.of_effects().store.committed();
@@ -106,10 +106,10 @@ impl World {
             Known::Nothing if has_no_address => settle(EffectOutcome::Failed, json!({})),
             Known::Busy => return None,
             Known::Nothing => Verb::Retry { may_repeat: true, reason: reason() },
-            Known::Answered(Answered { status, body, .. }) if status < 300 => {
+            Known::Responded(Responded { status, body, .. }) if status < 300 => {
                 settle(EffectOutcome::Succeeded, body)
             }
-            Known::Answered(Answered { status, body, .. }) => {
+            Known::Responded(Responded { status, body, .. }) => {
                 settle(EffectOutcome::Failed, json!({ "status": status, "body": body }))
             }
         };
@@ -164,23 +164,35 @@ impl World {
         let ticket = pending.ticket;
         self.effect_operators.waiting = Some(pending);
         self.effect_operators.last = Some(operation.clone());
+        if let Some(instance) = self.instance_of_effect(&key) {
+            self.oracles.operations.meet("settle", &self.nodes.runner.store.committed(), &instance);
+            self.oracles.on_decided(instance);
+        }
         self.oracles.on_effect_requested(key, &operation.verb);
         let operation = Box::new(Operation::Effect(operation));
         self.push::<Runner>(id, Input::OperatorRequest { ticket, operation });
     }
 
-    /// Checks INV-EFF-4: the answer to the operator matches the committed row.
-    pub(super) fn on_effect_operator_answered(
+    /// The key of the instance that has requested the effect with this key.
+    fn instance_of_effect(&self, key: &[u8]) -> Option<Vec<u8>> {
+        let (tenant, _) = keys::parse_effect(key)?;
+        let rows = self.nodes.of_effects().store.committed();
+        let step = LedgerRow::decode(rows.get(Table::Effect, key).ok()??).ok()?.call?.saga?;
+        Some(cloudlysis_core::saga::keys::saga(&tenant, &step.saga, &step.correlation))
+    }
+
+    /// Checks INV-EFF-4: the response to the operator matches the committed row.
+    pub(super) fn on_effect_operator_responded(
         &mut self,
         ticket: u64,
         operation: &EffectOperation,
-        answer: &Result<OperationResult, Refusal>,
+        response: &Result<OperationResult, Refusal>,
     ) -> Result<(), Violation> {
-        // The answer to an earlier request is too late: the row may have changed since.
+        // The response to an earlier request is too late: the row may have changed since.
         if self.effect_operators.waiting.take_if(|pending| pending.ticket == ticket).is_none() {
             return Ok(());
         }
-        let Ok(OperationResult::Effect(done)) = answer else { return Ok(()) };
+        let Ok(OperationResult::Effect(done)) = response else { return Ok(()) };
 
         let rows = self.nodes.of_effects().store.committed();
         let key = keys::effect(&operation.tenant, &operation.command_id);

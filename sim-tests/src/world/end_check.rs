@@ -7,10 +7,10 @@ use crate::node_id::NodeId;
 use crate::oracles::{End, Violation};
 use cloudlysis_core::consumer::ConsumerStatus;
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters, KeyFilter};
-use cloudlysis_core::recurring::Row;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::{Runner, Source};
 use cloudlysis_core::saga::{Instance, Status, keys};
+use cloudlysis_core::schedules::Row;
 use cloudlysis_core::store::count_prefix;
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
@@ -40,6 +40,9 @@ impl World {
         let faults_ended_at = self.faults_ended_at.unwrap_or(self.now_ns);
         let is_overdue = self.now_ns > faults_ended_at + self.liveness_ns();
         let unfinished = match self.unfinished() {
+            Some(what) if is_overdue && self.has_view_errors() && !self.is_only_waiting_for_views() => {
+                Some((invariants::OUT_10, what))
+            }
             Some(what) => Some((invariants::LIVE_1, what)),
             None => self.nodes.runners().find_map(|node| unfinished_saga(node, is_overdue)),
         };
@@ -94,6 +97,10 @@ impl World {
             return Some(format!("{id} is down"));
         }
 
+        if self.plan.club.loss.is_some() && !self.held_instances().is_ok_and(|held| held.is_empty()) {
+            return Some("the recovery holds an instance".to_owned());
+        }
+
         let runners = self.nodes.runner_ids().find_map(|id| self.unfinished_runner(id));
         runners.or_else(|| self.unfinished_projection()).or_else(|| self.unfinished_duplicate())
     }
@@ -140,7 +147,7 @@ impl World {
         }
 
         let is_idle = |row: &Row| row.paused.is_none() && row.backfill.is_none();
-        if let Some((key, row)) = runner.recurring().rows().find(|(_, row)| !is_idle(row)) {
+        if let Some((key, row)) = runner.schedules().rows().find(|(_, row)| !is_idle(row)) {
             return Some(format!(
                 "schedule {} of {} is paused or filled in: {row:?}",
                 key.schedule, key.tenant

@@ -8,14 +8,14 @@ use crate::world::clients::Step;
 use crate::world::placement::Placing;
 use crate::world::reads::RowRead;
 use cloudlysis_core::aggregate::Reply;
-use cloudlysis_core::effect::{Answered, NotSent};
+use cloudlysis_core::effect::{NotSent, Responded};
 use cloudlysis_core::manifest::EffectRequest;
 use cloudlysis_core::wire::envelope::Command;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::{Outcome, Token, runner};
 use cloudlysis_nats_core::jetstream;
 
-/// The sender of a command, who waits for its answer.
+/// The sender of a command, who waits for its response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Caller {
     Client {
@@ -42,17 +42,17 @@ impl From<Caller> for Place {
 /// What happens to a call that reaches a service.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CallFate {
-    /// It is carried out, and the answer arrives.
-    Answered,
-    /// It is not carried out. The answer is 429 or 503, sometimes with a `Retry-After`.
+    /// It is carried out, and the response arrives.
+    Responded,
+    /// It is not carried out. The response is 429 or 503, sometimes with a `Retry-After`.
     Unavailable { status: u16, retry_after_ms: Option<u64> },
-    /// It is carried out, but the answer is 500.
+    /// It is carried out, but the response is 500.
     FailsAfterwards,
-    /// It is carried out, and the answer is lost.
-    AnswerLost,
+    /// It is carried out, and the response is lost.
+    ResponseLost,
     /// It takes longer than the timeout.
     Slow { takes_ms: u64 },
-    /// It is carried out, and the answer arrives after the timeout.
+    /// It is carried out, and the response arrives after the timeout.
     Late { late_ms: u64 },
 }
 
@@ -78,6 +78,8 @@ pub enum Event {
     RunnerLost,
     /// The runner is started with its new store.
     RunnerReplaced,
+    /// An operator decides about the instances that a recovery holds.
+    RecoveryOperatorActed,
     /// A slow commit of a runner has ended, and its outputs can leave.
     CommitEnded {
         node: NodeId,
@@ -129,7 +131,7 @@ pub enum Event {
         target: NodeId,
         command: Box<Command>,
     },
-    /// The answer to a command arrives at its sender.
+    /// The response to a command arrives at its sender.
     Replied {
         caller: Caller,
         /// `None` if the connection broke.
@@ -160,7 +162,7 @@ pub enum Event {
         /// The number of crashes of the runner before the call.
         life: u64,
         token: Token,
-        outcome: Outcome<Answered, NotSent>,
+        outcome: Outcome<Responded, NotSent>,
     },
     /// The next step of a client.
     Client(Step),

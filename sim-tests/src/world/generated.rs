@@ -3,13 +3,14 @@
 use super::clients::{Step, command};
 use super::{MS, World};
 use crate::generated::manifests::{ITEM, WEBHOOK};
-use crate::generated::requests::{Message, Request};
+use crate::generated::requests::{FORGET, Message, Request};
 use crate::oracles::Violation;
 use cloudlysis_core::manifest::WebhookDelivery;
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
+use cloudlysis_core::saga::keys;
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::{Command, Occurrence, WorkflowEvent};
-use cloudlysis_core::wire::id::{CommandId, Name};
+use cloudlysis_core::wire::id::{CommandId, EntityId, Name, TenantId};
 use serde_json::{Value, json};
 
 fn name(text: &str) -> Name {
@@ -31,6 +32,9 @@ impl World {
 
         match message {
             Message::Command { name, payload } => {
+                if *name == FORGET {
+                    self.meet_erasure(tenant, entity);
+                }
                 Ok(Some(command(tenant, ITEM, entity.as_str(), name, key, payload.clone())))
             }
             Message::Delivery => Ok(Some(self.command_of_delivery(&request))),
@@ -48,6 +52,13 @@ impl World {
                 self.send_signal(Step::Generated { request: number }, event)?;
                 Ok(None)
             }
+        }
+    }
+
+    fn meet_erasure(&mut self, tenant: &TenantId, entity: &EntityId) {
+        for saga in self.editions.first.sagas.keys() {
+            let key = keys::saga(tenant, saga, entity);
+            self.oracles.operations.meet("erasure", &self.nodes.runner.store.committed(), &key);
         }
     }
 

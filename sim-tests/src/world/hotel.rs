@@ -39,7 +39,7 @@ impl World {
     }
 
     /// Schedules what follows a command with a definite response.
-    pub(super) fn on_guest_answered(&mut self, guest: usize, request: Request) {
+    pub(super) fn on_guest_responded(&mut self, guest: usize, request: Request) {
         let Guest { key, complains_after_ms, erased_after_ms, .. } = self.plan.guests[guest].clone();
         match request {
             Request::Arrive => {

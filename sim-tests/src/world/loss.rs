@@ -7,10 +7,14 @@
 //! Crashes go on during the recovery. The oracle `recovery` takes over from those that follow the rows of the runner.
 
 use super::event::Event;
+use super::operators::reason;
 use super::{MS, World};
+use crate::app::Application;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use cloudlysis_core::runner::restore::convert_row;
+use cloudlysis_core::saga::queries::{InstanceFilter, WaitCause};
+use cloudlysis_core::saga::{Verb, keys};
 use cloudlysis_core::store::{Store, Txn, WriteBatch, try_scan};
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole};
 use cloudlysis_core::{Halt, InjectedFaults, Table};
@@ -20,6 +24,9 @@ use std::ops::ControlFlow;
 
 /// The shortest and the longest time until the new runner starts.
 const REPLACED_NS: (u64, u64) = (100 * MS, 6_000 * MS);
+
+/// The time between two decisions about the instances that the recovery holds.
+const DECISION_NS: u64 = 900 * MS;
 
 /// The store that `restore` makes from a backup.
 fn restored(backup: &SimStore, faults: InjectedFaults) -> Result<SimStore, Halt> {
@@ -94,7 +101,37 @@ impl World {
             }
         }
 
+        self.after(DECISION_NS, Event::RecoveryOperatorActed);
         self.start_after.remove(&NodeId::Runner);
         self.on_node_started(NodeId::Runner)
+    }
+
+    /// The keys of the instances that the recovery holds.
+    pub(super) fn held_instances(&self) -> Result<Vec<Vec<u8>>, Violation> {
+        let listed = self.list_instances(InstanceFilter {
+            cause: Some(WaitCause::Recovery),
+            ..InstanceFilter::default()
+        })?;
+        Ok(listed
+            .iter()
+            .map(|listed| keys::saga(&listed.tenant_id, &listed.saga, &listed.correlation))
+            .collect())
+    }
+
+    /// Usually the held commands are sent. In the club they always are, because its oracles expect each month.
+    pub(super) fn on_recovery_operator_acted(&mut self) -> Result<(), Violation> {
+        self.after(DECISION_NS, Event::RecoveryOperatorActed);
+
+        for key in self.held_instances()? {
+            let verb = match self.random.operators.below(8) {
+                _ if self.plan.application != Application::Generated => Verb::Resume,
+                0 => Verb::Kill { reason: reason() },
+                1 => Verb::Cancel { reason: reason() },
+                _ => Verb::Resume,
+            };
+            self.oracles.on_decided(key.clone());
+            self.ask_runner(key, verb);
+        }
+        Ok(())
     }
 }

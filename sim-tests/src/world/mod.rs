@@ -15,6 +15,7 @@ pub mod bank;
 pub mod batch_operators;
 pub mod broker;
 pub mod calls;
+mod causes;
 pub mod clients;
 pub mod club;
 pub mod cluster;
@@ -41,12 +42,14 @@ pub mod shell;
 mod signals;
 mod slow_commit;
 pub mod submit;
+mod takeover;
 mod workers;
 
 use crate::app::Editions;
 use crate::chance::Chance;
 use crate::crashes::Crashes;
 use crate::fault_kinds::Faults;
+use crate::meetings::Meetings;
 use crate::node_id::NodeId;
 use crate::oracles::{Oracles, Violation};
 use crate::plan::Plan;
@@ -214,6 +217,7 @@ pub struct Stats {
     pub commits: u64,
     /// The crash points and the results of the crashes.
     pub crashed: Crashes,
+    pub meetings: Meetings,
 }
 
 impl Stats {
@@ -225,6 +229,7 @@ impl Stats {
         self.faults += other.faults;
         self.commits += other.commits;
         self.crashed.add(&other.crashed);
+        self.meetings.add(&other.meetings);
     }
 }
 
@@ -257,10 +262,10 @@ pub struct World {
     workers: Workers,
     nodes: Nodes,
     hosts: Hosts,
-    /// Commands at aggregate nodes that have no answer yet, with their callers.
+    /// Commands at aggregate nodes that have no response yet, with their callers.
     requests: BTreeMap<(NodeId, RequestId), (Caller, Box<Command>)>,
     next_request: u64,
-    /// Commands of the runner that have no answer yet.
+    /// Commands of the runner that have no response yet.
     submits: BTreeSet<Token>,
     clients: Clients,
     operators: Operators,
@@ -275,6 +280,7 @@ pub struct World {
     /// An older copy of the projection's store.
     backup: Option<cloudlysis_io_sim::store::SimStore>,
     runner_backup: Option<cloudlysis_io_sim::store::SimStore>,
+    journal: Option<Box<takeover::Journal>>,
     /// An outage keeps the broker down until then.
     broker_starts_after_ns: u64,
     disaster_state: Option<DisasterState>,
@@ -335,6 +341,7 @@ impl World {
             oracles: Oracles::of(&plan, &editions),
             backup: None,
             runner_backup: None,
+            journal: takeover::Journal::of(&plan),
             broker_starts_after_ns: 0,
             disaster_state: plan.disaster.map(|(disaster, stream)| DisasterState {
                 disaster,
@@ -460,12 +467,16 @@ impl World {
             Event::OperatorActed => self.on_operator_acted(),
             Event::DeadLetterOperatorActed => self.on_dead_letter_operator_acted()?,
             Event::ScheduleOperatorActed => self.on_schedule_operator_acted(),
-            Event::EffectOperatorActed => self.on_effect_operator_acted(),
+            Event::EffectOperatorActed => {
+                self.check_causes()?;
+                self.on_effect_operator_acted();
+            }
 
             Event::Scripted(action) => self.on_scripted(action)?,
             Event::OutageStarted(outage) => self.on_outage_started(outage)?,
             Event::RunnerBackedUp => self.on_runner_backed_up(),
             Event::RunnerReplaced => self.on_runner_replaced()?,
+            Event::RecoveryOperatorActed => self.on_recovery_operator_acted()?,
             Event::RunnerLost => self.on_runner_lost()?,
             Event::CommitEnded { node, life, took_ms, outputs } => {
                 self.on_commit_ended(node, life, took_ms, outputs)?
@@ -513,7 +524,8 @@ impl World {
         let aggregates = self.nodes.aggregates.iter().map(|node| node.store.commits()).sum::<u64>();
         let runners = self.nodes.runners().map(|node| node.store.commits()).sum::<u64>();
         let commits = aggregates + self.nodes.projection.store.commits() + runners;
-        Stats { commits, faults: self.chance.happened().len() as u64, ..self.stats.clone() }
+        let meetings = self.oracles.operations.meetings.clone();
+        Stats { commits, meetings, faults: self.chance.happened().len() as u64, ..self.stats.clone() }
     }
 
     /// The current time, in nanoseconds since the start of the world.

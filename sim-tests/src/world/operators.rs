@@ -4,19 +4,22 @@
 //! and effects ([`effect_operators`](super::effect_operators)). In some worlds they use
 //! [batches](super::batch_operators) instead.
 //!
-//! They read committed rows, and send their requests to the runner's machine as `nodes::admin` does. If an answer is
+//! They read committed rows, and send their requests to the runner's machine as `nodes::admin` does. If a response is
 //! missing, its result is unknown, and they send another request. After the faults have ended they resume everything.
 
 use super::event::Event;
 use super::{MS, World};
+use crate::app::Application;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
+use cloudlysis_core::batch::{Action, Target};
 use cloudlysis_core::operator::{Reason, Refusal};
 use cloudlysis_core::registry::invariants;
-use cloudlysis_core::runner::operate::{Answered, Operation, OperationResult, Replay, Restart};
+use cloudlysis_core::runner::operate::{Operation, OperationResult, Replay, Responded, Restart};
 use cloudlysis_core::runner::{Input, Runner};
 use cloudlysis_core::saga::{self, Instance, Verb, keys};
 use cloudlysis_core::wire::envelope::EventMessage;
+use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::{ReadTxn, Table};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,15 +27,15 @@ use std::ops::ControlFlow;
 
 /// The shortest and the longest time between two requests.
 const PAUSE_NS: (u64, u64) = (20 * MS, 2_500 * MS);
-/// How long an operator waits for an answer.
-const ANSWER_TIMEOUT_NS: u64 = 5_000 * MS;
+/// How long an operator waits for a response.
+const RESPONSE_TIMEOUT_NS: u64 = 5_000 * MS;
 
 /// Steps after which a saga cannot be compensated.
 pub(super) const IRREVERSIBLE: [&str; 4] = ["parcel", "ship", "sell", "credit"];
 
 /// The saga that may be restarted: repeating its steps does no harm.
 const ALARM: &str = "alarm";
-/// The key under which a replay of events waits for its answer.
+/// The key under which a replay of events waits for its response.
 const REPLAY: &[u8] = b"replay";
 /// How often operators restart one instance.
 const RESTARTS_MAX: u32 = 2;
@@ -50,11 +53,13 @@ pub(super) struct InstanceState {
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Operators {
     next_ticket: u64,
-    /// The requests without an answer, by instance.
+    /// A batch that is selected, but not started.
+    pub(super) selected: Option<(TenantId, Action, Vec<Target>)>,
+    /// The requests without a response, by instance.
     waiting: BTreeMap<Vec<u8>, PendingRequest>,
 }
 
-/// A request of an operator that has no answer yet.
+/// A request of an operator that has no response yet.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct PendingRequest {
     pub(super) ticket: u64,
@@ -62,9 +67,9 @@ pub(super) struct PendingRequest {
 }
 
 impl PendingRequest {
-    /// Whether the operator still waits for the answer.
+    /// Whether the operator still waits for the response.
     pub(super) const fn is_awaited(&self, now_ns: u64) -> bool {
-        now_ns < self.sent_ns + ANSWER_TIMEOUT_NS
+        now_ns < self.sent_ns + RESPONSE_TIMEOUT_NS
     }
 }
 
@@ -85,7 +90,9 @@ impl World {
     }
 
     fn wake_operator_later(&mut self) {
-        let delay = self.random.operators.within(PAUSE_NS.0, PAUSE_NS.1);
+        // Most generated steps are short, so operators must be quicker to meet them.
+        let speed = if self.plan.application == Application::Generated { 4 } else { 1 };
+        let delay = self.random.operators.within(PAUSE_NS.0, PAUSE_NS.1) / speed;
         self.after(delay, Event::OperatorActed);
     }
 
@@ -220,7 +227,7 @@ impl World {
         self.ask_runner_for(key, Operation::Saga(saga::Operation { tenant, saga, correlation, verb }));
     }
 
-    /// Sends a request, unless the runner is down or the last request with this key still waits for its answer.
+    /// Sends a request, unless the runner is down or the last request with this key still waits for its response.
     fn ask_runner_for(&mut self, key: Vec<u8>, operation: Operation) {
         let pending = self.operators.waiting.get(&key);
         if pending.is_some_and(|pending| pending.is_awaited(self.now_ns)) || !self.is_up(NodeId::Runner) {
@@ -236,43 +243,45 @@ impl World {
         );
     }
 
-    pub(super) fn on_operator_answered(&mut self, answered: &Answered) -> Result<(), Violation> {
-        let Answered { ticket, operation, answer } = answered;
+    pub(super) fn on_operator_responded(&mut self, responded: &Responded) -> Result<(), Violation> {
+        let Responded { ticket, operation, response } = responded;
         match operation {
             Operation::Saga(saga::Operation { tenant, saga, correlation, .. }) => {
-                self.on_saga_operator_answered(*ticket, keys::saga(tenant, saga, correlation), answer)
+                self.on_saga_operator_responded(*ticket, keys::saga(tenant, saga, correlation), response)
             }
             Operation::Restart(restart) => {
                 let saga::Restart { tenant, saga, correlation, .. } = &restart.instance;
-                self.on_saga_operator_answered(*ticket, keys::saga(tenant, saga, correlation), answer)
+                self.on_saga_operator_responded(*ticket, keys::saga(tenant, saga, correlation), response)
             }
             Operation::Replay(_) => {
                 self.operators.waiting.remove(REPLAY);
                 Ok(())
             }
             Operation::DeadLetters(operation) => {
-                self.on_dead_letter_operator_answered(*ticket, operation, answer)
+                self.on_dead_letter_operator_answered(*ticket, operation, response)
             }
-            Operation::Schedule(operation) => self.on_schedule_operator_answered(*ticket, operation, answer),
-            Operation::Effect(operation) => self.on_effect_operator_answered(*ticket, operation, answer),
+            Operation::Schedule(operation) => {
+                self.on_schedule_operator_responded(*ticket, operation, response)
+            }
+            Operation::Effect(operation) => self.on_effect_operator_responded(*ticket, operation, response),
             // The runner checks the results of batches itself (INV-BATCH-1).
             Operation::Batch(_) => Ok(()),
         }
     }
 
-    /// Checks INV-SAGA-6: the answer to the operator matches the committed row.
-    fn on_saga_operator_answered(
+    /// Checks INV-SAGA-6: the response to the operator matches the committed row.
+    fn on_saga_operator_responded(
         &mut self,
         ticket: u64,
         key: Vec<u8>,
-        answer: &Result<OperationResult, Refusal>,
+        response: &Result<OperationResult, Refusal>,
     ) -> Result<(), Violation> {
-        // The answer to an earlier request is too late: the row may have changed since.
+        // The response to an earlier request is too late: the row may have changed since.
         if self.operators.waiting.get(&key).is_none_or(|pending| pending.ticket != ticket) {
             return Ok(());
         }
         self.operators.waiting.remove(&key);
-        let Ok(OperationResult::Saga(done)) = answer else { return Ok(()) };
+        let Ok(OperationResult::Saga(done)) = response else { return Ok(()) };
         // A batch can change the instance again in the same commit.
         if self.plan.batches {
             return Ok(());

@@ -3,13 +3,16 @@
 
 use super::event::{Caller, Event};
 use super::{MS, World};
+use crate::generated::Feature;
+use crate::generated::manifests::TOTALS;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use cloudlysis_core::aggregate::Reply;
-use cloudlysis_core::program::contract::Refusal;
+use cloudlysis_core::outbox::{Body, Row};
 use cloudlysis_core::query::{Position, PositionStatus, View};
-use cloudlysis_core::wire::envelope::{Command, NOT_FOUND};
-use cloudlysis_core::{Halt, ReadTxn};
+use cloudlysis_core::wire::envelope::Command;
+use cloudlysis_core::{Halt, ReadTxn, Table};
+use std::collections::BTreeSet;
 
 /// The time between two attempts of a read that waits.
 const ATTEMPT_NS: u64 = 40 * MS;
@@ -51,14 +54,16 @@ impl World {
             return Ok(());
         };
 
-        self.oracles.on_row_read(&read.command, &rows)?;
+        if !matches!(reply, Reply::Unreadable { .. }) {
+            self.oracles.on_row_read(&read.command, &rows)?;
+        }
         self.after(delay, Event::Replied { caller, reply: Some(Box::new(reply)) });
         Ok(())
     }
 
     /// `None` while the view is behind.
     fn row_for(&self, read: &RowRead, rows: &dyn ReadTxn) -> Result<Option<Reply>, Halt> {
-        let Command { tenant, aggregate: name, id, command_id, .. } = &*read.command;
+        let Command { tenant, aggregate: name, .. } = &*read.command;
         let Some(view) = View::open(rows, tenant, name)? else { return Ok(None) };
         if let Some(known) = &read.known
             && view.has_reached(rows, known)? != PositionStatus::Yes
@@ -67,15 +72,30 @@ impl World {
         }
 
         let now = self.hosts[NodeId::Projection].clock.now(self.now_ns).wall;
-        Ok(Some(match view.row(rows, id, now)? {
-            Some(row) => Reply::Accepted {
-                command_id: command_id.clone(),
-                seq: row.seq,
-                version: 0,
-                duplicate: false,
-                reply: Some(row.value),
-            },
-            None => Reply::Refused(Refusal::new(NOT_FOUND, "the view has no such row")),
-        }))
+        let view = View { faults: self.plan.injected, ..view };
+        cloudlysis_io_sim::reads::read_row(
+            rows,
+            &view,
+            &self.nodes.projection.config.definitions[name],
+            &read.command,
+            now,
+        )
+        .map(Some)
+    }
+
+    /// Whether a generated view has dead letters.
+    pub(super) fn has_view_errors(&self) -> bool {
+        self.plan.shape.has(Feature::ViewErrors)
+            && Table::DeadLetterKey.has_any(&self.rows_of(NodeId::Projection), b"") == Ok(true)
+    }
+
+    /// Whether each lane of the outbox begins with a read of the view that fails.
+    pub(super) fn is_only_waiting_for_views(&self) -> bool {
+        let rows = self.rows_of(NodeId::Runner);
+        let entries = Table::Outbox.rows(&rows, b"").flatten().filter_map(|(_, row)| Row::decode(&row).ok());
+
+        let mut lanes = BTreeSet::new();
+        let mut heads = entries.filter(|row| lanes.insert(row.entry.lane()));
+        heads.all(|head| matches!(&head.entry.body, Body::Command(read) if read.aggregate.as_str() == TOTALS))
     }
 }

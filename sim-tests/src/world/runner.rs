@@ -136,8 +136,8 @@ impl Shell for Runner {
             | Output::StartIgnored(_)
             | Output::OutOfOrder(_)
             | Output::KeyBlocked(_)
-            | Output::Answered(_)
-            | Output::JobAnswered(_)
+            | Output::Responded(_)
+            | Output::JobResponded(_)
             | Output::JobsQueued(_)
             | Output::ReadEvents(_)
             | Output::Drained(_) => Ok(()),

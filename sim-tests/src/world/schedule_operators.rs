@@ -1,10 +1,10 @@
 //! Operators of schedules: at any time they pause and resume schedules, trigger them, and fill in missed occurrences.
 //!
 //! ```text
-//! committed rows ─► an operation ─► the runner's machine ─► the answer, compared with the row
+//! committed rows ─► an operation ─► the runner's machine ─► the response, compared with the row
 //! ```
 //!
-//! There is one request at a time for each schedule and tenant. If an answer is missing, its result is unknown, and the next
+//! There is one request at a time for each schedule and tenant. If a response is missing, its result is unknown, and the next
 //! request is sometimes the same with the same key. After the faults have ended they resume everything.
 
 use super::event::Event;
@@ -13,10 +13,10 @@ use super::{MS, World};
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use cloudlysis_core::operator::{Reason, Refusal};
-use cloudlysis_core::recurring::{self, Row, RowKey, Verb};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::operate::{Operation, OperationResult};
 use cloudlysis_core::runner::{Input, Runner};
+use cloudlysis_core::schedules::{self, Row, RowKey, Verb};
 use cloudlysis_core::wire::id::CommandId;
 use cloudlysis_core::{Invariant, ReadTxn, Table, Wall};
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ const PAUSE_NS: (u64, u64) = (100 * MS, 3_500 * MS);
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct ScheduleOperators {
     next_key: u64,
-    /// The requests without an answer.
+    /// The requests without a response.
     waiting: BTreeMap<RowKey, PendingRequest>,
     /// The last trigger or backfill of each schedule.
     last: BTreeMap<RowKey, Verb>,
@@ -100,7 +100,7 @@ impl World {
         self.wake_schedule_operator_later();
     }
 
-    /// Sends a request, unless the runner is down or the last request for this schedule still waits for its answer.
+    /// Sends a request, unless the runner is down or the last request for this schedule still waits for its response.
     fn ask_schedule(&mut self, key: RowKey, verb: Verb) {
         let pending = self.schedule_operators.waiting.get(&key);
         if pending.is_some_and(|pending| pending.is_awaited(self.now_ns)) || !self.is_up(NodeId::Runner) {
@@ -118,28 +118,28 @@ impl World {
         }
 
         let RowKey { schedule, tenant } = key;
-        let operation = Operation::Schedule(recurring::Operation { schedule, tenant, verb });
+        let operation = Operation::Schedule(schedules::Operation { schedule, tenant, verb });
         self.push::<Runner>(
             NodeId::Runner,
             Input::OperatorRequest { ticket, operation: Box::new(operation) },
         );
     }
 
-    /// Checks INV-CRON-6 and INV-CRON-7: the answer to the operator matches the committed row.
-    pub(super) fn on_schedule_operator_answered(
+    /// Checks INV-CRON-6 and INV-CRON-7: the response to the operator matches the committed row.
+    pub(super) fn on_schedule_operator_responded(
         &mut self,
         ticket: u64,
-        operation: &recurring::Operation,
-        answer: &Result<OperationResult, Refusal>,
+        operation: &schedules::Operation,
+        response: &Result<OperationResult, Refusal>,
     ) -> Result<(), Violation> {
         let key = RowKey::new(&operation.schedule, &operation.tenant);
 
-        // The answer to an earlier request is too late: the row may have changed since.
+        // The response to an earlier request is too late: the row may have changed since.
         if self.schedule_operators.waiting.get(&key).is_none_or(|pending| pending.ticket != ticket) {
             return Ok(());
         }
         self.schedule_operators.waiting.remove(&key);
-        let Ok(OperationResult::Schedule(done)) = answer else { return Ok(()) };
+        let Ok(OperationResult::Schedule(done)) = response else { return Ok(()) };
 
         let rows = self.nodes.runner.store.committed();
         let row = rows.get(Table::Recurring, &key.encode()).ok().flatten().and_then(Row::decode);

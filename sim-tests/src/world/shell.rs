@@ -36,7 +36,7 @@ pub(super) trait Shell: NodeMachine<Input: Debug, Output: Debug> {
     fn stopped(deadline_ms: u64) -> Self::Input;
     /// The deadline in milliseconds, if the input asks the node to drain.
     fn deadline_of_stop(input: &Self::Input) -> Option<u64>;
-    /// Number of requests without an answer.
+    /// Number of requests without a response.
     fn in_flight(&self) -> usize;
     /// Called before a process starts: may change the manifests, as a deployment does.
     fn apply_deployment(_config: &mut Self::Config, _editions: &Editions, _random: &mut Rng) {}
@@ -81,7 +81,7 @@ impl World {
     /// Crashes a process between two turns.
     pub(super) fn kill_between_turns(&mut self, id: NodeId) -> Result<(), Violation> {
         let unanswered = for_node!(self.unanswered(id));
-        let outcome = if unanswered > 0 { CrashOutcome::Unanswered } else { CrashOutcome::Nothing };
+        let outcome = if unanswered > 0 { CrashOutcome::WithoutResponse } else { CrashOutcome::Nothing };
         self.stats.crashed.count(id, CrashPoint::C6, outcome);
         self.kill(id)
     }
@@ -114,7 +114,15 @@ impl World {
         if id == NodeId::DuplicateRunner {
             self.foreign_consumers.clear();
         }
+        let is_new_runner = id == NodeId::Runner && !self.is_up(id);
+        if is_new_runner {
+            self.maybe_take_over()?;
+        }
         for_node!(self.start(id)).map_err(|halt| Violation::of_halt(id, &halt))?;
+        if is_new_runner {
+            self.append_start_to_journal();
+        }
+
         for_node!(self.wake(id));
         Ok(())
     }

@@ -20,10 +20,10 @@ impl World {
         self.chance.at(caller).network.within(RPC_NS.0, RPC_NS.1)
     }
 
-    /// How long the sender of a command waits for the answer, in milliseconds. It is usually longer than all attempts of an
+    /// How long the sender of a command waits for the response, in milliseconds. It is usually longer than all attempts of an
     /// aggregate node, and shorter than the timeout of the outbox.
     pub(super) const fn submit_timeout_ms(&self) -> u64 {
-        self.plan.aggregate.answer_timeout_ms * 3
+        self.plan.aggregate.response_timeout_ms * 3
     }
 
     /// Sends a command or a read of the runner.
@@ -67,11 +67,11 @@ impl World {
         self.push::<Aggregate>(target, Input::Commanded { request, command: *command });
     }
 
-    /// Sends the answer of an aggregate node.
+    /// Sends the response of an aggregate node.
     pub(super) fn reply(&mut self, node: NodeId, request: RequestId, reply: Reply) -> Result<(), Violation> {
-        // If the machine was recovered meanwhile, nobody waits for the answer.
+        // If the machine was recovered meanwhile, nobody waits for the response.
         let Some((caller, command)) = self.requests.remove(&(node, request)) else { return Ok(()) };
-        self.oracles.on_answered(&command, &reply)?;
+        self.oracles.on_responded(&command, &reply)?;
         self.accept_gap(node, &command, &reply);
 
         if self.draw_fault(FaultKind::RpcLost, node).is_some() {
@@ -79,7 +79,7 @@ impl World {
             return Ok(());
         }
         let mut delay = self.rpc_delay(caller);
-        if self.draw_fault(FaultKind::AnswerLate, node).is_some() {
+        if self.draw_fault(FaultKind::ResponseLate, node).is_some() {
             delay += self.submit_timeout_ms() * MS;
         }
         self.after(delay, Event::Replied { caller, reply: Some(Box::new(reply)) });
@@ -98,14 +98,14 @@ impl World {
 
     pub(super) fn on_replied(&mut self, caller: Caller, reply: Option<Reply>) -> Result<(), Violation> {
         match caller {
-            Caller::Client { call, attempt } => self.on_client_answered(call, attempt, reply),
-            // An answer can arrive long after the timeout. The machine must detect that, not the adapter.
+            Caller::Client { call, attempt } => self.on_client_responded(call, attempt, reply),
+            // A response can arrive long after the timeout. The machine must detect that, not the adapter.
             Caller::Runner { life, token } => {
                 self.submits.remove(&token);
                 let unreadable = matches!(reply, Some(Reply::Unreadable { .. }));
                 let has_failed = matches!(reply, Some(Reply::Invalid(_)));
                 let outcome = reply.map_or(Outcome::Unknown, |reply| reply.outcome(self.plan.injected));
-                if unreadable && matches!(outcome, Outcome::Refused(_)) {
+                if unreadable && matches!(outcome, Outcome::Refused(CommandRefused::Refusal(_))) {
                     let detail = format!("a saga hears that a command was refused: {outcome:?}");
                     return Err(Violation::new(invariants::AGG_5, detail));
                 }
@@ -113,7 +113,7 @@ impl World {
                     let detail = format!("a saga hears that a command that failed was refused: {outcome:?}");
                     return Err(Violation::new(invariants::AGG_11, detail));
                 }
-                self.on_runner_answered(life, token, outcome);
+                self.on_runner_responded(life, token, outcome);
                 Ok(())
             }
         }
@@ -123,23 +123,23 @@ impl World {
         match caller {
             Caller::Client { call, attempt } => self.on_client_timed_out(call, attempt),
             Caller::Runner { life, token } => {
-                // If the answer has come already, the timeout means nothing.
+                // If the response has come already, the timeout means nothing.
                 if self.submits.remove(&token) {
-                    self.on_runner_answered(life, token, Outcome::Unknown);
+                    self.on_runner_responded(life, token, Outcome::Unknown);
                 }
             }
         }
     }
 
-    fn on_runner_answered(
+    fn on_runner_responded(
         &mut self,
         life: u64,
         token: Token,
         outcome: Outcome<CommandAccepted, CommandRefused>,
     ) {
-        // The answer to a command of an earlier process reaches nobody.
+        // The response to a command of an earlier process reaches nobody.
         if self.hosts[NodeId::Runner].deaths == life {
-            let input = RunnerInput::Outbox(outbox::Input::CommandAnswered { token, outcome });
+            let input = RunnerInput::Outbox(outbox::Input::CommandResponded { token, outcome });
             self.push::<Runner>(NodeId::Runner, input);
         }
     }

@@ -13,10 +13,10 @@ use super::{MS, World};
 use crate::chance::Place;
 use crate::fault_kinds::FaultKind;
 use crate::oracles::Violation;
-use cloudlysis_core::effect::Answered;
-use cloudlysis_core::effect::job::{JobAnswer, JobRefusal, JobRequest, Report, TakenJob};
+use cloudlysis_core::effect::Responded;
+use cloudlysis_core::effect::job::{JobRefusal, JobRequest, JobResponse, Report, TakenJob};
 use cloudlysis_core::manifest::{EffectRequest, HttpRequest};
-use cloudlysis_core::runner::{Input, JobAnswered, Runner};
+use cloudlysis_core::runner::{Input, JobResponded, Runner};
 use cloudlysis_core::wire::id::Name;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -67,7 +67,7 @@ impl World {
 
     pub(super) fn on_worker_acted(&mut self, worker: usize) {
         let is_busy = self.workers.all[worker].task.is_some();
-        if is_busy && self.draw_fault(FaultKind::AnswerLate, Place::Services).is_some() {
+        if is_busy && self.draw_fault(FaultKind::ResponseLate, Place::Services).is_some() {
             return self.wake_worker_later(worker, FROZEN_NS);
         }
 
@@ -106,7 +106,7 @@ impl World {
             options: Default::default(),
         });
 
-        let Answered { status, body, .. } =
+        let Responded { status, body, .. } =
             self.services.call(self.now_ns, 0, &request, &job.idempotency_key);
         if status < 300 { Report::Complete { result: body } } else { failure(false) }
     }
@@ -138,20 +138,20 @@ impl World {
         self.push::<Runner>(runner, Input::JobRequest { ticket, request: Box::new(request) });
     }
 
-    pub(super) fn on_job_answered(&mut self, answered: JobAnswered) -> Result<(), Violation> {
-        let JobAnswered { ticket, answer } = answered;
+    pub(super) fn on_job_responded(&mut self, responded: JobResponded) -> Result<(), Violation> {
+        let JobResponded { ticket, response } = responded;
         let Some((worker, request)) = self.workers.requests.remove(&ticket) else { return Ok(()) };
-        if let Ok(answer) = &answer {
-            self.oracles.on_job_answered(&request, answer)?;
+        if let Ok(response) = &response {
+            self.oracles.on_job_responded(&request, response)?;
         }
 
         let (JobRequest::Take { lease, .. } | JobRequest::Report { lease, .. }) = request;
         let task = &mut self.workers.all[worker].task;
-        match answer {
+        match response {
             // A worker that has asked twice drops the second job, as if the response was lost.
-            Ok(JobAnswer::Taken(job)) => drop(task.get_or_insert(Task { job, lease, end: None })),
-            Ok(JobAnswer::NoJob | JobAnswer::Extended { .. }) | Err(JobRefusal::Unavailable) => {}
-            Ok(JobAnswer::Ended { .. } | JobAnswer::Duplicate) | Err(JobRefusal::LeaseLost) => {
+            Ok(JobResponse::Taken(job)) => drop(task.get_or_insert(Task { job, lease, end: None })),
+            Ok(JobResponse::NoJob | JobResponse::Extended { .. }) | Err(JobRefusal::Unavailable) => {}
+            Ok(JobResponse::Ended { .. } | JobResponse::Duplicate) | Err(JobRefusal::LeaseLost) => {
                 task.take_if(|task| task.lease == lease);
             }
             Err(

@@ -18,7 +18,7 @@ fn the_details_of_a_fault_do_not_depend_on_other_faults() {
         Chance::new(7, RandomFaults::Only(alone.happened()[1..].iter().copied().collect()));
     let among_others = (0..60).filter_map(|_| {
         without_first.draw(FaultKind::RpcLost, Place::Services, 2);
-        without_first.draw(FaultKind::AnswerLate, Place::Clients, 2);
+        without_first.draw(FaultKind::ResponseLate, Place::Clients, 2);
         draw(&mut without_first)
     });
     assert_eq!(among_others.collect::<Vec<_>>(), expected[1..]);

@@ -16,7 +16,7 @@ use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::{EffectOutcome, EventMessage};
 use cloudlysis_core::wire::id::{CommandId, TenantId};
 use cloudlysis_core::{
-    Checks, Driver, InjectedFaults, Mono, Now, ReadTxn, StoreError, Table, Wall, effect, query, recurring,
+    Checks, Driver, InjectedFaults, Mono, Now, ReadTxn, StoreError, Table, Wall, effect, query, schedules,
 };
 use cloudlysis_io_sim::store::SimStore;
 use sim_tests::app::Application;
@@ -92,8 +92,8 @@ fn operations(txn: &dyn ReadTxn) -> Vec<Operation> {
             }));
         }
     }
-    for (row, _) in recurring::queries::list(txn, None, b"", 4).expect("rows").rows {
-        use recurring::Verb::{Backfill, Pause, Resume, StopBackfill, Trigger};
+    for (row, _) in schedules::queries::list(txn, None, b"", 4).expect("rows").rows {
+        use schedules::Verb::{Backfill, Pause, Resume, StopBackfill, Trigger};
         let key = || CommandId::parse("k").expect("an id");
         let backfill =
             Backfill { key: key(), from: Wall::from_ms(0), to: Wall::from_ms(1), reason: reason() };
@@ -104,7 +104,7 @@ fn operations(txn: &dyn ReadTxn) -> Vec<Operation> {
             backfill,
             StopBackfill { reason: reason() },
         ] {
-            all.push(Operation::Schedule(recurring::Operation {
+            all.push(Operation::Schedule(schedules::Operation {
                 tenant: tenant(),
                 schedule: row.schedule.clone(),
                 verb,
@@ -167,13 +167,13 @@ impl ReadTxn for WithoutRows<'_> {
 }
 
 /// Everything that the tenant gets from these stores, if it uses the ids of `nodes`.
-fn answers(nodes: &Nodes, mut runner: SimStore, views: &dyn ReadTxn) -> Vec<String> {
+fn responses(nodes: &Nodes, mut runner: SimStore, views: &dyn ReadTxn) -> Vec<String> {
     let (tenant, others, committed) = (tenant(), nodes.runner.store.committed(), runner.committed());
     let (txn, only) = (&Counting(&committed, Cell::new(0)), Some(&tenant));
     let effects = |stage| {
         effect::queries::list(txn, &EffectFilter { tenant: only.cloned(), effect: None, stage }, b"", 1)
     };
-    let mut answers = vec![
+    let mut responses = vec![
         format!(
             "{:?}",
             saga::queries::list(
@@ -189,24 +189,24 @@ fn answers(nodes: &Nodes, mut runner: SimStore, views: &dyn ReadTxn) -> Vec<Stri
         format!("{:?}", effects(Some(Stage::NeedsAttention))),
         format!("{:?}", effect::audit::audit(txn, only, b"", 1)),
     ];
-    assert!(txn.1.get() <= 2 * answers.len(), "the lists visited {} rows of other tenants", txn.1.get());
+    assert!(txn.1.get() <= 2 * responses.len(), "the lists visited {} rows of other tenants", txn.1.get());
     let newest =
         InstanceFilter { tenant: only.cloned(), order: Some(Order::Newest), ..InstanceFilter::default() };
-    answers.push(format!("{:?}", saga::queries::list(txn, &Default::default(), &newest, b"", 1)));
+    responses.push(format!("{:?}", saga::queries::list(txn, &Default::default(), &newest, b"", 1)));
     // The other fields describe the index, which an empty store does not have yet.
-    answers.push(format!("{:?}", saga::queries::totals(txn, only).map(|all| (all.totals, all.tenants))));
-    answers
+    responses.push(format!("{:?}", saga::queries::totals(txn, only).map(|all| (all.totals, all.tenants))));
+    responses
         .push(format!("{:?}", saga::queries::census(txn, only, &Default::default()).map(|all| all.groups)));
-    answers.push(format!("{:?}", recurring::queries::list(txn, only, b"", 1)));
-    answers.push(format!(
+    responses.push(format!("{:?}", schedules::queries::list(txn, only, b"", 1)));
+    responses.push(format!(
         "{:?}",
         DeadLetters::list(txn, &KeyFilter { tenant: only.cloned(), group: None, key: None }, "", 1)
     ));
     for (_, id) in keys_of(&others, Table::Effect).filter_map(|key| effect::keys::parse_effect(&key)) {
-        answers.push(format!("{:?}", effect::queries::show(txn, &tenant, &id)));
+        responses.push(format!("{:?}", effect::queries::show(txn, &tenant, &id)));
     }
     for (_, name, id) in keys_of(&others, Table::Saga).filter_map(|key| keys::parse_saga(&key)) {
-        answers.push(format!("{:?}", saga::queries::show(txn, &tenant, &name, &id)));
+        responses.push(format!("{:?}", saga::queries::show(txn, &tenant, &name, &id)));
         for view in nodes.projection.config.definitions.keys() {
             let Some(view) = &query::View::open(views, &tenant, view).expect("reads") else { continue };
             for (filter, after) in [("", id.as_str()), ("status > ''", "")] {
@@ -220,7 +220,7 @@ fn answers(nodes: &Nodes, mut runner: SimStore, views: &dyn ReadTxn) -> Vec<Stri
                     is_late: &|| false,
                 };
                 let version = query::version(views, &tenant, &view.version.name, &id);
-                answers.push(format!(
+                responses.push(format!(
                     "{:?} {version:?} {:?} {:?}",
                     search.get(&id),
                     search.page(after, 1),
@@ -239,12 +239,12 @@ fn answers(nodes: &Nodes, mut runner: SimStore, views: &dyn ReadTxn) -> Vec<Stri
             Input::OperatorRequest { ticket: 0, operation: Box::new(operation) },
         );
         let effects = driver.turn(&mut runner, now, [input]).expect("a turn").into_outputs();
-        let answer = effects
+        let response = effects
             .iter()
-            .find(|effect| matches!(effect, Output::Answered(answered) if answered.answer.is_err()));
-        answers.push(format!("{:?}", answer.expect("a refusal")));
+            .find(|effect| matches!(effect, Output::Responded(responded) if responded.response.is_err()));
+        responses.push(format!("{:?}", response.expect("a refusal")));
     }
-    answers
+    responses
 }
 
 #[test]
@@ -260,8 +260,8 @@ fn a_second_tenant_learns_nothing_about_the_others() {
             copy.clear_next_commit();
             tried.extend(TABLES.into_iter().filter(|table| keys_of(&copy.committed(), *table).count() > 0));
             assert_eq!(
-                answers(nodes, copy, &nodes.projection.store.committed()),
-                answers(nodes, empty, &WithoutRows(&nodes.projection.store.committed())),
+                responses(nodes, copy, &nodes.projection.store.committed()),
+                responses(nodes, empty, &WithoutRows(&nodes.projection.store.committed())),
                 "seed {seed}"
             );
         }

@@ -14,6 +14,9 @@ use std::io::{self, Write};
 /// node that reads the accepted gap. The core's tests have two nodes (`aggregate::tests::gap`).
 const NEEDS_TWO_NODES: Mark = marks::AGGREGATE_GAP_ACCEPTED;
 
+/// No world deletes the events of an erased aggregate. The tests of the runner do (`holds`).
+const NEEDS_DELETED_EVENTS: Mark = marks::SAGA_NOT_REBUILT;
+
 /// Worlds that together reached everything, each with its seed. They run first, to save time. When the machines change, worlds
 /// change too: then the test searches, and prints the worlds to add.
 const FIRST: &[(Application, u64, Scenario)] = &[
@@ -36,13 +39,21 @@ const FIRST: &[(Application, u64, Scenario)] = &[
     (Application::Shop, 14, Scenario::Network),
     (Application::Club, 1, Scenario::Everything),
     (Application::Club, 13, Scenario::SimulatedServer),
-    (Application::Generated, 7, Scenario::Owners),
-    (Application::Generated, 60, Scenario::Services),
+    (Application::Club, 16, Scenario::Owners),
+    (Application::Generated, 17, Scenario::Owners),
+    (Application::Generated, 21, Scenario::Everything),
+    (Application::Generated, 16, Scenario::Services),
+    (Application::Generated, 23, Scenario::Crashes),
+    (Application::Generated, 20, Scenario::Disaster),
 ];
 
 /// The marks that no world hit.
 fn missed(summary: &Summary) -> Vec<Mark> {
-    summary.missed_marks().into_iter().filter(|mark| *mark != NEEDS_TWO_NODES).collect()
+    summary
+        .missed_marks()
+        .into_iter()
+        .filter(|mark| ![NEEDS_TWO_NODES, NEEDS_DELETED_EVENTS].contains(mark))
+        .collect()
 }
 
 /// How many marks and kinds of crash no world reached.
@@ -55,7 +66,7 @@ fn search(out: &mut impl Write, summary: &mut Summary) -> io::Result<()> {
     // Some marks are reached only in few disasters.
     let disasters = jobs(Application::Shop, 1, 300, &[Scenario::Disaster], None);
     let club = jobs(Application::Club, 1, 100, &Scenario::CONTRACT, None);
-    let generated = jobs(Application::Generated, 1, 300, &Scenario::CONTRACT, None);
+    let generated = jobs(Application::Generated, 1, 300, &Scenario::ALL, None);
     let mut worlds =
         [club, generated, jobs(Application::Shop, 1, 700, &Scenario::CONTRACT, None), disasters].concat();
     worlds.sort_by_key(|job| job.seed);
@@ -87,6 +98,7 @@ fn every_registered_mark_is_hit() {
         .map(|&(application, seed, scenario)| Job { application, seed, scenario, fault: None })
         .collect();
     let mut summary = report::run(out, &first).expect("standard output");
+    writeln!(out, "not reached by FIRST: {:?}", missed(&summary)).expect("standard output");
     search(out, &mut summary).expect("standard output");
 
     assert_eq!(summary.failed, [], "`sim replay` tells the story");

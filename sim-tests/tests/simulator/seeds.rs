@@ -46,7 +46,7 @@ fn all_invariants_hold_in_the_hotel() {
 
 #[test]
 fn all_invariants_hold_in_generated_applications() {
-    hold(&jobs(Application::Generated, first_seed(), seeds(), &Scenario::CONTRACT, None));
+    hold(&jobs(Application::Generated, first_seed(), seeds(), &Scenario::ALL, None));
 }
 
 fn hold(jobs: &[Job]) {

@@ -29,7 +29,6 @@ use cloudlysis_machine::wire::id::{IdError, TenantId};
 use cloudlysis_machine::wire::keys;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use thiserror::Error;
 
@@ -292,11 +291,7 @@ fn other_than(tenants: &Tenants, erased: &Erased, txn: &dyn ReadTxn) -> Result<O
     for (table, space) in BY_TENANT {
         let mut from = space.as_bytes().to_vec();
         loop {
-            let mut first = None;
-            txn.scan(table, &from, &mut |key, _| {
-                first = Some(key.to_vec());
-                ControlFlow::Break(())
-            })?;
+            let first = table.first_key(txn, &from)?;
             let Some(token) = first.as_deref().and_then(|key| keys::tenant_token(key, space)) else { break };
 
             let is_other = TenantId::from_token(&token)

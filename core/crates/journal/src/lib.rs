@@ -15,6 +15,7 @@
 //! | [`request`] | what both roles ask of the NATS server |
 //! | `append` | one append, until a stored message decides it |
 //! | [`position`] | how far a store has got, and what the journal has up to there |
+//! | [`attach`] | whether a store follows a journal, or begins it |
 //! | [`follower`] | reads the journal into a store, and claims it |
 //! | [`owner`] | appends turns, copies the store into the journal, and purges what precedes a copy |
 //! | [`unconfirmed`] | keeps the result of a turn back until the journal has it |
@@ -27,6 +28,7 @@
 #![forbid(unsafe_code)]
 
 mod append;
+pub mod attach;
 pub mod follower;
 pub mod members;
 pub mod message;

@@ -155,7 +155,7 @@ impl Position {
     /// If the row cannot be read.
     pub fn read(txn: &dyn ReadTxn) -> Result<Option<Self>, Halt> {
         let position = txn.get(Table::Meta, POSITION)?.map(json::decode).transpose();
-        position.map_err(|error| Halt::Corrupt { table: Table::Meta, detail: error.to_string() })
+        position.map_err(|error| Table::Meta.corrupt(error))
     }
 
     pub fn stage(&self, batch: &mut WriteBatch) {

@@ -1,8 +1,8 @@
-//! The attempts of a machine that have no answer yet, and the times at which it continues.
+//! The attempts of a machine that have no response yet, and the times at which it continues.
 //!
 //! ```text
-//! start(key, give_up_at) ─► token ─┬─► an answer arrives: finish(token) returns the key
-//!                                  └─► no answer in time: pop_due returns the key, and the machine finishes the attempt
+//! start(key, give_up_at) ─► token ─┬─► a response arrives: finish(token) returns the key
+//!                                  └─► no response in time: pop_due returns the key, and the machine finishes the attempt
 //! wake_at(key, time) ────────────────► pop_due returns the key
 //! ```
 //!
@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, PartialEq, Debug)]
 pub struct Attempts<K> {
     tokens: Tokens,
-    /// The key of each attempt, and when the machine stops waiting for the answer.
+    /// The key of each attempt, and when the machine stops waiting for the response.
     in_flight: BTreeMap<Token, (K, Mono)>,
     due: BTreeSet<(Mono, K)>,
 }
@@ -26,7 +26,7 @@ impl<K: Clone + Ord> Attempts<K> {
         Self { tokens: Tokens::new(incarnation), in_flight: BTreeMap::new(), due: BTreeSet::new() }
     }
 
-    /// Starts an attempt. Without an answer, its key is due at `give_up_at`.
+    /// Starts an attempt. Without a response, its key is due at `give_up_at`.
     pub fn start(&mut self, key: K, give_up_at: Mono) -> Token {
         let token = self.tokens.issue();
         self.due.insert((give_up_at, key.clone()));
@@ -41,7 +41,7 @@ impl<K: Clone + Ord> Attempts<K> {
         Some(key)
     }
 
-    /// Gives all attempts without an answer more time.
+    /// Gives all attempts without a response more time.
     pub fn extend_by_ms(&mut self, ms: u64) {
         for (key, give_up_at) in self.in_flight.values_mut() {
             self.due.remove(&(*give_up_at, key.clone()));
@@ -50,17 +50,17 @@ impl<K: Clone + Ord> Attempts<K> {
         }
     }
 
-    /// The number of attempts without an answer.
+    /// The number of attempts without a response.
     pub fn in_flight(&self) -> usize {
         self.in_flight.len()
     }
 
-    /// The attempts without an answer that started after another one, in order.
+    /// The attempts without a response that started after another one, in order.
     pub fn started_after(&self, token: Token) -> impl Iterator<Item = &K> {
         self.in_flight.range(token..).filter(move |(later, _)| **later > token).map(|(_, (key, _))| key)
     }
 
-    /// The oldest attempt without an answer.
+    /// The oldest attempt without a response.
     pub fn oldest(&self) -> Option<Token> {
         self.in_flight.first_key_value().map(|(token, _)| *token)
     }

@@ -27,7 +27,7 @@ use registry::{faults, marks};
 /// The work that remains at some moment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Remaining {
-    /// Requests without an answer yet.
+    /// Requests without a response yet.
     pub in_flight: usize,
     /// Durable entries that are not delivered yet.
     pub waiting: u64,

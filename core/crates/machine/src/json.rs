@@ -7,7 +7,7 @@
 //!
 //! | levels | what | checked by |
 //! |---|---|---|
-//! | 120 | a payload of a client or an operator, an answer of a service | [`check_payload_depth`] |
+//! | 120 | a payload of a client or an operator, a response of a service | [`check_payload_depth`] |
 //! | 120 | a value that a program stores or publishes | the contracts of programs |
 //! | 127 | a message of a stream; also what earlier releases accepted | the parser |
 //! | 160 | the body of a dead letter, which can be a row | [`depth`] |

@@ -6,7 +6,7 @@
 //! | module | contents |
 //! |---|---|
 //! | [`cx`], [`driver`] | what a machine may do in a step; turns and commits |
-//! | [`store`], [`table`], [`json`] | the local store, its tables, and the encoding of rows |
+//! | [`store`], [`table`], [`typed`], [`json`] | the local store, its tables, and the encoding of rows |
 //! | [`time`], [`calendar`], [`backoff`] | clocks as inputs; cron and time zones; delays before retries |
 //! | [`outcome`], [`attempts`], [`halt`] | results of requests; errors that stop a partition |
 //! | [`drain`], [`operator`] | how a node stops; the reasons and refusals of operators |
@@ -30,12 +30,13 @@ pub mod json;
 pub mod marks;
 pub mod operator;
 pub mod outcome;
-mod registry;
+pub(crate) mod registry;
 pub mod store;
 pub mod table;
 pub mod testkit;
 pub mod time;
 mod tree;
+pub mod typed;
 pub mod wire;
 
 pub use cx::{Cx, Machine, Tick};

@@ -1,4 +1,4 @@
-//! The outcome of an attempt, and the token that says to which attempt an answer belongs.
+//! The outcome of an attempt, and the token that says to which attempt a response belongs.
 
 /// How one attempt of one effect ended. There is no fourth case. [`Unknown`](Outcome::Unknown) must never be treated as
 /// [`Refused`](Outcome::Refused).
@@ -23,7 +23,7 @@ impl<T, R> Outcome<T, R> {
     }
 }
 
-/// Identifies one attempt of one effect. An answer with another token than the current one is counted and dropped.
+/// Identifies one attempt of one effect. A response with another token than the current one is counted and dropped.
 ///
 /// This is no idempotency key: that identifies the *intent* and stays the same across attempts and restarts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -10,13 +10,13 @@ pub const OPEN: &str = include_str!("recorded.txt");
 /// Scripts for a server with users. The configuration of that server comes before the first script.
 pub const WITH_USERS: &str = include_str!("recorded_auth.txt");
 
-/// A script and the recorded answer.
+/// A script and the recorded response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Transcript {
     pub title: &'static str,
     /// The bytes that the client sends after the first `INFO`.
     pub sent: Vec<u8>,
-    pub answer: Vec<u8>,
+    pub response: Vec<u8>,
     /// Whether the server closes the connection.
     pub closes: bool,
 }
@@ -30,10 +30,10 @@ fn parse_script(script: &'static str) -> Transcript {
     let mut lines = script.lines();
     let title = lines.next().expect("a title");
     let sent = lines.next().and_then(|line| line.strip_prefix('>')).expect("what is sent");
-    let answer = lines.next().and_then(|line| line.strip_prefix('<')).expect("what comes back");
+    let response = lines.next().and_then(|line| line.strip_prefix('<')).expect("what comes back");
     let closes = lines.next() == Some("closed");
 
-    Transcript { title, sent: unescape(sent.trim_start()), answer: unescape(answer.trim_start()), closes }
+    Transcript { title, sent: unescape(sent.trim_start()), response: unescape(response.trim_start()), closes }
 }
 
 fn unescape(text: &str) -> Vec<u8> {

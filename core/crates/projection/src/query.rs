@@ -38,7 +38,6 @@ use cloudlysis_machine::json;
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
-use std::ops::ControlFlow;
 use thiserror::Error;
 
 #[derive(Clone, PartialEq, Debug, Error)]
@@ -148,12 +147,9 @@ pub fn version(
     let mut version = None;
     // One scan for each aggregate type; the other keys of that type are skipped.
     loop {
-        let mut kind = None;
-        txn.scan(Table::ViewSource, &from, &mut |key, _| {
-            let rest = key.strip_prefix(&prefix[..]).and_then(|rest| std::str::from_utf8(rest).ok());
-            kind = rest.and_then(|rest| Name::from_token(rest.split(':').next()?));
-            ControlFlow::Break(())
-        })?;
+        let key = Table::ViewSource.first_key(txn, &from)?.unwrap_or_default();
+        let rest = key.strip_prefix(&prefix[..]).and_then(|rest| std::str::from_utf8(rest).ok());
+        let kind = rest.and_then(|rest| Name::from_token(rest.split(':').next()?));
         let Some(kind) = kind else { return Ok(version) };
 
         if let Some(row) = txn.get(Table::ViewSource, &keys::view_source(tenant, name, &kind, id))? {

@@ -2,9 +2,9 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | [`schedule`] | timers of saga instances |
+//! | [`timers`] | timers of saga instances |
 //! | [`saga`] | saga instances: their next steps, and compensation |
-//! | [`recurring`] | occurrences of schedules |
+//! | [`schedules`] | occurrences of schedules |
 //! | [`batch`] | one action of an operator for many instances or effects |
 //! | [`sweep`] | deletes the rows of an erased tenant, from all tables |
 //! | [`runner`] | connects sagas, outbox, effects and schedules of one partition; retention |
@@ -14,11 +14,11 @@
 #![forbid(unsafe_code)]
 
 pub mod batch;
-pub mod recurring;
 pub mod runner;
 pub mod saga;
-pub mod schedule;
+pub mod schedules;
 pub mod sweep;
+pub mod timers;
 
 #[cfg(test)]
 cloudlysis_manifest::shop_fixture!();

@@ -1,7 +1,7 @@
 //! The external services of the example shop: payments, shipping and mail.
 //!
 //! They store every request by its `Idempotency-Key`. The first request with a key is carried out. A repeated request gets
-//! the same answer and is only counted. `GET /ledger` returns all operations, so that tests and readers can count charges.
+//! the same response and is only counted. `GET /ledger` returns all operations, so that tests and readers can count charges.
 //!
 //! | request | answer |
 //! |---|---|
@@ -37,9 +37,9 @@ pub struct Operation {
     pub tenant: String,
     /// The body of the first request.
     pub request: Value,
-    /// The HTTP status of the answer to every request with this key.
+    /// The HTTP status of the response to every request with this key.
     pub status: u16,
-    /// The body of the answer to every request with this key.
+    /// The body of the response to every request with this key.
     pub response: Value,
     /// How often it was requested.
     #[serde(default)]
@@ -126,7 +126,7 @@ impl Services {
         self.memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Handles a request. For a new idempotency key, `decide` returns the status and the body of the answer. Its parameters
+    /// Handles a request. For a new idempotency key, `decide` returns the status and the body of the response. Its parameters
     /// are the request, an id for the operation, and a function that says whether the order was charged. For a known key,
     /// the stored answer is returned.
     fn operate(
@@ -271,12 +271,12 @@ mod tests {
     async fn an_order_without_a_charge_is_not_refunded() {
         let services = Services::default();
         let order = json!({ "order": "o-1", "cents": 5, "card": "valid" });
-        for (key, path, answer) in [
+        for (key, path, response) in [
             ("r-1", "/payments/refunds", (200, json!({ "id": null }))),
             ("c-1", "/payments/charges", (201, json!({ "id": "charge-2" }))),
             ("r-2", "/payments/refunds", (201, json!({ "id": "refund-3" }))),
         ] {
-            assert_eq!(post(&services, path, Some(key), order.clone()).await, answer);
+            assert_eq!(post(&services, path, Some(key), order.clone()).await, response);
         }
         assert_eq!(services.operations().iter().filter(|operation| operation.is_done()).count(), 2);
     }

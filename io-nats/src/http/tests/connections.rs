@@ -48,8 +48,8 @@ async fn every_framing_of_a_body_is_read() {
         "HTTP/1.0 200 OK\r\n\r\n[1]",
     ] {
         assert_eq!(
-            call(&answering_once(response)).await,
-            Outcome::Done(Answered::new(200, json!([1]))),
+            call(&responding_once(response)).await,
+            Outcome::Done(Responded::new(200, json!([1]))),
             "{response}"
         );
     }
@@ -58,17 +58,17 @@ async fn every_framing_of_a_body_is_read() {
 #[tokio::test]
 async fn a_compressed_body_is_whole_or_not_used() {
     for encoding in ["gzip", "deflate"] {
-        let outcome = async |body: &[u8]| call(&answering_once(response_with(encoding, body))).await;
+        let outcome = async |body: &[u8]| call(&responding_once(response_with(encoding, body))).await;
         let whole = compressed(encoding, br#"{"id":"p-1"}"#);
-        assert_eq!(outcome(&whole).await, Outcome::Done(Answered::new(200, json!({ "id": "p-1" }))));
+        assert_eq!(outcome(&whole).await, Outcome::Done(Responded::new(200, json!({ "id": "p-1" }))));
 
         for length in 1..whole.len() {
             assert_eq!(outcome(&whole[..length]).await, Outcome::Unknown, "{encoding}, {length} bytes");
         }
 
-        let without_body = Outcome::Done(Answered::new(200, Value::Null));
+        let without_body = Outcome::Done(Responded::new(200, Value::Null));
         assert_eq!(outcome(b"").await, without_body);
-        assert_eq!(outcome(&compressed(encoding, &vec![b'1'; 2 * ANSWER_BYTES_MAX])).await, without_body);
+        assert_eq!(outcome(&compressed(encoding, &vec![b'1'; 2 * RESPONSE_BYTES_MAX])).await, without_body);
     }
 }
 
@@ -76,10 +76,10 @@ async fn a_compressed_body_is_whole_or_not_used() {
 async fn gzip_is_read_in_every_form_that_servers_send() {
     let members = [compressed("gzip", b"[1,"), compressed("gzip", b"2]")].concat();
     for (name, padding) in [("gzip", &b""[..]), ("gzip", b"\r\n"), ("GZIP", &[0; 16]), ("x-gzip", b"")] {
-        let address = answering_once(response_with(name, &[&members, padding].concat()));
+        let address = responding_once(response_with(name, &[&members, padding].concat()));
         assert_eq!(
             call(&address).await,
-            Outcome::Done(Answered::new(200, json!([1, 2]))),
+            Outcome::Done(Responded::new(200, json!([1, 2]))),
             "{name}, {padding:?}"
         );
     }
@@ -92,13 +92,13 @@ async fn a_body_in_another_encoding_is_dropped_and_the_status_is_returned() {
 
     for encoding in ["br", "zstd", "gzip, gzip", "identity, br", in_two_headers] {
         for body in [&twice[..], b""] {
-            let outcome = call(&answering_once(response_with(encoding, body))).await;
-            assert_eq!(outcome, Outcome::Done(Answered::new(200, Value::Null)), "{encoding}");
+            let outcome = call(&responding_once(response_with(encoding, body))).await;
+            assert_eq!(outcome, Outcome::Done(Responded::new(200, Value::Null)), "{encoding}");
         }
     }
 
     let refusal = "HTTP/1.1 402 No\r\ntransfer-encoding: compress, chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n";
-    assert_eq!(call(&answering_once(refusal)).await, Outcome::Done(Answered::new(402, Value::Null)));
+    assert_eq!(call(&responding_once(refusal)).await, Outcome::Done(Responded::new(402, Value::Null)));
 }
 
 #[tokio::test]
@@ -108,8 +108,8 @@ async fn an_encoding_that_changes_nothing_is_ignored() {
     for (encoding, body) in
         [("identity", &b"[1]"[..]), ("", b"[1]"), ("UTF-8", b"[1]"), ("Identity , gzip", &gzipped)]
     {
-        let outcome = call(&answering_once(response_with(encoding, body))).await;
-        assert_eq!(outcome, Outcome::Done(Answered::new(200, json!([1]))), "{encoding}");
+        let outcome = call(&responding_once(response_with(encoding, body))).await;
+        assert_eq!(outcome, Outcome::Done(Responded::new(200, json!([1]))), "{encoding}");
     }
 }
 
@@ -142,7 +142,7 @@ async fn a_request_has_the_parts_of_its_url_in_their_places() {
 #[tokio::test]
 async fn a_connection_with_unread_bytes_is_not_reused() {
     let too_long =
-        format!("HTTP/1.1 200 OK\r\ncontent-length: 9999999\r\n\r\n{}", "x".repeat(ANSWER_BYTES_MAX + 1));
+        format!("HTTP/1.1 200 OK\r\ncontent-length: 9999999\r\n\r\n{}", "x".repeat(RESPONSE_BYTES_MAX + 1));
     let unrequested =
         "HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\n1HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\n2";
 
@@ -153,7 +153,7 @@ async fn a_connection_with_unread_bytes_is_not_reused() {
         for body in [first_body, json!({})] {
             let result =
                 provider.execute(&request, Delivery::AtLeastOnce, attempt(Duration::from_secs(30))).await;
-            assert_eq!(result.outcome, Outcome::Done(Answered::new(200, body)));
+            assert_eq!(result.outcome, Outcome::Done(Responded::new(200, body)));
         }
     }
 }
@@ -167,7 +167,7 @@ async fn an_idle_connection_that_the_service_has_closed_is_replaced() {
     for _ in 0..3 {
         let result =
             provider.execute(&request, Delivery::AtLeastOnce, attempt(Duration::from_secs(30))).await;
-        assert_eq!(result.outcome, Outcome::Done(Answered::new(200, json!({}))));
+        assert_eq!(result.outcome, Outcome::Done(Responded::new(200, json!({}))));
 
         connections.recv().expect("a new connection").shutdown(Shutdown::Both).expect("closed");
         // The runtime polls its sockets before it continues this task.
@@ -206,7 +206,7 @@ async fn a_service_that_responds_early_gets_the_whole_request() {
         let request =
             HttpRequest { body: Some("x".repeat(BYTES).into()), ..request(&format!("http://{address}/")) };
         let result = provider(&address).execute(&request, delivery, attempt(Duration::from_secs(60))).await;
-        assert_eq!(result.outcome, Outcome::Done(Answered::new(200, json!({}))));
+        assert_eq!(result.outcome, Outcome::Done(Responded::new(200, json!({}))));
 
         let mut stream = BufReader::new(service.join().expect("no panic"));
         let head = tokio::task::spawn_blocking(move || read_request(&mut stream));

@@ -23,6 +23,8 @@ function repairOfNamedTenants({ cause, saga, step, effect, tenants }: WaitingGro
     instanceBatches({ tenants, filter, options: filter });
 
   if (cause === "stuck") return instances({ saga, status: "stuck", step: step ?? undefined }).retry;
+  if (cause === "recovery") return instances({ saga, cause }).resume;
+  if (cause === "not_rebuilt") return undefined;
   if (cause === "paused") return instances({ saga, status: "paused" }).resume;
   return effect === null ? undefined : effectBatches(tenants, { effect, stage: "open" }).retry;
 }

@@ -4,6 +4,8 @@ import { get, onEachNode } from "./http";
 
 export type WaitCause =
   | "dead_letter"
+  | "not_rebuilt"
+  | "recovery"
   | "stuck"
   | "parked_effect"
   | "command_denied"
@@ -25,6 +27,7 @@ export type RemedyAction =
   | "resume_saga"
   | "retry_saga"
   | "cancel_saga"
+  | "kill_saga"
   | "replay_dead_letter"
   | "migrate_and_replay_dead_letter"
   | "skip_dead_letter"

@@ -148,6 +148,8 @@ export interface Instance extends InstanceKey {
   many_runs?: boolean;
   run?: number;
   waiting_starts?: { trigger: string; at: number | null }[];
+  /** The messages that it has received, but not applied. */
+  inbox?: { waits_for: string; total: number; messages: { trigger: string; for_next_run: boolean }[] };
   ignored_starts?: number;
   started_at?: number;
   ended_at: number | null;

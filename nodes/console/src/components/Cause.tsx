@@ -6,6 +6,8 @@ import { Facts, Id, Sign, Time, type Tone } from "./values";
 /** The name and the severity of each cause. */
 export const CAUSES: Record<WaitCause, [string, Tone]> = {
   dead_letter: ["dead letter", "warning"],
+  not_rebuilt: ["not rebuilt", "bad"],
+  recovery: ["held by a recovery", "warning"],
   stuck: ["stuck", "warning"],
   parked_effect: ["parked effect", "warning"],
   command_denied: ["command denied", "bad"],

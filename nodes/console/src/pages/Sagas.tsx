@@ -155,7 +155,7 @@ function BatchActions({ parameters, totals }: { parameters: Route; totals: Total
       suggested={status === "stuck" || status === "paused"}
       of={[
         status === "stuck" && all.retry,
-        status === "paused" ? all.resume : all.pause,
+        status === "paused" || parameters["cause"] === "recovery" ? all.resume : all.pause,
         all.migrate,
         signals.length > 0 && all.signal(signals),
         all.cancel,

@@ -154,6 +154,48 @@ function Starts({ instance: { waiting_starts = [], ignored_starts = 0 } }: { ins
   );
 }
 
+const INBOX_WAITS: Partial<Record<string, string>> = {
+  timer: "an earlier timer",
+  recovery: "older input, after the loss of a store",
+  work: "the work in flight",
+};
+
+/** The messages that wait for the open run. Other notices count those of a pause and of the next run. */
+function Inbox({ instance: { inbox } }: { instance: Instance }) {
+  const awaited = inbox && INBOX_WAITS[inbox.waits_for];
+  if (!inbox || !awaited) return null;
+  return (
+    <Notice tone="busy">
+      <p class="lead">
+        Its inbox has {count(inbox.total, "message")}. The first one waits for {awaited}.
+      </p>
+      <ol>
+        {inbox.messages.map(({ trigger, for_next_run }, nth) => (
+          <li key={nth}>
+            <code>{trigger}</code>
+            {for_next_run && ", for the next run"}
+          </li>
+        ))}
+      </ol>
+    </Notice>
+  );
+}
+
+/** A recovery holds the instance back, or could not rebuild it. */
+function Hold({ instance, wait }: { instance: Instance; wait: Wait }) {
+  const { resume, kill } = sagaActions(instance);
+  const sends = { ...resume, description: "The held commands of the instance are sent." };
+  const drops = { ...kill, description: "The instance ends. Held commands are not sent, and nothing is compensated." };
+  return (
+    <Notice tone={CAUSES[wait.cause][1]}>
+      <p class="lead">It waits for your decision: {wait.description}.</p>
+      <CauseDetails of={wait} />
+      <p>{wait.advice}</p>
+      <Actions of={[wait.cause === "recovery" && sends, drops]} suggested />
+    </Notice>
+  );
+}
+
 /** Names the message that has failed, so that nobody skips it unseen. */
 function FailedMessage({ tenant, blocked }: { tenant: string; blocked: string }) {
   const first = useResource([blocked], () => findKey(blocked, { of: "runner", tenant })).data?.messages[0];
@@ -251,11 +293,15 @@ export function Why({ instance, timeline }: { instance: Instance; timeline?: Tim
   const { status, intervention, waits_for, still_open } = instance;
   const messages = waits_for.flatMap(triggerName);
   const isBlocked = waits_for.some(({ kind }) => kind === "operator");
-  // The answer of a step can be the dead letter itself. The step is then no reason of its own.
-  const isAnswered = (reason: WaitsFor) =>
+  // The response of a step can be the dead letter itself. The step is then no reason of its own.
+  const isBlockedStep = (reason: WaitsFor) =>
     isBlocked && reason.kind === "work" && reason.effect?.stage !== "parked" && reason.effect?.stage !== "open";
+  const hold = instance.causes?.find(({ cause }) => cause === "recovery" || cause === "not_rebuilt");
+  if (hold?.cause === "not_rebuilt") return <Hold instance={instance} wait={hold} />;
+
+  const isHeldStep = (reason: WaitsFor) => reason.kind === "work" && reason.command_id === hold?.command_id;
   const reasons = [...waits_for, ...still_open].filter(
-    (reason) => triggerName(reason).length === 0 && !isAnswered(reason),
+    (reason) => triggerName(reason).length === 0 && !isBlockedStep(reason) && !isHeldStep(reason),
   );
   const signals = waits_for.map((reason) => reason.kind === "signal" && sagaActions(instance).signal(reason.signal));
   const list = <Message text={messages.map((name) => `\`${name}\``).join(", ")} />;
@@ -267,11 +313,12 @@ export function Why({ instance, timeline }: { instance: Instance; timeline?: Tim
           An operator {intervention.verb} it at <Time at={intervention.at} />: <bdi>{intervention.reason}</bdi>
         </Notice>
       )}
+      {hold && <Hold instance={instance} wait={hold} />}
       {reasons.map((reason, at) => (
         <Reason key={at} instance={instance} timeline={timeline} reason={reason} />
       ))}
       {messages.length > 0 &&
-        (reasons.length === 0 ? (
+        (reasons.length === 0 && !hold ? (
           <Notice tone="busy">
             <p class="lead">It waits for one of these messages: {list}.</p>
             <Actions of={signals} suggested />
@@ -282,6 +329,7 @@ export function Why({ instance, timeline }: { instance: Instance; timeline?: Tim
             <Actions of={signals} />
           </div>
         ))}
+      <Inbox instance={instance} />
       <Starts instance={instance} />
     </section>
   );

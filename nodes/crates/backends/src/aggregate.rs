@@ -16,12 +16,12 @@ use cloudlysis_core::program::contract::Refusal;
 use cloudlysis_core::program::payload::FieldError;
 use cloudlysis_core::query::Position;
 use cloudlysis_core::source::exact;
-use cloudlysis_core::wire::answer::publish_outcome;
 use cloudlysis_core::wire::context::{Context, TraceParent};
 use cloudlysis_core::wire::envelope::{Command, PAYLOAD_BYTES_MAX, Read};
 use cloudlysis_core::wire::headers::AGGREGATE_ERASED;
 use cloudlysis_core::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_core::wire::precondition::{Precondition, VERSIONS_MAX, Versions};
+use cloudlysis_core::wire::response::publish_outcome;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::consumer::inspect;
@@ -142,8 +142,8 @@ impl Adapter<Aggregate> for AggregateAdapter {
                         return Input::Appended { token, outcome };
                     }
 
-                    let answer = broker.publish(subject, &headers, payload).instrument(span.clone()).await;
-                    let outcome = publish_outcome(answer, InjectedFaults::NONE);
+                    let response = broker.publish(subject, &headers, payload).instrument(span.clone()).await;
+                    let outcome = publish_outcome(response, InjectedFaults::NONE);
                     traces::record_outcome(&span, &outcome);
                     drop(span);
                     Input::Appended { token, outcome }
@@ -175,8 +175,8 @@ impl Adapter<Aggregate> for AggregateAdapter {
         )
     }
 
-    fn recovered(&mut self, has_answered_all: bool) {
-        if !has_answered_all {
+    fn recovered(&mut self, has_responded_to_all: bool) {
+        if !has_responded_to_all {
             // Dropping the senders tells the callers that the outcome is unknown.
             self.waiting.locked().clear();
         }
@@ -298,13 +298,13 @@ impl CommandService for Commands {
         if let Ok(tenant) = TenantId::parse(&request.get_ref().tenant_id) {
             self.tenancy.check(&tenant).map_err(|error| Status::invalid_argument(error.to_string()))?;
         }
-        Ok(Response::new(self.answer(request.into_inner()).await))
+        Ok(Response::new(self.respond(request.into_inner()).await))
     }
 }
 
 impl Commands {
     /// Parses and submits a request. The aggregate of the command becomes part of the position in the response.
-    pub(crate) async fn answer(&self, request: SubmitRequest) -> SubmitResponse {
+    pub(crate) async fn respond(&self, request: SubmitRequest) -> SubmitResponse {
         let (aggregate, reply) = match parse(request) {
             Ok(command) => {
                 log_command(&command);

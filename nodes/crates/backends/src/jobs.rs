@@ -1,7 +1,7 @@
 //! The gRPC service of a runner for jobs. Gateways forward the requests of workers to it.
 //!
 //! ```text
-//! gateway ─ Take, Report ─► the machine: turn, commit ─► the answer
+//! gateway ─ Take, Report ─► the machine: turn, commit ─► the response
 //! gateway ─ Watch ────────► the log of queues that have got jobs ◄─ the machine
 //! ```
 //!
@@ -10,10 +10,10 @@
 //! Limit: the log has the last [`LOGGED_MAX`] entries. A gateway that is further behind looks in all queues.
 
 use cloudlysis_core::CollectTree;
-use cloudlysis_core::effect::job::{JobAnswer, JobRefusal, JobRequest, JobsQueued, Report, TakenJob};
+use cloudlysis_core::effect::job::{JobRefusal, JobRequest, JobResponse, JobsQueued, Report, TakenJob};
 use cloudlysis_core::erasure::{Erased, TENANT_ERASED};
 use cloudlysis_core::placement::Tenants;
-use cloudlysis_core::runner::{Input, JobAnswered};
+use cloudlysis_core::runner::{Input, JobResponded};
 use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_process::admin_error::{AdminError, Kind};
 use cloudlysis_process::operator::PendingRequests;
@@ -32,7 +32,7 @@ pub const LOGGED_MAX: usize = 4_096;
 /// The longest wait of a `Watch`.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
-type Pending = PendingRequests<Result<JobAnswer, JobRefusal>>;
+type Pending = PendingRequests<Result<JobResponse, JobRefusal>>;
 
 #[derive(Debug)]
 struct QueueLog {
@@ -85,8 +85,8 @@ impl JobAdapter {
         JobClient { inputs, pending: self.pending.clone(), log: self.log.subscribe() }
     }
 
-    pub(crate) fn answered(&self, answered: JobAnswered) {
-        self.pending.reply(answered.ticket, Ok(answered.answer));
+    pub(crate) fn responded(&self, responded: JobResponded) {
+        self.pending.reply(responded.ticket, Ok(responded.response));
     }
 
     pub(crate) fn queued(&self, queued: JobsQueued) {
@@ -104,8 +104,8 @@ impl JobAdapter {
         self.log.send_modify(|log| log.is_closed = true);
     }
 
-    pub(crate) fn recovered(&self, has_answered_all: bool) {
-        if !has_answered_all {
+    pub(crate) fn recovered(&self, has_responded_to_all: bool) {
+        if !has_responded_to_all {
             self.pending.drop_all();
         }
         self.log.send_modify(|log| log.is_closed = false);
@@ -121,7 +121,7 @@ pub struct JobClient {
 }
 
 impl JobClient {
-    async fn ask(&self, request: JobRequest) -> Result<JobAnswer, AdminError> {
+    async fn ask(&self, request: JobRequest) -> Result<JobResponse, AdminError> {
         let submit = |ticket| {
             let input = Input::JobRequest { ticket, request: Box::new(request) };
             self.inputs.upgrade().is_some_and(|inputs| inputs.try_send(input).is_ok())
@@ -180,9 +180,9 @@ impl JobService for Jobs {
         let tenant = tenant_id.map(|tenant_id| self.own_tenant(&tenant_id, erased)).transpose()?;
         let lease = format!("{:032x}", u128::from_be_bytes(random()));
 
-        let answer =
+        let response =
             self.client.ask(JobRequest::Take { effect, tenant, lease: lease.clone(), worker }).await?;
-        let job = if let JobAnswer::Taken(job) = answer { Some(job_message(*job, lease)) } else { None };
+        let job = if let JobResponse::Taken(job) = response { Some(job_message(*job, lease)) } else { None };
         Ok(Response::new(wire::TakeResponse { job }))
     }
 
@@ -198,15 +198,15 @@ impl JobService for Jobs {
         let report = parse_report(report)?;
 
         let outcome = if matches!(report, Report::Complete { .. }) { "completed" } else { "failed" };
-        let answer =
+        let response =
             self.client.ask(JobRequest::Report { effect: effect.clone(), tenant, id, lease, report }).await?;
-        if let JobAnswer::Ended { took_ms } = answer {
+        if let JobResponse::Ended { took_ms } = response {
             telemetry::count_attempt(effect.as_str(), outcome, Duration::from_millis(took_ms));
         }
 
         Ok(Response::new(wire::ReportResponse {
-            cancelled: answer == JobAnswer::Extended { is_cancelled: true },
-            duplicate: answer == JobAnswer::Duplicate,
+            cancelled: response == JobResponse::Extended { is_cancelled: true },
+            duplicate: response == JobResponse::Duplicate,
         }))
     }
 

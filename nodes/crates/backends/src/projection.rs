@@ -28,7 +28,7 @@ use cloudlysis_core::projection::keys::ViewMeta;
 use cloudlysis_core::projection::{
     self, Catalog, Failure, Input, Output, Progress, Projection, RowChanged, VersionRecord, VersionStatus,
 };
-use cloudlysis_core::runner::operate::{Answered, Operation, OperationResult};
+use cloudlysis_core::runner::operate::{Operation, OperationResult, Responded};
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::stream::{ConsumerName, PlatformStream};
 use cloudlysis_core::{CollectTree, Halt, ReadTxn, Wall, consumer};
@@ -248,13 +248,13 @@ impl Adapter<Projection> for ProjectionAdapter {
     fn committed(&mut self, machine: &Projection, outputs: Vec<Output>) {
         // Another version may serve now, and live queries must notice that.
         let changes_status =
-            |output: &Output| matches!(output, Output::Progressed { .. } | Output::ViewAnswered(_));
+            |output: &Output| matches!(output, Output::Progressed { .. } | Output::ViewResponded(_));
         if outputs.iter().any(changes_status) {
             self.shared.statuses.send_replace(machine.statuses().collect_tree());
             self.shared.changes.wake_all();
         }
 
-        let unserved = machine.views().filter(|(_, answers)| !answers);
+        let unserved = machine.views().filter(|(_, responses)| !responses);
         self.shared.unserved.send_replace(unserved.map(|(view, _)| view.clone()).collect());
 
         if let Some(observer) = &self.observer {
@@ -277,13 +277,13 @@ impl Adapter<Projection> for ProjectionAdapter {
         match output {
             Output::Consumer { view, output } => self.perform_on_consumer(view, output),
             Output::RowChanged(change) => self.changes.push(change),
-            Output::ViewAnswered(reply) => self.waiting_for_views.reply(reply.ticket, reply.answer),
+            Output::ViewResponded(reply) => self.waiting_for_views.reply(reply.ticket, reply.response),
             Output::KeyBlocked(blocked) => attention::dead_letter("projection", &blocked),
-            Output::Answered(answered) => {
-                let projection::redrive::OperatorReply { ticket, operation, answer } = *answered;
+            Output::Responded(responded) => {
+                let projection::redrive::OperatorReply { ticket, operation, response } = *responded;
                 let operation = Operation::DeadLetters(operation);
-                let answer = answer.map(OperationResult::DeadLetters);
-                self.waiting.answered(Answered { ticket, operation, answer });
+                let response = response.map(OperationResult::DeadLetters);
+                self.waiting.responded(Responded { ticket, operation, response });
             }
             Output::Progressed { view, progress } => {
                 log_progress(&view, &progress);
@@ -311,7 +311,7 @@ impl Adapter<Projection> for ProjectionAdapter {
         matches!(input, Input::OperatorRequest { .. } | Input::ViewRequest { .. })
     }
 
-    fn recovered(&mut self, has_answered_all: bool) {
+    fn recovered(&mut self, has_responded_to_all: bool) {
         self.consumers.clear();
         // The changes of a commit with an unknown outcome are missing, and an erased tenant must leave no rows.
         self.shared.changes.clear();
@@ -320,7 +320,7 @@ impl Adapter<Projection> for ProjectionAdapter {
             observer.recovered();
         }
         self.shared.statuses.send_modify(|all| all.values_mut().for_each(|status| status.is_bound = false));
-        if !has_answered_all {
+        if !has_responded_to_all {
             self.waiting.drop_all();
             self.waiting_for_views.drop_all();
         }
@@ -330,7 +330,7 @@ impl Adapter<Projection> for ProjectionAdapter {
         let dead_letters = machine.dead_letters();
         telemetry::dead_letters("projection", dead_letters.message_count(), dead_letters.keys());
         telemetry::deferred("projection", machine.fairness());
-        machine.views().for_each(|(view, answers)| telemetry::views::complete(view, answers));
+        machine.views().for_each(|(view, responses)| telemetry::views::complete(view, responses));
 
         self.shared.statuses.send_replace(machine.statuses().collect_tree());
         self.shared.changes.remove_unused();

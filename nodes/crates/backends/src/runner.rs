@@ -7,7 +7,6 @@ mod tenants;
 
 use crate::jobs::{JobAdapter, JobClient};
 use crate::upstream::Upstream;
-use cloudlysis_core::Now;
 use cloudlysis_core::drain::Report;
 use cloudlysis_core::effect::{self, NotSent};
 use cloudlysis_core::faults::InjectedFaults;
@@ -18,12 +17,10 @@ use cloudlysis_core::query::Position;
 use cloudlysis_core::runner::{Input, Output, Runner, Source};
 use cloudlysis_core::saga::Finished;
 use cloudlysis_core::saga::queries::Delays;
-use cloudlysis_core::wire::answer::publish_outcome;
-use cloudlysis_core::wire::envelope::{Command, Read};
 use cloudlysis_core::wire::headers::NATS_MSG_ID;
-use cloudlysis_core::wire::id::Name;
-use cloudlysis_core::{CollectTree, Outcome, Token};
-use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient, MessageSelector};
+use cloudlysis_core::wire::response::publish_outcome;
+use cloudlysis_core::{Now, Outcome, Token};
+use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient, MessageSelector};
 use cloudlysis_io_nats::connect::Connection;
 use cloudlysis_io_nats::consumer::{ConsumerAdapter, Report as ConsumerReport, ReportSink};
 use cloudlysis_io_nats::http::{Attempt, CallResult, HttpProvider, SetupError};
@@ -36,7 +33,7 @@ use cloudlysis_process::partition::{Adapter, spawn_and_report};
 use cloudlysis_process::telemetry::message_spans::UnsettledSpans;
 use cloudlysis_process::telemetry::redeliveries::Redeliveries;
 use cloudlysis_process::telemetry::{self, attention, trace_headers, traces};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -127,17 +124,17 @@ impl Application {
                     detail: "a job needs a worker".to_owned(),
                     obstacle: effect::Obstacle::Unreachable,
                 };
-                CallResult { outcome: Outcome::Refused(not_sent), no_answer: None }
+                CallResult { outcome: Outcome::Refused(not_sent), no_response: None }
             }
-            // A built-in effect calls nothing: its request contains the answer, and the delay before it.
+            // A built-in effect calls nothing: its request contains the response, and the delay before it.
             EffectRequest::Builtin(BuiltinRequest { status, body, delay_ms }) => {
                 let delay = Duration::from_millis(delay_ms);
                 tokio::time::sleep(delay.min(timeout)).await;
                 if delay > timeout {
-                    let no_answer = format!("no response within {} ms", timeout.as_millis());
-                    return CallResult { outcome: Outcome::Unknown, no_answer: Some(no_answer) };
+                    let no_response = format!("no response within {} ms", timeout.as_millis());
+                    return CallResult { outcome: Outcome::Unknown, no_response: Some(no_response) };
                 }
-                CallResult { outcome: Outcome::Done(effect::Answered::new(status, body)), no_answer: None }
+                CallResult { outcome: Outcome::Done(effect::Responded::new(status, body)), no_response: None }
             }
         }
     }
@@ -257,19 +254,6 @@ impl RunnerAdapter {
         }
     }
 
-    /// The aggregate types of the view that a saga reads. Empty for other commands.
-    fn sources_of_view(&self, command: &Command) -> BTreeSet<Name> {
-        if command.read != Some(Read::Row) {
-            return BTreeSet::new();
-        }
-
-        let view = self.application.app.projections.get(&command.aggregate);
-        view.into_iter()
-            .flat_map(|view| view.on.keys())
-            .map(|(aggregate, _)| aggregate.clone())
-            .collect_tree()
-    }
-
     /// Performs a request of the outbox in a task. Its outcome returns to the partition as an input with the same `token`.
     fn send_outbox_entry(&self, output: outbox::Output) {
         let broker = self.targets.broker.clone();
@@ -280,16 +264,15 @@ impl RunnerAdapter {
                 let client = self.targets.commands.clone();
                 let deadline = self.targets.command_deadline;
                 let known = self.known_events.clone();
-                let sources = self.sources_of_view(&command);
+
                 let span = traces::submit(&command);
                 self.spawn_and_report(async move {
-                    let (outcome, error) = match submit::submit(client, command, known, sources, deadline)
-                        .instrument(span.clone())
-                        .await
-                    {
-                        Ok(outcome) => (outcome, None),
-                        Err(error) => (Outcome::Unknown, Some(error)),
-                    };
+                    let (outcome, error) =
+                        match submit::submit(client, command, known, deadline).instrument(span.clone()).await
+                        {
+                            Ok(outcome) => (outcome, None),
+                            Err(error) => (Outcome::Unknown, Some(error)),
+                        };
                     telemetry::outbox_dispatch(
                         Target::Aggregates,
                         telemetry::outcome_name(&outcome),
@@ -297,8 +280,8 @@ impl RunnerAdapter {
                     );
                     traces::record_outcome(&span, &outcome);
                     Input::Outbox(match error {
-                        Some(error) => outbox::Input::CommandUnanswered { token, error },
-                        None => outbox::Input::CommandAnswered { token, outcome },
+                        Some(error) => outbox::Input::CommandWithoutResponse { token, error },
+                        None => outbox::Input::CommandResponded { token, outcome },
                     })
                 });
             }
@@ -306,12 +289,12 @@ impl RunnerAdapter {
                 let target = Target::of_stream(stream);
                 let span = traces::send(target, &subject, &headers);
                 self.spawn_and_report(async move {
-                    let answer =
+                    let response =
                         broker.publish(subject, &headers, payload.into()).instrument(span.clone()).await;
-                    let outcome = publish_outcome(answer, InjectedFaults::NONE);
+                    let outcome = publish_outcome(response, InjectedFaults::NONE);
                     telemetry::outbox_dispatch(target, telemetry::outcome_name(&outcome), started.elapsed());
                     traces::record_outcome(&span, &outcome);
-                    Input::Outbox(outbox::Input::PublishAnswered { token, outcome })
+                    Input::Outbox(outbox::Input::PublishResponded { token, outcome })
                 });
             }
             outbox::Output::ReadMessage { token, stream, subject, place } => {
@@ -339,7 +322,7 @@ impl RunnerAdapter {
 
         // The result is known already, so a task would only cost time.
         if let EffectRequest::Builtin(BuiltinRequest { status, body, delay_ms: 0 }) = request {
-            let outcome = Outcome::Done(effect::Answered::new(status, body));
+            let outcome = Outcome::Done(effect::Responded::new(status, body));
             telemetry::effect_attempt(effect.as_str(), &outcome, Duration::ZERO);
             traces::record_call_outcome(&span, &outcome);
             return self.report_now(call_result(token, outcome, None));
@@ -357,7 +340,7 @@ impl RunnerAdapter {
             telemetry::effect_attempt(effect.as_str(), &result.outcome, started.elapsed());
             attention::failed_call(&result, &tenant, context.as_ref(), &effect, &idempotency_key, attempt);
             traces::record_call_outcome(&Span::current(), &result.outcome);
-            call_result(token, result.outcome, result.no_answer)
+            call_result(token, result.outcome, result.no_response)
         };
         self.spawn_and_report(work.instrument(span));
     }
@@ -375,16 +358,16 @@ async fn read_message<R>(
         SubjectEnd::Last => MessageSelector::LastOn(subject),
     };
     match broker.message(stream, selector).await {
-        ApiAnswer::Ok(None) => Outcome::Done(Found::Nothing),
-        ApiAnswer::Ok(Some(message)) => Outcome::Done(Found::Message {
+        ApiResponse::Ok(None) => Outcome::Done(Found::Nothing),
+        ApiResponse::Ok(Some(message)) => Outcome::Done(Found::Message {
             seq: message.seq,
             msg_id: message.headers.get(NATS_MSG_ID).map(str::to_owned),
         }),
-        ApiAnswer::Error(_) | ApiAnswer::NoAnswer => Outcome::Unknown,
+        ApiResponse::Error(_) | ApiResponse::NoResponse => Outcome::Unknown,
     }
 }
 
-fn call_result(token: Token, outcome: Outcome<effect::Answered, NotSent>, why: Option<String>) -> Input {
+fn call_result(token: Token, outcome: Outcome<effect::Responded, NotSent>, why: Option<String>) -> Input {
     Input::Effect(effect::Input::Returned { token, outcome, why })
 }
 
@@ -420,8 +403,8 @@ impl Adapter<Runner> for RunnerAdapter {
             }
             Output::OutOfOrder(instance) => attention::out_of_order(&instance),
             Output::KeyBlocked(blocked) => attention::dead_letter("runner", &blocked),
-            Output::Answered(answered) => self.waiting.answered(*answered),
-            Output::JobAnswered(answered) => self.jobs.answered(*answered),
+            Output::Responded(responded) => self.waiting.responded(*responded),
+            Output::JobResponded(responded) => self.jobs.responded(*responded),
             Output::JobsQueued(queued) => self.jobs.queued(queued),
             Output::ReadEvents(request) => {
                 self.spawn_and_report(first_events::read(self.targets.broker.clone(), request))
@@ -452,11 +435,11 @@ impl Adapter<Runner> for RunnerAdapter {
         matches!(input, Input::OperatorRequest { .. } | Input::JobRequest { .. })
     }
 
-    fn recovered(&mut self, has_answered_all: bool) {
-        if !has_answered_all {
+    fn recovered(&mut self, has_responded_to_all: bool) {
+        if !has_responded_to_all {
             self.waiting.drop_all();
         }
-        self.jobs.recovered(has_answered_all);
+        self.jobs.recovered(has_responded_to_all);
         self.consumers.clear();
         // The list may have been lost with the turn that failed.
         self.listing = None;
@@ -465,12 +448,12 @@ impl Adapter<Runner> for RunnerAdapter {
     fn observe(&self, machine: &Runner, now: Now, _: Usage) {
         let outbox = machine.outbox();
         let effects = machine.effects();
-        telemetry::runner(effects.durable(), effects.in_flight(), machine.schedule());
+        telemetry::runner(effects.durable(), effects.in_flight(), machine.timers());
         for (target, load) in outbox.loads() {
             telemetry::outbox(target, load);
         }
         telemetry::outbox_oldest(outbox.oldest().map(|at| now.wall.as_ms().saturating_sub(at.as_ms())));
-        telemetry::schedules(machine.recurring());
+        telemetry::schedules(machine.schedules());
         telemetry::circuits(effects.waiting_for_upstream(), effects.circuits());
         telemetry::throttled(effects.queued());
         telemetry::gauges::queued_jobs(

@@ -75,7 +75,7 @@ impl Call<'_> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Retry {
     IfNotSent,
-    /// Also if its answer was lost, within the retry budget.
+    /// Also if its response was lost, within the retry budget.
     Idempotent,
 }
 
@@ -174,11 +174,11 @@ impl Upstream {
         })
     }
 
-    /// Submits a command. If the answer is lost, it is sent again with the same id.
+    /// Submits a command. If the response is lost, it is sent again with the same id.
     pub async fn submit(&self, message: SubmitRequest, call: Call<'_>) -> Result<SubmitResponse, Status> {
         let (remote, route) = match &self.0 {
             Kind::Local(local) => {
-                return timeout_at(call.deadline, local.commands.answer(message))
+                return timeout_at(call.deadline, local.commands.respond(message))
                     .await
                     .map_err(|_| timed_out());
             }
@@ -189,11 +189,11 @@ impl Upstream {
         let is_from_runner = message.record_refusal;
         let retry = if is_from_runner { Retry::IfNotSent } else { Retry::Idempotent };
         let path = "/aggregate.gateway.v1.CommandService/Submit";
-        let answer = Box::pin(remote.call(route, path, exchange::encode(&message), retry, call)).await?;
-        let response: SubmitResponse = exchange::decode(answer.body)?;
+        let received = Box::pin(remote.call(route, path, exchange::encode(&message), retry, call)).await?;
+        let response: SubmitResponse = exchange::decode(received.body)?;
 
         // A refusal proves nothing about an earlier attempt, which may still be carried out (INV-ANS-1).
-        if answer.after_lost_attempt && !matches!(response.outcome, Some(Outcome::Accepted(_))) {
+        if received.after_lost_attempt && !matches!(response.outcome, Some(Outcome::Accepted(_))) {
             return Ok(SubmitResponse { outcome: Some(Outcome::Unknown(Unknown {})) });
         }
         Ok(response)

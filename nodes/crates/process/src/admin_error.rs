@@ -2,12 +2,12 @@
 //!
 //! | kind | HTTP | gRPC | result of a retry |
 //! |---|---|---|---|
-//! | [`Kind::Invalid`] | 400 | `INVALID_ARGUMENT` | the same answer |
-//! | [`Kind::TooLarge`] | 413 | `INVALID_ARGUMENT` | the same answer |
-//! | [`Kind::Unauthenticated`] | 401 | `UNAUTHENTICATED` | the same answer |
-//! | [`Kind::Forbidden`] | 403 | `PERMISSION_DENIED` | the same answer |
-//! | [`Kind::NotFound`] | 404 | `NOT_FOUND` | the same answer |
-//! | [`Kind::NotServed`] | 404 | `UNIMPLEMENTED` | the same answer |
+//! | [`Kind::Invalid`] | 400 | `INVALID_ARGUMENT` | the same response |
+//! | [`Kind::TooLarge`] | 413 | `INVALID_ARGUMENT` | the same response |
+//! | [`Kind::Unauthenticated`] | 401 | `UNAUTHENTICATED` | the same response |
+//! | [`Kind::Forbidden`] | 403 | `PERMISSION_DENIED` | the same response |
+//! | [`Kind::NotFound`] | 404 | `NOT_FOUND` | the same response |
+//! | [`Kind::NotServed`] | 404 | `UNIMPLEMENTED` | the same response |
 //! | [`Kind::Refused`] | 409 | `FAILED_PRECONDITION` | may succeed when the state has changed |
 //! | [`Kind::Unusable`] | 422 | `FAILED_PRECONDITION` | may succeed when the cause is fixed |
 //! | [`Kind::BrokerRefused`] | 502 | `INTERNAL` | may succeed when the broker is configured correctly |

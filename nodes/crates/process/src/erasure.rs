@@ -31,7 +31,7 @@ pub async fn find(broker: &JetStreamClient) -> Erased {
     for _ in 0..ATTEMPTS_MAX {
         match bucket.read().await {
             Ok(ErasureRequests { erased, .. }) => return erased,
-            Err(ErasureError::NoAnswer) => tracing::info!("waiting for the broker"),
+            Err(ErasureError::NoResponse) => tracing::info!("waiting for the broker"),
             Err(error) => {
                 tracing::error!(%error, "cannot read which tenants are erased; starting without this information");
                 return Erased::default();
@@ -148,7 +148,7 @@ impl Failures {
                 self.is_logged = false;
                 None
             }
-            Err(ErasureError::NoAnswer) => None,
+            Err(ErasureError::NoResponse) => None,
             Err(_) if self.is_logged => None,
             Err(error) => {
                 self.is_logged = true;
@@ -269,9 +269,9 @@ mod tests {
         let mut failures = Failures::default();
         let mut is_logged = |result| failures.error_to_log(result).is_some();
 
-        assert!(!is_logged(Err(ErasureError::NoAnswer)));
+        assert!(!is_logged(Err(ErasureError::NoResponse)));
         assert!(is_logged(Err(ErasureError::Full)));
-        assert!(!is_logged(Err(ErasureError::NoAnswer)));
+        assert!(!is_logged(Err(ErasureError::NoResponse)));
         assert!(!is_logged(Err(ErasureError::Full)));
         assert!(!is_logged(Ok(())));
         assert!(is_logged(Err(ErasureError::Full)));

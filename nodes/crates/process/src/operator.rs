@@ -12,8 +12,8 @@ use cloudlysis_core::dead_letters::operate as dead_letters;
 use cloudlysis_core::effect::operate as effect;
 use cloudlysis_core::operator::Refusal;
 use cloudlysis_core::runner::Input;
-use cloudlysis_core::runner::operate::{Answered, NO_TICKET, Operation, OperationResult, Replay, Restart};
-use cloudlysis_core::{batch, projection, recurring, saga};
+use cloudlysis_core::runner::operate::{NO_TICKET, Operation, OperationResult, Replay, Responded, Restart};
+use cloudlysis_core::{batch, projection, saga, schedules};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,10 +23,10 @@ use tokio::sync::{mpsc, oneshot};
 
 /// The maximum number of requests in flight.
 const WAITING_MAX: usize = 256;
-/// How long to wait for an answer. A turn takes milliseconds.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(10);
+/// How long to wait for a response. A turn takes milliseconds.
+const RESPONSE_DEADLINE: Duration = Duration::from_secs(10);
 
-/// The callers that wait for an answer, by ticket.
+/// The callers that wait for a response, by ticket.
 #[derive(Clone, Debug)]
 pub struct PendingRequests<A = OperationResult> {
     waiting: Arc<Mutex<BTreeMap<u64, Waiting<A>>>>,
@@ -35,7 +35,7 @@ pub struct PendingRequests<A = OperationResult> {
 
 #[derive(Debug)]
 struct Waiting<A> {
-    answer: oneshot::Sender<Result<A, Refusal>>,
+    response: oneshot::Sender<Result<A, Refusal>>,
     /// The name of the operator, for the log.
     caller: Option<String>,
 }
@@ -48,10 +48,10 @@ impl<A> Default for PendingRequests<A> {
 
 impl PendingRequests {
     /// The machine has answered, and its changes are durable.
-    pub fn answered(&self, answered: Answered) {
-        let caller = self.locked().get(&answered.ticket).and_then(|waiting| waiting.caller.clone());
-        log(&answered, caller);
-        self.reply(answered.ticket, answered.answer);
+    pub fn responded(&self, responded: Responded) {
+        let caller = self.locked().get(&responded.ticket).and_then(|waiting| waiting.caller.clone());
+        log(&responded, caller);
+        self.reply(responded.ticket, responded.response);
     }
 }
 
@@ -60,46 +60,46 @@ impl<A> PendingRequests<A> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn reply(&self, ticket: u64, answer: Result<A, Refusal>) {
+    pub fn reply(&self, ticket: u64, response: Result<A, Refusal>) {
         if let Some(waiting) = self.locked().remove(&ticket) {
             // An error means that the caller has disconnected.
-            drop(waiting.answer.send(answer));
+            drop(waiting.response.send(response));
         }
     }
 
-    /// Sends a request and waits for its answer. `submit` sends it with its ticket, and returns whether the machine has
+    /// Sends a request and waits for its response. `submit` sends it with its ticket, and returns whether the machine has
     /// accepted it.
     pub async fn ask(&self, submit: impl FnOnce(u64) -> bool) -> Result<A, RequestError> {
         let ticket = self.next.fetch_add(1, Ordering::Relaxed);
-        let (answer, answered) = oneshot::channel();
+        let (response, responded) = oneshot::channel();
         {
             let mut waiting = self.locked();
             if waiting.len() >= WAITING_MAX {
                 return Err(RequestError::Busy);
             }
-            waiting.insert(ticket, Waiting { answer, caller: caller() });
+            waiting.insert(ticket, Waiting { response, caller: caller() });
         }
 
         let _guard = RemoveOnDrop { ticket, waiting: self };
         if !submit(ticket) {
             return Err(RequestError::Busy);
         }
-        match tokio::time::timeout(ANSWER_DEADLINE, answered).await {
-            Ok(Ok(answer)) => answer.map_err(RequestError::Refused),
+        match tokio::time::timeout(RESPONSE_DEADLINE, responded).await {
+            Ok(Ok(response)) => response.map_err(RequestError::Refused),
             // The machine has stopped, or the deadline has passed.
             Ok(Err(_)) | Err(_) => Err(RequestError::Unknown),
         }
     }
 
-    /// The machine has stopped: its pending requests get no answer.
+    /// The machine has stopped: its pending requests get no response.
     pub fn drop_all(&self) {
         self.locked().clear();
     }
 }
 
 /// Logs every operation, even if the caller does not wait any more: the log is the audit trail.
-fn log(answered: &Answered, caller: Option<String>) {
-    let Answered { operation, answer, .. } = answered;
+fn log(responded: &Responded, caller: Option<String>) {
+    let Responded { operation, response, .. } = responded;
     let (subject, tenant, verb, reason) = match operation {
         Operation::Saga(saga::Operation { tenant, saga, correlation, verb }) => {
             (format!("{saga} {correlation}"), Some(tenant), verb.as_str(), verb.reason())
@@ -117,7 +117,7 @@ fn log(answered: &Answered, caller: Option<String>) {
         Operation::DeadLetters(dead_letters::Operation { tenant, verb }) => {
             (verb.subject(), tenant.as_ref(), verb.as_str(), verb.reason())
         }
-        Operation::Schedule(recurring::Operation { tenant, schedule, verb }) => {
+        Operation::Schedule(schedules::Operation { tenant, schedule, verb }) => {
             let key = verb.key().map_or(String::new(), |key| format!(" {key}"));
             (format!("{schedule}{key}"), Some(tenant), verb.as_str(), verb.reason())
         }
@@ -131,7 +131,7 @@ fn log(answered: &Answered, caller: Option<String>) {
 
     let reason = reason.map_or("", |reason| reason.as_str());
     let tenant = tenant.map(ToString::to_string);
-    match answer {
+    match response {
         Ok(done) => {
             tracing::info!(
                 tenant_id = tenant,
@@ -158,7 +158,7 @@ pub enum RequestError {
     Refused(Refusal),
     /// The request was not sent: the machine is busy or has stopped.
     Busy,
-    /// The request was sent, and there was no answer.
+    /// The request was sent, and there was no response.
     Unknown,
 }
 
@@ -262,8 +262,8 @@ impl OperatorClient {
     /// [`RequestError`] says whether the request may have been carried out.
     pub async fn ask_schedule(
         &self,
-        operation: recurring::Operation,
-    ) -> Result<recurring::ScheduleAfterCommand, RequestError> {
+        operation: schedules::Operation,
+    ) -> Result<schedules::ScheduleAfterCommand, RequestError> {
         match self.ask(Operation::Schedule(operation)).await? {
             OperationResult::Schedule(operated) => Ok(operated),
             OperationResult::Saga(_)
@@ -383,9 +383,9 @@ mod tests {
         })
     }
 
-    /// Sends a request to a machine that gives this answer, or none.
+    /// Sends a request to a machine that gives this response, or none.
     async fn ask_machine(
-        answer: Option<Result<OperationResult, Refusal>>,
+        response: Option<Result<OperationResult, Refusal>>,
     ) -> Result<OperationResult, RequestError> {
         let (inputs, mut received) = mpsc::channel(1);
         let waiting = PendingRequests::default();
@@ -394,18 +394,18 @@ mod tests {
             let Some(Input::OperatorRequest { ticket, operation }) = received.recv().await else {
                 panic!("no request")
             };
-            match answer {
-                Some(answer) => waiting.answered(Answered { ticket, operation: *operation, answer }),
+            match response {
+                Some(response) => waiting.responded(Responded { ticket, operation: *operation, response }),
                 None => waiting.drop_all(),
             }
         };
-        let (answer, ()) = tokio::join!(operator.ask(operation()), machine);
+        let (response, ()) = tokio::join!(operator.ask(operation()), machine);
         assert!(waiting.locked().is_empty(), "no caller waits");
-        answer
+        response
     }
 
     #[tokio::test]
-    async fn the_caller_gets_the_answer() {
+    async fn the_caller_gets_the_response() {
         assert_eq!(ask_machine(Some(Ok(done()))).await, Ok(done()));
         assert_eq!(
             ask_machine(Some(Err(Refusal::Draining))).await,
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_request_fails_if_it_gets_no_answer_or_cannot_be_sent() {
+    async fn a_request_fails_if_it_gets_no_response_or_cannot_be_sent() {
         let (inputs, received) = mpsc::channel(1);
         let operator = OperatorClient::new(inputs.downgrade(), PendingRequests::default());
         assert_eq!(operator.ask(operation()).await, Err(RequestError::Unknown), "no response in time");

@@ -310,7 +310,7 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
             self.publish_halt(why);
         }
 
-        // Callers that wait for an answer or for a reload get none.
+        // Callers that wait for a response or for a reload get none.
         self.adapter.recovered(false);
         self.reload = None;
         self.replaced = None;
@@ -336,11 +336,11 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
     /// reload with a clean drain.
     fn notify_previous_callers(&mut self) {
         let replaced = self.replaced.take();
-        let has_answered_all = replaced.as_ref().is_some_and(|(_, report)| report.clean);
-        if !has_answered_all {
+        let has_responded_to_all = replaced.as_ref().is_some_and(|(_, report)| report.clean);
+        if !has_responded_to_all {
             self.held.clear();
         }
-        self.adapter.recovered(has_answered_all);
+        self.adapter.recovered(has_responded_to_all);
 
         if let Some((done, report)) = replaced {
             self.held.replaced(Instant::now());
@@ -364,7 +364,7 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         tracing::error!(partition = self.name, why, "stopped");
         self.status.send_modify(|status| {
             status.halted = Some(why.to_owned());
-            status.not_ready = vec![format!("halted: {why}")];
+            status.not_ready = vec![crate::status::halt_reason(why)];
         });
     }
 

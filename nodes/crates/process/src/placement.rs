@@ -173,7 +173,7 @@ async fn wait_for_placement(bucket: &mut Bucket) -> Result<Placement, BucketErro
             Ok(placement) => return Ok(placement),
             // No tenant is placed yet.
             Err(BucketError::Missing) => return Ok(Placement::default()),
-            Err(BucketError::NoAnswer) => tracing::info!("waiting for the broker"),
+            Err(BucketError::NoResponse) => tracing::info!("waiting for the broker"),
             Err(error) => return Err(error),
         }
         tokio::time::sleep(READ_EVERY).await;
@@ -200,7 +200,7 @@ impl PlacementTask {
 
             match self.bucket.read().await {
                 Ok(placement) => self.apply(&placement).await,
-                Err(BucketError::Missing | BucketError::NoAnswer) => {}
+                Err(BucketError::Missing | BucketError::NoResponse) => {}
                 Err(error) => tracing::error!(%error, "cannot read the placement; it stays unchanged"),
             }
         }

@@ -145,7 +145,7 @@ fn serve_with_limit(
                     connections_max,
                     "connection refused: the maximum number of connections is reached"
                 );
-                // With TLS it is only closed: an answer would cost a handshake.
+                // With TLS it is only closed: a response would cost a handshake.
                 if tls.is_none() {
                     task::spawn(connection::refuse(stream));
                 }
@@ -231,9 +231,12 @@ mod tests {
         first.write_all(b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n").await.expect("sent");
         assert!(first.read(&mut [0; 12]).await.expect("a response") > 0);
         let mut second = TcpStream::connect(address).await.expect("connected");
-        let mut answer = String::new();
-        second.read_to_string(&mut answer).await.expect("a response");
-        assert!(answer.starts_with("HTTP/1.1 503 ") && answer.contains("too_many_connections"), "{answer}");
+        let mut response = String::new();
+        second.read_to_string(&mut response).await.expect("a response");
+        assert!(
+            response.starts_with("HTTP/1.1 503 ") && response.contains("too_many_connections"),
+            "{response}"
+        );
     }
 
     #[tokio::test(start_paused = true)]

@@ -23,3 +23,17 @@ impl Status {
         Self { not_ready: vec!["starting".to_owned()], ..Self::default() }
     }
 }
+
+const HALTED: &str = "halted: ";
+
+/// The reason why a partition that has halted is not ready.
+#[must_use]
+pub fn halt_reason(why: &str) -> String {
+    [HALTED, why].concat()
+}
+
+/// Whether a reason from `/ready` is such a one. The names of nodes and partitions come before it.
+#[must_use]
+pub fn is_halt_reason(reason: &str) -> bool {
+    reason.starts_with(HALTED) || reason.contains(&format!(": {HALTED}"))
+}

@@ -18,7 +18,7 @@ use crate::status::Status;
 use crate::{growth, telemetry};
 use cloudlysis_core::wire::jetstream::{ConsumerInfo, StreamConfig, StreamInfo};
 use cloudlysis_core::wire::stream::{ConsumerRole, PlatformStream};
-use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
+use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient};
 use cloudlysis_io_nats::task;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -88,7 +88,7 @@ async fn read_usage(broker: &JetStreamClient, found: &mut BTreeSet<String>) -> S
     for stream in PlatformStream::ALL {
         let stream = broker.stream(stream);
         let endpoint = format!("STREAM.INFO.{stream}");
-        if let ApiAnswer::Ok(info) = broker.api::<StreamInfo>(&endpoint, &Value::Null).await {
+        if let ApiResponse::Ok(info) = broker.api::<StreamInfo>(&endpoint, &Value::Null).await {
             let days = growth::days_until_stream_is_full(&info);
             telemetry::stream(stream, info.state.bytes, info.config.max_bytes, days);
             telemetry::stream_available(stream, has_leader(&info));
@@ -108,7 +108,7 @@ async fn report_lags(broker: &JetStreamClient) {
             ConsumerRole::ALL.into_iter().find(|role| role.is_of(&consumer)).map(ConsumerRole::stream);
         let Some(stream) = stream else { continue };
         let endpoint = broker.names().consumer_endpoint("INFO", stream, &consumer);
-        if let ApiAnswer::Ok(info) = broker.api::<ConsumerInfo>(&endpoint, &Value::Null).await {
+        if let ApiResponse::Ok(info) = broker.api::<ConsumerInfo>(&endpoint, &Value::Null).await {
             let unacknowledged = info.num_ack_pending;
             telemetry::lag(node, consumer, info.num_pending + unacknowledged);
         }

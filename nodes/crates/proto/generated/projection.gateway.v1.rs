@@ -21,6 +21,9 @@ pub struct GetRequest {
     pub row_rules: ::core::option::Option<RowRules>,
     #[prost(message, optional, tag = "9")]
     pub routing: ::core::option::Option<Routing>,
+    /// Fail if an event that may be for this row is a dead letter of the view.
+    #[prost(bool, tag = "10")]
+    pub is_complete: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetResponse {

@@ -8,7 +8,6 @@ use cloudlysis_core::placement::Share;
 use cloudlysis_core::wire::id::derive_hex;
 use cloudlysis_io_nats::store::{HeedStore, MapSize};
 use cloudlysis_process::settings::{Key, Settings};
-use std::ops::ControlFlow;
 use std::path::Path;
 use std::{fs, io};
 
@@ -72,16 +71,10 @@ pub fn write_owner(directory: &Path, application: &str) -> io::Result<()> {
 
 /// Whether the store has applied messages of a stream. Then a missing stream means lost data, not a first start.
 pub fn has_checkpoints(store: &HeedStore) -> bool {
-    let mut found = false;
-    let scanned = store.snapshots().read(|txn| {
-        txn.scan(Table::Checkpoint, b"", &mut |_, _| {
-            found = true;
-            ControlFlow::Break(())
-        })
-    });
+    let found = store.snapshots().read(|txn| Table::Checkpoint.has_any(txn, b""));
 
     // If the store cannot be read, missing streams must not be created.
-    found || !matches!(scanned, Ok(Ok(())))
+    !matches!(found, Ok(Ok(false)))
 }
 
 /// The tenants that splits have left to the store of a runner.
@@ -90,7 +83,7 @@ pub fn share(store: &HeedStore) -> Result<Share, ServeError> {
     share.map_err(|halt| ServeError::Halted(halt.to_string()))
 }
 
-/// Whether the store has recorded its tenants. If it cannot be read, the answer is yes, so that no tenant is removed.
+/// Whether the store has recorded its tenants. If it cannot be read, the response is yes, so that no tenant is removed.
 pub fn is_placed(store: &HeedStore) -> bool {
     match store.snapshots().read(|txn| CheckpointedConsumer::has_recorded_tenants(txn)) {
         Ok(Ok(has_tenants)) => has_tenants,

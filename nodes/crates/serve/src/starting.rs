@@ -4,7 +4,7 @@
 //! listening ─► starting: /health 200, /ready 503 ── streams and tenants are known ─► the node itself, on the same socket
 //! ```
 //!
-//! So each client gets an answer, and no client takes a starting node for a ready one.
+//! So each client gets a response, and no client takes a starting node for a ready one.
 
 use crate::ServeError;
 use axum::Router;
@@ -88,7 +88,7 @@ impl Starting {
     ///
     /// # Errors
     /// If the listener cannot be duplicated.
-    pub fn answer(
+    pub fn respond(
         name: &'static str,
         socket: &Socket,
         endpoint: Endpoint<'_>,
@@ -113,7 +113,7 @@ impl Starting {
         Self::serve(socket, endpoint, probes.router(), "the node is starting: /ready shows what it waits for")
     }
 
-    /// Like [`answer`](Self::answer), with any routes. `detail` is the answer to all other requests.
+    /// Like [`response`](Self::response), with any routes. `detail` is the response to all other requests.
     pub fn serve(
         socket: &Socket,
         endpoint: Endpoint<'_>,

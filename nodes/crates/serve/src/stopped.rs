@@ -8,7 +8,7 @@ use cloudlysis_process::status::Status;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[must_use]
 pub struct Stopped {
-    /// Requests without an answer.
+    /// Requests without a response.
     in_flight: usize,
     /// Nodes that did not stop normally, and why.
     failures: Vec<String>,

@@ -3,7 +3,7 @@
 use crate::compare::{Difference, compare};
 use crate::format::{Action, Expected, Section, Step};
 use crate::test_case::Test;
-use crate::world::{Answer, NotDone, World};
+use crate::world::{NotDone, Response, World};
 use cloudlysis_core::program::contract::Refusal;
 use cloudlysis_core::source::yaml::{Node, Span, Yaml};
 use serde_json::{Value, json};
@@ -21,7 +21,7 @@ pub(crate) struct StepFailure {
 
 /// Runs a test in a world that has just begun.
 pub(crate) fn run(test: &Test, world: &World) -> Result<(), StepFailure> {
-    let mut world = world.of_test(&test.answers);
+    let mut world = world.of_test(&test.responses);
     let mut steps = test.given.iter().chain(&test.steps);
     steps.try_for_each(|step| run_step(step, &mut world))
 }
@@ -29,16 +29,16 @@ pub(crate) fn run(test: &Test, world: &World) -> Result<(), StepFailure> {
 fn run_step(step: &Step, world: &mut World) -> Result<(), StepFailure> {
     world.begin_step();
     let mut notes = Vec::new();
-    let answer = act(&step.action, world).unwrap_or_else(|error| {
+    let response = act(&step.action, world).unwrap_or_else(|error| {
         notes.push(error.to_string());
         Ok(Value::Null)
     });
-    notes.extend(surprises(&step.expected, answer.as_ref().err(), world));
+    notes.extend(surprises(&step.expected, response.as_ref().err(), world));
 
     let mut differences = Vec::new();
     // After an action that was not carried out, everything else differs too.
     if notes.is_empty() {
-        match all_differences(&step.expected, &answer, world) {
+        match all_differences(&step.expected, &response, world) {
             Ok(found) => differences = found,
             Err(error) => notes.push(error.to_string()),
         }
@@ -73,7 +73,7 @@ fn surprises(expected: &Expected, refusal: Option<&Refusal>, world: &World) -> V
     notes
 }
 
-fn act(action: &Action, world: &mut World) -> Result<Answer, NotDone> {
+fn act(action: &Action, world: &mut World) -> Result<Response, NotDone> {
     let done = |()| Ok(Value::Null);
     match action {
         Action::Command { aggregate, name, id, payload, caller } => {
@@ -85,14 +85,18 @@ fn act(action: &Action, world: &mut World) -> Result<Answer, NotDone> {
         Action::Signal { saga, name, id, payload } => world.signal(saga, id, name, payload),
         Action::Webhook { webhook, body, headers } => world.webhook(webhook, body, headers),
         Action::Schedule { schedule } => world.trigger(schedule),
-        Action::Answer { answers } => world.answer(answers).map(done),
+        Action::Response { responses } => world.respond(responses).map(done),
         Action::Wait { ms, .. } => world.wait(*ms).map(done),
         Action::Until { at } => world.wait_until(*at).map(done),
     }
 }
 
-/// Compares each written section with the world. `answer` is that of the step's action.
-fn all_differences(expected: &Expected, answer: &Answer, world: &World) -> Result<Vec<Difference>, NotDone> {
+/// Compares each written section with the world. `response` is that of the step's action.
+fn all_differences(
+    expected: &Expected,
+    response: &Response,
+    world: &World,
+) -> Result<Vec<Difference>, NotDone> {
     let mut found = Vec::new();
     for (section, node) in expected.sections() {
         let keys: Vec<&str> = match &node.value {
@@ -102,8 +106,8 @@ fn all_differences(expected: &Expected, answer: &Answer, world: &World) -> Resul
             }
         };
         let actual = match section {
-            Section::Refusal => json!(answer.as_ref().err()),
-            Section::Reply => json!(answer.as_ref().ok()),
+            Section::Refusal => json!(response.as_ref().err()),
+            Section::Reply => json!(response.as_ref().ok()),
             Section::DeadLetters => causes(node, world.actual(section, &keys)?),
             Section::Events
             | Section::Views

@@ -15,7 +15,7 @@ use tokio_postgres::config::{Host, SslMode};
 use tokio_postgres::{Client, Config};
 
 /// For a connection, and for each statement whose work does not depend on the size of a table.
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+const RESPOND_WITHIN: Duration = Duration::from_secs(30);
 /// For one of the hosts in the URL.
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 const KEEPALIVE: Duration = Duration::from_secs(10);
@@ -97,11 +97,11 @@ impl Database {
     }
 }
 
-/// Waits for a response, at most for [`ANSWER_WITHIN`].
+/// Waits for a response, at most for [`RESPOND_WITHIN`].
 pub(crate) async fn in_time<T>(
     request: impl Future<Output = Result<T, tokio_postgres::Error>>,
 ) -> Result<T, WriteError> {
-    Ok(tokio::time::timeout(ANSWER_WITHIN, request).await.map_err(|_| WriteError::NoAnswer)??)
+    Ok(tokio::time::timeout(RESPOND_WITHIN, request).await.map_err(|_| WriteError::NoResponse)??)
 }
 
 /// The error of the parser is dropped, because it can quote a part of the password.

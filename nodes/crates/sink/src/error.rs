@@ -32,7 +32,7 @@ pub(crate) enum WriteError {
     #[error("PostgreSQL: {}", describe(.0))]
     Database(#[from] tokio_postgres::Error),
     #[error("PostgreSQL does not respond")]
-    NoAnswer,
+    NoResponse,
     #[error("the encoding of the database is {0}, but must be UTF8")]
     Encoding(String),
     #[error(

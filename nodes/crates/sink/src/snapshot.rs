@@ -18,7 +18,6 @@ use cloudlysis_core::{Halt, ReadTxn, Table};
 use cloudlysis_io_nats::task;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
-use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -142,12 +141,7 @@ fn why_wait(
 
 /// The token of the first tenant that has a row from this key on.
 fn next_tenant(txn: &dyn ReadTxn, from: &str) -> Result<Option<String>, Halt> {
-    let mut token = None;
-    txn.scan(Table::View, from.as_bytes(), &mut |key, _| {
-        token = tenant_token(key, ROWS);
-        ControlFlow::Break(())
-    })?;
-    Ok(token)
+    Ok(Table::View.first_key(txn, from.as_bytes())?.and_then(|key| tenant_token(&key, ROWS)))
 }
 
 fn copy_tenant(
@@ -165,22 +159,15 @@ fn copy_tenant(
         Ok(())
     };
 
-    let prefix = keys::view_prefix(tenant, version);
-    let mut result = Ok(());
-    let scanned = txn.scan(Table::View, &prefix, &mut |key, row| {
-        if !key.starts_with(&prefix) {
-            return ControlFlow::Break(());
-        }
-        result = copy_row(key, row);
-        if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    });
-
-    scanned.map_err(Halt::from)?;
-    result
+    for row in Table::View.rows(txn, &keys::view_prefix(tenant, version)) {
+        let (key, row) = row?;
+        copy_row(&key, &row)?;
+    }
+    Ok(())
 }
 
 fn not_a_row() -> Halt {
-    Halt::Corrupt { table: Table::View, detail: "a key is not the key of a row".into() }
+    Table::View.corrupt("a key is not the key of a row")
 }
 
 #[derive(Debug)]

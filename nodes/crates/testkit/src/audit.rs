@@ -6,7 +6,7 @@ use crate::shop::Shop;
 use crate::workload::{Order, TENANTS, Workload};
 use cloudlysis_core::wire::envelope::EventMessage;
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient, MessageSelector};
+use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient, MessageSelector};
 use serde_json::{Value, json};
 use shop_services::Operation;
 use std::collections::{BTreeMap, BTreeSet};
@@ -250,8 +250,8 @@ async fn settle_effect(services: &Shop, runner: &Shop, effect: &Value) {
     };
 
     let path = format!("/admin/runner/effects/ledger/{id}/{verb}");
-    let answer = runner.post_as(tenant, &path, body.to_string()).await.expect("a response");
-    assert_eq!(answer.status, 200, "{answer:?}");
+    let response = runner.post_as(tenant, &path, body.to_string()).await.expect("a response");
+    assert_eq!(response.status, 200, "{response:?}");
 }
 
 /// Waits until all messages are processed and all outboxes are empty, and this stays true for a while.
@@ -303,9 +303,9 @@ async fn idle_sequences(broker: &JetStreamClient, nodes: &[(&str, &Shop)]) -> Re
 /// Sends a request without a body to the JetStream API.
 pub async fn ask(broker: &JetStreamClient, endpoint: &str) -> Result<Value, String> {
     match broker.api(endpoint, &Value::Null).await {
-        ApiAnswer::Ok(answer) => Ok(answer),
-        ApiAnswer::Error(error) => Err(format!("{error:?}")),
-        ApiAnswer::NoAnswer => Err(format!("{endpoint}: no response")),
+        ApiResponse::Ok(response) => Ok(response),
+        ApiResponse::Error(error) => Err(format!("{error:?}")),
+        ApiResponse::NoResponse => Err(format!("{endpoint}: no response")),
     }
 }
 
@@ -316,7 +316,7 @@ async fn events(broker: &JetStreamClient) -> Vec<EventMessage> {
     let mut next = 1;
     loop {
         match broker.message(broker.stream(stream), MessageSelector::NextOn("tenant.>", next)).await {
-            ApiAnswer::Ok(Some(message)) => {
+            ApiResponse::Ok(Some(message)) => {
                 next = message.seq + 1;
                 let position = format!("{stream}:{}", message.seq);
                 events.push(
@@ -324,8 +324,8 @@ async fn events(broker: &JetStreamClient) -> Vec<EventMessage> {
                         .expect("the log holds events"),
                 );
             }
-            ApiAnswer::Ok(None) => return events,
-            ApiAnswer::Error(_) | ApiAnswer::NoAnswer => panic!("the log cannot be read at {next}"),
+            ApiResponse::Ok(None) => return events,
+            ApiResponse::Error(_) | ApiResponse::NoResponse => panic!("the log cannot be read at {next}"),
         }
     }
 }

@@ -29,14 +29,14 @@ impl Address {
 }
 
 #[derive(Debug)]
-pub struct Answer {
+pub struct Response {
     pub status: u16,
     pub headers: HeaderMap,
     pub body: Value,
 }
 
-impl Answer {
-    /// Returns the code of an RFC 9457 problem. Panics if the answer is not a problem.
+impl Response {
+    /// Returns the code of an RFC 9457 problem. Panics if the response is not a problem.
     pub fn problem(&self) -> &str {
         let kind = self.headers.get("content-type").and_then(|kind| kind.to_str().ok());
         assert_eq!(kind, Some("application/problem+json"), "{self:?}");
@@ -119,37 +119,37 @@ impl Shop {
 
     /// Sends a GET request for the default tenant. Returns the status and the body.
     pub async fn get(&self, path: &str) -> Result<(u16, Value), String> {
-        let answer = self.get_as("", path).await?;
-        Ok((answer.status, answer.body))
+        let response = self.get_as("", path).await?;
+        Ok((response.status, response.body))
     }
 
     /// Sends a GET request for the default tenant. Returns the headers too.
-    pub async fn answer(&self, path: &str) -> Result<Answer, String> {
+    pub async fn respond(&self, path: &str) -> Result<Response, String> {
         self.get_as("", path).await
     }
 
-    pub async fn get_as(&self, tenant: &str, path: &str) -> Result<Answer, String> {
+    pub async fn get_as(&self, tenant: &str, path: &str) -> Result<Response, String> {
         let request = self.client.get(format!("{}{path}", self.address.get()));
         self.send(tenant, request).await
     }
 
     /// Sends a POST request with any body, which need not be valid.
-    pub async fn post(&self, path: &str, body: String) -> Result<Answer, String> {
+    pub async fn post(&self, path: &str, body: String) -> Result<Response, String> {
         self.post_as("", path, body).await
     }
 
-    pub async fn post_as(&self, tenant: &str, path: &str, body: String) -> Result<Answer, String> {
+    pub async fn post_as(&self, tenant: &str, path: &str, body: String) -> Result<Response, String> {
         self.send(tenant, self.client.post(format!("{}{path}", self.address.get())).body(body)).await
     }
 
     /// Sends a POST request with these headers.
-    pub async fn post_with(&self, path: &str, headers: &[(&str, &str)], body: &Value) -> Answer {
+    pub async fn post_with(&self, path: &str, headers: &[(&str, &str)], body: &Value) -> Response {
         let request = self.client.post(format!("{}{path}", self.address.get())).json(body);
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
         self.send("", request).await.expect("a response")
     }
 
-    async fn send(&self, tenant: &str, mut request: reqwest::RequestBuilder) -> Result<Answer, String> {
+    async fn send(&self, tenant: &str, mut request: reqwest::RequestBuilder) -> Result<Response, String> {
         if !tenant.is_empty() {
             request = request.header("x-tenant-id", tenant);
         }
@@ -162,11 +162,11 @@ impl Shop {
         let headers = response.headers().clone();
         let text = response.text().await.map_err(|error| format!("{error:?}"))?;
         let body = serde_json::from_str(&text).unwrap_or(Value::String(text));
-        Ok(Answer { status, headers, body })
+        Ok(Response { status, headers, body })
     }
 
     /// Sends a command without retries.
-    pub async fn try_command(&self, command: &Command) -> Result<Answer, String> {
+    pub async fn try_command(&self, command: &Command) -> Result<Response, String> {
         let Command { tenant, aggregate, id, name, payload, command_id } = command;
         let url = format!("{}/v1/commands/{aggregate}/{}", self.address.get(), segment(id));
         let body = json!({ "command": name, "payload": payload, "command_id": command_id });
@@ -175,35 +175,35 @@ impl Shop {
 
     /// Sends a command and retries it as a careful client does: with the same command id, and after the delay that the
     /// answer requests.
-    pub async fn command(&self, command: &Command) -> Answer {
+    pub async fn command(&self, command: &Command) -> Response {
         eventually("a command is answered", async || {
-            let answer = self.try_command(command).await?;
-            if answer.body["retryable"] != json!(true) {
-                return Ok(answer);
+            let response = self.try_command(command).await?;
+            if response.body["retryable"] != json!(true) {
+                return Ok(response);
             }
 
-            let after_ms = answer.body["retry_after_ms"].as_u64().unwrap_or_default();
+            let after_ms = response.body["retry_after_ms"].as_u64().unwrap_or_default();
             tokio::time::sleep(Duration::from_millis(after_ms)).await;
-            Err(answer.body.to_string())
+            Err(response.body.to_string())
         })
         .await
     }
 
     /// Sends a command with retries. Panics if it is not accepted.
-    pub async fn accepted(&self, command: &Command) -> Answer {
-        let answer = self.command(command).await;
-        assert!([200, 202].contains(&answer.status), "{command:?}: {answer:?}");
-        answer
+    pub async fn accepted(&self, command: &Command) -> Response {
+        let response = self.command(command).await;
+        assert!([200, 202].contains(&response.status), "{command:?}: {response:?}");
+        response
     }
 
     /// Reads a row of a view. `None` if the row does not exist.
     pub async fn row(&self, tenant: &str, view: &str, id: &str) -> Result<Option<Value>, String> {
         let path = format!("/v1/query/{view}/{}", segment(id));
-        let answer = self.get_as(tenant, &path).await?;
-        match answer.status {
-            200 => Ok(Some(answer.body["row"].clone())),
-            404 if answer.problem() == "row_not_found" => Ok(None),
-            _ => Err(format!("{answer:?}")),
+        let response = self.get_as(tenant, &path).await?;
+        match response.status {
+            200 => Ok(Some(response.body["row"].clone())),
+            404 if response.problem() == "row_not_found" => Ok(None),
+            _ => Err(format!("{response:?}")),
         }
     }
 
@@ -229,7 +229,7 @@ impl Shop {
     }
 
     /// Reads one page of a view.
-    pub async fn page(&self, tenant: &str, view: &str, query: &str) -> Result<Answer, String> {
+    pub async fn page(&self, tenant: &str, view: &str, query: &str) -> Result<Response, String> {
         self.get_as(tenant, &format!("/v1/query/{view}?{query}")).await
     }
 

@@ -103,12 +103,12 @@ impl Workload {
         placed: &watch::Sender<usize>,
     ) -> usize {
         let place = async |order: &Order| {
-            let answer = shop.accepted(&order.place()).await;
+            let response = shop.accepted(&order.place()).await;
             placed.send_modify(|placed| *placed += 1);
             if order.cancels {
                 cancel(shop, order).await;
             }
-            usize::from(answer.status == 200)
+            usize::from(response.status == 200)
         };
         let repeated = stream::iter(orders).map(place).buffer_unordered(customers);
         repeated.fold(0, async |sum, repeated| sum + repeated).await
@@ -117,9 +117,9 @@ impl Workload {
 
 /// Tries to cancel an order. The only allowed refusal is that it is already too late.
 async fn cancel(shop: &Shop, order: &Order) {
-    let answer = shop.command(&Command::new(order.tenant, "order", &order.id, "cancel")).await;
-    match answer.status {
+    let response = shop.command(&Command::new(order.tenant, "order", &order.id, "cancel")).await;
+    match response.status {
         200 | 202 => {}
-        _ => assert_eq!(answer.problem(), "too_late", "{answer:?}"),
+        _ => assert_eq!(response.problem(), "too_late", "{response:?}"),
     }
 }

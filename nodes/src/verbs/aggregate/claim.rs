@@ -4,9 +4,9 @@
 //! in memory.
 
 use crate::cli::NodeArguments;
-use crate::verbs::answer::Answer;
 use crate::verbs::output::cell;
 use crate::verbs::request::call;
+use crate::verbs::response::NodeResponse;
 use crate::verbs::{VerbError, print, progress};
 use cloudlysis_backends::admin::events::{EventsPage, Record};
 use cloudlysis_backends::admin::messages::aggregates::Claimed;
@@ -21,7 +21,7 @@ pub(super) async fn run(node: &NodeArguments, kind: &str) -> Result<(), VerbErro
     let mut next = Some(0);
     while let Some(after) = next {
         let query = json!({ "aggregate": kind, "after": after, "limit": 1_000 });
-        let page: Answer<EventsPage> = call(node, Operation::EventList, &[], &query).await?;
+        let page: NodeResponse<EventsPage> = call(node, Operation::EventList, &[], &query).await?;
         let page = page.read()?;
 
         for Record { tenant_id, id, .. } in page.events {
@@ -54,7 +54,7 @@ async fn claim(
     id: &EntityId,
 ) -> Result<bool, VerbError> {
     let of_tenant = node.of_tenant(tenant.as_str());
-    let claimed: Answer<Claimed> =
+    let claimed: NodeResponse<Claimed> =
         call(&of_tenant, Operation::AggregateClaim, &[kind, id.as_str()], &json!({})).await?;
     let Some(problem) = claimed.read()?.problem else { return Ok(true) };
 

@@ -74,7 +74,7 @@ async fn erase(arguments: &EraseAggregate, deadline: Instant) -> Result<ErasureP
             {
                 tokio::time::sleep(POLL_EVERY).await;
             }
-            answer => return answer?.read(),
+            response => return response?.read(),
         }
     }
 }
@@ -86,7 +86,7 @@ async fn remains_at_runner(arguments: &EraseAggregate) -> Result<ErasureRemains,
         Err(RequestError::Refused { status: 503 | 504, .. }) => {
             Ok(ErasureRemains { is_searching: true, instances: Vec::new() })
         }
-        answer => answer?.read(),
+        response => response?.read(),
     }
 }
 

@@ -92,9 +92,9 @@ impl BackupError {
     pub(super) const fn exit_code(&self) -> u8 {
         match self {
             Self::Node { source, .. } => source.exit_code(),
-            Self::Stream { source: ArchiveError::NoAnswer | ArchiveError::NotReplicated { .. }, .. } => {
-                exit::UNAVAILABLE
-            }
+            Self::Stream {
+                source: ArchiveError::NoResponse | ArchiveError::NotReplicated { .. }, ..
+            } => exit::UNAVAILABLE,
             Self::File { .. } | Self::Stream { .. } | Self::Store { .. } => exit::FAILED,
             Self::Damaged { .. }
             | Self::Unsuitable { .. }
@@ -278,7 +278,7 @@ async fn inspect_nodes(arguments: &BackupArguments, application: &str) -> Result
             match inspect_node(arguments.nodes.at(&address), application).await {
                 // Aggregate nodes behind one host name have equal stores, and one is enough.
                 Ok(stores) => found.extend(stores.into_iter().map(|source| (source.folder.clone(), source))),
-                Err(error @ BackupError::Node { source: RequestError::NoAnswer { .. }, .. }) => {
+                Err(error @ BackupError::Node { source: RequestError::NoResponse { .. }, .. }) => {
                     silent.push(error)
                 }
                 Err(error) => return Err(error),

@@ -25,7 +25,7 @@ use std::fs::File;
 use std::time::{Duration, Instant};
 
 /// After an interrupted restore, a cluster does not answer about the stream for several seconds.
-const ANSWER_WITHIN: Duration = Duration::from_secs(15);
+const RESPOND_WITHIN: Duration = Duration::from_secs(15);
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// What the broker has under the name of a stream.
@@ -71,7 +71,7 @@ async fn examine(broker: &JetStreamClient, saved: &SavedStream) -> Result<Target
         match archive::describe(broker, &saved.file.name).await {
             Ok(Some(found)) => return Ok(Target::of(&found, &saved.description)),
             Ok(None) => return Ok(Target::Missing),
-            Err(ArchiveError::NoAnswer) if began.elapsed() < ANSWER_WITHIN => {
+            Err(ArchiveError::NoResponse) if began.elapsed() < RESPOND_WITHIN => {
                 tokio::time::sleep(ASK_EVERY).await
             }
             Err(error) => return Err(error),
@@ -144,7 +144,7 @@ async fn create(
     archive::restore(broker, name, &description, file).await?;
     replicas::wait(broker, name, description.bytes()).await?;
 
-    let mut restored = archive::describe(broker, name).await?.ok_or(ArchiveError::NoAnswer)?;
+    let mut restored = archive::describe(broker, name).await?.ok_or(ArchiveError::NoResponse)?;
     let last_seq = restored.last_seq();
     restored.set_metadata(RESTORED_METADATA, Some(last_seq.to_string()));
     restored.set_metadata(RESTORING_METADATA, None);

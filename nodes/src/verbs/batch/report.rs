@@ -2,9 +2,9 @@
 
 use super::routes;
 use crate::cli::NodeArguments;
-use crate::verbs::answer::Answer;
 use crate::verbs::output::{Table, cell, print, tenant};
 use crate::verbs::request::{PAGE, RequestError, call, for_each};
+use crate::verbs::response::NodeResponse;
 use cloudlysis_backends::admin::messages::PageRequest;
 use cloudlysis_backends::admin::messages::batches::{
     Batch, BatchesPage, ItemId, ItemsPage, ItemsQuery, ListedItem,
@@ -76,8 +76,10 @@ pub(super) async fn list(node: &NodeArguments) -> Result<(), RequestError> {
     let mut refusals = Vec::new();
     for kind in [ItemKind::Saga, ItemKind::Effect] {
         let page = |after| PageRequest { after, limit: None };
-        let print_row = |batch: Answer<Batch>| batch.print_row(node, &mut table, |batch| line(&batch));
-        match for_each::<BatchesPage<Answer<Batch>>, _>(node, routes(kind).list, &[], page, print_row).await {
+        let print_row = |batch: NodeResponse<Batch>| batch.print_row(node, &mut table, |batch| line(&batch));
+        match for_each::<BatchesPage<NodeResponse<Batch>>, _>(node, routes(kind).list, &[], page, print_row)
+            .await
+        {
             Err(refusal @ RequestError::Refused { status: 403 | 404, .. }) => refusals.push(refusal),
             listed => listed?,
         }
@@ -92,8 +94,8 @@ pub(super) async fn items(
 ) -> Result<(), RequestError> {
     let mut table = Table::new("OUTCOME    ITEM".to_owned());
     let page = |after| ItemsQuery { outcome, after, limit: Some(PAGE) };
-    let print_row = |item: Answer<ListedItem>| item.print_row(node, &mut table, item_line);
-    for_each::<ItemsPage<Answer<ListedItem>>, _>(
+    let print_row = |item: NodeResponse<ListedItem>| item.print_row(node, &mut table, item_line);
+    for_each::<ItemsPage<NodeResponse<ListedItem>>, _>(
         node,
         routes(id.kind()).items,
         &[id.as_str()],
@@ -104,13 +106,16 @@ pub(super) async fn items(
 }
 
 /// Prints a batch. Without `--json`, examples of the skipped and the refused items follow.
-pub(super) async fn summary(node: &NodeArguments, answer: &Answer<Batch>) -> Result<(), RequestError> {
-    answer.print(node, |batch| line(&batch))?;
+pub(super) async fn summary(
+    node: &NodeArguments,
+    response: &NodeResponse<Batch>,
+) -> Result<(), RequestError> {
+    response.print(node, |batch| line(&batch))?;
     if node.json {
         return Ok(());
     }
 
-    let Batch { id, tenant_id, action, counts, dry_run, .. } = answer.read()?;
+    let Batch { id, tenant_id, action, counts, dry_run, .. } = response.read()?;
     let of_tenant = format!("--tenant={}", tenant(&tenant_id));
     for (outcome, count) in [(ItemOutcome::Skipped, counts.skipped), (ItemOutcome::Refused, counts.refused)] {
         if count == 0 {
@@ -142,7 +147,7 @@ async fn warn_of_different_states(node: &NodeArguments, id: &BatchId) -> Result<
     for ListedItem { id, .. } in examples(node, id, ItemOutcome::Done).await? {
         let ItemId::Instance { saga, correlation } = id else { continue };
         let path = [saga.as_str(), correlation.as_str()];
-        let preview: Answer<MigrationPreview> =
+        let preview: NodeResponse<MigrationPreview> =
             match call(node, Operation::SagaPreviewMigration, &path, &()).await {
                 // The caller may not see the instance, or it has changed.
                 Err(RequestError::Refused { .. }) => continue,
@@ -173,7 +178,8 @@ async fn examples(
     let mut next = Some(String::new());
     while let Some(after) = next.filter(|_| examples.len() < EXAMPLES_MAX) {
         let query = ItemsQuery { outcome: Some(outcome), after, limit: Some(EXAMPLES_MAX - examples.len()) };
-        let page: Answer<ItemsPage> = call(node, routes(id.kind()).items, &[id.as_str()], &query).await?;
+        let page: NodeResponse<ItemsPage> =
+            call(node, routes(id.kind()).items, &[id.as_str()], &query).await?;
 
         let page = page.read()?;
         examples.extend(page.items);

@@ -1,8 +1,8 @@
 //! Turns facts into findings. Errors come first. Among equals, causes come before their consequences.
 
-use super::Severity::{Error, Warning};
+use super::Finding;
+use super::Severity::{self, Error, Warning};
 use super::facts::{BrokerProblem, ClockOffset, Facts, Node, Stream, StreamState};
-use super::{Finding, Severity};
 use cloudlysis_core::placement::Placement;
 use cloudlysis_core::wire::jetstream::StreamInfo;
 use cloudlysis_core::wire::stream::{
@@ -12,6 +12,7 @@ use cloudlysis_core::wire::stream::{
 use cloudlysis_core::{CollectTree, Wall};
 use cloudlysis_io_nats::links::Receivers;
 use cloudlysis_process::host::{Disk, Expiry};
+use cloudlysis_process::status::is_halt_reason;
 use cloudlysis_process::telemetry::exposition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -349,7 +350,7 @@ fn nodes(facts: &Facts, out: &mut Findings) {
         facts.nodes.iter().partition(|node| node.info.nodes.is_empty());
     for node in others.into_iter().chain(gateways) {
         let reasons = node.readiness.reasons.join("; ");
-        if reasons.contains("halted") {
+        if node.readiness.reasons.iter().any(|reason| is_halt_reason(reason)) {
             out.add(
                 Error,
                 &node.name,

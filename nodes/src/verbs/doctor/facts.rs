@@ -11,7 +11,7 @@ use cloudlysis_core::wire::jetstream::{ConsumerInfo, StreamInfo, err_code};
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
 use cloudlysis_core::{CollectTree, Wall};
 use cloudlysis_io_nats::address::Address;
-use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
+use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient};
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::links::{self, Receivers};
 use cloudlysis_io_nats::placement::Bucket;
@@ -24,7 +24,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 const NODE_WITHIN: Duration = Duration::from_secs(5);
-/// How long the answer of another installation may take.
+/// How long the response of another installation may take.
 const LINK_WITHIN: Duration = Duration::from_secs(1);
 const NODES_AT_ONCE: usize = 32;
 
@@ -203,17 +203,17 @@ impl Facts {
         let ask = async |at: NodeArguments| {
             (tokio::time::timeout(NODE_WITHIN, examine_node(&at)).await, at.node.to_string())
         };
-        let mut answers = stream::iter(nodes).map(ask).buffered(NODES_AT_ONCE);
-        while let Some((answer, address)) = answers.next().await {
+        let mut responses = stream::iter(nodes).map(ask).buffered(NODES_AT_ONCE);
+        while let Some((response, address)) = responses.next().await {
             // The outer error is the time limit, and the inner one is that of a request.
-            match answer {
+            match response {
                 Ok(Ok(node)) if self.has_process_of(&node) => {}
                 Ok(Ok(node)) => self.nodes.push(node),
                 // The arguments or the credentials are wrong, not the installation.
                 Ok(Err(error)) if matches!(error.exit_code(), exit::INVALID | exit::DENIED) => {
                     return Err(error);
                 }
-                Ok(Err(RequestError::NoAnswer { source, .. })) => {
+                Ok(Err(RequestError::NoResponse { source, .. })) => {
                     self.silent.push((address, cloudlysis_io_nats::http::with_causes(&source)));
                 }
                 Ok(Err(error)) => self.silent.push((address, error.to_string())),
@@ -235,14 +235,14 @@ async fn examine_broker(client: &JetStreamClient, has_journals: bool) -> Broker 
             .api::<StreamInfo>(&format!("STREAM.INFO.{}", client.stream(kind)), &Value::Null)
             .await
         {
-            ApiAnswer::Ok(info) if !has_leader(&info) => StreamState::Unavailable("no leader".to_owned()),
-            ApiAnswer::Ok(info) => {
+            ApiResponse::Ok(info) if !has_leader(&info) => StreamState::Unavailable("no leader".to_owned()),
+            ApiResponse::Ok(info) => {
                 broker.clock = broker.clock.or_else(|| offset(asked_at, &info.ts));
                 StreamState::Found(Box::new(info))
             }
-            ApiAnswer::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => StreamState::Missing,
-            ApiAnswer::Error(error) => StreamState::Unavailable(error.description),
-            ApiAnswer::NoAnswer => StreamState::Unavailable("no response".to_owned()),
+            ApiResponse::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => StreamState::Missing,
+            ApiResponse::Error(error) => StreamState::Unavailable(error.description),
+            ApiResponse::NoResponse => StreamState::Unavailable("no response".to_owned()),
         };
         broker.streams.push(Stream { kind, name: client.stream(kind).to_owned(), state });
     }
@@ -274,7 +274,7 @@ async fn examine_monitor(address: &Address) -> (Address, Result<bool, String>) {
     let server = server.without_token();
     let syncs = match tokio::time::timeout(NODE_WITHIN, request::get::<Value>(&server, &["varz"], &())).await
     {
-        Ok(answer) => answer.and_then(|answer| answer.read()).map_err(|error| error.to_string()),
+        Ok(response) => response.and_then(|response| response.read()).map_err(|error| error.to_string()),
         Err(_) => Err(format!("no response within {} s", NODE_WITHIN.as_secs())),
     };
     (address.clone(), syncs.map(|varz| varz["jetstream"]["config"]["sync_always"] == true))

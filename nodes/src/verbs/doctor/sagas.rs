@@ -15,6 +15,8 @@ const fn severity(cause: WaitCause) -> Option<Severity> {
     match cause {
         WaitCause::CommandDenied => Some(Severity::Error),
         WaitCause::DeadLetter
+        | WaitCause::NotRebuilt
+        | WaitCause::Recovery
         | WaitCause::Stuck
         | WaitCause::ParkedEffect
         | WaitCause::EffectUnauthorized

@@ -75,9 +75,9 @@ async fn read_pages(at: &NodeArguments, kind: &str, damage: &mut Damage) -> Resu
     while let Some(after) = next {
         let query = CheckQuery { after };
         let with_time = |request: RequestBuilder| request.timeout(PAGE_WITHIN);
-        let answer =
+        let response =
             request::call_with::<CheckPage>(at, Operation::NodeCheck, &[kind], &query, with_time).await?;
-        let page = answer.read()?;
+        let page = response.read()?;
         for row in page.damaged {
             if damage.listed.len() < LISTED_MAX {
                 damage.listed.push(row);

@@ -44,8 +44,8 @@ fn findings(change: impl FnOnce(&mut Vec<Node>)) -> Vec<String> {
 #[test]
 fn a_sound_installation_has_no_findings() {
     assert_eq!(findings(|_| {}), [""; 0]);
-    let slow_answer = Some(ClockOffset { at_least: -4_000, at_most: 5 });
-    assert_eq!(findings(|nodes| nodes[0].clock = slow_answer), [""; 0]);
+    let slow_response = Some(ClockOffset { at_least: -4_000, at_most: 5 });
+    assert_eq!(findings(|nodes| nodes[0].clock = slow_response), [""; 0]);
 }
 
 #[test]

@@ -73,7 +73,7 @@ impl<'a> Target<'a> {
                 Ok(response) if matches!(response.status.as_u16(), 408 | 429 | 502..=504) => {
                     Some(response.body["retry_after_ms"].as_u64().map_or(PAUSE, Duration::from_millis))
                 }
-                Err(RequestError::NoAnswer { .. }) => Some(PAUSE),
+                Err(RequestError::NoResponse { .. }) => Some(PAUSE),
                 Ok(_) | Err(_) => None,
             };
             if result.as_ref().is_ok_and(|response| response.body["code"] == "rate_limited") {

@@ -55,7 +55,7 @@ pub(super) async fn follow(
 
 /// The replicas that announce themselves. The owner comes first.
 async fn replicas(journal: &Journal) -> Result<Vec<Presence>, JournalError> {
-    let heard = journal.listen().await.ok_or(JournalError::NoAnswer)?;
+    let heard = journal.listen().await.ok_or(JournalError::NoResponse)?;
     let heard = heard.take_until(tokio::time::sleep(LISTEN_FOR));
     let by_process: BTreeMap<_, _> = heard.map(|presence| (presence.process, presence)).collect().await;
 

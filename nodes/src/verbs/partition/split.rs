@@ -123,7 +123,7 @@ async fn wait_for(child: &Journal, deadline: Instant) -> Result<Tenants, VerbErr
     loop {
         match child.describe().await.map(|info| info.as_ref().map(partition_of)) {
             Ok(Some(partition)) if partition.splits_from().is_none() => return Ok(partition.origin.tenants),
-            Ok(Some(_)) | Err(JournalError::NoAnswer) => {}
+            Ok(Some(_)) | Err(JournalError::NoResponse) => {}
             Ok(None) => return Err(JournalError::Missing(child.name()).into()),
             Err(error) => return Err(error.into()),
         }

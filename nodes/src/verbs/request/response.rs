@@ -65,8 +65,8 @@ fn request(node: &NodeArguments, method: Method, path: &[&str]) -> Result<Reques
 }
 
 /// Returns a function that converts an error of reqwest. It removes the URL, which that error would print in full.
-fn no_answer(node: &NodeArguments) -> impl Fn(reqwest::Error) -> RequestError {
-    |source| RequestError::NoAnswer { url: node.node.clone(), source: source.without_url() }
+fn no_response(node: &NodeArguments) -> impl Fn(reqwest::Error) -> RequestError {
+    |source| RequestError::NoResponse { url: node.node.clone(), source: source.without_url() }
 }
 
 /// Reads a whole response. A body that is not JSON becomes `null`. A body can contain rows, and so be as deep as they are.
@@ -74,7 +74,7 @@ async fn read(node: &NodeArguments, response: reqwest::Response) -> Result<Respo
     let tag = response.headers().get(ETAG).and_then(|tag| tag.to_str().ok());
     let version = tag.and_then(|tag| tag.trim_matches('"').parse().ok());
     let status = response.status();
-    let body = response.bytes().await.map_err(no_answer(node))?;
+    let body = response.bytes().await.map_err(no_response(node))?;
     Ok(Response { status, version, body: json::decode(&body).unwrap_or(Value::Null) })
 }
 
@@ -98,7 +98,7 @@ pub(super) fn prepare(
 }
 
 async fn send(node: &NodeArguments, request: RequestBuilder) -> Result<Response, RequestError> {
-    read(node, request.send().await.map_err(no_answer(node))?).await
+    read(node, request.send().await.map_err(no_response(node))?).await
 }
 
 /// Sends a request, and returns the JSON of its response. A refusal is an error.
@@ -129,7 +129,7 @@ impl Download<'_> {
     /// `None` at the end. It is an error if the body is incomplete.
     pub(in crate::verbs) async fn chunk(&mut self) -> Result<Option<bytes::Bytes>, RequestError> {
         let chunk = timeout(DEADLINE, self.response.chunk()).await.map_err(|_| RequestError::Stalled)?;
-        chunk.map_err(no_answer(self.node))
+        chunk.map_err(no_response(self.node))
     }
 }
 
@@ -151,7 +151,7 @@ pub(in crate::verbs) async fn download_with<'n>(
     let sent = timeout(PREPARED_WITHIN, with(request(node, method, path)?).send())
         .await
         .map_err(|_| RequestError::Stalled)?;
-    let response = sent.map_err(no_answer(node))?;
+    let response = sent.map_err(no_response(node))?;
     if response.status().is_success() {
         Ok(Download { node, response })
     } else {

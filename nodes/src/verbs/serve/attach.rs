@@ -1,22 +1,14 @@
-//! Decides how the store of a runner joins its journal in a stream.
-//!
-//! | the journal | the store | result |
-//! |---|---|---|
-//! | has messages, or is that of a split | has read a journal, or is empty | it follows |
-//! | the same | has work of a local journal or of a restore | error: that work would be discarded |
-//! | is missing or empty | has read a journal | it follows, and reports the loss |
-//! | is missing or empty | has work | it begins the journal, if no consumer names another store |
-//! | is missing or empty | is empty | it begins the journal with `--bootstrap`, if no runner has worked before. Otherwise it waits |
+//! Joins the store of a runner with its journal in a stream: reads what [`attach`] needs, and does what it decides.
 //!
 //! The store moves to a folder of its own, so that no runner with a local journal starts on it.
 
 use super::{STREAMS_PAUSE, check_empty_runner};
 use crate::verbs::{VerbError, installation};
+use cloudlysis_core::journal::attach::{self, Attach, Beginning, Found};
 use cloudlysis_core::journal::position::Position;
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::partitions::Origin;
 use cloudlysis_core::placement::{PARTITION_MAX, Share, Tenants};
-use cloudlysis_core::wire::jetstream::StreamInfo;
 use cloudlysis_core::wire::stream::{ConsumerRole, OWNER_METADATA};
 use cloudlysis_core::{CollectTree, Store, Txn, WriteBatch};
 use cloudlysis_io_nats::client::JetStreamClient;
@@ -90,8 +82,9 @@ impl Attachment<'_> {
                 Ok(Decision::Start(start)) => return Ok((self.move_store(store)?, start)),
                 Ok(Decision::Wait(reason)) => reason,
                 Err(
-                    VerbError::Journal(JournalError::NoAnswer) | VerbError::Erasure(ErasureError::NoAnswer),
-                ) => JournalError::NoAnswer.to_string(),
+                    VerbError::Journal(JournalError::NoResponse)
+                    | VerbError::Erasure(ErasureError::NoResponse),
+                ) => JournalError::NoResponse.to_string(),
                 Err(error) => return Err(error),
             };
 
@@ -108,29 +101,25 @@ impl Attachment<'_> {
         let name = self.journal.name();
         let position = read_position(store)?;
         let has_work = node_store::has_checkpoints(store);
-        let follow =
-            |journal: &str| Decision::Start(Start::Follow { journal: journal.to_owned(), confirmed: None });
 
         let info = self.journal.describe().await?;
         info.iter().try_for_each(|info| self.journal.check(info))?;
-        let has_begun =
-            |info: &StreamInfo| info.state.last_seq > 0 || Origin::of(&info.config.metadata).parent.is_some();
-        match (&info, position) {
-            (Some(info), Some(position)) if has_begun(info) && position.journal == id_of(info) => {
-                return Ok(follow(id_of(info)));
+        let found = info.as_ref().map(|info| Found {
+            id: id_of(info),
+            has_begun: info.state.last_seq > 0 || Origin::of(&info.config.metadata).parent.is_some(),
+        });
+        match attach::decide(found, position.as_ref(), has_work) {
+            Attach::Follow(journal) => {
+                return Ok(Decision::Start(Start::Follow { journal: journal.to_owned(), confirmed: None }));
             }
-            (_, Some(position)) if position.has_followed() => {
-                return Ok(follow(info.as_ref().map_or(&position.journal, id_of)));
-            }
-            (Some(info), _) if has_begun(info) && has_work => {
+            Attach::Conflict => {
                 return Err(VerbError::Conflict(format!(
                     "journal {name} exists, and {} has the work of another runner or of a backup: move this folder away to \
                      follow the journal, or see docs/operations/failover.md to begin a new journal from it",
                     store.directory().display()
                 )));
             }
-            (Some(info), _) if has_begun(info) => return Ok(follow(id_of(info))),
-            (Some(_) | None, _) => {}
+            Attach::NotBegun => {}
         }
 
         if let Some(reason) = self.why_not_begin(store.store_id(), has_work).await? {
@@ -152,7 +141,7 @@ impl Attachment<'_> {
                 .await?;
         }
 
-        let info = self.journal.describe().await?.ok_or(JournalError::NoAnswer)?;
+        let info = self.journal.describe().await?.ok_or(JournalError::NoResponse)?;
         Ok(Decision::Start(Start::Begin { journal: id_of(&info).to_owned(), has_work }))
     }
 
@@ -175,26 +164,18 @@ impl Attachment<'_> {
         let consumers = installation::consumers(self.broker).await?;
         let mut own =
             consumers.iter().filter(|consumer| installation::is_of(self.journal.name(), &consumer.name));
-        if own.any(|consumer| {
-            consumer.config.metadata.get(OWNER_METADATA).is_some_and(|owner| owner != store_id)
-        }) {
-            let reason = "another data directory has the work of this partition: start its runner with --journal stream; if \
-                          it is lost, see docs/operations/recovery.md";
-            return Ok(Some(reason.to_owned()));
-        }
-        if has_work {
-            return Ok(None);
-        }
-        if self.settings.shares_partitions() && self.settings.partition() > 0 {
-            return Ok(Some(
-                "only a split or a restore begins this partition: see docs/operations/failover.md".to_owned(),
-            ));
-        }
-        if !self.settings.is_on(Key::Bootstrap) {
-            return Ok(Some(
-                "this data directory is empty: in a new partition, start a runner with --bootstrap"
-                    .to_owned(),
-            ));
+        let beginning = Beginning {
+            has_work,
+            has_other_store: own.any(|consumer| {
+                consumer.config.metadata.get(OWNER_METADATA).is_some_and(|owner| owner != store_id)
+            }),
+            is_child: self.settings.shares_partitions() && self.settings.partition() > 0,
+            is_bootstrap: self.settings.is_on(Key::Bootstrap),
+        };
+        match beginning.check() {
+            Err(reason) => return Ok(Some(reason.to_string())),
+            Ok(()) if has_work => return Ok(None),
+            Ok(()) => {}
         }
 
         let placed = PartitionTenants::find(self.settings, self.broker, false).await?;
@@ -210,7 +191,7 @@ impl Attachment<'_> {
     async fn replicas(&self) -> Result<u8, VerbError> {
         let events =
             cloudlysis_io_nats::streams::describe(self.broker, ConsumerRole::SagaEvents.stream()).await;
-        Ok(events.ok().flatten().ok_or(JournalError::NoAnswer)?.config.num_replicas)
+        Ok(events.ok().flatten().ok_or(JournalError::NoResponse)?.config.num_replicas)
     }
 
     fn move_store(&self, store: HeedStore) -> Result<HeedStore, VerbError> {

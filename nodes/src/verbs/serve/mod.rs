@@ -152,7 +152,7 @@ async fn serve_application(
     let (process, mut signals) = Process::start(settings, flags).await?;
 
     // The wait for the broker can be long. Meanwhile a temporary server answers the probes.
-    let starting = process.answer_probes()?;
+    let starting = process.respond_to_probes()?;
     let (placed, erased) = tokio::select! {
         prepared = prepare(&process.broker, app, &process.settings, &store) => prepared?,
         _ = signals.requested() => return Ok(()),
@@ -305,7 +305,7 @@ async fn check_empty_runner(
     let runner = EmptyRunner { mode: settings.mode(), partition: placed.partition(), tenants: &tenants };
     loop {
         match restored::check_empty_runner(broker, app, runner).await {
-            Err(StreamsError::NoAnswer(stream)) => {
+            Err(StreamsError::NoResponse(stream)) => {
                 tracing::info!(%stream, "waiting for the broker");
                 tokio::time::sleep(STREAMS_PAUSE).await;
             }
@@ -332,7 +332,7 @@ async fn ensure_streams(
         connection.established().await?;
 
         match ensure_streams_once(broker, app, settings, has_checkpoints).await {
-            Err(StreamsError::NoAnswer(stream)) => {
+            Err(StreamsError::NoResponse(stream)) => {
                 match connection.missing_jetstream() {
                     Some(problem) => tracing::warn!(%stream, "{problem}"),
                     None => tracing::info!(%stream, "waiting for the broker"),

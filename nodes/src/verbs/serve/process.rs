@@ -74,10 +74,10 @@ impl<'f> Process<'f> {
     }
 
     /// Answers the probes while the node waits for the broker.
-    pub(super) fn answer_probes(&self) -> Result<Starting, VerbError> {
+    pub(super) fn respond_to_probes(&self) -> Result<Starting, VerbError> {
         let endpoint = Endpoint { address: self.address, access: &self.access, tls: self.tls.clone() };
         let name = self.settings.node().name();
-        Ok(Starting::answer(name, &self.socket, endpoint, self.broker.connection(), &self.metrics)?)
+        Ok(Starting::respond(name, &self.socket, endpoint, self.broker.connection(), &self.metrics)?)
     }
 
     /// Serves these routes until `stopping`.

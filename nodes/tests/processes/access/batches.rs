@@ -3,7 +3,7 @@
 use super::{Caller, grants, key, send};
 use crate::timers::ALARM;
 use crate::world::World;
-use cloudlysis_testkit::shop::Answer;
+use cloudlysis_testkit::shop::Response;
 use serde_json::{Value, json};
 
 const BATCHES: &str = "/v1/admin/runner/batches";
@@ -21,7 +21,7 @@ const ACTIONS: [(&str, &str); 9] = [
     ("effects/settle", "effect.settle"),
 ];
 
-async fn post(caller: &Caller, path: &str, body: &Value) -> Answer {
+async fn post(caller: &Caller, path: &str, body: &Value) -> Response {
     send(caller.request("POST", &format!("{BATCHES}/{path}")).json(body)).await
 }
 

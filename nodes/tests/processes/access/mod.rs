@@ -16,7 +16,7 @@ mod workers;
 
 use crate::world::fleet::STREAM_SIZES;
 use crate::world::{Node, World};
-use cloudlysis_testkit::shop::Answer;
+use cloudlysis_testkit::shop::Response;
 use cloudlysis_testkit::{eventually, needs};
 use reqwest::{Client, RequestBuilder};
 use serde_json::{Value, json};
@@ -92,11 +92,11 @@ impl Caller {
         if self.credential.is_empty() { request } else { request.bearer_auth(&self.credential) }
     }
 
-    async fn get(&self, path: &str) -> Answer {
+    async fn get(&self, path: &str) -> Response {
         send(self.request("GET", path)).await
     }
 
-    /// Repeats a request until its answer contains this text.
+    /// Repeats a request until its response contains this text.
     async fn until(&self, path: &str, text: &str) -> Value {
         eventually(text, async || {
             let body = self.get(path).await.body;
@@ -106,20 +106,21 @@ impl Caller {
     }
 
     /// Places an order, and repeats it while the nodes start.
-    async fn place(&self, order: &str, sku: &str) -> Answer {
+    async fn place(&self, order: &str, sku: &str) -> Response {
         let body = json!({ "command": "place", "command_id": order, "payload": { "sku": sku, "qty": 1, "cents": 900 } });
         eventually("a command is answered", async || {
-            let answer = send(self.request("POST", &format!("/v1/commands/order/{order}")).json(&body)).await;
-            if answer.status < 500 { Ok(answer) } else { Err(answer.body.to_string()) }
+            let response =
+                send(self.request("POST", &format!("/v1/commands/order/{order}")).json(&body)).await;
+            if response.status < 500 { Ok(response) } else { Err(response.body.to_string()) }
         })
         .await
     }
 }
 
-async fn send(request: RequestBuilder) -> Answer {
+async fn send(request: RequestBuilder) -> Response {
     let response = request.send().await.expect("a response");
     let status = response.status().as_u16();
     let headers = response.headers().clone();
     let text = response.text().await.expect("a body");
-    Answer { status, headers, body: text.parse().unwrap_or(Value::String(text)) }
+    Response { status, headers, body: text.parse().unwrap_or(Value::String(text)) }
 }

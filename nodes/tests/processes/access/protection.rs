@@ -2,7 +2,7 @@
 
 use super::{Caller, grants, key, node, send, world};
 use crate::world::{SHOP, cloudlysis};
-use cloudlysis_io_nats::client::{ApiAnswer, MessageSelector};
+use cloudlysis_io_nats::client::{ApiResponse, MessageSelector};
 use cloudlysis_testkit::eventually;
 use serde_json::Value;
 
@@ -27,7 +27,7 @@ async fn a_gateway_limits_tenants_and_audits_its_decisions() {
     let placed = anna.place("o-1", "secret-article").await;
     let (broker, request_id) = (world.broker().await, placed.headers["x-request-id"].to_str().expect("text"));
     let record = eventually("the command is in the audit stream", async || {
-        let ApiAnswer::Ok(Some(message)) =
+        let ApiResponse::Ok(Some(message)) =
             broker.message("ACCESS_AUDIT", MessageSelector::LastOn("access_audit.allowed")).await
         else {
             return Err(gateway.log());
@@ -44,7 +44,7 @@ async fn a_gateway_limits_tenants_and_audits_its_decisions() {
     assert!(!everything.contains("secret-article") && !everything.contains("clk_"));
 
     let limited = eventually("a query is limited", async || {
-        Some(anna.get(view).await).filter(|answer| answer.status == 429).ok_or_else(String::new)
+        Some(anna.get(view).await).filter(|response| response.status == 429).ok_or_else(String::new)
     })
     .await;
     assert_eq!(limited.headers["retry-after"], "1");
@@ -53,7 +53,7 @@ async fn a_gateway_limits_tenants_and_audits_its_decisions() {
     for (method, from, status) in
         [("OPTIONS", origin, 200), ("GET", origin, 401), ("OPTIONS", "https://shop.example.net", 200)]
     {
-        let answer = send(
+        let response = send(
             nobody
                 .request(method, view)
                 .header("origin", from)
@@ -61,7 +61,7 @@ async fn a_gateway_limits_tenants_and_audits_its_decisions() {
         )
         .await;
         assert_eq!(
-            (answer.status, answer.headers.contains_key("access-control-allow-origin")),
+            (response.status, response.headers.contains_key("access-control-allow-origin")),
             (status, from == origin)
         );
     }

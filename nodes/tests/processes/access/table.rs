@@ -115,9 +115,9 @@ async fn unary<M: Message + 'static>(channel: &Channel, path: &str, credential: 
             .insert("authorization", format!("Bearer {credential}").parse().expect("a header"));
     }
     grpc.ready().await.expect("a connection");
-    let answer =
+    let response =
         grpc.unary(request, path.parse().expect("a path"), tonic_prost::ProstCodec::<M, ()>::default()).await;
-    let Err(status) = answer else { return 200 };
+    let Err(status) = response else { return 200 };
     let statuses = [
         (Code::Unauthenticated, 401),
         (Code::PermissionDenied, 403),
@@ -131,7 +131,7 @@ async fn unary<M: Message + 'static>(channel: &Channel, path: &str, credential: 
         .1
 }
 
-/// 401, 403, or 200 for every answer of a node.
+/// 401, 403, or 200 for every response of a node.
 async fn grpc(channel: &Channel, (path, right): (&str, &str), credential: &str, tenant: &str) -> u16 {
     let (first, second, fourth) = match right {
         // A deadline that the node refuses.
@@ -177,12 +177,12 @@ async fn http(caller: &Caller, method: &str, pattern: &str, tenant: &str) -> u16
     } else {
         r#"{"command": "cancel"}"#
     };
-    let answer = send(caller.request(method, &path).header("x-tenant-id", tenant).body(body)).await;
+    let response = send(caller.request(method, &path).header("x-tenant-id", tenant).body(body)).await;
     let is_served = !["unknown_route", "unknown_verb", "method_not_allowed"]
         .iter()
-        .any(|code| answer.body["code"] == *code);
-    assert!(answer.status < 500 && is_served, "{path}: {answer:?}");
-    if matches!(answer.status, 401 | 403) { answer.status } else { 200 }
+        .any(|code| response.body["code"] == *code);
+    assert!(response.status < 500 && is_served, "{path}: {response:?}");
+    if matches!(response.status, 401 | 403) { response.status } else { 200 }
 }
 
 #[tokio::test(flavor = "multi_thread")]

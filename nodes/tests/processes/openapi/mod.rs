@@ -53,9 +53,9 @@ pub(crate) async fn a_generated_client_places_an_order(world: World) {
     let node = world.dev_of(&folder, "data").await;
     let shop = node.shop();
 
-    let answer = shop.answer("/v1/openapi.json").await.expect("a response");
-    assert_eq!(answer.status, 200, "{answer:?}");
-    let tag = answer.headers["etag"].to_str().expect("a tag");
+    let response = shop.respond("/v1/openapi.json").await.expect("a response");
+    assert_eq!(response.status, 200, "{response:?}");
+    let tag = response.headers["etag"].to_str().expect("a tag");
     let client = reqwest::Client::builder().no_proxy().build().expect("a client");
     let again = client.get(format!("{}/v1/openapi.json", node.url())).header("if-none-match", tag);
     assert_eq!(again.send().await.expect("a response").status().as_u16(), 304);
@@ -63,8 +63,8 @@ pub(crate) async fn a_generated_client_places_an_order(world: World) {
     let mut printed = cloudlysis("openapi", &arguments, world.dir());
     assert_eq!(printed.exit().await.code(), Some(0), "{}", printed.log());
     let printed: serde_json::Value = serde_json::from_str(&printed.out()).expect("JSON");
-    assert_eq!(printed, answer.body, "the command prints what the gateway serves");
-    std::fs::write(world.data("shop.json"), answer.body.to_string()).expect("written");
+    assert_eq!(printed, response.body, "the command prints what the gateway serves");
+    std::fs::write(world.data("shop.json"), response.body.to_string()).expect("written");
 
     run(Path::new("python3"), &["-m", "venv", "python"], world.dir());
     let python = world.data("python/bin/python");

@@ -130,8 +130,8 @@ async fn saved_commands_and_views_are_used() {
 
     fs::remove_file(school.folder.join("projections/cancelled.yaml")).expect("removed");
     school.prints("changed: projection cancelled (removed) in ", 1).await;
-    let answer = school.shop.answer("/v1/query/cancelled/b-1").await.expect("a response");
-    assert_eq!((answer.status, answer.problem()), (404, "unknown_view"));
+    let response = school.shop.respond("/v1/query/cancelled/b-1").await.expect("a response");
+    assert_eq!((response.status, response.problem()), (404, "unknown_view"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -214,8 +214,8 @@ async fn requests_during_reloads_are_answered() {
             let id = format!("b-{client}-{count}");
             assert_eq!(school.command(&id, "request", json!({ "course": "pottery" })).await, 202, "{id}");
             assert_eq!(school.command(&id, "accept", json!({})).await, 202, "{id}");
-            let answer = school.shop.answer("/v1/query/bookings?limit=1").await.expect("a response");
-            assert_eq!(answer.status, 200, "{answer:?}");
+            let response = school.shop.respond("/v1/query/bookings?limit=1").await.expect("a response");
+            assert_eq!(response.status, 200, "{response:?}");
             count += 1;
         }
         count

@@ -3,9 +3,9 @@
 use super::Installation;
 use crate::world::World;
 use crate::world::cluster::{Cluster, SERVERS};
-use cloudlysis_core::wire::answer::PublishAnswer;
 use cloudlysis_core::wire::headers::{Headers, NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, NATS_MSG_ID};
 use cloudlysis_core::wire::jetstream::err_code;
+use cloudlysis_core::wire::response::PublishResponse;
 use cloudlysis_core::wire::stream::{PlatformStream, StreamCapacity};
 use cloudlysis_io_nats::client::{JetStreamClient, MessageSelector};
 use cloudlysis_io_nats::streams::{self, Application, IfMissing};
@@ -194,14 +194,14 @@ fn run_on_model() -> Vec<Seen> {
 
 async fn publish(broker: &JetStreamClient, message: Message) -> Seen {
     match broker.publish(message.subject(), &message.headers(), Default::default()).await {
-        PublishAnswer::Acked { seq, .. } => Seen::Stored(seq),
-        PublishAnswer::Error { err_code, .. } if err_code != err_code::NOT_AVAILABLE => {
+        PublishResponse::Acked { seq, .. } => Seen::Stored(seq),
+        PublishResponse::Error { err_code, .. } if err_code != err_code::NOT_AVAILABLE => {
             Seen::Refused(err_code)
         }
-        PublishAnswer::Error { .. }
-        | PublishAnswer::TimedOut
-        | PublishAnswer::NoResponders
-        | PublishAnswer::Disconnected => Seen::Unknown,
+        PublishResponse::Error { .. }
+        | PublishResponse::TimedOut
+        | PublishResponse::NoResponders
+        | PublishResponse::Disconnected => Seen::Unknown,
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  node ── to broker ──► link ──► broker           `ToBroker` blocked: requests never arrive
-//!       ◄── to nodes ───     ◄───                  `ToNodes` blocked: requests arrive, but their answers do not
+//!       ◄── to nodes ───     ◄───                  `ToNodes` blocked: requests arrive, but their responses do not
 //! ```
 //!
 //! A connection that has lost bytes never forwards bytes again, because both ends would read incomplete messages.

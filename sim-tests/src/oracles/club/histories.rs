@@ -28,8 +28,8 @@ enum Seen {
     Message {
         stored_at: Wall,
     },
-    /// The answer to a command. It may come first, however late it was stored.
-    Answer {
+    /// The response to a command. It may come first, however late it was stored.
+    Response {
         stored_at: Wall,
     },
 }
@@ -61,7 +61,7 @@ pub(in crate::oracles) fn check(
         let received = &entry.received;
         match seen(received, &tenant, logs) {
             Some(Seen::Timer { due }) => last_fired = last_fired.max(Some(due)),
-            Some(Seen::Message { stored_at } | Seen::Answer { stored_at })
+            Some(Seen::Message { stored_at } | Seen::Response { stored_at })
                 if Some(stored_at) < last_fired =>
             {
                 let detail =
@@ -76,7 +76,7 @@ pub(in crate::oracles) fn check(
                 );
                 return Err(broken(invariants::TIME_2, turn, change, &detail));
             }
-            Some(Seen::Message { .. } | Seen::Answer { .. }) | None => {}
+            Some(Seen::Message { .. } | Seen::Response { .. }) | None => {}
         }
         first_pending = entry.decided.timers.values().min().copied();
     }
@@ -93,7 +93,7 @@ fn seen(received: &Received<'_>, tenant: &TenantId, logs: &Logs) -> Option<Seen>
         Trigger::Event { .. } => logs.time_of_event(&received.event_message(tenant)?).map(message),
         Trigger::Signal { .. } => logs.time_of_workflow_event(event["payload"]["id"].as_str()?).map(message),
         Trigger::Work { .. } => match event["payload"]["seq"].as_u64() {
-            Some(seq) => logs.time_of_sequence(seq).map(|stored_at| Seen::Answer { stored_at }),
+            Some(seq) => logs.time_of_sequence(seq).map(|stored_at| Seen::Response { stored_at }),
             None => logs.time_of_workflow_event(event["command_id"].as_str()?).map(message),
         },
         Trigger::Schedule { .. } | Trigger::Parent { .. } => None,

@@ -6,14 +6,14 @@
 use crate::club::{EFFECTS, MOVING_INBOX};
 use crate::oracles::Violation;
 use crate::plan::Plan;
-use cloudlysis_core::effect::{Answered, LedgerRow, NotSent, Output, Phase};
+use cloudlysis_core::effect::{LedgerRow, NotSent, Output, Phase, Responded};
 use cloudlysis_core::manifest::EffectRequest;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::envelope::EffectOutcome;
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::{Outcome, ReadTxn, Table, Token};
 use cloudlysis_io_sim::store::{Change, Committed};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const MS: u64 = 1_000_000;
 /// A first attempt at a healthy host starts within this time.
@@ -31,7 +31,7 @@ struct Attempt {
     is_first: bool,
     started_ns: u64,
     timeout_ns: u64,
-    /// The attempts of its effect that had no answer, before this one.
+    /// The attempts of its effect that had no response, before this one.
     ambiguous: u32,
     ending: Ending,
 }
@@ -40,7 +40,7 @@ struct Attempt {
 enum Ending {
     InFlight,
     Status(u16),
-    NoAnswer,
+    NoResponse,
 }
 
 #[derive(Clone, Debug)]
@@ -50,6 +50,8 @@ pub(in crate::oracles) struct Receivers {
     /// By row of the ledger: when the effect was requested.
     requested_ns: BTreeMap<Vec<u8>, u64>,
     attempts: BTreeMap<Token, Attempt>,
+    /// The hosts whose calls have failed in an earlier process.
+    may_be_open: BTreeSet<String>,
     /// The end of the last slow commit.
     blocked_until_ns: u64,
 }
@@ -64,6 +66,7 @@ impl Receivers {
             has_room: plan.effect.in_flight_max >= 64 && plan.effect.tracked_max >= 256,
             requested_ns: BTreeMap::new(),
             attempts: BTreeMap::new(),
+            may_be_open: BTreeSet::new(),
             blocked_until_ns: 0,
         }
     }
@@ -121,9 +124,13 @@ impl Receivers {
             ending: Ending::InFlight,
         };
 
-        // A new process has new circuit breakers.
+        // A new process keeps only the open circuit breakers.
+        let failed = self.attempts.iter().filter(|(other, attempt)| {
+            other.incarnation != token.incarnation && !matches!(attempt.ending, Ending::Status(..300))
+        });
+        self.may_be_open.extend(failed.map(|(_, attempt)| attempt.host.clone()));
         self.attempts.retain(|other, _| other.incarnation == token.incarnation);
-        if attempt.is_first {
+        if attempt.is_first && !self.may_be_open.contains(&attempt.host) {
             self.check_delay(&attempt)?;
         }
         self.attempts.insert(*token, attempt);
@@ -136,7 +143,7 @@ impl Receivers {
         now_ns: u64,
         rows: &Committed<'_>,
         token: Token,
-        outcome: &Outcome<Answered, NotSent>,
+        outcome: &Outcome<Responded, NotSent>,
         is_current: bool,
     ) -> Result<(), Violation> {
         let Some(attempt) =
@@ -145,8 +152,8 @@ impl Receivers {
             return Ok(());
         };
         attempt.ending = match outcome {
-            Outcome::Done(answered) => Ending::Status(answered.status),
-            Outcome::Refused(_) | Outcome::Unknown => Ending::NoAnswer,
+            Outcome::Done(responded) => Ending::Status(responded.status),
+            Outcome::Refused(_) | Outcome::Unknown => Ending::NoResponse,
         };
 
         let is_in_time = is_current && now_ns < attempt.started_ns + attempt.timeout_ns;

@@ -1,33 +1,42 @@
 //! Checks what a runner does after its store was lost: it adds no event to an instance that had finished, and it repeats
-//! no call unless an operator says so.
+//! no call, unless an operator says so. The streams show how each instance of the club has finished, so that needs no decision.
 //!
-//! An instance that was open may decide differently than the lost runner would have. That is not checked.
+//! An instance that was open may decide differently than the lost runner would have. Only that it survives is checked.
 
 use super::is_of_club;
 use crate::club::DUES;
 use crate::oracles::ledger::EffectRequests;
+use crate::oracles::operations::parent_of;
 use crate::oracles::requested::Requested;
 use crate::oracles::sagas::start_of;
 use crate::oracles::{Turn, Violation};
 use cloudlysis_core::effect::{self, LedgerRow};
 use cloudlysis_core::outbox::{Body, Entry, Origin, Row};
 use cloudlysis_core::registry::invariants;
-use cloudlysis_core::saga::{Instance, keys};
+use cloudlysis_core::saga::{Instance, Parent, keys};
 use cloudlysis_core::{ReadTxn, Table};
 use cloudlysis_io_sim::store::{Change, Committed};
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter;
 use std::ops::ControlFlow;
+
+/// The sequence of the first event of an instance, or its parent.
+type Start = (Option<u64>, Option<Box<Parent>>);
 
 /// What the lost store knew.
 #[derive(Clone, Debug)]
 pub(in crate::oracles) struct Recovery {
     /// By row of an instance: the months before this one had finished.
     finished_before: BTreeMap<Vec<u8>, u64>,
-    /// By row of a finished instance of another application: the sequence of its start event, if it has one.
-    finished: BTreeMap<Vec<u8>, Option<u64>>,
+    /// By row of a finished instance of another application: how it had started.
+    finished: BTreeMap<Vec<u8>, Start>,
     /// The rows of the effects that were called.
     called: BTreeSet<Vec<u8>>,
     has_backup: bool,
+    /// The rows of the open instances that an event has started.
+    open: BTreeSet<Vec<u8>>,
+    /// The rows of the instances about which an operator has decided, or about their effects.
+    pub(in crate::oracles) decided: BTreeSet<Vec<u8>>,
 }
 
 impl Recovery {
@@ -35,14 +44,18 @@ impl Recovery {
         let mut finished_before = BTreeMap::new();
         let mut finished = BTreeMap::new();
         let mut called = BTreeSet::new();
+        let mut open = BTreeSet::new();
 
         // The scan of a simulated store never fails, and other oracles have read each row.
         let _ = lost.scan(Table::Saga, b"", &mut |key, row| {
             let Ok(instance) = Instance::decode(row) else { return ControlFlow::Continue(()) };
+            if !instance.status.is_final() && start_of(&instance).is_some() {
+                open.insert(key.to_vec());
+            }
             if is_of_club(key) {
                 finished_before.extend(first_open_month(key, &instance).map(|month| (key.to_vec(), month)));
-            } else if instance.status.is_final() && instance.unanswered().next().is_none() {
-                finished.insert(key.to_vec(), start_of(&instance));
+            } else if instance.status.is_final() && instance.awaited_work().next().is_none() {
+                finished.insert(key.to_vec(), (start_of(&instance), instance.parent));
             }
             ControlFlow::Continue(())
         });
@@ -52,7 +65,7 @@ impl Recovery {
             }
             ControlFlow::Continue(())
         });
-        Self { finished_before, finished, called, has_backup }
+        Self { finished_before, finished, called, has_backup, open, decided: BTreeSet::new() }
     }
 
     /// Checks INV-SAGA-18: a command enters the outbox for a finished run only if the lost runner had requested it too.
@@ -64,12 +77,18 @@ impl Recovery {
     ) -> Result<(), Violation> {
         let rows = changes.iter().filter(|change| change.table == Table::Outbox);
         for Row { entry, .. } in rows.filter_map(|change| Row::decode(change.after.as_ref()?).ok()) {
-            if self.is_new_for_finished_run(turn, &entry, before_loss) {
-                return Err(Violation::new(
-                    invariants::SAGA_18,
-                    format!("a finished run requests {entry:?}"),
-                ));
+            let Origin::Command(work) = &entry.origin else { continue };
+            if !self.is_new_for_finished_run(turn, &entry, before_loss) {
+                continue;
             }
+
+            let key = keys::saga(&work.tenant, &work.saga.saga, &work.saga.correlation);
+            let invariant = match (self.is_decided(turn, &key), is_of_club(&key)) {
+                (false, _) => invariants::SAGA_18,
+                (true, true) => invariants::SAGA_24,
+                (true, false) => continue,
+            };
+            return Err(Violation::new(invariant, format!("a finished run requests {entry:?}")));
         }
         Ok(())
     }
@@ -87,9 +106,25 @@ impl Recovery {
 
     /// Whether the rebuilt instance in this row is a run that had finished, or one before it.
     fn is_finished_run(&self, turn: &Turn<'_>, key: &[u8]) -> bool {
-        let Some(finished) = self.finished.get(key) else { return false };
+        let Some((start, parent)) = self.finished.get(key) else { return false };
         let rebuilt = Instance::read(&turn.rows, key).ok().flatten();
-        rebuilt.is_some_and(|rebuilt| start_of(&rebuilt) <= *finished)
+        rebuilt.is_some_and(|rebuilt| start_of(&rebuilt) <= *start && rebuilt.parent == *parent)
+    }
+
+    /// Whether an operator has decided about an instance, or about one of its ancestors.
+    fn is_decided(&self, turn: &Turn<'_>, key: &[u8]) -> bool {
+        iter::successors(Some(key.to_vec()), |key| parent_of(&turn.rows, key))
+            .any(|key| self.decided.contains(&key))
+    }
+
+    /// Checks INV-SAGA-20 at the end.
+    pub(in crate::oracles) fn check_survivors(&self, rows: &Committed<'_>) -> Result<(), Violation> {
+        match self.open.iter().find(|key| !matches!(Instance::read(rows, key), Ok(Some(_)))) {
+            Some(key) => {
+                Err(Violation::new(invariants::SAGA_20, format!("{} has vanished", key.escape_ascii())))
+            }
+            None => Ok(()),
+        }
     }
 
     /// Checks INV-SAGA-17, or INV-EFF-11 after a restore: an effect that was called needs a decision before the next call.

@@ -59,6 +59,7 @@ impl World {
                 self.scripted_fates.insert(id, fate);
             }
         }
+        self.append_to_journal(id, &report.changes);
         self.check_progress::<M>(id, count, &report)?;
         self.check_changes::<M>(id, was_draining, &report.changes)?;
         self.end_turn::<M>(id, report, fate)
@@ -240,13 +241,13 @@ impl World {
             Action::Submit { token, command } => self.submit_for_runner(token, command)?,
             Action::Reply { request, reply } => self.reply(id, request, reply)?,
             Action::Call(call) => self.call(*call),
-            Action::JobAnswered(answered) => self.on_job_answered(*answered)?,
+            Action::JobResponded(responded) => self.on_job_responded(*responded)?,
             // The workers of these worlds ask again and again.
             Action::JobsQueued(_) => {}
-            Action::RunnerAnswered(answered) => self.on_operator_answered(&answered)?,
-            Action::ProjectionAnswered(answered) => {
-                let answer = answered.answer.map(OperationResult::DeadLetters);
-                self.on_dead_letter_operator_answered(answered.ticket, &answered.operation, &answer)?;
+            Action::RunnerResponded(responded) => self.on_operator_responded(&responded)?,
+            Action::ProjectionResponded(responded) => {
+                let response = responded.response.map(OperationResult::DeadLetters);
+                self.on_dead_letter_operator_answered(responded.ticket, &responded.operation, &response)?;
             }
             Action::Drained(report) => self.on_drained::<M>(id, report)?,
         }

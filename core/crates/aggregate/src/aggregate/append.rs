@@ -6,7 +6,7 @@ use super::load::subject;
 use super::record::{CommandRow, EvolveError, Record, RecordedRefusal};
 use super::registry::{faults, invariants, marks};
 use super::{
-    Aggregate, AggregateKey, Answer, CONFLICTS_PER_ATTEMPT, Input, Output, Reply, SentAppend, Stage, keys,
+    Aggregate, AggregateKey, CONFLICTS_PER_ATTEMPT, Input, Output, Reply, Response, SentAppend, Stage, keys,
 };
 use bytes::Bytes;
 use cloudlysis_consumer::consumer::MessageFingerprint;
@@ -17,11 +17,11 @@ use cloudlysis_machine::invariant;
 use cloudlysis_machine::outcome::{Outcome, Token};
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::time::Now;
-use cloudlysis_machine::wire::answer::{PublishRefused, Published};
 use cloudlysis_machine::wire::envelope::{Command, Event, EventMessage, MESSAGE_BYTES_MAX};
 use cloudlysis_machine::wire::fingerprint::Fingerprint;
 use cloudlysis_machine::wire::headers::{self, Headers};
 use cloudlysis_machine::wire::keys::event_message_id;
+use cloudlysis_machine::wire::response::{PublishRefused, Published};
 use cloudlysis_machine::wire::stream::PlatformStream;
 use cloudlysis_manifest::manifest::AggregateDef;
 use cloudlysis_manifest::program::contract::Refusal;
@@ -30,19 +30,19 @@ use std::sync::Arc;
 /// The content of the message that a command appends.
 pub(super) struct NewEvents {
     pub(super) events: Vec<Event>,
-    pub(super) answer: Answer,
+    pub(super) response: Response,
 }
 
 impl NewEvents {
     /// The event that records a refusal.
     pub(super) fn of_refusal(refusal: Refusal) -> Self {
-        Self { events: vec![RecordedRefusal::event(&refusal)], answer: Answer::Refused(refusal) }
+        Self { events: vec![RecordedRefusal::event(&refusal)], response: Response::Refused(refusal) }
     }
 }
 
 impl Aggregate {
     /// Sends the append of the current command, whose events were decided on `record`.
-    /// [`Self::on_appended`] gets the answer.
+    /// [`Self::on_appended`] gets the response.
     pub(super) fn append(
         &mut self,
         now: Now,
@@ -62,17 +62,17 @@ impl Aggregate {
             return Ok(());
         }
 
-        let NewEvents { events, answer } = new;
-        // Event types are recorded first, because an append without an answer may still be stored.
+        let NewEvents { events, response } = new;
+        // Event types are recorded first, because an append without a response may still be stored.
         // A refusal has no type that a manifest must declare.
-        if matches!(answer, Answer::Accepted { .. }) {
+        if matches!(response, Response::Accepted { .. }) {
             self.record_event_types(key, &events, self.checkpoint.seq, cx);
         }
 
         let Some(current) = self.queues.current(key) else { return Ok(()) };
         let command = &current.pending.command;
         let expected_last_seq = record.last_seq;
-        let message = event_message(now, key, command, record.version + 1, events, &answer);
+        let message = event_message(now, key, command, record.version + 1, events, &response);
         let before = (!definition.unique.is_empty()).then(|| record.clone());
 
         // An event that cannot be applied must not get into the log: the aggregate could never be read again.
@@ -99,7 +99,7 @@ impl Aggregate {
         }
 
         let headers = append_headers(key, command, &message, expected_last_seq, self.config.faults);
-        let give_up_at = now.mono.plus_ms(self.config.limits.answer_timeout_ms);
+        let give_up_at = now.mono.plus_ms(self.config.limits.response_timeout_ms);
         let token = self.attempts.start(key.clone(), give_up_at);
         let subject = subject(key);
         let sent = SentAppend {
@@ -112,7 +112,7 @@ impl Aggregate {
         current.stage = Stage::Appending {
             token,
             next: Box::new(next),
-            answer: Box::new(answer),
+            response: Box::new(response),
             sent,
             expected_last_seq,
         };
@@ -147,11 +147,11 @@ impl Aggregate {
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
         let Some((key, stage)) = self.take_request(token, cx) else { return Ok(()) };
-        let Stage::Appending { next, answer, sent, expected_last_seq, .. } = stage else { return Ok(()) };
+        let Stage::Appending { next, response, sent, expected_last_seq, .. } = stage else { return Ok(()) };
 
         match outcome {
             Outcome::Done(Published { seq, duplicate: false }) => {
-                self.on_stored(&key, *next, *answer, sent, seq, cx)?
+                self.on_stored(&key, *next, *response, sent, seq, cx)?
             }
             // It is our own message or another writer's. The tail shows which.
             Outcome::Done(Published { duplicate: true, .. }) => {
@@ -208,7 +208,7 @@ impl Aggregate {
             && !self.config.faults.has(faults::AGGREGATE_FORGET_UNANSWERED)
     }
 
-    /// Records that an append has no answer.
+    /// Records that an append has no response.
     pub(super) fn record_unanswered(&mut self, key: &AggregateKey, sent: SentAppend, expected_last_seq: u64) {
         if let Some(current) = self.queues.current_mut(key) {
             current.unanswered = current.unanswered.max(Some(expected_last_seq));
@@ -247,7 +247,7 @@ impl Aggregate {
         &mut self,
         key: &AggregateKey,
         mut next: Record,
-        answer: Answer,
+        response: Response,
         sent: SentAppend,
         seq: u64,
         cx: &mut Cx<'_, Input, Output>,
@@ -276,16 +276,16 @@ impl Aggregate {
             cx.then(Input::erased(key));
         }
 
-        // A repeated command gets the same answer from this row.
+        // A repeated command gets the same response from this row.
         let Command { name, payload, caller, .. } = &current.pending.command;
         let fingerprint = Some(Fingerprint::of(name, payload));
-        let reply = match answer {
-            Answer::Refused(refusal) => {
+        let reply = match response {
+            Response::Refused(refusal) => {
                 let recorded = RecordedRefusal::event(&refusal).payload;
                 RecordedRefusal::stage_row(key, &command_id, &recorded, fingerprint, cx);
                 Reply::Refused(refusal)
             }
-            Answer::Accepted { reply } => {
+            Response::Accepted { reply } => {
                 let row = CommandRow { seq, version, fingerprint, reply, caller: caller.clone() };
                 let command_key = keys::command(&key.tenant, &key.kind, &key.id, &command_id);
                 cx.put(Table::Command, &command_key, &row.encode());
@@ -329,7 +329,7 @@ fn event_message(
     command: &Command,
     version: u64,
     events: Vec<Event>,
-    answer: &Answer,
+    response: &Response,
 ) -> EventMessage {
     EventMessage {
         tenant: key.tenant.clone(),
@@ -341,9 +341,9 @@ fn event_message(
         timestamp: Some(now.wall.rfc3339()),
         context: command.context.caused_by(command.command_id.as_str()),
         caller: command.caller.clone(),
-        reply: match answer {
-            Answer::Accepted { reply } => reply.clone(),
-            Answer::Refused(_) => None,
+        reply: match response {
+            Response::Accepted { reply } => reply.clone(),
+            Response::Refused(_) => None,
         },
     }
 }

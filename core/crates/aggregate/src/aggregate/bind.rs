@@ -3,12 +3,12 @@
 //!
 //! ```text
 //! Waiting ─► Inspecting ─► Bound ─► audit, regularly ─► Bound
-//!    ▲            └─ contradiction ─┐      └─ contradiction, no answer ─┐
+//!    ▲            └─ contradiction ─┐      └─ contradiction, no response ─┐
 //!    └────────── doubt ◄────────────┴──────────────────────────────────┘ ─► Halt::Fenced if it lasts
 //! ```
 //!
 //! A log is rewritten only while it has no leader. That takes longer than the interval of audits, so at least one audit
-//! has no answer. Then the stream is inspected again before anything else is appended to it.
+//! has no response. Then the stream is inspected again before anything else is appended to it.
 
 use super::registry::{faults, marks};
 use super::{Aggregate, Input, Output};
@@ -50,7 +50,7 @@ pub(super) enum Binding {
         /// When the next audit begins.
         audit_at: Mono,
     },
-    /// Bound, and an audit waits for its answer.
+    /// Bound, and an audit waits for its response.
     Auditing {
         token: Token,
         give_up_at: Mono,
@@ -116,14 +116,14 @@ impl Aggregate {
             Binding::Waiting { attempt, .. }
             | Binding::NoStream { attempt, .. }
             | Binding::Inspecting { attempt, .. } => Some(attempt + 1),
-            // There was no answer. Perhaps the stream has no leader, and the next leader may have another log.
+            // There was no response. Perhaps the stream has no leader, and the next leader may have another log.
             Binding::Auditing { .. } => Some(1),
             Binding::Bound { .. } => None,
             Binding::Disconnected => return,
         };
 
         let token = self.attempts.issue();
-        let give_up_at = now.mono.plus_ms(self.config.limits.answer_timeout_ms);
+        let give_up_at = now.mono.plus_ms(self.config.limits.response_timeout_ms);
         let seen = self.checkpoint.evidence();
         let look_at = sequences_of(&seen);
         self.binding = match attempt {
@@ -154,8 +154,8 @@ impl Aggregate {
         }
     }
 
-    /// Handles the answer to an inspection or an audit: the node is bound if the stream agrees with what was seen of it.
-    /// Otherwise it tries again after a pause. An answer to an earlier request is ignored.
+    /// Handles the response to an inspection or an audit: the node is bound if the stream agrees with what was seen of it.
+    /// Otherwise it tries again after a pause. A response to an earlier request is ignored.
     pub(super) fn on_inspected(
         &mut self,
         now: Now,

@@ -5,8 +5,8 @@ use super::record::{CommandRow, Record, RecordedRefusal, Refusals, Refused};
 use super::registry::{faults, marks};
 use super::unique::KnownClaims;
 use super::{
-    Aggregate, AggregateKey, Answer, CurrentCommand, Input, Output, PendingCommand, Reply, Requester, Stage,
-    Task, keys,
+    Aggregate, AggregateKey, CurrentCommand, Input, Output, PendingCommand, Reply, Requester, Response,
+    Stage, Task, keys,
 };
 use cloudlysis_consumer::erasure::TENANT_ERASED;
 use cloudlysis_machine::cx::Cx;
@@ -23,7 +23,7 @@ use cloudlysis_manifest::program::dag::DagProgram;
 use cloudlysis_manifest::program::payload::FieldError;
 use std::sync::Arc;
 
-/// The code of the answer to a command of an erased tenant.
+/// The code of the response to a command of an erased tenant.
 pub(super) const ERASED_CODE: &str = "tenant_erased";
 
 impl Aggregate {
@@ -50,7 +50,7 @@ impl Aggregate {
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
         if let Some(reply) = self.rejection(&pending) {
-            pending.requester.answer(reply, cx);
+            pending.requester.respond(reply, cx);
             return Ok(());
         }
 
@@ -58,7 +58,7 @@ impl Aggregate {
         let key = AggregateKey { tenant: tenant.clone(), kind: aggregate.clone(), id: id.clone() };
         if !self.has_room_for(&key) {
             cx.mark(marks::AGGREGATE_BUSY);
-            pending.requester.answer(Reply::Busy { reason: "too_many_commands" }, cx);
+            pending.requester.respond(Reply::Busy { reason: "too_many_commands" }, cx);
             return Ok(());
         }
 
@@ -153,7 +153,7 @@ impl Aggregate {
         }
 
         if record.is_erased {
-            self.answer_as_erased(key, &record, cx);
+            self.respond_as_erased(key, &record, cx);
             return Ok(());
         }
 
@@ -167,7 +167,7 @@ impl Aggregate {
             (Task::Read | Task::Claim, None) if !has_read_tail => {
                 self.load(now, key, record.last_seq + 1, cx)
             }
-            (Task::Read, None) => self.answer_with_state(key, record, cx),
+            (Task::Read, None) => self.respond_with_state(key, record, cx),
             (Task::Claim, None) => self.claim_present_values(key, &definition, record, cx),
             (Task::ExpireClaim { after }, None) => {
                 self.expire_claim(now, key, &definition, record, after, cx)?
@@ -207,7 +207,7 @@ impl Aggregate {
                     key,
                     definition,
                     record,
-                    NewEvents { events, answer: Answer::Accepted { reply } },
+                    NewEvents { events, response: Response::Accepted { reply } },
                     cx,
                 )?;
             }
@@ -274,7 +274,7 @@ impl Aggregate {
     ) -> Result<Option<Reply>, Halt> {
         let command = &current.pending.command;
         let command_id = &command.command_id;
-        // `is_own`: this very request appended the events, so the answer is no duplicate. The two faults are injected by
+        // `is_own`: this very request appended the events, so the response is no duplicate. The two faults are injected by
         // tests.
         let is_own = current.found_own
             || (current.appended && self.config.faults.has(faults::AGGREGATE_REPEAT_IS_NEW));
@@ -368,11 +368,11 @@ impl Aggregate {
     /// step are visible.
     pub(super) fn finish(&mut self, key: &AggregateKey, reply: Reply, cx: &mut Cx<'_, Input, Output>) {
         if let Some(pending) = self.leave_queue(key, cx) {
-            pending.requester.answer(reply, cx);
+            pending.requester.respond(reply, cx);
         }
     }
 
-    /// Takes the current command out of the queue of its aggregate, without an answer.
+    /// Takes the current command out of the queue of its aggregate, without a response.
     pub(super) fn leave_queue(
         &mut self,
         key: &AggregateKey,
@@ -397,10 +397,10 @@ impl Aggregate {
 }
 
 impl Requester {
-    pub(super) fn answer(self, reply: Reply, cx: &mut Cx<'_, Input, Output>) {
+    pub(super) fn respond(self, reply: Reply, cx: &mut Cx<'_, Input, Output>) {
         match self {
             Self::Caller(request) => cx.emit(Output::Reply { request, reply }),
-            Self::Claim(claim) => cx.then(Input::ClaimAnswered { claim, reply }),
+            Self::Claim(claim) => cx.then(Input::ClaimResponded { claim, reply }),
         }
     }
 }

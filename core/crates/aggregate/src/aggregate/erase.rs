@@ -17,16 +17,15 @@ use super::append::NewEvents;
 use super::command::invalid;
 use super::record::{CommandRow, Record};
 use super::registry::faults;
-use super::{Aggregate, AggregateKey, Answer, Input, Output, Reply, Task, keys};
+use super::{Aggregate, AggregateKey, Input, Output, Reply, Response, Task, keys};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::operator::Reason;
-use cloudlysis_machine::store::{ReadTxn, Table, scan_prefix};
+use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::envelope::{AGGREGATE_ERASED, Event};
 use cloudlysis_manifest::manifest::AggregateDef;
 use cloudlysis_manifest::program::contract::Refusal;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 const REVISION: &[u8] = b"erasures_applied";
@@ -57,7 +56,7 @@ impl Aggregate {
         if record.version > 0 {
             let erased = NewEvents {
                 events: vec![Event::erasure(Some(reason.as_str()))],
-                answer: Answer::Accepted { reply: None },
+                response: Response::Accepted { reply: None },
             };
             self.append(now, key, definition, record, erased, cx)?;
         } else if has_read_tail {
@@ -70,8 +69,8 @@ impl Aggregate {
         Ok(())
     }
 
-    /// Answers the current command of an erased aggregate. Nothing is stored: the answer can never change.
-    pub(super) fn answer_as_erased(
+    /// Answers the current command of an erased aggregate. Nothing is stored: the response can never change.
+    pub(super) fn respond_as_erased(
         &mut self,
         key: &AggregateKey,
         record: &Record,
@@ -109,7 +108,7 @@ impl Aggregate {
             let record = cx.txn().get(Table::Aggregate, &row_key)?.map(Record::decode).transpose()?;
             let erased_at = record.filter(|record| record.is_erased).map(|record| record.last_seq);
             if erased_at.is_none() {
-                // The answer to its load or append could bring the old state back.
+                // The response to its load or append could bring the old state back.
                 self.finish(key, Reply::Unknown, cx);
                 cx.delete(Table::Aggregate, &row_key);
             }
@@ -130,21 +129,21 @@ impl Aggregate {
 }
 
 /// Removes the rows of commands and recorded refusals, which have hashes of payloads and can quote the state. The command
-/// that has stored `erased` stays, so that it gets the same answer again.
+/// that has stored `erased` stays, so that it gets the same response again.
 fn remove_commands(
     key: &AggregateKey,
     erased_at: Option<u64>,
     cx: &mut Cx<'_, Input, Output>,
 ) -> Result<(), Halt> {
     for table in [Table::Command, Table::Refusal] {
-        scan_prefix(cx.txn(), table, &keys::commands_of(key), &mut |command, row| {
+        for row in table.rows(cx.txn(), &keys::commands_of(key)) {
+            let (command, row) = &row?;
             let is_erasure = table == Table::Command
                 && CommandRow::decode(row).is_ok_and(|row| Some(row.seq) == erased_at);
             if !is_erasure {
                 cx.delete(table, command);
             }
-            ControlFlow::Continue(())
-        })?;
+        }
     }
     Ok(())
 }

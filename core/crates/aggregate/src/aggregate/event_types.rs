@@ -9,13 +9,12 @@
 use super::{Aggregate, AggregateKey, Input, Output};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
+use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::wire::envelope::{COMMAND_REFUSED, Event};
 use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::wire::keys;
 use cloudlysis_manifest::manifest::CLAIMS;
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
 const PREFIX: &str = "event:";
 
@@ -25,16 +24,14 @@ const PREFIX: &str = "event:";
 /// When the table cannot be read.
 pub fn known_events(txn: &dyn ReadTxn) -> Result<BTreeMap<(Name, Name), u64>, Halt> {
     let mut known = BTreeMap::new();
-    try_scan(txn, Table::Meta, PREFIX.as_bytes(), &mut |key, row| {
-        let Some(name) = std::str::from_utf8(key).ok().and_then(|key| key.strip_prefix(PREFIX)) else {
-            return Ok(ControlFlow::Break(()));
-        };
+    for row in Table::Meta.rows(txn, PREFIX.as_bytes()) {
+        let (key, row) = &row?;
+        let name = String::from_utf8_lossy(&key[PREFIX.len()..]);
         let corrupt = || Halt::Corrupt { table: Table::Meta, detail: format!("{name} is not an event type") };
         let (kind, event) = name.split_once(':').ok_or_else(corrupt)?;
         let (Ok(kind), Ok(event)) = (Name::parse(kind), Name::parse(event)) else { return Err(corrupt()) };
         known.insert((kind, event), keys::parse_position(row).ok_or_else(corrupt)?);
-        Ok(ControlFlow::Continue(()))
-    })?;
+    }
     Ok(known)
 }
 

@@ -18,7 +18,7 @@ use super::append::NewEvents;
 use super::command::invalid;
 use super::record::{AfterGaps, Record};
 use super::registry::marks;
-use super::{Aggregate, AggregateKey, Answer, Input, Output, Reply, keys};
+use super::{Aggregate, AggregateKey, Input, Output, Reply, Response, keys};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::operator::Reason;
@@ -91,7 +91,8 @@ impl Aggregate {
                 let AfterGaps { gaps, record, .. } = *after_gaps;
                 let accepted = GapsAccepted { gaps, reason: reason.as_str().to_owned() };
                 let refusal = Refusal::new(GAP_ACCEPTED, accepted.reason.clone());
-                let recorded = NewEvents { events: vec![accepted.event()], answer: Answer::Refused(refusal) };
+                let recorded =
+                    NewEvents { events: vec![accepted.event()], response: Response::Refused(refusal) };
                 self.append(now, key, definition, record, recorded, cx)?;
             }
             None => {

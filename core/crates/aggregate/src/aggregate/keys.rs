@@ -22,7 +22,7 @@ pub fn aggregates_of(tenant: &TenantId) -> Range<Vec<u8>> {
     followed_by(b':')..followed_by(b':' + 1)
 }
 
-/// The answer to a command of an aggregate.
+/// The response to a command of an aggregate.
 #[must_use]
 pub fn command(tenant: &TenantId, kind: &Name, id: &EntityId, command: &CommandId) -> Vec<u8> {
     compose("command", &[tenant.as_str(), kind.as_str(), id.as_str(), command.as_str()])

@@ -27,7 +27,7 @@ pub struct Limits {
     /// that a retry continues from there.
     pub loading_ms_max: u64,
     /// The timeout of an append or a load, in milliseconds. It must be longer than the adapter's own timeout.
-    pub answer_timeout_ms: u64,
+    pub response_timeout_ms: u64,
     /// The interval at which the node checks that the stream is still the same, in milliseconds. It must be shorter
     /// than the time that a log can be without a leader.
     pub audit_ms: u64,

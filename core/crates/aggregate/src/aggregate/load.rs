@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 use std::mem;
 
 impl Aggregate {
-    /// Requests the messages of an aggregate from `from_seq` on. [`Self::on_loaded`] gets the answer.
+    /// Requests the messages of an aggregate from `from_seq` on. [`Self::on_loaded`] gets the response.
     pub(super) fn load(
         &mut self,
         now: Now,
@@ -35,7 +35,7 @@ impl Aggregate {
             return;
         }
 
-        let give_up_at = now.mono.plus_ms(self.config.limits.answer_timeout_ms);
+        let give_up_at = now.mono.plus_ms(self.config.limits.response_timeout_ms);
         let token = self.attempts.start(key.clone(), give_up_at);
         self.set_stage(key, Stage::Loading { token });
         cx.emit(Output::Load {
@@ -52,7 +52,7 @@ impl Aggregate {
         Some(mem::replace(&mut current.stage, stage))
     }
 
-    /// Ends a request in flight. Returns its aggregate, and the stage that waited for the answer.
+    /// Ends a request in flight. Returns its aggregate, and the stage that waited for the response.
     pub(super) fn take_request(
         &mut self,
         token: Token,
@@ -66,7 +66,7 @@ impl Aggregate {
         Some((key, stage))
     }
 
-    /// Handles the answer to a load: applies the messages, or tries again later if the outcome is unknown.
+    /// Handles the response to a load: applies the messages, or tries again later if the outcome is unknown.
     pub(super) fn on_loaded(
         &mut self,
         now: Now,
@@ -280,7 +280,7 @@ impl Aggregate {
         self.attempts.wake_at(key.clone(), until);
     }
 
-    /// Handles timers: after a pause the tail is loaded, and a request without an answer counts as unknown.
+    /// Handles timers: after a pause the tail is loaded, and a request without a response counts as unknown.
     pub(super) fn handle_timers(&mut self, now: Now, cx: &mut Cx<'_, Input, Output>) {
         while let Some(key) = self.attempts.pop_due(now.mono) {
             match self.set_stage(&key, Stage::Deciding) {

@@ -1,13 +1,13 @@
 //! Aggregates: a command is decided on the current state, its events are appended to the stream, and its caller gets
-//! one answer.
+//! one response.
 //!
 //! ```text
-//!  command ─► queue of its aggregate ─► known id? ─► same answer
+//!  command ─► queue of its aggregate ─► known id? ─► same response
 //!                                          │ no
 //!                             ┌────────────▼─────────────┐
 //!              ┌── refused ───┤ decide on the cached row ├── events ──► Appending ── stored ──► answer
 //!              ▼              └────────────▲─────────────┘                │
-//!           Loading (tail of the stream) ──┘◄── load ◄── conflict, duplicate, no answer (after a pause)
+//!           Loading (tail of the stream) ──┘◄── load ◄── conflict, duplicate, no response (after a pause)
 //! ```
 //!
 //! The row is a cache of the stream and may be behind it. To accept a command on an old state is harmless: the append
@@ -39,8 +39,8 @@
 //! - INV-AGG-1: versions are contiguous from one.
 //! - INV-AGG-2: a command id has one outcome.
 //! - INV-AGG-3: after an unknown append or a conflict, the stream is read before deciding again.
-//! - INV-AGG-4: attempts and queues are limited, and the caller always gets an answer at the end. The answer "not done"
-//!   is given only if no append can be stored any more. An append without an answer cannot be stored once the aggregate
+//! - INV-AGG-4: attempts and queues are limited, and the caller always gets a response at the end. The response "not done"
+//!   is given only if no append can be stored any more. An append without a response cannot be stored once the aggregate
 //!   has a message after the sequence that it expected.
 //! - INV-AGG-5: an event log that cannot be read is never skipped, and never treated as a refusal. Its commands wait until
 //!   it can be read, or until an operator accepts the missing events (`gap`).
@@ -101,10 +101,10 @@ use cloudlysis_machine::operator::Reason;
 use cloudlysis_machine::outcome::{Outcome, Token};
 use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::time::{Mono, Now};
-use cloudlysis_machine::wire::answer::{PublishRefused, Published};
 use cloudlysis_machine::wire::envelope::Command;
 use cloudlysis_machine::wire::headers::Headers;
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
+use cloudlysis_machine::wire::response::{PublishRefused, Published};
 use cloudlysis_manifest::manifest::AggregateDef;
 use cloudlysis_manifest::program::contract::Refusal;
 use eviction::Eviction;
@@ -137,7 +137,7 @@ pub struct Tail {
     pub complete: bool,
 }
 
-/// The answer to a command.
+/// The response to a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply {
     /// Its events are stored, or a read has found its aggregate.
@@ -152,7 +152,7 @@ pub enum Reply {
         /// The reply of the command. For a read, the state.
         reply: Option<Value>,
     },
-    /// The command was refused. The same id always gets this answer.
+    /// The command was refused. The same id always gets this response.
     Refused(Refusal),
     /// The aggregate type or command does not exist, or the program of the command or of a new event failed.
     Invalid(Refusal),
@@ -181,7 +181,7 @@ pub enum Input {
         request: RequestId,
         command: Command,
     },
-    /// An operator accepts that events of an aggregate are missing. The answer is that of a refused command with the
+    /// An operator accepts that events of an aggregate are missing. The response is that of a refused command with the
     /// code [`GAP_ACCEPTED`](cloudlysis_machine::wire::envelope::GAP_ACCEPTED), because it is recorded in this form.
     GapAccepted {
         /// The waiting caller.
@@ -190,14 +190,14 @@ pub enum Input {
         command: Command,
         reason: Reason,
     },
-    /// An operator erases an aggregate. The answer is that of an accepted command.
+    /// An operator erases an aggregate. The response is that of an accepted command.
     ErasureRequested {
         request: RequestId,
         /// Contains the aggregate and the command id; the command's name does not matter.
         command: Command,
         reason: Reason,
     },
-    /// An operator lets an aggregate claim the unique values that it had before they were declared. The answer is that of an
+    /// An operator lets an aggregate claim the unique values that it had before they were declared. The response is that of an
     /// accepted command, or the refusal for a value that is taken.
     ClaimRequested {
         request: RequestId,
@@ -205,7 +205,7 @@ pub enum Input {
         command: Command,
     },
     /// A request for the claim with this number was answered. Only this machine sends it.
-    ClaimAnswered { claim: u64, reply: Reply },
+    ClaimResponded { claim: u64, reply: Reply },
     /// The claim with this number can make its next request. Only this machine sends it.
     ClaimDue(u64),
     /// These aggregates are erased.
@@ -318,7 +318,7 @@ pub enum Timer {
     Bind,
     /// Check that the stream is still the same.
     Audit,
-    /// Retry, or give up waiting for an answer.
+    /// Retry, or give up waiting for a response.
     Retry,
     /// The next time slice of a tenant whose commands wait.
     Slice,
@@ -346,7 +346,7 @@ struct PendingCommand {
     claims: KnownClaims,
 }
 
-/// Who gets the answer to a command.
+/// Who gets the response to a command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Requester {
     Caller(RequestId),
@@ -381,17 +381,17 @@ enum Task {
 #[derive(Clone, PartialEq, Debug)]
 struct CurrentCommand {
     pending: PendingCommand,
-    /// Appends and loads that failed or had no answer.
+    /// Appends and loads that failed or had no response.
     attempts: u32,
     /// Appends that failed because another writer was first.
     conflicts: u32,
     /// Whether an append of this command was sent and may be stored.
     appended: bool,
-    /// The messages of all appends without an answer. Only these can be in the event log without our knowledge.
+    /// The messages of all appends without a response. Only these can be in the event log without our knowledge.
     unanswered_messages: Vec<MessageFingerprint>,
     /// Whether a load found one of them. Any other message with this command id is that of another request.
     found_own: bool,
-    /// The sequence that an append without an answer expected. The append may still be stored, now or later, until the
+    /// The sequence that an append without a response expected. The append may still be stored, now or later, until the
     /// aggregate has a message after this sequence.
     unanswered: Option<u64>,
     /// The attempts are used up. The last load only shows whether an append was stored.
@@ -405,7 +405,7 @@ struct CurrentCommand {
     stage: Stage,
 }
 
-/// What is needed to check the answer to an append.
+/// What is needed to check the response to an append.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct SentAppend {
     fingerprint: MessageFingerprint,
@@ -415,7 +415,7 @@ struct SentAppend {
 
 /// What the caller gets once a message is stored.
 #[derive(Clone, PartialEq, Debug)]
-enum Answer {
+enum Response {
     Accepted {
         reply: Option<Value>,
     },
@@ -433,7 +433,7 @@ enum Stage {
     Appending {
         token: Token,
         next: Box<Record>,
-        answer: Box<Answer>,
+        response: Box<Response>,
         sent: SentAppend,
         /// The sequence that the append expects to be the last one.
         expected_last_seq: u64,
@@ -529,7 +529,7 @@ impl Machine for Aggregate {
             Input::ClaimRequested { request, command } => {
                 self.on_commanded(now, Requester::Caller(request), command, Task::Claim, cx)
             }
-            Input::ClaimAnswered { claim, reply } => self.on_claim_answered(now, claim, reply, cx),
+            Input::ClaimResponded { claim, reply } => self.on_claim_responded(now, claim, reply, cx),
             Input::ClaimDue(claim) => self.on_claim_due(now, claim, cx),
             Input::Erased { aggregates, revision } => self.on_erased(now, &aggregates, revision, cx),
             Input::Loaded { token, outcome } => self.on_loaded(now, token, outcome, cx),

@@ -10,7 +10,7 @@ use cloudlysis_manifest::program::contract::Refusal;
 
 impl Aggregate {
     /// Answers the current request with `record`, which is up to date.
-    pub(super) fn answer_with_state(
+    pub(super) fn respond_with_state(
         &mut self,
         key: &AggregateKey,
         record: Record,

@@ -206,8 +206,7 @@ impl Record {
     /// # Errors
     /// [`Halt::Corrupt`] when the row is invalid.
     pub fn decode(row: &[u8]) -> Result<Self, Halt> {
-        cloudlysis_machine::json::decode(row)
-            .map_err(|error| Halt::Corrupt { table: Table::Aggregate, detail: error.to_string() })
+        cloudlysis_machine::json::decode(row).map_err(|error| Table::Aggregate.corrupt(error))
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
@@ -333,12 +332,10 @@ impl CommandRow {
     pub fn decode(row: &[u8]) -> Result<Self, Halt> {
         // No sequence is so large that its first byte is this one.
         if row.starts_with(b"{") {
-            return cloudlysis_machine::json::decode(row)
-                .map_err(|error| Halt::Corrupt { table: Table::Command, detail: error.to_string() });
+            return cloudlysis_machine::json::decode(row).map_err(|error| Table::Command.corrupt(error));
         }
 
-        let corrupt =
-            || Halt::Corrupt { table: Table::Command, detail: "expected two or three numbers".into() };
+        let corrupt = || Table::Command.corrupt("expected two or three numbers");
         let (seq, rest) = row.split_first_chunk::<8>().ok_or_else(corrupt)?;
         let (version, rest) = rest.split_first_chunk::<8>().ok_or_else(corrupt)?;
         let fingerprint = match rest {
@@ -392,7 +389,7 @@ impl RecordedRefusal {
     ) -> Result<Option<Refused>, Halt> {
         let row = txn.get(Table::Refusal, &keys::command(&key.tenant, &key.kind, &key.id, command))?;
         let refused = row.map(cloudlysis_machine::json::decode).transpose();
-        refused.map_err(|error| Halt::Corrupt { table: Table::Refusal, detail: error.to_string() })
+        refused.map_err(|error| Table::Refusal.corrupt(error))
     }
 
     /// Stages the row for the payload of such an event.
@@ -419,8 +416,7 @@ impl Refusals {
     pub(super) fn read(key: &AggregateKey, txn: &dyn ReadTxn) -> Result<Self, Halt> {
         let row = txn.get(Table::Refusal, &keys::aggregate(&key.tenant, &key.kind, &key.id))?;
         row.map_or(Ok(Self::default()), |row| {
-            cloudlysis_machine::json::decode(row)
-                .map_err(|error| Halt::Corrupt { table: Table::Refusal, detail: error.to_string() })
+            cloudlysis_machine::json::decode(row).map_err(|error| Table::Refusal.corrupt(error))
         })
     }
 

@@ -1,4 +1,4 @@
-//! The answer to a command, as the outbox of a saga understands it.
+//! The response to a command, as the outbox of a saga understands it.
 
 use super::Reply;
 use super::command::ERASED_CODE;
@@ -8,7 +8,7 @@ use cloudlysis_machine::outcome::Outcome;
 use cloudlysis_manifest::program::contract::{CommandAccepted, CommandRefused, Refusal};
 
 impl Reply {
-    /// Converts the answer for the outbox. If the aggregate cannot be read, nothing is known about the command: the
+    /// Converts the response for the outbox. If the aggregate cannot be read, nothing is known about the command: the
     /// entry is retried, and in the end becomes a dead letter (INV-AGG-5). An invalid command becomes one at once (INV-AGG-11).
     #[must_use]
     pub fn outcome(self, faults: InjectedFaults) -> Outcome<CommandAccepted, CommandRefused> {
@@ -31,7 +31,10 @@ impl Reply {
                 let refusal = Refusal::new("aggregate_unreadable", detail);
                 Outcome::Refused(CommandRefused::Refusal(refusal))
             }
-            Self::Unreadable { .. } | Self::Unknown => Outcome::Unknown,
+            Self::Unreadable { detail } => {
+                Outcome::Refused(CommandRefused::Unavailable(format!("aggregate_unreadable: {detail}")))
+            }
+            Self::Unknown => Outcome::Unknown,
         }
     }
 }

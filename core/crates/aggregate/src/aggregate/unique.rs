@@ -81,7 +81,7 @@ pub(super) enum Obstacle {
     Failed(Refusal),
 }
 
-/// The request that a waiting command makes next, or whose answer it waits for.
+/// The request that a waiting command makes next, or whose response it waits for.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Step {
     ReadClaim,
@@ -115,13 +115,13 @@ struct Claimant {
     open: Option<(Claim, Mono)>,
 }
 
-/// What a waiting command does after an answer.
+/// What a waiting command does after a response.
 enum Next {
     Request(Step),
     Pause,
     /// It returns to its queue.
     Decide(KnownClaims),
-    Answer(Reply),
+    Response(Reply),
 }
 
 /// The commands that wait for their values.
@@ -213,7 +213,7 @@ impl Claimant {
             }
             Some(Ok(claim)) => Next::Request(Step::ReadHolder { claim, version }),
             Some(Err(error)) => {
-                Next::Answer(Reply::Unreadable { detail: format!("the claim of a unique value: {error}") })
+                Next::Response(Reply::Unreadable { detail: format!("the claim of a unique value: {error}") })
             }
         }
     }
@@ -332,7 +332,7 @@ impl Aggregate {
         };
 
         match obstacle {
-            None => self.answer_with_state(key, record, cx),
+            None => self.respond_with_state(key, record, cx),
             Some(Obstacle::Unclaimed(values)) => self.start_claim(key, record.last_seq, values, cx),
             Some(Obstacle::Taken(refusal)) => self.finish(key, Reply::Refused(refusal), cx),
             Some(Obstacle::Failed(failure)) => self.finish(key, Reply::Invalid(failure), cx),
@@ -396,14 +396,14 @@ impl Aggregate {
         let Some(claimant) = self.claims.waiting.get(&id) else { return Ok(()) };
         let extension_ms = WAIT_MS_MIN.saturating_sub(self.config.limits.loading_ms_max);
         if claimant.pending.loading_deadline.plus_ms(extension_ms) <= now.mono {
-            return self.on_claim_answered(now, id, Reply::Busy { reason: "unique_value_contended" }, cx);
+            return self.on_claim_responded(now, id, Reply::Busy { reason: "unique_value_contended" }, cx);
         }
 
         let (command, task) = claimant.request();
         self.on_commanded(now, Requester::Claim(id), command, task, cx)
     }
 
-    pub(super) fn on_claim_answered(
+    pub(super) fn on_claim_responded(
         &mut self,
         now: Now,
         id: ClaimId,
@@ -422,8 +422,8 @@ impl Aggregate {
                 Ok(())
             }
             Next::Decide(claims) => self.enqueue(now, PendingCommand { claims, ..claimant.pending }, cx),
-            Next::Answer(reply) => {
-                claimant.pending.requester.answer(reply, cx);
+            Next::Response(reply) => {
+                claimant.pending.requester.respond(reply, cx);
                 Ok(())
             }
         }
@@ -437,8 +437,10 @@ impl Aggregate {
             Reply::Refused(_) => (0, 0, None),
             Reply::PreconditionFailed { .. } => return claimant.start_again(),
             // Only a claim may have been stored. The command itself was not carried out.
-            Reply::Unknown => return Next::Answer(Reply::Busy { reason: "broker_unavailable" }),
-            Reply::Busy { .. } | Reply::Invalid(_) | Reply::Unreadable { .. } => return Next::Answer(reply),
+            Reply::Unknown => return Next::Response(Reply::Busy { reason: "broker_unavailable" }),
+            Reply::Busy { .. } | Reply::Invalid(_) | Reply::Unreadable { .. } => {
+                return Next::Response(reply);
+            }
         };
 
         match claimant.step.clone() {

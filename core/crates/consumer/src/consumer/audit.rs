@@ -2,7 +2,7 @@
 //! before the partition stops.
 //!
 //! If the end of the log is lost, the pulls fail too, and the consumer binds again. But a gap in the middle breaks no
-//! pull, and after a stream was deleted its pulls may simply stay without answer. Audits find both.
+//! pull, and after a stream was deleted its pulls may simply stay without response. Audits find both.
 //!
 //! A server that has lost its cluster continues to answer for a while with old data. So a single contradiction only
 //! makes the consumer doubt: it takes no messages and inspects again. It stops when the contradiction lasts long
@@ -28,7 +28,7 @@ const TENANT_RELEASE_FACTOR: u64 = 20;
 pub(super) enum Audit {
     /// The next audit begins at this time.
     Due { at: Mono },
-    /// Waits for the answer to an inspection. `seen` is from the time of the request.
+    /// Waits for the response to an inspection. `seen` is from the time of the request.
     Inspecting { token: Token, start: AuditStart, give_up_at: Mono, seen: Vec<ObservedMessage> },
 }
 
@@ -42,7 +42,7 @@ impl Audit {
 }
 
 impl CheckpointedConsumer {
-    /// Begins the next audit when it is due, or binds again if the last one has had no answer.
+    /// Begins the next audit when it is due, or binds again if the last one has had no response.
     pub(super) fn audit_if_due<I>(&mut self, now: Now, cx: &mut Cx<'_, I, Output>) {
         let limits = self.config.limits;
         let Phase::Bound(bound) = &mut self.phase else { return };
@@ -78,7 +78,7 @@ impl CheckpointedConsumer {
         };
     }
 
-    /// Handles the answer to an audit: sets the next goal of the watermark, or doubts a stream that contradicts us.
+    /// Handles the response to an audit: sets the next goal of the watermark, or doubts a stream that contradicts us.
     pub(super) fn on_audited<I>(
         &mut self,
         now: Now,
@@ -114,7 +114,7 @@ impl CheckpointedConsumer {
         }
     }
 
-    /// There was no answer for the stream. When answers come again, they may be about another stream.
+    /// There was no response for the stream. When answers come again, they may be about another stream.
     fn rebind_after_silence<I>(&mut self, now: Now, cx: &mut Cx<'_, I, Output>) {
         cx.mark(marks::CONSUMER_LOST_SIGHT);
         self.rebind_later(now, 1);

@@ -28,10 +28,10 @@ pub(super) enum Unbound {
     NoStream { at: Mono, attempt: u32 },
     /// Not connected to the broker.
     Disconnected,
-    /// Waits for the answer to an inspection. `seen` is from the time of the request; more messages of our own may be
+    /// Waits for the response to an inspection. `seen` is from the time of the request; more messages of our own may be
     /// stored since.
     Inspecting { token: Token, give_up_at: Mono, attempt: u32, seen: Vec<ObservedMessage> },
-    /// Waits for the answer to a positioning.
+    /// Waits for the response to a positioning.
     Positioning { token: Token, give_up_at: Mono, attempt: u32 },
 }
 
@@ -151,7 +151,7 @@ impl CheckpointedConsumer {
         }
     }
 
-    /// Handles the answer to an inspection, of a binding or of an audit. An answer to an earlier request is ignored.
+    /// Handles the response to an inspection, of a binding or of an audit. A response to an earlier request is ignored.
     pub(super) fn on_inspected<I>(
         &mut self,
         now: Now,

@@ -226,7 +226,7 @@ pub fn compare(
 }
 
 fn corrupt(detail: &str) -> Halt {
-    Halt::Corrupt { table: Table::Checkpoint, detail: detail.to_owned() }
+    Table::Checkpoint.corrupt(detail)
 }
 
 fn read_number(row: &mut &[u8]) -> Result<u64, Halt> {

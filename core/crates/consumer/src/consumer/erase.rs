@@ -4,11 +4,10 @@ use super::Members;
 use crate::erasure::{Erased, ErasureId};
 use crate::placement::{Share, Tenants};
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table, WriteBatch, scan_prefix};
+use cloudlysis_machine::store::{ReadTxn, Table, WriteBatch};
 use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_machine::wire::keys;
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 
 /// The prefix of the rows of [`Members`]; the name of the consumer follows.
 const MEMBERS: &[u8] = b"tenants:";
@@ -61,15 +60,11 @@ pub fn release_members(
 }
 
 /// The name of each consumer, with its tenants.
-fn all_members(txn: &dyn ReadTxn) -> Result<Vec<(Vec<u8>, Members)>, Halt> {
-    let mut rows = Vec::new();
-    scan_prefix(txn, Table::Meta, MEMBERS, &mut |key, row| {
-        rows.push((key[MEMBERS.len()..].to_vec(), row.to_vec()));
-        ControlFlow::Continue(())
-    })?;
-
+pub(super) fn all_members(txn: &dyn ReadTxn) -> Result<Vec<(Vec<u8>, Members)>, Halt> {
     let mut all = Vec::new();
-    for (consumer, row) in rows {
+    for row in Table::Meta.rows(txn, MEMBERS) {
+        let (key, row) = row?;
+        let consumer = key[MEMBERS.len()..].to_vec();
         let catch_up = txn.get(Table::Meta, &[CATCH_UP, &consumer].concat())?;
         let members = Members::decode(&String::from_utf8_lossy(&consumer), Some(&row), catch_up)?;
         all.extend(members.map(|members| (consumer, members)));

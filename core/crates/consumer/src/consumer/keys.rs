@@ -24,7 +24,11 @@ pub fn all(consumer: &ConsumerName) -> [(Table, Vec<u8>); 6] {
 /// The checkpoint of a consumer.
 #[must_use]
 pub fn checkpoint(consumer: &ConsumerName) -> Vec<u8> {
-    compose("checkpoint", &[consumer.as_str()])
+    checkpoint_by_name(consumer.as_str())
+}
+
+pub(super) fn checkpoint_by_name(consumer: &str) -> Vec<u8> {
+    compose("checkpoint", &[consumer])
 }
 
 /// The sequence up to which an earlier release read the consumer's stream.
@@ -77,3 +81,6 @@ pub fn catch_up(consumer: &ConsumerName) -> Vec<u8> {
 pub fn deliveries(consumer: &ConsumerName) -> Vec<u8> {
     compose("deliveries", &[consumer.as_str()])
 }
+
+/// The common prefix of all checkpoints. The name of a consumer needs no escaping.
+pub(super) const CHECKPOINTS: &[u8] = b"checkpoint:";

@@ -237,7 +237,7 @@ pub enum Output {
         /// The configuration of the new consumer.
         consumer: Box<ConsumerConfig>,
     },
-    /// Delete our consumer, which nothing reads any more. There is no answer: inspect again to see whether it is gone.
+    /// Delete our consumer, which nothing reads any more. There is no response: inspect again to see whether it is gone.
     Remove { stream: PlatformStream, consumer: ConsumerName },
     /// Pull messages.
     Fetch {
@@ -265,7 +265,7 @@ pub enum Output {
 /// The timers of a consumer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Timer {
-    /// Bind again, or give up waiting for an answer.
+    /// Bind again, or give up waiting for a response.
     Bind,
     /// A pull without any sign of life.
     Silence,

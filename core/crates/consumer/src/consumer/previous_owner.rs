@@ -30,7 +30,7 @@ use crate::consumer::bind::Unbound;
 use crate::consumer::checkpoint::Checkpoint;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
+use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_machine::wire::jetstream::ConsumerInfo;
 use cloudlysis_machine::wire::stream::{
@@ -38,7 +38,6 @@ use cloudlysis_machine::wire::stream::{
 };
 use cloudlysis_machine::wire::subject::Filter;
 use serde::{Deserialize, Serialize};
-use std::ops::ControlFlow;
 
 /// Most events after [`PreviousOwner::stored`] that are read like past events.
 const READ_ON_MAX: u64 = 10_000;
@@ -82,8 +81,7 @@ impl PreviousOwner {
     /// When it cannot be decoded.
     pub fn read(consumer: &ConsumerName, txn: &dyn ReadTxn) -> Result<Option<Self>, Halt> {
         let row = txn.get(Table::Meta, &keys::previous_owner(consumer))?;
-        let corrupt =
-            |error: serde_json::Error| Halt::Corrupt { table: Table::Meta, detail: error.to_string() };
+        let corrupt = |error: serde_json::Error| Table::Meta.corrupt(error);
         row.map(serde_json::from_slice).transpose().map_err(corrupt)
     }
 }
@@ -93,21 +91,19 @@ impl CheckpointedConsumer {
     /// [`PreviousOwner`] row.
     pub(super) fn replaces(adopts: bool, txn: &dyn ReadTxn) -> Result<bool, Halt> {
         let mut is_new = true;
-        let mut replaces = true;
-        try_scan(txn, Table::Checkpoint, b"", &mut |key, row| {
-            if Checkpoint::decode(row)?.incarnation.is_none() {
-                return Ok(ControlFlow::Continue(()));
+        for row in Table::Checkpoint.rows(txn, b"") {
+            let (key, row) = row?;
+            if Checkpoint::decode(&row)?.incarnation.is_none() {
+                continue;
             }
 
             is_new = false;
-            replaces = match keys::previous_owner_by_checkpoint(key) {
-                Some(owner_key) => txn.get(Table::Meta, &owner_key)?.is_some(),
-                None => false,
-            };
-            Ok(if replaces { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
-        })?;
-
-        Ok(replaces && (adopts || !is_new))
+            let Some(owner_key) = keys::previous_owner_by_checkpoint(&key) else { return Ok(false) };
+            if txn.get(Table::Meta, &owner_key)?.is_none() {
+                return Ok(false);
+            }
+        }
+        Ok(adopts || !is_new)
     }
 
     /// What the stream contained when this store replaced a lost one; `None` if it did not.

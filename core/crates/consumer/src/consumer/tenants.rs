@@ -32,12 +32,11 @@ use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::{Fence, Halt};
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::wire::id::TenantId;
-use cloudlysis_machine::wire::stream::{ConsumerName, PlatformStream};
+use cloudlysis_machine::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
 use cloudlysis_machine::wire::subject::{Filter, tenant_of};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
-use std::ops::ControlFlow;
 
 /// The progress of tenants that joined and must catch up.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -189,17 +188,38 @@ impl CheckpointedConsumer {
         Ok(row.map(Checkpoint::decode).transpose()?.map_or(0, |checkpoint| checkpoint.seq))
     }
 
+    /// The name of the consumer with this role, and the sequence up to which it has applied the messages of a tenant.
+    ///
+    /// # Errors
+    /// When a row cannot be decoded.
+    pub fn progress_of(
+        role: ConsumerRole,
+        tenant: &TenantId,
+        txn: &dyn ReadTxn,
+    ) -> Result<Option<(String, u64)>, Halt> {
+        for row in Table::Checkpoint.rows(txn, keys::CHECKPOINTS) {
+            let (key, row) = row?;
+            let name = String::from_utf8_lossy(&key[keys::CHECKPOINTS.len()..]).into_owned();
+            if !role.is_of(&name) {
+                continue;
+            }
+
+            // A consumer of all tenants may have no row for them.
+            let members =
+                super::erase::all_members(txn)?.into_iter().find(|(other, _)| other == name.as_bytes());
+            let members = members.map(|(_, members)| members).unwrap_or_default();
+            return Ok(Some((name, members.applied_up_to(tenant, Checkpoint::decode(&row)?.seq))));
+        }
+        Ok(None)
+    }
+
     /// Whether the store knows the tenants of every consumer that has a checkpoint.
     ///
     /// # Errors
     /// When a table cannot be read.
     pub fn has_recorded_tenants(txn: &dyn ReadTxn) -> Result<bool, Halt> {
-        let mut rows = Vec::new();
-        txn.scan(Table::Checkpoint, b"", &mut |key, _| {
-            rows.extend(keys::tenants_by_checkpoint(key));
-            ControlFlow::Continue(())
-        })?;
-        for row in rows {
+        let checkpoints = Table::Checkpoint.keys(txn, b"", usize::MAX)?;
+        for row in checkpoints.iter().filter_map(|key| keys::tenants_by_checkpoint(key)) {
             if txn.get(Table::Meta, &row)?.is_none() {
                 return Ok(false);
             }

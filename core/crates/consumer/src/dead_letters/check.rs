@@ -3,16 +3,14 @@
 //! The full check reads every dead letter. The check of changes reads the first and the last one of each changed key.
 
 use super::registry::invariants;
-use super::rows::{GroupRow, KeyRow};
+use super::rows::{GROUPS, KEYS, KeyRow};
 use super::selection::SelectionId;
 use super::{DeadLetterKey, DeadLetters};
-use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::ChangedRows;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::invariant;
-use cloudlysis_machine::store::{ReadTxn, Table, scan_prefix, try_scan};
+use cloudlysis_machine::store::{ReadTxn, Table};
+use cloudlysis_machine::{CollectTree, invariant};
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
 impl DeadLetters {
     /// Checks the invariants: the rows of a key have consecutive positions and are as many as the key counts; the
@@ -24,9 +22,9 @@ impl DeadLetters {
         let mut messages = 0;
         let mut selected = BTreeMap::<SelectionId, u64>::new();
         let mut groups = BTreeMap::<String, (u64, u64)>::new();
-        try_scan(txn, Table::DeadLetterKey, b"", &mut |key, row| {
-            let row = KeyRow::decode(row)?;
-            check_messages(txn, key, &row)?;
+        for row in KEYS.rows(txn, b"") {
+            let (key, row) = row?;
+            check_messages(txn, &key, &row)?;
 
             messages += row.messages;
             if let Some(selection) = row.selection {
@@ -35,8 +33,7 @@ impl DeadLetters {
             let (group_keys, group_messages) = groups.entry(row.group).or_default();
             *group_keys += 1;
             *group_messages += row.messages;
-            Ok(ControlFlow::Continue(()))
-        })?;
+        }
         invariant!(
             messages == self.messages,
             invariants::DEAD_1,
@@ -45,11 +42,10 @@ impl DeadLetters {
         );
 
         let mut counted = BTreeMap::new();
-        try_scan(txn, Table::DeadLetterGroup, b"", &mut |group, row| {
-            let row = GroupRow::decode(row)?;
-            counted.insert(String::from_utf8_lossy(group).into_owned(), (row.keys, row.messages));
-            Ok(ControlFlow::Continue(()))
-        })?;
+        for row in GROUPS.rows(txn, b"") {
+            let (group, row) = row?;
+            counted.insert(String::from_utf8_lossy(&group).into_owned(), (row.keys, row.messages));
+        }
         invariant!(groups == counted, invariants::DEAD_3, "blocked: {groups:?}; counted: {counted:?}");
 
         self.check_selections(&selected)
@@ -107,11 +103,10 @@ fn check_messages(txn: &dyn ReadTxn, key: &[u8], row: &KeyRow) -> Result<(), Hal
     let prefix = DeadLetterKey(key.to_vec()).prefix();
     let mut next = row.first();
     let mut in_order = true;
-    scan_prefix(txn, Table::DeadLetter, &prefix, &mut |key, _| {
+    for key in Table::DeadLetter.keys(txn, &prefix, usize::MAX)? {
         in_order &= key[prefix.len()..] == next.to_be_bytes();
         next += 1;
-        ControlFlow::Continue(())
-    })?;
+    }
 
     let name = String::from_utf8_lossy(key);
     let stored = next - row.first();

@@ -3,17 +3,16 @@
 //! A key is removed with its messages, and the counts of its group and selection are updated. The machine must not run
 //! at the same time, for it has these counts in memory.
 
-use super::DeadLetterKey;
 use super::key::Subject;
-use super::rows::{GroupRow, KeyRow};
+use super::rows::{GROUPS, GroupRow, KEYS, KeyRow};
 use super::selection::{Selection, SelectionId, SelectionState};
+use super::{DeadLetterKey, DeadLetters};
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table, WriteBatch, try_scan};
+use cloudlysis_machine::store::{ReadTxn, Table, WriteBatch};
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_machine::wire::subject::tenant_of;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 
 /// Whether a tenant was erased.
 type IsErased<'e> = &'e mut dyn FnMut(&TenantId) -> bool;
@@ -102,22 +101,17 @@ fn delete_messages(
     batch: &mut WriteBatch,
 ) -> Result<Option<Vec<u8>>, Halt> {
     let prefix = key.prefix();
-    let from = if cursor.message.is_empty() { prefix.clone() } else { std::mem::take(&mut cursor.message) };
+    let from = std::mem::take(&mut cursor.message);
 
-    let mut first_left = None;
-    txn.scan(Table::DeadLetter, &from, &mut |message_key, _| {
-        if !message_key.starts_with(&prefix) {
-            return ControlFlow::Break(());
-        }
+    for row in Table::DeadLetter.rows(txn, &prefix).starting_at(&from) {
+        let (message_key, _) = row?;
         if *removed == rows_max {
-            first_left = Some(message_key.to_vec());
-            return ControlFlow::Break(());
+            return Ok(Some(message_key));
         }
-        batch.delete(Table::DeadLetter, message_key);
+        batch.delete(Table::DeadLetter, &message_key);
         *removed += 1;
-        ControlFlow::Continue(())
-    })?;
-    Ok(first_left)
+    }
+    Ok(None)
 }
 
 /// After every key.
@@ -128,15 +122,13 @@ fn next_erased_key(
     from: &[u8],
     txn: &dyn ReadTxn,
 ) -> Result<Option<(DeadLetterKey, KeyRow)>, Halt> {
-    let mut found = None;
-    try_scan(txn, Table::DeadLetterKey, from, &mut |key, row| {
-        if tenant_of_key(key).is_some_and(|tenant| is_erased(&tenant)) {
-            found = Some((DeadLetterKey(key.to_vec()), KeyRow::decode(row)?));
-            return Ok(ControlFlow::Break(()));
+    for row in Table::DeadLetterKey.rows(txn, b"").starting_at(from) {
+        let (key, row) = row?;
+        if tenant_of_key(&key).is_some_and(|tenant| is_erased(&tenant)) {
+            return Ok(Some((DeadLetterKey(key), KEYS.decode(&row)?)));
         }
-        Ok(ControlFlow::Continue(()))
-    })?;
-    Ok(found)
+    }
+    Ok(None)
 }
 
 /// Subtracts removed keys and messages from their groups. Selections count removed keys as given back.
@@ -175,32 +167,33 @@ fn subtract_counts(
 
 /// Removes selections that are restricted to an erased tenant, for they name it.
 fn forget_selections(is_erased: IsErased<'_>, txn: &dyn ReadTxn, batch: &mut WriteBatch) -> Result<(), Halt> {
-    try_scan(txn, Table::Redrive, b"", &mut |key, row| {
-        if Selection::decode(row)?.tenant_id.is_some_and(|tenant| is_erased(&tenant)) {
-            batch.delete(Table::Redrive, key);
+    for (id, selection) in DeadLetters::selections(txn)? {
+        if selection.tenant_id.is_some_and(|tenant| is_erased(&tenant)) {
+            batch.delete(Table::Redrive, &id.key());
         }
-        Ok(ControlFlow::Continue(()))
-    })
+    }
+    Ok(())
 }
 
 /// The example of a group may quote a message that was removed. It is replaced by the detail of another message.
 fn replace_examples(txn: &dyn ReadTxn, batch: &mut WriteBatch) -> Result<(), Halt> {
     let mut examples = BTreeMap::new();
-    try_scan(txn, Table::DeadLetterGroup, b"", &mut |id, row| {
-        examples.insert(String::from_utf8_lossy(id).into_owned(), GroupRow::decode(row)?);
-        Ok(ControlFlow::Continue(()))
-    })?;
+    for row in GROUPS.rows(txn, b"") {
+        let (id, group) = row?;
+        examples.insert(String::from_utf8_lossy(&id).into_owned(), group);
+    }
 
     // By group: the detail of its first key that differs from the example, and whether a key still has the example.
     let mut first = BTreeMap::new();
     let mut valid = BTreeSet::new();
-    scan_keys(txn, &mut |row| {
+    for row in KEYS.rows(txn, b"") {
+        let (_, row) = row?;
         if examples.get(&row.group).is_some_and(|group| group.example == row.cause.detail) {
             valid.insert(row.group);
         } else {
             first.entry(row.group).or_insert(row.cause.detail);
         }
-    })?;
+    }
 
     first.retain(|group, _| !valid.contains(group));
     for (id, example) in first {
@@ -209,11 +202,4 @@ fn replace_examples(txn: &dyn ReadTxn, batch: &mut WriteBatch) -> Result<(), Hal
         }
     }
     Ok(())
-}
-
-fn scan_keys(txn: &dyn ReadTxn, each: &mut dyn FnMut(KeyRow)) -> Result<(), Halt> {
-    try_scan(txn, Table::DeadLetterKey, b"", &mut |_, row| {
-        each(KeyRow::decode(row)?);
-        Ok(ControlFlow::Continue(()))
-    })
 }

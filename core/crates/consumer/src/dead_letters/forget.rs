@@ -4,14 +4,13 @@
 //! If a key is in a selection, its removed messages count as superseded, and the key as released once it has none left.
 
 use super::release::remove_from_group;
-use super::rows::KeyRow;
+use super::rows::{KEYS, KeyRow};
 use super::{DeadLetterKey, DeadLetters};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table, count_prefix, try_scan};
+use cloudlysis_machine::store::{ReadTxn, Table, count_prefix};
 use cloudlysis_machine::time::Now;
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
 impl DeadLetters {
     /// Counts the blocked keys of a consumer, up to `max`.
@@ -36,16 +35,16 @@ impl DeadLetters {
         let prefix = [&DeadLetterKey::source_prefix(consumer), subjects.as_bytes()].concat();
         let mut found = Vec::new();
         let mut remaining = messages_max;
-        try_scan(cx.txn(), Table::DeadLetterKey, &prefix, &mut |key, row| {
-            if !key.starts_with(&prefix) || remaining == 0 {
-                return Ok(ControlFlow::Break(()));
+        for row in KEYS.rows(cx.txn(), &prefix) {
+            let (key, row) = row?;
+            if remaining == 0 {
+                break;
             }
-            let row = KeyRow::decode(row)?;
+
             let removed = row.messages.min(remaining);
             remaining -= removed;
-            found.push((DeadLetterKey(key.to_vec()), row, removed));
-            Ok(ControlFlow::Continue(()))
-        })?;
+            found.push((DeadLetterKey(key), row, removed));
+        }
 
         self.remove_first_messages(now, found, cx)?;
         Ok(messages_max - remaining)

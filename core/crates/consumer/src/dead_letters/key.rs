@@ -16,7 +16,7 @@ use cloudlysis_machine::wire::subject::Route;
 use cloudlysis_machine::wire::token;
 
 /// The key of a dead letter. While there is a dead letter, its key is blocked.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct DeadLetterKey(pub(super) Vec<u8>);
 
 /// Longest key. The row of a message appends a position to it; the row of a selection puts an id before it.

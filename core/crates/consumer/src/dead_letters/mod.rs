@@ -46,26 +46,25 @@ pub mod selection;
 pub(crate) mod tests;
 
 pub use cause::Cause;
-use key::LANES;
-pub use key::{DeadLetterKey, Subject};
-pub use queries::{BlockedKey, DeadLetter, Group, KeyFilter, Page};
-use registry::{faults, marks};
-pub use rows::Edited;
-
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::{Fence, Halt};
-use cloudlysis_machine::store::{ReadTxn, Table, count_prefix, scan_prefix, try_scan};
+use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::{Mono, Now, Wall};
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::EventMessage;
 use cloudlysis_machine::wire::headers::Headers;
 use cloudlysis_machine::wire::stream::PlatformStream;
-use rows::{GroupRow, KeyRow, MessageRow};
+use key::LANES;
+pub use key::{DeadLetterKey, Subject};
+pub use queries::{BlockedKey, DeadLetter, Group, KeyFilter, Page};
+use registry::{faults, marks};
+pub use rows::Edited;
+use rows::{GroupRow, KEYS, KeyRow, MessageRow};
+pub use search::Newest;
 use selection::{Selection, SelectionId};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
 /// A message could not be applied: later messages of its key are blocked from now on.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -128,11 +127,10 @@ impl DeadLetters {
     pub fn recover(dead_letters_max: u64, faults: InjectedFaults, txn: &dyn ReadTxn) -> Result<Self, Halt> {
         let mut messages = 0;
         let mut keys = 0;
-        try_scan(txn, Table::DeadLetterKey, b"", &mut |_, row| {
-            messages += KeyRow::decode(row)?.messages;
+        for row in KEYS.rows(txn, b"") {
+            messages += row?.1.messages;
             keys += 1;
-            Ok(ControlFlow::Continue(()))
-        })?;
+        }
 
         Ok(Self {
             messages,
@@ -169,12 +167,8 @@ impl DeadLetters {
     /// # Errors
     /// When the table cannot be read.
     pub fn blocked_lanes(txn: &dyn ReadTxn) -> Result<Vec<String>, Halt> {
-        let mut lanes = Vec::new();
-        scan_prefix(txn, Table::DeadLetterKey, LANES.as_bytes(), &mut |key, _| {
-            lanes.push(String::from_utf8_lossy(&key[LANES.len()..]).into_owned());
-            ControlFlow::Continue(())
-        })?;
-        Ok(lanes)
+        let keys = Table::DeadLetterKey.keys(txn, LANES.as_bytes(), usize::MAX)?;
+        Ok(keys.iter().map(|key| String::from_utf8_lossy(&key[LANES.len()..]).into_owned()).collect())
     }
 
     /// The number of blocked keys.
@@ -192,14 +186,6 @@ impl DeadLetters {
             return Ok(false);
         }
         Ok(txn.get(Table::DeadLetterKey, &self.stored_key(key).0)?.is_some())
-    }
-
-    /// Whether a key is blocked whose subject begins with the subject of this one.
-    ///
-    /// # Errors
-    /// When the table cannot be read.
-    pub fn is_any_blocked(&self, prefix: &DeadLetterKey, txn: &dyn ReadTxn) -> Result<bool, Halt> {
-        Ok(self.keys > 0 && count_prefix(txn, Table::DeadLetterKey, &prefix.0, 1)? > 0)
     }
 
     /// Stores a message and blocks its key. `cause` is absent if the key was blocked before.

@@ -9,10 +9,9 @@ use super::{DeadLetterKey, DeadLetters, KeyFilter};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::operator::{Reason, Refusal};
-use cloudlysis_machine::store::{ReadTxn, Table, scan_prefix};
+use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::id::TenantId;
-use std::ops::ControlFlow;
 
 /// Longest body that an operator can set, in bytes: the longest payload, and the fields around it.
 pub const EDITED_BYTES_MAX: usize = 1 << 20;
@@ -146,7 +145,7 @@ fn already_selected(by: SelectionId) -> Refusal {
 }
 
 impl DeadLetters {
-    /// Performs an operation. The inner error is the answer to the operator; the outer one halts the node.
+    /// Performs an operation. The inner error is the response to the operator; the outer one halts the node.
     ///
     /// # Errors
     /// When a table cannot be read.
@@ -196,7 +195,7 @@ impl DeadLetters {
             .filter_map(|blocked| DeadLetterKey::parse(&blocked.key))
             .collect();
 
-        // If more pages follow, an empty selection is made: its answer tells the operator where to continue.
+        // If more pages follow, an empty selection is made: its response tells the operator where to continue.
         if free.is_empty() && page.next.is_none() {
             let selected_by = page.items.iter().find_map(|blocked| blocked.selection);
             return Ok(Err(match selected_by {
@@ -315,12 +314,8 @@ impl DeadLetters {
             return Ok(Ok(DeadLetterResult::Selection { id, selection, changed: false, next: None }));
         }
 
-        let mut keys = Vec::new();
-        scan_prefix(cx.txn(), Table::RedriveKey, &id.key(), &mut |row, _| {
-            keys.push(DeadLetterKey(row[id.key().len()..].to_vec()));
-            ControlFlow::Continue(())
-        })?;
-        for key in keys {
+        for member in Table::RedriveKey.keys(cx.txn(), &id.key(), usize::MAX)? {
+            let key = DeadLetterKey(member[id.key().len()..].to_vec());
             cx.delete(Table::RedriveKey, &id.member_key(&key));
             let Some(mut row) = Self::key_row(cx.txn(), &key)? else { continue };
             row.selection = None;

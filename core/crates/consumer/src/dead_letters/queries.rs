@@ -7,13 +7,12 @@ use super::{DeadLetterKey, DeadLetters, Subject};
 use crate::of_tenant::OfTenant;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::json;
-use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
+use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::TenantId;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
 /// Most rows scanned for one page, so that a filter that matches few keys does not scan the whole table.
 const SCANNED_MAX: usize = 10_000;
@@ -153,13 +152,10 @@ impl DeadLetters {
     ) -> Result<Vec<DeadLetter>, Halt> {
         let prefix = key.prefix();
         let mut items = Vec::new();
-        try_scan(txn, Table::DeadLetter, &key.row(from), &mut |message_key, row| {
-            if items.len() >= max || !message_key.starts_with(&prefix) {
-                return Ok(ControlFlow::Break(()));
-            }
-            items.push(dead_letter(&message_key[prefix.len()..], row)?);
-            Ok(ControlFlow::Continue(()))
-        })?;
+        for row in Table::DeadLetter.rows(txn, &prefix).starting_at(&key.row(from)).take(max) {
+            let (message_key, row) = row?;
+            items.push(dead_letter(&message_key[prefix.len()..], &row)?);
+        }
         Ok(items)
     }
 
@@ -169,10 +165,10 @@ impl DeadLetters {
     /// When a row cannot be read.
     pub fn selections(txn: &dyn ReadTxn) -> Result<BTreeMap<SelectionId, Selection>, Halt> {
         let mut all = BTreeMap::new();
-        try_scan(txn, Table::Redrive, b"", &mut |key, row| {
-            all.insert(SelectionId::from_key(key)?, Selection::decode(row)?);
-            Ok(ControlFlow::Continue(()))
-        })?;
+        for row in Table::Redrive.rows(txn, b"") {
+            let (key, row) = row?;
+            all.insert(SelectionId::from_key(&key)?, Selection::decode(&row)?);
+        }
         Ok(all)
     }
 }
@@ -224,22 +220,14 @@ fn page<T>(
     mut read: impl FnMut(&[u8], &[u8]) -> Result<Option<T>, Halt>,
 ) -> Result<Page<T>, Halt> {
     let mut items = Vec::new();
-    let mut next = None;
-    let mut seen = 0;
-    let mut last = String::new();
-    try_scan(txn, table, after.as_bytes(), &mut |key, row| {
-        if key == after.as_bytes() {
-            return Ok(ControlFlow::Continue(()));
-        }
+    let mut last = Vec::new();
+    for (seen, row) in table.rows(txn, b"").after(after.as_bytes()).enumerate() {
+        let (key, row) = row?;
         if items.len() >= max || seen >= SCANNED_MAX {
-            next = Some(std::mem::take(&mut last));
-            return Ok(ControlFlow::Break(()));
+            return Ok(Page { items, next: Some(String::from_utf8_lossy(&last).into_owned()) });
         }
-
-        seen += 1;
-        last = String::from_utf8_lossy(key).into_owned();
-        items.extend(read(key, row)?);
-        Ok(ControlFlow::Continue(()))
-    })?;
-    Ok(Page { items, next })
+        items.extend(read(&key, &row)?);
+        last = key;
+    }
+    Ok(Page { items, next: None })
 }

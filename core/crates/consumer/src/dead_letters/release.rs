@@ -18,10 +18,9 @@ use super::selection::{BY_HAND_MAX, Selection, SelectionId, SelectionState, Step
 use super::{Cause, DeadLetterKey, DeadLetters, NewDeadLetter};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table, scan_prefix};
+use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::{Mono, Now, Wall};
 use cloudlysis_machine::wire::headers::Headers;
-use std::ops::ControlFlow;
 
 /// Shortest time between two bursts: everything that one burst causes is one turn.
 const BURST_EVERY_MS: u64 = 20;
@@ -158,11 +157,10 @@ impl DeadLetters {
 
         // Finished keys have no row in this table, so its first row is the next key.
         let prefix = selection.key();
-        let mut key = None;
-        scan_prefix(txn, Table::RedriveKey, &prefix, &mut |row, _| {
-            key = Some(DeadLetterKey(row[prefix.len()..].to_vec()));
-            ControlFlow::Break(())
-        })?;
+        let key = Table::RedriveKey
+            .keys(txn, &prefix, 1)?
+            .pop()
+            .map(|row| DeadLetterKey(row[prefix.len()..].to_vec()));
         let row = match &key {
             Some(key) => Self::key_row(txn, key)?.filter(|row| row.selection == Some(selection)),
             None => None,

@@ -4,9 +4,10 @@ use super::NewDeadLetter;
 use super::cause::Cause;
 use super::selection::SelectionId;
 use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::json;
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::time::Wall;
-use serde::de::DeserializeOwned;
+use cloudlysis_machine::typed::TypedTable;
 use serde::{Deserialize, Serialize};
 
 /// A blocked key.
@@ -63,6 +64,9 @@ pub struct Edited {
     pub reason: String,
 }
 
+pub(super) const KEYS: TypedTable<KeyRow> = TypedTable::json(Table::DeadLetterKey);
+pub(super) const GROUPS: TypedTable<GroupRow> = TypedTable::json(Table::DeadLetterGroup);
+
 impl KeyRow {
     /// The position of the first message.
     pub(super) const fn first(&self) -> u64 {
@@ -74,7 +78,7 @@ impl KeyRow {
     }
 
     pub(super) fn decode(row: &[u8]) -> Result<Self, Halt> {
-        read(Table::DeadLetterKey, row)
+        KEYS.decode(row)
     }
 }
 
@@ -84,7 +88,7 @@ impl GroupRow {
     }
 
     pub(super) fn decode(row: &[u8]) -> Result<Self, Halt> {
-        read(Table::DeadLetterGroup, row)
+        GROUPS.decode(row)
     }
 }
 
@@ -116,10 +120,6 @@ impl MessageRow {
     pub(super) fn decode(row: &[u8]) -> Result<(Self, &[u8]), Halt> {
         let end = row.iter().position(|byte| *byte == b'\n').unwrap_or(row.len());
         let body = row.get(end + 1..).unwrap_or_default();
-        Ok((read(Table::DeadLetter, &row[..end])?, body))
+        Ok((json::decode(&row[..end]).map_err(|error| Table::DeadLetter.corrupt(error))?, body))
     }
-}
-
-fn read<T: DeserializeOwned>(table: Table, row: &[u8]) -> Result<T, Halt> {
-    serde_json::from_slice(row).map_err(|error| Halt::Corrupt { table, detail: error.to_string() })
 }

@@ -3,8 +3,15 @@
 use super::rows::MessageRow;
 use super::{DeadLetterKey, DeadLetters};
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
-use std::ops::ControlFlow;
+use cloudlysis_machine::store::{ReadTxn, Table};
+use cloudlysis_machine::time::Wall;
+
+/// The result of [`DeadLetters::newest`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Newest {
+    pub stream_seq: u64,
+    pub parked_at: Wall,
+}
 
 impl DeadLetters {
     /// The first blocked key after these bytes.
@@ -12,12 +19,7 @@ impl DeadLetters {
     /// # Errors
     /// When the table cannot be read.
     pub fn key_after(txn: &dyn ReadTxn, after: &[u8]) -> Result<Option<DeadLetterKey>, Halt> {
-        let mut found = None;
-        txn.scan(Table::DeadLetterKey, &[after, &[0]].concat(), &mut |key, _| {
-            found = Some(DeadLetterKey(key.to_vec()));
-            ControlFlow::Break(())
-        })?;
-        Ok(found)
+        Ok(Table::DeadLetterKey.first_key(txn, &[after, &[0]].concat())?.map(DeadLetterKey))
     }
 
     /// Calls `find` with the subject and body of each message of a key, in order, and returns its first result.
@@ -27,18 +29,42 @@ impl DeadLetters {
     pub fn search<T>(
         txn: &dyn ReadTxn,
         key: &DeadLetterKey,
+        find: impl FnMut(&str, &[u8]) -> Option<T>,
+    ) -> Result<Option<T>, Halt> {
+        Self::search_all(txn, &DeadLetterKey(key.prefix()), find)
+    }
+
+    /// The same for the messages of all keys that begin with `prefix`.
+    ///
+    /// # Errors
+    /// When a row cannot be read.
+    pub fn search_all<T>(
+        txn: &dyn ReadTxn,
+        prefix: &DeadLetterKey,
         mut find: impl FnMut(&str, &[u8]) -> Option<T>,
     ) -> Result<Option<T>, Halt> {
-        let prefix = key.prefix();
-        let mut found = None;
-        try_scan(txn, Table::DeadLetter, &prefix, &mut |row, message| {
-            if !row.starts_with(&prefix) {
-                return Ok(ControlFlow::Break(()));
+        for row in Table::DeadLetter.rows(txn, &prefix.0) {
+            let (_, row) = row?;
+            let (record, body) = MessageRow::decode(&row)?;
+            if let Some(found) = find(&record.subject, body) {
+                return Ok(Some(found));
             }
-            let (record, body) = MessageRow::decode(message)?;
-            found = find(&record.subject, body);
-            Ok(if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-        })?;
-        Ok(found)
+        }
+        Ok(None)
+    }
+
+    /// The last sequence and the last time among the messages of all keys that begin with `prefix`.
+    ///
+    /// # Errors
+    /// When a row cannot be read.
+    pub fn newest(txn: &dyn ReadTxn, prefix: &DeadLetterKey) -> Result<Option<Newest>, Halt> {
+        let mut newest: Option<Newest> = None;
+        for row in Table::DeadLetter.rows(txn, &prefix.0) {
+            let (MessageRow { stream_seq, parked_at, .. }, _) = MessageRow::decode(&row?.1)?;
+            let newest = newest.get_or_insert(Newest { stream_seq, parked_at });
+            newest.stream_seq = newest.stream_seq.max(stream_seq);
+            newest.parked_at = newest.parked_at.max(parked_at);
+        }
+        Ok(newest)
     }
 }

@@ -161,8 +161,7 @@ impl Selection {
     }
 
     pub(super) fn decode(row: &[u8]) -> Result<Self, Halt> {
-        serde_json::from_slice(row)
-            .map_err(|error| Halt::Corrupt { table: Table::Redrive, detail: error.to_string() })
+        serde_json::from_slice(row).map_err(|error| Table::Redrive.corrupt(error))
     }
 
     /// Whether its messages are being replayed or discarded.

@@ -38,7 +38,7 @@ use std::sync::Arc;
 /// Maximum number of erased tenants.
 pub const ERASED_MAX: usize = 10_000;
 
-/// The answer to requests for an erased tenant.
+/// The response to requests for an erased tenant.
 pub const TENANT_ERASED: &str = "the tenant was erased: nothing of it may begin again under this name";
 
 /// The id of a tenant's erasure. It does not contain the tenant's name.

@@ -41,13 +41,12 @@ use cloudlysis_machine::cx::{ChangedRows, Cx};
 use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::invariant;
-use cloudlysis_machine::store::{ReadTxn, Table, scan_prefix, try_scan};
+use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::Mono;
 use cloudlysis_machine::wire::id::{Name, TenantId};
 use registry::{faults, invariants, marks};
 use slices::{RoundRobin, Slices};
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
 /// Maximum number of messages that a flow applies in one turn, however fast they are: more than can arrive in one.
 pub const MESSAGES_PER_TURN: u32 = 8_192;
@@ -354,7 +353,8 @@ fn read(txn: &dyn ReadTxn) -> Result<(BTreeMap<Flow, Queue>, u64), Halt> {
     let corrupt = |detail: String| Halt::Corrupt { table: Table::Deferred, detail };
     let mut queues = BTreeMap::<Flow, Queue>::new();
     let mut bytes = 0;
-    try_scan(txn, Table::Deferred, b"", &mut |key, row| {
+    for row in Table::Deferred.rows(txn, b"") {
+        let (key, row) = &row?;
         let (tenant, name, position) = keys::parse_deferred(key)
             .ok_or_else(|| corrupt(format!("`{}` is no key", String::from_utf8_lossy(key))))?;
         let flow = Flow { tenant, name };
@@ -366,8 +366,7 @@ fn read(txn: &dyn ReadTxn) -> Result<(BTreeMap<Flow, Queue>, u64), Halt> {
         }
         queue.next += 1;
         bytes += row.len() as u64;
-        Ok(ControlFlow::Continue(()))
-    })?;
+    }
     Ok((queues, bytes))
 }
 
@@ -376,7 +375,7 @@ fn read(txn: &dyn ReadTxn) -> Result<(BTreeMap<Flow, Queue>, u64), Halt> {
 /// # Errors
 /// When the row is too short.
 pub fn parse(row: &[u8]) -> Result<(u64, &[u8]), Halt> {
-    let corrupt = || Halt::Corrupt { table: Table::Deferred, detail: "a row is too short".to_owned() };
+    let corrupt = || Table::Deferred.corrupt("a row is too short");
     let (order, message) = row.split_first_chunk::<8>().ok_or_else(corrupt)?;
     Ok((u64::from_be_bytes(*order), message))
 }
@@ -386,10 +385,6 @@ pub fn parse(row: &[u8]) -> Result<(u64, &[u8]), Halt> {
 /// # Errors
 /// When the table cannot be read.
 pub fn first_order(txn: &dyn ReadTxn, flow: &Flow) -> Result<Option<u64>, Halt> {
-    let mut first = None;
-    scan_prefix(txn, Table::Deferred, &keys::deferred_prefix(&flow.tenant, &flow.name), &mut |_, row| {
-        first = Some(parse(row).map(|(order, _)| order));
-        ControlFlow::Break(())
-    })?;
-    first.transpose()
+    let first = Table::Deferred.rows(txn, &keys::deferred_prefix(&flow.tenant, &flow.name)).next();
+    first.map(|row| Ok(parse(&row?.1)?.0)).transpose()
 }

@@ -196,7 +196,7 @@ proptest! {
             }
             if fault == 0 {
                 // Nothing of this turn was committed, so its messages are delivered again.
-                prop_assert!(harness.turn_without_answer(Committed::No, arrived.clone()).is_empty() || arrived.is_empty());
+                prop_assert!(harness.turn_without_response(Committed::No, arrived.clone()).is_empty() || arrived.is_empty());
             }
             applied.extend(harness.turn(arrived));
             next = after;

@@ -1,9 +1,10 @@
 //! Attempts: accepts effect commands, requests calls to services, and records how effects end. The node makes the calls.
-//! See [`answers`](super::answers) for what happens after an answer.
+//! See [`responses`](super::responses) for what happens after a response.
 
 use super::ledger::{Call, LedgerRow, Phase};
 use super::open_effects::Entry;
 use super::registry::{faults, marks};
+use super::responses::RETRY_AFTER_MS_MAX;
 use super::throttles::ThrottleId;
 use super::upstreams::Gates;
 use super::{Arrival, Effects, Ended, Output, RESULTS_MAX, State, keys};
@@ -138,7 +139,7 @@ impl Effects {
         self.needing_attention += 1;
     }
 
-    /// INV-EFF-5: if an earlier process started an attempt and ended before the answer, the attempt is counted as ambiguous.
+    /// INV-EFF-5: if an earlier process started an attempt and ended before the response, the attempt is counted as ambiguous.
     /// Returns whether there was such an attempt.
     pub(super) fn count_interrupted(&self, row: &mut LedgerRow) -> bool {
         let Phase::Started { incarnation } = row.phase else { return false };
@@ -211,7 +212,7 @@ impl Effects {
         Ended { result, arrival }
     }
 
-    /// Handles what is due: backoffs that are over, calls without an answer in time, and time limits of waiting effects.
+    /// Handles what is due: backoffs that are over, calls without a response in time, and time limits of waiting effects.
     pub(super) fn wake<I>(&mut self, now: Now, cx: &mut Cx<'_, I, Output>) -> Result<(), Halt> {
         while self.results.len() < RESULTS_MAX
             && let Some(position) = self.attempts.pop_due(now.mono)
@@ -250,6 +251,7 @@ impl Effects {
     /// Starts the ready effects, oldest first, while there is capacity. An effect may have to wait for its upstream or its
     /// throttle instead.
     pub(super) fn start_ready<I>(&mut self, now: Now, cx: &mut Cx<'_, I, Output>) -> Result<(), Halt> {
+        self.upstreams.restore(now, self.attempts.last());
         while self.can_call() && self.results.len() < RESULTS_MAX {
             let Some(position) = self.ready.pop_first() else { break };
             let Some(mut entry) = self.take_entry(position, cx.txn())? else { continue };
@@ -259,6 +261,19 @@ impl Effects {
             };
             if definition.worker().is_some() {
                 self.turn_into_job(now, entry, &definition, cx);
+                continue;
+            }
+
+            // INV-EFF-10. An effect without upstreams was read into memory just now. Injected fault: its wait is forgotten.
+            let is_read_again =
+                self.gates_at(position).is_none() && !self.config.faults.has(faults::EFFECT_FORGETS_WAIT);
+            let not_before = entry.row.call.as_ref().and_then(|call| call.not_before);
+            if let Some(at) = not_before.filter(|at| is_read_again && *at > now.wall) {
+                self.back_off(
+                    position,
+                    entry,
+                    now.mono.plus_ms(at.ms_since(now.wall).min(RETRY_AFTER_MS_MAX)),
+                );
                 continue;
             }
 
@@ -380,6 +395,7 @@ impl Effects {
         };
 
         // INV-EFF-1: the row says `Started` before the call is released.
+        entry.set_not_before(None);
         entry.row.attempts += 1;
         entry.row.called_at.get_or_insert(now.wall);
         entry.row.phase = Phase::Started { incarnation: self.attempts.last().incarnation };
@@ -387,7 +403,7 @@ impl Effects {
             entry.write(cx);
         }
 
-        let give_up_at = now.mono.plus_ms(definition.timeout_ms + self.config.limits.answer_slack_ms);
+        let give_up_at = now.mono.plus_ms(definition.timeout_ms + self.config.limits.response_slack_ms);
         let Some(tracked) = self.tracked.get_mut(&position) else { return };
         let token = self.attempts.start(position, give_up_at);
         tracked.state = State::InFlight { token, throttle };

@@ -1,6 +1,6 @@
 //! An audit of the ledger: for each effect, how certain it is that the service carried it out exactly once.
 //!
-//! An attempt is ambiguous if it had no answer: the service may have carried it out.
+//! An attempt is ambiguous if it had no response: the service may have carried it out.
 //!
 //! | verdict | state in the ledger | ambiguous attempts | was it carried out? |
 //! |---|---|---|---|
@@ -19,13 +19,12 @@ use super::keys;
 use super::ledger::{LedgerRow, Phase};
 use cloudlysis_consumer::of_tenant::OfTenant;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
+use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::envelope::EffectOutcome;
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
 /// How certain it is that an effect was carried out. See the table in the module documentation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -68,7 +67,7 @@ pub struct Doubtful {
     pub command_id: CommandId,
     pub verdict: Verdict,
     pub attempts: u32,
-    /// Attempts without an answer.
+    /// Attempts without a response.
     pub ambiguous: u32,
     /// Its saga was told that it failed, but may have been carried out.
     #[serde(default)]
@@ -132,16 +131,15 @@ pub fn audit(
     rows_max: usize,
 ) -> Result<Page, Halt> {
     let mut page = Page::default();
-    let mut seen = 0;
-    try_scan(&OfTenant(txn, tenant), Table::Effect, from, &mut |key, row| {
+    let txn = OfTenant(txn, tenant);
+    for (seen, row) in Table::Effect.rows(&txn, b"").starting_at(from).enumerate() {
+        let (key, row) = &row?;
         if seen == rows_max {
-            page.next = Some(key.to_vec());
-            return Ok(ControlFlow::Break(()));
+            page.next = Some(key.clone());
+            break;
         }
-        seen += 1;
 
-        let corrupt =
-            || Halt::Corrupt { table: Table::Effect, detail: "the key or the row is invalid".to_owned() };
+        let corrupt = || Table::Effect.corrupt("the key or the row is invalid");
         let (tenant_id, command_id) = keys::parse_effect(key).ok_or_else(corrupt)?;
         let row = LedgerRow::decode(row).map_err(|_| corrupt())?;
 
@@ -163,7 +161,6 @@ pub fn audit(
                 reason,
             });
         }
-        Ok(ControlFlow::Continue(()))
-    })?;
+    }
     Ok(page)
 }

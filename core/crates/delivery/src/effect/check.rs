@@ -5,13 +5,11 @@
 
 use super::registry::invariants;
 use super::{Effects, LedgerRow, Phase, State, job, keys};
-use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::ChangedRows;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::invariant;
-use cloudlysis_machine::store::{ReadTxn, Table, count_prefix, try_scan};
+use cloudlysis_machine::store::{ReadTxn, Table, count_prefix};
+use cloudlysis_machine::{CollectTree, invariant};
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 
 impl Effects {
     /// Checks the invariants.
@@ -28,10 +26,9 @@ impl Effects {
             "{needing_attention} effects need attention, but the count is {}",
             self.needing_attention
         );
-        try_scan(txn, Table::EffectNeedsAttention, b"", &mut |key, _| {
+        for key in &Table::EffectNeedsAttention.keys(txn, b"", usize::MAX)? {
             check_needs_attention(txn, key)?;
-            Ok(ControlFlow::Continue(()))
-        })?;
+        }
 
         let open = count_prefix(txn, Table::EffectOpen, b"", u64::MAX)?;
         invariant!(
@@ -40,10 +37,10 @@ impl Effects {
             "{open} effects are open, but the count is {}",
             self.open
         );
-        try_scan(txn, Table::EffectOpen, b"", &mut |position, key| {
+        for row in Table::EffectOpen.rows(txn, b"") {
+            let (position, key) = &row?;
             self.check_open(txn, keys::parse_position(position), key)?;
-            Ok(ControlFlow::Continue(()))
-        })?;
+        }
 
         self.check_jobs(txn)?;
         self.check_memory()
@@ -54,10 +51,11 @@ impl Effects {
         let counted = self.jobs.open();
         invariant!(open == counted, invariants::EFF_4, "{open} jobs are open, but the count is {counted}");
 
-        try_scan(txn, Table::Job, b"", &mut |key, row_key| {
+        for row in Table::Job.rows(txn, b"") {
+            let (key, row_key) = &row?;
             job::check_entry(txn, key, row_key)?;
-            Ok(ControlFlow::Continue(()))
-        })
+        }
+        Ok(())
     }
 
     /// Checks the effects that a turn changed, and those in memory.

@@ -6,9 +6,9 @@
 //!                                      └────────── failed: a longer pause ───┘
 //! ```
 //!
-//! A failure is a call without an answer, a call that could not be sent now, or an answer that says that the upstream is
-//! overloaded. For credentials, it is an answer that does not accept them. Any other answer closes the circuit breaker,
-//! also the answer to a call that started before it opened. The failure of such a call changes nothing.
+//! A failure is a call without a response, a call that could not be sent now, or a response that says that the upstream is
+//! overloaded. For credentials, it is a response that does not accept them. Any other response closes the circuit breaker,
+//! also the response to a call that started before it opened. The failure of such a call changes nothing.
 //!
 //! An upstream may ask to wait. This opens the circuit breaker at once, for the requested time. Answers to earlier calls do
 //! not close it before that time is over.
@@ -20,10 +20,11 @@
 //! A probe may hang until its timeout. So after a pause without its result, a first attempt may start as another probe.
 //! That pause doubles with each probe in flight. A retry is a probe only if no other probe is in flight.
 //!
-//! Nothing is stored, on purpose: after a restart all circuit breakers are closed.
+//! The pause of a service survives a restart (`upstreams::stored`).
 
 use cloudlysis_machine::outcome::Token;
 use cloudlysis_machine::time::Mono;
+use serde::{Deserialize, Serialize};
 
 /// When a circuit breaker opens, and for how long.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -51,7 +52,7 @@ pub(super) enum Failure {
     Repeated,
     /// Little: the upstream answered a first attempt with an error that may be about this request only.
     OfRequest,
-    /// They will probably fail too: a first attempt had no answer, or the upstream asks for fewer calls.
+    /// They will probably fail too: a first attempt had no response, or the upstream asks for fewer calls.
     OfUpstream,
 }
 
@@ -75,6 +76,15 @@ pub(super) struct Circuit {
     first_attempt_at: Mono,
     /// The calls in flight that started since it opened.
     probes: Vec<Token>,
+}
+
+/// The pause of an open circuit breaker, by the clock `T`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Pause<T> {
+    pub(super) until: T,
+    pub(super) pauses: u32,
+    /// The upstream itself asked for it.
+    pub(super) requested: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -101,6 +111,21 @@ impl Circuit {
     pub(super) const fn new() -> Self {
         let state = State::Closed { failures: 0 };
         Self { state, first_attempt_pauses: 0, first_attempt_at: Mono::ZERO, probes: Vec::new() }
+    }
+
+    /// A circuit breaker in a pause that an earlier process has begun. `last` is the last call that started.
+    pub(super) const fn paused(Pause { until, pauses, requested }: Pause<Mono>, last: Token) -> Self {
+        let state = State::Open { last_before: last, pauses, until, requested };
+        Self { state, first_attempt_pauses: 1, first_attempt_at: Mono::ZERO, probes: Vec::new() }
+    }
+
+    /// Its current or last pause; `None` while it is closed.
+    pub(super) const fn pause(&self) -> Option<Pause<Mono>> {
+        match self.state {
+            State::Closed { .. } => None,
+            State::Open { until, pauses, requested, .. } => Some(Pause { until, pauses, requested }),
+            State::HalfOpen { pauses, .. } => Some(Pause { until: Mono::ZERO, pauses, requested: false }),
+        }
     }
 
     pub(super) const fn state(&self) -> CircuitState {
@@ -186,8 +211,8 @@ impl Circuit {
         true
     }
 
-    /// Records an answer of the upstream. Returns whether it closed the circuit breaker.
-    pub(super) fn on_answered(&mut self, now: Mono, token: Token) -> bool {
+    /// Records a response of the upstream. Returns whether it closed the circuit breaker.
+    pub(super) fn on_responded(&mut self, now: Mono, token: Token) -> bool {
         self.end_probe(token);
         if matches!(self.state, State::Open { until, requested: true, .. } if until > now) {
             return false;

@@ -125,8 +125,8 @@ impl LedgerRow {
     #[must_use]
     pub fn is_unauthorized(&self) -> bool {
         // The row has the status only in the text for operators: `status 401`, or `status 401: BODY`.
-        let answer = self.last.as_deref().and_then(|last| last.strip_prefix("status "));
-        let status = answer.and_then(|answer| answer.split(':').next()?.parse::<u16>().ok());
+        let response = self.last.as_deref().and_then(|last| last.strip_prefix("status "));
+        let status = response.and_then(|response| response.split(':').next()?.parse::<u16>().ok());
 
         let is_retried = matches!(self.phase, Phase::Open | Phase::Started { .. });
         is_retried && status.is_some_and(|status| UNAUTHORIZED_STATUSES.contains(&status))

@@ -11,9 +11,9 @@
 //!
 //! Only the lost ledger contained these calls. So the runner does not repeat an effect that it may have called before. An
 //! operator retries the effect with the same key, or decides how it ended ([`operate`](super::operate)). Its row counts one
-//! attempt without an answer, so no report says that it was carried out exactly once (INV-EFF-5).
+//! attempt without a response, so no report says that it was carried out exactly once (INV-EFF-5).
 
-use super::ledger::{Answer, Call, LedgerRow, Phase};
+use super::ledger::{Call, LedgerRow, Phase, Response};
 use super::registry::faults;
 use super::{Arrival, Effects, Ended, Output, keys};
 use crate::retention::{self, FinishedKind};
@@ -29,7 +29,7 @@ const MAYBE_CALLED: &str = "needs a decision: it may have been called before the
 
 /// What the ledger says about an effect that may have been called.
 #[derive(Clone, PartialEq, Debug)]
-pub enum LedgerAnswer {
+pub enum LedgerResponse {
     /// A stream contained its result.
     Ended(Box<Ended>),
     /// It has not ended yet, or needs attention.
@@ -50,7 +50,7 @@ pub fn restore_row(key: &[u8], value: &[u8], out: &mut WriteBatch) -> Result<(),
         Phase::Open | Phase::Started { .. } => MAYBE_CALLED.to_owned(),
     };
 
-    // The call that may have been made counts as one attempt without an answer.
+    // The call that may have been made counts as one attempt without a response.
     let phase = Phase::NeedsAttention { reason };
     let row = LedgerRow { phase, attempts: row.attempts + 1, ambiguous: row.ambiguous + 1, job: None, ..row };
     out.put(Table::Effect, key, &row.encode());
@@ -71,12 +71,12 @@ impl Effects {
         arrival: Arrival,
         executes: bool,
         cx: &mut Cx<'_, I, Output>,
-    ) -> Result<LedgerAnswer, Halt> {
+    ) -> Result<LedgerResponse, Halt> {
         let key = keys::effect(&command.tenant, &command.command_id);
         if let Some(row) = cx.txn().get(Table::Effect, &key)?.map(LedgerRow::decode).transpose()? {
             // Only a result from a stream is stored in the row, and can be returned again.
-            let (Phase::Settled { outcome }, Some(answer)) = (row.phase, row.answer) else {
-                return Ok(LedgerAnswer::Waits);
+            let (Phase::Settled { outcome }, Some(response)) = (row.phase, row.response) else {
+                return Ok(LedgerResponse::Waits);
             };
             let result = EffectResult {
                 tenant: command.tenant.clone(),
@@ -84,15 +84,15 @@ impl Effects {
                 command_id: command.command_id.clone(),
                 outcome,
                 in_doubt: row.in_doubt,
-                payload: answer.payload,
+                payload: response.payload,
                 saga: command.saga.clone(),
-                timestamp: answer.timestamp.or_else(|| Some(now.wall.rfc3339())),
+                timestamp: response.timestamp.or_else(|| Some(now.wall.rfc3339())),
                 context: command.context.caused_by(command.command_id.as_str()),
             };
-            return Ok(LedgerAnswer::Ended(Box::new(Ended { result, arrival: Arrival::HandedOver })));
+            return Ok(LedgerResponse::Ended(Box::new(Ended { result, arrival: Arrival::HandedOver })));
         }
         if !executes {
-            return Ok(LedgerAnswer::Unknown);
+            return Ok(LedgerResponse::Unknown);
         }
 
         // The effect does not enter the index of open effects, so its position does not matter. A retry gives it one.
@@ -102,7 +102,7 @@ impl Effects {
         cx.put(Table::Effect, &key, &row.encode());
         cx.put(Table::EffectNeedsAttention, &key, b"");
         self.needing_attention += 1;
-        Ok(LedgerAnswer::Waits)
+        Ok(LedgerResponse::Waits)
     }
 
     /// The saga that requested the effect has ended, so no operator has to decide about it.
@@ -138,15 +138,15 @@ impl Effects {
     ) -> Result<(), Halt> {
         let EffectResult { tenant, effect, command_id, outcome, in_doubt, payload, timestamp, .. } = result;
         let key = keys::effect(tenant, command_id);
-        let answer = Some(Answer { payload: payload.clone(), timestamp: timestamp.clone() });
+        let response = Some(Response { payload: payload.clone(), timestamp: timestamp.clone() });
         let existing = cx.txn().get(Table::Effect, &key)?.map(LedgerRow::decode).transpose()?;
         match existing.as_ref().map(|row| &row.phase) {
             // This ledger calls the effect itself.
             Some(Phase::Open | Phase::Started { .. }) => return Ok(()),
             // An operator has decided before the rebuilt saga has asked.
             Some(Phase::Settled { .. }) => {
-                if let Some(row) = existing.filter(|row| row.answer.is_none()) {
-                    cx.put(Table::Effect, &key, &LedgerRow { answer, ..row }.encode());
+                if let Some(row) = existing.filter(|row| row.response.is_none()) {
+                    cx.put(Table::Effect, &key, &LedgerRow { response, ..row }.encode());
                 }
                 return Ok(());
             }
@@ -162,7 +162,7 @@ impl Effects {
             attempts: 1,
             ambiguous: u32::from(*in_doubt),
             in_doubt: *in_doubt,
-            answer,
+            response,
             ..LedgerRow::settled(effect.clone(), since, *outcome)
         };
         cx.put(Table::Effect, &key, &row.encode());

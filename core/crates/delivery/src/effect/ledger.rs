@@ -33,7 +33,7 @@ pub struct LedgerRow {
     pub phase: Phase,
     /// Attempts started.
     pub attempts: u32,
-    /// Attempts without an answer: the service may have carried them out.
+    /// Attempts without a response: the service may have carried them out.
     pub ambiguous: u32,
     /// When the effect was requested.
     pub since: Wall,
@@ -53,8 +53,8 @@ pub struct LedgerRow {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub intervention: Option<Intervention>,
     /// Its result, if it was read from a stream and its saga may still ask for it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub answer: Option<Answer>,
+    #[serde(rename = "answer", default, skip_serializing_if = "Option::is_none")]
+    pub response: Option<Response>,
     /// What is needed to call the service. Removed when the effect is settled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub call: Option<Call>,
@@ -78,7 +78,7 @@ pub struct FailedAttempt {
 
 /// The result of an effect.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Answer {
+pub struct Response {
     pub payload: Value,
     /// The timestamp in the result, RFC 3339. Earlier releases did not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -122,6 +122,7 @@ impl Call {
             arrival,
             progress: None,
             is_cancelled: false,
+            not_before: None,
         }
     }
 }
@@ -147,6 +148,9 @@ pub struct Call {
     /// It is a job, and its saga compensates.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_cancelled: bool,
+    /// The time until which its service has asked it to wait. It counts when the effect is read into memory again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_before: Option<Wall>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -201,7 +205,7 @@ impl LedgerRow {
             last: None,
             failures: Vec::new(),
             intervention: None,
-            answer: None,
+            response: None,
             call: Some(call),
             job: None,
             lease: None,
@@ -221,7 +225,7 @@ impl LedgerRow {
             last: None,
             failures: Vec::new(),
             intervention: None,
-            answer: None,
+            response: None,
             call: None,
             job: None,
             lease: None,
@@ -291,7 +295,7 @@ impl LedgerRow {
     /// The row without what a service has responded, which can repeat erased data.
     #[must_use]
     pub fn encode_without_responses(&self) -> Vec<u8> {
-        Self { last: None, failures: Vec::new(), answer: None, ..self.clone() }.encode()
+        Self { last: None, failures: Vec::new(), response: None, ..self.clone() }.encode()
     }
 
     #[must_use]

@@ -3,9 +3,9 @@
 //! ```text
 //! command ─► Open ── capacity ─► Started ── succeeded, failed ─► Settled  (the result goes back the way the command came)
 //!   │                  ▲            │
-//!   └ known: ignored   └─ Backoff ◄─┤ not sent, no answer, "not now"
-//!                                   ├─ no attempts or no time left, or at most once and no answer ─► NeedsAttention
-//!                                   └─ refused after an attempt without an answer, no compensation ─► NeedsAttention
+//!   └ known: ignored   └─ Backoff ◄─┤ not sent, no response, "not now"
+//!                                   ├─ no attempts or no time left, or at most once and no response ─► NeedsAttention
+//!                                   └─ refused after an attempt without a response, no compensation ─► NeedsAttention
 //!
 //! NeedsAttention ── operator ─► Open, or Settled
 //! ```
@@ -14,7 +14,7 @@
 //! restart, every call that was in flight is repeated with the same key. The service receives the key as `Idempotency-Key`.
 //! Such attempts are counted as ambiguous. If the effect is declared at most once, or has no attempts or no time left, it is
 //! not repeated. It needs attention: an operator decides how it continues ([`operate`]). A refusal after an ambiguous
-//! attempt is not a definite failure (`answers`): the saga compensates the effect, or an operator decides.
+//! attempt is not a definite failure (`responses`): the saga compensates the effect, or an operator decides.
 //!
 //! The time limit of an effect starts with the request, or with a retry by an operator. When the effect is read into
 //! memory, the wall clock says how much time has passed (zero if the difference is negative). From then on the monotonic
@@ -27,21 +27,21 @@
 //!
 //! An effect with `worker` is not called. It is a [`job`] that a worker takes.
 //!
-//! Durable: `effect`, `effect_open`, `effect_parked`. Derived on recovery: how many effects are open, and how many need
-//! attention. Derived: the rows of effects in memory. Lost on purpose at a restart: attempts in flight, backoffs, circuit
-//! breakers, throttles, and the list of effects that the current step has closed.
+//! Durable: `effect`, `effect_open`, `effect_parked`, open circuit breakers. Derived on recovery: how many effects are open, and how many need
+//! attention. Derived: the rows of effects in memory. Lost on purpose at a restart: attempts in flight, backoffs that no
+//! service has asked for, throttles, and the list of effects that the current step has closed.
 //!
 //! - INV-EFF-1: the start of an attempt is durable before the attempt is released.
 //! - INV-EFF-2: the idempotency key is the same in every attempt.
 //! - INV-EFF-3: an effect has at most one attempt in flight.
 //! - INV-EFF-4: an effect is settled once, and the same commit contains its result. An effect that needs attention changes
 //!   only when an operator acts.
-//! - INV-EFF-5: an attempt without an answer is recorded, also if a crash interrupted it. An at-most-once effect is not
+//! - INV-EFF-5: an attempt without a response is recorded, also if a crash interrupted it. An at-most-once effect is not
 //!   repeated after such an attempt, unless an operator says so.
 //! - INV-EFF-6: no attempt starts after the time limit of its effect.
 //! - INV-EFF-7: after a circuit breaker opens, each call to its upstream waits for a pause, until the upstream answers.
 //! - INV-EFF-8: the calls in flight, and the calls that start within a second, do not exceed the limits of their key.
-//! - INV-EFF-9: a refusal after an attempt without an answer is not a definite refusal. The saga learns that the effect may
+//! - INV-EFF-9: a refusal after an attempt without a response is not a definite refusal. The saga learns that the effect may
 //!   have been carried out, or an operator decides.
 //! - INV-EFF-10: if a service asks to wait, no attempt starts before that time is over, unless a batch retries the effect.
 //! - INV-EFF-12: a slow commit does not use up the time of an attempt.
@@ -59,7 +59,6 @@
 //! Not here: how a request is built (see [`manifest`](cloudlysis_manifest::manifest)), and what a result means to a saga.
 
 mod admission;
-mod answers;
 mod attempt;
 pub mod audit;
 pub mod bucket;
@@ -75,6 +74,7 @@ mod open_effects;
 pub mod operate;
 pub mod queries;
 pub mod registry;
+mod responses;
 #[cfg(test)]
 pub(crate) mod tests;
 mod throttles;
@@ -83,16 +83,16 @@ mod upstreams;
 pub use check::{check_is_open, check_needs_attention};
 pub use circuit::{CircuitLimits, CircuitState};
 pub use delays::{CallDelay, CallDelays, OpenCircuit};
-pub use doubt::LedgerAnswer;
+pub use doubt::LedgerResponse;
 pub use doubt::restore_row;
-pub use ledger::{Answer, Call, FailedAttempt, Intervention, LedgerRow, OperatorAction, Phase};
+pub use ledger::{Call, FailedAttempt, Intervention, LedgerRow, OperatorAction, Phase, Response};
 
 use cloudlysis_machine::attempts::Attempts;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::outcome::{Outcome, Token};
-use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
+use cloudlysis_machine::store::{ReadTxn, Table, count_prefix};
 use cloudlysis_machine::time::{Mono, Now};
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::EffectResult;
@@ -104,7 +104,6 @@ use registry::faults;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use throttles::{ThrottleId, Throttles};
 use upstreams::{Gates, Upstreams};
@@ -124,8 +123,8 @@ pub struct Limits {
     pub tracked_max: usize,
     /// Throttles in memory.
     pub throttles_max: usize,
-    /// Added to the timeout of an effect before the runner stops waiting for the answer, in milliseconds.
-    pub answer_slack_ms: u64,
+    /// Added to the timeout of an effect before the runner stops waiting for the response, in milliseconds.
+    pub response_slack_ms: u64,
     /// When the circuit breaker of an upstream opens.
     pub circuit: CircuitLimits,
 }
@@ -142,9 +141,9 @@ pub struct Config {
     pub faults: InjectedFaults,
 }
 
-/// The answer of a service.
+/// The response of a service.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Answered {
+pub struct Responded {
     pub status: u16,
     /// JSON if the service sent JSON, otherwise text.
     pub body: Value,
@@ -152,8 +151,8 @@ pub struct Answered {
     pub retry_after_ms: Option<u64>,
 }
 
-impl Answered {
-    /// An answer without `Retry-After`.
+impl Responded {
+    /// A response without `Retry-After`.
     #[must_use]
     pub const fn new(status: u16, body: Value) -> Self {
         Self { status, body, retry_after_ms: None }
@@ -211,8 +210,8 @@ pub enum Input {
     Returned {
         /// The token of the attempt.
         token: Token,
-        outcome: Outcome<Answered, NotSent>,
-        /// Why there was no answer, as text for operators.
+        outcome: Outcome<Responded, NotSent>,
+        /// Why there was no response, as text for operators.
         why: Option<String>,
     },
 }
@@ -231,7 +230,7 @@ pub enum Output {
         /// Starts at 1.
         attempt: u32,
         request: EffectRequest,
-        /// How long to wait for an answer, in milliseconds.
+        /// How long to wait for a response, in milliseconds.
         timeout_ms: u64,
         /// The context of the command. It is not part of the request.
         context: Option<Context>,
@@ -249,7 +248,7 @@ pub enum Timer {
 enum State {
     /// Waits for capacity to start a call.
     Ready,
-    /// An attempt was released, and its answer has not arrived.
+    /// An attempt was released, and its response has not arrived.
     InFlight { token: Token, throttle: Option<ThrottleId> },
     /// The circuit breaker of its upstream is open.
     AwaitingUpstream,
@@ -316,26 +315,21 @@ impl Effects {
     /// # Errors
     /// When a row cannot be read.
     pub fn recover(config: Config, incarnation: u64, txn: &dyn ReadTxn) -> Result<Self, Halt> {
-        let corrupt = || Halt::Corrupt { table: Table::EffectOpen, detail: "a key is not a position".into() };
+        let corrupt = || Table::EffectOpen.corrupt("a key is not a position");
         let mut open = 0;
         let mut first = None;
         let mut tail = 0;
-        try_scan(txn, Table::EffectOpen, b"", &mut |key, _| {
-            let position = keys::parse_position(key).ok_or_else(corrupt)?;
+        for row in Table::EffectOpen.rows(txn, b"") {
+            let position = keys::parse_position(&row?.0).ok_or_else(corrupt)?;
             open += 1;
             first = first.or(Some(position));
             tail = position + 1;
-            Ok(ControlFlow::Continue(()))
-        })?;
+        }
 
-        let mut needing_attention = 0;
-        try_scan(txn, Table::EffectNeedsAttention, b"", &mut |_, _| {
-            needing_attention += 1;
-            Ok(ControlFlow::Continue(()))
-        })?;
+        let needing_attention = count_prefix(txn, Table::EffectNeedsAttention, b"", u64::MAX)?;
 
         Ok(Self {
-            upstreams: Upstreams::of(&config.definitions),
+            upstreams: Upstreams::recover(&config.definitions, config.faults, txn)?,
             config,
             attempts: Attempts::new(incarnation),
             tail,
@@ -420,12 +414,12 @@ impl Effects {
     }
 
     /// INV-EFF-12: calls in flight get back the time in which the runner was blocked. A call leaves only after its commit,
-    /// and no answer is read during a commit.
+    /// and no response is read during a commit.
     pub fn was_blocked(&mut self, ms: u64) {
         self.jobs.was_blocked(ms);
 
         // The slack covers short times. If they counted too, a busy runner would never give up a call.
-        let is_long = ms > self.config.limits.answer_slack_ms / 4;
+        let is_long = ms > self.config.limits.response_slack_ms / 4;
         if is_long && !self.config.faults.has(faults::EFFECT_COUNTS_COMMIT) {
             self.attempts.extend_by_ms(ms);
         }

@@ -9,11 +9,10 @@ use super::{Effects, Output, State, TrackedEffect, keys};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_machine::time::Now;
+use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_machine::wire::id::{CommandId, TenantId};
 use cloudlysis_manifest::manifest::Address;
 use serde_json::Value;
-use std::ops::ControlFlow;
 
 /// The largest number of rows to read from disk at once.
 const ROWS_READ_MAX: usize = 256;
@@ -34,10 +33,16 @@ pub(super) struct Entry {
 }
 
 impl Entry {
+    pub(super) const fn set_not_before(&mut self, at: Option<Wall>) {
+        if let Some(call) = &mut self.row.call {
+            call.not_before = at;
+        }
+    }
+
     /// Reads the effect with this key from the ledger.
     pub(super) fn read(txn: &dyn ReadTxn, key: &[u8]) -> Result<Option<Self>, Halt> {
         let Some(row) = txn.get(Table::Effect, key)? else { return Ok(None) };
-        let corrupt = || Halt::Corrupt { table: Table::Effect, detail: "a key is invalid".into() };
+        let corrupt = || Table::Effect.corrupt("a key is invalid");
         let (tenant, command_id) = keys::parse_effect(key).ok_or_else(corrupt)?;
 
         let bytes = row.len();
@@ -143,14 +148,15 @@ impl Effects {
         while self.has_more_on_disk() && self.has_capacity() {
             let rows_max = (self.config.limits.tracked_max - self.tracked.len()).min(ROWS_READ_MAX);
             let mut found = Vec::new();
-            txn.scan(Table::EffectOpen, &keys::position(self.cursor), &mut |key, row| {
-                found.push((keys::parse_position(key), row.to_vec()));
-                if found.len() < rows_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-            })?;
+            for row in
+                Table::EffectOpen.rows(txn, b"").starting_at(&keys::position(self.cursor)).take(rows_max)
+            {
+                let (key, row) = row?;
+                found.push((keys::parse_position(&key), row));
+            }
             let Some((last, _)) = found.last() else { return Ok(()) };
 
-            let corrupt =
-                || Halt::Corrupt { table: Table::EffectOpen, detail: "a row cannot be read".into() };
+            let corrupt = || Table::EffectOpen.corrupt("a row cannot be read");
             self.cursor = last.ok_or_else(corrupt)? + 1;
             for (position, key) in found {
                 let position = position.ok_or_else(corrupt)?;

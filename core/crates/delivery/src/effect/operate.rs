@@ -5,11 +5,11 @@
 //! NeedsAttention, Open ─ settle ─► Settled    (the result goes back the way the command came)
 //! ```
 //!
-//! Every action can be repeated safely. If the effect is already in the requested state, nothing changes, and the answer
+//! Every action can be repeated safely. If the effect is already in the requested state, nothing changes, and the response
 //! says so. An at-most-once effect that may have been carried out is retried only if the operator allows a repetition. If
-//! the service may have forgotten the idempotency key, the effect is retried, and the answer contains a warning.
+//! the service may have forgotten the idempotency key, the effect is retried, and the response contains a warning.
 //!
-//! Not here: a call in flight. Nobody can decide how it ended while it may still get an answer.
+//! Not here: a call in flight. Nobody can decide how it ended while it may still get a response.
 
 use super::ledger::{Intervention, LedgerRow, OperatorAction, Phase};
 use super::open_effects::Entry;
@@ -39,7 +39,7 @@ pub enum Verb {
     /// The effect has ended.
     Settle {
         outcome: EffectOutcome,
-        /// The payload of the result for the saga, instead of an answer of the service. At most [`PAYLOAD_BYTES_MAX`]
+        /// The payload of the result for the saga, instead of a response of the service. At most [`PAYLOAD_BYTES_MAX`]
         /// bytes as JSON.
         payload: Value,
         reason: Reason,
@@ -168,8 +168,8 @@ impl Effects {
         let result = match verb {
             Verb::Retry { may_repeat, reason } => self.retry(now, entry, *may_repeat, reason, dry_run, cx),
             Verb::Settle { outcome, payload, reason } => {
-                match self.answer_without_settling(&entry, *outcome, payload) {
-                    Some(answer) => answer,
+                match self.respond_without_settling(&entry, *outcome, payload) {
+                    Some(response) => response,
                     None if dry_run => settled(entry.row.effect, *outcome, None),
                     None => self.settle_by_hand(now, entry, *outcome, payload, reason, cx)?,
                 }
@@ -221,9 +221,12 @@ impl Effects {
         if let Some((position, until)) = backoff.filter(|_| !dry_run) {
             self.attempts.cancel_wake(position, until);
             self.attempts.wake_at(position, now.mono);
-            self.tracked
-                .entry(position)
-                .and_modify(|tracked| tracked.state = State::Backoff { until: now.mono });
+            self.tracked.entry(position).and_modify(|tracked| {
+                tracked.state = State::Backoff { until: now.mono };
+                tracked.row = None;
+            });
+            entry.set_not_before(None);
+            entry.write(cx);
         }
         let was_paused = self.end_pauses(now, &mut entry, dry_run);
         Ok(backoff.is_some() || was_paused)
@@ -307,8 +310,8 @@ impl Effects {
         }
     }
 
-    /// The answer to an operator who settles an effect, if that is refused or was done before.
-    fn answer_without_settling(
+    /// The response to an operator who settles an effect, if that is refused or was done before.
+    fn respond_without_settling(
         &self,
         entry: &Entry,
         outcome: EffectOutcome,

@@ -79,20 +79,18 @@ pub fn list(txn: &dyn ReadTxn, which: &EffectFilter, from: &[u8], limit: usize) 
     }
 
     let mut page = Page { effects: Vec::new(), next: None };
-    let mut scanned = 0;
-    try_scan(txn, Table::Effect, from, &mut |key, row| {
+    for (scanned, row) in Table::Effect.rows(txn, b"").starting_at(from).enumerate() {
+        let (key, row) = &row?;
         if page.effects.len() == limit || scanned == SCANNED_MAX {
-            page.next = Some(key.to_vec());
-            return Ok(ControlFlow::Break(()));
+            page.next = Some(key.clone());
+            break;
         }
-        scanned += 1;
 
         let listed = read(key, row)?;
         if which.matches(&listed) {
             page.effects.push(listed);
         }
-        Ok(ControlFlow::Continue(()))
-    })?;
+    }
     Ok(page)
 }
 
@@ -207,11 +205,8 @@ fn list_needing_attention(
     limit: usize,
 ) -> Result<Page, Halt> {
     // One key more than a page may check is read: the next page starts with it.
-    let mut keys = Vec::new();
-    txn.scan(Table::EffectNeedsAttention, from, &mut |key, _| {
-        keys.push(key.to_vec());
-        if keys.len() <= SCANNED_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    })?;
+    let rows = Table::EffectNeedsAttention.rows(txn, b"").starting_at(from).take(SCANNED_MAX + 1);
+    let keys: Vec<Vec<u8>> = rows.map(|row| Ok(row?.0)).collect::<Result<_, Halt>>()?;
     page_of(txn, which, keys, limit)
 }
 
@@ -238,7 +233,7 @@ fn page_of(
 }
 
 fn read(key: &[u8], row: &[u8]) -> Result<ListedEffect, Halt> {
-    let corrupt = || Halt::Corrupt { table: Table::Effect, detail: "the key or the row is invalid".into() };
+    let corrupt = || Table::Effect.corrupt("the key or the row is invalid");
     let (tenant, command_id) = keys::parse_effect(key).ok_or_else(corrupt)?;
     Ok(ListedEffect { tenant, command_id, row: LedgerRow::decode(row)? })
 }

@@ -31,6 +31,7 @@ cloudlysis_machine::register! {
         EFFECT_SETTLE_UNTOLD = "EffectSettleUntold", "the saga does not learn the outcome of an effect that an operator settled";
         EFFECT_ACCEPT_STALE = "EffectAcceptStale", "the response to an earlier attempt settles the current one";
         EFFECT_TRUST_REFUSAL = "EffectTrustRefusal", "a refusal after an attempt without a response counts as definite";
+        EFFECT_FORGETS_WAIT = "EffectForgetsWait", "a restart ends the wait that a service has asked for, and closes all circuit breakers";
         EFFECT_IGNORE_RETRY_AFTER = "EffectIgnoreRetryAfter", "a `Retry-After` of a service is ignored";
         EFFECT_FORGET_LEDGER = "EffectForgetLedger", "a redelivered effect command is executed again";
         EFFECT_PAUSE_IN_DOUBT = "EffectPauseInDoubt", "the row of an effect says that an attempt is in flight, although the effect waits for its next attempt";

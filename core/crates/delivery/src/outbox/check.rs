@@ -6,10 +6,9 @@ use super::{Outbox, State, parse_key};
 use cloudlysis_machine::cx::ChangedRows;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::invariant;
-use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
+use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::wire::id::TenantId;
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
 impl Outbox {
     /// Checks the invariants of the outbox.
@@ -42,15 +41,14 @@ impl Outbox {
         // For each tenant, its first position and the number of its entries.
         let mut rows = BTreeMap::<TenantId, (u64, u64)>::new();
         let mut beyond = None;
-        try_scan(txn, Table::Outbox, b"", &mut |key, _| {
+        for key in &Table::Outbox.keys(txn, b"", usize::MAX)? {
             let (tenant, position) = parse_key(key)?;
             let (_, count) = rows.entry(tenant).or_insert((position, 0));
             *count += 1;
             if position >= self.tail {
                 beyond.get_or_insert(position);
             }
-            Ok(ControlFlow::Continue(()))
-        })?;
+        }
         invariant!(
             beyond.is_none(),
             invariants::OUT_5,

@@ -73,9 +73,9 @@ impl Failure {
     fn as_error(&self) -> SendError {
         let detail = match self {
             Self::Error(error) => return error.clone(),
-            Self::NoAnswer => "no response",
+            Self::NoResponse => "no response",
             Self::NotNow => "refused temporarily",
-            Self::Command(error) => error,
+            Self::Command(error) | Self::Unavailable(error) => error,
         };
         SendError { is_denied: false, detail: detail.to_owned() }
     }
@@ -91,14 +91,18 @@ impl Outbox {
             };
             let next_attempt_at = match tracked.state {
                 State::Backoff { until } => Some(now.wall_of_deadline(until)),
-                State::Waiting | State::InFlight { .. } | State::Looking { .. } | State::GivenUp(_) => None,
+                State::Waiting
+                | State::AwaitingReceiver
+                | State::InFlight { .. }
+                | State::Looking { .. }
+                | State::GivenUp(_) => None,
             };
             let since = now.wall_at(since);
             let delay =
                 SendDelay { target: tracked.target, error: failure.as_error(), since, next_attempt_at };
 
-            if self.fair_queue.is_on_disk(&tracked.tenant) && !delays.by_tenant.contains_key(&tracked.tenant)
-            {
+            let delays_others = self.fair_queue.is_on_disk(&tracked.tenant) && !tracked.is_parked;
+            if delays_others && !delays.by_tenant.contains_key(&tracked.tenant) {
                 let behind = SendDelay { next_attempt_at: None, ..delay.clone() };
                 delays.by_tenant.insert(tracked.tenant.clone(), behind);
             }

@@ -51,6 +51,20 @@ pub enum Origin {
     },
 }
 
+impl Origin {
+    /// The work item, if the entry is one of a saga instance.
+    #[must_use]
+    pub const fn work(&self) -> Option<&WorkRef> {
+        match self {
+            Self::Command(work) | Self::Read(work) | Self::EffectCommand(work) => Some(work),
+            Self::EffectResult { .. }
+            | Self::Occurrence { .. }
+            | Self::Reminder { .. }
+            | Self::Signal { .. } => None,
+        }
+    }
+}
+
 /// A work item of a saga instance.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct WorkRef {
@@ -320,7 +334,7 @@ impl Row {
 }
 
 pub(super) fn corrupt(detail: &str) -> Halt {
-    Halt::Corrupt { table: Table::Outbox, detail: detail.to_owned() }
+    Table::Outbox.corrupt(detail)
 }
 
 fn effect_message(command: &EffectCommand) -> Body {

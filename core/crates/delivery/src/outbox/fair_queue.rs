@@ -14,6 +14,7 @@
 
 use super::Limits;
 use super::registry::{faults, invariants};
+use super::waiting::PARKED_MAX;
 use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::invariant;
@@ -35,6 +36,11 @@ pub(super) struct Share {
     in_flight: usize,
     /// Lane heads that can be sent.
     ready: BTreeSet<u64>,
+    /// Those of parked lanes are apart, because they get only some of the places in flight.
+    ready_parked: BTreeSet<u64>,
+    parked_in_flight: usize,
+    /// Entries in memory that are parked.
+    parked: usize,
     /// While the tenant is in the queue: it must be served before `served` reaches this number.
     served_by: Option<u64>,
 }
@@ -54,11 +60,27 @@ pub(super) struct FairQueue {
     /// The tenant whose entries were read from disk last.
     last_loaded: Option<TenantId>,
     tracked: usize,
+    parked: usize,
 }
 
 impl Share {
     fn can_send(&self, limits: Limits) -> bool {
-        !self.ready.is_empty() && self.in_flight < limits.in_flight_tenant_max
+        (!self.ready.is_empty() || self.next_parked(limits).is_some())
+            && self.in_flight < limits.in_flight_tenant_max
+    }
+
+    fn next_parked(&self, limits: Limits) -> Option<u64> {
+        self.ready_parked
+            .first()
+            .copied()
+            .filter(|_| self.parked_in_flight < limits.in_flight_tenant_max.div_ceil(2))
+    }
+
+    /// Takes the ready entry with the lowest position.
+    fn take_ready(&mut self, limits: Limits) -> Option<u64> {
+        let parked =
+            self.next_parked(limits).filter(|parked| self.ready.first().is_none_or(|other| parked < other));
+        if parked.is_some() { self.ready_parked.pop_first() } else { self.ready.pop_first() }
     }
 }
 
@@ -74,6 +96,7 @@ impl FairQueue {
             untracked: BTreeSet::new(),
             last_loaded: None,
             tracked: 0,
+            parked: 0,
         }
     }
 
@@ -161,12 +184,13 @@ impl FairQueue {
 
     /// How many more entries of this tenant can be in memory. One is always allowed, so that other tenants cannot block it.
     pub(super) fn free_space(&self, tenant: &TenantId) -> usize {
-        let tracked = self.shares.get(tenant).map_or(0, |share| share.tracked);
-        let free = self.limits.tracked_max.saturating_sub(self.tracked);
+        let (tracked, parked) = self.shares.get(tenant).map_or((0, 0), |share| (share.tracked, share.parked));
+        let free = self.free_places();
         if self.faults.has(faults::OUTBOX_CROWDED_OUT) {
             return free;
         }
-        let free = free.min(self.limits.tracked_tenant_max.saturating_sub(tracked));
+        let free =
+            free.min(self.limits.tracked_tenant_max.saturating_sub(tracked - parked.min(PARKED_MAX / 2)));
         if tracked == 0 { free.max(1) } else { free }
     }
 
@@ -176,8 +200,21 @@ impl FairQueue {
         self.on_disk.contains(tenant)
     }
 
-    const fn has_free_space(&self) -> bool {
-        self.tracked < self.limits.tracked_max
+    fn free_places(&self) -> usize {
+        self.limits.tracked_max.saturating_sub(self.tracked - self.parked.min(PARKED_MAX))
+    }
+
+    fn has_free_space(&self) -> bool {
+        self.free_places() > 0
+    }
+
+    /// An entry in memory is parked from now on, or no longer.
+    pub(super) fn count_parked(&mut self, tenant: &TenantId, is_parked: bool) {
+        let change = if is_parked { 1 } else { -1 };
+        self.parked = self.parked.saturating_add_signed(change);
+        if let Some(share) = self.shares.get_mut(tenant) {
+            share.parked = share.parked.saturating_add_signed(change);
+        }
     }
 
     /// Whether entries on disk can be read into memory.
@@ -206,7 +243,7 @@ impl FairQueue {
         let earlier = last.into_iter().flat_map(|last| self.on_disk.range(..=last));
 
         // Each tenant reads at least one entry, so more tenants than free places are of no use.
-        let free = self.limits.tracked_max - self.tracked;
+        let free = self.free_places();
         later.chain(earlier).filter(|tenant| self.free_space(tenant) > 0).take(free).cloned().collect()
     }
 
@@ -216,9 +253,10 @@ impl FairQueue {
     }
 
     /// A lane head can be sent.
-    pub(super) fn add_ready(&mut self, tenant: &TenantId, position: u64) {
+    pub(super) fn add_ready(&mut self, tenant: &TenantId, position: u64, is_parked: bool) {
         if let Some(share) = self.shares.get_mut(tenant) {
-            share.ready.insert(position);
+            let ready = if is_parked { &mut share.ready_parked } else { &mut share.ready };
+            ready.insert(position);
         }
         self.join_queue(tenant);
     }
@@ -244,7 +282,7 @@ impl FairQueue {
                 continue;
             }
 
-            let Some(position) = share.ready.pop_first() else { continue };
+            let Some(position) = share.take_ready(self.limits) else { continue };
             self.served += 1;
             if self.faults.has(faults::OUTBOX_KEEPS_ITS_TURN) && !share.ready.is_empty() {
                 share.served_by = Some(self.served + 1);
@@ -255,17 +293,19 @@ impl FairQueue {
     }
 
     /// An entry of the tenant is now in flight.
-    pub(super) fn flight_began(&mut self, tenant: &TenantId) {
+    pub(super) fn flight_began(&mut self, tenant: &TenantId, is_parked: bool) {
         if let Some(share) = self.shares.get_mut(tenant) {
             share.in_flight += 1;
+            share.parked_in_flight += usize::from(is_parked);
         }
         self.join_queue(tenant);
     }
 
     /// An entry of the tenant is no longer in flight.
-    pub(super) fn flight_ended(&mut self, tenant: &TenantId) {
+    pub(super) fn flight_ended(&mut self, tenant: &TenantId, is_parked: bool) {
         if let Some(share) = self.shares.get_mut(tenant) {
             share.in_flight -= 1;
+            share.parked_in_flight = share.parked_in_flight.saturating_sub(usize::from(is_parked));
         }
         self.join_queue(tenant);
     }

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! A command that failed is given up at once, because only a correction helps. Any other entry is given up only after an
-//! attempt without a definite answer, and only after [`ATTEMPTS_MIN`] attempts since the last restart: after a long
+//! attempt without a definite response, and only after [`ATTEMPTS_MIN`] attempts since the last restart: after a long
 //! downtime even an old entry has its attempts. While the relay is on hold, nothing is given up.
 //!
 //! An entry keeps its position, and so its message id, when it becomes a dead letter and is released. If an earlier
@@ -41,12 +41,14 @@ pub const COMMAND_FAILED: &str = "command_failed";
 /// How an attempt failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Failure {
-    /// There was no answer: it may have been carried out.
-    NoAnswer,
+    /// There was no response: it may have been carried out.
+    NoResponse,
     /// The same, with a known reason.
     Error(SendError),
     /// It was refused for now: it was not carried out, and a retry may succeed.
     NotNow,
+    /// The same, because of its receiver, with the reason.
+    Unavailable(String),
     /// The command failed with this error: it was not carried out, and a retry would fail again.
     Command(String),
 }
@@ -56,8 +58,9 @@ impl Failure {
     fn cause(&self, enqueued_at: Wall) -> Cause {
         let result = match self {
             Self::Error(SendError { is_denied: true, .. }) => "was denied by the gateway",
-            Self::NoAnswer | Self::Error(SendError { is_denied: false, .. }) => "had no response",
+            Self::NoResponse | Self::Error(SendError { is_denied: false, .. }) => "had no response",
             Self::NotNow => "was refused temporarily",
+            Self::Unavailable(reason) => &format!("found its receiver unavailable: {reason}"),
             Self::Command(error) => return Cause { kind: COMMAND_FAILED.into(), detail: error.clone() },
         };
         let detail =
@@ -118,7 +121,8 @@ impl Outbox {
             | State::Waiting
             | State::InFlight { .. }
             | State::Looking { .. }
-            | State::Backoff { .. } => None,
+            | State::Backoff { .. }
+            | State::AwaitingReceiver => None,
         };
 
         let lane = Arc::clone(&tracked.lane);
@@ -196,7 +200,7 @@ impl Outbox {
             tracked.state = State::GivenUp(Reason::Behind);
             self.given_up.insert(position);
         } else {
-            self.fair_queue.add_ready(&tracked.tenant, position);
+            self.fair_queue.add_ready(&tracked.tenant, position, tracked.is_parked);
         }
     }
 
@@ -214,6 +218,11 @@ impl Outbox {
         }
         tracked.state = State::GivenUp(Reason::Tried(failure));
         self.given_up.insert(position);
+
+        // It may stay in the outbox for long, if there is no room for dead letters.
+        if let Some(receiver) = tracked.probes.take() {
+            self.wake_all(&receiver);
+        }
         true
     }
 

@@ -1,4 +1,4 @@
-//! The outbox relay: it sends stored commands and messages, and repeats an attempt until the answer is definite.
+//! The outbox relay: it sends stored commands and messages, and repeats an attempt until the response is definite.
 //!
 //! ```text
 //!                    ┌─────────────────────── Backoff ◄── Unknown, Busy ──┐
@@ -13,8 +13,8 @@
 //!
 //! The owner of the relay is the runner. An entry is a row; its position is its identity.
 //!
-//! - A command is sent to its aggregate. An aggregate gives the same answer to the same command id, so an attempt
-//!   without an answer is simply repeated.
+//! - A command is sent to its aggregate. An aggregate gives the same response to the same command id, so an attempt
+//!   without a response is simply repeated.
 //! - A message is published on a subject that only this entry uses, and the publish expects that the subject is empty.
 //!   The NATS server checks this before it stores the message. After a conflict the relay reads the message on the
 //!   subject, for it may be its own.
@@ -22,17 +22,18 @@
 //! Neither depends on the duplicate window of the stream.
 //!
 //! The entries of one lane (such as one saga instance or one effect command) are sent in order and one at a time. Lanes
-//! do not wait for each other. At most `tracked_max` entries are in memory; the others wait on disk, in order.
+//! do not wait for each other. At most `tracked_max` entries are in memory; the others wait on disk, in order. Entries whose
+//! receiver is unavailable do not count (`waiting`).
 //!
 //! The owner puts the relay on hold while it is not sure that the streams are the ones it knows. Then nothing is sent,
-//! and an answer that says that something is stored is ignored: it is evidence of the log in which the message is
+//! and a response that says that something is stored is ignored: it is evidence of the log in which the message is
 //! stored, and evidence of another log must not replace what is known (docs/internals/decisions/0007).
 //!
 //! Durable: the `outbox` rows, the tail. Derived on recovery: the number of rows, by tenant and target. Set by the
 //! owner after recovery: the blocked lanes. Lost on purpose: attempts, pauses, the order of the tenants.
 //!
 //! - INV-OUT-1: the entries of one lane are sent in order, one at a time.
-//! - INV-OUT-2: a row is removed only after a definite answer, or in the commit that stores the entry as a dead letter.
+//! - INV-OUT-2: a row is removed only after a definite response, or in the commit that stores the entry as a dead letter.
 //! - INV-OUT-3: the message id names the entry, not the attempt.
 //! - INV-OUT-4: at most `in_flight_max` entries are in flight, at most `in_flight_tenant_max` of one tenant.
 //! - INV-OUT-5: positions only grow, also after a restart and when the table is empty.
@@ -46,7 +47,7 @@
 //! operator released. The only entry of a tenant in memory may be in backoff: while other tenants fill the memory, the
 //! later entries of this tenant wait for it.
 //!
-//! Not here: what an answer means to a saga or a schedule; storing dead letters.
+//! Not here: what a response means to a saga or a schedule; storing dead letters.
 
 mod check;
 mod delays;
@@ -58,6 +59,7 @@ pub mod registry;
 mod relay;
 #[cfg(test)]
 pub(crate) mod tests;
+mod waiting;
 
 pub use cloudlysis_manifest::program::contract::{CommandAccepted, CommandRefused};
 pub use delays::{SendDelay, SendDelays, SendError};
@@ -65,27 +67,25 @@ pub use entry::{Body, Destination, Entry, Origin, Row, Target, WorkRef, instance
 pub use given_up::{COMMAND_FAILED, GivenUp};
 
 use cloudlysis_consumer::consumer::MessageFingerprint;
-use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::attempts::Attempts;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::invariant;
 use cloudlysis_machine::outcome::{Outcome, Token};
-use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
+use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::{Mono, Now, Wall};
-use cloudlysis_machine::wire::answer::{PublishRefused, Published};
 use cloudlysis_machine::wire::envelope::Command;
 use cloudlysis_machine::wire::headers::Headers;
 use cloudlysis_machine::wire::id::TenantId;
+use cloudlysis_machine::wire::response::{PublishRefused, Published};
 use cloudlysis_machine::wire::stream::PlatformStream;
+use cloudlysis_machine::{CollectTree, invariant};
 use cloudlysis_manifest::program::contract::Refusal;
 use delays::Denials;
 use entry::corrupt;
 use fair_queue::FairQueue;
 use registry::{faults, invariants, marks};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 const TAIL: &[u8] = b"outbox_tail";
@@ -101,7 +101,7 @@ pub struct Limits {
     pub tracked_max: usize,
     /// Most entries of one tenant in memory.
     pub tracked_tenant_max: usize,
-    /// How long the relay waits for an answer, in milliseconds: longer than the timeout of the adapter.
+    /// How long the relay waits for a response, in milliseconds: longer than the timeout of the adapter.
     pub attempt_timeout_ms: u64,
     /// First pause before a retry, in milliseconds.
     pub backoff_ms: u64,
@@ -134,13 +134,13 @@ pub enum Found {
 /// Inputs of a relay. Entries are added with [`Outbox::enqueue`].
 #[derive(Clone, PartialEq, Debug)]
 pub enum Input {
-    /// The answer of an aggregate; `Unknown` when there was none.
-    CommandAnswered { token: Token, outcome: Outcome<CommandAccepted, CommandRefused> },
-    /// A command has no answer, and the reason is known.
-    CommandUnanswered { token: Token, error: SendError },
-    /// The answer of the NATS server to a publish; `Unknown` when there was none.
-    PublishAnswered { token: Token, outcome: Outcome<Published, PublishRefused> },
-    /// The answer to [`Output::ReadMessage`].
+    /// The response of an aggregate; `Unknown` when there was none.
+    CommandResponded { token: Token, outcome: Outcome<CommandAccepted, CommandRefused> },
+    /// A command has no response, and the reason is known.
+    CommandWithoutResponse { token: Token, error: SendError },
+    /// The response of the NATS server to a publish; `Unknown` when there was none.
+    PublishResponded { token: Token, outcome: Outcome<Published, PublishRefused> },
+    /// The response to [`Output::ReadMessage`].
     MessageRead {
         token: Token,
         /// A read is never refused for good.
@@ -187,7 +187,7 @@ pub enum SubjectEnd {
 /// The timers of a relay.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Timer {
-    /// A retry is due, or an attempt has had no answer for too long.
+    /// A retry is due, or an attempt has had no response for too long.
     Retry,
 }
 
@@ -242,12 +242,14 @@ pub enum End {
 enum State {
     /// It waits for an earlier entry of its lane, or for free space in flight.
     Waiting,
-    /// It was sent and has no answer yet.
+    /// It was sent and has no response yet.
     InFlight { token: Token },
     /// After a conflict, the relay reads the message on its subject.
     Looking { token: Token },
     /// It waits for the next attempt.
     Backoff { until: Mono },
+    /// Its receiver is unavailable, and another entry is the probe.
+    AwaitingReceiver,
     /// It waits until its owner stores it as a dead letter.
     GivenUp(given_up::Reason),
 }
@@ -263,6 +265,10 @@ struct TrackedEntry {
     failing_since: Option<Mono>,
     last_failure: Option<Box<given_up::Failure>>,
     was_dead_letter: bool,
+    /// Its lane waits for an unavailable receiver.
+    is_parked: bool,
+    /// The receiver whose probe it is.
+    probes: Option<Arc<str>>,
     state: State,
 }
 
@@ -278,6 +284,7 @@ pub struct Outbox {
     fair_queue: FairQueue,
     tracked: BTreeMap<u64, TrackedEntry>,
     lanes: BTreeMap<Arc<str>, VecDeque<u64>>,
+    receivers: BTreeMap<Arc<str>, waiting::Receiver>,
     /// Lane heads that the owner must store as dead letters.
     given_up: BTreeSet<u64>,
     /// Derived: lanes that have dead letters.
@@ -298,15 +305,15 @@ impl Outbox {
         let mut last = None;
         // All rows are counted, once per start: a scan that stops early would miss rows, and all of them must be sent
         // anyway.
-        try_scan(txn, Table::Outbox, b"", &mut |key, row| {
+        for row in Table::Outbox.rows(txn, b"") {
+            let (key, row) = &row?;
             let (tenant, position) = parse_key(key)?;
             let target = Row::target(row)?;
             fair_queue.row_added(&tenant, position);
             fair_queue.mark_on_disk(&tenant);
             loads.entry(target).or_default().depth += 1;
             last = last.max(Some(position));
-            Ok(ControlFlow::Continue(()))
-        })?;
+        }
 
         let tail = match txn.get(Table::Meta, TAIL)? {
             Some(row) => keys::parse_position(row).ok_or_else(|| corrupt("the tail is not a position"))?,
@@ -331,6 +338,7 @@ impl Outbox {
             fair_queue,
             tracked: BTreeMap::new(),
             lanes: BTreeMap::new(),
+            receivers: BTreeMap::new(),
             given_up: BTreeSet::new(),
             blocked_lanes: BTreeSet::new(),
             on_hold: false,
@@ -400,7 +408,7 @@ impl Outbox {
         self.loads.iter().map(|(target, load)| (*target, *load))
     }
 
-    /// Whether the first entry of a lane is a command. It may be carried out already, although no answer has arrived.
+    /// Whether the first entry of a lane is a command. It may be carried out already, although no response has arrived.
     /// A lane with dead letters counts as such. `None` if the lane may have entries that are only on disk.
     #[must_use]
     pub fn awaits_command(&self, tenant: &TenantId, lane: &str) -> Option<bool> {
@@ -452,7 +460,7 @@ impl TrackedEntry {
     const fn token(&self) -> Option<Token> {
         match self.state {
             State::InFlight { token } | State::Looking { token } => Some(token),
-            State::Waiting | State::Backoff { .. } | State::GivenUp(_) => None,
+            State::Waiting | State::Backoff { .. } | State::AwaitingReceiver | State::GivenUp(_) => None,
         }
     }
 }

@@ -11,6 +11,7 @@ cloudlysis_machine::register! {
         OUT_7 = "INV-OUT-7", "a tenant that has entries has one in memory, and waits for at most one entry of every other tenant";
         OUT_8 = "INV-OUT-8", "while an entry of a lane is a dead letter, no entry of the lane is sent; all of them become dead letters, in order";
         OUT_9 = "INV-OUT-9", "an entry is given up only if its command failed, or after it was retried for the configured time";
+        OUT_10 = "INV-OUT-10", "entries that wait for an unavailable receiver do not delay those for others";
     }
 
     faults: InjectedFault {
@@ -26,6 +27,7 @@ cloudlysis_machine::register! {
         OUTBOX_NEVER_HELD = "OutboxNeverHeld", "entries are sent before the streams are verified";
         OUTBOX_IGNORE_LANE = "OutboxIgnoreLane", "the entries of one lane are sent in parallel";
         OUTBOX_CURSOR_STAYS = "OutboxCursorStays", "the outbox keeps searching the disk for entries although all are in memory";
+        OUTBOX_WAITING_KEEPS_PLACE = "OutboxWaitingKeepsPlace", "entries for an unavailable receiver keep their places in memory, and each is retried";
         OUTBOX_CROWDED_OUT = "OutboxCrowdedOut", "the entries of one tenant may fill the whole memory of the outbox";
         OUTBOX_KEEPS_ITS_TURN = "OutboxKeepsItsTurn", "a tenant that has more entries is served again before other tenants";
         OUTBOX_ID_NAMES_ATTEMPT = "OutboxIdNamesAttempt", "the message id contains the number of the attempt";
@@ -44,6 +46,7 @@ cloudlysis_machine::register! {
         OUTBOX_FOREIGN = "outbox_foreign", "after a conflict, the message on the subject was not ours";
         OUTBOX_WINDOW_FULL = "outbox_window_full", "the outbox had too many entries in memory: a new one waited on disk";
         OUTBOX_LANE_BLOCKED = "outbox_lane_blocked", "an entry waited for an earlier one of its lane";
+        OUTBOX_AWAITS_RECEIVER = "outbox_awaits_receiver", "an entry waited for an unavailable receiver, behind another one that was retried";
         OUTBOX_GAVE_UP = "outbox_gave_up", "an entry failed or was retried for too long, and became a dead letter";
         OUTBOX_LET_GO = "outbox_let_go", "an entry that had been given up was sent again because an operator replayed it";
         OUTBOX_HELD = "outbox_held", "a response arrived before the streams were verified: the entry was kept";

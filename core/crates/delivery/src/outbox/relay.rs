@@ -1,4 +1,4 @@
-//! Attempts: sending lane heads, and handling the answers.
+//! Attempts: sending lane heads, and handling the responses.
 
 use super::entry::{Body, Entry, Row, corrupt, message_headers};
 use super::given_up::Failure;
@@ -12,17 +12,16 @@ use cloudlysis_machine::backoff::full_jitter_ms;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::outcome::{Outcome, Token};
-use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
+use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::{Now, Wall};
-use cloudlysis_machine::wire::answer::{PublishRefused, Published};
 use cloudlysis_machine::wire::envelope::Command;
 use cloudlysis_machine::wire::headers;
 use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_machine::wire::keys::event_message_id;
+use cloudlysis_machine::wire::response::{PublishRefused, Published};
 use cloudlysis_machine::wire::stream::PlatformStream;
 use cloudlysis_manifest::program::contract::Refusal;
 use std::convert::Infallible;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 /// Most entries read from disk in one scan.
@@ -39,26 +38,26 @@ impl Outbox {
         input: Input,
         cx: &mut Cx<'_, I, Output>,
     ) -> Result<Option<Settlement>, Halt> {
-        let (token, answer) = match input {
-            Input::CommandAnswered { token, outcome } => {
+        let (token, response) = match input {
+            Input::CommandResponded { token, outcome } => {
                 self.denials.reset();
-                (token, Answer::of_command(outcome))
+                (token, Response::of_command(outcome))
             }
-            Input::CommandUnanswered { token, error } => {
+            Input::CommandWithoutResponse { token, error } => {
                 if error.is_denied {
                     self.denials.add(&error.detail);
                 }
-                (token, Answer::Unknown(Some(error)))
+                (token, Response::Unknown(Some(error)))
             }
-            Input::PublishAnswered { token, outcome } => (token, Answer::of_publish(outcome)),
-            Input::MessageRead { token, outcome } => (token, Answer::Looked(outcome)),
+            Input::PublishResponded { token, outcome } => (token, Response::of_publish(outcome)),
+            Input::MessageRead { token, outcome } => (token, Response::Looked(outcome)),
         };
 
         let Some(position) = self.live_position(token, cx)? else {
             cx.mark(marks::OUTBOX_STALE);
             return Ok(None);
         };
-        self.on_answer(now, position, answer, cx)
+        self.on_response(now, position, response, cx)
     }
 
     /// The position of the entry that this token belongs to, if the attempt is still in flight.
@@ -66,7 +65,7 @@ impl Outbox {
         if let Some(position) = self.attempts.finish(token) {
             return Ok(Some(position));
         }
-        // Injected fault: a late answer is taken for the answer to another attempt that is in flight.
+        // Injected fault: a late response is taken for the response to another attempt that is in flight.
         if self.config.faults.has(faults::OUTBOX_ACCEPT_STALE) {
             let any = self.tracked.iter().find_map(|(position, tracked)| Some((*position, tracked.token()?)));
             if let Some((position, token)) = any
@@ -90,54 +89,55 @@ impl Outbox {
         )
     }
 
-    /// Handles the answer to an attempt: the entry ends, is retried later, or has its subject read after a conflict.
-    fn on_answer<I>(
+    /// Handles the response to an attempt: the entry ends, is retried later, or has its subject read after a conflict.
+    fn on_response<I>(
         &mut self,
         now: Now,
         position: u64,
-        answer: Answer,
+        response: Response,
         cx: &mut Cx<'_, I, Output>,
     ) -> Result<Option<Settlement>, Halt> {
         self.leave_flight(position);
         let Row { entry, enqueued_at } = self.tracked_row(position, cx)?;
-        let failure = match &answer {
-            Answer::NotDone => Failure::NotNow,
-            Answer::Failed(Refusal { code, message, .. }) => Failure::Command(format!("{code}: {message}")),
-            Answer::Unknown(Some(error)) => Failure::Error(error.clone()),
-            Answer::End(_) | Answer::Unknown(None) | Answer::Conflict | Answer::Looked(_) => {
-                Failure::NoAnswer
+        let failure = match &response {
+            Response::NotDone => Failure::NotNow,
+            Response::Unavailable(detail) => Failure::Unavailable(detail.clone()),
+            Response::Failed(Refusal { code, message, .. }) => Failure::Command(format!("{code}: {message}")),
+            Response::Unknown(Some(error)) => Failure::Error(error.clone()),
+            Response::End(_) | Response::Unknown(None) | Response::Conflict | Response::Looked(_) => {
+                Failure::NoResponse
             }
         };
 
-        let end = match answer {
-            // On hold, the answer may come from another log than the one we know, so it proves nothing.
-            Answer::End(End::Accepted(_) | End::Published { .. })
-            | Answer::Conflict
-            | Answer::Looked(Outcome::Done(_))
+        let end = match response {
+            // On hold, the response may come from another log than the one we know, so it proves nothing.
+            Response::End(End::Accepted(_) | End::Published { .. })
+            | Response::Conflict
+            | Response::Looked(Outcome::Done(_))
                 if self.on_hold =>
             {
                 cx.mark(marks::OUTBOX_HELD);
                 None
             }
-            // Injected fault: each `faults` check in this match mishandles its answer on purpose.
-            Answer::End(End::Refused(_)) if self.config.faults.has(faults::OUTBOX_REFUSAL_IS_SUCCESS) => {
+            // Injected fault: each `faults` check in this match mishandles its response on purpose.
+            Response::End(End::Refused(_)) if self.config.faults.has(faults::OUTBOX_REFUSAL_IS_SUCCESS) => {
                 Some(End::Accepted(CommandAccepted { seq: 0, version: 0, reply: None }))
             }
-            Answer::End(end) => Some(end),
-            Answer::Unknown(_) => {
+            Response::End(end) => Some(end),
+            Response::Unknown(_) => {
                 cx.mark(marks::OUTBOX_RETRY_UNKNOWN);
                 let delete = self.config.faults.has(faults::OUTBOX_DELETE_ON_UNKNOWN);
                 delete.then_some(End::Published { seq: 0 })
             }
-            Answer::NotDone => {
+            Response::NotDone => {
                 cx.mark(marks::OUTBOX_RETRY_BUSY);
                 None
             }
-            Answer::Failed(_) => None,
-            Answer::Conflict if self.config.faults.has(faults::OUTBOX_CONFLICT_IS_OWN) => {
+            Response::Failed(_) | Response::Unavailable(_) => None,
+            Response::Conflict if self.config.faults.has(faults::OUTBOX_CONFLICT_IS_OWN) => {
                 Some(End::Published { seq: 0 })
             }
-            Answer::Conflict => {
+            Response::Conflict => {
                 if !self.config.faults.has(faults::OUTBOX_CONFLICT_IS_FOREIGN) {
                     self.read_subject(now, position, &entry, cx);
                     // The entry was out of flight for a moment: another one of its tenant may have become ready.
@@ -146,11 +146,12 @@ impl Outbox {
                 }
                 None
             }
-            Answer::Looked(outcome) => end_after_lookup(outcome, &entry, cx),
+            Response::Looked(outcome) => end_after_lookup(outcome, &entry, cx),
         };
 
         let Some(end) = end else {
-            self.back_off(now, position, failure, cx);
+            self.back_off(now, position, failure, Some(&entry), cx);
+            self.fill(cx.txn())?;
             self.dispatch_ready(now, None, cx)?;
             return Ok(None);
         };
@@ -168,22 +169,22 @@ impl Outbox {
         Ok(Some(Settlement { origin: entry.origin, end, stored, waited, was_dead_letter }))
     }
 
-    /// Handles what is due: entries whose pause is over can be sent again; attempts without an answer count as unknown.
+    /// Handles what is due: entries whose pause is over can be sent again; attempts without a response count as unknown.
     pub(super) fn wake<I>(&mut self, now: Now, cx: &mut Cx<'_, I, Output>) {
         while let Some(position) = self.attempts.pop_due(now.mono) {
             let Some(tracked) = self.tracked.get_mut(&position) else { continue };
             match tracked.state {
                 State::Backoff { .. } => {
                     tracked.state = State::Waiting;
-                    self.fair_queue.add_ready(&tracked.tenant, position);
+                    self.fair_queue.add_ready(&tracked.tenant, position, tracked.is_parked);
                 }
                 State::InFlight { token } | State::Looking { token } => {
                     cx.mark(marks::OUTBOX_RETRY_UNKNOWN);
                     self.attempts.finish(token);
                     self.leave_flight(position);
-                    self.back_off(now, position, Failure::NoAnswer, cx);
+                    self.back_off(now, position, Failure::NoResponse, None, cx);
                 }
-                State::Waiting | State::GivenUp(_) => {}
+                State::Waiting | State::AwaitingReceiver | State::GivenUp(_) => {}
             }
         }
     }
@@ -210,19 +211,19 @@ impl Outbox {
         let cursor = share.cursor;
 
         let mut found = Vec::new();
-        try_scan(txn, Table::Outbox, &keys::outbox(tenant, cursor), &mut |key, row| {
-            let (row_tenant, position) = parse_key(key)?;
-            let row = Row::decode(row)?;
-            if row_tenant != *tenant {
-                return Ok(ControlFlow::Break(()));
-            }
+        let prefix = format!("{}:", tenant.token());
+        for row in Table::Outbox.rows(txn, prefix.as_bytes()).starting_at(&keys::outbox(tenant, cursor)) {
+            let (key, row) = row?;
+            let (_, position) = parse_key(&key)?;
 
             // An operator released the entries that are ahead: they are in memory already, or gone.
             if !share.ahead.contains(&position) {
-                found.push((position, row));
+                found.push((position, Row::decode(&row)?));
             }
-            Ok(if found.len() < free_space { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
-        })?;
+            if found.len() == free_space {
+                break;
+            }
+        }
 
         // Rows staged in this step are not visible yet. The code that stages them decides whether they are in memory.
         if !found.is_empty() {
@@ -244,6 +245,8 @@ impl Outbox {
         let lane: Arc<str> = entry.lane().into();
         let queue = self.lanes.entry(Arc::clone(&lane)).or_default();
         let is_head = queue.is_empty() || self.config.faults.has(faults::OUTBOX_IGNORE_LANE);
+        let is_parked =
+            queue.front().and_then(|head| self.tracked.get(head)).is_some_and(|head| head.is_parked);
         queue.push_back(position);
 
         let tenant = entry.tenant().clone();
@@ -257,8 +260,13 @@ impl Outbox {
             failing_since: None,
             last_failure: None,
             was_dead_letter: false,
+            is_parked,
+            probes: None,
             state: State::Waiting,
         };
+        if is_parked {
+            self.fair_queue.count_parked(&tracked.tenant, true);
+        }
         self.tracked.insert(position, tracked);
         if is_head {
             self.on_lane_head(position);
@@ -346,8 +354,8 @@ impl Outbox {
     }
 
     fn enter_flight(&mut self, now: Now, position: u64) -> Token {
-        if let Some(TrackedEntry { tenant, target, .. }) = self.tracked.get(&position) {
-            self.fair_queue.flight_began(tenant);
+        if let Some(TrackedEntry { tenant, target, is_parked, .. }) = self.tracked.get(&position) {
+            self.fair_queue.flight_began(tenant, *is_parked);
             self.loads.entry(*target).or_default().in_flight += 1;
         }
         self.attempts.start(position, now.mono.plus_ms(self.config.limits.attempt_timeout_ms))
@@ -358,32 +366,46 @@ impl Outbox {
         match tracked.state {
             State::InFlight { .. } | State::Looking { .. } => {
                 tracked.state = State::Waiting;
-                self.fair_queue.flight_ended(&tracked.tenant);
+                self.fair_queue.flight_ended(&tracked.tenant, tracked.is_parked);
                 self.loads.entry(tracked.target).or_default().in_flight -= 1;
             }
-            State::Waiting | State::Backoff { .. } | State::GivenUp(_) => {}
+            State::Waiting | State::Backoff { .. } | State::AwaitingReceiver | State::GivenUp(_) => {}
         }
     }
 
     /// After a failed attempt: waits before the next one, or gives the entry up.
-    fn back_off<I>(&mut self, now: Now, position: u64, failure: Failure, cx: &mut Cx<'_, I, Output>) {
+    fn back_off<I>(
+        &mut self,
+        now: Now,
+        position: u64,
+        failure: Failure,
+        entry: Option<&Entry>,
+        cx: &mut Cx<'_, I, Output>,
+    ) {
         if self.give_up_if_due(now, position, failure.clone()) {
             cx.mark(marks::OUTBOX_GAVE_UP);
             return;
         }
-        let limits = self.config.limits;
+        let unavailable = entry.filter(|_| matches!(failure, Failure::Unavailable(_)));
+        let is_behind_probe = unavailable.is_some_and(|entry| self.await_receiver(position, entry));
         let Some(tracked) = self.tracked.get_mut(&position) else { return };
+        tracked.last_failure = Some(Box::new(failure));
+        if is_behind_probe {
+            return cx.mark(marks::OUTBOX_AWAITS_RECEIVER);
+        }
+
+        let limits = self.config.limits;
         let seed = self.config.seed ^ position;
         let pause = full_jitter_ms(tracked.attempt, limits.backoff_ms, limits.backoff_ms_max, seed);
         let until = now.mono.plus_ms(pause);
         tracked.state = State::Backoff { until };
-        tracked.last_failure = Some(Box::new(failure));
         self.attempts.wake_at(position, until);
     }
 
     /// INV-OUT-2: the only place where a row is removed.
     pub(super) fn remove<I>(&mut self, position: u64, cx: &mut Cx<'_, I, Output>) {
         let Some(tracked) = self.tracked.remove(&position) else { return };
+        self.end_wait(&tracked);
         let TrackedEntry { tenant, lane, target, .. } = tracked;
         cx.delete(Table::Outbox, &keys::outbox(&tenant, position));
         self.load_of(target).depth -= u64::from(!self.config.faults.has(faults::OUTBOX_COUNTS_REMOVED));
@@ -429,11 +451,13 @@ impl Entry {
     }
 }
 
-/// The answer to an attempt, whether it was a command, a publish or a read.
-enum Answer {
+/// The response to an attempt, whether it was a command, a publish or a read.
+enum Response {
     End(End),
     /// It was refused for now.
     NotDone,
+    /// Its receiver cannot be used now, for this reason.
+    Unavailable(String),
     /// The command failed: the application has an error.
     Failed(Refusal),
     /// With the reason, if that is known.
@@ -444,12 +468,13 @@ enum Answer {
     Looked(Outcome<Found, Infallible>),
 }
 
-impl Answer {
+impl Response {
     fn of_command(outcome: Outcome<CommandAccepted, CommandRefused>) -> Self {
         match outcome {
             Outcome::Done(accepted) => Self::End(End::Accepted(accepted)),
             Outcome::Refused(CommandRefused::Refusal(refusal)) => Self::End(End::Refused(refusal)),
             Outcome::Refused(CommandRefused::Busy) => Self::NotDone,
+            Outcome::Refused(CommandRefused::Unavailable(detail)) => Self::Unavailable(detail),
             Outcome::Refused(CommandRefused::Failed(failure)) => Self::Failed(failure),
             Outcome::Unknown => Self::Unknown(None),
         }

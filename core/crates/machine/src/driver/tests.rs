@@ -136,7 +136,7 @@ fn outputs_are_released_in_the_order_in_which_they_were_emitted() {
 fn outputs_of_a_failed_commit_are_never_released() {
     for committed in [Committed::Yes, Committed::No] {
         let mut harness = harness();
-        assert_eq!(harness.turn_without_answer(committed, [Emit("a"), Write("b")]), [""; 0]);
+        assert_eq!(harness.turn_without_response(committed, [Emit("a"), Write("b")]), [""; 0]);
         let row_count = u64::from(committed == Committed::Yes);
         assert_eq!(harness.machine().row_count, row_count, "recovery reads what was stored");
     }
@@ -248,7 +248,7 @@ fn every_restart_increases_the_incarnation() {
     assert_eq!(harness.incarnation(), 1);
     harness.crash();
     assert_eq!(harness.incarnation(), 2);
-    harness.turn_without_answer(Committed::No, [Write("a")]);
+    harness.turn_without_response(Committed::No, [Write("a")]);
     assert_eq!(harness.incarnation(), 3);
 }
 

@@ -24,7 +24,7 @@ pub struct MemoryStore {
     pub commits: u64,
 }
 
-/// Whether the writes of a commit without an answer are committed.
+/// Whether the writes of a commit without a response are committed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Committed {
     Yes,

@@ -104,10 +104,10 @@ impl<M: Machine<Config: Clone>> Harness<M> {
         self.try_turn(inputs).expect("a turn without fault")
     }
 
-    /// Runs a turn whose commit has no answer, then restarts the machine.
+    /// Runs a turn whose commit has no response, then restarts the machine.
     ///
     /// A turn without writes does not commit and so cannot fail. In that case its outputs are returned.
-    pub fn turn_without_answer(
+    pub fn turn_without_response(
         &mut self,
         landed: Committed,
         inputs: impl IntoIterator<Item = M::Input>,

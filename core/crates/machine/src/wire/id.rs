@@ -256,7 +256,7 @@ id! {
 }
 
 id! {
-    /// Identifies one command permanently: the same id always gets the same answer.
+    /// Identifies one command permanently: the same id always gets the same response.
     CommandId,
     Rules {
         what: "command id",

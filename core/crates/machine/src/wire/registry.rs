@@ -8,8 +8,8 @@ crate::register! {
     }
 
     faults: InjectedFault {
-        ANSWER_TIMEOUT_MEANS_REFUSED = "AnswerTimeoutMeansRefused", "a missing answer counts as a definite refusal";
-        ANSWER_ERROR_MEANS_REFUSED = "AnswerErrorMeansRefused", "every error of the broker counts as a definite refusal";
+        RESPONSE_TIMEOUT_MEANS_REFUSED = "AnswerTimeoutMeansRefused", "a missing answer counts as a definite refusal";
+        RESPONSE_ERROR_MEANS_REFUSED = "AnswerErrorMeansRefused", "every error of the broker counts as a definite refusal";
         SAGA_SIGNAL_ID_SHARED = "SagaSignalIdShared", "the id of a signal in the stream does not depend on its instance";
     }
 }

@@ -16,7 +16,7 @@
 //! limits: { key: = command.tenant_id, in_flight_max: 4, per_second: 10 }   # default: none
 //! ```
 //!
-//! If a status is in neither list, or if there is no answer, the call is retried. There are at most `attempts_max` attempts,
+//! If a status is in neither list, or if there is no response, the call is retried. There are at most `attempts_max` attempts,
 //! and none starts later than `total_ms_max` after the effect was requested. Then the effect is parked, or fails with `then: fail`. By
 //! default, this happens before services forget the idempotency key. The statuses 409, 423, 425 and 429 also mean that this
 //! attempt did nothing: another request with the same key is still being processed, or there are too many requests.
@@ -67,7 +67,7 @@ const NOT_HERE: [u16; 4] = [307, 308, 501, 505];
 pub enum Delivery {
     /// At least once, with one idempotency key for all attempts. It is exactly once if the service respects the key.
     AtLeastOnce,
-    /// At most once: after an attempt without an answer, the effect needs manual action.
+    /// At most once: after an attempt without a response, the effect needs manual action.
     AtMostOnce,
 }
 

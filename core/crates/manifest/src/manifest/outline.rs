@@ -27,7 +27,7 @@ pub struct SagaOutline {
 }
 
 impl ProgramOutline {
-    fn of(program: &Node) -> Self {
+    pub(super) fn of(program: &Node) -> Self {
         // The manifest was checked when it was loaded.
         let mut errors = Vec::new();
         let mut reader = Reader::new("", &mut errors);

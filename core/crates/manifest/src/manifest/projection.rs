@@ -85,7 +85,7 @@ pub struct ProjectionSource {
 
 impl ProjectionSource {
     /// Whether its row has the id of the aggregate.
-    pub(super) fn has_aggregate_id(&self) -> bool {
+    pub fn has_aggregate_id(&self) -> bool {
         self.view_id.path().is_some_and(|path| path == ["event", "aggregate_id"])
     }
 

@@ -45,13 +45,13 @@ pub struct NatsRequest {
     pub body: Option<Value>,
 }
 
-/// An answer that is given without calling a service.
+/// A response that is given without calling a service.
 #[derive(Clone, PartialEq, Debug)]
 pub struct BuiltinRequest {
     /// The status, 100 to 599.
     pub status: u16,
     pub body: Value,
-    /// The delay of the answer, in milliseconds.
+    /// The delay of the response, in milliseconds.
     pub delay_ms: u64,
 }
 

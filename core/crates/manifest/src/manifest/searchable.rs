@@ -8,9 +8,10 @@
 //! instances, also to finished ones.
 //!
 //! Limits: [`SEARCHABLE_MAX`] fields. Only strings, numbers and booleans can be found, also among the first
-//! [`LIST_ITEMS_MAX`] items of a list.
+//! [`LIST_ITEMS_MAX`] items of the lists on a path.
 
 use super::known_fields;
+use crate::cel::{Kind, Type};
 use crate::program::reader::Reader;
 use crate::source::yaml::Node;
 use cloudlysis_machine::time::Wall;
@@ -71,13 +72,52 @@ pub fn search_text(value: &Value) -> Option<String> {
     }
 }
 
-/// The texts of the field with this path in a state: one, or one for each item of a list.
+/// The values of the field with this path in a state: one, or one for each item of the lists on the way to it.
+#[must_use]
+pub fn values_at<'s>(state: &'s Value, path: &str) -> Vec<&'s Value> {
+    let items = |value: &'s Value| value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+
+    let mut values = vec![state];
+    for name in path.split('.') {
+        let fields = values.into_iter().filter_map(|parent| parent.get(name));
+        values = fields.flat_map(items).take(LIST_ITEMS_MAX).collect();
+    }
+    values
+}
+
+/// The texts of these values.
 #[must_use]
 pub fn search_texts_at(state: &Value, path: &str) -> Vec<String> {
-    match path.split('.').try_fold(state, |parent, name| parent.get(name)) {
-        Some(Value::Array(items)) => items.iter().take(LIST_ITEMS_MAX).filter_map(search_text).collect(),
-        value => value.and_then(search_text).into_iter().collect(),
-    }
+    values_at(state, path).into_iter().filter_map(search_text).collect()
+}
+
+/// Whether a stored value is the one that an operator has named. A plain string must be the same text: `1.1` is not `1.10`.
+#[must_use]
+pub fn is_found_by(stored: &Value, text: &str, has_spellings: bool) -> bool {
+    search_text(stored).is_some_and(|found| {
+        if stored.is_number() || has_spellings {
+            comparable(&found) == comparable(text)
+        } else {
+            found == text
+        }
+    })
+}
+
+/// Whether the strings in the field with this path are decimals or times, by the type of the state.
+#[must_use]
+pub fn has_spellings(state: &Type, path: &str) -> bool {
+    let without_list = |field: Type| field.as_list().cloned().unwrap_or(field);
+    let field = path.split('.').fold(state.clone(), |parent, name| without_list(parent.field(name)));
+
+    let kinds = [
+        Kind::Decimal,
+        Kind::StoredDecimal,
+        Kind::Timestamp,
+        Kind::StoredTimestamp,
+        Kind::DateTime,
+        Kind::PlatformTime,
+    ];
+    kinds.into_iter().any(|kind| field.has(kind))
 }
 
 /// The form in which texts are compared. It is the same for all spellings of a decimal, and of a time.
@@ -100,6 +140,18 @@ mod tests {
     use serde_json::json;
 
     #[test]
+    fn a_plain_string_has_one_spelling() {
+        assert!(!is_found_by(&json!("1.10"), "1.1", false));
+        assert!(is_found_by(&json!("1.10"), "1.10", false));
+        assert!(is_found_by(&json!(100), "100.00", false));
+
+        let line =
+            Type::record([("price", Type::from(Kind::StoredDecimal)), ("sku", Type::from(Kind::String))]);
+        let state = Type::record([("lines", Type::list(line))]);
+        assert_eq!((has_spellings(&state, "lines.price"), has_spellings(&state, "lines.sku")), (true, false));
+    }
+
+    #[test]
     fn a_value_is_found_by_each_of_its_spellings() {
         for (stored, text, is_found) in [
             (json!("49.50"), "49.5", true),
@@ -111,9 +163,9 @@ mod tests {
             (json!("2026-06-01T12:00:00.000Z"), "2026-06-01T14:00:00+02:00", true),
             (json!(["new", "vip"]), "vip", true),
         ] {
-            let texts = search_texts_at(&json!({ "a": { "b": stored } }), "a.b");
+            let state = json!({ "a": [{}, { "b": stored }] });
             assert_eq!(
-                texts.iter().any(|found| comparable(found) == comparable(text)),
+                values_at(&state, "a.b").iter().any(|found| is_found_by(found, text, true)),
                 is_found,
                 "{stored} {text}"
             );

@@ -34,7 +34,7 @@ pub const STATE_BYTES_MAX: usize = 256 << 10;
 /// The largest reply of a command or result of a saga, in bytes of JSON.
 pub const REPLY_BYTES_MAX: usize = 64 << 10;
 
-/// The code of the answer to a command whose program failed. Its message may contain values of the state.
+/// The code of the response to a command whose program failed. Its message may contain values of the state.
 pub const PROGRAM_FAILED: &str = "program_failed";
 
 /// The maximum number of items in a section.
@@ -524,4 +524,6 @@ pub enum CommandRefused {
     Failed(Refusal),
     /// The command can be sent again later.
     Busy,
+    /// Its aggregate or its view cannot be used now, for this reason. Others can. It was not carried out in this attempt.
+    Unavailable(String),
 }

@@ -1,20 +1,20 @@
-//! Acks: what a client can answer to a delivery, and what each answer does.
+//! Acks: what a client can answer to a delivery, and what each response does.
 //!
 //! An ack for any delivery of a message counts for the message: an ack of the first delivery settles it while the
 //! second one is pending. A processed ack is confirmed, even if the message was already settled. An ack of a message
 //! that this consumer has not delivered yet is not confirmed.
 
-use super::advisories::answered;
+use super::advisories::responded;
 use super::advisory::Event;
 use super::api::{AckPolicy, AckSubject, PullRequest};
 use super::consumer::Consumer;
 use super::pull::Inbox;
 use super::pull_status::PullStatus;
-use super::{Answer, Input, JetStream, Output, consumer_config, duration, no_responders};
+use super::{Input, JetStream, Output, Response, consumer_config, duration, no_responders};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::time::Now;
 
-/// The answer of a client to a delivery.
+/// The response of a client to a delivery.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum AckKind {
     /// The message was processed.
@@ -100,16 +100,16 @@ impl JetStream {
             AckKind::Ack | AckKind::Next { .. } => {
                 event = consumer
                     .sampled_ack_time_ns(stream_seq, consumer_seq, now)
-                    .map(|ack_time_ns| Event::Acked { delivery: answered(delivery), ack_time_ns });
+                    .map(|ack_time_ns| Event::Acked { delivery: responded(delivery), ack_time_ns });
                 consumer.on_ack(stream_seq, consumer_seq, now)
             }
             AckKind::Term { reason } => {
-                event = Some(Event::Terminated { delivery: answered(delivery), reason: reason.clone() });
+                event = Some(Event::Terminated { delivery: responded(delivery), reason: reason.clone() });
                 consumer.on_ack(stream_seq, consumer_seq, now)
             }
             AckKind::Nak { delay_ns } => {
                 if consumer.nak(stream_seq, consumer_seq, *delay_ns, now) {
-                    event = Some(Event::Naked(answered(delivery)));
+                    event = Some(Event::Naked(responded(delivery)));
                 }
                 Some(Vec::new())
             }
@@ -145,7 +145,7 @@ impl JetStream {
             (AckKind::Next { request: Err(why) }, Some(inbox)) => {
                 cx.emit(Output::Status { inbox, status: PullStatus::BadRequest(why) });
             }
-            (_, Some(to)) if is_processed => cx.emit(Output::Reply { to, answer: Answer::AckProcessed }),
+            (_, Some(to)) if is_processed => cx.emit(Output::Reply { to, response: Response::AckProcessed }),
             (_, Some(_) | None) => {}
         }
     }

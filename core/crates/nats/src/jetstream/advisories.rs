@@ -48,7 +48,7 @@ impl JetStream {
 }
 
 /// The delivery that an ack belongs to.
-pub(super) fn answered(delivery: &AckSubject) -> AdvisedDelivery {
+pub(super) fn responded(delivery: &AckSubject) -> AdvisedDelivery {
     AdvisedDelivery {
         stream: delivery.stream.to_string(),
         consumer: delivery.consumer.to_string(),

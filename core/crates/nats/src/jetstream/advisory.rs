@@ -273,7 +273,7 @@ mod tests {
     #[test]
     fn subjects_and_json_are_those_of_the_original_server() {
         let (stream, consumer) = (String::from("S"), String::from("d"));
-        let answered = || AdvisedDelivery {
+        let responded = || AdvisedDelivery {
             stream: stream.clone(),
             consumer: consumer.clone(),
             consumer_seq: 3,
@@ -322,19 +322,19 @@ mod tests {
                 r#""stream":"S","batch":"5","reason":"incomplete""#.to_owned(),
             ),
             (
-                Event::Naked(answered()),
+                Event::Naked(responded()),
                 "ADVISORY.CONSUMER.MSG_NAKED.S.d",
                 format!("{advisory}.nak"),
                 delivery.clone(),
             ),
             (
-                Event::Terminated { delivery: answered(), reason: "because".into() },
+                Event::Terminated { delivery: responded(), reason: "because".into() },
                 "ADVISORY.CONSUMER.MSG_TERMINATED.S.d",
                 format!("{advisory}.terminated"),
                 format!(r#"{delivery},"reason":"because""#),
             ),
             (
-                Event::Terminated { delivery: answered(), reason: String::new() },
+                Event::Terminated { delivery: responded(), reason: String::new() },
                 "ADVISORY.CONSUMER.MSG_TERMINATED.S.d",
                 format!("{advisory}.terminated"),
                 delivery.clone(),
@@ -368,7 +368,7 @@ mod tests {
             assert_eq!(text(event), (format!("$JS.EVENT.{subject}"), json));
         }
         // This advisory has its fields in another order, which does not matter in JSON.
-        let (subject, json) = text(Event::Acked { delivery: answered(), ack_time_ns: 7 });
+        let (subject, json) = text(Event::Acked { delivery: responded(), ack_time_ns: 7 });
         assert_eq!(subject, "$JS.EVENT.METRIC.CONSUMER.ACK.S.d");
         assert!(json.ends_with(&format!(r#"{delivery},"ack_time":7}}"#)), "{json}");
     }

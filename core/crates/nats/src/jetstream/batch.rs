@@ -21,7 +21,7 @@ use super::directives::{BATCH_COMMIT, Directives};
 use super::error::{error, out_of_resources};
 use super::publish::{Arrival, Publish};
 use super::stream::Stream;
-use super::{Answer, Input, JetStream, Limits, Output};
+use super::{Input, JetStream, Limits, Output, Response};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::time::{Mono, Now};
@@ -65,7 +65,7 @@ enum Commit {
 enum Step {
     Stage,
     Commit(Vec<Publish>),
-    /// Send no answer: there are too many open batches.
+    /// Send no response: there are too many open batches.
     Ignore,
 }
 
@@ -183,10 +183,10 @@ impl JetStream {
 
         let result = match add_to_batch(stream, publish, &directives, id, &limits, now) {
             Ok(Step::Ignore) => return Ok(()),
-            Ok(Step::Stage) => Ok(Answer::BatchMessageStaged),
+            Ok(Step::Stage) => Ok(Response::BatchMessageStaged),
             Ok(Step::Commit(staged)) => {
                 let count = staged.len() as u64;
-                self.commit(now, name, staged, cx)?.map(|seq| Answer::BatchPublished {
+                self.commit(now, name, staged, cx)?.map(|seq| Response::BatchPublished {
                     stream: name.to_string(),
                     seq,
                     batch: id.to_owned(),
@@ -208,8 +208,8 @@ impl JetStream {
 
         self.arm_stream(now, name);
         if let Some(to) = reply {
-            let refused = |error| Answer::NotPublished { stream: name.to_string(), error };
-            cx.emit(Output::Reply { to, answer: result.unwrap_or_else(refused) });
+            let refused = |error| Response::NotPublished { stream: name.to_string(), error };
+            cx.emit(Output::Reply { to, response: result.unwrap_or_else(refused) });
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use super::error::{consumer_not_found, error};
 use super::pull::{PullStatus, status_sender};
 use super::requests::ApiResult;
 use super::{
-    Answer, ConsumerAction, ConsumerKey, Input, JetStream, Output, consumer_config, retention, timestamp,
+    ConsumerAction, ConsumerKey, Input, JetStream, Output, Response, consumer_config, retention, timestamp,
 };
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::store::ReadTxn;
@@ -211,7 +211,7 @@ impl JetStream {
         self.arm_consumer(now, &stream_name, &name);
 
         let info = self.consumer(&stream_name, &name).ok_or_else(consumer_not_found)?;
-        Ok(Answer::ConsumerPaused {
+        Ok(Response::ConsumerPaused {
             is_paused: info.paused,
             pause_until: pause_until.unwrap_or_else(|| ZERO_TIME.to_owned()),
             pause_remaining_ns: info.pause_remaining_ns,
@@ -245,14 +245,14 @@ impl JetStream {
         self.arm_consumer(now, &stream_name, &name);
 
         let info = self.consumer(&stream_name, &name).ok_or_else(consumer_not_found)?;
-        Ok(Answer::ConsumerReset { info: Box::new(info), reset_seq })
+        Ok(Response::ConsumerReset { info: Box::new(info), reset_seq })
     }
 
     pub(super) fn describe_consumer(&self, stream: &str, name: &str) -> ApiResult {
         let (_, stream) = self.stream_of(stream)?;
         let consumer = stream.consumers.get(name).ok_or_else(consumer_not_found)?;
         let now = self.clock.unwrap_or_default();
-        Ok(Answer::Consumer(Box::new(consumer.info(stream, name, now))))
+        Ok(Response::Consumer(Box::new(consumer.info(stream, name, now))))
     }
 
     pub(super) fn remove_consumer(
@@ -266,7 +266,7 @@ impl JetStream {
         self.stream_of(stream)?;
         let (stream, consumer, _) = self.consumer_mut(stream, consumer).ok_or_else(consumer_not_found)?;
         self.delete_consumer(now, &stream, &consumer, cx);
-        Ok(Answer::ConsumerDeleted)
+        Ok(Response::ConsumerDeleted)
     }
 
     /// Deletes a consumer, and the messages that only this consumer needed.

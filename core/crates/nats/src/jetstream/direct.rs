@@ -1,4 +1,4 @@
-//! Direct gets: any replica can answer them. The answers are the messages themselves, without JSON.
+//! Direct gets: any replica can answer them. The responses are the messages themselves, without JSON.
 //!
 //! ```text
 //!  seq, next_by_subj, start_time   ─► one message, or a batch of matching messages that starts there
@@ -6,13 +6,13 @@
 //!  multi_last                      ─► the last message of every subject, as of a sequence or a time
 //! ```
 //!
-//! After a batch, a status tells the client where to continue. One answer has at most [`BATCH_MAX`] messages and
+//! After a batch, a status tells the client where to continue. One response has at most [`BATCH_MAX`] messages and
 //! [`BYTES_MAX`] bytes. If the stream does not exist or does not allow direct gets, the request has no responders.
 
 use super::api::{MessageBy, MessageGet};
 use super::log::Filters;
 use super::stream::Stream;
-use super::{Answer, Input, JetStream, Output, StoredMessage, keep};
+use super::{Input, JetStream, Output, Response, StoredMessage, keep};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::ReadTxn;
@@ -20,12 +20,12 @@ use cloudlysis_machine::wire::header_block::HeaderBlock;
 use cloudlysis_machine::wire::headers::Headers;
 use cloudlysis_machine::wire::subject::Filter;
 
-/// Maximum number of messages in one answer, and of subjects that a request can match.
+/// Maximum number of messages in one response, and of subjects that a request can match.
 const BATCH_MAX: usize = 1024;
-/// Maximum size of one answer in bytes. The message that exceeds it is the last one.
+/// Maximum size of one response in bytes. The message that exceeds it is the last one.
 const BYTES_MAX: u64 = 64 << 20;
 
-/// The answer to a direct get: a message.
+/// The response to a direct get: a message.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DirectMessage {
     pub stream: String,
@@ -168,7 +168,7 @@ fn one_message(get: &MessageGet) -> Result<MessageBy, DirectStatus> {
 /// The messages that were found for a request.
 struct Found {
     seqs: Vec<u64>,
-    /// The number of matching messages, including those that are not in the answer.
+    /// The number of matching messages, including those that are not in the response.
     total: u64,
     up_to_seq: Option<u64>,
 }
@@ -183,11 +183,11 @@ impl JetStream {
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
         let txn = cx.txn();
-        let mut send_answer = |answer| cx.emit(Output::Reply { to: reply.to_owned(), answer });
+        let mut send_response = |response| cx.emit(Output::Reply { to: reply.to_owned(), response });
         let Some(stream) =
             self.streams.get(name).filter(|stream| stream.config.allow_direct && !stream.is_closed)
         else {
-            send_answer(Answer::NoResponders { subject: format!("$JS.API.DIRECT.GET.{name}") });
+            send_response(Response::NoResponders { subject: format!("$JS.API.DIRECT.GET.{name}") });
             return Ok(());
         };
 
@@ -200,7 +200,7 @@ impl JetStream {
         let found = match found {
             Ok(found) => found,
             Err(status) => {
-                send_answer(Answer::DirectStatus(status));
+                send_response(Response::DirectStatus(status));
                 return Ok(());
             }
         };
@@ -219,13 +219,13 @@ impl JetStream {
             bytes += (message.subject.len() + message.headers.len() + message.payload.len()) as u64;
             let place = is_batch.then_some(DirectPlace { num_pending, last_seq });
             let message = DirectMessage { stream: name.to_owned(), message, place, no_hdr: get.no_hdr };
-            cx.emit(Output::Reply { to: reply.to_owned(), answer: Answer::Direct(Box::new(message)) });
+            cx.emit(Output::Reply { to: reply.to_owned(), response: Response::Direct(Box::new(message)) });
             last_seq = seq;
         }
 
         if is_batch {
             let status = DirectStatus::EndOfBatch { num_pending, last_seq, up_to_seq };
-            cx.emit(Output::Reply { to: reply.to_owned(), answer: Answer::DirectStatus(status) });
+            cx.emit(Output::Reply { to: reply.to_owned(), response: Response::DirectStatus(status) });
         }
         Ok(())
     }

@@ -21,7 +21,7 @@ use super::api::ApiError;
 use super::batch::{ID_BYTES_MAX, IDLE_MS};
 use super::directives::Directives;
 use super::error::error;
-use super::{Answer, Input, JetStream, Output, Publish};
+use super::{Input, JetStream, Output, Publish, Response};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::time::{Mono, Now};
@@ -103,7 +103,7 @@ enum Outcome {
     Continues,
     /// The publisher is told how far it came.
     Ends,
-    /// Its first message was not stored, and has its own answer.
+    /// Its first message was not stored, and has its own response.
     NeverBegan,
 }
 
@@ -165,13 +165,13 @@ impl Exchange<'_> {
         self.part.seq == self.batch.seq + 1 || self.skip_to(self.part.seq)
     }
 
-    /// `answer` is what a single message would be answered.
-    fn on_published(&mut self, answer: &Answer) -> Outcome {
+    /// `response` is what a single message would be answered.
+    fn on_published(&mut self, response: &Response) -> Outcome {
         let Part { id, seq, operation, .. } = self.part;
         let is_last = operation == Operation::Commit;
         let fails_at_once = seq == 1 && !self.batch.allows_gaps;
 
-        if let Answer::NotPublished { stream, error } = answer {
+        if let Response::NotPublished { stream, error } = response {
             if fails_at_once {
                 self.responses.push(json!({ "error": error, "stream": stream, "seq": 0 }));
                 return Outcome::NeverBegan;
@@ -185,7 +185,7 @@ impl Exchange<'_> {
         }
 
         self.batch.seq = seq;
-        if let Answer::Published { stream, seq: stream_seq, duplicate, .. } = answer {
+        if let Response::Published { stream, seq: stream_seq, duplicate, .. } = response {
             if *duplicate && is_last && fails_at_once {
                 let ack = json!({ "stream": stream, "seq": stream_seq, "duplicate": true, "batch": id, "count": 1 });
                 self.responses.push(ack);
@@ -214,14 +214,14 @@ impl JetStream {
         publish: Publish,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
-        let is_answered = !self.streams[name].config.no_ack;
+        let has_response = !self.streams[name].config.no_ack;
         let mut exchange = match self.begin_exchange(now, name, &reply, &publish) {
             Ok(exchange) => exchange,
             Err(error) => {
-                if is_answered {
+                if has_response {
                     cx.emit(Output::Reply {
                         to: reply,
-                        answer: Answer::NotPublished { stream: name.to_string(), error },
+                        response: Response::NotPublished { stream: name.to_string(), error },
                     });
                 }
                 return Ok(());
@@ -238,7 +238,7 @@ impl JetStream {
         }
         self.arm_stream(now, name);
 
-        if !is_answered {
+        if !has_response {
             return Ok(());
         }
         for response in responses {
@@ -246,13 +246,13 @@ impl JetStream {
         }
         if matches!(outcome, Outcome::Ends) {
             let stream = name.to_string();
-            let answer = Answer::BatchPublished {
+            let response = Response::BatchPublished {
                 stream,
                 seq: batch.stream_seq,
                 batch: part.id.to_owned(),
                 count: batch.seq,
             };
-            cx.emit(Output::Reply { to: reply, answer });
+            cx.emit(Output::Reply { to: reply, response });
         }
         Ok(())
     }
@@ -318,7 +318,7 @@ impl JetStream {
         }
 
         let headers = publish.headers.clone();
-        let answer = self.publish_one(now, name, publish, &Directives::of(&headers), cx)?;
-        Ok(exchange.on_published(&answer))
+        let response = self.publish_one(now, name, publish, &Directives::of(&headers), cx)?;
+        Ok(exchange.on_published(&response))
     }
 }

@@ -12,7 +12,7 @@ use super::consumer::{Consumer, plus_ns};
 use super::error::{consumer_not_found, error};
 use super::pull_status::PullStatus;
 use super::requests::ApiResult;
-use super::{Answer, Input, JetStream, Output};
+use super::{Input, JetStream, Output, Response};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::time::{Mono, Now, Wall};
 
@@ -177,13 +177,13 @@ impl JetStream {
 
         if !consumer.config.priority_groups.iter().any(|known| known == group) {
             let why = "Provided priority group does not exist for this consumer";
-            return Err::<Answer, ApiError>(error(400, 10_160, why));
+            return Err::<Response, ApiError>(error(400, 10_160, why));
         }
 
         consumer.pin = None;
         self.advise(Event::unpinned(&stream, &name, group, "admin"), cx);
         self.mark_ready(&stream, &name);
         self.arm_consumer(now, &stream, &name);
-        Ok(Answer::ConsumerUnpinned)
+        Ok(Response::ConsumerUnpinned)
     }
 }

@@ -3,13 +3,13 @@
 use super::api::{AccountInfo, Page, Paging, Storage, StreamInfo};
 use super::requests::ApiResult;
 use super::stream::Stream;
-use super::{Answer, JetStream};
+use super::{JetStream, Response};
 use cloudlysis_machine::wire::subject::Filter;
 use std::sync::Arc;
 
-/// Maximum number of names in one answer.
+/// Maximum number of names in one response.
 const NAMES_PER_PAGE: u64 = 1024;
-/// Maximum number of descriptions in one answer.
+/// Maximum number of descriptions in one response.
 const INFOS_PER_PAGE: u64 = 256;
 /// The API level that is fully supported. Level 2 also has counters that add up the counters of other streams.
 pub const API_LEVEL: u8 = 1;
@@ -37,21 +37,21 @@ impl JetStream {
         })
     }
 
-    pub(super) fn stream_names_page(&self, subject: Option<&str>, offset: u64) -> Answer {
+    pub(super) fn stream_names_page(&self, subject: Option<&str>, offset: u64) -> Response {
         let names = self.capturing(subject).map(|(name, _)| name.to_string());
-        Answer::StreamNames(page(names, offset, NAMES_PER_PAGE))
+        Response::StreamNames(page(names, offset, NAMES_PER_PAGE))
     }
 
-    pub(super) fn stream_list_page(&self, subject: Option<&str>, offset: u64) -> Answer {
+    pub(super) fn stream_list_page(&self, subject: Option<&str>, offset: u64) -> Response {
         let Page { paging, items } = page(self.capturing(subject), offset, INFOS_PER_PAGE);
         let items = items.into_iter().map(|(_, stream)| self.info(stream)).collect();
-        Answer::Streams(Page { paging, items })
+        Response::Streams(Page { paging, items })
     }
 
     pub(super) fn consumer_names_page(&self, stream: &str, offset: u64) -> ApiResult {
         let (_, stream) = self.stream_of(stream)?;
         let names = stream.consumers.keys().map(ToString::to_string);
-        Ok(Answer::ConsumerNames(page(names, offset, NAMES_PER_PAGE)))
+        Ok(Response::ConsumerNames(page(names, offset, NAMES_PER_PAGE)))
     }
 
     pub(super) fn consumer_list_page(&self, stream: &str, offset: u64) -> ApiResult {
@@ -59,7 +59,7 @@ impl JetStream {
         let Page { paging, items } = page(stream.consumers.iter(), offset, INFOS_PER_PAGE);
         let now = self.clock.unwrap_or_default();
         let items = items.into_iter().map(|(name, consumer)| consumer.info(stream, name, now)).collect();
-        Ok(Answer::Consumers(Page { paging, items }))
+        Ok(Response::Consumers(Page { paging, items }))
     }
 
     /// The current description of a stream.

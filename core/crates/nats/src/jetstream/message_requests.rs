@@ -5,7 +5,7 @@ use super::error::{error, no_message_found, sealed};
 use super::log::Filters;
 use super::requests::ApiResult;
 use super::stream::Stream;
-use super::{Answer, Input, JetStream, Output};
+use super::{Input, JetStream, Output, Response};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::time::Now;
@@ -74,6 +74,6 @@ impl JetStream {
         if is_durable {
             cx.remove_copies(now);
         }
-        Ok(Answer::MessageDeleted)
+        Ok(Response::MessageDeleted)
     }
 }

@@ -17,7 +17,7 @@
 //!
 //! | data | how long it lasts |
 //! |---|---|
-//! | messages; configurations, creation times, last sequences | durable with the turn that sends the answer; a memory stream is lost with all its data |
+//! | messages; configurations, creation times, last sequences | durable with the turn that sends the response; a memory stream is lost with all its data |
 //! | a consumer's position, pending deliveries and counts | durable as of the last flush, which is `flush_gap_ms` late: a crash rolls back acks and delivery counts, exactly as on the original server |
 //! | the index of older messages | durable with the turn that changes it: see `log` |
 //! | the index of recent messages, message ids within the duplicate window | rebuilt from the stored messages on recovery: the id of a removed message is forgotten |
@@ -122,7 +122,7 @@ pub use pull_status::{PullStatus, UnservedRemainder};
 pub(crate) use record::ACCOUNT_MARK;
 pub use record::{ConsumerState, PendingState};
 pub use recover::{DurableConsumer, DurableState, DurableStream};
-pub use requests::{Answer, ConsumerAction, Request};
+pub use requests::{ConsumerAction, Request, Response};
 pub use schedules::ScheduleEntry;
 pub use snapshot::{SnapshotEnd, SnapshotRequest};
 pub use upstream::Position as SourcePosition;
@@ -151,7 +151,7 @@ pub enum Input {
     Published(Publish),
     /// A client sent an API request.
     Requested {
-        /// Where the answer is sent.
+        /// Where the response is sent.
         reply: String,
         request: Request,
     },
@@ -520,9 +520,9 @@ impl JetStream {
     }
 }
 
-/// Tells a client that nothing listens on a subject, if the client waits for an answer.
+/// Tells a client that nothing listens on a subject, if the client waits for a response.
 fn no_responders(to: Option<String>, subject: impl FnOnce() -> String, cx: &mut Cx<'_, Input, Output>) {
     if let Some(to) = to {
-        cx.emit(Output::Reply { to, answer: Answer::NoResponders { subject: subject() } });
+        cx.emit(Output::Reply { to, response: Response::NoResponders { subject: subject() } });
     }
 }

@@ -10,7 +10,7 @@ use super::capture::Captures;
 use super::consumer::Consumer;
 use super::error::{store_failed, unavailable};
 use super::stream::Stream;
-use super::{Answer, JetStream, Publish};
+use super::{JetStream, Publish, Response};
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::halt::StoreError;
 use cloudlysis_machine::wire::headers::NATS_MSG_ID;
@@ -47,10 +47,15 @@ impl OutageState {
         self.inboxes.iter().map(String::as_str)
     }
 
-    /// The answer to a publish while the store is not available. It says "not stored" only if that is certain. It is
+    /// The response to a publish while the store is not available. It says "not stored" only if that is certain. It is
     /// not certain if the publish `was_tried`, or if it has a message id: then an earlier attempt may have stored it.
     #[must_use]
-    pub fn publish_answer(&self, publish: &Publish, fault: StoreError, was_tried: bool) -> Option<Answer> {
+    pub fn publish_response(
+        &self,
+        publish: &Publish,
+        fault: StoreError,
+        was_tried: bool,
+    ) -> Option<Response> {
         let stream = self.captures.stream_of(&publish.subject)?;
         // A memory stream is not rolled back with the failed turn.
         let may_be_stored = fault == StoreError::CommitUnknown || self.in_memory.contains_key(stream);
@@ -66,10 +71,10 @@ impl OutageState {
                 StoreError::Io | StoreError::CommitUnknown => store_failed("input/output error"),
             }
         };
-        Some(Answer::NotPublished { stream: stream.to_string(), error })
+        Some(Response::NotPublished { stream: stream.to_string(), error })
     }
 
-    /// The answer to every other request.
+    /// The response to every other request.
     #[must_use]
     pub fn unavailable() -> ApiError {
         unavailable()

@@ -1,7 +1,7 @@
 //! What the state machine sends: answers, messages, statuses and advisories.
 
 use super::advisory::Advisory;
-use super::{AckSubject, Answer, PullStatus, SnapshotEnd};
+use super::{AckSubject, PullStatus, Response, SnapshotEnd};
 use bytes::Bytes;
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::header_block::HeaderBlock;
@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 #[derive(Clone, PartialEq, Debug)]
 pub enum Output {
-    /// An answer to a publish, an API request or an ack.
-    Reply { to: String, answer: Answer },
+    /// A response to a publish, an API request or an ack.
+    Reply { to: String, response: Response },
     /// A message for a pull request, or for the deliver subject of a push consumer.
     Deliver(Box<Delivery>),
     /// A stored message that the stream republishes.

@@ -12,7 +12,7 @@ use super::counter::{self, Count};
 use super::directives::Directives;
 use super::expiry::{Expiry, Ttl};
 use super::log::{Filters, Meta};
-use super::{Answer, Input, JetStream, Output, StoredMessage, fast_batch, keep, no_responders};
+use super::{Input, JetStream, Output, Response, StoredMessage, fast_batch, keep, no_responders};
 use bytes::Bytes;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
@@ -25,7 +25,7 @@ use std::sync::Arc;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Publish {
     pub subject: String,
-    /// Where the ack is sent. Without it, the publisher gets no answer.
+    /// Where the ack is sent. Without it, the publisher gets no response.
     pub reply: Option<String>,
     /// The headers, unchanged.
     pub headers: HeaderBlock,
@@ -67,14 +67,14 @@ impl JetStream {
         }
 
         let reply = publish.reply.take();
-        let answer = self.publish_one(now, &name, publish, &directives, cx)?;
+        let response = self.publish_one(now, &name, publish, &directives, cx)?;
         if let Some(to) = reply {
-            cx.emit(Output::Reply { to, answer });
+            cx.emit(Output::Reply { to, response });
         }
         Ok(())
     }
 
-    /// Stores or refuses a message that belongs to no atomic batch. Returns the answer for its publisher.
+    /// Stores or refuses a message that belongs to no atomic batch. Returns the response for its publisher.
     pub(super) fn publish_one(
         &mut self,
         now: Now,
@@ -82,7 +82,7 @@ impl JetStream {
         mut publish: Publish,
         directives: &Directives<'_>,
         cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<Answer, Halt> {
+    ) -> Result<Response, Halt> {
         let stream = &self.streams[name];
         let admission =
             admit(cx.txn(), stream, &publish, directives, now, &self.limits).and_then(|admission| {
@@ -93,8 +93,8 @@ impl JetStream {
             });
 
         let published =
-            |seq, duplicate, val| Answer::Published { stream: name.to_string(), seq, duplicate, val };
-        let refused = |error| Answer::NotPublished { stream: name.to_string(), error };
+            |seq, duplicate, val| Response::Published { stream: name.to_string(), seq, duplicate, val };
+        let refused = |error| Response::NotPublished { stream: name.to_string(), error };
         Ok(match admission {
             Ok(Admission::Store(plan)) => {
                 plan.schedule.add_rollup_header(&mut publish);

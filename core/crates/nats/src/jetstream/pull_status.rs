@@ -23,7 +23,7 @@ pub enum PullStatus {
     },
     /// A flow control request: a push consumer asks whether its messages have arrived.
     FlowControlRequest {
-        /// The subject of the answer, which is an empty message.
+        /// The subject of the response, which is an empty message.
         reply: String,
     },
     /// A `no_wait` request ends because there are no (more) messages.

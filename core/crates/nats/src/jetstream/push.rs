@@ -57,7 +57,7 @@ struct Window {
 #[derive(Clone, PartialEq, Debug)]
 struct OpenConfirmation {
     reply: String,
-    /// The bytes that its answer confirms.
+    /// The bytes that its response confirms.
     bytes: u64,
 }
 
@@ -168,7 +168,7 @@ impl Push {
         match &mut window.open_request {
             None => window.bytes > window.bytes_max / 2,
             Some(request) => {
-                // Otherwise the window would still be full after the answer, with no open request to free it.
+                // Otherwise the window would still be full after the response, with no open request to free it.
                 if window.bytes - request.bytes >= window.bytes_max {
                     request.bytes += bytes;
                 }
@@ -186,7 +186,7 @@ impl Push {
         PullStatus::FlowControlRequest { reply }
     }
 
-    /// Handles an answer to a flow control request. Returns whether it belongs to the open request.
+    /// Handles a response to a flow control request. Returns whether it belongs to the open request.
     fn confirm(&mut self, reply: &str) -> bool {
         let Some(window) = &mut self.window else { return false };
         let Some(open) = window.open_request.take_if(|open| open.reply == reply) else { return false };

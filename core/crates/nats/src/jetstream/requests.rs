@@ -139,9 +139,9 @@ pub enum Request {
     },
 }
 
-/// An answer to a publish, a request or an ack.
+/// A response to a publish, a request or an ack.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Answer {
+pub enum Response {
     /// A message is stored.
     Published {
         stream: String,
@@ -151,7 +151,7 @@ pub enum Answer {
         /// The new value of the counter, if the stream has counters.
         val: Option<String>,
     },
-    /// A message of an atomic batch waits for the commit. The answer is an empty message.
+    /// A message of an atomic batch waits for the commit. The response is an empty message.
     BatchMessageStaged,
     /// An atomic batch is stored.
     BatchPublished {
@@ -231,7 +231,7 @@ pub enum Answer {
     /// The pinned client of a priority group was unpinned.
     ConsumerUnpinned,
     ConsumerDeleted,
-    /// An ack was processed. The answer is an empty message.
+    /// An ack was processed. The response is an empty message.
     AckProcessed,
     /// The subject has no subscribers: no stream captures it, or the consumer does not exist.
     NoResponders {
@@ -240,7 +240,7 @@ pub enum Answer {
 }
 
 /// The result of an API request.
-pub(super) type ApiResult = Result<Answer, ApiError>;
+pub(super) type ApiResult = Result<Response, ApiError>;
 
 impl JetStream {
     pub(super) fn on_requested(
@@ -253,7 +253,7 @@ impl JetStream {
         // Direct gets are not counted as API requests.
         let is_counted = !matches!(request, Request::DirectGet { .. });
         let result = match request {
-            Request::AccountInfo => Ok(Answer::Account(Box::new(self.account_info()))),
+            Request::AccountInfo => Ok(Response::Account(Box::new(self.account_info()))),
             Request::StreamCreate { config, pedantic } => self.create_stream(now, *config, pedantic, cx),
             Request::StreamUpdate { config, pedantic } => self.update_stream(now, *config, pedantic, cx),
             Request::StreamInfo { stream, subjects_filter, offset, deleted_details } => {
@@ -272,7 +272,7 @@ impl JetStream {
             Request::MessageGet { stream, by } => match self.find_message(cx.txn(), &stream, &by) {
                 Ok((stream, seq)) => {
                     let message = keep::read_message(&stream.config, &stream.bodies, cx.txn(), seq)?;
-                    Ok(Answer::Message(Box::new(message)))
+                    Ok(Response::Message(Box::new(message)))
                 }
                 Err(error) => Err(error),
             },
@@ -300,10 +300,10 @@ impl JetStream {
             Request::ConsumerList { stream, offset } => self.consumer_list_page(&stream, offset),
         };
 
-        // The answer to an account info request does not count that request itself.
+        // The response to an account info request does not count that request itself.
         self.api.total += u64::from(is_counted);
         self.api.errors += u64::from(result.is_err());
-        cx.emit(Output::Reply { to: reply, answer: result.unwrap_or_else(Answer::Failed) });
+        cx.emit(Output::Reply { to: reply, response: result.unwrap_or_else(Response::Failed) });
         Ok(())
     }
 

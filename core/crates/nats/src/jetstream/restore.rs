@@ -8,7 +8,7 @@
 //!
 //! A chunk is acknowledged when all complete entries in it are stored. An error in the archive is reported in the
 //! answer at the end. As with the original server, a failed restore is not undone: everything before the error stays.
-//! If the client is silent for five seconds, the restore ends without an answer.
+//! If the client is silent for five seconds, the restore ends without a response.
 //!
 //! Limits: it buffers [`QUEUE_BYTES_MAX`] of chunks that were not read yet, one entry, and 64 MiB of consumers.
 
@@ -22,7 +22,7 @@ use super::record::ConsumerRow;
 use super::requests::ApiResult;
 use super::stream::rfc3339_ns;
 use super::upstream::Position;
-use super::{Answer, ConsumerKey, Input, JetStream, Output, no_responders, retention};
+use super::{ConsumerKey, Input, JetStream, Output, Response, no_responders, retention};
 use bytes::Bytes;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
@@ -80,8 +80,8 @@ pub(super) struct Restore {
     copies: BTreeMap<String, Position>,
     /// The first error in the archive.
     error: Option<ApiError>,
-    /// Where the answer is sent. Set when the client has sent everything.
-    answer_to: Option<String>,
+    /// Where the response is sent. Set when the client has sent everything.
+    response_to: Option<String>,
     received_bytes: u64,
     began: Wall,
     ends: Mono,
@@ -134,7 +134,7 @@ impl JetStream {
             consumers_bytes: 0,
             copies: BTreeMap::new(),
             error: None,
-            answer_to: None,
+            response_to: None,
             received_bytes: 0,
             began: now.wall,
             ends: now.mono.plus_ms(SILENCE_MS),
@@ -145,7 +145,7 @@ impl JetStream {
         self.archives.set_due(&id);
         self.archives.restores.insert(id, restore);
         self.advise(Event::RestoreCreated { stream }, cx);
-        Ok(Answer::RestoreBegun { deliver_subject })
+        Ok(Response::RestoreBegun { deliver_subject })
     }
 
     pub(super) fn on_restore_chunk(
@@ -173,9 +173,9 @@ impl JetStream {
         restore.ends = now.mono.plus_ms(SILENCE_MS);
         restore.received_bytes += payload.len() as u64;
 
-        // An empty chunk ends the archive, and its reply subject gets the answer.
+        // An empty chunk ends the archive, and its reply subject gets the response.
         if payload.is_empty() {
-            restore.answer_to.get_or_insert(reply);
+            restore.response_to.get_or_insert(reply);
         } else {
             restore.queued_bytes += payload.len();
             if restore.queued_bytes > QUEUE_BYTES_MAX {
@@ -212,7 +212,7 @@ impl JetStream {
 
             // All complete entries of the current chunk are stored: it is acknowledged, and the next chunk is read.
             if let Some(to) = restore.reading.take() {
-                cx.emit(Output::Reply { to, answer: Answer::AckProcessed });
+                cx.emit(Output::Reply { to, response: Response::AckProcessed });
             }
             let Some(Chunk { payload, reply }) = restore.queue.pop_front() else { break };
             restore.queued_bytes = restore.queued_bytes.saturating_sub(payload.len());
@@ -222,14 +222,14 @@ impl JetStream {
             }
         }
 
-        if restore.answer_to.is_none() && now.mono < restore.ends {
+        if restore.response_to.is_none() && now.mono < restore.ends {
             return Ok(Then::Waits(restore.ends));
         }
         self.complete(now, restore, cx);
         Ok(Then::Ended)
     }
 
-    /// Ends the restore: opens the stream for others, and sends the answer.
+    /// Ends the restore: opens the stream for others, and sends the response.
     fn complete(&mut self, now: Now, restore: &mut Restore, cx: &mut Cx<'_, Input, Output>) {
         if restore.phase != Phase::Done && restore.error.is_none() {
             let why = restore.reader.end_error();
@@ -246,8 +246,8 @@ impl JetStream {
 
         let Restore { received_bytes: bytes, began, ends, .. } = *restore;
         let error = restore.error.take();
-        let answer_to = restore.answer_to.take();
-        if answer_to.is_none() && ends <= now.mono {
+        let response_to = restore.response_to.take();
+        if response_to.is_none() && ends <= now.mono {
             // The client is silent. As on the original server, not even an advisory is published.
             return;
         }
@@ -265,8 +265,8 @@ impl JetStream {
             (Some(error), _) => Err(error),
             (None, None) => Err(failed("the stream was deleted")),
         };
-        if let Some(to) = answer_to {
-            cx.emit(Output::Reply { to, answer: Answer::Restored(restored) });
+        if let Some(to) = response_to {
+            cx.emit(Output::Reply { to, response: Response::Restored(restored) });
         }
     }
 

@@ -20,7 +20,7 @@ use super::archives::{Budget, Then};
 use super::error::error;
 use super::requests::ApiResult;
 use super::stream::{Stream, rfc3339_ns};
-use super::{Answer, Input, JetStream, Output, keep, no_responders};
+use super::{Input, JetStream, Output, Response, keep, no_responders};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::time::{Mono, Now, Wall};
@@ -228,13 +228,13 @@ impl JetStream {
             began: now.wall,
         };
 
-        // Unlike the archive, the answer counts the consumers even if they are left out.
+        // Unlike the archive, the response counts the consumers even if they are left out.
         state.consumer_count = stream.consumers.len() as u64;
         let id = self.nuid.next();
         self.archives.set_due(&id);
         self.archives.snapshots.insert(id, snapshot);
         self.advise(Event::SnapshotCreated { stream: name.to_string(), state: Box::new(state.clone()) }, cx);
-        Ok(Answer::SnapshotBegun { config: Box::new(info.config), state: Box::new(state) })
+        Ok(Response::SnapshotBegun { config: Box::new(info.config), state: Box::new(state) })
     }
 
     /// The deliver subjects of snapshots. The server around this machine reports whether they have subscribers.

@@ -13,7 +13,7 @@ use super::requests::ApiResult;
 use super::rules::Rules;
 use super::schedules::Schedules;
 use super::stream::Stream;
-use super::{Answer, Input, JetStream, Output, stream_config, upstream};
+use super::{Input, JetStream, Output, Response, stream_config, upstream};
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::store::ReadTxn;
@@ -22,7 +22,7 @@ use cloudlysis_machine::wire::subject::Filter;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Maximum number of subjects that are counted in one answer.
+/// Maximum number of subjects that are counted in one response.
 const SUBJECTS_PER_PAGE: u64 = 100_000;
 
 impl JetStream {
@@ -40,7 +40,7 @@ impl JetStream {
 
         if let Some(stream) = self.streams.get(config.name.as_str()) {
             return if stream.config == config {
-                Ok(Answer::Stream(Box::new(self.info(stream))))
+                Ok(Response::Stream(Box::new(self.info(stream))))
             } else {
                 let why = "stream name already in use with a different configuration";
                 Err(error(400, err_code::STREAM_NAME_EXISTS, why))
@@ -49,7 +49,7 @@ impl JetStream {
 
         let name = self.insert_stream(now, config, cx)?;
         let (_, stream) = self.stream_of(&name)?;
-        Ok(Answer::Stream(Box::new(self.info(stream))))
+        Ok(Response::Stream(Box::new(self.info(stream))))
     }
 
     /// Creates a stream from a configuration that was checked. Returns its name.
@@ -195,7 +195,7 @@ impl JetStream {
         self.advise(Event::Stream { stream: name.to_string(), action: Action::Modify }, cx);
 
         let (_, stream) = self.stream_of(&name)?;
-        Ok(Answer::Stream(Box::new(self.info(stream))))
+        Ok(Response::Stream(Box::new(self.info(stream))))
     }
 
     /// Describes a stream. With the filter `subjects`, it adds one page of message counts per subject, from `offset`.
@@ -226,7 +226,7 @@ impl JetStream {
             let seqs = info.state.first_seq..=info.state.last_seq;
             info.state.deleted = seqs.filter(|seq| !stream.log.contains(*seq)).collect();
         }
-        Ok(Answer::StreamDescribed { info: Box::new(info), subjects: paging })
+        Ok(Response::StreamDescribed { info: Box::new(info), subjects: paging })
     }
 
     pub(super) fn delete_stream(&mut self, stream_name: &str, cx: &mut Cx<'_, Input, Output>) -> ApiResult {
@@ -243,7 +243,7 @@ impl JetStream {
         self.copies_due.remove(stream_name);
         self.indexing.with_runs.remove(stream_name);
         self.rebuild_downstreams();
-        Ok(Answer::StreamDeleted)
+        Ok(Response::StreamDeleted)
     }
 
     /// Removes the messages that match `filter`: those below `seq`, or all but the last `keep`, or else all of them.
@@ -301,7 +301,7 @@ impl JetStream {
         let needs_advisory = filter.is_some() || keep.is_some();
         let purge = Purge { seqs: &purged, filter: filter.as_ref(), needs_advisory };
         self.skip_purged(now, &name, &purge, cx);
-        Ok(Answer::Purged { messages })
+        Ok(Response::Purged { messages })
     }
 }
 

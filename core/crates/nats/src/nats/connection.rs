@@ -43,13 +43,13 @@ pub(super) struct Connection {
     pub(super) account_info_sent: bool,
     /// When the last bytes of the client arrived.
     pub(super) last_received: Mono,
-    /// The number of pings without an answer.
+    /// The number of pings without a response.
     pub(super) pings_out: u32,
     /// When the server next checks this connection.
     pub(super) due: Mono,
     /// When the last ping was sent, if it was not answered yet.
     pub(super) pinged_at: Option<Mono>,
-    /// The duration between the last ping and its answer.
+    /// The duration between the last ping and its response.
     pub(super) round_trip_ns: Option<u64>,
     /// Counters of the messages to and from the client.
     pub(super) traffic: Traffic,
@@ -155,7 +155,7 @@ impl Connection {
 
     /// The client is sent a request: it may respond to it, if its permissions say so.
     pub(super) fn allow_response(&mut self, reply: &[u8], now: Mono) {
-        if let Some(permission) = self.permissions().and_then(|permissions| permissions.answering) {
+        if let Some(permission) = self.permissions().and_then(|permissions| permissions.responding) {
             self.allowed_responses.allow(reply, now, permission);
         }
     }

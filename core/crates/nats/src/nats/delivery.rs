@@ -1,7 +1,7 @@
 //! The path of a message through a [`Server`]: permissions are checked, receivers are found, and the message is sent.
 
 use super::connection::Connection;
-use super::host::{Answers, Host, HostMessage};
+use super::host::{Host, HostMessage, HostResponses};
 use super::routes::Receiver;
 use super::server::Server;
 use super::sharing::{HopKind, Passage, is_reserved_reply};
@@ -19,7 +19,7 @@ impl Server {
         id: ConnectionId,
         publish: &Publish,
         host: &mut dyn Host,
-        answers: &mut Answers,
+        responses: &mut HostResponses,
     ) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let Publish { subject, reply, headers, payload } = publish;
@@ -31,24 +31,24 @@ impl Server {
 
         // The original server reports the error, too, and still delivers the message.
         if connection.pedantic() && !subject::is_literal(subject) {
-            answers.to(id).violation(Violation::InvalidPublishSubject);
+            responses.to(id).violation(Violation::InvalidPublishSubject);
         }
         if !connection.may_publish(subject, self.now.mono) {
-            return answers.to(id).publish_denied(subject);
+            return responses.to(id).publish_denied(subject);
         }
         // With such a reply subject, a client could make another one respond to a request that is not its own.
         if !self.accounts.imports.is_empty()
             && let Some(reply) = reply.as_deref().filter(|reply| is_reserved_reply(reply))
         {
-            return answers.to(id).reply_denied(reply);
+            return responses.to(id).reply_denied(reply);
         }
         if let Some(trace) = Trace::from_headers(headers) {
             if !connection.may_publish(&trace.dest, self.now.mono) {
-                return answers.to(id).publish_denied(&trace.dest);
+                return responses.to(id).publish_denied(&trace.dest);
             }
-            self.trace(id, publish, &trace, host, answers);
+            self.trace(id, publish, &trace, host, responses);
             if trace.only {
-                return self.acknowledge(id, answers);
+                return self.acknowledge(id, responses);
             }
         }
 
@@ -61,23 +61,23 @@ impl Server {
             _ => Vec::new(),
         };
 
-        self.acknowledge(id, answers);
+        self.acknowledge(id, responses);
         if !subject::is_routable(subject) {
-            return self.report_no_responders(id, publish, answers);
+            return self.report_no_responders(id, publish, responses);
         }
 
         for receiver in &receivers {
             let sid = &receiver.sid[..];
             let reply = reply.as_deref();
-            self.deliver(receiver, subject, Message { subject, sid, reply, headers, payload }, answers);
+            self.deliver(receiver, subject, Message { subject, sid, reply, headers, payload }, responses);
             if self.congested.contains(&receiver.connection) {
-                answers.stalled.insert(id);
+                responses.stalled.insert(id);
             }
         }
 
-        let is_accepted = self.pass_on(id, publish, host, answers);
+        let is_accepted = self.pass_on(id, publish, host, responses);
         if !is_accepted && receivers.is_empty() {
-            self.report_no_responders(id, publish, answers);
+            self.report_no_responders(id, publish, responses);
         }
     }
 
@@ -87,17 +87,17 @@ impl Server {
         id: ConnectionId,
         publish: &Publish,
         host: &mut dyn Host,
-        answers: &mut Answers,
+        responses: &mut HostResponses,
     ) -> bool {
         let Some(account) = self.connections.get(&id).and_then(Connection::account) else { return false };
         let mut is_accepted = host.offer(account, Some(id), publish);
-        is_accepted |= self.offer_to_system(account, publish, answers);
+        is_accepted |= self.offer_to_system(account, publish, responses);
 
         if self.has_imports() {
             let account = account.to_owned();
             let Publish { subject, reply, headers, payload } = publish;
             let message = HostMessage { subject, reply: reply.as_deref(), headers, payload };
-            is_accepted |= self.share(Passage::new(&account, subject, message, Some(id)), host, answers);
+            is_accepted |= self.share(Passage::new(&account, subject, message, Some(id)), host, responses);
         }
         is_accepted
     }
@@ -109,7 +109,7 @@ impl Server {
         publish: &Publish,
         trace: &Trace,
         host: &mut dyn Host,
-        answers: &mut Answers,
+        responses: &mut HostResponses,
     ) {
         let Some(connection) = self.connections.get(&id) else { return };
         let account = connection.account().unwrap_or_default().to_owned();
@@ -139,7 +139,7 @@ impl Server {
             return;
         }
         let Publish { subject, reply: _, headers, payload } = &event;
-        self.send_in(&account, subject, HostMessage { subject, reply: None, headers, payload }, answers);
+        self.send_in(&account, subject, HostMessage { subject, reply: None, headers, payload }, responses);
         host.offer(&account, Some(id), &event);
     }
 
@@ -150,9 +150,9 @@ impl Server {
         account: &str,
         inbox: &[u8],
         message: HostMessage<'_>,
-        answers: &mut Answers,
+        responses: &mut HostResponses,
     ) -> bool {
-        self.send_from(None, account, inbox, message, answers)
+        self.send_from(None, account, inbox, message, responses)
     }
 
     /// Like [`send_in`](Self::send_in), for a message that a client may have published in another account.
@@ -162,7 +162,7 @@ impl Server {
         account: &str,
         inbox: &[u8],
         message: HostMessage<'_>,
-        answers: &mut Answers,
+        responses: &mut HostResponses,
     ) -> bool {
         let HostMessage { subject, reply, headers, payload } = message;
         let except =
@@ -173,16 +173,22 @@ impl Server {
         let receivers = routes.route(inbox, except, draw);
         for receiver in &receivers {
             let sid = &receiver.sid[..];
-            self.deliver(receiver, inbox, Message { subject, sid, reply, headers, payload }, answers);
+            self.deliver(receiver, inbox, Message { subject, sid, reply, headers, payload }, responses);
             if let Some(id) = publisher.filter(|_| self.congested.contains(&receiver.connection)) {
-                answers.stalled.insert(id);
+                responses.stalled.insert(id);
             }
         }
         !receivers.is_empty()
     }
 
     /// Writes a message to one subscription, if its client may receive `inbox`: the subject by which it was routed.
-    fn deliver(&mut self, receiver: &Receiver, inbox: &[u8], message: Message<'_>, answers: &mut Answers) {
+    fn deliver(
+        &mut self,
+        receiver: &Receiver,
+        inbox: &[u8],
+        message: Message<'_>,
+        responses: &mut HostResponses,
+    ) {
         let Some(connection) = self.connections.get_mut(&receiver.connection) else { return };
         if !connection.may_receive(inbox) {
             return;
@@ -197,12 +203,12 @@ impl Server {
             traffic.out_bytes += bytes;
         }
 
-        answers.to(receiver.connection).message(message, connection.headers());
+        responses.to(receiver.connection).message(message, connection.headers());
     }
 
-    fn report_no_responders(&self, id: ConnectionId, publish: &Publish, answers: &mut Answers) {
+    fn report_no_responders(&self, id: ConnectionId, publish: &Publish, responses: &mut HostResponses) {
         if let Some(reply) = &publish.reply {
-            self.refuse_request(id, &publish.subject, reply, answers);
+            self.refuse_request(id, &publish.subject, reply, responses);
         }
     }
 
@@ -214,7 +220,7 @@ impl Server {
         account: &str,
         publish: &Publish,
         is_for_host: impl Fn(&str, &[u8]) -> bool,
-        answers: &mut Answers,
+        responses: &mut HostResponses,
     ) {
         let Some(origin) = self.connections.get(&id).and_then(Connection::account) else { return };
         let Some(reply) = &publish.reply else { return };
@@ -228,12 +234,12 @@ impl Server {
             hops.iter().filter(|hop| hop.kind != HopKind::Stream && is_for_host(&hop.account, &hop.subject));
         let hosts = usize::from(is_for_host(origin, &subject)) + imported.count();
         if hosts <= 1 {
-            self.refuse_request(id, &subject, &reply, answers);
+            self.refuse_request(id, &subject, &reply, responses);
         }
     }
 
     /// Tells a client that a request has no responders, if the client wants to know.
-    fn refuse_request(&self, id: ConnectionId, subject: &[u8], reply: &[u8], answers: &mut Answers) {
+    fn refuse_request(&self, id: ConnectionId, subject: &[u8], reply: &[u8], responses: &mut HostResponses) {
         if let Some(connection) =
             self.connections.get(&id).filter(|connection| Connection::no_responders(connection))
             && subject::is_routable(reply)
@@ -241,7 +247,7 @@ impl Server {
             && let Some(listener) = routes.listener(id, reply)
         {
             // This message does not count towards the maximum of the subscription, as in the original server.
-            answers.to(id).no_responders(reply, &listener.sid, subject);
+            responses.to(id).no_responders(reply, &listener.sid, subject);
         }
     }
 }

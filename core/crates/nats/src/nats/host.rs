@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Output that is not sent yet: bytes, and connections to stall or to close.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Answers {
+pub(crate) struct HostResponses {
     outgoing: BTreeMap<ConnectionId, Outgoing>,
     pub(super) stalled: BTreeSet<ConnectionId>,
     pub(super) closed: Vec<ConnectionId>,
     pub(super) requests: Vec<system::Request>,
 }
 
-impl Answers {
+impl HostResponses {
     pub(super) fn to(&mut self, connection: ConnectionId) -> &mut Outgoing {
         self.outgoing.entry(connection).or_default()
     }

@@ -6,7 +6,7 @@
 //!
 //! [`Server`] combines these parts into a core NATS server without I/O.
 //!
-//! The answers of the original server 2.15.1 were recorded byte by byte, and the scripts in `tests` compare ours with
+//! The responses of the original server 2.15.1 were recorded byte by byte, and the scripts in `tests` compare ours with
 //! them. Each module documents its intended differences.
 //!
 //! Not here: sockets, TLS. Not supported: clustering.
@@ -59,7 +59,7 @@ pub struct Limits {
     pub auth_timeout_ms: u64,
     /// After how much silence a client is sent a ping, in milliseconds.
     pub ping_interval_ms: u64,
-    /// Maximum number of pings without an answer.
+    /// Maximum number of pings without a response.
     pub pings_out_max: u32,
 }
 

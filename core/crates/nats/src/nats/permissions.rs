@@ -93,14 +93,14 @@ impl Lists {
 /// The permission to respond to requests, even on subjects that the user may not publish to. The configuration calls it
 /// `allow_responses`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Answering {
+pub struct Responding {
     /// Maximum number of responses to each request; unlimited if absent.
     pub count_max: Option<u32>,
     /// How long a response is allowed, in milliseconds; unlimited if absent.
     pub ttl_ms: Option<u64>,
 }
 
-impl Answering {
+impl Responding {
     /// One response within two minutes.
     pub const DEFAULT: Self = Self { count_max: Some(1), ttl_ms: Some(120_000) };
 }
@@ -111,7 +111,7 @@ pub struct Permissions {
     pub publish: Lists,
     pub subscribe: Lists,
     /// Whether the user may respond to requests that it received.
-    pub answering: Option<Answering>,
+    pub responding: Option<Responding>,
 }
 
 impl Permissions {
@@ -119,7 +119,7 @@ impl Permissions {
     #[must_use]
     pub fn may_publish(&self, subject: &[u8]) -> bool {
         // A user whose only permission is to respond may not publish anything else.
-        let only_responses = self.answering.is_some() && self.publish.is_empty();
+        let only_responses = self.responding.is_some() && self.publish.is_empty();
         !only_responses && self.publish.allows(subject)
     }
 
@@ -156,7 +156,7 @@ pub(super) struct AllowedResponses {
 
 impl AllowedResponses {
     /// Allows responses to a request that was just delivered.
-    pub(super) fn allow(&mut self, reply: &[u8], now: Mono, permission: Answering) {
+    pub(super) fn allow(&mut self, reply: &[u8], now: Mono, permission: Responding) {
         self.remove(reply);
         let reply = Bytes::copy_from_slice(reply);
         let response = AllowedResponse {

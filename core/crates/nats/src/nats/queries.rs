@@ -20,7 +20,7 @@ pub struct Client {
     pub account: Option<String>,
     pub subscriptions: Vec<SubscriptionInfo>,
     pub traffic: Traffic,
-    /// The duration between the last `PING` and its answer, in nanoseconds.
+    /// The duration between the last `PING` and its response, in nanoseconds.
     pub round_trip_ns: Option<u64>,
     /// When the client connected.
     pub since: Wall,

@@ -30,7 +30,7 @@ use super::accounts::Accounts;
 use super::auth::Auth;
 use super::certificate::Certificate;
 use super::connection::{Connection, Peer};
-use super::host::{Answers, Host, NoHost};
+use super::host::{Host, HostResponses, NoHost};
 use super::queries::Traffic;
 use super::replies::Replies;
 use super::routes::{InterestChange, Routes};
@@ -178,26 +178,34 @@ impl Server {
 
     /// Processes an input.
     pub fn handle(&mut self, now: Now, input: Input) -> Vec<Output> {
-        let mut answers = Answers::default();
-        self.handle_with(now, input, &mut NoHost, &mut answers);
-        answers.into_outputs().collect()
+        let mut responses = HostResponses::default();
+        self.handle_with(now, input, &mut NoHost, &mut responses);
+        responses.into_outputs().collect()
     }
 
     /// Processes an input with a host.
-    pub(crate) fn handle_with(&mut self, now: Now, input: Input, host: &mut dyn Host, answers: &mut Answers) {
+    pub(crate) fn handle_with(
+        &mut self,
+        now: Now,
+        input: Input,
+        host: &mut dyn Host,
+        responses: &mut HostResponses,
+    ) {
         self.now = now;
         match input {
             Input::Connected { connection, address, nonce } => {
-                self.on_connected(now, connection, Peer { address, nonce, certificate: None }, answers);
+                self.on_connected(now, connection, Peer { address, nonce, certificate: None }, responses);
             }
             Input::Certified { connection, certificate } => {
                 if let Some(connection) = self.connections.get_mut(&connection) {
                     connection.peer.certificate = Some(certificate);
                 }
             }
-            Input::Received { connection, bytes } => self.on_received(now, connection, bytes, host, answers),
+            Input::Received { connection, bytes } => {
+                self.on_received(now, connection, bytes, host, responses)
+            }
             Input::Disconnected { connection } => self.remove_connection(connection, None),
-            Input::LameDuckBegan => self.on_lame_duck_began(answers),
+            Input::LameDuckBegan => self.on_lame_duck_began(responses),
             Input::Congested { connection, is_congested: true } => {
                 if self.connections.contains_key(&connection) {
                     self.congested.insert(connection);
@@ -206,11 +214,11 @@ impl Server {
             Input::Congested { connection, is_congested: false } => {
                 self.congested.remove(&connection);
             }
-            Input::Reconfigured { auth, limits } => self.on_reconfigured(auth, limits, answers),
+            Input::Reconfigured { auth, limits } => self.on_reconfigured(auth, limits, responses),
             Input::SystemResponded(response) => self.on_system_response(*response),
-            Input::Tick => self.on_tick(now, answers),
+            Input::Tick => self.on_tick(now, responses),
         }
-        self.send_system_messages(host, answers);
+        self.send_system_messages(host, responses);
     }
 
     pub(crate) const fn info(&self) -> &Info {
@@ -265,9 +273,9 @@ impl Server {
         self.routes.values_mut().for_each(Routes::undo_unsent);
     }
 
-    fn on_connected(&mut self, now: Now, id: ConnectionId, peer: Peer, answers: &mut Answers) {
+    fn on_connected(&mut self, now: Now, id: ConnectionId, peer: Peer, responses: &mut HostResponses) {
         let auth = &self.config.auth;
-        answers.to(id).info(&Info {
+        responses.to(id).info(&Info {
             client_id: id.0,
             client_ip: peer.ip(),
             // Authentication is required only if the client has no rights without it.
@@ -276,8 +284,8 @@ impl Server {
             ..self.config.info.clone()
         });
         if self.connections.len() >= self.config.limits.connections_max {
-            answers.to(id).violation(Violation::ConnectionsExceeded);
-            answers.closed.push(id);
+            responses.to(id).violation(Violation::ConnectionsExceeded);
+            responses.closed.push(id);
             return;
         }
         let connection = Connection::new(now, &self.config.limits, &self.config.auth, peer);
@@ -291,16 +299,16 @@ impl Server {
         id: ConnectionId,
         mut bytes: Bytes,
         host: &mut dyn Host,
-        answers: &mut Answers,
+        responses: &mut HostResponses,
     ) {
         // Looked up again for each operation, because an operation can close the connection.
         while let Some(connection) = self.connections.get_mut(&id) {
             connection.last_received = now.mono;
             connection.last_activity = now.wall;
             match connection.parser.next(&mut bytes) {
-                Ok(Some(operation)) => self.on_operation(now, id, operation, host, answers),
+                Ok(Some(operation)) => self.on_operation(now, id, operation, host, responses),
                 Ok(None) => return,
-                Err(violation) => self.refuse(id, violation, answers),
+                Err(violation) => self.refuse(id, violation, responses),
             }
         }
     }
@@ -311,38 +319,38 @@ impl Server {
         id: ConnectionId,
         operation: Operation,
         host: &mut dyn Host,
-        answers: &mut Answers,
+        responses: &mut HostResponses,
     ) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         match operation {
-            Operation::Connect(connect) => self.on_connect(now, id, *connect, answers),
-            Operation::Publish(publish) => self.publish(id, &publish, host, answers),
+            Operation::Connect(connect) => self.on_connect(now, id, *connect, responses),
+            Operation::Publish(publish) => self.publish(id, &publish, host, responses),
             Operation::Subscribe { subject, queue, sid } => {
                 if !connection.may_subscribe(&subject, queue.as_deref()) {
-                    return answers.to(id).subscription_denied(&subject, queue.as_deref());
+                    return responses.to(id).subscription_denied(&subject, queue.as_deref());
                 }
                 if !subject::is_filter(&subject) {
-                    return self.refuse(id, Violation::InvalidSubject, answers);
+                    return self.refuse(id, Violation::InvalidSubject, responses);
                 }
 
                 if self.subscribe(id, &sid, &subject, queue.as_deref()) {
-                    self.acknowledge(id, answers);
+                    self.acknowledge(id, responses);
                 } else {
-                    self.refuse(id, Violation::SubscriptionsExceeded, answers);
+                    self.refuse(id, Violation::SubscriptionsExceeded, responses);
                 }
             }
             Operation::Unsubscribe { sid, max } => {
                 if let Some(routes) = self.routes_of(id) {
                     routes.unsubscribe(id, &sid, max);
                 }
-                self.acknowledge(id, answers);
+                self.acknowledge(id, responses);
             }
             Operation::Ping => {
-                answers.to(id).pong();
+                responses.to(id).pong();
 
                 // As on the original server, a client learns its account after its first ping.
                 if connection.mark_account_info_sent() {
-                    self.send_info(id, true, answers);
+                    self.send_info(id, true, responses);
                 }
             }
             Operation::Pong => {
@@ -354,22 +362,28 @@ impl Server {
         }
     }
 
-    fn on_connect(&mut self, now: Now, id: ConnectionId, connect: super::Connect, answers: &mut Answers) {
+    fn on_connect(
+        &mut self,
+        now: Now,
+        id: ConnectionId,
+        connect: super::Connect,
+        responses: &mut HostResponses,
+    ) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let previous_account = connection.account().map(str::to_owned);
         if !connection.on_connect(connect, &self.config.auth) {
-            return self.refuse(id, Violation::Authorization, answers);
+            return self.refuse(id, Violation::Authorization, responses);
         }
         if previous_account.as_deref() != connection.account() {
             // The subscriptions of the previous account end.
             self.routes.values_mut().for_each(|routes| routes.remove(id));
         }
         if connection.no_responders() && !connection.headers() {
-            return self.refuse(id, Violation::NoRespondersNeedHeaders, answers);
+            return self.refuse(id, Violation::NoRespondersNeedHeaders, responses);
         }
 
         connection.parser.accept(connection.headers());
-        self.acknowledge(id, answers);
+        self.acknowledge(id, responses);
         self.report_connect(id);
 
         // The client has just authenticated: the first ping replaces the authentication timeout.
@@ -379,17 +393,17 @@ impl Server {
         }
     }
 
-    fn on_lame_duck_began(&mut self, answers: &mut Answers) {
+    fn on_lame_duck_began(&mut self, responses: &mut HostResponses) {
         self.config.info.ldm = true;
         for (id, connection) in &self.connections {
             // Only these clients accept an `INFO` at any time.
             if connection.account_info_sent {
-                self.send_info(*id, false, answers);
+                self.send_info(*id, false, responses);
             }
         }
     }
 
-    fn on_reconfigured(&mut self, auth: Auth, limits: Limits, answers: &mut Answers) {
+    fn on_reconfigured(&mut self, auth: Auth, limits: Limits, responses: &mut HostResponses) {
         self.config.info.auth_required = !auth.is_open();
         self.config.info.max_payload = limits.payload_bytes_max;
         self.config.auth = auth;
@@ -408,12 +422,12 @@ impl Server {
             }
         }
 
-        unauthorized.into_iter().for_each(|id| self.refuse(id, Violation::Authorization, answers));
-        self.end_forbidden_subscriptions(answers);
+        unauthorized.into_iter().for_each(|id| self.refuse(id, Violation::Authorization, responses));
+        self.end_forbidden_subscriptions(responses);
     }
 
     /// Ends the subscriptions that the new permissions do not allow.
-    fn end_forbidden_subscriptions(&mut self, answers: &mut Answers) {
+    fn end_forbidden_subscriptions(&mut self, responses: &mut HostResponses) {
         for (id, connection) in &self.connections {
             let Some(routes) = connection.account().and_then(|account| self.routes.get_mut(account)) else {
                 continue;
@@ -421,16 +435,16 @@ impl Server {
             for (sid, filter, queue) in routes.subscriptions_of(*id) {
                 if !connection.may_subscribe(&filter, queue.as_deref()) {
                     routes.unsubscribe(*id, &sid, None);
-                    answers.to(*id).subscription_ended(&filter, &sid);
+                    responses.to(*id).subscription_ended(&filter, &sid);
                 }
             }
         }
     }
 
     /// Sends an `INFO` to a connected client. With `connect_info`, it names the client's account.
-    fn send_info(&self, id: ConnectionId, connect_info: bool, answers: &mut Answers) {
+    fn send_info(&self, id: ConnectionId, connect_info: bool, responses: &mut HostResponses) {
         let Some(connection) = self.connections.get(&id) else { return };
-        answers.to(id).info(&Info {
+        responses.to(id).info(&Info {
             client_id: id.0,
             client_ip: connection.peer.ip(),
             connect_info,
@@ -463,14 +477,14 @@ impl Server {
     }
 
     /// Checks the connections that are due: pings them, or closes them if they did not authenticate or answer in time.
-    fn on_tick(&mut self, now: Now, answers: &mut Answers) {
+    fn on_tick(&mut self, now: Now, responses: &mut HostResponses) {
         while let Some(&(due, id)) = self.alarms.first().filter(|(due, _)| *due <= now.mono) {
             let Some(connection) = self.connections.get_mut(&id) else {
                 unreachable!("{id:?} is looked after at {due:?}, but is gone");
             };
             let interval_ms = self.config.limits.ping_interval_ms;
             if !connection.is_admitted() {
-                self.refuse(id, Violation::AuthenticationTimeout, answers);
+                self.refuse(id, Violation::AuthenticationTimeout, responses);
                 continue;
             }
 
@@ -478,12 +492,12 @@ impl Server {
             let is_measured = connection.round_trip_ns.is_some() || connection.pinged_at.is_some();
             if !is_measured || now.mono.ms_since(connection.last_received) >= interval_ms {
                 if connection.pings_out >= self.config.limits.pings_out_max {
-                    self.refuse(id, Violation::StaleConnection, answers);
+                    self.refuse(id, Violation::StaleConnection, responses);
                     continue;
                 }
                 connection.pings_out += 1;
                 connection.pinged_at.get_or_insert(now.mono);
-                answers.to(id).ping();
+                responses.to(id).ping();
             }
 
             // At least one millisecond, or the connection would be due again in this loop forever.
@@ -492,17 +506,17 @@ impl Server {
     }
 
     /// Sends `+OK`, if the client is verbose.
-    pub(super) fn acknowledge(&self, id: ConnectionId, answers: &mut Answers) {
+    pub(super) fn acknowledge(&self, id: ConnectionId, responses: &mut HostResponses) {
         if self.connections.get(&id).is_some_and(Connection::verbose) {
-            answers.to(id).ok();
+            responses.to(id).ok();
         }
     }
 
-    fn refuse(&mut self, id: ConnectionId, violation: Violation, answers: &mut Answers) {
-        answers.to(id).violation(violation);
+    fn refuse(&mut self, id: ConnectionId, violation: Violation, responses: &mut HostResponses) {
+        responses.to(id).violation(violation);
         if violation.closes() {
             self.remove_connection(id, Some(violation));
-            answers.closed.push(id);
+            responses.closed.push(id);
         }
     }
 

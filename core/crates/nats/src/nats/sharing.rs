@@ -12,7 +12,7 @@
 //! - Difference from the original server: queue groups with the same name in different accounts are different groups.
 
 use super::accounts::Responses;
-use super::host::{Answers, Host, HostMessage};
+use super::host::{Host, HostMessage, HostResponses};
 use super::replies::{self, OpenRequest};
 use super::server::Server;
 use super::{ConnectionId, Publish};
@@ -159,10 +159,15 @@ impl Server {
     }
 
     /// Passes a message on to other accounts. Returns whether it has a receiver there.
-    pub(crate) fn share(&mut self, passage: Passage<'_>, host: &mut dyn Host, answers: &mut Answers) -> bool {
+    pub(crate) fn share(
+        &mut self,
+        passage: Passage<'_>,
+        host: &mut dyn Host,
+        responses: &mut HostResponses,
+    ) -> bool {
         let mut is_received = false;
         for hop in self.next_hops(passage.account, passage.inbox, passage.hops) {
-            let has_receiver = self.take_hop(passage, &hop, host, answers);
+            let has_receiver = self.take_hop(passage, &hop, host, responses);
             is_received |= has_receiver;
 
             if hop.kind == HopKind::Response
@@ -181,7 +186,7 @@ impl Server {
         passage: Passage<'_>,
         hop: &Hop,
         host: &mut dyn Host,
-        answers: &mut Answers,
+        responses: &mut HostResponses,
     ) -> bool {
         let Passage { inbox, message, publisher, .. } = passage;
         let replaced_reply = self.replace_reply(passage, hop);
@@ -197,7 +202,7 @@ impl Server {
         };
         let described = is_request.then(|| self.with_request_info(passage, shares_client));
         let for_clients = HostMessage { headers: described.as_ref().unwrap_or(message.headers), ..message };
-        let mut is_received = self.send_from(publisher, &hop.account, &hop.subject, for_clients, answers);
+        let mut is_received = self.send_from(publisher, &hop.account, &hop.subject, for_clients, responses);
 
         let publish = Publish {
             subject: hop.subject.clone(),
@@ -206,7 +211,7 @@ impl Server {
             payload: message.payload.clone(),
         };
         is_received |= if is_request {
-            self.offer_to_system(&hop.account, &publish, answers)
+            self.offer_to_system(&hop.account, &publish, responses)
                 | host.offer(&hop.account, publisher, &publish)
         } else {
             host.offer_to_stream(&hop.account, &publish)
@@ -222,7 +227,7 @@ impl Server {
                 hops,
                 ..passage
             };
-            is_received |= self.share(next, host, answers);
+            is_received |= self.share(next, host, responses);
         }
 
         if !is_received

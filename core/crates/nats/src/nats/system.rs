@@ -8,7 +8,7 @@
 //! The server does not have the data of the pages. It emits a [`Request`], and is given the [`Response`].
 
 use super::connection::Connection;
-use super::host::{Answers, Host, HostMessage};
+use super::host::{Host, HostMessage, HostResponses};
 use super::server::Server;
 use super::sharing::Passage;
 use super::{ConnectionId, Publish, Violation};
@@ -84,14 +84,19 @@ const fn reason(violation: Option<Violation>) -> &'static str {
 
 impl Server {
     /// Emits a message as a request, if it is one. Returns whether it is.
-    pub(super) fn offer_to_system(&self, account: &str, publish: &Publish, answers: &mut Answers) -> bool {
+    pub(super) fn offer_to_system(
+        &self,
+        account: &str,
+        publish: &Publish,
+        responses: &mut HostResponses,
+    ) -> bool {
         if self.accounts.system.as_deref() != Some(account) {
             return false;
         }
         let Some(page) = self.requested_page(&publish.subject) else { return false };
 
         if let Some(reply) = &publish.reply {
-            answers.requests.push(Request { page, options: publish.payload.clone(), reply: reply.clone() });
+            responses.requests.push(Request { page, options: publish.payload.clone(), reply: reply.clone() });
         }
         true
     }
@@ -186,13 +191,13 @@ impl Server {
     }
 
     /// Publishes the events and responses of the last input in the system account.
-    pub(super) fn send_system_messages(&mut self, host: &mut dyn Host, answers: &mut Answers) {
+    pub(super) fn send_system_messages(&mut self, host: &mut dyn Host, responses: &mut HostResponses) {
         for (subject, payload) in std::mem::take(&mut self.system_messages) {
             let Some(account) = self.accounts.system.clone() else { return };
             let message =
                 HostMessage { subject: &subject, reply: None, headers: &Bytes::new(), payload: &payload };
-            self.send_in(&account, &subject, message, answers);
-            self.share(Passage::new(&account, &subject, message, None), host, answers);
+            self.send_in(&account, &subject, message, responses);
+            self.share(Passage::new(&account, &subject, message, None), host, responses);
         }
     }
 }

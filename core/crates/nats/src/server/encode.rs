@@ -5,7 +5,7 @@
 use super::EMPTY;
 use super::call::Api;
 use crate::jetstream::api::{ApiError, ConsumerConfig, Page, Paging, StreamConfig, ZERO_TIME};
-use crate::jetstream::{API_LEVEL, Answer, DirectStatus, StoredMessage};
+use crate::jetstream::{API_LEVEL, DirectStatus, Response, StoredMessage};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
@@ -141,71 +141,71 @@ fn stored(message: &StoredMessage) -> Value {
     Value::Object(fields)
 }
 
-/// Encodes an answer as messages, each with a header block and a payload.
-pub(super) fn answer(identity: &ServerIdentity, api: Api, answer: Answer) -> Vec<(Bytes, Bytes)> {
-    let message = match answer {
-        Answer::Published { stream, seq, duplicate, val } => {
+/// Encodes a response as messages, each with a header block and a payload.
+pub(super) fn respond(identity: &ServerIdentity, api: Api, response: Response) -> Vec<(Bytes, Bytes)> {
+    let message = match response {
+        Response::Published { stream, seq, duplicate, val } => {
             (EMPTY.clone(), published(&stream, identity.domain.as_deref(), seq, duplicate, val.as_deref()))
         }
-        Answer::BatchMessageStaged => (EMPTY.clone(), EMPTY.clone()),
-        Answer::BatchPublished { stream, seq, batch, count } => {
+        Response::BatchMessageStaged => (EMPTY.clone(), EMPTY.clone()),
+        Response::BatchPublished { stream, seq, batch, count } => {
             (EMPTY.clone(), json(&BatchAck { stream, seq, batch, count }))
         }
-        Answer::NotPublished { stream, error } => {
+        Response::NotPublished { stream, error } => {
             (EMPTY.clone(), json(&NotPublished { error, stream, seq: 0 }))
         }
-        Answer::Failed(error) => failed(api, &error),
-        Answer::Stream(mut info) => {
+        Response::Failed(error) => failed(api, &error),
+        Response::Stream(mut info) => {
             identity.add_stream_metadata(&mut info.config);
             let did_create = (api == Api::StreamCreate).then_some(true);
             envelope(api, StreamCreated { info, did_create })
         }
-        Answer::StreamDescribed { mut info, subjects } => {
+        Response::StreamDescribed { mut info, subjects } => {
             identity.add_stream_metadata(&mut info.config);
             envelope(api, StreamDescribed { subjects, info, cluster: json!({ "leader": identity.name }) })
         }
-        Answer::SnapshotBegun { config, state } => envelope(api, SnapshotBegun { config, state }),
-        Answer::RestoreBegun { deliver_subject } => {
+        Response::SnapshotBegun { config, state } => envelope(api, SnapshotBegun { config, state }),
+        Response::RestoreBegun { deliver_subject } => {
             envelope(api, json!({ "deliver_subject": deliver_subject }))
         }
         // This is the response to the last chunk, not to the restore request.
-        Answer::Restored(Ok(mut info)) => {
+        Response::Restored(Ok(mut info)) => {
             identity.add_stream_metadata(&mut info.config);
             envelope(Api::StreamCreate, info)
         }
-        Answer::Restored(Err(error)) => failed(Api::StreamCreate, &error),
-        Answer::Account(info) => envelope(api, Account { info, domain: identity.domain.as_deref() }),
-        Answer::Streams(mut page) => {
+        Response::Restored(Err(error)) => failed(Api::StreamCreate, &error),
+        Response::Account(info) => envelope(api, Account { info, domain: identity.domain.as_deref() }),
+        Response::Streams(mut page) => {
             page.items.iter_mut().for_each(|info| identity.add_stream_metadata(&mut info.config));
             paged(api, "streams", &page)
         }
-        Answer::StreamNames(page) => paged(api, "streams", &page),
-        Answer::Consumers(mut page) => {
+        Response::StreamNames(page) => paged(api, "streams", &page),
+        Response::Consumers(mut page) => {
             page.items.iter_mut().for_each(|info| identity.add_consumer_metadata(&mut info.config));
             paged(api, "consumers", &page)
         }
-        Answer::ConsumerNames(page) => paged(api, "consumers", &page),
-        Answer::StreamDeleted | Answer::MessageDeleted | Answer::ConsumerDeleted => {
+        Response::ConsumerNames(page) => paged(api, "consumers", &page),
+        Response::StreamDeleted | Response::MessageDeleted | Response::ConsumerDeleted => {
             envelope(api, json!({ "success": true }))
         }
-        Answer::Purged { messages } => envelope(api, Purged { success: true, purged: messages }),
-        Answer::Message(message) => envelope(api, json!({ "message": stored(&message) })),
-        Answer::Direct(direct) => (direct.headers().as_bytes().clone(), direct.message.payload),
-        Answer::DirectStatus(status) => direct_status(status),
-        Answer::Consumer(mut info) => {
+        Response::Purged { messages } => envelope(api, Purged { success: true, purged: messages }),
+        Response::Message(message) => envelope(api, json!({ "message": stored(&message) })),
+        Response::Direct(direct) => (direct.headers().as_bytes().clone(), direct.message.payload),
+        Response::DirectStatus(status) => direct_status(status),
+        Response::Consumer(mut info) => {
             identity.add_consumer_metadata(&mut info.config);
             envelope(api, info)
         }
-        Answer::ConsumerPaused { is_paused, pause_until, pause_remaining_ns } => {
+        Response::ConsumerPaused { is_paused, pause_until, pause_remaining_ns } => {
             envelope(api, Paused { paused: is_paused, pause_until: &pause_until, pause_remaining_ns })
         }
-        Answer::ConsumerReset { mut info, reset_seq } => {
+        Response::ConsumerReset { mut info, reset_seq } => {
             identity.add_consumer_metadata(&mut info.config);
             envelope(api, ConsumerReset { info, reset_seq })
         }
-        Answer::ConsumerUnpinned => envelope(api, json!({})),
-        Answer::AckProcessed => (EMPTY.clone(), EMPTY.clone()),
-        Answer::NoResponders { .. } => return Vec::new(),
+        Response::ConsumerUnpinned => envelope(api, json!({})),
+        Response::AckProcessed => (EMPTY.clone(), EMPTY.clone()),
+        Response::NoResponders { .. } => return Vec::new(),
     };
     vec![message]
 }

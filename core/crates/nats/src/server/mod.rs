@@ -38,7 +38,7 @@ mod send;
 mod tests;
 
 use crate::jetstream::{self, JetStream};
-use crate::nats::host::Answers;
+use crate::nats::host::HostResponses;
 use crate::nats::server::{self, Server};
 use crate::nats::{ConnectionId, Publish};
 pub use accounts::AccountId;
@@ -171,7 +171,7 @@ pub struct NatsServer {
     /// The name of the server.
     name: String,
     /// The output of the steps of this turn; empty between turns.
-    answers: Answers,
+    responses: HostResponses,
     /// Whether an [`Input::Gathered`] is already scheduled.
     gathering: bool,
     /// Inboxes to which JetStream sent something in this turn; empty between turns.
@@ -214,7 +214,7 @@ impl Machine for NatsServer {
             outage: None,
             domain,
             name,
-            answers: Answers::default(),
+            responses: HostResponses::default(),
             gathering: false,
             served_inboxes: Vec::new(),
         })
@@ -240,7 +240,7 @@ impl Machine for NatsServer {
         }
 
         // One later step sends the output of all steps before it together.
-        if !self.gathering && !self.answers.is_empty() {
+        if !self.gathering && !self.responses.is_empty() {
             self.gathering = true;
             cx.then(Input::Gathered);
         }
@@ -295,14 +295,14 @@ impl NatsServer {
     /// Lets the core server handle a client's input, and passes on the part for JetStream as work that needs the store.
     fn on_client(&mut self, now: Now, input: server::Input, cx: &mut Cx<'_, Input, Output>) {
         let mut host = CapturingHost::new(&self.accounts, self.domain.as_deref());
-        self.server.handle_with(now, input, &mut host, &mut self.answers);
+        self.server.handle_with(now, input, &mut host, &mut self.responses);
         let CapturingHost { captured, refused, .. } = host;
         refused.iter().for_each(|(account, publish)| self.refuse_other_account(account, publish));
 
         let interest_changes = self.interest_changes();
         if self.outage.is_some() {
             // `was_tried` is false: these requests never reached the store.
-            captured.iter().for_each(|captured| self.answer_unavailable(captured, false));
+            captured.iter().for_each(|captured| self.respond_unavailable(captured, false));
             return;
         }
 
@@ -320,7 +320,7 @@ impl NatsServer {
     ) -> Result<(), Halt> {
         if self.outage.is_some() {
             // The input comes from a turn that failed, so it may have been committed.
-            self.answer_unavailable(&captured, true);
+            self.respond_unavailable(&captured, true);
             return Ok(());
         }
 
@@ -345,7 +345,7 @@ impl NatsServer {
                 }
             }
             Call::Api { api, request: Err(error) } => {
-                self.answer(account, &publish, api, jetstream::Answer::Failed(error));
+                self.respond(account, &publish, api, jetstream::Response::Failed(error));
                 Ok(())
             }
             Call::Malformed { stream } => {
@@ -358,7 +358,7 @@ impl NatsServer {
 
     fn on_gathered(&mut self, cx: &mut Cx<'_, Input, Output>) {
         self.gathering = false;
-        for output in std::mem::take(&mut self.answers).into_outputs() {
+        for output in std::mem::take(&mut self.responses).into_outputs() {
             cx.emit(Output::Client(output));
         }
     }

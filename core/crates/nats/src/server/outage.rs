@@ -14,7 +14,7 @@
 use super::accounts::{Account, Accounts};
 use super::call::{self, Api, Call};
 use super::{Captured, Input, NatsServer, Output};
-use crate::jetstream::{self, Answer, OutageState, PullStatus};
+use crate::jetstream::{self, OutageState, PullStatus, Response};
 use crate::nats::server::Server;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::StoreError;
@@ -74,26 +74,26 @@ impl NatsServer {
 
     /// Refuses a request while the store is not available. `was_tried` means that the request may have been committed
     /// in the failed turn.
-    pub(super) fn answer_unavailable(&mut self, captured: &Captured, was_tried: bool) {
+    pub(super) fn respond_unavailable(&mut self, captured: &Captured, was_tried: bool) {
         let Some(error) = self.outage else { return };
         let remains = &mut self.accounts[captured.account].remains;
         let publish = &captured.publish;
-        let (api, answer) = match call::read(self.domain.as_deref(), publish) {
+        let (api, response) = match call::read(self.domain.as_deref(), publish) {
             Call::Engine(input) => {
                 let jetstream::Input::Published(message) = input else { return };
-                let Some(answer) = remains.publish_answer(&message, error, was_tried) else { return };
-                (Api::Bare, answer)
+                let Some(response) = remains.publish_response(&message, error, was_tried) else { return };
+                (Api::Bare, response)
             }
             Call::Api { api, request: Ok(input) } => {
                 if let jetstream::Input::Pulled { inbox, .. } = input {
                     return remains.remember_inbox(inbox);
                 }
-                (api, Answer::Failed(OutageState::unavailable()))
+                (api, Response::Failed(OutageState::unavailable()))
             }
-            Call::Api { api, request: Err(error) } => (api, Answer::Failed(error)),
-            Call::Malformed { .. } => (Api::Bare, Answer::Failed(OutageState::unavailable())),
+            Call::Api { api, request: Err(error) } => (api, Response::Failed(error)),
+            Call::Malformed { .. } => (Api::Bare, Response::Failed(OutageState::unavailable())),
             Call::Ignored => return,
         };
-        self.answer(captured.account, publish, api, answer);
+        self.respond(captured.account, publish, api, response);
     }
 }

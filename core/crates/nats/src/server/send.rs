@@ -5,7 +5,7 @@ use super::call::{self, Api, Call};
 use super::encode::ServerIdentity;
 use super::{Captured, Cause, EMPTY, Input, NatsServer, Output, encode};
 use crate::jetstream::api::ApiError;
-use crate::jetstream::{self, Answer, DirectStatus, PullStatus};
+use crate::jetstream::{self, DirectStatus, PullStatus, Response};
 use crate::nats::host::{HostMessage, NoHost};
 use crate::nats::sharing::Passage;
 use crate::nats::{ConnectionId, Publish};
@@ -26,7 +26,9 @@ impl NatsServer {
         cx: &mut Cx<'_, Input, Output>,
     ) {
         match output {
-            jetstream::Output::Reply { to, answer } => self.send_answer(account, &to, answer, cause, cx),
+            jetstream::Output::Reply { to, response } => {
+                self.send_response(account, &to, response, cause, cx)
+            }
             jetstream::Output::Deliver(delivery) => self.send_delivery(account, *delivery, cx),
             jetstream::Output::Chunk { to, reply, payload } => {
                 self.publish(account, &to, reply.as_deref(), &EMPTY, &payload, cx);
@@ -95,14 +97,14 @@ impl NatsServer {
     /// Sends a message to the subscribers of an inbox, and to other accounts. Returns whether it has a receiver.
     fn send(&mut self, account: AccountId, inbox: &[u8], message: HostMessage<'_>) -> bool {
         let name = &self.accounts[account].name;
-        let has_subscriber = self.server.send_in(name, inbox, message, &mut self.answers);
+        let has_subscriber = self.server.send_in(name, inbox, message, &mut self.responses);
         if !self.server.has_imports() {
             return has_subscriber;
         }
 
         let mut host = CapturingHost::new(&self.accounts, self.domain.as_deref());
         let is_shared =
-            self.server.share(Passage::new(name, inbox, message, None), &mut host, &mut self.answers);
+            self.server.share(Passage::new(name, inbox, message, None), &mut host, &mut self.responses);
         if self.outage.is_none() {
             let free = SHARED_MAX - self.shared.len();
             self.shared.extend(host.captured.into_iter().take(free));
@@ -138,19 +140,19 @@ impl NatsServer {
             self.accounts.taking(name, self.domain.as_deref(), subject).is_some()
         };
         let name = &self.accounts[account].name;
-        self.server.refuse_arrived(from, name, publish, is_for_jetstream, &mut self.answers);
+        self.server.refuse_arrived(from, name, publish, is_for_jetstream, &mut self.responses);
     }
 
-    /// Encodes an answer and publishes it to the subject `to`. `cause` is the client request that led to it, if any.
-    fn send_answer(
+    /// Encodes a response and publishes it to the subject `to`. `cause` is the client request that led to it, if any.
+    fn send_response(
         &mut self,
         account: AccountId,
         to: &str,
-        answer: Answer,
+        response: Response,
         cause: Option<&Cause<'_>>,
         cx: &mut Cx<'_, Input, Output>,
     ) {
-        if let Answer::NoResponders { .. } = answer {
+        if let Response::NoResponders { .. } = response {
             if let Some(cause) = cause {
                 self.report_no_responders(account, cause.from, cause.publish);
             }
@@ -158,12 +160,12 @@ impl NatsServer {
         }
 
         // The deliver subjects of restored push consumers may already have subscribers.
-        if let Answer::Restored(_) = answer {
+        if let Response::Restored(_) = response {
             self.check_all_interest(account, cx);
         }
 
         let api = cause.and_then(|cause| cause.api).unwrap_or(Api::Bare);
-        for (headers, payload) in encode::answer(&self.identity(), api, answer) {
+        for (headers, payload) in encode::respond(&self.identity(), api, response) {
             self.publish(account, to, None, &headers, &payload, cx);
         }
     }
@@ -211,10 +213,10 @@ impl NatsServer {
         let Some(reply) = &publish.reply else { return };
         let description = "JetStream not enabled for account".to_owned();
         let error = ApiError { code: 503, err_code: 10_039, description };
-        for (headers, payload) in encode::answer(&self.identity(), api, Answer::Failed(error)) {
+        for (headers, payload) in encode::respond(&self.identity(), api, Response::Failed(error)) {
             let message = HostMessage { subject: reply, reply: None, headers: &headers, payload: &payload };
-            self.server.send_in(account, reply, message, &mut self.answers);
-            self.server.share(Passage::new(account, reply, message, None), &mut NoHost, &mut self.answers);
+            self.server.send_in(account, reply, message, &mut self.responses);
+            self.server.share(Passage::new(account, reply, message, None), &mut NoHost, &mut self.responses);
         }
     }
 
@@ -224,9 +226,9 @@ impl NatsServer {
     }
 
     /// Responds to a message on its reply subject only: no stream captures this response.
-    pub(super) fn answer(&mut self, account: AccountId, publish: &Publish, api: Api, answer: Answer) {
+    pub(super) fn respond(&mut self, account: AccountId, publish: &Publish, api: Api, response: Response) {
         let Some(reply) = &publish.reply else { return };
-        for (headers, payload) in encode::answer(&self.identity(), api, answer) {
+        for (headers, payload) in encode::respond(&self.identity(), api, response) {
             let message = HostMessage { subject: reply, reply: None, headers: &headers, payload: &payload };
             self.send(account, message.subject, message);
         }

@@ -186,7 +186,7 @@ pub fn check_indexes(txn: &dyn ReadTxn, version: &Name) -> Result<(), Halt> {
 /// # Errors
 /// If it does not.
 pub fn check_row(txn: &dyn ReadTxn, key: &[u8], row: &[u8]) -> Result<(), Halt> {
-    let corrupt = || Halt::Corrupt { table: Table::View, detail: "a key is not the key of a row".into() };
+    let corrupt = || Table::View.corrupt("a key is not the key of a row");
     let (tenant, version, id) = parse_view(key).ok_or_else(corrupt)?;
     let row = ViewRow::decode(row)?;
 

@@ -106,5 +106,5 @@ pub(crate) fn id_in_token(token: &[u8]) -> Result<EntityId, Halt> {
 }
 
 fn not_a_row() -> Halt {
-    Halt::Corrupt { table: Table::View, detail: "a key is not the key of a row".into() }
+    Table::View.corrupt("a key is not the key of a row")
 }

@@ -48,7 +48,7 @@ pub mod redrive;
 pub mod registry;
 mod remove;
 mod retire;
-mod rows;
+pub(crate) mod rows;
 mod source;
 mod status;
 mod tenant_rebuild;
@@ -195,9 +195,9 @@ pub enum Output {
     /// An event cannot be applied and blocks its key: a message for the log.
     KeyBlocked(Box<KeyBlocked>),
     /// Answer an operator.
-    Answered(Box<OperatorReply>),
+    Responded(Box<OperatorReply>),
     /// Answer a [`Input::ViewRequest`].
-    ViewAnswered(ViewReply),
+    ViewResponded(ViewReply),
     /// Tell live queries that a row has changed.
     RowChanged(RowChanged),
     /// Report the progress of a version.

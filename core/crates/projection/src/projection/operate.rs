@@ -39,10 +39,10 @@ pub enum ViewVerb {
 pub struct ViewReply {
     pub ticket: u64,
     /// The number of the version that was added, promoted or dropped.
-    pub answer: Result<u32, Refusal>,
+    pub response: Result<u32, Refusal>,
 }
 
-/// The answer to the operator: the number of a version, or a refusal. `None` if it comes later. `Halt` stops the node.
+/// The response to the operator: the number of a version, or a refusal. `None` if it comes later. `Halt` stops the node.
 type OperationOutcome = Result<Option<Result<u32, Refusal>>, Halt>;
 
 fn conflict(detail: String) -> OperationOutcome {
@@ -70,7 +70,7 @@ impl Projection {
         verb: ViewVerb,
         cx: &mut ProjectionCx<'_>,
     ) -> Result<(), Halt> {
-        let answer = match verb {
+        let response = match verb {
             _ if self.drain.is_stopping() => Some(Err(Refusal::Draining)),
             _ if !self.catalogs.contains_key(view) => {
                 Some(Err(Refusal::NotFound { what: format!("view `{view}`") }))
@@ -87,8 +87,8 @@ impl Projection {
             ViewVerb::Drop { version } => self.drop_version(view, version, cx)?,
         };
 
-        if let Some(answer) = answer {
-            cx.emit(Output::ViewAnswered(ViewReply { ticket, answer }));
+        if let Some(response) = response {
+            cx.emit(Output::ViewResponded(ViewReply { ticket, response }));
         }
         Ok(())
     }

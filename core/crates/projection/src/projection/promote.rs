@@ -133,7 +133,7 @@ impl Projection {
         cx: &mut ProjectionCx<'_>,
     ) -> Result<(), Halt> {
         let Switch { ticket, to, give_up_at } = request;
-        let answer = if self.drain.is_stopping() {
+        let response = if self.drain.is_stopping() {
             Err(Refusal::Draining)
         } else if self.has_caught_up(view, &to.name) {
             self.switch(now, view, &to, true, cx)?;
@@ -147,7 +147,7 @@ impl Projection {
         };
 
         self.switches.remove(view);
-        cx.emit(Output::ViewAnswered(ViewReply { ticket, answer }));
+        cx.emit(Output::ViewResponded(ViewReply { ticket, response }));
         Ok(())
     }
 

@@ -25,7 +25,7 @@ use cloudlysis_machine::wire::envelope::EventMessage;
 use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::wire::subject::Route;
 
-/// The answer to an operator.
+/// The response to an operator.
 #[derive(Clone, PartialEq, Debug)]
 pub struct OperatorReply {
     /// Identifies the request.
@@ -33,7 +33,7 @@ pub struct OperatorReply {
     /// The request.
     pub operation: Operation,
     /// The result.
-    pub answer: Result<DeadLetterResult, Refusal>,
+    pub response: Result<DeadLetterResult, Refusal>,
 }
 
 impl Projection {
@@ -45,7 +45,7 @@ impl Projection {
         operation: Operation,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
-        let answer = if self.drain.is_stopping() {
+        let response = if self.drain.is_stopping() {
             Err(Refusal::Draining)
         } else {
             self.dead_letters.operate(now, &operation, cx)?
@@ -53,11 +53,11 @@ impl Projection {
 
         // A skipped event is recorded as dropped. This step does not see its own writes, so it still reads that event.
         if let (Verb::Skip { .. }, Ok(DeadLetterResult::Key { key, changed: true, .. })) =
-            (&operation.verb, &answer)
+            (&operation.verb, &response)
         {
             self.record_first_as_dropped(key, cx)?;
         }
-        cx.emit(Output::Answered(Box::new(OperatorReply { ticket, operation, answer })));
+        cx.emit(Output::Responded(Box::new(OperatorReply { ticket, operation, response })));
         Ok(())
     }
 

@@ -9,6 +9,7 @@ cloudlysis_machine::register! {
         PRJ_5 = "INV-PRJ-5", "an index that queries use has exactly one entry for each row";
         PRJ_6 = "INV-PRJ-6", "a version is promoted only when it has every event that queries have seen";
         PRJ_7 = "INV-PRJ-7", "a view has reached the position of a command only when its events are applied or dropped";
+        PRJ_8 = "INV-PRJ-8", "a row that a saga reads has all events that its instance knows of, and passes no dead letter";
     }
 
     faults: InjectedFault {
@@ -19,6 +20,7 @@ cloudlysis_machine::register! {
         PROJECTION_SHOWN_TOO_SOON = "ProjectionShownTooSoon", "a view counts as complete when its build begins";
         PROJECTION_KEEPS_OLD_ENTRY = "ProjectionKeepsOldEntry", "a changed row keeps its old entry in an index";
         PROJECTION_PROMOTES_BEHIND = "ProjectionPromotesBehind", "a version is promoted although it is behind the one that serves queries";
+        PROJECTION_READ_PASSES_DEAD_LETTER = "ProjectionReadPassesDeadLetter", "a saga reads a row although an event for it is a dead letter";
         PROJECTION_REACHES_DEAD_LETTER = "ProjectionReachesDeadLetter", "a position counts as reached although its event is a dead letter";
         PROJECTION_IGNORES_RESTORE = "ProjectionIgnoresRestore", "a position that a restore has lost is taken for a later event with its sequence";
         PROJECTION_FORGET_DROPPED = "ProjectionForgetDropped", "a dropped event is not recorded";

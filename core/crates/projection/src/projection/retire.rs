@@ -23,7 +23,7 @@ const RECHECK_MS: u64 = 1;
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Retirement {
     tokens: Tokens,
-    /// The inspection that waits for its answer.
+    /// The inspection that waits for its response.
     inspection: Option<Token>,
     /// When the next inspection begins.
     inspect_at: Mono,
@@ -66,7 +66,7 @@ impl Retirement {
         });
     }
 
-    /// Handles the answer to the last inspection, and ignores other inputs. Returns whether the deletion is finished.
+    /// Handles the response to the last inspection, and ignores other inputs. Returns whether the deletion is finished.
     pub(super) fn on_input<I>(
         &mut self,
         now: Now,
@@ -92,7 +92,7 @@ impl Retirement {
             return true;
         }
 
-        // A deletion has no answer. Only another inspection shows that the consumer is gone.
+        // A deletion has no response. Only another inspection shows that the consumer is gone.
         cx.emit(Output::Remove { stream: STREAM, consumer: consumer.clone() });
         self.inspection = None;
         self.inspect_at = now.mono.plus_ms(RECHECK_MS);

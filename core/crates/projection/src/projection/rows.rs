@@ -9,9 +9,10 @@ use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::envelope::EventMessage;
 use cloudlysis_machine::wire::id::EntityId;
-use cloudlysis_manifest::manifest::ProjectionSource;
+use cloudlysis_machine::wire::subject::Route;
+use cloudlysis_manifest::manifest::{ProjectionDef, ProjectionSource};
 use cloudlysis_manifest::program::contract::{self, RowChange};
-use cloudlysis_manifest::program::{Gas, ProgramError, quote};
+use cloudlysis_manifest::program::{GAS_MAX_DEFAULT, Gas, ProgramError, quote};
 use cloudlysis_manifest::query::field::RowRef;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -33,9 +34,8 @@ pub struct ViewRow {
 impl ViewRow {
     /// The sequence and the JSON of a stored row.
     pub(crate) fn split(row: &[u8]) -> Result<(u64, &[u8]), Halt> {
-        let (seq, json) = row
-            .split_first_chunk()
-            .ok_or_else(|| Halt::Corrupt { table: Table::View, detail: "the row is too short".into() })?;
+        let (seq, json) =
+            row.split_first_chunk().ok_or_else(|| Table::View.corrupt("the row is too short"))?;
         Ok((u64::from_be_bytes(*seq), json))
     }
 
@@ -44,8 +44,7 @@ impl ViewRow {
     pub fn decode(row: &[u8]) -> Result<Self, Halt> {
         let (seq, json) = Self::split(row)?;
 
-        let value = serde_json::from_slice(json)
-            .map_err(|error| Halt::Corrupt { table: Table::View, detail: error.to_string() })?;
+        let value = serde_json::from_slice(json).map_err(|error| Table::View.corrupt(error))?;
         Ok(Self { seq, value })
     }
 
@@ -89,6 +88,94 @@ fn failed(kind: &str, detail: String) -> Failed {
     Failed::Event(Cause { kind: kind.to_owned(), detail })
 }
 
+/// Called with the id of a row, and with the source, the event and the item that are for it.
+type VisitRow<'v> =
+    &'v mut dyn FnMut(EntityId, &ProjectionSource, &Value, Option<&Value>, &mut Gas) -> Result<(), Failed>;
+
+/// Finds the rows that the events of a message are for. `input` is the input of the previous event, whose memory is reused.
+fn for_each_row(
+    definition: &ProjectionDef,
+    message: &EventMessage,
+    input: &mut Value,
+    gas_max: u64,
+    visit: VisitRow<'_>,
+) -> Result<(), Failed> {
+    let mut visit = |source: &ProjectionSource, event: &Value, item: Option<&Value>, gas: &mut Gas| {
+        let id = row_id(source, event, item, definition.names.hides_values, gas)?;
+        id.map_or(Ok(()), |id| visit(id, source, event, item, gas))
+    };
+
+    for (index, event) in message.events.iter().enumerate() {
+        let Some((kind, source)) = definition.source(&message.aggregate, &event.kind) else {
+            continue;
+        };
+
+        let gas = &mut Gas::new(gas_max);
+        message.fill_program_input(input, kind, &event.payload, message.version + index as u64);
+        *input = definition.names.upcast(&message.aggregate, kind, input.take(), gas)?;
+        let event = &*input;
+
+        let items = source.for_each.as_ref().map(|list| list.run(&[("event", event)], gas)).transpose()?;
+        match items {
+            None => visit(source, event, None, gas)?,
+            Some(Value::Null) => {}
+            Some(Value::Array(items)) if items.len() <= ITEMS_MAX => {
+                items.iter().try_for_each(|item| visit(source, event, Some(item), gas))?;
+            }
+            Some(_) => {
+                return Err(failed(
+                    "for_each",
+                    format!("`for_each` must give a list of at most {ITEMS_MAX} items"),
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// `None` if the event concerns no row.
+fn row_id(
+    source: &ProjectionSource,
+    event: &Value,
+    item: Option<&Value>,
+    hides_values: bool,
+    gas: &mut Gas,
+) -> Result<Option<EntityId>, Failed> {
+    let id = source.view_id.run(&[("event", event), ("item", item.unwrap_or(&Value::Null))], gas);
+    let id = id.map_err(|error| match error.kind() {
+        "output" => failed("view_id", error.describe(hides_values)),
+        _ => error.into(),
+    })?;
+
+    match id.as_str() {
+        Some(id) => EntityId::parse(id).map(Some).map_err(|error| failed("view_id", error.to_string())),
+        None if id.is_null() => Ok(None),
+        None => Err(failed("view_id", format!("{} is not a string", quote(&id, hides_values)))),
+    }
+}
+
+/// Whether a stored message may change the row with this id. It may if its rows cannot be determined.
+pub(crate) fn may_change_row(
+    definition: &ProjectionDef,
+    subject: &str,
+    payload: &[u8],
+    row: &EntityId,
+) -> bool {
+    let Ok(message) = EventMessage::decode_without_context(subject, payload) else {
+        let Some(Route::Aggregate { kind, id, .. }) = Route::parse(subject) else { return false };
+        let mut sources = definition.on.iter().filter(|((aggregate, _), _)| *aggregate == kind);
+        return sources.any(|(_, source)| id == *row || !source.has_aggregate_id());
+    };
+
+    let mut is_for_row = false;
+    let found =
+        for_each_row(definition, &message, &mut Value::Null, GAS_MAX_DEFAULT, &mut |id, _, _, _, _| {
+            is_for_row |= id == *row;
+            Ok(())
+        });
+    is_for_row || found.is_err()
+}
+
 pub(super) struct Run<'r, 't> {
     version: &'r Version,
     message: &'r EventMessage,
@@ -116,32 +203,9 @@ impl<'r, 't> Run<'r, 't> {
             return Ok(run.rows);
         }
 
-        for (index, event) in message.events.iter().enumerate() {
-            let Some((kind, source)) = version.definition.source(&message.aggregate, &event.kind) else {
-                continue;
-            };
-
-            let gas = &mut Gas::new(gas_max);
-            message.fill_program_input(input, kind, &event.payload, message.version + index as u64);
-            *input = version.definition.names.upcast(&message.aggregate, kind, input.take(), gas)?;
-            let event = &*input;
-
-            let items =
-                source.for_each.as_ref().map(|list| list.run(&[("event", event)], gas)).transpose()?;
-            match items {
-                None => run.project_row(source, event, None, gas)?,
-                Some(Value::Null) => {}
-                Some(Value::Array(items)) if items.len() <= ITEMS_MAX => {
-                    items.iter().try_for_each(|item| run.project_row(source, event, Some(item), gas))?;
-                }
-                Some(_) => {
-                    return Err(failed(
-                        "for_each",
-                        format!("`for_each` must give a list of at most {ITEMS_MAX} items"),
-                    ));
-                }
-            }
-        }
+        for_each_row(&version.definition, message, input, gas_max, &mut |id, source, event, item, gas| {
+            run.project_row(id, source, event, item, gas)
+        })?;
         Ok(run.rows)
     }
 
@@ -162,27 +226,15 @@ impl<'r, 't> Run<'r, 't> {
         })
     }
 
-    /// Runs the programs for one event, or for one `item` of its `for_each`: finds the row, and computes its change.
+    /// Runs the programs for one event, or for one `item` of its `for_each`: computes the change of its row.
     fn project_row(
         &mut self,
+        id: EntityId,
         source: &ProjectionSource,
         event: &Value,
         item: Option<&Value>,
         gas: &mut Gas,
     ) -> Result<(), Failed> {
-        let id = source.view_id.run(&[("event", event), ("item", item.unwrap_or(&Value::Null))], gas);
-        let hides_values = self.version.definition.names.hides_values;
-        let id = id.map_err(|error| match error.kind() {
-            "output" => failed("view_id", error.describe(hides_values)),
-            _ => error.into(),
-        })?;
-        let id = match id.as_str() {
-            Some(id) => EntityId::parse(id).map_err(|error| failed("view_id", error.to_string()))?,
-            // The program says that the event concerns no row.
-            None if id.is_null() => return Ok(()),
-            None => return Err(failed("view_id", format!("{} is not a string", quote(&id, hides_values)))),
-        };
-
         let Self { version, message, .. } = *self;
         let update = self.read_row(id)?;
 

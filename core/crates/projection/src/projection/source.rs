@@ -24,8 +24,7 @@ impl Source {
     /// # Errors
     /// [`Halt::Corrupt`] when the row is invalid.
     pub fn decode(row: &[u8]) -> Result<Self, Halt> {
-        let corrupt =
-            || Halt::Corrupt { table: Table::ViewSource, detail: "the row is not a valid version".into() };
+        let corrupt = || Table::ViewSource.corrupt("the row is not a valid version");
         let (version, rest) = row.split_first_chunk::<8>().ok_or_else(corrupt)?;
         let version = u64::from_be_bytes(*version);
         match (rest.split_first_chunk::<8>(), rest) {

@@ -132,7 +132,7 @@ impl Projection {
         }
 
         // One complete view is enough for queries.
-        if reasons.is_empty() && self.views().all(|(_, answers)| !answers) {
+        if reasons.is_empty() && self.views().all(|(_, responses)| !responses) {
             self.unfinished()
         } else {
             reasons

@@ -19,13 +19,12 @@ use cloudlysis_consumer::fairness::{Fairness, Flow};
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::json;
 use cloudlysis_machine::operator::Refusal;
-use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
+use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::id::{Name, TenantId};
 use cloudlysis_machine::wire::stream::ConsumerName;
 use cloudlysis_manifest::query::index;
 use serde::{Deserialize, Serialize};
-use std::ops::ControlFlow;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -145,7 +144,7 @@ impl Version {
         cx: &mut ProjectionCx<'_>,
     ) -> Result<bool, Halt> {
         let token = tenant.token();
-        let rows = first_keys(cx.txn(), Table::View, &keys::view_prefix(tenant, &self.name), rows_max)?;
+        let rows = Table::View.keys(cx.txn(), &keys::view_prefix(tenant, &self.name), rows_max)?;
         for key in &rows {
             // A damaged row is a reason for a rebuild, so it must not stop one.
             let row = cx.txn().get(Table::View, key)?.and_then(|row| ViewRow::decode(row).ok());
@@ -165,7 +164,7 @@ impl Version {
             .iter()
             .map(|index| (Table::ViewIndex, keys::of_view(index::SPACE, &token, &index.id)));
         for (table, prefix) in std::iter::once(sources).chain(entries) {
-            let found = first_keys(cx.txn(), table, &prefix, rows_max)?;
+            let found = table.keys(cx.txn(), &prefix, rows_max)?;
             found.iter().for_each(|key| cx.delete(table, key));
             if !found.is_empty() {
                 return Ok(true);
@@ -184,16 +183,4 @@ impl Version {
         self.set_rebuild_stage(None, cx);
         self.report(Progress::RebuiltTenant, cx);
     }
-}
-
-fn first_keys(txn: &dyn ReadTxn, table: Table, prefix: &[u8], max: usize) -> Result<Vec<Vec<u8>>, Halt> {
-    let mut found = Vec::new();
-    try_scan(txn, table, prefix, &mut |key, _| {
-        if !key.starts_with(prefix) || found.len() == max {
-            return Ok(ControlFlow::Break(()));
-        }
-        found.push(key.to_vec());
-        Ok(ControlFlow::Continue(()))
-    })?;
-    Ok(found)
 }

@@ -14,11 +14,10 @@
 use crate::projection::keys::ViewMeta;
 use cloudlysis_consumer::fairness::{self, Flow};
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table, scan_prefix};
+use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::wire::id::{Name, TenantId};
 use cloudlysis_machine::wire::keys;
 use serde::{Deserialize, Serialize};
-use std::ops::ControlFlow;
 
 /// The state of a view's rows.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -96,12 +95,11 @@ impl ViewState {
 /// When the store cannot be read.
 pub fn stored_names(rows: &dyn ReadTxn, kind: ViewMeta) -> Result<Vec<Name>, Halt> {
     let mut names = Vec::new();
-    scan_prefix(rows, Table::Meta, kind.prefix(), &mut |key, _| {
+    for key in Table::Meta.keys(rows, kind.prefix(), usize::MAX)? {
         names.extend(
             std::str::from_utf8(&key[kind.prefix().len()..]).ok().and_then(|name| Name::parse(name).ok()),
         );
-        ControlFlow::Continue(())
-    })?;
+    }
     Ok(names)
 }
 

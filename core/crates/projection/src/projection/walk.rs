@@ -66,11 +66,8 @@ impl Walk {
         let mut bytes = 0;
         for _ in 0..TENANTS_MAX {
             // The next key shows the next tenant.
-            let mut tenant = None;
-            txn.scan(self.table, &self.from, &mut |key, _| {
-                tenant = tenant_token(key, self.space);
-                ControlFlow::Break(())
-            })?;
+            let tenant =
+                self.table.first_key(txn, &self.from)?.and_then(|key| tenant_token(&key, self.space));
             let Some(tenant) = tenant else { return Ok(true) };
 
             // Visit its keys of this version or index. `next` is the first one that does not fit into this step.

@@ -9,6 +9,7 @@
 use super::View;
 use crate::projection;
 use crate::projection::registry::faults;
+use crate::projection::rows::may_change_row;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use cloudlysis_consumer::consumer::{Members, keys};
@@ -18,6 +19,7 @@ use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::wire::id::{EntityId, Name};
 use cloudlysis_machine::wire::subject::Route;
+use cloudlysis_manifest::manifest::ProjectionDef;
 use std::fmt;
 use std::str::FromStr;
 use thiserror::Error;
@@ -70,6 +72,9 @@ pub enum PositionStatus {
     /// The position is of another stream, or the stream was restored from a backup that ends before it.
     OtherStream,
 }
+
+/// The most dead letters that are examined for one read of a saga.
+const DEAD_LETTERS_READ_MAX: usize = 1_000;
 
 impl View {
     /// The position up to which the view has the events of its tenant.
@@ -125,5 +130,35 @@ impl View {
             }
         }
         Ok(if self.as_of(txn)?.seq >= position.seq { PositionStatus::Yes } else { PositionStatus::NotYet })
+    }
+
+    /// The blocked key with an event that a row may lack, if there is one (INV-PRJ-8). A saga does not read such a row.
+    ///
+    /// Beyond `DEAD_LETTERS_READ_MAX` dead letters of the tenant in this view, every row counts as incomplete.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn dead_letter_of_row(
+        &self,
+        txn: &dyn ReadTxn,
+        definition: &ProjectionDef,
+        id: &EntityId,
+    ) -> Result<Option<DeadLetterKey>, Halt> {
+        // Injected fault: a read passes all dead letters.
+        if self.faults.has(faults::PROJECTION_READ_PASSES_DEAD_LETTER) {
+            return Ok(None);
+        }
+
+        let consumer = self.version.consumer.as_str();
+        let Some(of_tenant) = DeadLetterKey::source(consumer, &format!("tenant.{}.", self.tenant.token()))
+        else {
+            return Ok(None);
+        };
+        let mut read = 0;
+        DeadLetters::search_all(txn, &of_tenant, |subject, payload| {
+            read += 1;
+            let is_missing = read > DEAD_LETTERS_READ_MAX || may_change_row(definition, subject, payload, id);
+            is_missing.then(|| DeadLetterKey::source(consumer, subject)).flatten()
+        })
     }
 }

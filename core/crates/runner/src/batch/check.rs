@@ -1,9 +1,9 @@
 //! Checks INV-BATCH-1 against the tables: the items with a result are those that the row of their batch has counted.
 
-use super::TABLE;
+use super::item::ITEMS;
 use super::keys::{self, Section};
 use super::registry::invariants;
-use super::{Batches, Counts, Item, Row, queries};
+use super::{Batches, Counts, Item, Row, TABLE, queries};
 use cloudlysis_machine::cx::ChangedRows;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::invariant;
@@ -73,7 +73,7 @@ fn check_counts(txn: &dyn ReadTxn, row: &Row) -> Result<(), Halt> {
 fn check_position(txn: &dyn ReadTxn, row: &Row) -> Result<(), Halt> {
     let key = row.batch.key();
     let has_result = |nth: u64| -> Result<Option<bool>, Halt> {
-        let item = txn.get(TABLE, &keys::item(&key, nth))?.map(Item::decode).transpose()?;
+        let item = ITEMS.get(txn, &keys::item(&key, nth))?;
         Ok(item.map(|item| item.result.is_some()))
     };
 

@@ -5,11 +5,12 @@
 
 use super::TABLE;
 use crate::saga::Instance;
+use crate::saga::queries::WaitCause;
 use cloudlysis_delivery::effect::{LedgerRow, Phase};
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::json;
 use cloudlysis_machine::operator::Refusal;
 use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::typed::TypedTable;
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, derive_hex};
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +33,12 @@ pub enum Target {
         /// Present if the instance was selected because of where it waits. Only `cancel` and `kill` compare it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         waiting: Option<Fingerprint>,
+        /// The cause by which it was selected. The action applies only while it holds.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        cause: Option<WaitCause>,
+        /// The position of the item of its parent, which is an earlier one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        parent: Option<u64>,
     },
     Effect {
         command_id: CommandId,
@@ -183,15 +190,13 @@ impl ItemResult {
     }
 }
 
+pub(super) const ITEMS: TypedTable<Item> = TypedTable::json(TABLE);
+
 impl Item {
     /// # Errors
     /// [`Halt::Corrupt`] when the row is not an item.
     pub fn decode(row: &[u8]) -> Result<Self, Halt> {
-        json::decode(row).map_err(|error| Halt::Corrupt { table: TABLE, detail: error.to_string() })
-    }
-
-    pub(super) fn encode(&self) -> Vec<u8> {
-        json::encode(self)
+        ITEMS.decode(row)
     }
 
     /// The sequence of the event that a restart of this item needs.

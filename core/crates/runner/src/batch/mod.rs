@@ -13,6 +13,8 @@
 //! for restarts, and the progress of the search for expired batches.
 //!
 //! - INV-BATCH-1: a batch applies its action to each item once, and the same commit contains the result.
+//! - INV-BATCH-2: a batch ends no child before a parent that it has too, so the parent does not react to that.
+//! - INV-BATCH-3: a batch acts on an instance only while the cause holds by which it was selected.
 //!
 //! Limits: the constants below.
 
@@ -33,15 +35,15 @@ pub use row::{
 };
 
 use cloudlysis_consumer::placement::Tenants;
-use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::invariant;
 use cloudlysis_machine::operator::Reason;
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::{Mono, Now};
 use cloudlysis_machine::wire::envelope::EventMessage;
+use cloudlysis_machine::{CollectTree, invariant};
+use item::ITEMS;
 use keys::Section;
 use registry::{faults, invariants};
 use retention::Retention;
@@ -90,7 +92,7 @@ pub struct ReadEvents {
     pub sequences: BTreeSet<u64>,
 }
 
-/// The answer to [`ReadEvents`]. It lacks the messages for which the broker did not respond.
+/// The response to [`ReadEvents`]. It lacks the messages for which the broker did not respond.
 #[derive(Clone, PartialEq, Debug)]
 pub struct EventsRead {
     pub batch: BatchKey,
@@ -104,6 +106,8 @@ pub struct DueItem {
     pub target: Target,
     pub action: Action,
     pub dry_run: bool,
+    /// The batch has its parent too, and has left that as it was.
+    pub is_parent_left: bool,
     /// The reason of the operator, and the id of the batch.
     pub reason: Reason,
     /// For a restart of an instance whose first event is known.
@@ -212,12 +216,11 @@ impl Batches {
     /// When a row cannot be read, or INV-BATCH-1 does not hold.
     pub fn next(&mut self, now: Now, key: &BatchKey, txn: &dyn ReadTxn) -> Result<Option<Next>, Halt> {
         let Some(active) = self.active.get_mut(key) else { return Ok(None) };
-        let corrupt = |detail: &str| Halt::Corrupt { table: TABLE, detail: format!("{}: {detail}", key.id) };
+        let corrupt = |detail: &str| TABLE.corrupt(format!("{}: {detail}", key.id));
         let action = active.row.action.clone().ok_or_else(|| corrupt("it has no action"))?;
 
         let nth = active.row.batch.counts.total();
-        let row = txn.get(TABLE, &keys::item(key, nth))?;
-        let item = Item::decode(row.ok_or_else(|| corrupt("an item is missing"))?)?;
+        let item = ITEMS.get(txn, &keys::item(key, nth))?.ok_or_else(|| corrupt("an item is missing"))?;
         invariant!(item.result.is_none(), invariants::BATCH_1, "item {nth} of {} is due again", key.id);
 
         let needed_event = item.first_event().filter(|_| action == Action::Restart);
@@ -230,12 +233,19 @@ impl Batches {
             return Ok(Some(Next::Read(ReadEvents { batch: key.clone(), sequences })));
         }
 
+        let parent = match item.target {
+            Target::Instance { parent: Some(nth), .. } => ITEMS.get(txn, &keys::item(key, nth))?,
+            Target::Instance { parent: None, .. } | Target::Effect { .. } => None,
+        };
+        let outcome_of_parent = parent.and_then(|parent| parent.result).map(|result| result.outcome);
+
         let Batch { reason, dry_run, .. } = &active.row.batch;
         Ok(Some(Next::Apply(Box::new(DueItem {
             batch: key.clone(),
             target: item.target,
             action,
             dry_run: *dry_run,
+            is_parent_left: matches!(outcome_of_parent, Some(ItemOutcome::Skipped | ItemOutcome::Refused)),
             reason: Reason::stored(&format!("{reason} (batch {})", key.id)),
             first_event,
         }))))
@@ -260,7 +270,7 @@ impl Batches {
 
         let item_key = keys::item(&due.batch, batch.counts.total());
         batch.counts.add(result.outcome);
-        cx.put(TABLE, &item_key, &Item { target: due.target, result: Some(result) }.encode());
+        ITEMS.put(&item_key, &Item { target: due.target, result: Some(result) }, cx);
 
         let interval_ns = 1_000_000_000_u64.div_ceil(batch.per_second.into());
         active.due_at = Mono::from_ns(active.due_at.max(now.mono).as_ns() + interval_ns);

@@ -2,11 +2,11 @@
 //!
 //! The items arrive in parts, so that no turn takes long. A batch begins only when it has all of them.
 
-use super::TABLE;
+use super::item::ITEMS;
 use super::keys::{self, Section};
 use super::{
     ACTIVE_MAX, ACTIVE_OF_TENANT_MAX, Action, Active, Batch, BatchKey, BatchState, Batches, Counts, Item,
-    PART_WAIT_MS, Row, Target,
+    PART_WAIT_MS, Row, TABLE, Target,
 };
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
@@ -155,7 +155,7 @@ impl Batches {
 
         for target in part {
             let item = Item { target: target.clone(), result: None };
-            cx.put(TABLE, &keys::item(key, row.stored), &item.encode());
+            ITEMS.put(&keys::item(key, row.stored), &item, cx);
             row.stored += 1;
         }
 

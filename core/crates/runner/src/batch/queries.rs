@@ -2,15 +2,15 @@
 //!
 //! Limit: a page reads at most [`SCANNED_MAX`] rows.
 
-use super::TABLE;
+use super::item::ITEMS;
 use super::keys::{self, Section};
-use super::{Batch, BatchKey, Item, ItemKind, ItemOutcome, Row};
+use super::row::BATCHES;
+use super::{Batch, BatchKey, Item, ItemKind, ItemOutcome, Row, TABLE};
 use cloudlysis_consumer::of_tenant::OfTenant;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, try_scan};
+use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::wire::id::TenantId;
 use std::cmp::Reverse;
-use std::ops::ControlFlow;
 
 pub const SCANNED_MAX: usize = 10_000;
 
@@ -29,23 +29,18 @@ pub fn list(
     let expired = Section::Expired.prefix();
     let mut batches = Vec::new();
     let mut next = None;
-    let mut scanned = 0;
-    try_scan(&OfTenant(txn, tenant), TABLE, from, &mut |key, row| {
-        if key >= &expired[..] {
-            return Ok(ControlFlow::Break(()));
+    let txn = OfTenant(txn, tenant);
+    for (scanned, row) in TABLE.rows(&txn, b"").starting_at(from).enumerate() {
+        let (key, row) = row?;
+        if key >= expired {
+            break;
         }
         if batches.len() == limit || scanned == SCANNED_MAX {
-            next = Some(key.to_vec());
-            return Ok(ControlFlow::Break(()));
+            next = Some(key);
+            break;
         }
-
-        scanned += 1;
-        let batch = Row::decode(row)?.batch;
-        if batch.id.kind() == kind {
-            batches.push(batch);
-        }
-        Ok(ControlFlow::Continue(()))
-    })?;
+        batches.extend(Some(BATCHES.decode(&row)?.batch).filter(|batch| batch.id.kind() == kind));
+    }
 
     batches.sort_by_key(|batch| Reverse(batch.created_at));
     Ok((batches, next))
@@ -62,27 +57,18 @@ pub fn items(
     from: u64,
     limit: usize,
 ) -> Result<(Vec<Item>, Option<u64>), Halt> {
-    let prefix = keys::items(key);
     let mut items = Vec::new();
-    let mut next = None;
-    let mut scanned = 0;
-    try_scan(txn, TABLE, &keys::item(key, from), &mut |item_key, row| {
-        if !item_key.starts_with(&prefix) {
-            return Ok(ControlFlow::Break(()));
-        }
+    for (scanned, row) in ITEMS.rows_from(txn, &keys::items(key), &keys::item(key, from)).enumerate() {
         if items.len() == limit || scanned == SCANNED_MAX {
-            next = Some(from + scanned as u64);
-            return Ok(ControlFlow::Break(()));
+            return Ok((items, Some(from + scanned as u64)));
         }
 
-        scanned += 1;
-        let item = Item::decode(row)?;
+        let (_, item) = row?;
         if outcome.is_none() || outcome == item.result.as_ref().map(|result| result.outcome) {
             items.push(item);
         }
-        Ok(ControlFlow::Continue(()))
-    })?;
-    Ok((items, next))
+    }
+    Ok((items, None))
 }
 
 /// Up to `count` items from a position on, without the limit of a page.
@@ -92,28 +78,10 @@ pub(super) fn items_from(
     from: u64,
     count: usize,
 ) -> Result<Vec<Item>, Halt> {
-    read(txn, &keys::items(key), &keys::item(key, from), count, Item::decode)
+    Ok(ITEMS.page(txn, &keys::items(key), &keys::item(key, from), count)?.into_values())
 }
 
 /// Up to `count` batches whose keys have this prefix, from the key `from` on.
 pub(super) fn rows(txn: &dyn ReadTxn, prefix: &[u8], from: &[u8], count: usize) -> Result<Vec<Row>, Halt> {
-    read(txn, prefix, from.max(prefix), count, Row::decode)
-}
-
-fn read<T>(
-    txn: &dyn ReadTxn,
-    prefix: &[u8],
-    from: &[u8],
-    count: usize,
-    decode: fn(&[u8]) -> Result<T, Halt>,
-) -> Result<Vec<T>, Halt> {
-    let mut found = Vec::new();
-    try_scan(txn, TABLE, from, &mut |key, row| {
-        if !key.starts_with(prefix) || found.len() == count {
-            return Ok(ControlFlow::Break(()));
-        }
-        found.push(decode(row)?);
-        Ok(ControlFlow::Continue(()))
-    })?;
-    Ok(found)
+    Ok(BATCHES.page(txn, prefix, from, count)?.into_values())
 }

@@ -3,9 +3,13 @@
 cloudlysis_machine::register! {
     invariants: Invariant {
         BATCH_1 = "INV-BATCH-1", "a batch applies its action to each item once, and the same commit contains the result";
+        BATCH_2 = "INV-BATCH-2", "a batch ends no child before a parent that it has too, so the parent does not react to that";
+        BATCH_3 = "INV-BATCH-3", "a batch acts on an instance only while the cause holds by which it was selected";
     }
 
     faults: InjectedFault {
         BATCH_FORGETS_PROGRESS = "BatchForgetsProgress", "the progress of a batch is stored only at its end";
+        BATCH_CHILD_COMES_FIRST = "BatchChildComesFirst", "a batch takes its items in the order of the list, also a child before its parent";
+        BATCH_TRUSTS_CAUSE = "BatchTrustsCause", "a batch does not check the selected cause again";
     }
 }

@@ -6,15 +6,13 @@
 //!
 //! Limits: a step reads [`READ_MAX`] batches, or deletes [`DELETED_MAX`] items.
 
-use super::TABLE;
 use super::keys::{self, Section};
-use super::{KEPT_MAX, RETENTION_MS, Row, queries};
+use super::{KEPT_MAX, RETENTION_MS, Row, TABLE, queries};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, WriteBatch, count_prefix, scan_prefix};
+use cloudlysis_machine::store::{ReadTxn, WriteBatch};
 use cloudlysis_machine::time::{Mono, Now};
 use cloudlysis_machine::wire::id::TenantId;
-use std::ops::ControlFlow;
 
 const READ_MAX: usize = 256;
 const DELETED_MAX: usize = 1_000;
@@ -31,7 +29,7 @@ pub(super) struct Retention {
 
 impl Retention {
     pub(super) fn recover(txn: &dyn ReadTxn) -> Result<Self, Halt> {
-        let has_rows = count_prefix(txn, TABLE, b"", 1)? > 0;
+        let has_rows = TABLE.has_any(txn, b"")?;
         Ok(Self { due_at: has_rows.then_some(Mono::ZERO), from: Vec::new() })
     }
 
@@ -98,14 +96,7 @@ fn expire<I, O>(row: &Row, cx: &mut Cx<'_, I, O>) {
 /// Deletes items of an expired batch, and its row with the last ones.
 fn delete_some<I, O>(row: &Row, cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
     let key = row.batch.key();
-    let mut deleted = 0;
-    scan_prefix(cx.txn(), TABLE, &keys::items(&key), &mut |item, _| {
-        cx.delete(TABLE, item);
-        deleted += 1;
-        if deleted < DELETED_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    })?;
-
-    if deleted < DELETED_MAX {
+    if TABLE.delete_some(&keys::items(&key), DELETED_MAX, cx)? < DELETED_MAX {
         cx.delete(TABLE, &keys::batch(Section::Expired, &key));
     }
     Ok(())

@@ -7,6 +7,7 @@ use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::json;
 use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::typed::TypedTable;
 use cloudlysis_machine::wire::envelope::EffectOutcome;
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId, derive_hex};
 use serde::{Deserialize, Serialize};
@@ -265,6 +266,8 @@ pub struct Row {
     pub(super) action: Option<Action>,
 }
 
+pub(super) const BATCHES: TypedTable<Row> = TypedTable::json(TABLE);
+
 impl Row {
     /// Reads a batch that is active or has ended.
     ///
@@ -272,8 +275,8 @@ impl Row {
     /// When its row cannot be read.
     pub fn read(txn: &dyn ReadTxn, key: &BatchKey) -> Result<Option<Self>, Halt> {
         for section in [Section::Active, Section::Ended] {
-            if let Some(row) = txn.get(TABLE, &keys::batch(section, key))? {
-                return Self::decode(row).map(Some);
+            if let Some(row) = BATCHES.get(txn, &keys::batch(section, key))? {
+                return Ok(Some(row));
             }
         }
         Ok(None)
@@ -282,7 +285,7 @@ impl Row {
     /// # Errors
     /// [`Halt::Corrupt`] when the row is not a batch.
     pub fn decode(row: &[u8]) -> Result<Self, Halt> {
-        json::decode(row).map_err(|error| Halt::Corrupt { table: TABLE, detail: error.to_string() })
+        BATCHES.decode(row)
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {

@@ -22,20 +22,20 @@
 //! `REWRITTEN_MAX` entries again.
 
 use super::registry::marks;
-use super::retention::CHECK_MS_MIN;
-use super::{Input, Output, Runner};
-use crate::saga::compressed::AtRest;
-use crate::saga::long_lists::with_long_lists;
+use super::retention::{CHECK_MS_MIN, Retention};
+use super::{Input, Output};
+use crate::saga::instance::long_lists::with_long_lists;
+use crate::saga::store::Instances;
+use crate::saga::store::compressed::AtRest;
 use crate::saga::{Instance, keys};
 use cloudlysis_delivery::effect::LedgerRow;
 use cloudlysis_delivery::retention::{self, FinishedKind};
 use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::{Halt, StoreError};
+use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::json;
-use cloudlysis_machine::store::{COMPRESSED, ReadTxn, Table, WriteBatch, try_scan};
+use cloudlysis_machine::store::{COMPRESSED, ReadTxn, Table, WriteBatch};
 use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_machine::wire::keys::{parse_position, position};
-use std::ops::ControlFlow;
 
 /// The key of the cursor: all instances that finished before this time are compressed.
 const CURSOR: &[u8] = b"compressed_until";
@@ -50,48 +50,63 @@ const ENTRIES_MAX: usize = 1_024;
 const REWRITTEN_MAX: usize = 256;
 const BYTES_MAX: usize = 4 << 20;
 
-impl Runner {
-    /// Compresses the next instances. If there are more, it schedules the next step.
-    pub(super) fn compress_finished(&mut self, now: Now, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
-        let until = Wall::from_ms(now.wall.as_ms().saturating_sub(DELAY_MS));
-        let cursor = cx.txn().get(Table::Meta, CURSOR)?.and_then(parse_position).map(Wall::from_ms);
-        let from = cursor.unwrap_or(Wall::from_ms(0));
-        let finished = finished_between(cx.txn(), from, until)?;
+/// Compresses the next instances. If there are more, it schedules the next step.
+pub(super) fn compress_finished(
+    store: &mut Instances,
+    retention: &mut Retention,
+    now: Now,
+    cx: &mut Cx<'_, Input, Output>,
+) -> Result<(), Halt> {
+    let until = Wall::from_ms(now.wall.as_ms().saturating_sub(DELAY_MS));
+    let cursor = cx.txn().get(Table::Meta, CURSOR)?.and_then(parse_position).map(Wall::from_ms);
+    let from = cursor.unwrap_or(Wall::from_ms(0));
+    let finished = finished_between(cx.txn(), from, until)?;
 
-        let mut instances = 0;
-        let mut bytes = 0;
-        let mut next = until;
-        for (nth, (ended_at, key)) in finished.iter().enumerate() {
-            // A step ends only where the cursor can move, unless it has made progress: some instances stay uncompressed, and
-            // would be read for ever.
-            if instances == INSTANCES_MAX || (*ended_at > from && (nth >= ENTRIES_MAX || bytes > BYTES_MAX)) {
-                next = *ended_at;
-                self.retention.schedule_check(now, CHECK_MS_MIN);
-                break;
-            }
-
-            if let Some(read) = self.compress_instance(key, cx)? {
-                instances += 1;
-                bytes += read;
-            }
+    let mut instances = 0;
+    let mut bytes = 0;
+    let mut next = until;
+    for (nth, (ended_at, key)) in finished.iter().enumerate() {
+        // A step ends only where the cursor can move, unless it has made progress: some instances stay uncompressed, and
+        // would be read for ever.
+        if instances == INSTANCES_MAX || (*ended_at > from && (nth >= ENTRIES_MAX || bytes > BYTES_MAX)) {
+            next = *ended_at;
+            retention.schedule_check(now, CHECK_MS_MIN);
+            break;
         }
 
-        let was_clock_set_back = from > until;
-        if !finished.is_empty() || was_clock_set_back {
-            cx.put(Table::Meta, CURSOR, &position(next.as_ms()));
+        if let Some(read) = compress_instance(store, key, cx)? {
+            instances += 1;
+            bytes += read;
         }
-
-        if rewrite_old_rows(cx)? {
-            self.retention.schedule_check(now, CHECK_MS_MIN);
-        }
-        Ok(())
     }
 
+    let was_clock_set_back = from > until;
+    if !finished.is_empty() || was_clock_set_back {
+        cx.put(Table::Meta, CURSOR, &position(next.as_ms()));
+    }
+
+    if rewrite_old_rows(cx)? {
+        retention.schedule_check(now, CHECK_MS_MIN);
+    }
+    Ok(())
+}
+
+/// The instances of earlier turns that can be compressed at once. Lost on purpose.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(super) struct Shortcut {
+    at_rest: AtRest,
+}
+
+impl Shortcut {
     /// Compresses the instances that came to rest in earlier turns. The callers of those turns have not waited for it.
-    pub(super) fn compress_at_rest(&mut self, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
+    pub(super) fn compress_at_rest(
+        &mut self,
+        instances: &mut Instances,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
         let earlier =
             if self.at_rest.len() >= AT_REST_MIN { std::mem::take(&mut self.at_rest) } else { AtRest::new() };
-        self.at_rest.append(&mut self.sagas.take_at_rest());
+        self.at_rest.append(&mut instances.take_at_rest());
 
         let mut bytes = 0;
         for (ended_at, key) in earlier {
@@ -102,29 +117,29 @@ impl Runner {
             // The instance may have been restarted or removed since.
             let index = retention::finished(FinishedKind::Instance, ended_at, &key);
             if cx.txn().get(Table::Ended, &index)?.is_some() {
-                bytes += self.compress_instance(&key, cx)?.unwrap_or(0);
+                bytes += compress_instance(instances, &key, cx)?.unwrap_or(0);
             }
         }
         Ok(())
     }
+}
 
-    /// Returns the size of the rows that it has read, or `None` if there was nothing to do.
-    fn compress_instance(
-        &mut self,
-        key: &[u8],
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<Option<usize>, Halt> {
-        let row = cx.txn().get(Table::Saga, key)?.filter(|row| row.first() != Some(&COMPRESSED));
-        let Some(row) = row else { return Ok(None) };
+/// Returns the size of the rows that it has read, or `None` if there was nothing to do.
+fn compress_instance(
+    instances: &mut Instances,
+    key: &[u8],
+    cx: &mut Cx<'_, Input, Output>,
+) -> Result<Option<usize>, Halt> {
+    let row = cx.txn().get(Table::Saga, key)?.filter(|row| row.first() != Some(&COMPRESSED));
+    let Some(row) = row else { return Ok(None) };
 
-        // An instance with a long list is compressed when that list ends.
-        if with_long_lists(cx.txn(), key)?.is_some() {
-            return Ok(None);
-        }
-
-        cx.mark(marks::INSTANCE_COMPRESSED);
-        self.sagas.compress(key, row, cx).map(Some)
+    // An instance with a long list is compressed when that list ends.
+    if with_long_lists(cx.txn(), key)?.is_some() {
+        return Ok(None);
     }
+
+    cx.mark(marks::INSTANCE_COMPRESSED);
+    instances.compress(key, row, cx).map(Some)
 }
 
 /// Writes the next entries of the index again, with their effects. Returns whether there are more.
@@ -134,14 +149,13 @@ fn rewrite_old_rows(cx: &mut Cx<'_, Input, Output>) -> Result<bool, Halt> {
         return Ok(false);
     }
 
-    let mut rows = 0;
     let mut next = Vec::new();
-    try_scan(cx.txn(), Table::Ended, cursor.unwrap_or_default(), &mut |index, _| {
-        if rows == REWRITTEN_MAX {
-            next = index.to_vec();
-            return Ok(ControlFlow::Break(()));
+    for (nth, row) in Table::Ended.rows(cx.txn(), b"").starting_at(cursor.unwrap_or_default()).enumerate() {
+        let (index, _) = &row?;
+        if nth == REWRITTEN_MAX {
+            next.clone_from(index);
+            break;
         }
-        rows += 1;
 
         cx.put(Table::Ended, index, b"");
         if let Some((FinishedKind::Effect, _, key)) = retention::parse_finished(index)
@@ -149,8 +163,7 @@ fn rewrite_old_rows(cx: &mut Cx<'_, Input, Output>) -> Result<bool, Halt> {
         {
             cx.put(Table::Effect, key, &row.encode());
         }
-        Ok(ControlFlow::Continue(()))
-    })?;
+    }
 
     cx.put(Table::Meta, REWRITE_CURSOR, &next);
     Ok(!next.is_empty())
@@ -159,21 +172,19 @@ fn rewrite_old_rows(cx: &mut Cx<'_, Input, Output>) -> Result<bool, Halt> {
 /// The instances that finished in this period, each with its end and its key. It ends with the first one that a step leaves.
 fn finished_between(txn: &dyn ReadTxn, from: Wall, until: Wall) -> Result<Vec<(Wall, Vec<u8>)>, Halt> {
     let mut found = Vec::new();
-    txn.scan(Table::Ended, &retention::finished(FinishedKind::Instance, from, b""), &mut |index, _| {
-        let Some((FinishedKind::Instance, ended_at, key)) = retention::parse_finished(index) else {
-            return ControlFlow::Break(());
+    let first = retention::finished(FinishedKind::Instance, from, b"");
+    for row in Table::Ended.rows(txn, &[FinishedKind::Instance.byte()]).starting_at(&first) {
+        let (index, _) = row?;
+        let Some((_, ended_at, key)) = retention::parse_finished(&index).filter(|(_, at, _)| *at < until)
+        else {
+            break;
         };
-        if ended_at >= until {
-            return ControlFlow::Break(());
-        }
 
         found.push((ended_at, key.to_vec()));
         if found.len() > ENTRIES_MAX && ended_at > from {
-            ControlFlow::Break(())
-        } else {
-            ControlFlow::Continue(())
+            break;
         }
-    })?;
+    }
     Ok(found)
 }
 
@@ -181,18 +192,12 @@ fn finished_between(txn: &dyn ReadTxn, from: Wall, until: Wall) -> Result<Vec<(W
 ///
 /// # Errors
 /// When the table cannot be read.
-pub fn long_pause(txn: &dyn ReadTxn) -> Result<Option<String>, StoreError> {
+pub fn long_pause(txn: &dyn ReadTxn) -> Result<Option<String>, Halt> {
     const EARLIER_HELD_MAX: u64 = 128;
 
-    let mut found = None;
-    txn.scan(Table::SagaHeld, b"", &mut |key, _| {
-        if !key.ends_with(&position(EARLIER_HELD_MAX)) {
-            return ControlFlow::Continue(());
-        }
-        found = Some(keys::instance_of(key).escape_ascii().to_string());
-        ControlFlow::Break(())
-    })?;
-    Ok(found)
+    let keys = Table::SagaHeld.keys(txn, b"", usize::MAX)?;
+    let found = keys.iter().find(|key| key.ends_with(&position(EARLIER_HELD_MAX)));
+    Ok(found.map(|key| keys::instance_of(key).escape_ascii().to_string()))
 }
 
 /// The tables with rows that [`expand_row`] changes, in the order in which they must be converted.

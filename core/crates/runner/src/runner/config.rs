@@ -1,7 +1,7 @@
 //! The configuration of a runner.
 
 use super::Mode;
-use crate::schedule;
+use crate::timers;
 use cloudlysis_consumer::erasure::Erased;
 use cloudlysis_consumer::placement::Tenants;
 use cloudlysis_consumer::{consumer, fairness};
@@ -35,7 +35,7 @@ pub struct Config {
     pub outbox_limits: outbox::Limits,
     pub effect_limits: effect::Limits,
     /// Limits of timers and schedules.
-    pub schedule_limits: schedule::Limits,
+    pub schedule_limits: timers::Limits,
     /// Most dead letters.
     pub dead_letters_max: u64,
     /// How long finished instances and effects are kept, in milliseconds.

@@ -18,15 +18,19 @@
 //! Limits: `ROWS_MAX` rows in one step, and `AGGREGATES_MAX` aggregates in one pass. The pause after a pass is
 //! `PAUSE_FACTOR` times as long as the pass.
 
-use super::{Input, Output, Runner};
-use crate::saga::erase::{self, Source};
-use crate::saga::{Instance, Sagas, compressed, keys};
+use super::route::correlate::deliver_stored_to_saga;
+use super::{Input, Output};
+use crate::saga::recovery::erase_kept_messages;
+use crate::saga::store::erase::{self, Source};
+use crate::saga::store::{compressed, earlier_runs};
+use crate::saga::{Instance, Sagas, keys};
 use cloudlysis_consumer::dead_letters::release::ReleasedMessage;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters, Subject};
+use cloudlysis_consumer::fairness::Fairness;
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table, count_prefix};
+use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::{Mono, Now};
 use cloudlysis_machine::wire::envelope::EventMessage;
 use cloudlysis_machine::wire::headers::Headers;
@@ -34,7 +38,6 @@ use cloudlysis_machine::wire::id::{EntityId, Name, TenantId, derive_hex};
 use cloudlysis_machine::wire::keys::{compose, parse_named};
 use cloudlysis_machine::wire::subject::Route;
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 
 const ROWS_MAX: usize = 64;
 /// A step also ends after instances of this size, without compression.
@@ -95,14 +98,14 @@ fn rows_after(
 ) -> Result<Vec<Row>, Halt> {
     let mut rows = Vec::new();
     let mut bytes = 0;
-    txn.scan(table, &[after, &[0]].concat().max(prefix.to_vec()), &mut |key, row| {
-        if !key.starts_with(prefix) || rows.len() == max || bytes > BYTES_MAX {
-            return ControlFlow::Break(());
+    for row in table.rows(txn, prefix).after(after).take(max) {
+        let (key, row) = row?;
+        bytes += compressed::content_bytes(&row).unwrap_or(row.len());
+        rows.push((key, row));
+        if bytes > BYTES_MAX {
+            break;
         }
-        bytes += compressed::content_bytes(row).unwrap_or(row.len());
-        rows.push((key.to_vec(), row.to_vec()));
-        ControlFlow::Continue(())
-    })?;
+    }
     Ok(rows)
 }
 
@@ -141,7 +144,7 @@ enum Stage {
 
 impl Erasures {
     pub(super) fn recover(txn: &dyn ReadTxn) -> Result<Self, Halt> {
-        let has_rows = count_prefix(txn, Table::Erasure, b"", 1)? > 0;
+        let has_rows = Table::Erasure.has_any(txn, b"")?;
         Ok(Self { due_at: has_rows.then_some(Mono::ZERO), has_rows, ..Self::default() })
     }
 
@@ -185,7 +188,7 @@ impl Erasures {
     fn end_pass(&mut self, now: Now, pass: &Pass, txn: &dyn ReadTxn) -> Result<(), Halt> {
         let took_ms = now.mono.as_ns().saturating_sub(pass.began_at.as_ns()) / 1_000_000;
         self.paused_until = now.mono.plus_ms(took_ms * PAUSE_FACTOR);
-        self.has_rows = count_prefix(txn, Table::Erasure, b"", 1)? > 0;
+        self.has_rows = Table::Erasure.has_any(txn, b"")?;
         self.due_at = None;
         if self.needs_pass {
             self.check_again(now);
@@ -228,7 +231,12 @@ impl Pass {
     }
 
     /// Reads the next instances. Returns whether there may be more.
-    fn search_instances<I, O>(&mut self, sagas: &Sagas, cx: &mut Cx<'_, I, O>) -> Result<bool, Halt> {
+    fn search_instances<I, O>(
+        &mut self,
+        now: Now,
+        sagas: &Sagas,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<bool, Halt> {
         let Some(prefix) = self.unread.first() else { return Ok(false) };
         let rows = rows_after(cx.txn(), Table::Saga, prefix, &self.after, ROWS_MAX)?;
         if rows.is_empty() {
@@ -239,74 +247,33 @@ impl Pass {
             self.after.clone_from(key);
             let Some(instance) = keys::parse_saga(key) else { continue };
             let (tenant, saga, correlation) = &instance;
-            let sources =
-                erase::sources((tenant, saga, correlation), &Instance::decode(row)?, sagas, cx.txn())?;
+            let row = Instance::decode(row)?;
+            let key = (tenant, saga, correlation);
+            let mut sources = erase::sources(key, &row, &sagas.definitions, cx.txn())?;
+            if row.earlier_runs() > 0 {
+                sources.extend(earlier_runs::erase(now, key, |source| self.is_erased(tenant, source), cx)?);
+            }
             self.add_holder(&instance, &sources, cx);
         }
         Ok(!self.unread.is_empty())
-    }
-}
-
-impl Runner {
-    /// Does the next step of a pass, or begins one.
-    pub(super) fn on_erasure_due(&mut self, now: Now, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
-        let Some(mut pass) = self.erasures.pass.take() else { return self.begin_erasure_pass(now, cx.txn()) };
-
-        let has_more = match pass.stage {
-            Stage::DeadLetters | Stage::DeadLettersAgain => self.search_dead_letters(now, &mut pass, cx)?,
-            Stage::Instances => pass.search_instances(&self.sagas, cx)?,
-            Stage::Holders => self.erase_holders(now, &mut pass, cx)?,
-        };
-        if !has_more {
-            pass.after.clear();
-            pass.stage = match pass.stage {
-                Stage::DeadLetters => Stage::Instances,
-                Stage::Instances => Stage::DeadLettersAgain,
-                Stage::DeadLettersAgain => Stage::Holders,
-                Stage::Holders => {
-                    pass.aggregates.iter().for_each(|key| cx.delete(Table::Erasure, key));
-                    return self.erasures.end_pass(now, &pass, cx.txn());
-                }
-            };
-        }
-
-        self.erasures.pass = Some(pass);
-        Ok(())
-    }
-
-    /// Begins a pass. It leaves out the tenants with deferred messages: an earlier event may be among them.
-    fn begin_erasure_pass(&mut self, now: Now, txn: &dyn ReadTxn) -> Result<(), Halt> {
-        let pending = rows_after(txn, Table::Erasure, PENDING.as_bytes(), b"", AGGREGATES_MAX)?;
-        let is_deferred = |tenant: &TenantId| self.fairness.deadline(|flow| flow.tenant == *tenant).is_some();
-
-        let mut pass = Pass::begin(now);
-        for (key, _) in &pending {
-            if let Some((tenant, ..)) = parse_named(PENDING, key).filter(|(tenant, ..)| !is_deferred(tenant))
-            {
-                pass.add(key, &tenant);
-            }
-        }
-
-        self.erasures.needs_pass = pending.len() == AGGREGATES_MAX || pass.aggregates.len() < pending.len();
-        self.erasures.pass = Some(pass);
-        Ok(())
     }
 
     /// Reads the next blocked keys. Returns whether there may be more.
     fn search_dead_letters(
         &mut self,
         now: Now,
-        pass: &mut Pass,
+        sagas: &mut Sagas,
+        dead_letters: &mut DeadLetters,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<bool, Halt> {
         for _ in 0..ROWS_MAX {
-            let Some(key) = DeadLetters::key_after(cx.txn(), &pass.after)? else { return Ok(false) };
-            pass.after = key.display().into_bytes();
+            let Some(key) = DeadLetters::key_after(cx.txn(), &self.after)? else { return Ok(false) };
+            self.after = key.display().into_bytes();
 
             // Keys can share a group, and a step does not see its own writes. So it removes only one key.
-            if self.examine_dead_letters(&key, pass, cx)? {
-                self.deliver_blocked_erasure(&key, cx)?;
-                self.dead_letters.erase_key(now, &key, cx)?;
+            if self.examine_dead_letters(&key, cx)? {
+                deliver_blocked_erasure(sagas, &key, cx)?;
+                dead_letters.erase_key(now, &key, cx)?;
                 break;
             }
         }
@@ -317,7 +284,7 @@ impl Runner {
     fn examine_dead_letters(
         &self,
         key: &DeadLetterKey,
-        pass: &Pass,
+
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<bool, Halt> {
         match key.subject() {
@@ -325,13 +292,13 @@ impl Runner {
                 let Some(Route::Aggregate { tenant, kind, id }) = Route::parse(&subject) else {
                     return Ok(false);
                 };
-                Ok(pass.is_erased(&tenant, &(kind, id)))
+                Ok(self.is_erased(&tenant, &(kind, id)))
             }
             Some(Subject::Instance { tenant, saga, correlation }) => {
                 let mut sources = BTreeSet::new();
                 let mut has_others = false;
                 DeadLetters::search(cx.txn(), key, |_, row| {
-                    has_others |= !erase::is_event_of(row, |source| pass.is_erased(&tenant, source));
+                    has_others |= !erase::is_event_of(row, |source| self.is_erased(&tenant, source));
                     sources.extend(erase::source_in(row));
                     None::<()>
                 })?;
@@ -339,7 +306,7 @@ impl Runner {
                 let has_started =
                     cx.txn().get(Table::Saga, &keys::saga(&tenant, &saga, &correlation))?.is_some();
                 if has_started || has_others {
-                    pass.add_holder(&(tenant, saga, correlation), &sources, cx);
+                    self.add_holder(&(tenant, saga, correlation), &sources, cx);
                 }
                 Ok(!has_started && !has_others)
             }
@@ -347,46 +314,109 @@ impl Runner {
         }
     }
 
-    /// Gives the sagas the event `erased`, if that waits behind events which they could not read or correlate.
-    fn deliver_blocked_erasure(
-        &self,
-        key: &DeadLetterKey,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
-        let sagas: BTreeSet<Name> = match key.subject() {
-            Some(Subject::Events { saga, .. }) => [saga].collect_tree(),
-            Some(Subject::Source { .. }) => self.sagas.in_use().map(|saga| saga.name.clone()).collect_tree(),
-            Some(Subject::Instance { .. } | Subject::Lane { .. }) | None => return Ok(()),
-        };
-        let Some(first) = DeadLetters::first(cx.txn(), key)? else { return Ok(()) };
-        let erasure =
-            |subject: &str, body: &[u8]| EventMessage::decode_erasure(subject, body).map(|_| body.to_vec());
-        let Some(payload) = DeadLetters::search(cx.txn(), key, erasure)? else { return Ok(()) };
-
-        // If the saga cannot correlate it either, its instances remain as holders.
-        let message = ReleasedMessage { payload, headers: Headers::default(), stored_at: None, ..first };
-        sagas.iter().try_for_each(|saga| self.deliver_stored_to_saga(saga, &message, cx).map(drop))
-    }
-
     /// Removes the data of the next holders that have finished. Returns whether there were any holders.
     fn erase_holders(
         &mut self,
         now: Now,
-        pass: &mut Pass,
+        sagas: &mut Sagas,
+        dead_letters: &mut DeadLetters,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<bool, Halt> {
-        let holders = rows_after(cx.txn(), Table::Erasure, HOLDER, &pass.after, ROWS_MAX)?;
+        let holders = rows_after(cx.txn(), Table::Erasure, HOLDER, &self.after, ROWS_MAX)?;
         for (holder, instance) in &holders {
-            pass.after.clone_from(holder);
+            self.after.clone_from(holder);
             let Some((tenant, saga, correlation)) = keys::parse_saga(instance) else { continue };
 
-            let is_blocked =
-                self.is_blocked(DeadLetterKey::instance(&tenant, &saga, &correlation).as_ref(), cx.txn())?;
-            if !is_blocked && self.sagas.erase_data((&tenant, &saga, &correlation), cx)? {
+            let key = DeadLetterKey::instance(&tenant, &saga, &correlation);
+            let is_blocked = key.map_or(Ok(false), |key| dead_letters.is_blocked(&key, cx.txn()))?;
+            if !is_blocked && sagas.instances.erase_data((&tenant, &saga, &correlation), cx)? {
                 cx.delete(Table::Erasure, holder);
                 cx.remove_copies(now);
             }
         }
         Ok(!holders.is_empty())
     }
+}
+
+impl Erasures {
+    /// Does the next step of a pass, or begins one.
+    pub(super) fn step(
+        &mut self,
+        now: Now,
+        sagas: &mut Sagas,
+        dead_letters: &mut DeadLetters,
+        fairness: &Fairness,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let Some(mut pass) = self.pass.take() else { return self.begin_pass(now, fairness, cx) };
+
+        let has_more = match pass.stage {
+            Stage::DeadLetters | Stage::DeadLettersAgain => {
+                pass.search_dead_letters(now, sagas, dead_letters, cx)?
+            }
+            Stage::Instances => pass.search_instances(now, sagas, cx)?,
+            Stage::Holders => pass.erase_holders(now, sagas, dead_letters, cx)?,
+        };
+        if !has_more {
+            pass.after.clear();
+            pass.stage = match pass.stage {
+                Stage::DeadLetters => Stage::Instances,
+                Stage::Instances => Stage::DeadLettersAgain,
+                Stage::DeadLettersAgain => Stage::Holders,
+                Stage::Holders => {
+                    pass.aggregates.iter().for_each(|key| cx.delete(Table::Erasure, key));
+                    return self.end_pass(now, &pass, cx.txn());
+                }
+            };
+        }
+
+        self.pass = Some(pass);
+        Ok(())
+    }
+
+    /// Begins a pass. It leaves out the tenants with deferred messages: an earlier event may be among them.
+    fn begin_pass(
+        &mut self,
+        now: Now,
+        fairness: &Fairness,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let pending = rows_after(cx.txn(), Table::Erasure, PENDING.as_bytes(), b"", AGGREGATES_MAX)?;
+        let is_deferred = |tenant: &TenantId| fairness.deadline(|flow| flow.tenant == *tenant).is_some();
+
+        let mut pass = Pass::begin(now);
+        for (key, _) in &pending {
+            if let Some((tenant, ..)) = parse_named(PENDING, key).filter(|(tenant, ..)| !is_deferred(tenant))
+            {
+                pass.add(key, &tenant);
+            }
+        }
+
+        erase_kept_messages(now, |tenant, source| pass.is_erased(tenant, source), cx)?;
+
+        self.needs_pass = pending.len() == AGGREGATES_MAX || pass.aggregates.len() < pending.len();
+        self.pass = Some(pass);
+        Ok(())
+    }
+}
+
+/// Gives the sagas the event `erased`, if that waits behind events which they could not read or correlate.
+fn deliver_blocked_erasure(
+    all: &Sagas,
+    key: &DeadLetterKey,
+    cx: &mut Cx<'_, Input, Output>,
+) -> Result<(), Halt> {
+    let sagas: BTreeSet<Name> = match key.subject() {
+        Some(Subject::Events { saga, .. }) => [saga].collect_tree(),
+        Some(Subject::Source { .. }) => all.definitions.in_use().map(|saga| saga.name.clone()).collect_tree(),
+        Some(Subject::Instance { .. } | Subject::Lane { .. }) | None => return Ok(()),
+    };
+    let Some(first) = DeadLetters::first(cx.txn(), key)? else { return Ok(()) };
+    let erasure =
+        |subject: &str, body: &[u8]| EventMessage::decode_erasure(subject, body).map(|_| body.to_vec());
+    let Some(payload) = DeadLetters::search(cx.txn(), key, erasure)? else { return Ok(()) };
+
+    // If the saga cannot correlate it either, its instances remain as holders.
+    let message = ReleasedMessage { payload, headers: Headers::default(), stored_at: None, ..first };
+    sagas.iter().try_for_each(|saga| deliver_stored_to_saga(all, saga, &message, cx).map(drop))
 }

@@ -16,14 +16,14 @@
 //! outbox, and its outcome goes back to the saga. All of this is staged by follow-ups of one input, so it is committed
 //! together with the checkpoint.
 //!
-//! Messages and timers reach the sagas in the order of their times, also after an outage (`order`, `waiting_timers`).
-//!
-//! A tenant whose programs take long does not delay the others: messages for its sagas may be deferred (`deferred`).
-//!
-//! A request of an operator is an input too ([`operate`]). It is answered after the commit. A batch
-//! makes the same requests for many items (`batches`).
-//!
-//! After the store was lost or restored ([`restore`]), a runner first learns from the streams what was done (`recovery`).
+//! | part | its job |
+//! |---|---|
+//! | `route` | the way of a message, stage by stage. Begin here |
+//! | `streams` | the consumers. Messages and timers reach the sagas in the order of their times, also after an outage |
+//! | `blocked` | stores dead letters, and replays or discards them |
+//! | [`operate`] | requests of operators, and batches. The response follows the commit |
+//! | `retention`, [`compression`], [`erased_aggregates`] | the rows of finished instances |
+//! | `recovery`, [`restore`] | after the store was lost or restored |
 //!
 //! A runner can also do only one half of the work: [`Mode`] says which streams it reads.
 //!
@@ -31,59 +31,39 @@
 //!
 //! Not here: decisions. The parts make them.
 
-mod batches;
 mod blocked;
-mod by_hand;
 mod check;
 pub mod compression;
 mod config;
-mod consumers;
-pub(crate) mod correlate;
-mod deferred;
-mod discarded;
 pub mod erased_aggregates;
-mod erased_tenants;
-mod given_up;
-mod jobs;
-mod occurrence;
-mod old_signals;
 pub mod operate;
-mod order;
-mod outcomes;
 mod queries;
-mod read_types;
 mod recovery;
-mod redrive;
 pub mod registry;
-mod replay;
 pub mod restore;
 mod retention;
 mod route;
-mod source;
-pub mod store_check;
-mod store_counts;
+mod streams;
 #[cfg(test)]
 pub(crate) mod tests;
 mod tick;
-mod waiting_timers;
 
+pub use check::store_check;
 pub use cloudlysis_consumer::dead_letters::KeyBlocked;
 pub use config::Config;
-pub use correlate::HAPPENED_MAX;
-pub use jobs::JobAnswered;
-pub use occurrence::OccurrenceEnded;
-pub use source::{Mode, Source};
+pub use route::correlate::HAPPENED_MAX;
+pub use route::instance::OutOfOrder;
+pub use route::jobs::JobResponded;
+pub use route::occurrence::OccurrenceEnded;
+pub use streams::source::{Mode, Source};
 
 use crate::batch::{self, BatchKey, Batches, EventsRead, ReadEvents};
-use crate::recurring::{self, Recurring};
-use crate::saga::compressed::AtRest;
-use crate::saga::{
-    CompensationStep, Finished, IgnoredStart, Incoming, OutOfOrder, SagaConfig, Sagas, TimerChange,
-};
-use crate::schedule::{self, Timers};
-use cloudlysis_consumer::consumer::{
-    self, AdmittedDelivery, Checkpoint, CheckpointedConsumer, ConsumerStatus, Delivery,
-};
+use crate::saga::queries::Delays;
+use crate::saga::recovery::Recovery;
+use crate::saga::{CompensationStep, Finished, IgnoredStart, Incoming, SagaConfig, Sagas, TimerChange};
+use crate::schedules::{self, Schedules};
+use crate::timers::{self, Timers};
+use cloudlysis_consumer::consumer::{self, AdmittedDelivery, Checkpoint, Delivery};
 use cloudlysis_consumer::dead_letters::{self, Cause, DeadLetters};
 use cloudlysis_consumer::fairness::{self, Due, Fairness, Flow};
 use cloudlysis_consumer::placement;
@@ -100,14 +80,14 @@ use cloudlysis_machine::wire::envelope::{EffectCommand, JobCancellation};
 use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_manifest::program::contract::{TIMERS_MAX, WORK_MAX};
 use erased_aggregates::Erasures;
-use old_signals::OldSignals;
-use operate::{Answered, Operation};
-use order::Order;
-use read_types::ReadTypes;
-use recovery::Recovery;
+use operate::{Operation, Responded};
 use registry::faults;
 use retention::Retention;
+use route::occurrence;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use streams::Streams;
+use streams::read_types::ReadTypes;
 
 /// A delivery to acknowledge, once everything that it causes is staged.
 #[derive(Clone, PartialEq, Debug)]
@@ -136,7 +116,7 @@ pub enum Input {
     },
     /// All tenants that have events, as [`Runner::needs_tenants`] asks for them.
     TenantsListed(BTreeSet<TenantId>),
-    /// The answer to [`Output::ReadEvents`].
+    /// The response to [`Output::ReadEvents`].
     EventsRead(Box<EventsRead>),
     /// The node stops.
     Stopped {
@@ -145,13 +125,13 @@ pub enum Input {
     },
     /// A request of an operator.
     OperatorRequest {
-        /// The answer has the same ticket.
+        /// The response has the same ticket.
         ticket: u64,
         operation: Box<Operation>,
     },
     /// A request of a worker.
     JobRequest {
-        /// The answer has the same ticket.
+        /// The response has the same ticket.
         ticket: u64,
         request: Box<JobRequest>,
     },
@@ -160,10 +140,13 @@ pub enum Input {
     /// A message for a saga instance that can still be deferred, if its flow must wait. Otherwise it is handled like
     /// [`Self::SagaReceived`].
     SagaMessageArrived(Incoming),
-    /// The next late message of the instance with this row can be applied.
-    LateDue(Vec<u8>),
-    /// The instances that wait for the old signals can be woken.
-    OldSignalsDue,
+    /// The next message in the inbox of the instance with this row can be applied.
+    InboxDue(Vec<u8>),
+    /// A recovery can go on.
+    RecoveryDue {
+        /// How many of its waiting entries may be released in this turn.
+        remaining: u64,
+    },
     /// Finished instances can be compressed.
     CompressionDue,
     /// More data of erased aggregates can be removed.
@@ -195,6 +178,10 @@ pub enum Input {
     TimerChanged(Box<TimerChange>),
     /// An entry for the outbox.
     Enqueued(Box<Entry>),
+    /// The same for a command that old input has requested after the store was lost.
+    CommandDoubtful(Box<Entry>),
+    /// An entry for the outbox that no recovery keeps back.
+    Admitted(Box<Entry>),
     /// The outbox gave entries up: they become dead letters.
     GivenUp {
         /// How many entries may be stored in this turn.
@@ -238,8 +225,8 @@ pub enum Output {
     OutOfOrder(Box<OutOfOrder>),
     /// A key is blocked from now on: for the log.
     KeyBlocked(Box<KeyBlocked>),
-    Answered(Box<Answered>),
-    JobAnswered(Box<JobAnswered>),
+    Responded(Box<Responded>),
+    JobResponded(Box<JobResponded>),
     /// For workers that wait.
     JobsQueued(JobsQueued),
     /// For a batch that restarts instances.
@@ -255,7 +242,7 @@ pub enum Timer {
     Outbox(outbox::Timer),
     Effect(effect::Timer),
     /// Timers of sagas.
-    Schedule(schedule::Waiting),
+    Schedule(timers::Waiting),
     /// Schedules.
     Recurring,
     /// Dead letters can be released, or must be stored.
@@ -285,7 +272,7 @@ pub struct Durable {
     /// Timers that have not fired.
     pub timers: u64,
     /// The progress of each schedule.
-    pub recurring: BTreeMap<recurring::RowKey, recurring::Row>,
+    pub schedules: BTreeMap<schedules::RowKey, schedules::Row>,
     pub dead_letters: dead_letters::Durable,
     pub fairness: fairness::Durable,
     /// The batches that have not ended.
@@ -296,21 +283,21 @@ pub struct Durable {
 #[derive(Clone, PartialEq, Debug)]
 pub struct Runner {
     config: Config,
-    consumers: BTreeMap<Source, CheckpointedConsumer>,
-    order: Order,
+    streams: Streams,
     sagas: Sagas,
     outbox: Outbox,
     effects: Effects,
-    schedule: Timers,
-    recurring: Recurring,
+    timers: Timers,
+    schedules: Schedules,
     dead_letters: DeadLetters,
     fairness: Fairness,
     batches: Batches,
+    /// Why calls and commands are delayed. A batch computes it at most once in a turn.
+    delays_of_batch: Option<Arc<Delays>>,
     retention: Retention,
-    /// The instances of earlier turns that can be compressed at once. Lost on purpose.
-    at_rest: AtRest,
+    compression: compression::Shortcut,
     recovery: Recovery,
-    old_signals: OldSignals,
+    is_recovery_due: bool,
     erasures: Erasures,
     read_types: ReadTypes,
     drain: Drain,
@@ -340,14 +327,14 @@ impl Machine for Runner {
             gas_max: config.gas_max,
             faults: config.faults,
         };
-        let mut sagas = Sagas::recover(sagas, txn)?;
-        sagas.recover_index(incarnation, txn)?;
+        let mut sagas = Sagas::recover(&sagas, txn)?;
+        sagas.instances.index.recover(incarnation, txn)?;
         placement::check_narrowing(config.narrows, &config.tenants, &config.erased, txn)?;
         let read_types = ReadTypes::recover(txn)?;
-        let consumers = Self::recover_consumers(&config, &sagas, &read_types, incarnation, txn)?;
+        let streams = Streams::recover(&config, &sagas, &read_types, incarnation, txn)?;
 
         // Nothing is sent or called until the consumers are bound: see `hold_outgoing`.
-        let on_hold = !consumers.is_empty();
+        let on_hold = !streams.consumers.is_empty();
 
         let outbox =
             outbox::Config { limits: config.outbox_limits, seed: config.seed, faults: config.faults };
@@ -367,22 +354,22 @@ impl Machine for Runner {
             effects.pause_calls();
         }
 
-        let timers = schedule::Config { limits: config.schedule_limits, faults: config.faults };
+        let timers = timers::Config { limits: config.schedule_limits, faults: config.faults };
         Ok(Self {
-            consumers,
-            order: Order::default(),
+            streams,
             sagas,
             outbox,
             effects,
-            schedule: Timers::recover(timers, txn)?,
-            recurring: Recurring::recover(occurrence::config(&config), txn)?,
+            timers: Timers::recover(timers, txn)?,
+            schedules: Schedules::recover(occurrence::config(&config), txn)?,
             dead_letters: DeadLetters::recover(config.dead_letters_max, config.faults, txn)?,
             fairness: Fairness::recover(config.fairness, config.faults, txn)?,
             batches: Batches::recover(&config.tenants, config.faults, txn)?,
-            retention: Self::recover_retention(txn)?,
-            at_rest: AtRest::new(),
+            retention: Retention::recover(&config, txn)?,
+            compression: compression::Shortcut::default(),
             recovery: Recovery::recover(txn)?,
-            old_signals: OldSignals::recover(txn)?,
+            is_recovery_due: false,
+            delays_of_batch: None,
             erasures: Erasures::recover(txn)?,
             read_types,
             drain: Drain::Running,
@@ -392,9 +379,7 @@ impl Machine for Runner {
     }
 
     fn handle(&mut self, now: Now, input: Input, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
-        // The consumer of the events learns these when it is bound, so they are passed on before every input.
-        self.sagas.set_past(self.seen_events(), self.ids_by_cause());
-        self.sagas.set_awaits_old_signals(self.awaits_old_signals(now));
+        self.update_past(now);
         self.handle_input(now, input, cx)?;
         for ended in self.effects.take_results() {
             self.on_effect_ended(now, ended, cx);
@@ -403,8 +388,8 @@ impl Machine for Runner {
             cx.emit(Output::JobsQueued(queued));
         }
 
-        self.note_waiting_for_signals(now, cx)?;
-        self.sagas.take_ready().for_each(|row| cx.then(Input::LateDue(row)));
+        self.request_old_signals(now);
+        self.sagas.take_ready().for_each(|row| cx.then(Input::InboxDue(row)));
         self.hold_outgoing();
         self.keep_order(now);
         Ok(())
@@ -412,7 +397,7 @@ impl Machine for Runner {
 
     fn step_took(&mut self, ns: u64) {
         self.fairness.took(ns);
-        self.schedule.step_took(ns);
+        self.timers.step_took(ns);
     }
 
     fn was_blocked(&mut self, ms: u64) {
@@ -420,9 +405,10 @@ impl Machine for Runner {
     }
 
     fn finish_turn(&mut self, now: Now, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
-        self.compress_at_rest(cx)?;
-        self.sagas.continue_rebuild(now, cx)?;
-        self.sagas.finish_indexing(cx)
+        let instances = &mut self.sagas.instances;
+        self.compression.compress_at_rest(instances, cx)?;
+        instances.index.continue_rebuild(now, cx)?;
+        instances.index.finish_turn(cx)
     }
 
     fn released(&mut self) {
@@ -430,28 +416,35 @@ impl Machine for Runner {
     }
 
     fn deadline(&self) -> Option<(Mono, Timer)> {
-        let consumers = self.consumers.iter().filter(|(source, _)| !self.waits_for_recovery(**source));
+        let consumers =
+            self.streams.consumers.iter().filter(|(source, _)| !self.waits_for_recovery(**source));
         let consumers = consumers
             .filter_map(|(_, consumer)| consumer.deadline())
             .map(|(at, timer)| (at, Timer::Consumer(timer)));
         let outbox = self.outbox.deadline().map(|(at, timer)| (at, Timer::Outbox(timer)));
         let effects = self.effects.deadline().map(|(at, timer)| (at, Timer::Effect(timer)));
-        let schedule = self.schedule.deadline().map(|(at, timer)| (at, Timer::Schedule(timer)));
-        let recurring = self.recurring.deadline().map(|at| (at, Timer::Recurring));
+        let schedule = self.timers.deadline().map(|(at, timer)| (at, Timer::Schedule(timer)));
+        let recurring = self.schedules.deadline().map(|at| (at, Timer::Recurring));
         let dead_letters = self.dead_letters.deadline().map(|at| (at, Timer::DeadLetters));
-        let retention = [self.retention.deadline(), self.erasures.deadline(), self.sagas.rebuild_deadline()];
+        let retention = [
+            self.retention.deadline(),
+            self.erasures.deadline(),
+            self.sagas.instances.index.rebuild_deadline(),
+        ];
         let retention = retention.into_iter().flatten().min().map(|at| (at, Timer::Retention));
-        let recovery =
-            self.recovery_deadline().or(self.old_signals.deadline()).map(|at| (at, Timer::Recovery));
+        let recovery = self.recovery_deadline().map(|at| (at, Timer::Recovery));
         let deferred = self.fairness.deadline(|_| true).map(|at| (at, Timer::Deferred));
-        let held = self.order.deadline().map(|at| (at, Timer::Held));
+        let held = self.streams.held_deadline().map(|at| (at, Timer::Held));
         let given_up = self.can_store_given_up().then_some((Mono::ZERO, Timer::DeadLetters));
         let batches = self.batches.deadline().map(|at| (at, Timer::Batch));
         let drain = self.drain.deadline(self.remaining()).map(|at| (at, Timer::Drain));
 
         // Timers, schedules and batches wait until the streams were read again. A runner that stops begins no new work.
-        let (schedule, recurring, batches) =
-            if self.reads_past_events() { (None, None, None) } else { (schedule, recurring, batches) };
+        let (schedule, recurring, batches) = if self.streams.reads_past_events() {
+            (None, None, None)
+        } else {
+            (schedule, recurring, batches)
+        };
         let new_work = if self.drain.is_stopping() {
             None
         } else {
@@ -465,14 +458,15 @@ impl Machine for Runner {
     fn durable(&self) -> Durable {
         Durable {
             checkpoints: self
+                .streams
                 .consumers
                 .iter()
                 .map(|(source, consumer)| (*source, consumer.checkpoint().clone()))
                 .collect_tree(),
             outbox: self.outbox.durable(),
             effects: self.effects.durable(),
-            timers: self.schedule.durable(),
-            recurring: self.recurring.durable(),
+            timers: self.timers.durable(),
+            schedules: self.schedules.durable(),
             dead_letters: self.dead_letters.durable(),
             fairness: self.fairness.durable(),
             batches: self.batches.durable(),
@@ -480,25 +474,25 @@ impl Machine for Runner {
     }
 
     fn check(&self, txn: &dyn ReadTxn) -> Result<(), Halt> {
-        self.consumers.values().try_for_each(|consumer| consumer.check(txn))?;
+        self.streams.consumers.values().try_for_each(|consumer| consumer.check(txn))?;
         self.check_sagas_and_retention(txn)?;
         self.outbox.check(txn)?;
         self.check_lanes(txn)?;
         self.effects.check(txn)?;
-        self.schedule.check(txn)?;
-        self.recurring.check(txn)?;
+        self.timers.check(txn)?;
+        self.schedules.check(txn)?;
         self.dead_letters.check(txn)?;
         Batches::check(txn)?;
         self.fairness.check(txn)
     }
 
     fn check_changes(&self, txn: &dyn ReadTxn, changed: &ChangedRows) -> Result<(), Halt> {
-        self.consumers.values().try_for_each(|consumer| consumer.check(txn))?;
+        self.streams.consumers.values().try_for_each(|consumer| consumer.check(txn))?;
         self.check_changed_sagas_and_retention(txn, changed)?;
         self.outbox.check_changes(changed)?;
         self.effects.check_changes(txn, changed)?;
         Timers::check_changes(txn, changed)?;
-        self.recurring.check_changes(txn, changed)?;
+        self.schedules.check_changes(txn, changed)?;
         DeadLetters::check_changes(txn, changed)?;
         Batches::check_changes(txn, changed)?;
         self.fairness.check_changes(txn, changed)
@@ -521,7 +515,7 @@ impl Runner {
             Input::Delivered { source, delivery } => self.on_arrived(now, source, delivery, cx),
             Input::HeldDue { remaining } => self.on_held_due(now, remaining, cx),
             Input::Consumer { source, input } => {
-                let Some(consumer) = self.consumers.get_mut(&source) else { return Ok(()) };
+                let Some(consumer) = self.streams.consumers.get_mut(&source) else { return Ok(()) };
                 consumer_cx(source, cx, |cx| consumer.handle(now, input, cx))
             }
             Input::DeliveryApplied(pending_ack) => self.on_delivery_applied(pending_ack, cx),
@@ -529,20 +523,24 @@ impl Runner {
             // Sagas and schedules.
             Input::SagaReceived(incoming) => self.on_received(now, &incoming, cx),
             Input::SagaMessageArrived(incoming) => self.on_saga_message_arrived(now, &incoming, cx),
-            Input::LateDue(row) => self.on_late_due(now, &row, cx),
-            Input::OldSignalsDue => self.on_old_signals_due(now, cx),
-            Input::CompressionDue => self.compress_finished(now, cx),
-            Input::ErasureDue => self.on_erasure_due(now, cx),
+            Input::InboxDue(row) => self.on_inbox_due(now, &row, cx),
+            Input::RecoveryDue { remaining } => self.on_recovery_due(now, remaining, cx),
+            Input::CompressionDue => {
+                compression::compress_finished(&mut self.sagas.instances, &mut self.retention, now, cx)
+            }
+            Input::ErasureDue => {
+                self.erasures.step(now, &mut self.sagas, &mut self.dead_letters, &self.fairness, cx)
+            }
             Input::DeferredDue(flow, due) => self.on_deferred_due(now, flow, due, cx),
             Input::CompensationFailed { undoing, cause } => {
-                self.on_compensation_failed(now, undoing, cause, cx)
+                self.dead_letter_internal(now, &[Incoming::Undoing(undoing)], Some(cause), cx)
             }
             Input::TimerChanged(change) => match *change {
-                TimerChange::Set(timer) => self.schedule.set(now, &timer, cx),
-                TimerChange::Cancelled { tenant, id } => self.schedule.cancel(&tenant, &id, cx),
+                TimerChange::Set(timer) => self.timers.set(now, &timer, cx),
+                TimerChange::Cancelled { tenant, id } => self.timers.cancel(&tenant, &id, cx),
             },
             Input::TenantsListed(tenants) => {
-                self.recurring.on_tenants_listed(now, &tenants, cx);
+                self.schedules.on_tenants_listed(now, &tenants, cx);
                 Ok(())
             }
             Input::OccurrenceEnded(ended) => {
@@ -556,7 +554,9 @@ impl Runner {
                     cx.child(Input::Outbox, Output::Outbox, |cx| self.outbox.handle(now, input, cx))?;
                 settlement.map_or(Ok(()), |settlement| self.on_settled(now, settlement, cx))
             }
-            Input::Enqueued(entry) => self.on_enqueued(now, &entry, cx),
+            Input::Enqueued(entry) => self.on_enqueued(now, &entry, false, cx),
+            Input::Admitted(entry) => self.on_admitted(now, &entry, cx),
+            Input::CommandDoubtful(entry) => self.on_enqueued(now, &entry, true, cx),
             Input::ReleaseDue { remaining } => self.on_release_due(now, remaining, cx),
             Input::GivenUp { remaining } => self.on_given_up(now, remaining, cx),
 
@@ -586,7 +586,7 @@ impl Runner {
             // The runner as a whole.
             Input::OperatorRequest { ticket, operation } => self.on_operation(now, ticket, *operation, cx),
             Input::ConnectionChanged { connected } => {
-                for (source, consumer) in &mut self.consumers {
+                for (source, consumer) in &mut self.streams.consumers {
                     let input = consumer::Input::ConnectionChanged { connected };
                     consumer_cx(*source, cx, |cx| consumer.handle(now, input, cx))?;
                 }
@@ -594,8 +594,7 @@ impl Runner {
             }
             Input::Stopped { deadline_ms } => {
                 self.drain.stop(now, deadline_ms, self.config.faults);
-                self.consumers.values_mut().for_each(CheckpointedConsumer::stop);
-                self.order = Order::default();
+                self.streams.stop();
                 Ok(())
             }
             Input::Tick(Tick) => {
@@ -625,8 +624,7 @@ impl Runner {
             return;
         }
 
-        let bound = |consumer: &CheckpointedConsumer| consumer.status() == ConsumerStatus::Bound;
-        let all_bound = self.consumers.values().all(bound);
+        let all_bound = self.streams.are_bound();
         self.outbox.hold(!all_bound);
         if all_bound {
             self.effects.resume_calls();

@@ -1,10 +1,10 @@
 //! Queries about a runner: its parts, whether it is ready, and what remains during a drain.
 
-use super::order::Stream;
+use super::streams::order::Stream;
 use super::{Runner, Source};
-use crate::recurring::Recurring;
 use crate::saga::queries::Delays;
-use crate::schedule::Timers;
+use crate::schedules::Schedules;
+use crate::timers::Timers;
 use cloudlysis_consumer::consumer::{CheckpointedConsumer, ConsumerStatus};
 use cloudlysis_consumer::dead_letters::DeadLetters;
 use cloudlysis_consumer::fairness::Fairness;
@@ -18,21 +18,21 @@ impl Runner {
     /// Whether a schedule for all tenants waits for [`Input::TenantsListed`](super::Input::TenantsListed).
     #[must_use]
     pub fn needs_tenants(&self) -> bool {
-        self.recurring.needs_tenants()
+        self.schedules.needs_tenants()
     }
 
     /// The last event that its sagas know of: one that it has read, or that one of their commands has stored. The second
     /// value identifies the stream.
     #[must_use]
     pub fn last_known_event(&self) -> Option<(u64, u32)> {
-        let checkpoint = self.consumers.get(&Source::Events)?.checkpoint();
+        let checkpoint = self.streams.consumers.get(&Source::Events)?.checkpoint();
         let published = checkpoint.published.map_or(0, |(seq, _)| seq);
         Some((checkpoint.seq.max(published), checkpoint.stream_hash()))
     }
 
     /// The consumers, with their state.
     pub fn consumers(&self) -> impl Iterator<Item = (&Source, &CheckpointedConsumer)> {
-        self.consumers.iter()
+        self.streams.consumers.iter()
     }
 
     #[must_use]
@@ -52,13 +52,13 @@ impl Runner {
 
     /// The timers of sagas.
     #[must_use]
-    pub const fn schedule(&self) -> &Timers {
-        &self.schedule
+    pub const fn timers(&self) -> &Timers {
+        &self.timers
     }
 
     #[must_use]
-    pub const fn recurring(&self) -> &Recurring {
-        &self.recurring
+    pub const fn schedules(&self) -> &Schedules {
+        &self.schedules
     }
 
     #[must_use]
@@ -73,11 +73,11 @@ impl Runner {
         if self.drain.is_stopping() {
             reasons.push("draining".to_owned());
         }
-        if self.reads_past_events() {
+        if self.streams.reads_past_events() {
             reasons.push("learning_what_was_done".to_owned());
         }
 
-        for (source, consumer) in &self.consumers {
+        for (source, consumer) in &self.streams.consumers {
             let stream = source.stream();
             match consumer.status() {
                 ConsumerStatus::Bound | ConsumerStatus::Stopped => {}
@@ -92,13 +92,13 @@ impl Runner {
     /// Why calls and commands are delayed at this moment.
     #[must_use]
     pub fn delays(&self, now: Now) -> Delays {
-        Delays { calls: self.effects.delays(now), sends: self.outbox.delays(now) }
+        Delays { calls: self.effects.delays(now), sends: self.outbox.delays(now), faults: self.config.faults }
     }
 
     /// The tenants whose instances may lack stored events: in a recovery, after an outage, or while messages are deferred.
     #[must_use]
     pub fn tenants_behind(&self) -> Tenants {
-        if self.reads_past_events() || self.has_backlog(Stream::Events) {
+        if self.streams.reads_past_events() || self.streams.has_backlog(Stream::Events) {
             return Tenants::All;
         }
         self.fairness.flows().map(|flow| flow.tenant.clone()).collect()

@@ -18,6 +18,7 @@ cloudlysis_machine::register! {
         TIMER_OVERTAKES_OUTCOME = "TimerOvertakesOutcome", "a timer fires although a command of its instance has no response";
         TIMER_OVERTAKES_DEAD_LETTER = "TimerOvertakesDeadLetter", "a timer fires although an event for its instance is a dead letter";
         DEFERRED_TIMER_OVERTAKES = "DeferredTimerOvertakes", "a deferred timer fires although the event before it has become a dead letter";
+        TIMER_WAITS_FOR_OLDER_EVENT = "TimerWaitsForOlderEvent", "a timer waits for a dead letter that is older than its instance";
         MESSAGE_OVERTAKES_TIMER = "MessageOvertakesTimer", "a late message is applied before a timer that is overdue";
     }
 

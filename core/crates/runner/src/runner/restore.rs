@@ -13,11 +13,10 @@
 //!
 //! - INV-EFF-11: after a restore, an effect that may have been called since the backup is called only if an operator says so.
 
-use super::recovery::RESTORED;
 use super::registry::faults;
 use crate::saga::Instance;
-use crate::saga::erased_past::ERASED_AT;
-use crate::{batch, recurring};
+use crate::saga::recovery::{ERASED_AT, RESTORED};
+use crate::{batch, schedules};
 use cloudlysis_consumer::consumer::keys;
 use cloudlysis_delivery::{effect, outbox};
 use cloudlysis_machine::faults::InjectedFaults;
@@ -54,7 +53,7 @@ pub fn convert_row(
         out.put(table, key, &outbox::Row::decode(value)?.restored());
     } else if table == Table::Recurring {
         let corrupt = || Halt::Corrupt { table, detail: "the row is not a schedule".to_owned() };
-        out.put(table, key, &recurring::Row::decode(value).ok_or_else(corrupt)?.restored());
+        out.put(table, key, &schedules::Row::decode(value).ok_or_else(corrupt)?.restored());
     } else if table == batch::TABLE {
         batch::restore_row(key, value, out)?;
     } else if table == Table::Checkpoint {

@@ -3,7 +3,7 @@
 //! ```text
 //! instance finishes, effect settles ─► indexed by the wall clock ─── retention is over ─► row and index entry removed
 //!                                                 ▲                      │
-//!                                                 └── retention again ───┘ the instance has dead letters
+//!                                                 └── retention again ───┘ it has dead letters or holds
 //! ```
 //!
 //! As long as a finished instance is kept, it ignores later messages. As long as a settled effect is kept, the ledger
@@ -14,7 +14,7 @@
 //! The wall clock decides: if it is set forward, rows are removed earlier; if it is set back, later.
 //!
 //! With an instance, every trace of it is removed. The sequence up to which its saga had read the events is recorded,
-//! for a [`replay`](super::replay).
+//! for a replay.
 //!
 //! Durable: `ended`, `saga_forgotten`. Derived: nothing. Lost on purpose: the time of the next check.
 //!
@@ -23,19 +23,23 @@
 //! Limits: [`REMOVED_MAX`] rows of each kind in one check, and [`PARTS_REMOVED_MAX`] rows of old work items and histories.
 
 use super::registry::{faults, marks};
-use super::{Config, Input, Output, Runner, Source, compression};
-use crate::saga::{Instance, keys, long_lists};
+use super::streams::Streams;
+use super::{Config, Input, Output, Source, compression};
+use crate::saga::instance::{INSTANCES, long_lists};
+use crate::saga::recovery::holds;
+use crate::saga::store::Instances;
+use crate::saga::{Instance, keys};
 use cloudlysis_consumer::consumer::CheckpointedConsumer;
-use cloudlysis_consumer::dead_letters::DeadLetterKey;
+use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_delivery::retention::{self, FinishedKind};
 use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table, scan_prefix, try_scan};
+use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::{Mono, Now, Wall};
 use cloudlysis_machine::wire::id::{Name, TenantId};
 use cloudlysis_machine::wire::stream::ConsumerName;
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 
 /// Most rows of one kind removed in one check: about fifty thousand in a second, more than can finish in a second.
 const REMOVED_MAX: usize = 256;
@@ -53,8 +57,12 @@ const CHECK_MS_MAX: u64 = 60_000;
 const FINISHED_PER_CHECK: usize = 32;
 
 /// When to check for rows to remove, and for instances to compress.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Retention {
+    retention_ms: u64,
+    check_ms_max: u64,
+    partition: u32,
+    faults: InjectedFaults,
     check_at: Option<Mono>,
     /// The number of instances that have finished since the last check.
     finished: usize,
@@ -77,31 +85,50 @@ enum Removal {
 }
 
 impl Retention {
+    /// After a start, rows that are in the index are checked at once.
+    pub(super) fn recover(config: &Config, txn: &dyn ReadTxn) -> Result<Self, Halt> {
+        Ok(Self {
+            check_at: Table::Ended.has_any(txn, b"")?.then_some(Mono::ZERO),
+            finished: 0,
+            retention_ms: config.retention_ms,
+            // It is never shorter than for timers, so that a simulation can skip years.
+            check_ms_max: CHECK_MS_MAX.max(config.schedule_limits.clock_check_ms_max),
+            partition: config.partition,
+            faults: config.faults,
+        })
+    }
+
     pub(super) const fn deadline(self) -> Option<Mono> {
         self.check_at
     }
 
-    /// Something finished, or may have finished: schedules a check.
     pub(super) fn schedule_check(&mut self, now: Now, after_ms: u64) {
         let at = now.mono.plus_ms(after_ms);
         self.check_at = Some(self.check_at.map_or(at, |earlier| earlier.min(at)));
     }
-}
 
-impl Runner {
-    /// After a start, rows that are in the index are checked at once.
-    pub(super) fn recover_retention(txn: &dyn ReadTxn) -> Result<Retention, Halt> {
-        let mut any = false;
-        txn.scan(Table::Ended, b"", &mut |_, _| {
-            any = true;
-            ControlFlow::Break(())
-        })?;
-        Ok(Retention { check_at: any.then_some(Mono::ZERO), finished: 0 })
+    /// Something has finished: schedules a check for the end of its retention, or earlier to read the wall clock.
+    pub(super) fn on_finished(&mut self, now: Now) {
+        self.schedule_check(now, self.retention_ms.min(self.check_ms_max));
+    }
+
+    pub(super) fn on_instance_finished(&mut self, now: Now) {
+        self.on_finished(now);
+        self.finished += 1;
+        if self.finished == FINISHED_PER_CHECK {
+            self.schedule_check(now, compression::DELAY_MS + 1);
+        }
     }
 
     /// Removes the rows whose retention is over, and sets the time of the next check.
-    pub(super) fn remove_expired(&mut self, now: Now, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
-        if self.retention.check_at.is_none_or(|at| at > now.mono) {
+    pub(super) fn remove_expired(
+        &mut self,
+        now: Now,
+        instances: &mut Instances,
+        streams: &Streams,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        if self.check_at.is_none_or(|at| at > now.mono) {
             return Ok(());
         }
 
@@ -113,22 +140,22 @@ impl Runner {
             for ended in due {
                 // A step does not see its own writes, so the time of the next check is computed here for rows that
                 // stay.
-                let next_ms = match self.remove(now, kind, &ended, &mut forgotten, &mut capacity, cx)? {
-                    Removal::Complete => None,
-                    Removal::Partial => Some(0),
-                    Removal::StillNeeded => Some(self.config.retention_ms),
-                };
+                let next_ms =
+                    match Self::remove(now, instances, kind, &ended, &mut forgotten, &mut capacity, cx)? {
+                        Removal::Complete => None,
+                        Removal::Partial => Some(0),
+                        Removal::StillNeeded => Some(self.retention_ms),
+                    };
                 next = next.into_iter().chain(next_ms).min();
             }
             next = next.into_iter().chain(later_ms).min();
         }
 
-        self.record_removed_instances(forgotten, cx)?;
-        self.retention.check_at =
-            next.map(|ms| now.mono.plus_ms(ms.clamp(CHECK_MS_MIN, self.check_ms_max())));
+        self.record_removed_instances(streams, forgotten, cx)?;
+        self.check_at = next.map(|ms| now.mono.plus_ms(ms.clamp(CHECK_MS_MIN, self.check_ms_max)));
 
         // Compression must see the removals, so it has a step of its own.
-        self.retention.finished = 0;
+        self.finished = 0;
         cx.then(Input::CompressionDue);
         Ok(())
     }
@@ -136,12 +163,13 @@ impl Runner {
     /// For each tenant and saga that lost an instance, records up to which sequence the events were read.
     fn record_removed_instances(
         &self,
+        streams: &Streams,
         forgotten: BTreeSet<(TenantId, Name)>,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
-        let consumer = ConsumerName::new(Source::Events.role(), None, self.config.partition);
+        let consumer = ConsumerName::new(Source::Events.role(), None, self.partition);
         for (tenant, saga) in forgotten {
-            let passed = match self.consumers.get(&Source::Events) {
+            let passed = match streams.consumers.get(&Source::Events) {
                 Some(consumer) => consumer.passed(&tenant),
                 // An application without sagas has no consumer of events, but the store may have the checkpoint of an
                 // earlier one.
@@ -163,65 +191,32 @@ impl Runner {
         txn: &dyn ReadTxn,
     ) -> Result<(Vec<EndedRow>, Option<u64>), Halt> {
         // Injected fault: rows are removed after half of their retention.
-        let retention_ms = if self.config.faults.has(faults::RETENTION_TOO_SOON) {
-            self.config.retention_ms / 2
+        let retention_ms = if self.faults.has(faults::RETENTION_TOO_SOON) {
+            self.retention_ms / 2
         } else {
-            self.config.retention_ms
+            self.retention_ms
         };
 
         let mut due = Vec::new();
-        let mut later_ms = None;
-        try_scan(txn, Table::Ended, &[kind.byte()], &mut |index, _| {
-            let Some((_, at, row)) =
-                retention::parse_finished(index).filter(|(row_kind, ..)| *row_kind == kind)
-            else {
-                return Ok(ControlFlow::Break(()));
-            };
+        for row in Table::Ended.rows(txn, &[kind.byte()]) {
+            let (index, _) = row?;
+            let Some((_, at, row)) = retention::parse_finished(&index) else { break };
 
-            let over_at = at.as_ms().saturating_add(retention_ms);
-            if over_at > now.wall.as_ms() {
-                later_ms = Some(over_at - now.wall.as_ms());
-                return Ok(ControlFlow::Break(()));
+            let left_ms = at.as_ms().saturating_add(retention_ms).saturating_sub(now.wall.as_ms());
+            if left_ms > 0 || due.len() == REMOVED_MAX {
+                return Ok((due, Some(left_ms)));
             }
-            if due.len() == REMOVED_MAX {
-                later_ms = Some(0);
-                return Ok(ControlFlow::Break(()));
-            }
-            due.push(EndedRow { index: index.to_vec(), at, row: row.to_vec() });
-            Ok(ControlFlow::Continue(()))
-        })?;
-        Ok((due, later_ms))
-    }
-
-    /// Removes the rows with a prefix, at most `capacity` of them. Returns whether these were all.
-    fn remove_rows(
-        table: Table,
-        prefix: &[u8],
-        capacity: &mut usize,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<bool, Halt> {
-        let mut found = Vec::new();
-        let mut is_all = true;
-        scan_prefix(cx.txn(), table, prefix, &mut |key, _| {
-            is_all = found.len() < *capacity;
-            if !is_all {
-                return ControlFlow::Break(());
-            }
-            found.push(key.to_vec());
-            ControlFlow::Continue(())
-        })?;
-
-        *capacity -= found.len();
-        found.iter().for_each(|key| cx.delete(table, key));
-        Ok(is_all)
+            due.push(EndedRow { at, row: row.to_vec(), index });
+        }
+        Ok((due, None))
     }
 
     /// Removes an instance or effect. If it is still needed, its retention starts again.
     /// The saga of a removed instance is added to `forgotten`. `capacity` is how many more rows of old work items and
     /// histories this check may delete.
     fn remove(
-        &mut self,
         now: Now,
+        instances: &mut Instances,
         kind: FinishedKind,
         ended: &EndedRow,
         forgotten: &mut BTreeSet<(TenantId, Name)>,
@@ -231,31 +226,28 @@ impl Runner {
         let EndedRow { index, row, .. } = ended;
         match kind {
             FinishedKind::Instance => {
-                let corrupt = || Halt::Corrupt {
-                    table: Table::Ended,
-                    detail: "a key is not the key of an instance".to_owned(),
-                };
+                let corrupt = || Table::Ended.corrupt("a key is not the key of an instance");
                 let (tenant, saga, correlation) = keys::parse_saga(row).ok_or_else(corrupt)?;
 
                 let key = DeadLetterKey::instance(&tenant, &saga, &correlation);
-                if let Some(key) = key
-                    && self.dead_letters.is_blocked(&key, cx.txn())?
-                {
+                let blocked = key.map(|key| DeadLetters::find(cx.txn(), &key)).transpose()?.flatten();
+                if blocked.is_some() || holds::exist(cx.txn(), row)? {
                     Self::restart_retention(now, ended, cx)?;
                     return Ok(Removal::StillNeeded);
                 }
 
                 // The row of the instance is removed last, so that no part of it is left without an owner.
                 let old_work = keys::saga_done_prefix(&tenant, &saga, &correlation);
-                if !Self::remove_rows(Table::SagaDone, &old_work, capacity, cx)?
-                    || !Self::remove_rows(Table::SagaHistory, &keys::saga_history_prefix(row), capacity, cx)?
-                {
+                *capacity -= Table::SagaDone.delete_some(&old_work, *capacity, cx)?;
+                *capacity -=
+                    Table::SagaHistory.delete_some(&keys::saga_history_prefix(row), *capacity, cx)?;
+                if *capacity == 0 {
                     long_lists::detach(row, cx)?;
                     return Ok(Removal::Partial);
                 }
 
                 cx.mark(marks::INSTANCE_RETIRED);
-                self.sagas.index_removed(row, cx)?;
+                instances.index.on_removed(row, cx)?;
                 cx.delete(Table::Saga, row);
                 forgotten.insert((tenant, saga));
             }
@@ -277,31 +269,9 @@ impl Runner {
         cx.delete(Table::Ended, index);
         cx.put(Table::Ended, &retention::finished(FinishedKind::Instance, ended_at, row), b"");
 
-        if let Some(instance) = cx.txn().get(Table::Saga, row)? {
-            cx.put(Table::Saga, row, &Instance::with_end_time(instance, ended_at)?);
+        if let Some(instance) = INSTANCES.get(cx.txn(), row)? {
+            INSTANCES.put(row, &Instance { ended_at: Some(ended_at), ..instance }, cx);
         }
         Ok(())
-    }
-
-    /// Something has finished: schedules a check for the end of its retention, or earlier to read the wall clock.
-    pub(super) fn schedule_retention_check(&mut self, now: Now) {
-        self.erasures.check_again(now);
-
-        let Config { retention_ms, .. } = self.config;
-        self.retention.schedule_check(now, retention_ms.min(self.check_ms_max()));
-    }
-
-    /// An instance has finished.
-    pub(super) fn schedule_check_for_instance(&mut self, now: Now) {
-        self.schedule_retention_check(now);
-        self.retention.finished += 1;
-        if self.retention.finished == FINISHED_PER_CHECK {
-            self.retention.schedule_check(now, compression::DELAY_MS + 1);
-        }
-    }
-
-    /// The longest time between two checks. It is never shorter than for timers, so that a simulation can skip years.
-    fn check_ms_max(&self) -> u64 {
-        CHECK_MS_MAX.max(self.config.schedule_limits.clock_check_ms_max)
     }
 }

@@ -11,20 +11,16 @@
 //!
 //! A node that stops fires no timers and releases no dead letters. It does this after its next start.
 
-use super::given_up::STORED_AT_ONCE_MAX;
-use super::order::APPLIED_AT_ONCE_MAX;
+use super::blocked::given_up::STORED_AT_ONCE_MAX;
+use super::streams::order::APPLIED_AT_ONCE_MAX;
 use super::{Input, Output, Runner, Source, consumer_cx};
-use crate::saga::{Incoming, TimerFired};
-use crate::schedule::Timer;
-use crate::schedule::registry::invariants;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::invariant;
 use cloudlysis_machine::time::Now;
 
 impl Runner {
     pub(super) fn on_tick(&mut self, now: Now, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
-        let reads_past_events = self.reads_past_events();
+        let reads_past_events = self.streams.reads_past_events();
         if !reads_past_events && !self.drain.is_stopping() && self.batches.take_tick(now) {
             if let Some((batch, remaining)) = self.batches.tick(now, cx)? {
                 cx.then(Input::BatchDue { batch: Box::new(batch), remaining });
@@ -34,7 +30,7 @@ impl Runner {
 
         for source in Source::ALL {
             if !self.waits_for_recovery(source)
-                && let Some(consumer) = self.consumers.get_mut(&source)
+                && let Some(consumer) = self.streams.consumers.get_mut(&source)
             {
                 consumer_cx(source, cx, |cx| consumer.tick(now, cx));
             }
@@ -58,19 +54,16 @@ impl Runner {
         reads_past_events: bool,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
-        self.note_traces_of_restored(cx)?;
-        self.send_waiting_entries(now, cx)?;
-        if self.old_signals.deadline().is_some() {
-            cx.then(Input::OldSignalsDue);
+        if self.recovery.is_active(&self.sagas) {
+            cx.then(Input::RecoveryDue { remaining: self.recovery.releasable(reads_past_events) });
         }
         if !reads_past_events {
             self.fire_timers(now, cx)?;
-            for occurrence in self.recurring.tick(now, self.occurrences_until(now), cx)? {
+            for occurrence in self.schedules.tick(now, self.occurrences_until(now), cx)? {
                 self.on_occurrence(now, occurrence, cx);
             }
         }
-        self.remove_expired(now, cx)?;
-        self.sagas.expire_kept_messages(now, cx)?;
+        self.retention.remove_expired(now, &mut self.sagas.instances, &self.streams, cx)?;
         if self.erasures.take_step(now) {
             cx.then(Input::ErasureDue);
         }
@@ -81,7 +74,7 @@ impl Runner {
 
         // Each of the following is a chain of follow-ups. Deliveries between the steps of another chain could overtake its
         // messages, so the others wait for the next tick.
-        if self.can_apply_held(now) {
+        if self.streams.can_apply_held(now, self.next_due()) {
             cx.then(Input::HeldDue { remaining: APPLIED_AT_ONCE_MAX });
             return Ok(());
         }
@@ -93,20 +86,4 @@ impl Runner {
         self.resume_deferred(cx);
         Ok(())
     }
-}
-
-/// Sends a timer that fires to its instance. Checks INV-SCH-3 first, independently of the code that decides which timers
-/// are due.
-pub(super) fn on_timer_due(now: Now, timer: Timer, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
-    let Timer { id, tenant, saga, correlation, name, due, .. } = timer;
-    invariant!(
-        due <= now.wall,
-        invariants::SCH_3,
-        "timer {name} ({id}) fired before its time {}",
-        due.rfc3339()
-    );
-    let due_at = due.rfc3339();
-    let fired = TimerFired { tenant, saga, correlation, timer: name, id, due_at, dropped: false };
-    cx.then(Input::SagaMessageArrived(Incoming::TimerFired(Box::new(fired))));
-    Ok(())
 }

@@ -46,18 +46,12 @@ pub(crate) fn correlated(
         format!("seq/{stream_seq}/{nth}")
     };
 
+    let key = (&message.tenant, &saga.name, &correlation);
+    let program = Trigger::Event { aggregate: aggregate.clone(), event: event_name.clone() };
     Ok(Some(InstanceEvent {
-        tenant: message.tenant.clone(),
-        saga: saga.name.clone(),
-        correlation,
-        cause,
         at: message.timestamp.as_deref().and_then(Wall::of_rfc3339),
         stream_seq: Some(stream_seq),
-        stored_at: None,
         starts: saga.starts_on.contains(trigger),
-        trigger: Trigger::Event { aggregate: aggregate.clone(), event: event_name.clone() },
-        event: seen,
-        context: message.context.clone(),
-        first_sent_after: None,
+        ..InstanceEvent::new(key, cause, program, seen, message.context.clone())
     }))
 }

@@ -11,60 +11,35 @@
 //!
 //! Limit: [`DEFINITIONS_MAX`] definitions in use besides the current ones. With more, the partition does not start.
 
-use super::instance::Instance;
+use super::instance::{INSTANCES, Instance};
 use super::keys;
-use super::registry::{faults, invariants, marks};
-use super::transition::Sagas;
+use super::receive::SagaConfig;
+use super::registry::{faults, marks};
 use cloudlysis_machine::CollectTree;
-use cloudlysis_machine::cx::{ChangedRows, Cx};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::{Fence, Halt};
-use cloudlysis_machine::invariant;
-use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
+use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_manifest::manifest::SagaDef;
 use cloudlysis_manifest::program::Natives;
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 /// Maximum number of definitions that only running instances use.
 pub const DEFINITIONS_MAX: usize = 256;
 
-/// Definitions by their hash.
-pub(super) type ByHash = BTreeMap<String, Arc<SagaDef>>;
-
-/// Compiles the definitions that running instances use.
-pub(super) fn recover(
-    current: &BTreeMap<Name, Arc<SagaDef>>,
-    natives: &Natives,
-    txn: &dyn ReadTxn,
-) -> Result<ByHash, Halt> {
-    let mut by_hash: ByHash =
-        current.values().map(|definition| (definition.hash.clone(), Arc::clone(definition))).collect_tree();
-
-    // An older definition reads events under the current names, which all current definitions share.
-    let names = current.values().next().map(|definition| definition.names.clone()).unwrap_or_default();
-
-    try_scan(txn, Table::SagaDefinition, b"", &mut |key, row| {
-        let hash = text(key)?;
-        if !by_hash.contains_key(hash) {
-            let mut definition = read(hash, row, natives, txn)?;
-            definition.names = names.clone();
-            by_hash.insert(hash.to_owned(), Arc::new(definition));
-        }
-        let over = by_hash.len() > DEFINITIONS_MAX + current.len();
-        Ok(if over { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-    })?;
-
-    if by_hash.len() > DEFINITIONS_MAX + current.len() {
-        return Err(Fence::TooManyDefinitions { max: DEFINITIONS_MAX }.into());
-    }
-    Ok(by_hash)
+/// The definitions in use. They do not change while the machine runs.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Definitions {
+    /// For new instances, by name.
+    current: BTreeMap<Name, Arc<SagaDef>>,
+    by_hash: BTreeMap<String, Arc<SagaDef>>,
+    pub(crate) faults: InjectedFaults,
 }
 
-fn text(bytes: &[u8]) -> Result<&str, Halt> {
-    std::str::from_utf8(bytes)
-        .map_err(|error| Halt::Corrupt { table: Table::SagaDefinition, detail: error.to_string() })
+pub(crate) fn text(bytes: &[u8]) -> Result<&str, Halt> {
+    std::str::from_utf8(bytes).map_err(|error| Table::SagaDefinition.corrupt(error))
 }
 
 /// The key in [`Table::Meta`] of the types with which a definition was compiled.
@@ -84,10 +59,7 @@ fn read(hash: &str, row: &[u8], natives: &Natives, txn: &dyn ReadTxn) -> Result<
     Ok(definition)
 }
 
-/// Called with the key and the row of each instance.
-type VisitInstance<'v> = &'v mut dyn FnMut(&[u8], &Instance) -> Result<(), Halt>;
-
-fn user_count(row: Option<&[u8]>) -> u64 {
+pub(crate) fn user_count(row: Option<&[u8]>) -> u64 {
     row.and_then(keys::parse_position).unwrap_or_default()
 }
 
@@ -108,7 +80,60 @@ pub fn definition_of(
     row.map(|row| read(&instance.definition, row, natives, txn).map(Arc::new)).transpose()
 }
 
-impl Sagas {
+impl Definitions {
+    /// Compiles the definitions that running instances use.
+    pub(crate) fn recover(config: &SagaConfig, txn: &dyn ReadTxn) -> Result<Self, Halt> {
+        let current = config.definitions.clone();
+        let mut by_hash: BTreeMap<_, _> = current
+            .values()
+            .map(|definition| (definition.hash.clone(), Arc::clone(definition)))
+            .collect_tree();
+
+        // An older definition reads events under the current names, which all current definitions share.
+        let names = current.values().next().map(|definition| definition.names.clone()).unwrap_or_default();
+        for row in Table::SagaDefinition.rows(txn, b"") {
+            let (key, row) = row?;
+            let hash = text(&key)?;
+            if !by_hash.contains_key(hash) {
+                let mut definition = read(hash, &row, &config.natives, txn)?;
+                definition.names = names.clone();
+                by_hash.insert(hash.to_owned(), Arc::new(definition));
+            }
+
+            if by_hash.len() > DEFINITIONS_MAX + current.len() {
+                return Err(Fence::TooManyDefinitions { max: DEFINITIONS_MAX }.into());
+            }
+        }
+        Ok(Self { current, by_hash, faults: config.faults })
+    }
+
+    /// The definition for new instances of a saga.
+    #[must_use]
+    pub fn current(&self, saga: &Name) -> Option<&Arc<SagaDef>> {
+        self.current.get(saga)
+    }
+
+    /// The definition of an open instance. That of a finished one may be gone.
+    #[must_use]
+    pub fn get(&self, instance: &Instance) -> Option<&SagaDef> {
+        self.by_hash.get(&instance.definition).map(AsRef::as_ref)
+    }
+
+    /// The definitions of one saga.
+    pub fn of_saga<'d>(&'d self, saga: &'d Name) -> impl Iterator<Item = &'d Arc<SagaDef>> {
+        self.in_use().filter(move |definition| definition.name == *saga)
+    }
+
+    /// The hash of the definition by which a saga reads events.
+    pub(crate) fn hash_of(&self, saga: &Name) -> Option<String> {
+        self.current(saga).or_else(|| self.of_saga(saga).next()).map(|definition| definition.hash.clone())
+    }
+
+    /// The definitions for new instances.
+    pub fn all_current(&self) -> impl Iterator<Item = &Arc<SagaDef>> {
+        self.current.values()
+    }
+
     /// Every definition in use, ordered by hash.
     pub fn in_use(&self) -> impl Iterator<Item = &Arc<SagaDef>> {
         self.by_hash.values()
@@ -117,7 +142,7 @@ impl Sagas {
     /// Whether new instances start with this definition.
     #[must_use]
     pub fn is_current(&self, definition: &SagaDef) -> bool {
-        self.config.definitions.get(&definition.name).is_some_and(|current| current.hash == definition.hash)
+        self.current.get(&definition.name).is_some_and(|current| current.hash == definition.hash)
     }
 
     /// Whether an instance is found by this definition when an event arrives. An open instance is found by its own
@@ -132,29 +157,28 @@ impl Sagas {
         correlation: &EntityId,
         txn: &dyn ReadTxn,
     ) -> Result<bool, Halt> {
-        let all_are_current = self.by_hash.len() == self.config.definitions.len();
+        let all_are_current = self.by_hash.len() == self.current.len();
         if all_are_current {
             // Each saga has only one definition, so the row need not be read.
             return Ok(true);
         }
 
-        let row = txn.get(Table::Saga, &keys::saga(tenant, &definition.name, correlation))?;
-        Ok(match row.map(Instance::decode).transpose()? {
+        Ok(match INSTANCES.get(txn, &keys::saga(tenant, &definition.name, correlation))? {
             Some(instance) if !instance.status.is_final() => instance.definition == definition.hash,
             Some(_) | None => self.is_current(definition),
         })
     }
 
     /// The definition by which an instance reacts.
-    pub(super) fn definition_of<I, O>(
+    pub(crate) fn of<I, O>(
         &self,
         saga: &Name,
         instance: &Instance,
         cx: &mut Cx<'_, I, O>,
     ) -> Result<Arc<SagaDef>, Halt> {
         // Injected fault: the current definition is used instead of the instance's own.
-        if self.config.faults.has(faults::SAGA_FOLLOWS_MANIFEST)
-            && let Some(current) = self.config.definitions.get(saga)
+        if self.faults.has(faults::SAGA_FOLLOWS_MANIFEST)
+            && let Some(current) = self.current.get(saga)
         {
             return Ok(Arc::clone(current));
         }
@@ -170,7 +194,7 @@ impl Sagas {
     }
 
     /// Adds a user to the definition, and stores it for the first one.
-    pub(super) fn pin<I, O>(&self, definition: &SagaDef, cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
+    pub(crate) fn pin<I, O>(&self, definition: &SagaDef, cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
         let key = definition.hash.as_bytes();
         let before = user_count(cx.txn().get(Table::SagaPinned, key)?);
         if before == 0 {
@@ -188,10 +212,10 @@ impl Sagas {
     }
 
     /// Removes a user from the definition, and deletes it with the last one.
-    pub(super) fn unpin<I, O>(&self, hash: &str, cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
+    pub(crate) fn unpin<I, O>(&self, hash: &str, cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
         let key = hash.as_bytes();
         let after = user_count(cx.txn().get(Table::SagaPinned, key)?).saturating_sub(1);
-        if after == 0 || self.config.faults.has(faults::SAGA_UNPINS_TOO_SOON) {
+        if after == 0 || self.faults.has(faults::SAGA_UNPINS_TOO_SOON) {
             cx.delete(Table::SagaPinned, key);
             cx.delete(Table::SagaDefinition, key);
             cx.delete(Table::Meta, &types_key(hash));
@@ -200,91 +224,4 @@ impl Sagas {
         }
         Ok(())
     }
-
-    /// INV-SAGA-8: every definition in use is stored, with the number of its users. INV-SAGA-4: the cached instances
-    /// are equal to their rows. Calls `visit` for every instance.
-    ///
-    /// # Errors
-    /// [`Halt::Broken`] when an invariant does not hold, and the errors of `visit`.
-    pub fn check(&self, txn: &dyn ReadTxn, visit: VisitInstance<'_>) -> Result<(), Halt> {
-        let mut running = BTreeMap::<String, u64>::new();
-        try_scan(txn, Table::Saga, b"", &mut |key, row| {
-            let instance = Instance::decode(row)?.expanded_if_rebuilt(txn, key)?;
-            self.check_cached(key, &instance)?;
-            visit(key, &instance)?;
-            if !instance.status.is_final() {
-                *running.entry(instance.definition.clone()).or_default() += 1;
-            }
-            Self::check_last_stored_work(txn, key, &instance)?;
-            Ok(ControlFlow::Continue(()))
-        })?;
-        try_scan(txn, Table::SagaDone, b"", &mut |key, _| {
-            Self::check_owner_of_stored_work(txn, key).map(ControlFlow::Continue)
-        })?;
-        Self::check_users(txn, &running)
-    }
-
-    /// INV-SAGA-8: the stored counts equal `running`, the number of open instances of each definition.
-    pub(crate) fn check_users(txn: &dyn ReadTxn, running: &BTreeMap<String, u64>) -> Result<(), Halt> {
-        let mut pinned = BTreeMap::<String, u64>::new();
-        try_scan(txn, Table::SagaPinned, b"", &mut |key, row| {
-            pinned.insert(text(key)?.to_owned(), user_count(Some(row)));
-            Ok(ControlFlow::Continue(()))
-        })?;
-        invariant!(
-            *running == pinned,
-            invariants::SAGA_8,
-            "used by running instances: {running:?}; counted: {pinned:?}"
-        );
-        pinned.keys().try_for_each(|hash| check_definition_is_stored(txn, hash))
-    }
-
-    /// Like [`check`](Self::check), but only for the instances that a turn changed.
-    ///
-    /// # Errors
-    /// As [`check`](Self::check).
-    pub fn check_changes(
-        &self,
-        txn: &dyn ReadTxn,
-        changed: &ChangedRows,
-        visit: VisitInstance<'_>,
-    ) -> Result<(), Halt> {
-        for key in changed.keys(Table::Saga) {
-            let Some(row) = txn.get(Table::Saga, key)? else { continue };
-            let instance = Instance::decode(row)?.expanded_if_rebuilt(txn, key)?;
-
-            self.check_cached(key, &instance)?;
-            visit(key, &instance)?;
-            Self::check_rows_of(txn, key, &instance)?;
-        }
-        Ok(())
-    }
-
-    /// An open instance finds its stored work items (INV-SAGA-3) and its definition (INV-SAGA-8).
-    pub(crate) fn check_rows_of(txn: &dyn ReadTxn, key: &[u8], instance: &Instance) -> Result<(), Halt> {
-        if instance.status.is_final() {
-            return Ok(());
-        }
-        Self::check_last_stored_work(txn, key, instance)?;
-        check_definition_is_stored(txn, &instance.definition)
-    }
-
-    /// INV-SAGA-4: if the instance is cached, the cached copy equals its row.
-    fn check_cached(&self, key: &[u8], instance: &Instance) -> Result<(), Halt> {
-        let cached = self.cache.get(key);
-        let agrees = cached.is_none_or(|cached| cached == instance);
-        invariant!(
-            agrees,
-            invariants::SAGA_4,
-            "{} is {cached:?} in memory, but its row says {instance:?}",
-            text(key)?
-        );
-        Ok(())
-    }
-}
-
-fn check_definition_is_stored(txn: &dyn ReadTxn, hash: &str) -> Result<(), Halt> {
-    let is_stored = txn.get(Table::SagaDefinition, hash.as_bytes())?.is_some();
-    invariant!(is_stored, invariants::SAGA_8, "definition {hash} is in use, but not stored");
-    Ok(())
 }

@@ -2,6 +2,7 @@
 //!
 //! They are part of the stored format, and never change.
 
+use crate::saga::InstanceKey;
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId, derive_hex};
 use cloudlysis_machine::wire::keys::{compose, parse_named};
 
@@ -65,17 +66,17 @@ pub fn saga_waiting_input(tenant: &TenantId, saga: &Name, correlation: &EntityId
 }
 
 /// The common prefix of all messages that are kept for children.
-pub(super) const KEPT_MESSAGES: &[u8] = b"kept:";
+pub(crate) const KEPT_MESSAGES: &[u8] = b"kept:";
 
 /// The common prefix of the messages that are kept until this child is rebuilt.
-pub(super) fn kept_messages(tenant: &TenantId, saga: &Name, correlation: &EntityId) -> Vec<u8> {
+pub(crate) fn kept_messages(tenant: &TenantId, saga: &Name, correlation: &EntityId) -> Vec<u8> {
     let mut key = compose("kept", &[tenant.as_str(), saga.as_str(), correlation.as_str()]);
     key.push(b':');
     key
 }
 
 /// One of these messages.
-pub(super) fn kept_message(tenant: &TenantId, saga: &Name, correlation: &EntityId, cause: &str) -> Vec<u8> {
+pub(crate) fn kept_message(tenant: &TenantId, saga: &Name, correlation: &EntityId, cause: &str) -> Vec<u8> {
     [&kept_messages(tenant, saga, correlation), derive_hex(&[cause]).as_bytes()].concat()
 }
 
@@ -109,6 +110,16 @@ pub fn saga_done_prefix(tenant: &TenantId, saga: &Name, correlation: &EntityId) 
     let mut key = compose("done", &[tenant.as_str(), saga.as_str(), correlation.as_str()]);
     key.push(b':');
     key
+}
+
+/// The common prefix of the results of earlier runs. 0xFE keeps these keys apart from those of work items.
+pub(crate) fn earlier_runs((tenant, saga, correlation): InstanceKey<'_>) -> Vec<u8> {
+    [saga_done_prefix(tenant, saga, correlation), vec![0xFE]].concat()
+}
+
+/// The common prefix of what the recovery holds back for the instance that has this key.
+pub(crate) fn holds(instance: &[u8]) -> Vec<u8> {
+    [b"hold", instance.strip_prefix(b"saga").unwrap_or(instance), b":"].concat()
 }
 
 /// The key of the saga instance that owns this key of a stored work item, or of a held message.

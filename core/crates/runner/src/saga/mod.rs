@@ -14,7 +14,7 @@
 //!
 //! An instance is one row: its state, its work items and their outcomes. A reaction stages this row and a marker for
 //! its cause. It returns the work items to the parent, which puts them into the outbox in the same commit. The id of a
-//! work item names the instance and the step (`steps`). So the same work gets the same id when a cause is applied
+//! work item names the instance and the step (`instance::ids`). So the same work gets the same id when a cause is applied
 //! again, and when an instance is rebuilt from its events.
 //!
 //! While an instance compensates, events, signals and the ends of work items still change its state. They can bring
@@ -22,27 +22,21 @@
 //! further work.
 //!
 //! If a program fails, nothing changes: the message becomes a dead letter of the instance, and later messages for the
-//! instance are stored behind it. If a compensation program fails, only that step becomes a dead letter (`compensate`).
-//! After an operator discards a dead letter, no instance waits for it (`dropped`).
+//! instance are stored behind it. If a compensation program fails, only that step becomes a dead letter.
 //!
-//! A finished instance reports a start event that it ignores (`starts`). With `runs: many`, that event begins a new run
-//! instead, which is like a new instance (`runs`).
-//!
-//! A message that was stored after a timer was due waits for that timer (`late`).
-//!
-//! A step can start another instance, and wait for its result (`child`).
-//!
-//! An operator can pause an instance. Messages for a paused instance are held: they are stored, and applied in order
-//! when the instance resumes ([`Incoming`]). When an operator cancels an instance, it compensates as if its own program
-//! had decided so.
-//!
-//! An instance reacts by the definition it started with (`definitions`), or the one it was migrated to (`migrate`). If
-//! the store was lost, an instance is rebuilt from its events. It may have requested its effects before, so these are
-//! marked as doubtful (`rebuilt`). The event stream shows which of its timers had fired (`old_timers`), and which
-//! of its events were in time (`old_events`).
+//! | part | type | its job |
+//! |---|---|---|
+//! | `receive`, `runs` | [`Sagas`] | the entrance: from a message to the new row. Begin here |
+//! | `inbox` | [`Inbox`] | the messages that wait for an instance, and why |
+//! | `transition` | `Transition` | runs a program, and turns its result into requests |
+//! | `instance` | [`Instance`] | the row: state, work items and their ids, timers, children |
+//! | `store`, `index`, [`history`] | `Instances`, `Index` | what is written with a row |
+//! | `definitions` | [`Definitions`] | an instance reacts by the definition it started with, or was migrated to |
+//! | `operate`, [`queries`] | | what operators do, and what they see |
+//! | `recovery` | `Past`, `Recovery` | all rules for the time after a lost store |
 //!
 //! Durable: `saga`, `saga_done`, `saga_cause`, `saga_held`, `saga_history`, `saga_definition`, `saga_pinned`. Derived on
-//! recovery: the definitions in use. Derived: a cache of the instances that reacted last (`cache`). Lost on purpose: nothing.
+//! recovery: the definitions in use. Derived: a cache of the instances that reacted last. Lost on purpose: nothing.
 //!
 //! - INV-SAGA-1: a cause is applied to an instance at most once.
 //! - INV-SAGA-2: a finished instance ignores every later event.
@@ -72,80 +66,50 @@
 //!
 //! Not here: when timers fire.
 
-mod abandoned;
-mod before_child;
-mod buffer;
-mod cache;
-mod child;
-mod compensate;
-pub(crate) mod compressed;
 pub(crate) mod correlate;
-mod definitions;
-mod dropped;
-pub(crate) mod erase;
-pub(crate) mod erased_past;
-mod event;
-mod finished_before;
+pub(crate) mod definitions;
 pub mod history;
+pub(crate) mod inbox;
 pub(crate) mod index;
-mod instance;
+pub(crate) mod instance;
 pub mod keys;
-mod late;
-pub(crate) mod long_lists;
-pub mod lost;
-mod migrate;
-mod old_calls;
-mod old_events;
-mod old_timers;
-mod old_works;
+pub(crate) mod message;
 mod operate;
 pub mod queries;
-mod react;
-mod rebuilt;
+mod receive;
+pub(crate) mod recovery;
 pub mod registry;
-mod replay;
-mod restart;
-pub mod result;
-mod retry;
 mod runs;
-mod signal;
-mod starts;
-mod steps;
-mod stuck;
+pub(crate) mod store;
 #[cfg(test)]
 pub(crate) mod tests;
-mod timers;
 mod transition;
-mod unwanted;
 
-pub use abandoned::abandoned;
-pub use buffer::{Incoming, Paused};
-pub use child::{Child, Parent};
-pub use compensate::{CompensationStep, NextStep};
-pub(crate) use definitions::types_key;
-pub use definitions::{DEFINITIONS_MAX, definition_of};
-pub use dropped::ByOperator;
-pub(crate) use event::event;
-pub use finished_before::{FinishedBeforeLoss, InstanceKey};
+pub use definitions::{DEFINITIONS_MAX, Definitions, definition_of};
+pub use inbox::held::{HELD_BYTES_MAX, HELD_MAX, Paused};
+pub use inbox::{Inbox, InboxWait, WAITING_MAX, Waiting, is_long_ago, place_of};
 pub use index::{Group, StatusKind};
+pub use instance::child::{Child, Parent};
+pub use instance::ids::Steps;
+pub use instance::moved_work::WORKS_KEPT;
+pub use instance::starts::IgnoredStart;
 pub use instance::{
-    BeganWith, ForcedEnd, Instance, Intervention, PendingTimer, Status, Undoes, Work, WorkState,
+    BeganWith, ForcedEnd, Instance, InstanceKey, Intervention, PendingTimer, Status, Undoes, Work, WorkState,
 };
-pub use late::{LateMessage, LateReaction, OutOfOrder, is_long_ago, place_of};
-pub use migrate::migration_obstacle;
-pub use old_works::WORKS_KEPT;
+pub use message::{CompensationStep, Incoming, InstanceEvent, TimerFired, WorkEnded};
+pub use operate::dropped::ByOperator;
+pub use operate::migrate::migration_obstacle;
+pub use operate::replay::{ReplayCounts, ReplayResult};
+pub use operate::restart::Restart;
 pub use operate::{CommandResult, InstanceAfterCommand, Operation, Verb};
-pub use replay::{ReplayCounts, ReplayResult};
-pub use restart::Restart;
-pub(crate) use signal::signal_event;
-pub use signal::{SignalWithoutEffect, check_signal};
-pub use starts::IgnoredStart;
-pub use steps::Steps;
-pub use timers::TimerFired;
-pub use transition::{InstanceEvent, SagaConfig, Sagas, WorkEnded};
-pub use unwanted::Unwanted;
+pub use queries::abandoned::abandoned;
+pub use queries::signal::{SignalWithoutEffect, check_signal};
+pub use queries::{lost, result};
+pub use receive::{InboxReaction, SagaConfig, Sagas};
+pub use transition::compensate::NextStep;
+pub use transition::unwanted::Unwanted;
 
-use crate::schedule::Timer;
+use crate::timers::Timer;
 use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_delivery::outbox::Entry;
 use cloudlysis_machine::wire::envelope::EffectCommand;
@@ -156,16 +120,6 @@ pub const WORKS_MAX: usize = 1_024;
 
 /// Maximum number of pending timers of one instance.
 pub const TIMERS_MAX: usize = 64;
-
-/// Maximum number of messages held for a paused instance. With one more, all of them become dead letters.
-pub const HELD_MAX: usize = 1_152;
-// A pause has room for a small outcome of every work item.
-const _: () = assert!(HELD_MAX > WORKS_MAX);
-/// Maximum size of these messages in bytes.
-pub const HELD_BYTES_MAX: u64 = 4 << 20;
-
-/// Maximum number of messages that wait in the row of an instance: for a timer, or for its next run.
-pub const WAITING_MAX: usize = 128;
 
 /// What a reaction requests from the rest of the partition, in the same commit.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -216,9 +170,13 @@ pub enum WorkRequest {
     /// An effect that is added to the ledger of this partition in the same commit.
     InCommit(EffectCommand),
     /// An effect that may have been called before the store was lost.
-    Doubtful(EffectCommand),
-    /// The start of a child saga.
-    Child(InstanceEvent),
+    DoubtfulEffect(EffectCommand),
+    /// A command that old input has requested after the store was lost. It is sent only if the stream has it.
+    DoubtfulCommand(Entry),
+    /// An entry that a recovery has held, until an operator decided.
+    Decided(Entry),
+    /// The start of a child saga, or the failure of that step if the child is taken.
+    ToRelative(Incoming),
 }
 
 /// How an effect goes from a saga to the ledger of the same partition, and how its result comes back.

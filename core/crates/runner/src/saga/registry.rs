@@ -23,8 +23,13 @@ cloudlysis_machine::register! {
         SAGA_15 = "INV-SAGA-15", "the first saga of an application ignores the events from before it was deployed";
         SAGA_16 = "INV-SAGA-16", "an instance has rows in `saga_cause` exactly while it is open";
         SAGA_17 = "INV-SAGA-17", "a rebuilt instance calls no effect without a decision that it may have called before, also behind timers";
-        SAGA_18 = "INV-SAGA-18", "a recovery adds no event to an instance that had finished";
+        SAGA_18 = "INV-SAGA-18", "a recovery adds no event without a decision of an operator";
         SAGA_19 = "INV-SAGA-19", "the index for operators has exactly the entries of all instances, and each total is the number of its entries";
+        SAGA_20 = "INV-SAGA-20", "an open instance that an event has started survives the loss of its store, or is listed";
+        SAGA_21 = "INV-SAGA-21", "a final result never changes";
+        SAGA_22 = "INV-SAGA-22", "a step that starts a child ends as that child has ended, and no other step replaces it meanwhile";
+        SAGA_23 = "INV-SAGA-23", "each open instance has exactly one cause, and all lists and counts agree about it";
+        SAGA_24 = "INV-SAGA-24", "if the streams show how an instance has finished, its rebuild needs no decision";
     }
 
     faults: InjectedFault {
@@ -60,9 +65,17 @@ cloudlysis_machine::register! {
         SAGA_TIMER_KEEPS_GRACE = "SagaTimerKeepsGrace", "in a rebuild, a cancelled timer or a result keeps later timers behind a late event";
         SAGA_IGNORES_NEXT_RUN = "SagaIgnoresNextRun", "in a rebuild, a command of the next run does not end the open one";
         SAGA_ERASURE_KEEPS_HISTORY = "SagaErasureKeepsHistory", "a compressed instance keeps the events of an erased aggregate in its row";
+        SAGA_ERASURE_KEEPS_RESULT = "SagaErasureKeepsResult", "an instance keeps its result, although an aggregate of it is erased";
         SAGA_COMPRESSION_LOSES_ENTRY = "SagaCompressionLosesEntry", "the first entry of a history is lost when its instance is compressed";
         SAGA_KEEPS_UNSENT_COMMANDS = "SagaKeepsUnsentCommands", "the commands of a rebuilt instance are sent, although the stream shows that it had finished without them";
         SAGA_FIRST_READS_OLD_EVENTS = "SagaFirstReadsOldEvents", "a runner without sagas reads no events, so its first saga gets all old ones";
+        SAGA_SENDS_UNKNOWN_COMMAND = "SagaSendsUnknownCommand", "old input makes a rebuilt instance send a command that is not in the stream";
+        SAGA_CHILD_FORGETS_REBUILD = "SagaChildForgetsRebuild", "the child of a rebuilt parent takes its start for a new message";
+        SAGA_HIDES_LOST_INSTANCE = "SagaHidesLostInstance", "an instance whose first event was erased vanishes in a recovery";
+        SAGA_ANY_CHILD_DELAYS_END = "SagaAnyChildDelaysEnd", "a finished instance needs a decision because of a child in a case that it cannot have taken";
+        SAGA_STARTS_CHILD_TWICE = "SagaStartsChildTwice", "a second start replaces a child whose result its parent still waits for";
+        SAGA_COUNTS_TWICE = "SagaCountsTwice", "a paused or stuck instance is also counted for another cause";
+        SAGA_RUN_TAKES_RESULT = "SagaRunTakesResult", "the next run removes the result of the one before it";
     }
 
     marks: Mark {
@@ -80,7 +93,9 @@ cloudlysis_machine::register! {
         SAGA_RESTARTED = "saga_restarted", "an operator restarted a finished instance";
         SAGA_MIGRATED = "saga_migrated", "an operator migrated an instance to the current definition";
         SAGA_HELD = "saga_held", "a message for a paused instance was held";
-        SAGA_LATE = "saga_late", "a message waited for an earlier timer of its instance";
+        SAGA_LATE = "saga_late", "a message waited in the inbox of its instance";
+        SAGA_COMMAND_HELD = "saga_command_held", "a command of a rebuilt instance was not in the stream, and waited for an operator";
+        SAGA_NOT_REBUILT = "saga_not_rebuilt", "an instance could not be rebuilt, and was listed";
         SAGA_UNCORRELATED = "saga_uncorrelated", "a message arrived for an instance that does not exist";
         TIMER_STALE = "timer_stale", "a timer fired, but its instance no longer waited for it";
     }

@@ -18,19 +18,19 @@
 
 pub mod tables;
 
-use crate::saga::{Instance, types_key};
+use crate::saga::Instance;
+use crate::saga::definitions::types_key;
 use cloudlysis_consumer::consumer::erase::erase_members;
 use cloudlysis_consumer::dead_letters::erase as dead_letters;
 use cloudlysis_consumer::erasure::{Erased, ErasureId};
 use cloudlysis_consumer::placement::{Share, Tenants};
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table, Write, WriteBatch, scan_prefix, try_scan};
+use cloudlysis_machine::store::{ReadTxn, Table, Write, WriteBatch};
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_machine::wire::keys;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::ControlFlow;
 use tables::{OwnerOf, Phase, Removal, Search, removal, row_name, token};
 
 /// Called for each deleted row, to change the rows that belong to it.
@@ -110,8 +110,7 @@ impl Finished {
     /// # Errors
     /// When the row cannot be read.
     pub fn read(erasure: &ErasureId, txn: &dyn ReadTxn) -> Result<Option<Self>, Halt> {
-        let corrupt =
-            |error: serde_json::Error| Halt::Corrupt { table: Table::Meta, detail: error.to_string() };
+        let corrupt = |error: serde_json::Error| Table::Meta.corrupt(error);
         let row = txn.get(Table::Meta, &finished(erasure))?;
         row.map(|row| serde_json::from_slice(row).map_err(corrupt)).transpose()
     }
@@ -122,11 +121,10 @@ impl Finished {
     /// When the table cannot be read.
     pub fn all(txn: &dyn ReadTxn) -> Result<Erased, Halt> {
         let mut found = Vec::new();
-        scan_prefix(txn, Table::Meta, FINISHED.as_bytes(), &mut |key, _| {
+        for key in Table::Meta.keys(txn, FINISHED.as_bytes(), usize::MAX)? {
             let id = std::str::from_utf8(&key[FINISHED.len()..]).ok();
             found.extend(id.and_then(ErasureId::parse));
-            ControlFlow::Continue(())
-        })?;
+        }
         Ok(found.into_iter().collect())
     }
 }
@@ -296,12 +294,7 @@ impl Sweep {
         let mut removed = 0;
         while checked < CHECKED_MAX && removed < ROWS_MAX {
             checked += 1;
-            let mut found = None;
-            txn.scan(table, &self.from, &mut |key, _| {
-                found = Some(key.to_vec());
-                ControlFlow::Break(())
-            })?;
-            let Some(key) = found else { return Ok(false) };
+            let Some(key) = table.first_key(txn, &self.from)? else { return Ok(false) };
             let Some(tenant) = token(&key, parts) else {
                 // The row belongs to no tenant. A zero byte after a key makes the smallest key that follows it.
                 self.from = [&key[..], &[0]].concat();
@@ -313,22 +306,17 @@ impl Sweep {
                 key.split(|byte| *byte == b':').take(parts + 1).map(|part| part.len() + 1).sum::<usize>() - 1;
             let prefix = [&key[..tenant_end], b":"].concat();
             if self.tenants.is_erased(tenant) {
-                let mut last = None;
-                try_scan(txn, table, &self.from, &mut |key, row| {
-                    if !key.starts_with(&prefix) || removed >= ROWS_MAX {
-                        return Ok(ControlFlow::Break(()));
-                    }
-                    batch.delete(table, key);
-                    on_removed(key, row, batch)?;
+                for row in table.rows(txn, &prefix).starting_at(&key) {
+                    let (key, row) = row?;
+                    batch.delete(table, &key);
+                    on_removed(&key, &row, batch)?;
                     removed += 1;
-                    last = Some(key.to_vec());
-                    Ok(ControlFlow::Continue(()))
-                })?;
-                if removed == ROWS_MAX {
+
                     // The step is full. The next one continues right after the last deleted key.
-                    self.from = last.unwrap_or(key);
-                    self.from.push(0);
-                    return Ok(true);
+                    if removed == ROWS_MAX {
+                        self.from = [&key[..], &[0]].concat();
+                        return Ok(true);
+                    }
                 }
             }
 
@@ -347,30 +335,25 @@ impl Sweep {
         txn: &dyn ReadTxn,
         batch: &mut WriteBatch,
     ) -> Result<bool, Halt> {
-        let mut checked = 0;
         let mut removed = 0;
-        let mut last = None;
-        let tenants = &mut self.tenants;
-        txn.scan(table, &self.from, &mut |key, row| {
+        for (checked, row) in table.rows(txn, b"").starting_at(&self.from).enumerate() {
+            let (key, row) = row?;
             if checked == CHECKED_MAX || removed == ROWS_MAX {
-                last = Some(key.to_vec());
-                return ControlFlow::Break(());
+                self.from = key;
+                return Ok(true);
             }
 
-            checked += 1;
-            if let Some((_, related)) = owner_of(key, row).filter(|(token, _)| tenants.is_erased(token)) {
-                batch.delete(table, key);
+            if let Some((_, related)) =
+                owner_of(&key, &row).filter(|(token, _)| self.tenants.is_erased(token))
+            {
+                batch.delete(table, &key);
                 if let Some((table, key)) = related {
                     batch.delete(table, &key);
                 }
                 removed += 1;
             }
-            ControlFlow::Continue(())
-        })?;
-
-        let is_more = last.is_some();
-        self.from = last.unwrap_or_default();
-        Ok(is_more)
+        }
+        Ok(false)
     }
 
     /// Counts the rows that a step on the table `swept` has deleted.

@@ -2,7 +2,7 @@
 //!
 //! The `match` has no wildcard: for every new table, its author must decide here how the rows of a tenant are deleted.
 
-use crate::recurring::keys;
+use crate::schedules::keys;
 use cloudlysis_delivery::effect::job::is_due_key;
 use cloudlysis_delivery::retention;
 use cloudlysis_delivery::retention::FinishedKind;

@@ -57,7 +57,7 @@ pub struct Process {
 pub struct Remaining {
     /// Whether nothing was in flight.
     pub clean: bool,
-    /// Requests without an answer.
+    /// Requests without a response.
     pub in_flight: usize,
     /// Durable entries that are delivered after the next start.
     pub waiting: u64,

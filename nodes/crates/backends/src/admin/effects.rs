@@ -22,7 +22,7 @@ use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::wire::subject::Route;
 use cloudlysis_core::{Halt, ReadTxn, Table, saga};
-use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
+use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient};
 use cloudlysis_io_nats::store::Snapshots;
 use cloudlysis_process::admin_error::{AdminError, Kind, tenant_hint};
 use cloudlysis_process::operator::OperatorClient;
@@ -192,9 +192,9 @@ impl Effects {
         let request = json!({ "subjects_filter": "tenant.*.effect.>", "offset": offset });
         let endpoint = format!("STREAM.INFO.{}", self.broker.stream(PlatformStream::WorkflowCommands));
         match self.broker.api(&endpoint, &request).await {
-            ApiAnswer::Ok(info) => Ok(info),
-            ApiAnswer::Error(error) => Err(AdminError::unreadable(error.description)),
-            ApiAnswer::NoAnswer => Err(AdminError::unreadable("the broker does not respond")),
+            ApiResponse::Ok(info) => Ok(info),
+            ApiResponse::Error(error) => Err(AdminError::unreadable(error.description)),
+            ApiResponse::NoResponse => Err(AdminError::unreadable("the broker does not respond")),
         }
     }
 

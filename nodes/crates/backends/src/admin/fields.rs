@@ -48,7 +48,7 @@ pub(super) fn idempotency_key(text: &str) -> Result<CommandId, AdminError> {
     parsed("idempotency_key", CommandId::of_idempotency_key(text))
 }
 
-/// The idempotency key of a request that fires something. It is required: without it, a caller that got no answer could not
+/// The idempotency key of a request that fires something. It is required: without it, a caller that got no response could not
 /// retry safely.
 pub(super) fn required_idempotency_key(text: Option<&str>) -> Result<CommandId, AdminError> {
     match text {

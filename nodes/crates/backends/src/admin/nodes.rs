@@ -1,4 +1,4 @@
-//! What a process reports about itself to operators: its probes in one answer, and its figures of the last hour.
+//! What a process reports about itself to operators: its probes in one response, and its figures of the last hour.
 
 use super::verbs::Operation;
 use cloudlysis_process::probes::Probes;

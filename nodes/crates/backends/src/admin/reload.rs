@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The machine gets its new definitions in the same way as at a start: it is recovered from its store. It is drained first,
-//! so that calls in flight get their answers. Settings are not read again; they only change with a restart.
+//! so that calls in flight get their responses. Settings are not read again; they only change with a restart.
 //!
 //! In `dev`, the process has other nodes beside the runner (`peers`). They change together.
 
@@ -19,13 +19,12 @@ pub use peers::Peer;
 use super::{fields, rows};
 use crate::runner::Application;
 use cloudlysis_core::drain::Report;
-use cloudlysis_core::effect;
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::runner::Mode;
 use cloudlysis_core::saga::DEFINITIONS_MAX;
 use cloudlysis_core::saga::queries::{self, InstanceFilter};
 use cloudlysis_core::wire::id::Name;
-use cloudlysis_core::{CollectTree, Fence, Halt, ReadTxn, Table};
+use cloudlysis_core::{CollectTree, Fence, Halt, ReadTxn, Table, effect};
 use cloudlysis_io_nats::connect::Connection;
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::store::Snapshots;
@@ -37,7 +36,6 @@ use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use thiserror::Error;
@@ -151,7 +149,7 @@ pub struct ReloadReport {
 pub struct DrainResult {
     /// Whether nothing was in flight.
     pub clean: bool,
-    /// Requests without an answer.
+    /// Requests without a response.
     pub in_flight: usize,
 }
 
@@ -251,12 +249,8 @@ impl ReloadContext {
 /// Whether running instances would use more old definitions than the machine accepts at its start.
 fn has_too_many_definitions(txn: &dyn ReadTxn, new: &App) -> Result<bool, Halt> {
     let is_current = |hash: &[u8]| new.sagas.values().any(|saga| saga.hash.as_bytes() == hash);
-    let mut old = 0;
-    txn.scan(Table::SagaDefinition, b"", &mut |hash, _| {
-        old += usize::from(!is_current(hash));
-        ControlFlow::Continue(())
-    })?;
-    Ok(old > DEFINITIONS_MAX)
+    let hashes = Table::SagaDefinition.keys(txn, b"", usize::MAX)?;
+    Ok(hashes.iter().filter(|hash| !is_current(hash)).count() > DEFINITIONS_MAX)
 }
 
 fn has_open_instance(txn: &dyn ReadTxn, app: &App, saga: &Name) -> Result<bool, Halt> {

@@ -59,6 +59,6 @@ pub(super) fn read<R>(
     snapshots: &Snapshots,
     read: impl FnOnce(&dyn ReadTxn) -> Result<R, Halt>,
 ) -> Result<R, AdminError> {
-    let answer: Result<Result<R, Halt>, StoreError> = snapshots.read(read);
-    answer.map_err(AdminError::unreadable)?.map_err(AdminError::unreadable)
+    let response: Result<Result<R, Halt>, StoreError> = snapshots.read(read);
+    response.map_err(AdminError::unreadable)?.map_err(AdminError::unreadable)
 }

@@ -8,7 +8,8 @@ use super::rows::{self, PAGE, PageRequest};
 use super::sagas::{Sagas, find_blocked_key};
 use cloudlysis_core::dead_letters::Page;
 use cloudlysis_core::effect::queries::Stage;
-use cloudlysis_core::manifest::searchable::search_text;
+use cloudlysis_core::manifest::Subject;
+use cloudlysis_core::manifest::searchable::{has_spellings, search_text};
 use cloudlysis_core::saga::queries::{self, InstanceFilter, ListedInstance, Order, Totals, WaitsFor};
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_core::{CollectTree, Halt, ReadTxn};
@@ -106,6 +107,11 @@ impl Sagas {
             since: time("since", query.since)?,
             until: time("until", query.until)?,
             fields: query.fields.as_deref().map(parse_fields).transpose()?.unwrap_or_default(),
+            with_spellings: if query.fields.is_some() {
+                self.fields_with_spellings()
+            } else {
+                BTreeSet::new()
+            },
             by_hand: query.by_hand,
             related_id: query.related_id,
             reacted_since: query.reacted_since,
@@ -115,6 +121,17 @@ impl Sagas {
         check_consistency(&filter)?;
         self.check_searchable(&filter)?;
         Ok((filter, PageRequest { after: query.after, limit: query.limit }))
+    }
+
+    fn fields_with_spellings(&self) -> BTreeSet<(Name, String)> {
+        let app = &self.application.borrow().app;
+        let mut fields = BTreeSet::new();
+        for saga in app.sagas.values() {
+            let state = app.types.of(&Subject::Instance(saga.name.clone()));
+            let paths = saga.searchable.iter().filter(|path| has_spellings(&state, path));
+            fields.extend(paths.map(|path| (saga.name.clone(), path.clone())));
+        }
+        fields
     }
 
     /// Refuses a field that no saga of the list declares. An empty list would hide the mistake.

@@ -14,7 +14,7 @@ use cloudlysis_core::outbox::lane_of_instance;
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::runner::erased_aggregates::{Remains, remains};
 use cloudlysis_core::saga::lost::{self, AffectedInstance};
-use cloudlysis_core::saga::queries::{self, Delays, Moment, Wait, WaitsFor};
+use cloudlysis_core::saga::queries::{self, Delays, InboxSummary, Moment, Wait, WaitsFor};
 use cloudlysis_core::saga::{self, Instance, InstanceAfterCommand, Operation, Verb};
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_core::wire::stream::PlatformStream;
@@ -73,6 +73,7 @@ pub struct InstanceDetails {
     pub waits_for: Vec<WaitsFor>,
     /// The causes of these.
     pub waits: Vec<Wait>,
+    pub inbox: Option<InboxSummary>,
     /// For a finished instance: work items that are still carried out.
     pub still_open: Vec<WaitsFor>,
     /// The blocked key of the instance, if it has dead letters.
@@ -196,6 +197,10 @@ impl Sagas {
         let for_starts = if instance.status.is_final() { &current } else { &definition };
         let has_many_runs = for_starts.as_ref().is_some_and(|definition| definition.has_many_runs);
 
+        let inbox = rows::read(&self.snapshots, |txn| {
+            queries::inbox(txn, (&key.tenant, &key.saga, &key.correlation), definition.as_deref(), &instance)
+        })?;
+
         let moment = self.moment();
         let mut waits_for = match definition {
             Some(definition) => rows::read(&self.snapshots, |txn| {
@@ -218,7 +223,17 @@ impl Sagas {
         })?;
 
         let today = current.map(|definition| definition.hash.clone());
-        Ok(InstanceDetails { key, instance, today, has_many_runs, waits_for, waits, still_open, quarantined })
+        Ok(InstanceDetails {
+            key,
+            instance,
+            today,
+            has_many_runs,
+            waits_for,
+            waits,
+            inbox,
+            still_open,
+            quarantined,
+        })
     }
 
     /// Performs an operation on an instance.

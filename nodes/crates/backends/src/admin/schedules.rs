@@ -2,14 +2,14 @@
 //!
 //! Queries read committed rows from snapshots, without the machine. Requests that change a schedule or fire occurrences go
 //! to the machine ([`operator`](cloudlysis_process::operator)). A request that fires occurrences needs an idempotency key: without it, a
-//! caller that got no answer could not retry safely.
+//! caller that got no response could not retry safely.
 
 use super::fields;
 use super::rows::{self, PAGE, PageRequest};
 use crate::runner::Application;
 use cloudlysis_core::dead_letters::Page;
 use cloudlysis_core::manifest::Overlap;
-use cloudlysis_core::recurring::{Operation, Row, RowKey, ScheduleAfterCommand, Verb, queries};
+use cloudlysis_core::schedules::{Operation, Row, RowKey, ScheduleAfterCommand, Verb, queries};
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_io_nats::store::Snapshots;
 use cloudlysis_process::admin_error::{AdminError, Kind, tenant_hint};

@@ -18,11 +18,11 @@ use cloudlysis_core::json::check_payload_depth;
 use cloudlysis_core::program::GAS_MAX_DEFAULT;
 use cloudlysis_core::saga::{self, SignalWithoutEffect};
 use cloudlysis_core::source::exact;
-use cloudlysis_core::wire::answer::{PublishRefused, publish_outcome};
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::{Occurrence, PAYLOAD_BYTES_MAX, WorkflowEvent};
 use cloudlysis_core::wire::headers;
 use cloudlysis_core::wire::id::{CommandId, Name};
+use cloudlysis_core::wire::response::{PublishRefused, publish_outcome};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::{Outcome, Wall};
 use cloudlysis_io_nats::client::MessageSelector;
@@ -91,7 +91,7 @@ impl Sagas {
         };
 
         if let Err(refusal) = checked {
-            // This may be a retry: the first attempt got no answer, but its signal was stored and has finished the instance.
+            // This may be a retry: the first attempt got no response, but its signal was stored and has finished the instance.
             let earlier =
                 if is_repeatable { self.find_earlier_signal(&event, &signal_id).await? } else { None };
             return earlier.ok_or(refusal);
@@ -155,7 +155,7 @@ impl Sagas {
     ) -> Result<Option<StoredSignal>, AdminError> {
         let subject = event.route().subject().to_string();
         let which = MessageSelector::LastOn(&subject);
-        // Without an answer of the broker, an earlier attempt may have been stored.
+        // Without a response of the broker, an earlier attempt may have been stored.
         let stored = self.message(PlatformStream::WorkflowEvents, which).await;
         let Some(stored) = stored.map_err(|_| outcome_unknown(signal_id))? else { return Ok(None) };
 
@@ -182,8 +182,8 @@ impl Sagas {
         // Each signal has a subject of its own. So this refuses a second one, even after the broker's window for duplicates.
         out.append(headers::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, "0");
 
-        let answer = self.broker.publish(subject, &out, event.encode().into()).await;
-        match publish_outcome(answer, InjectedFaults::NONE) {
+        let response = self.broker.publish(subject, &out, event.encode().into()).await;
+        match publish_outcome(response, InjectedFaults::NONE) {
             Outcome::Done(published) => Ok((!published.duplicate).then_some(published.seq)),
             Outcome::Refused(PublishRefused::Conflict) => Ok(None),
             Outcome::Refused(PublishRefused::TooLarge) => Err(AdminError::new(

@@ -198,7 +198,7 @@ pub(super) fn read(
     };
 
     let newest_works: usize = history.newest.iter().map(|entry| entry.decided.work.len()).sum();
-    let works_before_newest = instance.asked.saturating_sub(newest_works as u64);
+    let works_before_newest = instance.requested.saturating_sub(newest_works as u64);
     let first = transitions(history.entries, 0, &instance.works);
     let newest = transitions(history.newest, works_before_newest, &instance.works);
 

@@ -113,7 +113,7 @@ impl ViewsHandle {
         verb: ViewVerb,
         reason: Option<Reason>,
     ) -> Result<u32, AdminError> {
-        // Before the answer, because the caller may not wait for it. The machine logs what follows.
+        // Before the response, because the caller may not wait for it. The machine logs what follows.
         let reason = reason.as_ref().map(Reason::as_str);
         let caller = operator::caller();
         tracing::info!(subject = view.as_str(), operation = ?verb, reason, caller, "operator request");

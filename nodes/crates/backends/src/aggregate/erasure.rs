@@ -3,7 +3,7 @@
 
 use cloudlysis_core::Outcome;
 use cloudlysis_core::aggregate::{AggregateKey, Input, erasures_applied};
-use cloudlysis_core::wire::answer::{PublishRefused, Published};
+use cloudlysis_core::wire::response::{PublishRefused, Published};
 use cloudlysis_core::wire::subject::Route;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::erasure::ErasureError;
@@ -33,7 +33,7 @@ pub(super) async fn request(
                 Outcome::Refused(PublishRefused::Misconfigured { err_code: error.err_code, description: error.description })
             }
             ErasureError::Full => Outcome::Refused(PublishRefused::Full),
-            ErasureError::NoAnswer
+            ErasureError::NoResponse
             | ErasureError::Unreadable { .. }
             | ErasureError::TooMany
             | ErasureError::StillPublished(_) => Outcome::Unknown,

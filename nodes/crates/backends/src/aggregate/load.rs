@@ -17,7 +17,7 @@
 use cloudlysis_core::Outcome;
 use cloudlysis_core::aggregate::{StoredEvents, Tail, TailReader};
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient, MessageSelector};
+use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient, MessageSelector};
 use cloudlysis_io_nats::subject_reader::SubjectReader;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -54,7 +54,7 @@ pub(crate) async fn tail(
         }
 
         let next = MessageSelector::NextOn(subject, reader.next_seq());
-        let ApiAnswer::Ok(message) = broker.message(broker.stream(STREAM), next).await else { break };
+        let ApiResponse::Ok(message) = broker.message(broker.stream(STREAM), next).await else { break };
         let events = message.map(|message| StoredEvents {
             seq: message.seq,
             headers: message.headers,

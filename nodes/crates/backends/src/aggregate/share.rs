@@ -16,7 +16,7 @@ use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::wire::jetstream::StreamInfo;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::{CollectTree, ReadTxn, StoreError, Table};
-use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
+use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient};
 use cloudlysis_io_nats::store::Snapshots;
 use cloudlysis_io_nats::task;
 use sample::Sample;
@@ -61,7 +61,7 @@ struct Shares {
 impl Shares {
     async fn check_periodically(mut self, sender: &watch::Sender<BTreeSet<TenantId>>) {
         loop {
-            // Without an answer, the last result stays in use.
+            // Without a response, the last result stays in use.
             if let Some(over_share) = self.check().await {
                 publish(sender, over_share);
             }
@@ -72,8 +72,8 @@ impl Shares {
     /// The tenants to refuse; `None` if the broker or the store does not answer.
     async fn check(&mut self) -> Option<BTreeSet<TenantId>> {
         let endpoint = format!("STREAM.INFO.{}", self.broker.stream(PlatformStream::AggregateEvents));
-        let answer = self.broker.api::<StreamInfo>(&endpoint, &Value::Null).await;
-        let ApiAnswer::Ok(info) = answer else { return None };
+        let response = self.broker.api::<StreamInfo>(&endpoint, &Value::Null).await;
+        let ApiResponse::Ok(info) = response else { return None };
         if !is_nearly_full(&info) {
             return Some(BTreeSet::new());
         }

@@ -17,7 +17,7 @@ use cloudlysis_core::wire::envelope::{COMMAND_REFUSED, EventMessage};
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::wire::subject::Filter;
-use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient, MessageSelector, StoredMessage};
+use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient, MessageSelector, StoredMessage};
 use cloudlysis_io_nats::consumer::inspect;
 use cloudlysis_io_nats::store::Snapshots;
 use cloudlysis_io_nats::streams::StreamsError;
@@ -174,8 +174,8 @@ async fn sample(
 /// Reads a message. The outer `None` means that the broker does not answer; the inner one that there is no such message.
 async fn message(broker: &JetStreamClient, selector: MessageSelector<'_>) -> Option<Option<StoredMessage>> {
     match broker.message(broker.stream(STREAM), selector).await {
-        ApiAnswer::Ok(message) => Some(message),
-        ApiAnswer::Error(_) | ApiAnswer::NoAnswer => None,
+        ApiResponse::Ok(message) => Some(message),
+        ApiResponse::Error(_) | ApiResponse::NoResponse => None,
     }
 }
 
@@ -201,7 +201,7 @@ pub async fn search(
     let facts = match inspect(broker, STREAM, Inspect::default()).await {
         Outcome::Done(facts) => facts,
         Outcome::Refused(_) => return Err(StreamsError::Missing(broker.stream(STREAM).to_owned())),
-        Outcome::Unknown => return Err(StreamsError::NoAnswer(broker.stream(STREAM).to_owned())),
+        Outcome::Unknown => return Err(StreamsError::NoResponse(broker.stream(STREAM).to_owned())),
     };
     let of = (facts.last_seq + 1).saturating_sub(facts.first_seq);
     let end = facts.first_seq + of.min(places_max);
@@ -219,7 +219,7 @@ pub async fn search(
 
         let Some(block) = tasks.join_next().await else { return Ok((found, read)) };
         let Ok(Some((unknown, places))) = block else {
-            return Err(StreamsError::NoAnswer(broker.stream(STREAM).to_owned()));
+            return Err(StreamsError::NoResponse(broker.stream(STREAM).to_owned()));
         };
         found.merge(unknown);
         read.places += places;

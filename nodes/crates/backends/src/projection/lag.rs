@@ -12,7 +12,7 @@ use cloudlysis_core::wire::jetstream::{AckPolicy, ConsumerConfig, ConsumerInfo, 
 use cloudlysis_core::wire::stream::OWNER_METADATA;
 use cloudlysis_core::wire::subject::Filter;
 use cloudlysis_core::{Halt, ReadTxn};
-use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient, MessageSelector};
+use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient, MessageSelector};
 use cloudlysis_process::telemetry::{self, views as metrics};
 use serde_json::{Value, json};
 use std::sync::{Arc, Weak};
@@ -50,8 +50,8 @@ impl Lag {
     }
 }
 
-pub(super) fn ok<T>(answer: ApiAnswer<T>) -> Option<T> {
-    if let ApiAnswer::Ok(value) = answer { Some(value) } else { None }
+pub(super) fn ok<T>(response: ApiResponse<T>) -> Option<T> {
+    if let ApiResponse::Ok(value) = response { Some(value) } else { None }
 }
 
 /// Measures all versions in rounds, until the node has stopped.

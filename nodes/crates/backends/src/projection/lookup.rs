@@ -3,7 +3,7 @@
 //! The checkpoint of a view moves only with its own events, so it may never reach the position of another view. It has
 //! everything up to that position if its next event comes later.
 //!
-//! Limits: a few lookups run at once, and each for a short time. Without an answer, a query waits for the next measurement
+//! Limits: a few lookups run at once, and each for a short time. Without a response, a query waits for the next measurement
 //! of the lag.
 
 use super::STREAM;
@@ -19,7 +19,7 @@ use tokio::time::timeout;
 
 /// Many waiting queries must not fill the broker's queue of requests.
 const LOOKUPS_AT_ONCE_MAX: usize = 16;
-const ANSWER_WITHIN: Duration = Duration::from_millis(500);
+const RESPOND_WITHIN: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(super) struct Lookups {
@@ -35,7 +35,7 @@ impl Lookups {
     /// The first sequence after `seq` that has an event for the view and its tenant, or that the stream does not have yet.
     /// `None` if the broker does not answer in time.
     pub(super) async fn next_event(&self, view: &View, seq: u64) -> Option<u64> {
-        timeout(ANSWER_WITHIN, self.ask(view, seq)).await.ok()?
+        timeout(RESPOND_WITHIN, self.ask(view, seq)).await.ok()?
     }
 
     async fn ask(&self, view: &View, seq: u64) -> Option<u64> {

@@ -1,7 +1,7 @@
 //! The gRPC service for queries: checks a request, waits for its position, and reads a snapshot.
 
 use super::Shared;
-use super::errors::{DECLINED, INCOMPLETE, invalid, of_query, unreadable};
+use super::errors::{BLOCKED, DECLINED, INCOMPLETE, invalid, of_query, unreadable};
 use super::lookup::Lookups;
 use super::row_rules::{CompiledRules, Cursors};
 use super::waiting::Freshness;
@@ -271,8 +271,18 @@ impl Queries {
 
     /// Reads one row, after waiting for the position that the request names. A hidden row is answered like a missing one.
     pub(crate) async fn row(&self, request: &GetRequest) -> Result<GetResponse, Status> {
-        let GetRequest { tenant_id, view, id, fields, at_least, wait_ms, stale_ok, row_rules, routing } =
-            request;
+        let GetRequest {
+            tenant_id,
+            view,
+            id,
+            fields,
+            at_least,
+            wait_ms,
+            stale_ok,
+            row_rules,
+            routing,
+            is_complete,
+        } = request;
         let parsed = self.0.parse(tenant_id, view, ["", "", fields], row_rules.clone())?;
         let id = EntityId::parse(id).map_err(|error| invalid("id", error))?;
 
@@ -280,14 +290,33 @@ impl Queries {
             Freshness { at_least, wait_ms: *wait_ms, stale_ok: *stale_ok, routing: routing.as_ref() };
         let stale = self.0.wait_until_fresh(&parsed, freshness).await?;
 
+        let definition = self.0.app.borrow().projections.get(&parsed.view).filter(|_| *is_complete).cloned();
         self.0.search(&parsed, |search| {
             let Search { txn, view, .. } = *search;
+            if let Some(key) = definition
+                .map(|definition| view.dead_letter_of_row(txn, &definition, &id))
+                .transpose()?
+                .flatten()
+            {
+                let detail = format!(
+                    "the row lacks an event that view `{}` cannot apply: see `dlq show '{}'`",
+                    view.name,
+                    key.display()
+                );
+                return Ok(Err(BLOCKED.status(detail)));
+            }
+
             let row = search.get(&id)?;
             let version = query::version(txn, &view.tenant, &view.version.name, &id)?;
             // The version would reveal a row that the caller may not see.
             let version = if row.is_some() { version } else { None };
-            Ok(GetResponse { row: row.map(row_message), version, as_of: view.as_of(txn)?.to_string(), stale })
-        })
+            Ok(Ok(GetResponse {
+                row: row.map(row_message),
+                version,
+                as_of: view.as_of(txn)?.to_string(),
+                stale,
+            }))
+        })?
     }
 
     /// For a page that may parse megabytes, and so must not block a thread of the runtime.

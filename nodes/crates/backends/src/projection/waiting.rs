@@ -29,9 +29,9 @@ pub fn wait_time(at_least: &str, wait_ms: Option<u32>) -> Duration {
 /// Where a position comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Origin {
-    /// An answer from another replica of the same view.
+    /// A response from another replica of the same view.
     SameView,
-    /// A command, or an answer from any view.
+    /// A command, or a response from any view.
     Client,
 }
 

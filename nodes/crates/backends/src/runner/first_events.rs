@@ -5,7 +5,7 @@ use cloudlysis_core::batch::{EventsRead, ReadEvents};
 use cloudlysis_core::runner::Input;
 use cloudlysis_core::wire::envelope::EventMessage;
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient, MessageSelector, StoredMessage};
+use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient, MessageSelector, StoredMessage};
 use futures_util::future::join_all;
 
 const EVENTS: PlatformStream = PlatformStream::AggregateEvents;
@@ -19,8 +19,8 @@ pub(super) async fn read(broker: JetStreamClient, ReadEvents { batch, sequences 
 
 async fn read_one(broker: &JetStreamClient, stream_seq: u64) -> Option<(u64, Result<EventMessage, String>)> {
     match broker.message(broker.stream(EVENTS), MessageSelector::At(stream_seq)).await {
-        ApiAnswer::Ok(stored) => Some((stream_seq, decode(stream_seq, stored))),
-        ApiAnswer::Error(_) | ApiAnswer::NoAnswer => None,
+        ApiResponse::Ok(stored) => Some((stream_seq, decode(stream_seq, stored))),
+        ApiResponse::Error(_) | ApiResponse::NoResponse => None,
     }
 }
 

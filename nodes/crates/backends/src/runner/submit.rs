@@ -17,7 +17,6 @@ use cloudlysis_core::{Outcome, json};
 use cloudlysis_proto::command::submit_response::Outcome as WireOutcome;
 use cloudlysis_proto::command::{self as wire, SubmitRequest, SubmitResponse};
 use cloudlysis_proto::query::{GetRequest, GetResponse};
-use std::collections::BTreeSet;
 use std::time::Duration;
 use tonic::{Code, Status};
 
@@ -33,18 +32,18 @@ fn send_error(status: &Status) -> SendError {
     }
 }
 
-/// A view must have reached `known` before its row is read. `sources` are its aggregate types.
+/// A view must have reached `known` before its row is read.
 pub(super) async fn submit(
     client: Upstream,
     command: Command,
     known: Option<Position>,
-    sources: BTreeSet<Name>,
+
     deadline: Duration,
 ) -> Result<Outcome<CommandAccepted, CommandRefused>, SendError> {
     let call = Call { context: Some(&command.context), ..Call::within(deadline) };
     match command.read {
         Some(Read::Row) => {
-            row_outcome(&command.aggregate, Box::pin(read_row(&client, &command, known, sources, call)).await)
+            row_outcome(&command.aggregate, Box::pin(read_row(&client, &command, known, call)).await)
         }
         Some(Read::State) | None => Ok(send(&client, &command, call).await?.outcome(InjectedFaults::NONE)),
     }
@@ -101,28 +100,17 @@ async fn read_row(
     client: &Upstream,
     command: &Command,
     known: Option<Position>,
-    sources: BTreeSet<Name>,
     call: Call<'_>,
 ) -> Result<GetResponse, Status> {
-    let Command { tenant, aggregate: view, id, .. } = command;
-    let request = |position: Option<Position>| GetRequest {
-        tenant_id: tenant.to_string(),
-        view: view.to_string(),
-        id: id.to_string(),
-        at_least: position.map(|position| position.to_string()).unwrap_or_default(),
+    let request = GetRequest {
+        tenant_id: command.tenant.to_string(),
+        view: command.aggregate.to_string(),
+        id: command.id.to_string(),
+        at_least: known.map(|position| position.to_string()).unwrap_or_default(),
+        is_complete: true,
         ..GetRequest::default()
     };
-    let mut response = client.get_row(&request(known), call).await?;
-
-    // A view passes dead letters, unless the position names their aggregate. Such a position must be one that the view
-    // reaches: `known` can be that of an event which it never reads.
-    let reached: Position =
-        response.as_of.parse().map_err(|_| Status::unknown("the view gave no position"))?;
-    for kind in sources {
-        let position = Position { aggregate: Some((kind, id.clone())), ..reached.clone() };
-        response = client.get_row(&request(Some(position)), call).await?;
-    }
-    Ok(response)
+    client.get_row(&request, call).await
 }
 
 fn row_outcome(
@@ -143,6 +131,10 @@ fn row_outcome(
             let message = format!("view `{view}` cannot be read at the gateway: {}", status.message());
             Outcome::Refused(CommandRefused::Failed(Refusal::new("unknown_view", message)))
         }
-        Err(status) => return Err(send_error(&status)),
+        Err(status) => match send_error(&status) {
+            // Other views and aggregates can still be used.
+            SendError { is_denied: false, detail } => Outcome::Refused(CommandRefused::Unavailable(detail)),
+            denial => return Err(denial),
+        },
     })
 }

@@ -1,10 +1,10 @@
 //! The circuit breaker of one address, and the retry budget of one upstream.
 //!
 //! ```text
-//! closed ─ FAILURES_MAX calls in a row without an answer ─► open ─ after each pause: one trial call ─ answer ─► closed
+//! closed ─ FAILURES_MAX calls in a row without a response ─► open ─ after each pause: one trial call ─ answer ─► closed
 //! ```
 //!
-//! An error that the node returns is an answer. So one tenant's bad requests cannot open the circuit for the others.
+//! An error that the node returns is a response. So one tenant's bad requests cannot open the circuit for the others.
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;

@@ -20,7 +20,7 @@ use tonic::{Code, Status};
 use tower::ServiceExt;
 
 /// The largest answer is a page of dead letters with their payloads.
-const ANSWER_BYTES_MAX: usize = 128 << 20;
+const RESPONSE_BYTES_MAX: usize = 128 << 20;
 /// Before each message: one byte that says whether it is compressed, and its length.
 const PREFIX_BYTES: usize = 5;
 
@@ -160,7 +160,7 @@ pub(super) async fn over_http2(
 
     while let Some(chunk) = chunks.data().await {
         let chunk = chunk.map_err(lost)?;
-        if body.len() + chunk.len() > ANSWER_BYTES_MAX {
+        if body.len() + chunk.len() > RESPONSE_BYTES_MAX {
             return Ok(Err(Status::out_of_range("the response of the node is too large")));
         }
         chunks.flow_control().release_capacity(chunk.len()).map_err(lost)?;

@@ -159,7 +159,7 @@ impl Pool {
         self.remove(&target, id, Duration::ZERO);
     }
 
-    /// Removes a connection from the pool when it is idle, and pings it. Returns when a ping gets no answer.
+    /// Removes a connection from the pool when it is idle, and pings it. Returns when a ping gets no response.
     async fn check_periodically(&self, target: &Target, id: u64, mut pings: h2::PingPong) {
         loop {
             sleep(PING_EVERY.min(self.options.idle_max)).await;
@@ -189,14 +189,14 @@ impl Pool {
     }
 }
 
-/// Begins HTTP/2 on a stream, and waits for the answer to a first ping.
+/// Begins HTTP/2 on a stream, and waits for the response to a first ping.
 async fn handshake(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> io::Result<Opened> {
     let mut builder = h2::client::Builder::new();
     builder
         .initial_window_size(WINDOW_BYTES)
         .initial_connection_window_size(4 * WINDOW_BYTES)
         .enable_push(false);
-    // Late answers to calls that clients have cancelled must not close the connection of all clients.
+    // Late responses to calls that clients have cancelled must not close the connection of all clients.
     builder.max_local_error_reset_streams(None);
 
     let (sender, mut connection) = builder.handshake(stream).await.map_err(io::Error::other)?;

@@ -69,7 +69,7 @@ pub(super) struct Route {
     pub(super) header: Option<(&'static str, HeaderValue)>,
 }
 
-pub(super) struct Answer {
+pub(super) struct Response {
     pub(super) body: Bytes,
     /// An earlier attempt may have been processed too.
     pub(super) after_lost_attempt: bool,
@@ -117,7 +117,7 @@ impl Remote {
         endpoints.into_iter().map(|endpoint| Route { endpoint: Some(endpoint), header: route.header.clone() })
     }
 
-    /// Makes a call, with up to [`ATTEMPTS_MAX`] attempts. One that was not processed is always repeated; one whose answer was
+    /// Makes a call, with up to [`ATTEMPTS_MAX`] attempts. One that was not processed is always repeated; one whose response was
     /// lost only if `retry` and the budget allow it.
     pub(super) async fn call(
         &self,
@@ -126,7 +126,7 @@ impl Remote {
         body: Bytes,
         retry: Retry,
         call: Call<'_>,
-    ) -> Result<Answer, Status> {
+    ) -> Result<Response, Status> {
         self.budget.count_call();
         let mut turn = self.calls.fetch_add(1, Ordering::Relaxed);
         let mut after_lost_attempt = false;
@@ -149,7 +149,7 @@ impl Remote {
 
             // `Ok` is a reply of the node, which can be an error. `Err` means that there is no reply.
             match result {
-                Ok(Ok(body)) => return Ok(Answer { body, after_lost_attempt }),
+                Ok(Ok(body)) => return Ok(Response { body, after_lost_attempt }),
                 Ok(Err(status)) if !after_lost_attempt && is_for_other_partition(&status) => {
                     return Err(status);
                 }

@@ -86,7 +86,7 @@ async fn submit(node: &Upstream, call: Call<'_>) -> &'static str {
 }
 
 #[tokio::test]
-async fn only_an_acceptance_ends_the_doubt_after_a_lost_answer() {
+async fn only_an_acceptance_ends_the_doubt_after_a_lost_response() {
     for (script, expected) in [
         (&[LOSE, Step::Accept][..], ("accepted", 2)),
         (&[LOSE, Step::Busy], ("unknown", 2)),
@@ -191,7 +191,7 @@ fn calls_are_distributed_over_the_addresses_of_one_family() {
 
 proptest::proptest! {
     #[test]
-    fn a_part_of_an_answer_is_never_decoded(text in ".{1,40}", cut in 1..8_usize) {
+    fn a_part_of_a_response_is_never_decoded(text in ".{1,40}", cut in 1..8_usize) {
         let frame = exchange::encode(&text);
         proptest::prop_assert!(exchange::unframe(frame.slice(..frame.len() - cut)).is_err());
         proptest::prop_assert_eq!(exchange::unframe(frame).and_then(exchange::decode).ok(), Some(text));

@@ -8,11 +8,11 @@ use crate::error::BenchError;
 use crate::http::Client;
 use crate::saga::{self, Waiting};
 use cloudlysis_core::manifest::App;
-use cloudlysis_core::wire::answer::PublishAnswer;
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::{Event, EventMessage};
 use cloudlysis_core::wire::id::CommandId;
 use cloudlysis_core::wire::jetstream::StreamInfo;
+use cloudlysis_core::wire::response::PublishResponse;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::{ReadTxn, StoreError, Table};
 use cloudlysis_io_nats::client::JetStreamClient;
@@ -173,9 +173,9 @@ impl Installation {
         let headers = message.context.headers(&message.tenant);
 
         let commits = self.view_store.commits();
-        let answer = self.broker.publish(subject, &headers, message.encode().into()).await;
-        if !matches!(answer, PublishAnswer::Acked { .. }) {
-            return Err(io::Error::other(format!("{answer:?}")));
+        let response = self.broker.publish(subject, &headers, message.encode().into()).await;
+        if !matches!(response, PublishResponse::Acked { .. }) {
+            return Err(io::Error::other(format!("{response:?}")));
         }
 
         // The counter rises at the start of a commit. The outputs follow in the pause after it.

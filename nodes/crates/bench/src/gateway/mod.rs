@@ -171,7 +171,7 @@ async fn send_requests(
     time: Duration,
     first_order: u64,
 ) -> io::Result<Vec<(bool, Duration)>> {
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     while started.elapsed() < time {
         // The number is shared by all connections. It names the order, sets the pace, and chooses the kind of request.
         let number = ORDERS.fetch_add(1, Ordering::Relaxed);
@@ -189,13 +189,13 @@ async fn send_requests(
         if !matches!(status, 200 | 202 | 503) {
             return Err(client.unexpected_response());
         }
-        answers.push((status == 503, sent.elapsed()));
+        responses.push((status == 503, sent.elapsed()));
 
         if status == 503 && load.backs_off {
             sleep_until((Instant::now() + Duration::from_secs(1)).min(started + time)).await;
         }
     }
-    Ok(answers)
+    Ok(responses)
 }
 
 /// Runs a load for `time`. The `ratio` of the row is 1; a caller that compares rows replaces it.
@@ -210,16 +210,16 @@ async fn measure(server: &Running, load: Load, time: Duration) -> Result<Row, Be
     let tasks = clients
         .into_iter()
         .map(|client| task::spawn(send_requests(client, load, started, time, first_order)));
-    let answers =
+    let responses =
         try_join_all(tasks.map(async |task| task.await?)).await.map_err(BenchError::system("a request"))?;
     let seconds = started.elapsed().as_secs_f64();
 
     // Sorted, the accepted requests come first, and each part is in order of duration.
-    let mut answers = answers.concat();
-    answers.sort_unstable();
-    let (accepted, refused) = answers.split_at(answers.partition_point(|(is_refused, _)| !is_refused));
-    let ms = |answers: &[(bool, Duration)], percent: usize| {
-        answers.get(answers.len() * percent / 100).map_or(0.0, |(_, took)| took.as_secs_f64() * 1e3)
+    let mut responses = responses.concat();
+    responses.sort_unstable();
+    let (accepted, refused) = responses.split_at(responses.partition_point(|(is_refused, _)| !is_refused));
+    let ms = |responses: &[(bool, Duration)], percent: usize| {
+        responses.get(responses.len() * percent / 100).map_or(0.0, |(_, took)| took.as_secs_f64() * 1e3)
     };
 
     Ok(Row {

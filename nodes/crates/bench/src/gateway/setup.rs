@@ -134,7 +134,7 @@ impl Running {
         Client::connect(self.gateway.url(), Some(&self.token)).await
     }
 
-    /// Waits until a query has the same answer as the plain service.
+    /// Waits until a query has the same response as the plain service.
     async fn prepare(&self) -> io::Result<()> {
         let mut client = self.connect().await?;
 

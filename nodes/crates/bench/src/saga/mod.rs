@@ -309,7 +309,7 @@ async fn run_saga(
     let id = EntityId::parse(order).expect("a valid id");
     let command_id = CommandId::parse(&format!("place-{order}")).expect("a valid id");
 
-    // Before the command, because the saga can finish before the command has its answer.
+    // Before the command, because the saga can finish before the command has its response.
     let finished = waiting.wait_for(&id);
 
     let started = Instant::now();

@@ -19,17 +19,17 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
 #[tokio::test]
-async fn our_server_gives_the_recorded_answers() {
-    assert_recorded_answers(Path::new(OURS)).await;
+async fn our_server_gives_the_recorded_responses() {
+    assert_recorded_responses(Path::new(OURS)).await;
 }
 
 #[tokio::test]
 #[ignore = "needs nats-server"]
-async fn the_original_server_gives_the_recorded_answers() {
-    assert_recorded_answers(&needs::original_nats_server()).await;
+async fn the_original_server_gives_the_recorded_responses() {
+    assert_recorded_responses(&needs::original_nats_server()).await;
 }
 
-async fn assert_recorded_answers(program: &Path) {
+async fn assert_recorded_responses(program: &Path) {
     let scripts = transcripts(OPEN).len() + transcripts(WITH_USERS).len();
     assert!(scripts > 150, "{scripts} scripts");
     let (preamble, _) = WITH_USERS.split_once("\n== ").expect("a configuration, then scripts");
@@ -44,17 +44,17 @@ async fn assert_recorded_answers(program: &Path) {
     assert!(all.is_empty(), "{} differences:\n{}", all.len(), all.join("\n"));
 }
 
-/// Describes the answers of a server that differ from the recorded ones.
+/// Describes the responses of a server that differ from the recorded ones.
 async fn differences(server: &NatsServer, scripts: &'static str) -> Vec<String> {
     let mut differences = Vec::new();
     // The scripts run one after the other, because a script may subscribe to all subjects.
     for transcript in transcripts(scripts) {
-        let (answer, closed) = run_script(server.port(), &transcript).await;
-        let Transcript { title, answer: recorded, closes, .. } = transcript;
-        if answer != recorded || closed != closes {
+        let (response, closed) = run_script(server.port(), &transcript).await;
+        let Transcript { title, response: recorded, closes, .. } = transcript;
+        if response != recorded || closed != closes {
             differences.push(format!(
                 "{title}:\n  received {} (closed: {closed})\n  recorded {} (closed: {closes})",
-                answer.escape_ascii(),
+                response.escape_ascii(),
                 recorded.escape_ascii()
             ));
         }
@@ -62,7 +62,7 @@ async fn differences(server: &NatsServer, scripts: &'static str) -> Vec<String> 
     differences
 }
 
-/// Returns the answer after the first `INFO`, and whether the server closed the connection.
+/// Returns the response after the first `INFO`, and whether the server closed the connection.
 async fn run_script(port: u16, transcript: &Transcript) -> (Vec<u8>, bool) {
     const PONG: &[u8] = b"PONG\r\n";
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await.expect("the server listens");
@@ -70,7 +70,7 @@ async fn run_script(port: u16, transcript: &Transcript) -> (Vec<u8>, bool) {
     while read_byte(&mut stream, deadline).await != Some(b'\n') {}
 
     let mut sent = transcript.sent.clone();
-    let mut expected = transcript.answer.len();
+    let mut expected = transcript.response.len();
     if !transcript.closes {
         sent.extend_from_slice(b"PING\r\n");
         expected += PONG.len();
@@ -78,18 +78,18 @@ async fn run_script(port: u16, transcript: &Transcript) -> (Vec<u8>, bool) {
     // The server may close the connection before it has read everything.
     stream.write_all(&sent).await.ok();
 
-    let mut answer = Vec::new();
-    while transcript.closes || answer.len() < expected {
-        match timeout_at(deadline, stream.read_buf(&mut answer)).await {
+    let mut response = Vec::new();
+    while transcript.closes || response.len() < expected {
+        match timeout_at(deadline, stream.read_buf(&mut response)).await {
             Ok(Ok(count)) if count > 0 => {}
-            Ok(Ok(_) | Err(_)) => return (answer, true),
-            Err(_) => return (answer, false),
+            Ok(Ok(_) | Err(_)) => return (response, true),
+            Err(_) => return (response, false),
         }
     }
-    if answer.ends_with(PONG) {
-        answer.truncate(answer.len() - PONG.len());
+    if response.ends_with(PONG) {
+        response.truncate(response.len() - PONG.len());
     }
-    (answer, false)
+    (response, false)
 }
 
 async fn read_byte(stream: &mut TcpStream, deadline: Instant) -> Option<u8> {

@@ -177,7 +177,7 @@ impl KeySet {
         let weak = Arc::downgrade(&set);
         task::spawn(async move {
             while let Some(set) = weak.upgrade() {
-                // Only the requests that wait now get their answer from this load. Later ones wait for the next.
+                // Only the requests that wait now get their response from this load. Later ones wait for the next.
                 let asked = {
                     let mut waiting = set.waiting.lock().unwrap_or_else(PoisonError::into_inner);
                     waiting.loads += 1;
@@ -245,7 +245,7 @@ impl KeySet {
     pub(super) async fn keys_with_id(&self, id: Option<&str>) -> Result<Arc<Keys>, AuthenticationError> {
         let hashed = digest(id.unwrap_or_default());
 
-        // The answer by the loads so far; `None` if only another load can tell.
+        // The response by the loads so far; `None` if only another load can tell.
         let find = |state: &State| match state.keys.as_ref().filter(|keys| keys.with_id(id).next().is_some())
         {
             Some(keys) => Some(Ok(Arc::clone(keys))),

@@ -37,8 +37,8 @@ fn unavailable(node: &str, status: &tonic::Status) -> Problem {
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, "node_unavailable", detail).retryable(1_000)
 }
 
-/// The answer if a call to the chosen node has failed.
-pub(super) fn no_answer(status: &tonic::Status) -> Problem {
+/// The response if a call to the chosen node has failed.
+pub(super) fn no_response(status: &tonic::Status) -> Problem {
     if was_not_sent(status) || status.code() == tonic::Code::Unimplemented {
         return unavailable("the node", status);
     }
@@ -71,16 +71,16 @@ pub(super) async fn locate(
         (None, None) => node,
     };
     let candidates = Vec::from_iter(candidates.into_iter().map(addressed));
-    let answers = stream::iter(candidates).map(|node| describe_stores(node, request, call));
-    let mut answers = answers.buffer_unordered(FAN_OUT_MAX).flat_map(stream::iter);
+    let responses = stream::iter(candidates).map(|node| describe_stores(node, request, call));
+    let mut responses = responses.buffer_unordered(FAN_OUT_MAX).flat_map(stream::iter);
 
     let mut search = Search::default();
-    let mut answered = Vec::new();
+    let mut responded = Vec::new();
     let mut standbys = Vec::new();
     let mut all_stores = BTreeSet::new();
-    while let Some(Described { answer, node, store }) = answers.next().await {
+    while let Some(Described { response, node, store }) = responses.next().await {
         all_stores.extend(store);
-        let description: DescribeResponse = match answer {
+        let description: DescribeResponse = match response {
             Ok(description) => description,
             Err(status) => {
                 match standby_of(&status) {
@@ -92,7 +92,7 @@ pub(super) async fn locate(
         };
 
         let node = node.of_store(&description.name);
-        answered.push(description.name.clone());
+        responded.push(description.name.clone());
         let can_serve = serves(&description, kind) && description.has_tenant;
         if !can_serve {
             continue;
@@ -110,13 +110,13 @@ pub(super) async fn locate(
     // Runners that share partitions name all of them. If these have answered, a silent runner is a standby.
     if kind != NodeKind::Any
         && !all_stores.is_empty()
-        && all_stores.iter().all(|store| answered.contains(store))
+        && all_stores.iter().all(|store| responded.contains(store))
     {
         (search.silent, search.failure) = (Vec::new(), None);
     }
 
     // A standby matters only if the owner of its partition has not answered.
-    for (_, node, status) in standbys.iter().filter(|(store, ..)| !answered.contains(store)) {
+    for (_, node, status) in standbys.iter().filter(|(store, ..)| !responded.contains(store)) {
         search.add_silent(node, status);
     }
 
@@ -133,7 +133,7 @@ pub(super) async fn locate(
 }
 
 struct Described {
-    answer: Result<DescribeResponse, tonic::Status>,
+    response: Result<DescribeResponse, tonic::Status>,
     node: Upstream,
     /// The store that was asked for, if the node has named several.
     store: Option<String>,
@@ -142,12 +142,12 @@ struct Described {
 /// Asks a node to describe itself. A runner with several partitions is asked again for each.
 async fn describe_stores(node: Upstream, request: &DescribeRequest, call: Call<'_>) -> Vec<Described> {
     let describe = |node: Upstream, store: Option<String>| async move {
-        let answer = node.call("/node.admin.v1.NodeAdmin/Describe", request, Retry::Idempotent, call).await;
-        Described { answer, node, store }
+        let response = node.call("/node.admin.v1.NodeAdmin/Describe", request, Retry::Idempotent, call).await;
+        Described { response, node, store }
     };
 
     let first = describe(node.clone(), None).await;
-    let Some(stores) = first.answer.as_ref().err().and_then(stores_of) else { return vec![first] };
+    let Some(stores) = first.response.as_ref().err().and_then(stores_of) else { return vec![first] };
     let each = stream::iter(stores).map(|store| describe(node.clone().of_store(&store), Some(store)));
     each.buffered(FAN_OUT_MAX).collect().await
 }
@@ -264,15 +264,15 @@ pub(super) async fn forward(
 
     let message = operate_request(&request, permit.tenant.as_ref(), body.into());
     let retry = if message.changes { Retry::IfNotSent } else { Retry::Idempotent };
-    let answer = node.call("/node.admin.v1.NodeAdmin/Operate", &message, retry, permit.call).await;
-    let mut answer: OperateResponse = answer.map_err(|status| no_answer(&status))?;
+    let response = node.call("/node.admin.v1.NodeAdmin/Operate", &message, retry, permit.call).await;
+    let mut response: OperateResponse = response.map_err(|status| no_response(&status))?;
 
     if let Some(redact) = redact::for_json(right, |verb| permit.allows(verb)) {
-        answer.body = redact(answer.body);
+        response.body = redact(response.body);
         // The node has given the length of the original body.
-        answer.headers.remove("content-length");
+        response.headers.remove("content-length");
     }
-    http_response(answer)
+    http_response(response)
 }
 
 /// Like [`forward`], for the start of a batch. Without the right to list, a caller could change and count items that it may
@@ -314,11 +314,11 @@ fn operate_request(request: &Parts, tenant: Option<&TenantId>, body: Vec<u8>) ->
     }
 }
 
-fn http_response(answer: OperateResponse) -> Result<Response, Problem> {
-    let OperateResponse { status, headers, body } = answer;
+fn http_response(operated: OperateResponse) -> Result<Response, Problem> {
+    let OperateResponse { status, headers, body } = operated;
     let mut response = Response::builder().status(u16::try_from(status).unwrap_or_default());
     for (name, value) in headers {
         response = response.header(name, value);
     }
-    response.body(body.into()).map_err(|error| no_answer(&tonic::Status::internal(error.to_string())))
+    response.body(body.into()).map_err(|error| no_response(&tonic::Status::internal(error.to_string())))
 }

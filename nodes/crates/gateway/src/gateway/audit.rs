@@ -5,10 +5,10 @@
 
 use super::admission::Ids;
 use bytes::Bytes;
-use cloudlysis_core::wire::answer::PublishAnswer;
 use cloudlysis_core::wire::headers::{Headers, NATS_EXPECTED_STREAM, NATS_MSG_ID};
 use cloudlysis_core::wire::id::TenantId;
-use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient};
+use cloudlysis_core::wire::response::PublishResponse;
+use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient};
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::task;
 use cloudlysis_process::context::{RequestContext, new_id};
@@ -150,19 +150,20 @@ impl AuditStream {
 }
 
 async fn create(broker: &JetStreamClient, config: &Value) {
-    if let ApiAnswer::Error(_) = broker.api::<Value>(&format!("STREAM.INFO.{STREAM}"), &Value::Null).await
-        && let ApiAnswer::Error(error) = broker.api::<Value>(&format!("STREAM.CREATE.{STREAM}"), config).await
+    if let ApiResponse::Error(_) = broker.api::<Value>(&format!("STREAM.INFO.{STREAM}"), &Value::Null).await
+        && let ApiResponse::Error(error) =
+            broker.api::<Value>(&format!("STREAM.CREATE.{STREAM}"), config).await
     {
         tracing::error!(error = error.description, "cannot create the stream {STREAM}");
     }
 }
 
-async fn publish_one(broker: &JetStreamClient, record: QueuedRecord) -> (PublishAnswer, QueuedRecord) {
+async fn publish_one(broker: &JetStreamClient, record: QueuedRecord) -> (PublishResponse, QueuedRecord) {
     let headers: Headers =
         [(NATS_MSG_ID, record.id.as_str()), (NATS_EXPECTED_STREAM, STREAM)].into_iter().collect();
     let subject = format!("access_audit.{}", record.decision);
-    let answer = broker.publish(subject, &headers, record.json.clone()).await;
-    (answer, record)
+    let response = broker.publish(subject, &headers, record.json.clone()).await;
+    (response, record)
 }
 
 /// Stores the queued records in batches, until the queue is closed.
@@ -180,9 +181,9 @@ async fn publish(
     let mut batch = Vec::new();
     let mut is_failing = false;
     while !batch.is_empty() || queued.recv_many(&mut batch, BATCH_MAX).await > 0 {
-        let answers = std::mem::take(&mut batch).into_iter().map(|record| publish_one(&broker, record));
-        for (answer, record) in join_all(answers).await {
-            if let PublishAnswer::Acked { .. } = answer {
+        let responses = std::mem::take(&mut batch).into_iter().map(|record| publish_one(&broker, record));
+        for (response, record) in join_all(responses).await {
+            if let PublishResponse::Acked { .. } = response {
                 room.add_permits(1);
                 continue;
             }
@@ -190,7 +191,7 @@ async fn publish(
             // One warning for each outage, not for each record.
             if !is_failing {
                 is_failing = true;
-                tracing::warn!(?answer, "cannot store audit records in {STREAM}; will retry");
+                tracing::warn!(?response, "cannot store audit records in {STREAM}; will retry");
             }
             batch.push(record);
         }

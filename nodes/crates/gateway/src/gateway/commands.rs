@@ -97,7 +97,7 @@ pub(super) async fn submit(incoming: &Incoming, request: Request) -> Result<Resp
             let saga = Box::pin(wait.after_command(accepted.stream_seq)).await;
             Ok(accepted_response(accepted, Some(&saga), &context.correlation_id))
         }
-        (outcome, _) => answer(outcome, &command_id, &context.correlation_id),
+        (outcome, _) => respond(outcome, &command_id, &context.correlation_id),
     }
 }
 
@@ -140,9 +140,9 @@ pub(super) async fn forward(
 
     // The context is in the message, so the call needs none.
     let call = Call { context: None, ..permit.call };
-    let mut answer = permit.nodes().aggregate.submit(message, call).await;
+    let mut response = permit.nodes().aggregate.submit(message, call).await;
     // The command was certainly not executed, so the client gets "busy" and not an unknown outcome.
-    if answer.as_ref().is_err_and(was_not_sent) {
+    if response.as_ref().is_err_and(was_not_sent) {
         let busy = wire::Busy { reason: "aggregate_unreachable".to_owned() };
         return Ok(Ok(SubmitResponse { outcome: Some(Outcome::Busy(busy)) }));
     }
@@ -151,13 +151,13 @@ pub(super) async fn forward(
     let tenant_id = permit.one_tenant().as_str();
     let correlation_id = incoming.request.context.correlation_id.as_str();
     let trace_id = incoming.request.context.trace_id();
-    if let Err(status) = &answer {
+    if let Err(status) = &response {
         tracing::warn!(tenant_id, correlation_id, trace_id, command_id, code = ?status.code(), "the aggregate node did not respond");
     }
 
     // A runner needs the error for its dead letter.
     if !is_from_runner
-        && let Ok(SubmitResponse { outcome: Some(outcome) }) = &mut answer
+        && let Ok(SubmitResponse { outcome: Some(outcome) }) = &mut response
         && let Some(reason) = redact::command(outcome, request_id)
     {
         tracing::warn!(
@@ -169,7 +169,7 @@ pub(super) async fn forward(
             "a command failed"
         );
     }
-    Ok(answer)
+    Ok(response)
 }
 
 fn versions(condition: Versions) -> wire::Versions {
@@ -180,7 +180,7 @@ fn versions(condition: Versions) -> wire::Versions {
 }
 
 /// The HTTP response for the outcome of a command. `None` means that the outcome is unknown.
-pub(super) fn answer(
+pub(super) fn respond(
     outcome: Option<Outcome>,
     command_id: &CommandId,
     correlation_id: &str,

@@ -70,7 +70,7 @@ pub(super) async fn poll(
     let call = target.call;
     let send = permit.nodes().projections.send(
         target,
-        // The answer has no position for the gateway to remember.
+        // The response has no position for the gateway to remember.
         |_| "",
         |node, routing| async move {
             let request = WatchRequest {
@@ -110,7 +110,7 @@ pub(super) async fn serve(
         }
     });
 
-    // The first answer decides about the HTTP status, so it is awaited before the response begins.
+    // The first response decides about the HTTP status, so it is awaited before the response begins.
     let gateway_stops = || {
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "projection_unavailable", "the gateway is stopping")
             .retryable(1_000)
@@ -131,7 +131,7 @@ fn event(name: &str, data: &impl serde::Serialize) -> Vec<u8> {
     text
 }
 
-/// Calls the node in rounds, and sends the events of each answer to `sender`, until an error or until the reader is gone.
+/// Calls the node in rounds, and sends the events of each response to `sender`, until an error or until the reader is gone.
 async fn follow(
     first: &Incoming,
     request: &Parts,
@@ -151,22 +151,22 @@ async fn follow(
         let permit = queries::permit(&incoming, Some(tenant.clone()), &mut query)?;
         // A reader that is not up to date must learn at once when it is.
         let no_wait = !was_up_to_date;
-        let answer = poll(&permit, &query, &resume, no_wait).await;
+        let response = poll(&permit, &query, &resume, no_wait).await;
         drop(permit);
 
-        // The rights may have changed during the wait. An answer for other row rules is not sent.
-        let rules_of_answer = query.row_rules.take();
+        // The rights may have changed during the wait. A response for other row rules is not sent.
+        let rules_of_response = query.row_rules.take();
         incoming = first.continued(request).await?;
 
         // This checks the rights again, and puts the current row rules into `query`.
         drop(queries::permit(&incoming, Some(tenant.clone()), &mut query)?);
 
-        let (text, pause) = match answer {
-            Ok(_) if rules_of_answer != query.row_rules => continue,
-            Ok(answer) => {
-                let text = events_of(&answer, resume.is_empty(), was_up_to_date);
-                resume = answer.resume;
-                was_up_to_date = answer.up_to_date;
+        let (text, pause) = match response {
+            Ok(_) if rules_of_response != query.row_rules => continue,
+            Ok(response) => {
+                let text = events_of(&response, resume.is_empty(), was_up_to_date);
+                resume = response.resume;
+                was_up_to_date = response.up_to_date;
                 (text, if was_up_to_date { PAUSE } else { Duration::ZERO })
             }
 
@@ -185,24 +185,28 @@ async fn follow(
     }
 }
 
-/// The server-sent events for one answer of a node. They end with the id from which a client can resume.
-fn events_of(answer: &WatchResponse, is_start: bool, was_up_to_date: bool) -> Vec<u8> {
+/// The server-sent events for one response of a node. They end with the id from which a client can resume.
+fn events_of(response: &WatchResponse, is_start: bool, was_up_to_date: bool) -> Vec<u8> {
     // A client that resumes with this id gets a `refetch`, because it has only a part of the rows.
-    let mut text = if is_start || answer.refetch { b"id: 0\n".to_vec() } else { Vec::new() };
-    if answer.refetch {
+    let mut text = if is_start || response.refetch { b"id: 0\n".to_vec() } else { Vec::new() };
+    if response.refetch {
         text.extend(event("refetch", &json!({})));
     }
 
-    for row in &answer.upserts {
+    for row in &response.upserts {
         text.extend(b"event: upsert\ndata: ");
         append_row(&mut text, row);
         text.extend(b"\n\n");
     }
-    text.extend(answer.removals.iter().flat_map(|id| event("remove", &json!({ "id": id }))));
+    text.extend(response.removals.iter().flat_map(|id| event("remove", &json!({ "id": id }))));
 
     let is_news = !text.is_empty() || !was_up_to_date;
     // Without news this is no event, but it keeps proxies from closing the connection.
-    text.extend(format!("id: {}\n", answer.resume).bytes());
-    text.extend(if answer.up_to_date && is_news { event("up-to-date", &json!({})) } else { b"\n".to_vec() });
+    text.extend(format!("id: {}\n", response.resume).bytes());
+    text.extend(if response.up_to_date && is_news {
+        event("up-to-date", &json!({}))
+    } else {
+        b"\n".to_vec()
+    });
     text
 }

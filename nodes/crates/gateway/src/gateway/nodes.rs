@@ -1,6 +1,6 @@
 //! `GET /v1/admin/nodes` and its samples: the reports of the gateway and of all nodes behind it.
 //!
-//! A node that does not answer within [`ANSWER_WITHIN`] is in the list too, with the error.
+//! A node that does not answer within [`RESPOND_WITHIN`] is in the list too, with the error.
 
 use super::admission::Permit;
 use super::partitions::FAN_OUT_MAX;
@@ -16,14 +16,14 @@ use serde::de::DeserializeOwned;
 use std::time::Duration;
 use tokio::time::Instant;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+const RESPOND_WITHIN: Duration = Duration::from_secs(3);
 
 /// Asks a node for its report. If that fails, the result is one report that contains the error.
 async fn ask<R: Report + DeserializeOwned>(node: Upstream, call: Call<'_>) -> Vec<R> {
     let request = OperateRequest { target: R::OPERATION.route().to_owned(), ..OperateRequest::default() };
     // A node that is slow to report must not open the circuit for commands and queries.
     let call =
-        Call { deadline: call.deadline.min(Instant::now() + ANSWER_WITHIN), is_shortened: true, ..call };
+        Call { deadline: call.deadline.min(Instant::now() + RESPOND_WITHIN), is_shortened: true, ..call };
 
     let error = match node.call("/node.admin.v1.NodeAdmin/Operate", &request, Retry::IfNotSent, call).await {
         Ok(OperateResponse { status: 200, body, .. }) => match serde_json::from_slice(&body) {
@@ -53,8 +53,8 @@ where
     // The report of this process includes the nodes in it.
     others.retain(|node| node.name().is_some());
 
-    let answers = stream::iter(others).map(|node| ask::<R>(node, permit.call)).buffered(FAN_OUT_MAX);
+    let responses = stream::iter(others).map(|node| ask::<R>(node, permit.call)).buffered(FAN_OUT_MAX);
     let mut nodes = vec![R::of(probes)];
-    nodes.extend(answers.concat().await);
+    nodes.extend(responses.concat().await);
     Json(Nodes { nodes }).into_response()
 }

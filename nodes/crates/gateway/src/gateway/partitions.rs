@@ -110,15 +110,15 @@ impl PartitionNodes {
         }
 
         let send_to = |index: usize| {
-            let answer = call(&nodes[index]);
-            async move { (index, answer.await) }
+            let response = call(&nodes[index]);
+            async move { (index, response.await) }
         };
         let known = self.locked().get(tenant).copied().filter(|index| *index < nodes.len());
         let mut to_ask = Vec::from_iter((0..nodes.len()).rev().filter(|index| Some(*index) != known));
         let mut requests = FuturesUnordered::from_iter(known.map(send_to));
 
         let mut standbys = Vec::new();
-        let mut no_answer = None;
+        let mut no_response = None;
         let mut not_served = None;
         let mut asks_all = known.is_none();
 
@@ -135,24 +135,24 @@ impl PartitionNodes {
                 to_ask.append(&mut standbys);
                 continue;
             };
-            let Some((index, answer)) = next else { break };
+            let Some((index, response)) = next else { break };
 
-            match answer {
-                Ok(answer) => {
+            match response {
+                Ok(response) => {
                     if known != Some(index) {
                         self.remember(tenant, index);
                     }
-                    return Ok(answer);
+                    return Ok(response);
                 }
                 Err(status) if is_elsewhere(&status) => {}
                 // A runner that only executes effects has no signals, and one that only runs sagas has no jobs.
                 Err(status) if status.code() == Code::Unimplemented => not_served = Some(status),
                 // The tenant may be on this node. But another node may have it and answer.
-                Err(status) if is_no_answer(&status) => {
+                Err(status) if is_no_response(&status) => {
                     standbys.extend(standby_of(&status).map(|_| index));
                     // If one node may have processed the request, the outcome is unknown.
-                    if no_answer.as_ref().is_none_or(was_not_sent) {
-                        no_answer = Some(status);
+                    if no_response.as_ref().is_none_or(was_not_sent) {
+                        no_response = Some(status);
                     }
                 }
                 Err(status) => return Err(PartitionError::Failed(status)),
@@ -161,7 +161,7 @@ impl PartitionNodes {
 
         // The next request is sent to all nodes.
         self.locked().remove(tenant);
-        match no_answer.or(not_served) {
+        match no_response.or(not_served) {
             Some(status) => Err(PartitionError::Failed(status)),
             None => Err(PartitionError::NotPlaced(tenant.clone())),
         }
@@ -190,8 +190,8 @@ pub(super) fn is_elsewhere(status: &Status) -> bool {
     status.code() == Code::FailedPrecondition && problem_code(status).is_none()
 }
 
-/// Whether a call has failed without an answer of the node. An error that the node returns itself has a problem code.
-pub(super) fn is_no_answer(status: &Status) -> bool {
+/// Whether a call has failed without a response of the node. An error that the node returns itself has a problem code.
+pub(super) fn is_no_response(status: &Status) -> bool {
     let has_code = matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled);
     has_code && problem_code(status).is_none()
 }

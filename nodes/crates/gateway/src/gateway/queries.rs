@@ -1,7 +1,7 @@
 //! The HTTP API for queries: `GET /v1/query/{view}/{id}`, and `GET` or `POST /v1/query/{view}`.
 //!
 //! The row rules of the caller are sent with the request for a page, so that the node can fill it. A single row is checked
-//! here. A row that is not visible gets the same answer as a missing one.
+//! here. A row that is not visible gets the same response as a missing one.
 //!
 //! Responses are written piece by piece, so that the JSON of a row is copied and not parsed again.
 
@@ -102,21 +102,21 @@ fn row_rules(permit: &Permit<'_>) -> Option<RowRules> {
 }
 
 /// The error for a node of an earlier release. Such a node answers as if the arguments that it does not know were absent,
-/// and its answers have no `as_of`.
+/// and its responses have no `as_of`.
 fn node_too_old() -> Status {
     Status::unimplemented("the node is of an earlier release")
 }
 
-fn is_too_old_for_row(request: &GetRequest, answer: &GetResponse) -> bool {
+fn is_too_old_for_row(request: &GetRequest, response: &GetResponse) -> bool {
     let has_new_arguments = !request.fields.is_empty() || !request.at_least.is_empty();
-    has_new_arguments && answer.as_of.is_empty()
+    has_new_arguments && response.as_of.is_empty()
 }
 
-fn is_too_old_for_page(request: &ListRequest, answer: &ListResponse) -> bool {
+fn is_too_old_for_page(request: &ListRequest, response: &ListResponse) -> bool {
     let strings = [&request.filter, &request.sort, &request.fields, &request.at_least];
     let has_new_arguments = strings.iter().any(|string| !string.is_empty()) || request.count != 0;
-    let has_ignored_rules = request.row_rules.is_some() && !answer.row_rules_applied;
-    (has_new_arguments && answer.as_of.is_empty()) || has_ignored_rules
+    let has_ignored_rules = request.row_rules.is_some() && !response.row_rules_applied;
+    (has_new_arguments && response.as_of.is_empty()) || has_ignored_rules
 }
 
 /// Reads a row if it is permitted. Sets the tenant of the message to that of the permit.
@@ -142,20 +142,20 @@ pub(super) async fn get(
     let call = target.call;
     let send = permit.nodes().projections.send(
         target,
-        |answer: &GetResponse| &answer.as_of,
+        |response: &GetResponse| &response.as_of,
         |node, routing| async move {
-            let answer = node.get_row(&GetRequest { routing, ..message.clone() }, call).await?;
-            if is_too_old_for_row(message, &answer) { Err(node_too_old()) } else { Ok(answer) }
+            let response = node.get_row(&GetRequest { routing, ..message.clone() }, call).await?;
+            if is_too_old_for_row(message, &response) { Err(node_too_old()) } else { Ok(response) }
         },
     );
-    let answer = send.await?;
+    let response = send.await?;
 
-    if is_whole_row { Ok(apply_row_rules(&permit, &message.view, answer)) } else { Ok(answer) }
+    if is_whole_row { Ok(apply_row_rules(&permit, &message.view, response)) } else { Ok(response) }
 }
 
 /// Removes what the caller may not see of a whole row. Rules that are not enforced only report it.
-fn apply_row_rules(permit: &Permit<'_>, view: &str, mut answer: GetResponse) -> GetResponse {
-    let (Some(rules), Some(row)) = (permit.row_rules(), &mut answer.row) else { return answer };
+fn apply_row_rules(permit: &Permit<'_>, view: &str, mut response: GetResponse) -> GetResponse {
+    let (Some(rules), Some(row)) = (permit.row_rules(), &mut response.row) else { return response };
     let value = serde_json::from_slice(&row.value).ok();
     let mut gas_used = 0;
     let visible = value.and_then(|value| rules.apply(&row.id, value, &mut gas_used));
@@ -164,13 +164,13 @@ fn apply_row_rules(permit: &Permit<'_>, view: &str, mut answer: GetResponse) -> 
         if visible.is_none() {
             permit.report_row(view, &row.id);
         }
-        return answer;
+        return response;
     }
 
-    let Some(visible) = visible else { return GetResponse { row: None, version: None, ..answer } };
+    let Some(visible) = visible else { return GetResponse { row: None, version: None, ..response } };
     row.value.clear();
     append(&mut row.value, "", &visible);
-    answer
+    response
 }
 
 /// Gets the permit for a page or a live query, and sets the tenant and the row rules of the message to those of the permit.
@@ -199,12 +199,12 @@ pub(super) async fn page(
     let call = target.call;
     let send = permit.nodes().projections.send(
         target,
-        |answer: &ListResponse| &answer.as_of,
+        |response: &ListResponse| &response.as_of,
         |node, routing| async move {
             let path = "/projection.gateway.v1.QueryService/List";
-            let answer: ListResponse =
+            let response: ListResponse =
                 node.call(path, &ListRequest { routing, ..message.clone() }, Retry::Idempotent, call).await?;
-            if is_too_old_for_page(message, &answer) { Err(node_too_old()) } else { Ok(answer) }
+            if is_too_old_for_page(message, &response) { Err(node_too_old()) } else { Ok(response) }
         },
     );
     send.await

@@ -1,4 +1,4 @@
-//! Removes error texts from the answers of nodes. The error of a program may quote any value that the program read, also
+//! Removes error texts from the responses of nodes. The error of a program may quote any value that the program read, also
 //! one that the caller must not see.
 //!
 //! | answer | the caller gets | the text is |
@@ -44,7 +44,7 @@ pub(super) fn command(outcome: &mut Outcome, request_id: &str) -> Option<String>
     }
 }
 
-/// Whether the answers of a verb can contain causes of dead letters, although it does not show payloads.
+/// Whether the responses of a verb can contain causes of dead letters, although it does not show payloads.
 pub(super) const fn lists_causes(verb: AdminVerb) -> bool {
     matches!(verb, AdminVerb::DlqList | AdminVerb::DlqGroups)
 }
@@ -64,13 +64,13 @@ pub(super) fn for_json(
 }
 
 fn errors_of_sagas(body: Vec<u8>) -> Vec<u8> {
-    let Ok(mut answer) = serde_json::from_slice::<Value>(&body) else { return body };
-    let Some(causes) = answer.get_mut("causes").and_then(Value::as_array_mut) else { return body };
+    let Ok(mut response) = serde_json::from_slice::<Value>(&body) else { return body };
+    let Some(causes) = response.get_mut("causes").and_then(Value::as_array_mut) else { return body };
 
     for error in causes.iter_mut().filter_map(|cause| cause.get_mut("error")) {
         *error = Value::Null;
     }
-    answer.to_string().into_bytes()
+    response.to_string().into_bytes()
 }
 
 /// Hides the details of the causes of dead letters.
@@ -86,7 +86,7 @@ fn causes_in_json(body: Vec<u8>) -> Vec<u8> {
     page.to_string().into_bytes()
 }
 
-/// Hides the details of causes in the answer of the gRPC method with this path.
+/// Hides the details of causes in the response of the gRPC method with this path.
 pub(super) fn causes_in_message(path: &str, message: Bytes) -> Result<Bytes, DecodeError> {
     if path.ends_with("/ListDeadLetters") {
         let mut page = ListDeadLettersResponse::decode(message)?;
@@ -136,8 +136,8 @@ mod tests {
         assert_eq!(command(&mut Outcome::Refused(refusal("sold_out")), "r-1"), None);
     }
 
-    fn assert_only_the_kind_is_shown(answer: &[u8]) {
-        let shown = String::from_utf8_lossy(answer);
+    fn assert_only_the_kind_is_shown(response: &[u8]) {
+        let shown = String::from_utf8_lossy(response);
         assert!(shown.contains("decode") && !shown.contains(SECRET), "{shown}");
     }
 
@@ -164,8 +164,8 @@ mod tests {
         assert!(for_json(AdminVerb::SagaList, |verb| verb == AdminVerb::SagaShow).is_none());
 
         let redact = for_json(AdminVerb::SagaList, |_| false).expect("the caller may only list");
-        let answer = json!({ "causes": [{ "cause": "decode", "error": SECRET }] });
-        assert_only_the_kind_is_shown(&redact(answer.to_string().into_bytes()));
+        let response = json!({ "causes": [{ "cause": "decode", "error": SECRET }] });
+        assert_only_the_kind_is_shown(&redact(response.to_string().into_bytes()));
     }
 
     #[test]

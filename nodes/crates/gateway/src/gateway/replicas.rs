@@ -5,12 +5,12 @@
 //! ```
 //!
 //! The gateway learns from refusals which nodes do not have a tenant. A replica declines if it is not ready, has a long lag,
-//! or is behind an answer that this gateway has given. So answers go back in time only if no node can do better.
+//! or is behind a response that this gateway has given. So answers go back in time only if no node can do better.
 //! If a node is silent for [`HEDGE_AFTER`], the next one is asked too. That includes a node which waits for a position.
 //!
 //! Limit: [`KNOWN_MAX`] pairs of tenant and view. Then the gateway forgets all of them and starts again.
 
-use super::partitions::{KNOWN_MAX, PartitionError, is_elsewhere, is_no_answer};
+use super::partitions::{KNOWN_MAX, PartitionError, is_elsewhere, is_no_response};
 use cloudlysis_backends::projection::errors::{self, BEHIND, DECLINED, Kind};
 use cloudlysis_backends::upstream::{Call, Upstream};
 use cloudlysis_core::query::Position;
@@ -81,7 +81,7 @@ impl<'t> Target<'t> {
     /// Whether a node failed to answer only because the client chose a short deadline.
     fn is_timeout_of_client(&self, status: &Status) -> bool {
         self.call.is_shortened
-            && is_no_answer(status)
+            && is_no_response(status)
             // `Unavailable` before the deadline is a failure of the node.
             && (status.code() != Code::Unavailable || Instant::now() >= self.call.deadline)
     }
@@ -111,7 +111,7 @@ impl Replicas {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends a query with `call`, and returns the first answer. `as_of` gives the position of an answer.
+    /// Sends a query with `call`, and returns the first response. `as_of` gives the position of a response.
     pub(super) async fn send<A, F: Future<Output = Result<A, Status>>>(
         &self,
         target: Target<'_>,
@@ -119,14 +119,14 @@ impl Replicas {
         call: impl Fn(Upstream, Option<Routing>) -> F,
     ) -> Result<A, Problem> {
         let nodes = self.each_address();
-        let answer = match &nodes[..] {
+        let response = match &nodes[..] {
             // As in `send_to_any`, the error `None` means that no node has the tenant.
             [node] => call(node.clone(), None)
                 .await
                 .map_err(|status| if is_elsewhere(&status) { None } else { Some(status) }),
             _ => Box::pin(self.send_to_any(&nodes, &target, as_of, call)).await,
         };
-        answer.map_err(|status| {
+        response.map_err(|status| {
             let error = match status {
                 Some(status) => PartitionError::Failed(status),
                 None => PartitionError::NotPlaced(target.tenant.clone()),
@@ -185,25 +185,26 @@ impl Replicas {
             // Each pass asks one more node. A node is asked a second time only after it has declined.
             let next_attempt = attempts.iter().position(|(node, _)| !asked.contains(node));
             if let Some((node, has_alternative)) = next_attempt.and_then(|index| attempts.remove(index)) {
-                let answer = call(nodes[node].clone(), Some(Routing { seen: seen.clone(), has_alternative }));
-                calls.push(async move { (node, answer.await) });
+                let response =
+                    call(nodes[node].clone(), Some(Routing { seen: seen.clone(), has_alternative }));
+                calls.push(async move { (node, response.await) });
                 asked.insert(node);
                 silent.insert(node, Instant::now());
             }
 
-            // Wait for any answer. After a timeout the open calls go on, and the next pass adds another.
+            // Wait for any response. After a timeout the open calls go on, and the next pass adds another.
             let Ok(next) = timeout(target.hedge_after(), calls.next()).await else { continue };
-            let Some((node, answer)) = next else { return Err(error) };
+            let Some((node, response)) = next else { return Err(error) };
             let asked_at = silent.remove(&node);
-            let status = match answer {
-                Ok(answer) => {
+            let status = match response {
+                Ok(response) => {
                     elsewhere.remove(&node);
-                    self.remember(key, nodes.len(), elsewhere, as_of(&answer).parse().ok().zip(Some(node)));
+                    self.remember(key, nodes.len(), elsewhere, as_of(&response).parse().ok().zip(Some(node)));
                     // Avoid only the nodes that were asked earlier and have been silent for long. Otherwise a short
                     // `wait_ms` of one client would change where the queries of all go.
                     silent.retain(|_, since| Some(*since) < asked_at && since.elapsed() >= HEDGE_AFTER);
                     self.avoid(silent.into_keys());
-                    return Ok(answer);
+                    return Ok(response);
                 }
                 Err(status) => status,
             };
@@ -217,7 +218,7 @@ impl Replicas {
                     return Err(Some(Status::deadline_exceeded("the deadline of the client has passed")));
                 }
                 None if is_elsewhere(&status) => _ = elsewhere.insert(node),
-                None if is_no_answer(&status) => {
+                None if is_no_response(&status) => {
                     self.avoid([node]);
                     error.get_or_insert(status);
                 }
@@ -240,7 +241,7 @@ impl Replicas {
         self.locked().avoided_until.extend(nodes.into_iter().map(|node| (node, Instant::now() + AVOID_FOR)));
     }
 
-    /// Stores what a query has learnt: the nodes without the tenant, and the position and the node of the answer.
+    /// Stores what a query has learnt: the nodes without the tenant, and the position and the node of the response.
     fn remember(
         &self,
         key: (TenantId, String),

@@ -145,13 +145,13 @@ impl<'i> Wait<'i> {
         let end = if call.is_shortened { own_end.min(call.deadline - RETRY_PAUSE) } else { own_end };
 
         loop {
-            let answer = self.ask(stream_seq, end.saturating_duration_since(Instant::now())).await;
+            let response = self.ask(stream_seq, end.saturating_duration_since(Instant::now())).await;
             let may_change =
-                answer.as_ref().map_or_else(Problem::is_retryable, |response| !response.is_final);
+                response.as_ref().map_or_else(Problem::is_retryable, |response| !response.is_final);
             if !may_change || Instant::now() >= end {
-                return answer;
+                return response;
             }
-            if answer.is_err() {
+            if response.is_err() {
                 sleep_until(end.min(Instant::now() + RETRY_PAUSE)).await;
             }
         }
@@ -171,8 +171,8 @@ impl<'i> Wait<'i> {
         let call =
             Call { deadline: Instant::now() + wait + RESPONSE_TIME, is_shortened: false, ..permit.call };
         let path = "/runner.gateway.v1.ResultService/Get";
-        let answer = permit.nodes().runners.call(permit.one_tenant(), path, &request, call).await;
-        answer.map_err(|error| error.into_problem(problem))
+        let response = permit.nodes().runners.call(permit.one_tenant(), path, &request, call).await;
+        response.map_err(|error| error.into_problem(problem))
     }
 
     fn result(&self, stream_seq: u64, response: GetResultResponse) -> SagaResult {

@@ -92,14 +92,14 @@ pub(super) async fn forward(
     message.tenant_id = permit.one_tenant().to_string();
 
     let path = "/runner.gateway.v1.SignalService/Send";
-    let answer = permit.nodes().runners.call(permit.one_tenant(), path, &message, permit.call).await;
+    let response = permit.nodes().runners.call(permit.one_tenant(), path, &message, permit.call).await;
 
     let context = &incoming.request.context;
     let logged_problem = |status: &Status| {
         log_if_undecided(status, permit.one_tenant(), context);
         problem(status)
     };
-    answer.map_err(|error| {
+    response.map_err(|error| {
         error.into_problem(logged_problem).of_signal(&message.signal_id, &context.correlation_id)
     })
 }

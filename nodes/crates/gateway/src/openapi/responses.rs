@@ -57,7 +57,7 @@ pub(super) fn problem<'c>(meaning: &str, codes: impl IntoIterator<Item = &'c str
     })
 }
 
-/// A header of an answer.
+/// A header of a response.
 pub(super) fn header(description: &str) -> Value {
     json!({ "description": description, "schema": { "type": "string" } })
 }
@@ -150,7 +150,7 @@ pub(super) fn parameters() -> Value {
     })
 }
 
-/// The schemas of answers that do not depend on the application.
+/// The schemas of responses that do not depend on the application.
 pub(super) fn schemas() -> Map<String, Value> {
     let text = json!({ "type": "string" });
     let count = json!({ "type": "integer", "format": "int64", "minimum": 0 });

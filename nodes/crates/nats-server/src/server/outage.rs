@@ -300,11 +300,11 @@ mod tests {
                 writer.send("PUB core 2\r\nhi\r\n").await;
                 assert_eq!(bystander.message().await, "hi");
                 fault.set(None);
-                let mut answer = refused;
-                while answer.contains("err_code") {
-                    answer = writer.request("s", "x").await;
+                let mut response = refused;
+                while response.contains("err_code") {
+                    response = writer.request("s", "x").await;
                 }
-                assert_eq!(answer, format!(r#"{{"stream":"S","seq":{}}}"#, stored + 1));
+                assert_eq!(response, format!(r#"{{"stream":"S","seq":{}}}"#, stored + 1));
             }
             commands.send(Command::Stop).await.expect("the broker runs");
         };

@@ -190,7 +190,7 @@ impl<S: Revive> Shell<S> {
         }
     }
 
-    /// Starts the task of a new connection. Far beyond the limit of connections, the socket is closed without an answer.
+    /// Starts the task of a new connection. Far beyond the limit of connections, the socket is closed without a response.
     fn accept(&mut self, client: AcceptedClient) {
         // Connections during their handshake count, too. Only a limited number of connections beyond the limit is
         // accepted, to tell them the error.

@@ -20,12 +20,12 @@ pub trait Adapter<M: Machine>: Send + 'static {
     /// Performs a released output, and sends its result back as an input.
     fn perform(&mut self, output: M::Output);
 
-    /// Whether a caller waits for the answer to this input. While a machine is replaced, such inputs wait for the next one.
+    /// Whether a caller waits for the response to this input. While a machine is replaced, such inputs wait for the next one.
     fn is_request(input: &M::Input) -> bool;
 
     /// Called when the machine was recovered, or has halted. Callers that wait for the previous machine get no reply. If it
     /// has answered all its requests, the remaining callers wait for the next machine.
-    fn recovered(&mut self, has_answered_all: bool);
+    fn recovered(&mut self, has_responded_to_all: bool);
 
     /// Updates metrics. Called periodically.
     fn observe(&self, machine: &M, now: Now, store: Usage);
@@ -46,7 +46,7 @@ pub trait Adapter<M: Machine>: Send + 'static {
     /// Creates the input that starts a drain.
     fn stopped(deadline_ms: u64) -> M::Input;
 
-    /// Whether every request of the machine has its answer. Then another machine can replace it, although the drain also
+    /// Whether every request of the machine has its response. Then another machine can replace it, although the drain also
     /// waits for stored entries that cannot be delivered at the moment.
     fn is_idle(&self, machine: &M) -> bool;
 

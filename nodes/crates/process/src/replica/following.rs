@@ -231,7 +231,7 @@ impl Following {
         let halted =
             follower.damage(now).map(|damage| format!("journal {name} {damage}: {}", advice(damage)));
         let reason = match (&halted, role) {
-            (Some(why), _) => Some(format!("halted: {why}")),
+            (Some(why), _) => Some(crate::status::halt_reason(why)),
             (None, Role::Standby | Role::Owner) => None,
             (None, _) if follower.is_complete() => Some(format!("loading: it is behind {name}")),
             (None, _) => Some(format!("loading: it has not read a whole copy in {name} yet")),

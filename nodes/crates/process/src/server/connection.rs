@@ -44,7 +44,7 @@ use tower_http::timeout::TimeoutBody;
 
 /// How long a connection may be idle between requests.
 pub(super) const IDLE_MAX: Duration = Duration::from_secs(75);
-/// The interval of pings to HTTP/2 clients, and how long an answer may take.
+/// The interval of pings to HTTP/2 clients, and how long a response may take.
 const PING_EVERY: Duration = Duration::from_secs(20);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of calls in flight on an HTTP/2 connection. A gateway has one connection to each node.
@@ -209,7 +209,7 @@ const EMPTY_SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
 /// Answers that there are too many connections, and closes the connection.
 pub(super) async fn refuse(mut stream: TcpStream) {
     const BODY: &str = r#"{"title":"Service Unavailable","status":503,"code":"too_many_connections","detail":"the maximum number of connections is reached; retry later"}"#;
-    let answer = format!(
+    let response = format!(
         "HTTP/1.1 503 Service Unavailable\r\ncontent-type: application/problem+json\r\ncontent-length: {}\r\n\
          retry-after: 1\r\nconnection: close\r\n\r\n{BODY}",
         BODY.len()
@@ -222,7 +222,7 @@ pub(super) async fn refuse(mut stream: TcpStream) {
         if peeked.is_ok() && first == *b"PRI " {
             stream.write_all(&[&EMPTY_SETTINGS[..], &GO_AWAY].concat()).await?;
         } else {
-            stream.write_all(answer.as_bytes()).await?;
+            stream.write_all(response.as_bytes()).await?;
         }
         stream.shutdown().await?;
 

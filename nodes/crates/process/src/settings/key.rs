@@ -82,7 +82,7 @@ const SINK: &[NodeKind] = &[NodeKind::Sink];
 
 /// A JetStream request times out after five seconds. The timeout of a machine is longer, so that it only applies if the
 /// adapter does not even report the timeout.
-const ANSWER_MS: (u64, u64) = (5_001, 600_000);
+const RESPONSE_MS: (u64, u64) = (5_001, 600_000);
 /// A delay before a retry.
 const PAUSE_MS: (u64, u64) = (1, 600_000);
 const WAIT_MS: (u64, u64) = (1_000, 3_600_000);
@@ -221,7 +221,7 @@ keys! {
     BalanceAfterMs = "balance_after_ms", RUNNER, number((1_000, 86_400_000)), "30000", "Runners hand partitions over to each other when none of them has come or gone for this time.";
     // Docker Swarm and Docker Compose store secrets there.
     SecretsDir = "secrets_dir", CALLERS, Kind::Text, "/run/secrets", "The directory with one file for each secret. A secret without a file is read from the variable `CLOUDLYSIS_SECRETS__NAME`.";
-    // Longer than all attempts of an aggregate node together, so that the caller gets its answer and not a timeout.
+    // Longer than all attempts of an aggregate node together, so that the caller gets its response and not a timeout.
     CommandDeadlineMs = "command_deadline_ms", CALLERS, number(WAIT_MS), "30000", "The deadline of a command that the node submits.";
     QueryDeadlineMs = "query_deadline_ms", GATEWAY, number((100, 600_000)), "5000", "The deadline of a query.";
     ShutdownDelayMs = "shutdown_delay_ms", GATEWAY, Kind::Number { min: 0, max: 600_000 }, "5000", "After SIGTERM the gateway continues to serve for this time, while `/ready` reports that it is draining. Load balancers need the time to react.";
@@ -259,7 +259,7 @@ keys! {
     CommandsAttemptsMax = "commands.attempts_max", AGGREGATE, number((1, 1_000)), defaults::AGGREGATE.attempts_max, "The number of attempts for a command before it fails. A conflict with another aggregate node counts as a sixteenth of an attempt.";
     CommandsLoadMessagesMax = "commands.load_messages_max", AGGREGATE, number((1, 10_000)), defaults::AGGREGATE.load_messages_max, "The number of messages read in one request when an aggregate is loaded.";
     CommandsLoadingMsMax = "commands.loading_ms_max", AGGREGATE, number((100, 600_000)), defaults::AGGREGATE.loading_ms_max, "The longest time that a command waits while a long history is loaded. After that it gets `busy`, `loading`. Nothing was done, and the next attempt continues where this one stopped.";
-    CommandsAnswerTimeoutMs = "commands.answer_timeout_ms", AGGREGATE, number(ANSWER_MS), defaults::AGGREGATE.answer_timeout_ms, "The timeout for one append to the stream, or one read from it.";
+    CommandsResponseTimeoutMs = "commands.answer_timeout_ms", AGGREGATE, number(RESPONSE_MS), defaults::AGGREGATE.response_timeout_ms, "The timeout for one append to the stream, or one read from it.";
     CommandsAuditMs = "commands.audit_ms", AGGREGATE, number((100, 4_000)), defaults::AGGREGATE.audit_ms, "The interval at which the stream of events is compared with the node's state.";
     CommandsConfirmMs = "commands.confirm_ms", AGGREGATE, number((10_000, 600_000)), defaults::AGGREGATE.confirm_ms, "The node stops when the stream has contradicted its state for this time.";
     CommandsBackoffMs = "commands.backoff_ms", AGGREGATE, number(PAUSE_MS), defaults::AGGREGATE.backoff_ms, "The first delay before another attempt; at most `commands.backoff_ms_max`.";
@@ -269,14 +269,14 @@ keys! {
     OutboxInFlightTenantMax = "outbox.in_flight_tenant_max", RUNNER, number((1, 100_000)), defaults::OUTBOX.in_flight_tenant_max, "The limit of outbox entries in flight for one tenant; at most `outbox.in_flight_max`.";
     OutboxTrackedMax = "outbox.tracked_max", RUNNER, number((1, 1_000_000)), defaults::OUTBOX.tracked_max, "The limit of outbox entries in memory; at least `outbox.in_flight_max`.";
     OutboxTrackedTenantMax = "outbox.tracked_tenant_max", RUNNER, number((1, 1_000_000)), defaults::OUTBOX.tracked_tenant_max, "The limit of outbox entries in memory for one tenant; at most `outbox.tracked_max`.";
-    OutboxAttemptTimeoutMs = "outbox.attempt_timeout_ms", RUNNER, number(ANSWER_MS), defaults::OUTBOX.attempt_timeout_ms, "The timeout of one attempt; longer than `command_deadline_ms`.";
+    OutboxAttemptTimeoutMs = "outbox.attempt_timeout_ms", RUNNER, number(RESPONSE_MS), defaults::OUTBOX.attempt_timeout_ms, "The timeout of one attempt; longer than `command_deadline_ms`.";
     OutboxBackoffMs = "outbox.backoff_ms", RUNNER, number(PAUSE_MS), defaults::OUTBOX.backoff_ms, "The first delay before another attempt; at most `outbox.backoff_ms_max`.";
     OutboxBackoffMsMax = "outbox.backoff_ms_max", RUNNER, number(PAUSE_MS), defaults::OUTBOX.backoff_ms_max, "The longest delay before another attempt.";
     OutboxRetryMsMax = "outbox.retry_ms_max", RUNNER, number((1_000, 315_360_000_000)), defaults::OUTBOX.retry_ms_max, "An entry that could not be delivered for this time becomes a dead letter, together with the entries that wait behind it.";
     EffectsInFlightMax = "effects.in_flight_max", RUNNER, number((1, 100_000)), defaults::EFFECT.in_flight_max, "The limit of simultaneous calls to services.";
     EffectsTrackedMax = "effects.tracked_max", RUNNER, number((1, 1_000_000)), defaults::EFFECT.tracked_max, "The limit of effects in memory; at least `effects.in_flight_max`.";
     EffectsLimitKeysMax = "effects.limit_keys_max", RUNNER, number((1, 1_000_000)), defaults::EFFECT.throttles_max, "The number of keys in memory for the `limits` of effects. If more keys are in use, they take turns.";
-    EffectsAnswerSlackMs = "effects.answer_slack_ms", RUNNER, number((100, 600_000)), defaults::EFFECT.answer_slack_ms, "Time added to the timeout of an effect before its response counts as lost.";
+    EffectsResponseSlackMs = "effects.answer_slack_ms", RUNNER, number((100, 600_000)), defaults::EFFECT.response_slack_ms, "Time added to the timeout of an effect before its response counts as lost.";
     EffectsCircuitFailuresMax = "effects.circuit_failures_max", RUNNER, number((1, 1_000)), defaults::EFFECT.circuit.failures_max, "The circuit breaker of a service opens after this number of failed calls in a row.";
     EffectsCircuitPauseMs = "effects.circuit_pause_ms", RUNNER, number(PAUSE_MS), defaults::EFFECT.circuit.pause_ms, "The first time for which a circuit breaker stays open; at most `effects.circuit_pause_ms_max`.";
     EffectsCircuitPauseMsMax = "effects.circuit_pause_ms_max", RUNNER, number(PAUSE_MS), defaults::EFFECT.circuit.pause_ms_max, "The longest time for which a circuit breaker stays open.";

@@ -5,7 +5,7 @@ use cloudlysis_core::journal::stream::{JournalName, Part};
 use cloudlysis_core::runner::Mode;
 use cloudlysis_core::saga::Dispatch;
 use cloudlysis_core::wire::stream::StreamCapacity;
-use cloudlysis_core::{aggregate, consumer, defaults, effect, fairness, outbox, schedule};
+use cloudlysis_core::{aggregate, consumer, defaults, effect, fairness, outbox, timers};
 use std::time::Duration;
 
 const GIB: u64 = 1 << 30;
@@ -178,7 +178,7 @@ impl Settings {
             attempts_max: u32::try_from(self.number(Key::CommandsAttemptsMax)).unwrap_or(u32::MAX),
             load_messages_max: self.count(Key::CommandsLoadMessagesMax),
             loading_ms_max: self.number(Key::CommandsLoadingMsMax),
-            answer_timeout_ms: self.number(Key::CommandsAnswerTimeoutMs),
+            response_timeout_ms: self.number(Key::CommandsResponseTimeoutMs),
             audit_ms: self.number(Key::CommandsAuditMs),
             confirm_ms: self.number(Key::CommandsConfirmMs),
             backoff_ms: self.number(Key::CommandsBackoffMs),
@@ -205,8 +205,8 @@ impl Settings {
 
     /// The limits of the timers of sagas.
     #[must_use]
-    pub fn schedule_limits(&self) -> schedule::Limits {
-        schedule::Limits {
+    pub fn schedule_limits(&self) -> timers::Limits {
+        timers::Limits {
             fired_max: self.count(Key::ScheduleFiredMax),
             clock_check_ms_max: self.number(Key::ScheduleLookMsMax),
             ..defaults::SCHEDULE
@@ -220,7 +220,7 @@ impl Settings {
             in_flight_max: self.count(Key::EffectsInFlightMax),
             tracked_max: self.count(Key::EffectsTrackedMax),
             throttles_max: self.count(Key::EffectsLimitKeysMax),
-            answer_slack_ms: self.number(Key::EffectsAnswerSlackMs),
+            response_slack_ms: self.number(Key::EffectsResponseSlackMs),
             circuit: effect::CircuitLimits {
                 failures_max: u32::try_from(self.number(Key::EffectsCircuitFailuresMax)).unwrap_or(u32::MAX),
                 pause_ms: self.number(Key::EffectsCircuitPauseMs),

@@ -10,8 +10,8 @@ use cloudlysis_core::effect::NotSent;
 use cloudlysis_core::fairness::Fairness;
 use cloudlysis_core::manifest::UNAUTHORIZED_STATUSES;
 use cloudlysis_core::registry::marks;
-use cloudlysis_core::runner::KeyBlocked;
-use cloudlysis_core::saga::{IgnoredStart, OutOfOrder};
+use cloudlysis_core::runner::{KeyBlocked, OutOfOrder};
+use cloudlysis_core::saga::IgnoredStart;
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::id::{Name, TenantId};
 use cloudlysis_core::{Mark, MarkCounts, Outcome};
@@ -21,8 +21,12 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Coverage marks that need manual action, and the command that lists the details.
-const NEED_ACTION: [(Mark, &str); 2] =
-    [(marks::EFFECT_NEEDS_ATTENTION, "effect ls --stage parked"), (marks::OUTBOX_GAVE_UP, "dlq ls")];
+const NEED_ACTION: [(Mark, &str); 4] = [
+    (marks::EFFECT_NEEDS_ATTENTION, "effect ls --stage parked"),
+    (marks::OUTBOX_GAVE_UP, "dlq ls"),
+    (marks::SAGA_COMMAND_HELD, "saga ls --cause recovery"),
+    (marks::SAGA_NOT_REBUILT, "saga ls --cause not_rebuilt"),
+];
 
 /// Minimum time between two lines about slow tenants.
 const SLOW_TENANT_EVERY: Duration = Duration::from_secs(60);
@@ -66,22 +70,22 @@ pub fn failed_call(
 ) {
     let (correlation_id, trace_id) = ids(context);
     let why = match &result.outcome {
-        Outcome::Done(answer) => {
-            if answer.status >= 500 {
+        Outcome::Done(response) => {
+            if response.status >= 500 {
                 tracing::warn!(
-                    tenant_id = %tenant, correlation_id, trace_id, %effect, key, attempt, status = answer.status,
+                    tenant_id = %tenant, correlation_id, trace_id, %effect, key, attempt, status = response.status,
                     "a call got an error response"
                 );
-            } else if UNAUTHORIZED_STATUSES.contains(&answer.status) {
+            } else if UNAUTHORIZED_STATUSES.contains(&response.status) {
                 tracing::warn!(
-                    tenant_id = %tenant, correlation_id, trace_id, %effect, key, attempt, status = answer.status,
+                    tenant_id = %tenant, correlation_id, trace_id, %effect, key, attempt, status = response.status,
                     "the credentials of a call were not accepted: check the secrets of the effect"
                 );
             }
             return;
         }
         Outcome::Refused(NotSent { detail, .. }) => Some(detail),
-        Outcome::Unknown => result.no_answer.as_ref(),
+        Outcome::Unknown => result.no_response.as_ref(),
     };
 
     let ended = super::call_outcome_name(&result.outcome);

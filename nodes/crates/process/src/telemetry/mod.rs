@@ -30,11 +30,11 @@ pub(crate) use work::{commit, turn};
 pub use work::{count_attempt, outbox_dispatch, outbox_entry_finished, saga_finished};
 
 use crate::status::Status;
-use cloudlysis_core::effect::{Answered, CircuitState, Durable, NotSent};
+use cloudlysis_core::effect::{CircuitState, Durable, NotSent, Responded};
 use cloudlysis_core::fairness::Fairness;
 use cloudlysis_core::outbox::{Load, Target};
-use cloudlysis_core::recurring::{Counts, Recurring};
-use cloudlysis_core::schedule::Timers;
+use cloudlysis_core::schedules::{Counts, Schedules};
+use cloudlysis_core::timers::Timers;
 use cloudlysis_core::{MarkCounts, Outcome, registry};
 use cloudlysis_io_nats::task;
 use metrics::{counter, gauge};
@@ -158,7 +158,7 @@ pub const fn outcome_name<T, R>(outcome: &Outcome<T, R>) -> &'static str {
 }
 
 /// The name of the outcome of a call in spans and logs.
-pub const fn call_outcome_name(outcome: &Outcome<Answered, NotSent>) -> &'static str {
+pub const fn call_outcome_name(outcome: &Outcome<Responded, NotSent>) -> &'static str {
     match outcome {
         Outcome::Done(_) => "answered",
         Outcome::Refused(NotSent { .. }) => "not_sent",
@@ -272,7 +272,7 @@ pub fn runner(effects: Durable, effects_in_flight: usize, timers: &Timers) {
 }
 
 /// Records the occurrences of each schedule, summed over all tenants, and the delay of the latest ones.
-pub fn schedules(schedules: &Recurring) {
+pub fn schedules(schedules: &Schedules) {
     let mut sums: BTreeMap<&str, (Counts, u64)> = BTreeMap::new();
     for (key, row) in schedules.rows() {
         let Counts { fired, missed, skipped, failed, triggered, backfilled, dropped } = row.counts;
@@ -340,9 +340,9 @@ pub fn throttled(queued: usize) {
 }
 
 /// Counts an attempt to call a service by its outcome, and records its duration.
-pub fn effect_attempt(effect: &str, outcome: &Outcome<Answered, NotSent>, took: Duration) {
+pub fn effect_attempt(effect: &str, outcome: &Outcome<Responded, NotSent>, took: Duration) {
     let outcome = match outcome {
-        Outcome::Done(Answered { status, .. }) => match status / 100 {
+        Outcome::Done(Responded { status, .. }) => match status / 100 {
             2 => "answered_2xx",
             3 => "answered_3xx",
             4 => "answered_4xx",
@@ -442,10 +442,10 @@ mod tests {
 
     #[test]
     fn attempts_are_counted_by_outcome() {
-        let answered = |status| Outcome::Done(Answered::new(status, Value::Null));
+        let responded = |status| Outcome::Done(Responded::new(status, Value::Null));
         let not_sent =
             NotSent { detail: "why".into(), obstacle: cloudlysis_core::effect::Obstacle::Unreachable };
-        let statuses = [200, 204, 302, 404, 503, 999].map(answered);
+        let statuses = [200, 204, 302, 404, 503, 999].map(responded);
         let outcomes = statuses.into_iter().chain([Outcome::Refused(not_sent), Outcome::Unknown]);
         let text =
             metrics_after(|| outcomes.for_each(|outcome| effect_attempt("charge", &outcome, Duration::ZERO)));

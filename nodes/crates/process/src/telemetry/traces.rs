@@ -2,10 +2,10 @@
 //!
 //! | span | kind | begin, end |
 //! |---|---|---|
-//! | method and route, such as `POST /v1/commands/{type}/{id}` | server | a request at the gateway, its answer |
-//! | `publish tenant.{tenant}.aggregate.{type}.{id}` | producer | events are sent to the broker, its answer |
+//! | method and route, such as `POST /v1/commands/{type}/{id}` | server | a request at the gateway, its response |
+//! | `publish tenant.{tenant}.aggregate.{type}.{id}` | producer | events are sent to the broker, its response |
 //! | `process <stream>` | consumer | a message is passed to a machine, its acknowledgement after the commit (`unsettled`) |
-//! | `send <target>` | client, producer | an attempt to deliver an outbox entry, its answer |
+//! | `send <target>` | client, producer | an attempt to deliver an outbox entry, its response |
 //! | `effect <name>` | client | an attempt to call a service, its outcome |
 //!
 //! These are `tracing` spans with the target [`TARGET`] and the level DEBUG. By default the log does not contain them; use
@@ -17,11 +17,11 @@
 //! are siblings, because machines copy the context of messages and know nothing about spans. Without a `traceparent`, a
 //! span begins a new trace.
 //!
-//! Spans never contain payloads, headers of calls, or the contents of answers.
+//! Spans never contain payloads, headers of calls, or the contents of responses.
 
 use cloudlysis_core::Outcome;
 use cloudlysis_core::consumer::Delivery;
-use cloudlysis_core::effect::{Answered, NotSent};
+use cloudlysis_core::effect::{NotSent, Responded};
 use cloudlysis_core::outbox::Target;
 use cloudlysis_core::wire::context::{Context, TraceParent};
 use cloudlysis_core::wire::envelope::Command;
@@ -217,7 +217,7 @@ pub fn effect(tenant: &TenantId, effect: &Name, attempt: u32, context: Option<&C
 }
 
 /// Adds the outcome of a call. Only a missing answer is an error of the span, not a refusal by the service.
-pub fn record_call_outcome(span: &Span, outcome: &Outcome<Answered, NotSent>) {
+pub fn record_call_outcome(span: &Span, outcome: &Outcome<Responded, NotSent>) {
     span.record("outcome", super::call_outcome_name(outcome));
     if !matches!(outcome, Outcome::Done(_)) {
         set_error(span);
@@ -406,7 +406,7 @@ pub(crate) mod tests {
             &Outcome::Done(()),
         );
         let name = Name::parse("charge_card").expect("a name");
-        let outcome = Outcome::Done(Answered::new(201, json!("a secret response")));
+        let outcome = Outcome::Done(Responded::new(201, json!("a secret response")));
         record_call_outcome(&effect(&tenant(), &name, 2, Some(&context)), &outcome);
     }
 

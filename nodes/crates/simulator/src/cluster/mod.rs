@@ -21,15 +21,12 @@ pub(crate) use node::{NodeFault, NodeId};
 
 use cloudlysis_core::aggregate::{Aggregate, Reply, RequestId};
 use cloudlysis_core::manifest::App;
-use cloudlysis_core::program::contract::Refusal;
 use cloudlysis_core::projection::Projection;
-use cloudlysis_core::query;
-use cloudlysis_core::runner::operate::{Answered, Operation};
+use cloudlysis_core::runner::operate::{Operation, Responded};
 use cloudlysis_core::runner::{Input as RunnerInput, Runner};
 use cloudlysis_core::wire::envelope::Command;
-use cloudlysis_core::wire::envelope::NOT_FOUND;
 use cloudlysis_core::wire::id::TenantId;
-use cloudlysis_core::{Checks, Halt, InjectedFaults, Now, Tick, Token, Wall, effect, outbox};
+use cloudlysis_core::{Checks, Halt, InjectedFaults, Now, Tick, Token, Wall, effect, outbox, query};
 use cloudlysis_io_sim::clock::{Clock, EPOCH_MS};
 use cloudlysis_io_sim::node::SimNode;
 use cloudlysis_io_sim::server::SimulatedServer;
@@ -77,7 +74,7 @@ pub(crate) enum Observation {
     /// The runner calls a service, or a worker has taken a job.
     Call(Box<effect::Output>),
     /// The runner answers an operator.
-    Operated(Box<Answered>),
+    Operated(Box<Responded>),
     /// A fault has happened to a node.
     Faulted(NodeId, NodeFault),
     /// A node has stopped for good.
@@ -167,29 +164,22 @@ impl Cluster {
         Ok(true)
     }
 
-    /// Gives the runner the answer to one of its commands.
-    pub(crate) fn answer_runner(&mut self, token: Token, reply: Reply) {
+    /// Gives the runner the response to one of its commands.
+    pub(crate) fn respond_to_runner(&mut self, token: Token, reply: Reply) {
         let outcome = reply.outcome(InjectedFaults::NONE);
-        self.runner.send(RunnerInput::Outbox(outbox::Input::CommandAnswered { token, outcome }));
+        self.runner.send(RunnerInput::Outbox(outbox::Input::CommandResponded { token, outcome }));
     }
 
-    /// The answer to a step that reads a row. The caller knows that the view is up to date.
+    /// The response to a step that reads a row. The caller knows that the view is up to date.
     pub(crate) fn read_row(&self, read: &Command) -> Result<Reply, Halt> {
         let txn = &self.projection.store.committed();
-        let Some(view) = query::View::open(txn, &read.tenant, &read.aggregate)? else {
+        let definition = self.projection.config.definitions.get(&read.aggregate);
+        let Some((view, definition)) = query::View::open(txn, &read.tenant, &read.aggregate)?.zip(definition)
+        else {
             return Ok(Reply::Busy { reason: "view_not_ready" });
         };
 
-        Ok(match view.row(txn, &read.id, self.now().wall)? {
-            Some(row) => Reply::Accepted {
-                command_id: read.command_id.clone(),
-                seq: row.seq,
-                version: 0,
-                duplicate: false,
-                reply: Some(row.value),
-            },
-            None => Reply::Refused(Refusal::new(NOT_FOUND, "the view has no such row")),
-        })
+        cloudlysis_io_sim::reads::read_row(txn, &view, definition, read, self.now().wall)
     }
 
     /// Gives the runner the request of an operator.

@@ -25,7 +25,7 @@ named_enum! {
         CrashBeforeCommit = "crash_before_commit",
         /// The next commit is stored, but its outputs are not performed.
         CrashAfterCommit = "crash_after_commit",
-        /// The next outputs are performed, but their answers do not arrive.
+        /// The next outputs are performed, but their responses do not arrive.
         CrashAfterSending = "crash_after_sending",
         /// The connection breaks, and the next message from the broker is lost.
         Disconnect = "disconnect",
@@ -147,11 +147,11 @@ impl Cluster {
                 self.observations.push_back(Observation::Reply { request, reply })
             }
             Action::Call(call) => self.observations.push_back(Observation::Call(call)),
-            Action::RunnerAnswered(answer) => self.observations.push_back(Observation::Operated(answer)),
-            Action::JobAnswered(answer) => self.on_job_answered(*answer),
+            Action::RunnerResponded(response) => self.observations.push_back(Observation::Operated(response)),
+            Action::JobResponded(response) => self.on_job_responded(*response),
             Action::JobsQueued(queued) => self.on_jobs_queued(queued),
             // Nobody operates the projection node of a cluster, or drains a node.
-            Action::ProjectionAnswered(_) | Action::Drained(_) => {}
+            Action::ProjectionResponded(_) | Action::Drained(_) => {}
         }
     }
 }

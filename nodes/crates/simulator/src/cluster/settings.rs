@@ -10,8 +10,7 @@ use cloudlysis_core::runner::{self, Mode};
 use cloudlysis_core::saga::Dispatch;
 use cloudlysis_core::wire::id::{Name, TenantId};
 use cloudlysis_core::{
-    CollectTree, InjectedFaults, aggregate, consumer, defaults, effect, fairness, outbox, projection,
-    schedule,
+    CollectTree, InjectedFaults, aggregate, consumer, defaults, effect, fairness, outbox, projection, timers,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,7 +35,7 @@ pub(super) fn aggregate(app: &App, faults: InjectedFaults) -> aggregate::Config 
         erased: Erased::default(),
         limits: aggregate::Limits {
             loading_ms_max: NEVER_MS,
-            answer_timeout_ms: NEVER_MS,
+            response_timeout_ms: NEVER_MS,
             audit_ms: NEVER_MS,
             ..defaults::AGGREGATE
         },
@@ -103,15 +102,11 @@ pub(super) fn runner(app: &App, tenants: &[TenantId], faults: InjectedFaults) ->
             ..defaults::OUTBOX
         },
         effect_limits: effect::Limits {
-            // A call without an answer stays in flight.
-            answer_slack_ms: NEVER_MS,
+            // A call without a response stays in flight.
+            response_slack_ms: NEVER_MS,
             ..defaults::EFFECT
         },
-        schedule_limits: schedule::Limits {
-            clock_check_ms_max: NEVER_MS,
-            settle_ms: 0,
-            ..defaults::SCHEDULE
-        },
+        schedule_limits: timers::Limits { clock_check_ms_max: NEVER_MS, settle_ms: 0, ..defaults::SCHEDULE },
         dead_letters_max: defaults::DEAD_LETTERS_MAX,
         retention_ms: defaults::RETENTION_MS,
         gas_max: GAS_MAX_DEFAULT,

@@ -7,14 +7,14 @@
 //! | another status | fails the attempt, as after an exception |
 //! | no response | dies: its heartbeats stop |
 //!
-//! A worker ignores a cancellation, which is the worst case for its saga. A request that gets no answer is repeated when the
+//! A worker ignores a cancellation, which is the worst case for its saga. A request that gets no response is repeated when the
 //! runner resumes.
 
 use super::{Cluster, MS, Observation};
-use cloudlysis_core::effect::job::{JobAnswer, JobRefusal, JobRequest, JobsQueued, Report, TakenJob};
-use cloudlysis_core::effect::{self, Answered, NotSent, queries};
+use cloudlysis_core::effect::job::{JobRefusal, JobRequest, JobResponse, JobsQueued, Report, TakenJob};
+use cloudlysis_core::effect::{self, NotSent, Responded, queries};
 use cloudlysis_core::manifest::{EffectDef, EffectRequest, Meaning};
-use cloudlysis_core::runner::{Input, JobAnswered};
+use cloudlysis_core::runner::{Input, JobResponded};
 use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_core::{Outcome, Token};
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ struct Worker {
     id: CommandId,
     /// The time between two heartbeats.
     period_ns: u64,
-    /// `None` while it waits for an answer.
+    /// `None` while it waits for a response.
     heartbeat_ns: Option<u64>,
     /// How its work has ended.
     end: Option<Report>,
@@ -53,17 +53,17 @@ impl Workers {
 
 impl Cluster {
     /// Tells the runner or the worker how a call has ended.
-    pub(crate) fn end_call(&mut self, token: Token, outcome: Outcome<Answered, NotSent>) {
+    pub(crate) fn end_call(&mut self, token: Token, outcome: Outcome<Responded, NotSent>) {
         if token.incarnation != INCARNATION {
             return self.runner.send(Input::Effect(effect::Input::Returned { token, outcome, why: None }));
         }
 
-        let Outcome::Done(answer) = outcome else {
+        let Outcome::Done(response) = outcome else {
             self.workers.busy.remove(&token.seq);
             return;
         };
         if let Some(worker) = self.workers.busy.get_mut(&token.seq) {
-            worker.end = Some(report_of(&self.app.effects[&worker.effect], answer));
+            worker.end = Some(report_of(&self.app.effects[&worker.effect], response));
             self.report(token.seq);
         }
     }
@@ -103,23 +103,23 @@ impl Cluster {
         }
     }
 
-    pub(super) fn on_job_answered(&mut self, answered: JobAnswered) {
-        let JobAnswered { ticket: number, answer } = answered;
+    pub(super) fn on_job_responded(&mut self, responded: JobResponded) {
+        let JobResponded { ticket: number, response } = responded;
         let effect = self.workers.taking.remove(&number);
 
-        match answer {
-            Ok(JobAnswer::Taken(job)) => {
+        match response {
+            Ok(JobResponse::Taken(job)) => {
                 let Some(effect) = effect else { return };
                 self.begin_job(number, effect.clone(), *job);
                 self.take(effect);
             }
-            Ok(JobAnswer::Extended { .. }) => {
+            Ok(JobResponse::Extended { .. }) => {
                 if let Some(worker) = self.workers.busy.get_mut(&number) {
                     worker.heartbeat_ns = Some(self.now_ns + worker.period_ns);
                 }
             }
-            Ok(JobAnswer::NoJob) | Err(JobRefusal::Unavailable) => {}
-            Ok(JobAnswer::Ended { .. } | JobAnswer::Duplicate)
+            Ok(JobResponse::NoJob) | Err(JobRefusal::Unavailable) => {}
+            Ok(JobResponse::Ended { .. } | JobResponse::Duplicate)
             | Err(
                 JobRefusal::LeaseLost
                 | JobRefusal::UnknownEffect(_)
@@ -173,8 +173,8 @@ impl Cluster {
 }
 
 /// The body of a failure is its `error`, or an object with `error` and `details`.
-fn report_of(def: &EffectDef, answer: Answered) -> Report {
-    let Answered { status, body, .. } = answer;
+fn report_of(def: &EffectDef, response: Responded) -> Report {
+    let Responded { status, body, .. } = response;
     let retry = match def.meaning(status) {
         Meaning::Succeeded => return Report::Complete { result: body },
         Meaning::Failed => false,

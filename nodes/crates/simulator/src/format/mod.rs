@@ -2,10 +2,10 @@
 //!
 //! [`test_case`](crate::test_case) reads whole tests.
 
-pub(crate) mod answers;
 mod expected;
 mod expected_types;
 pub(crate) mod names;
+pub(crate) mod responses;
 pub(crate) mod step;
 
 pub(crate) use expected::{Expected, Section};

@@ -15,8 +15,8 @@
 //! - until: 2026-06-02T02:30:00Z
 //! ```
 
-use super::answers::{self, Answers};
 use super::expected::Expected;
+use super::responses::{self, Responses};
 use super::{first_byte, names};
 use cloudlysis_core::Wall;
 use cloudlysis_core::manifest::App;
@@ -79,8 +79,8 @@ pub(crate) enum Action {
     Schedule {
         schedule: Name,
     },
-    Answer {
-        answers: BTreeMap<Name, Answers>,
+    Response {
+        responses: BTreeMap<Name, Responses>,
     },
     /// Lets this much time pass, in milliseconds.
     Wait {
@@ -100,8 +100,8 @@ impl fmt::Display for Action {
             Self::Signal { saga, name, id, .. } => write!(f, "signal {saga}.{name} {id}"),
             Self::Webhook { webhook, .. } => write!(f, "webhook {webhook}"),
             Self::Schedule { schedule } => write!(f, "schedule {schedule}"),
-            Self::Answer { answers } => {
-                let effects: Vec<&str> = answers.keys().map(Name::as_str).collect();
+            Self::Response { responses } => {
+                let effects: Vec<&str> = responses.keys().map(Name::as_str).collect();
                 write!(f, "respond {}", effects.join(", "))
             }
             Self::Wait { text, .. } => write!(f, "wait {text}"),
@@ -223,7 +223,7 @@ impl<'n> Parts<'n> {
                     headers.iter().map(|(key, value)| (key.text.as_str(), value.to_json())).collect();
                 Action::Webhook { webhook, body: self.body.map_or(Value::Null, Node::to_json), headers }
             }
-            "respond" => Action::Answer { answers: answers::read(value, app, reader) },
+            "respond" => Action::Response { responses: responses::read(value, app, reader) },
             "wait" => Action::Wait { ms: duration(word, value, reader)?, text: reader.text(value)? },
             _ => Action::Until { at: time(value, reader)? },
         })

@@ -171,7 +171,7 @@ fn leading_identifier(text: &str) -> String {
     text.chars().take_while(|c| c.is_ascii_alphanumeric() || *c == '_').collect()
 }
 
-/// A service that succeeds, and whose answers have the fields that sagas read.
+/// A service that succeeds, and whose responses have the fields that sagas read.
 fn service(def: &EffectDef, app: &App, sources: &Sources) -> Service {
     let fields = |outcome, prefix| fields_read(&def.name, outcome, prefix, app, sources).into_iter();
     let refused = |prefix| fields("failed", prefix).map(|field| (field, "refused")).collect::<Value>();
@@ -182,7 +182,7 @@ fn service(def: &EffectDef, app: &App, sources: &Sources) -> Service {
     let body = if def.response_headers().is_empty() { "event.payload." } else { "event.payload.body." };
 
     Service {
-        answer: None,
+        response: None,
         callback: None,
         fields_read: fields("succeeded", body).collect(),
         refusal,

@@ -76,7 +76,7 @@ pub struct Simulation {
     limits: Limits,
     /// The durations in the sagas, in milliseconds. Requests and outages race with their timers.
     timers_ms: Vec<u64>,
-    /// Replaces clients, aggregates and the answers of services.
+    /// Replaces clients, aggregates and the responses of services.
     recording: Option<Recording>,
     /// Faults in the platform, for the tests of the checks.
     injected: InjectedFaults,

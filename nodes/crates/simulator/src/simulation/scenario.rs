@@ -77,12 +77,12 @@ named_enum! {
     RequestFault {
         /// The request does not arrive.
         Lost = "lost",
-        /// The work is done, but the answer does not arrive.
-        AnswerLost = "response_lost" | "answer_lost",
+        /// The work is done, but the response does not arrive.
+        ResponseLost = "response_lost" | "answer_lost",
         /// The work is done late.
         Slow = "slow",
-        /// The work is done, and the answer is late.
-        AnswerLate = "response_late" | "answer_late",
+        /// The work is done, and the response is late.
+        ResponseLate = "response_late" | "answer_late",
         /// The service refuses the call.
         Refused = "refused",
         /// Status 503, and nothing is done.
@@ -105,13 +105,14 @@ named_enum! {
 
 impl RequestFault {
     /// The faults that commands can have. Calls of services can have all.
-    pub(super) const OF_COMMANDS: [Self; 4] = [Self::Lost, Self::AnswerLost, Self::Slow, Self::AnswerLate];
+    pub(super) const OF_COMMANDS: [Self; 4] =
+        [Self::Lost, Self::ResponseLost, Self::Slow, Self::ResponseLate];
 
     pub(super) const fn has_duration(self) -> bool {
         matches!(
             self,
             Self::Slow
-                | Self::AnswerLate
+                | Self::ResponseLate
                 | Self::RateLimited
                 | Self::RunnerCrash
                 | Self::WebhookLate

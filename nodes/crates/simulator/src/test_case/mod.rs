@@ -24,7 +24,7 @@
 #[cfg(test)]
 mod tests;
 
-use crate::format::answers::{self, Answers};
+use crate::format::responses::{self, Responses};
 use crate::format::{BEGINS_AT, Step, first_byte, names, step};
 use crate::simulation::SavedScenario;
 use cloudlysis_core::Wall;
@@ -47,7 +47,7 @@ pub(crate) struct Test {
     pub(crate) tenant: TenantId,
     pub(crate) at: Wall,
     pub(crate) given: Vec<Step>,
-    pub(crate) answers: Arc<BTreeMap<Name, Answers>>,
+    pub(crate) responses: Arc<BTreeMap<Name, Responses>>,
     pub(crate) steps: Vec<Step>,
     /// Instead of steps: a world of a simulation.
     pub(crate) saved: Option<SavedScenario>,
@@ -103,7 +103,7 @@ impl Test {
         let tenant = tenant.map_or(Some(TenantId::default_tenant()), |node| names::tenant(node, reader));
         let at = at.map_or(Some(BEGINS_AT), |node| step::time(node, reader));
         let given = read_steps(given, |node, reader| Step::read_given(node, app, reader), reader);
-        let answers = effects.map(|node| answers::read(node, app, reader)).unwrap_or_default();
+        let responses = effects.map(|node| responses::read(node, app, reader)).unwrap_or_default();
         let steps = match steps_node {
             Some(steps) => {
                 if let Some(key) = single.first_key(node) {
@@ -121,7 +121,7 @@ impl Test {
             tenant: tenant?,
             at: at?,
             given,
-            answers: Arc::new(answers),
+            responses: Arc::new(responses),
             steps,
             saved: None,
         })
@@ -134,7 +134,7 @@ impl Test {
             tenant: TenantId::default_tenant(),
             at: BEGINS_AT,
             given: Vec::new(),
-            answers: Arc::default(),
+            responses: Arc::default(),
             steps: Vec::new(),
             saved: Some(saved),
         }

@@ -54,8 +54,8 @@ fn one_step_can_be_written_at_the_level_of_the_test() {
 }
 
 #[test]
-fn an_answer_has_a_status_that_means_the_same_for_the_effect() {
-    use crate::format::answers::Answers::{Always, InTurn};
+fn a_response_has_a_status_that_means_the_same_for_the_effect() {
+    use crate::format::responses::Responses::{Always, InTurn};
     let (tests, errors) = parse(
         "
 - { test: t, wait: 1s, effects: { charge: { succeeded: { a: 1 } } } }
@@ -63,11 +63,11 @@ fn an_answer_has_a_status_that_means_the_same_for_the_effect() {
 ",
     );
     assert_eq!(errors, [""; 0]);
-    let answers = tests.iter().map(|test| test.answers.values().next().expect("one effect").clone());
-    let statuses: Vec<Vec<u16>> = answers
-        .map(|answers| match answers {
-            Always(answer) => vec![answer.status],
-            InTurn(answers) => answers.iter().map(|answer| answer.status).collect(),
+    let responses = tests.iter().map(|test| test.responses.values().next().expect("one effect").clone());
+    let statuses: Vec<Vec<u16>> = responses
+        .map(|responses| match responses {
+            Always(response) => vec![response.status],
+            InTurn(responses) => responses.iter().map(|response| response.status).collect(),
         })
         .collect();
     assert_eq!(statuses, [vec![201], vec![402, 503]]);

@@ -5,7 +5,7 @@
 
 use super::{Caller, MS, Stuck, World};
 use crate::cluster::webhook;
-use crate::format::answers::Answers;
+use crate::format::responses::Responses;
 use cloudlysis_core::aggregate::{Input as AggregateInput, Record, Reply, RequestId, keys};
 use cloudlysis_core::manifest::{MessageKind, WebhookMessage};
 use cloudlysis_core::operator::{self, Reason};
@@ -15,18 +15,18 @@ use cloudlysis_core::store::{ReadTxn as _, Table};
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::{Command, ERASED, Event, EventMessage};
 use cloudlysis_core::wire::id::{CommandId, EntityId, Name};
-use cloudlysis_core::{Wall, recurring};
+use cloudlysis_core::{Wall, schedules};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use thiserror::Error;
 
-/// The answer to a command, a signal or an operator. In `Result<Answer, NotDone>`, the inner error is a refusal, which a test
+/// The response to a command, a signal or an operator. In `Result<Response, NotDone>`, the inner error is a refusal, which a test
 /// can expect; the outer one always fails the test.
 ///
 /// The value is the reply of a command, or null.
-pub(crate) type Answer = Result<Value, Refusal>;
+pub(crate) type Response = Result<Value, Refusal>;
 
-/// Why an action has no answer.
+/// Why an action has no response.
 #[derive(Clone, PartialEq, Debug, Error)]
 pub(crate) enum NotDone {
     #[error("{0}")]
@@ -37,20 +37,20 @@ pub(crate) enum NotDone {
     #[error("the state after this event cannot be unique: {message}")]
     NotUnique { message: String },
     #[error("the command has no response: {reason}")]
-    Unanswered { reason: String },
+    WithoutResponse { reason: String },
     #[error("it is {now} already")]
     Past { now: String },
     #[error("this is more than ten years later")]
     TooLate,
 }
 
-fn answer_of(reply: Reply) -> Result<Answer, NotDone> {
+fn response_of(reply: Reply) -> Result<Response, NotDone> {
     match reply {
         Reply::Accepted { reply, .. } => Ok(Ok(reply.unwrap_or_default())),
         Reply::Refused(refusal) | Reply::Invalid(refusal) => Ok(Err(refusal)),
         Reply::Unreadable { detail } => Err(NotDone::Unreadable { detail }),
         reply @ (Reply::Busy { .. } | Reply::Unknown | Reply::PreconditionFailed { .. }) => {
-            Err(NotDone::Unanswered { reason: format!("{reply:?}") })
+            Err(NotDone::WithoutResponse { reason: format!("{reply:?}") })
         }
     }
 }
@@ -83,14 +83,19 @@ impl World {
         name: &Name,
         payload: &Value,
         caller: Option<&str>,
-    ) -> Result<Answer, NotDone> {
+    ) -> Result<Response, NotDone> {
         let command =
             Command { caller: caller.map(str::to_owned), ..self.new_command(aggregate, id, name, payload) };
-        answer_of(self.reply_to(command)?)
+        response_of(self.reply_to(command)?)
     }
 
     /// Delivers a webhook as if its signature were valid.
-    pub(crate) fn webhook(&mut self, name: &Name, body: &Value, headers: &Value) -> Result<Answer, NotDone> {
+    pub(crate) fn webhook(
+        &mut self,
+        name: &Name,
+        body: &Value,
+        headers: &Value,
+    ) -> Result<Response, NotDone> {
         let delivery_id = self.next_id();
         let def = &self.cluster.app.webhooks[name];
         let message = match webhook::message(def, &self.tenant, body, headers, delivery_id.as_str()) {
@@ -100,14 +105,14 @@ impl World {
         };
 
         match message.kind {
-            MessageKind::Command => answer_of(self.reply_to(webhook::command(name, &message))?),
+            MessageKind::Command => response_of(self.reply_to(webhook::command(name, &message))?),
             // The gateway knows a repeated signal by its id, even if it would have no effect now.
             MessageKind::Signal if self.delivered.contains(&message.message_id) => Ok(Ok(Value::Null)),
             MessageKind::Signal => {
                 let WebhookMessage { receiver, id, name, payload, message_id, .. } = message;
-                let answer = self.signal_with_id((&receiver, &id), message_id.clone(), &name, &payload)?;
-                self.delivered.extend(answer.is_ok().then_some(message_id));
-                Ok(answer)
+                let response = self.signal_with_id((&receiver, &id), message_id.clone(), &name, &payload)?;
+                self.delivered.extend(response.is_ok().then_some(message_id));
+                Ok(response)
             }
         }
     }
@@ -137,7 +142,9 @@ impl World {
 
     fn await_reply(&mut self) -> Result<Reply, NotDone> {
         self.run_until(self.cluster.now_ns)?;
-        self.reply.take().ok_or_else(|| NotDone::Unanswered { reason: "the aggregate is busy".to_owned() })
+        self.reply
+            .take()
+            .ok_or_else(|| NotDone::WithoutResponse { reason: "the aggregate is busy".to_owned() })
     }
 
     /// Appends an event as if the aggregate had decided it.
@@ -185,7 +192,7 @@ impl World {
         let request = self.register(Caller::Test);
         self.cluster.aggregate.send(AggregateInput::ClaimRequested { request, command });
 
-        match answer_of(self.await_reply()?)? {
+        match response_of(self.await_reply()?)? {
             Err(Refusal { message, .. }) if !is_erasure => Err(NotDone::NotUnique { message }),
             Ok(_) | Err(_) => Ok(()),
         }
@@ -206,7 +213,7 @@ impl World {
         correlation: &EntityId,
         signal: &Name,
         payload: &Value,
-    ) -> Result<Answer, NotDone> {
+    ) -> Result<Response, NotDone> {
         let id = self.next_id();
         self.signal_with_id((saga, correlation), id, signal, payload)
     }
@@ -217,26 +224,26 @@ impl World {
         id: CommandId,
         signal: &Name,
         payload: &Value,
-    ) -> Result<Answer, NotDone> {
-        let answer = self
+    ) -> Result<Response, NotDone> {
+        let response = self
             .cluster
             .signal((&self.tenant, saga, correlation), id, signal, payload)
             .map_err(Stuck::from)?;
         self.run_until(self.cluster.now_ns)?;
-        Ok(answer.map(|()| Value::Null))
+        Ok(response.map(|()| Value::Null))
     }
 
     /// Fires one occurrence of a schedule, as an operator does.
-    pub(crate) fn trigger(&mut self, schedule: &Name) -> Result<Answer, NotDone> {
+    pub(crate) fn trigger(&mut self, schedule: &Name) -> Result<Response, NotDone> {
         let reason = Reason::parse("test").expect("a short text is a reason");
-        let verb = recurring::Verb::Trigger { key: self.next_id(), reason };
+        let verb = schedules::Verb::Trigger { key: self.next_id(), reason };
         let operation =
-            recurring::Operation { schedule: schedule.clone(), tenant: self.tenant.clone(), verb };
+            schedules::Operation { schedule: schedule.clone(), tenant: self.tenant.clone(), verb };
         self.cluster.operate(Operation::Schedule(operation));
         self.run_until(self.cluster.now_ns)?;
 
-        let answer = self.operated.take().map(|answered| answered.answer);
-        let Some(Err(refusal)) = answer else { return Ok(Ok(Value::Null)) };
+        let response = self.operated.take().map(|responded| responded.response);
+        let Some(Err(refusal)) = response else { return Ok(Ok(Value::Null)) };
         let code = match refusal {
             operator::Refusal::NotFound { .. } => "not_found",
             operator::Refusal::Finished { .. } | operator::Refusal::EffectFinished { .. } => {
@@ -250,8 +257,8 @@ impl World {
     }
 
     /// Changes how services answer, and answers the calls in flight.
-    pub(crate) fn answer(&mut self, answers: &BTreeMap<Name, Answers>) -> Result<(), NotDone> {
-        self.calls.answer(self.cluster.now_ns, answers);
+    pub(crate) fn respond(&mut self, responses: &BTreeMap<Name, Responses>) -> Result<(), NotDone> {
+        self.calls.respond(self.cluster.now_ns, responses);
         Ok(self.run_until(self.cluster.now_ns)?)
     }
 

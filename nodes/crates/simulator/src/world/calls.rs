@@ -1,19 +1,19 @@
-//! Calls of effects: the requests that would be sent, and the answers that the test gives.
+//! Calls of effects: the requests that would be sent, and the responses that the test gives.
 //!
 //! | the test has for the effect | a call |
 //! |---|---|
-//! | one answer | gets this answer, every time |
+//! | one response | gets this response, every time |
 //! | a list | gets the next answer; after the last one, it stays in flight |
-//! | nothing | stays in flight; `builtin` gives its own answer |
+//! | nothing | stays in flight; `builtin` gives its own response |
 //!
 //! A later step can answer the calls in flight.
 //!
 //! A request that `egress` forbids is not sent, as in production.
 
 use super::{MS, World};
-use crate::format::answers::Answers;
+use crate::format::responses::Responses;
 use cloudlysis_core::effect::queries::{self, EffectFilter, ListedEffect, Stage};
-use cloudlysis_core::effect::{Answered, NotSent, Output, Phase};
+use cloudlysis_core::effect::{NotSent, Output, Phase, Responded};
 use cloudlysis_core::manifest::{App, BuiltinRequest, EffectRequest};
 use cloudlysis_core::wire::id::{Name, TenantId};
 use cloudlysis_core::{Outcome, Token};
@@ -36,20 +36,20 @@ pub(super) struct SentRequest {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Calls {
-    answers: Arc<BTreeMap<Name, Answers>>,
+    responses: Arc<BTreeMap<Name, Responses>>,
     /// How many answers of each list were given.
     given: BTreeMap<Name, usize>,
     /// The requests that were first sent in this step.
     pub(super) sent: Vec<SentRequest>,
-    /// The calls without an answer, with their effects.
+    /// The calls without a response, with their effects.
     pub(super) in_flight: BTreeMap<Token, Name>,
     /// The calls that end, by time.
-    ending: BTreeMap<(u64, Token), Outcome<Answered, NotSent>>,
+    ending: BTreeMap<(u64, Token), Outcome<Responded, NotSent>>,
 }
 
 impl Calls {
-    pub(super) fn with(answers: &Arc<BTreeMap<Name, Answers>>) -> Self {
-        Self { answers: Arc::clone(answers), ..Self::default() }
+    pub(super) fn with(responses: &Arc<BTreeMap<Name, Responses>>) -> Self {
+        Self { responses: Arc::clone(responses), ..Self::default() }
     }
 
     pub(super) fn begin_step(&mut self) {
@@ -67,11 +67,11 @@ impl Calls {
             return;
         }
 
-        let answer = match self.next_answer(&effect) {
-            Some(answer) => Some((now_ns, Outcome::Done(answer))),
+        let response = match self.next_response(&effect) {
+            Some(response) => Some((now_ns, Outcome::Done(response))),
             None => builtin_outcome(&request, timeout_ms).map(|(ms, outcome)| (now_ns + ms * MS, outcome)),
         };
-        match answer {
+        match response {
             Some((at_ns, outcome)) => drop(self.ending.insert((at_ns, token), outcome)),
             None => drop(self.in_flight.insert(token, effect.clone())),
         }
@@ -85,40 +85,40 @@ impl Calls {
     }
 
     /// From now on, services answer like this. The calls in flight are answered first, the oldest one before the others.
-    pub(super) fn answer(&mut self, now_ns: u64, answers: &BTreeMap<Name, Answers>) {
-        Arc::make_mut(&mut self.answers).extend(answers.clone());
+    pub(super) fn respond(&mut self, now_ns: u64, responses: &BTreeMap<Name, Responses>) {
+        Arc::make_mut(&mut self.responses).extend(responses.clone());
 
-        // A new list of answers begins at its first item.
-        self.given.retain(|effect, _| !answers.contains_key(effect));
+        // A new list of responses begins at its first item.
+        self.given.retain(|effect, _| !responses.contains_key(effect));
 
         for (token, effect) in std::mem::take(&mut self.in_flight) {
-            let answer = if answers.contains_key(&effect) { self.next_answer(&effect) } else { None };
-            match answer {
-                Some(answer) => drop(self.ending.insert((now_ns, token), Outcome::Done(answer))),
+            let response = if responses.contains_key(&effect) { self.next_response(&effect) } else { None };
+            match response {
+                Some(response) => drop(self.ending.insert((now_ns, token), Outcome::Done(response))),
                 None => drop(self.in_flight.insert(token, effect)),
             }
         }
     }
 
-    fn next_answer(&mut self, effect: &Name) -> Option<Answered> {
-        match self.answers.get(effect)? {
-            Answers::Always(answer) => Some(answer.clone()),
-            Answers::InTurn(answers) => {
+    fn next_response(&mut self, effect: &Name) -> Option<Responded> {
+        match self.responses.get(effect)? {
+            Responses::Always(response) => Some(response.clone()),
+            Responses::InTurn(responses) => {
                 let given = self.given.entry(effect.clone()).or_default();
-                let answer = answers.get(*given)?;
+                let response = responses.get(*given)?;
                 *given += 1;
-                Some(answer.clone())
+                Some(response.clone())
             }
         }
     }
 
-    /// Whether the next call of an effect is worth waiting for: it is the first one, or a list has an answer for it.
+    /// Whether the next call of an effect is worth waiting for: it is the first one, or a list has a response for it.
     fn is_awaited(&self, effect: &Name, attempts: u32) -> bool {
         if attempts == 0 {
             return true;
         }
         let given = self.given.get(effect).copied().unwrap_or(0);
-        matches!(self.answers.get(effect), Some(Answers::InTurn(answers)) if given < answers.len())
+        matches!(self.responses.get(effect), Some(Responses::InTurn(responses)) if given < responses.len())
     }
 
     /// When the next call ends.
@@ -127,7 +127,10 @@ impl Calls {
     }
 
     /// Removes and returns the calls that have ended by now.
-    pub(super) fn ended(&mut self, now_ns: u64) -> impl Iterator<Item = (Token, Outcome<Answered, NotSent>)> {
+    pub(super) fn ended(
+        &mut self,
+        now_ns: u64,
+    ) -> impl Iterator<Item = (Token, Outcome<Responded, NotSent>)> {
         std::iter::from_fn(move || {
             let due = self.ending.first_entry().filter(|entry| entry.key().0 <= now_ns)?;
             let ((_, token), outcome) = due.remove_entry();
@@ -137,10 +140,10 @@ impl Calls {
 }
 
 /// After how many milliseconds a call of `builtin` ends, and how. `None` for other requests.
-fn builtin_outcome(request: &EffectRequest, timeout_ms: u64) -> Option<(u64, Outcome<Answered, NotSent>)> {
+fn builtin_outcome(request: &EffectRequest, timeout_ms: u64) -> Option<(u64, Outcome<Responded, NotSent>)> {
     match request {
         EffectRequest::Builtin(BuiltinRequest { status, body, delay_ms }) if *delay_ms <= timeout_ms => {
-            Some((*delay_ms, Outcome::Done(Answered::new(*status, body.clone()))))
+            Some((*delay_ms, Outcome::Done(Responded::new(*status, body.clone()))))
         }
         EffectRequest::Builtin(_) => Some((timeout_ms, Outcome::Unknown)),
         EffectRequest::Http(_) | EffectRequest::Nats(_) | EffectRequest::Job(_) => None,

@@ -11,7 +11,7 @@
 //!
 //! A world is made once for an application, and cloned for each test.
 //!
-//! - `calls`: the requests of effects, and their answers
+//! - `calls`: the requests of effects, and their responses
 //! - `act`: what a test does
 //! - `observe`: what a test can see
 
@@ -19,14 +19,14 @@ mod act;
 mod calls;
 mod observe;
 
-pub(crate) use act::{Answer, NotDone};
+pub(crate) use act::{NotDone, Response};
 
 use crate::cluster::{Cluster, MS, Observation};
-use crate::format::answers::Answers;
+use crate::format::responses::Responses;
 use calls::Calls;
 use cloudlysis_core::aggregate::{Reply, RequestId};
 use cloudlysis_core::manifest::App;
-use cloudlysis_core::runner::operate::Answered;
+use cloudlysis_core::runner::operate::Responded;
 use cloudlysis_core::wire::envelope::{Command, Read};
 use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_core::{CollectTree, Halt, InjectedFaults, Now, Token, Wall};
@@ -61,7 +61,7 @@ pub(crate) enum Stuck {
     Halted(#[from] Halt),
 }
 
-/// Who waits for the answer to a command.
+/// Who waits for the response to a command.
 #[derive(Clone, Debug)]
 enum Caller {
     Test,
@@ -73,7 +73,7 @@ enum Caller {
 pub(crate) struct World {
     cluster: Cluster,
     tenant: TenantId,
-    /// Commands without an answer.
+    /// Commands without a response.
     callers: BTreeMap<RequestId, Caller>,
     /// The number of commands so far, those of sagas included.
     commands: u64,
@@ -84,7 +84,7 @@ pub(crate) struct World {
     reply: Option<Reply>,
     /// The steps that read a row. They are answered when all else has come to rest, so that the views are up to date.
     reads: Vec<(Token, Box<Command>)>,
-    operated: Option<Box<Answered>>,
+    operated: Option<Box<Responded>>,
     calls: Calls,
     /// The rows that the runner has added in this step, each with the number of its turn.
     changes: Vec<(u64, Change)>,
@@ -116,8 +116,8 @@ impl World {
     }
 
     /// Prepares a clone for a test.
-    pub(crate) fn of_test(&self, answers: &Arc<BTreeMap<Name, Answers>>) -> Self {
-        Self { calls: Calls::with(answers), ..self.clone() }
+    pub(crate) fn of_test(&self, responses: &Arc<BTreeMap<Name, Responses>>) -> Self {
+        Self { calls: Calls::with(responses), ..self.clone() }
     }
 
     pub(crate) fn now(&self) -> Now {
@@ -192,14 +192,14 @@ impl World {
             }
             Observation::Reply { request, reply } => self.on_reply(request, reply),
             Observation::Call(call) => self.calls.start(&self.cluster.app, self.cluster.now_ns, *call),
-            Observation::Operated(answered) => self.operated = Some(answered),
+            Observation::Operated(responded) => self.operated = Some(responded),
             Observation::Halted(_, halt) => return Err(halt),
             Observation::Published | Observation::Faulted(..) => {}
         }
         Ok(())
     }
 
-    /// Gives the answer of an aggregate to its caller.
+    /// Gives the response of an aggregate to its caller.
     fn on_reply(&mut self, request: RequestId, reply: Reply) {
         match self.callers.remove(&request) {
             Some(Caller::Test) => self.reply = Some(reply),
@@ -207,7 +207,7 @@ impl World {
                 if let Reply::Unreadable { detail } = &reply {
                     self.baseline.add_unreadable(&command, detail);
                 }
-                self.cluster.answer_runner(token, reply);
+                self.cluster.respond_to_runner(token, reply);
             }
             None => {}
         }
@@ -218,7 +218,7 @@ impl World {
         let has_reads = !self.reads.is_empty();
         for (token, read) in std::mem::take(&mut self.reads) {
             let reply = self.cluster.read_row(&read)?;
-            self.cluster.answer_runner(token, reply);
+            self.cluster.respond_to_runner(token, reply);
         }
         Ok(has_reads)
     }
@@ -233,7 +233,7 @@ impl World {
         has_returned
     }
 
-    /// The effects whose calls have no answer in the test.
+    /// The effects whose calls have no response in the test.
     pub(crate) fn unanswered_effects(&self) -> BTreeSet<&Name> {
         self.calls.in_flight.values().collect_tree()
     }

@@ -9,13 +9,11 @@ use cloudlysis_core::aggregate::{Record, keys};
 use cloudlysis_core::dead_letters::{BlockedKey, DeadLetters, KeyFilter};
 use cloudlysis_core::effect::queries::{EffectFilter, Stage};
 use cloudlysis_core::effect::{self, Arrival, LedgerRow, Phase};
-use cloudlysis_core::manifest::CLAIMS;
-use cloudlysis_core::manifest::{EffectRequest, SecretHeader};
+use cloudlysis_core::manifest::{CLAIMS, EffectRequest, SecretHeader};
 use cloudlysis_core::outbox::{self, Body, Entry, Origin, Row, WorkRef};
-use cloudlysis_core::saga::Parent;
 use cloudlysis_core::saga::history::{self, Received};
-use cloudlysis_core::saga::{self, Instance};
-use cloudlysis_core::store::{ReadTxn, Table, try_scan};
+use cloudlysis_core::saga::{self, Instance, Parent};
+use cloudlysis_core::store::{ReadTxn, Table};
 use cloudlysis_core::wire::envelope::{Command, EffectCommand, EventMessage, SagaRef};
 use cloudlysis_core::wire::headers::Headers;
 use cloudlysis_core::wire::id::{CommandId, EntityId, Name};
@@ -24,7 +22,6 @@ use cloudlysis_core::{CollectTree, Halt, query};
 use cloudlysis_io_sim::store::Change;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 
 /// The largest number of dead letters, and of effects that need manual action, that are looked at after a step.
 const TROUBLES_MAX: usize = 1_000;
@@ -38,7 +35,7 @@ pub(crate) struct Baseline {
     dead_letters: BTreeSet<(&'static str, String)>,
     /// Effects that need manual action.
     manual_action: BTreeSet<CommandId>,
-    /// Commands of sagas that have no answer in this step, because their aggregate cannot be read.
+    /// Commands of sagas that have no response in this step, because their aggregate cannot be read.
     unreadable: Vec<String>,
 }
 
@@ -100,7 +97,7 @@ impl World {
                 let effects = self.new_manual_action().into_iter();
                 effects.map(|(_, effect, _)| Value::String(effect.to_string())).collect()
             }
-            // The answer of the step, which its runner knows.
+            // The response of the step, which its runner knows.
             Section::Refusal | Section::Reply => Value::Null,
         })
     }
@@ -190,13 +187,14 @@ impl World {
     /// The names of the pending timers, in order of time.
     fn timers(&self) -> Result<Value, Stuck> {
         let mut pending = Vec::new();
-        try_scan(&self.cluster.runner.store.committed(), Table::Saga, b"", &mut |key, row| {
+        let rows = self.cluster.runner.store.committed();
+        for row in Table::Saga.rows(&rows, b"") {
+            let (key, row) = &row?;
             if saga::keys::parse_saga(key).is_some_and(|(tenant, _, _)| tenant == self.tenant) {
                 let timers = Instance::decode(row)?.timers;
                 pending.extend(timers.into_iter().map(|timer| (timer.due, timer.name)));
             }
-            Ok(ControlFlow::Continue(()))
-        })?;
+        }
 
         pending.sort();
         Ok(pending.into_iter().map(|(_, name)| Value::String(name.to_string())).collect())

@@ -1,6 +1,6 @@
 //! Generates `docs/reference/limits.md` from `limits.txt` and the constants in the sources.
 //!
-//! The template has placeholders such as `{bytes saga/late.rs LATE_BYTES_MAX}`: a unit, the end of a path, and the name of a
+//! The template has placeholders such as `{bytes inbox/held.rs HELD_BYTES_MAX}`: a unit, the end of a path, and the name of a
 //! constant or a field. A word before the name says after which text the search begins.
 
 use crate::tree::{self, root};

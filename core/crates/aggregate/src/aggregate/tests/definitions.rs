@@ -118,7 +118,7 @@ fn a_change_of_commands_does_not_recompute_the_state() {
 }
 
 #[test]
-fn a_repeated_command_gets_the_same_answer_under_another_definition() {
+fn a_repeated_command_gets_the_same_response_under_another_definition() {
     let mut log = EventLog::new(Style::Single);
     let old_node = with_deposits(current_definition(), &mut log);
     let changed = account("state.balance - event.payload.cents", "0");

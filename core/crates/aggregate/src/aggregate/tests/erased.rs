@@ -57,11 +57,11 @@ pub(super) fn an_announcement_clears_the_cache_and_ends_a_command_in_flight() {
     let mut log = EventLog::new(Style::Single);
     let mut node = with_tea(&mut log);
     let append = node.turn([commanded(4, add("tea", "c-4", 1))]);
-    let late_answer = log.perform(&append[0]).expect("it is stored");
+    let late_response = log.perform(&append[0]).expect("it is stored");
     erase(&mut harness(&mut log), &mut log, "tea", 5);
 
     let aggregates = vec![key_of(&add("tea", "x", 1))];
-    let outputs = node.turn([Input::Erased { aggregates, revision: Some(7) }, late_answer]);
+    let outputs = node.turn([Input::Erased { aggregates, revision: Some(7) }, late_response]);
     assert_eq!(run_until_idle(&mut node, &mut log, outputs), ["4: unknown"]);
     assert_nothing_is_left(&node);
     assert_eq!(erasures_applied(&node.store), Ok(7));
@@ -101,8 +101,8 @@ schemas: { commands: { in_schema: { properties: { email: { pattern: '^b' } } } }
 
             let mut outputs =
                 node.turn([commanded(1, command("person", "p", name, "c", json!({ "email": "anna@x" })))]);
-            while let Some(answer) = log.perform(&outputs[0]) {
-                outputs = node.turn([answer]);
+            while let Some(response) = log.perform(&outputs[0]) {
+                outputs = node.turn([response]);
             }
             format!("{outputs:?}").contains("anna@x")
         };

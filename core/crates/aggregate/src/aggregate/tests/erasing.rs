@@ -1,6 +1,6 @@
 //! Erased tenants: their commands are refused, and messages that the erasure removed do not stop the node.
 
-use super::script::answer_to;
+use super::script::response_to;
 use super::{
     Config, EventLog, Harness, LIMITS, Limits, Style, add, commanded, config, harness, submit, words,
 };
@@ -46,8 +46,8 @@ fn after_a_purge(lost: bool) -> Result<(), Halt> {
     log.losses.push(STREAM, 1, purge);
     for _ in 0..40 {
         for output in node.advance(LIMITS.backoff_ms_max) {
-            let answer = answer_to(&mut log, &output);
-            node.try_turn([answer])?;
+            let response = response_to(&mut log, &output);
+            node.try_turn([response])?;
         }
     }
     assert_eq!(node.machine().not_ready(), None);

@@ -10,11 +10,11 @@ enum Move {
     Reach(usize),
     /// A request reaches the stream, and a copy of it stays on the network.
     ReachTwice,
-    /// The first request has no answer. It is lost, or may still reach the stream.
-    Unanswered { lost: bool },
-    /// An answer arrives.
-    Answer(usize),
-    /// The first answer arrives, and the commit of its turn has no answer.
+    /// The first request has no response. It is lost, or may still reach the stream.
+    WithoutResponse { lost: bool },
+    /// A response arrives.
+    Response(usize),
+    /// The first response arrives, and the commit of its turn has no response.
     FailCommit(Committed),
     /// Another writer reserves the stock.
     Rival,
@@ -28,11 +28,15 @@ fn possible(world: &World) -> Vec<Move> {
     let mut actions = vec![Move::Wait, Move::Crash];
     actions.extend((world.rivals == 0).then_some(Move::Rival));
     actions.extend((0..world.requests.len().min(2)).map(Move::Reach));
-    actions.extend((0..world.answers.len().min(2)).map(Move::Answer));
+    actions.extend((0..world.responses.len().min(2)).map(Move::Response));
     if !world.requests.is_empty() {
-        actions.extend([Move::ReachTwice, Move::Unanswered { lost: true }, Move::Unanswered { lost: false }]);
+        actions.extend([
+            Move::ReachTwice,
+            Move::WithoutResponse { lost: true },
+            Move::WithoutResponse { lost: false },
+        ]);
     }
-    if !world.answers.is_empty() {
+    if !world.responses.is_empty() {
         actions.extend([Move::FailCommit(Committed::Yes), Move::FailCommit(Committed::No)]);
     }
     actions
@@ -42,8 +46,8 @@ fn bind(world: &mut World) {
     world.wait(0);
     let at = world.requests.len() - 1;
     world.reach(at, false, false);
-    let at = world.answers.len() - 1;
-    world.answer(at, false);
+    let at = world.responses.len() - 1;
+    world.respond(at, false);
 }
 
 fn submit(world: &mut World) {
@@ -55,17 +59,17 @@ fn step(world: &mut World, action: &Move) {
     match action {
         Move::Reach(nth) => world.reach(*nth, false, false),
         Move::ReachTwice => world.reach(0, false, true),
-        Move::Unanswered { lost } => world.unanswered(0, *lost),
-        Move::Answer(nth) => world.answer(*nth, false),
+        Move::WithoutResponse { lost } => world.unanswered(0, *lost),
+        Move::Response(nth) => world.respond(*nth, false),
         Move::FailCommit(landed) => {
-            let answer = world.answers.remove(0);
-            if world.turn_with_failing_commit(*landed, answer) {
+            let response = world.responses.remove(0);
+            if world.turn_with_failing_commit(*landed, response) {
                 bind(world);
                 submit(world);
             }
         }
         Move::Rival => world.rival(0, false),
-        Move::Wait => world.wait(LIMITS.answer_timeout_ms),
+        Move::Wait => world.wait(LIMITS.response_timeout_ms),
         Move::Crash => {
             world.crash();
             bind(world);

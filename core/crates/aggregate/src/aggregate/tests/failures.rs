@@ -1,6 +1,6 @@
 //! Tests of commands whose programs fail.
 
-use super::script::{answer_to, only};
+use super::script::{only, response_to};
 use super::{Command, EventLog, Outcome, Output, Reply, Style, command, commanded, harness};
 use cloudlysis_machine::testkit::injected_faults;
 use cloudlysis_manifest::program::contract::{CommandRefused, Refusal};
@@ -15,7 +15,7 @@ fn reply_to(command: Command) -> Reply {
     let mut log = EventLog::new(Style::Single);
     let mut harness = harness(&mut log);
     let load = only(harness.turn([commanded(1, command)]));
-    let tail = answer_to(&mut log, &load);
+    let tail = response_to(&mut log, &load);
 
     let output = only(harness.turn([tail]));
     let Output::Reply { reply, .. } = output else { panic!("{output:?}") };

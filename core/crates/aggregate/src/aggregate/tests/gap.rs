@@ -143,10 +143,10 @@ fn a_crash_while_a_gap_is_accepted_loses_nothing() {
     let reason = Reason::parse("the disk of n2").expect("a reason");
     let mut outputs = harness.turn([Input::GapAccepted { request: RequestId(1), command, reason }]);
     for _ in 0..3 {
-        let answers: Vec<Input> = outputs.iter().filter_map(|output| log.perform(output)).collect();
+        let responses: Vec<Input> = outputs.iter().filter_map(|output| log.perform(output)).collect();
         harness.crash();
         super::bind(&mut harness, &mut log);
-        outputs = harness.turn(answers);
+        outputs = harness.turn(responses);
     }
     let reply_text = accept(&mut harness, &mut log, 2).concat();
     assert_eq!(reply_text, "2: refused gap_accepted");
@@ -156,14 +156,16 @@ fn a_crash_while_a_gap_is_accepted_loses_nothing() {
 #[test]
 pub(super) fn an_unreadable_aggregate_is_no_refusal() {
     let unreadable = Reply::Unreadable { detail: "sequence 7: events are missing".into() };
-    assert_eq!(unreadable.outcome(injected_faults()), Outcome::Unknown, "INV-AGG-5");
+    let unavailable =
+        CommandRefused::Unavailable("aggregate_unreadable: sequence 7: events are missing".into());
+    assert_eq!(unreadable.outcome(injected_faults()), Outcome::Refused(unavailable), "INV-AGG-5");
     assert_eq!(Reply::Unknown.outcome(injected_faults()), Outcome::Unknown);
     let busy = Reply::Busy { reason: "binding" };
     assert_eq!(busy.outcome(injected_faults()), Outcome::Refused(CommandRefused::Busy));
 }
 
 #[test]
-fn stored_commands_keep_their_answers_despite_missing_events() {
+fn stored_commands_keep_their_responses_despite_missing_events() {
     let (_, mut log) = with_lost_events();
     let mut harness = harness(&mut log);
     submit(&mut harness, &mut log, 2, add("tea", "c-9", 1));

@@ -1,6 +1,6 @@
 //! An event log whose loading takes longer than a command may wait.
 
-use super::script::{answer_to, only};
+use super::script::{only, response_to};
 use super::{
     Aggregate, Config, EventLog, Harness, Input, LIMITS, Limits, Output, RequestId, Style, add, bind,
     commanded, config, reserve, words,
@@ -29,11 +29,11 @@ fn many_events_are_loaded_over_several_attempts() {
         let load = only(harness.turn([commanded(attempt, reserve("tea", "r-1", 5))]));
         assert_eq!(words(std::slice::from_ref(&load)), [reads], "what was read is kept");
         harness.advance_without_waking(WAITS_MS);
-        let loaded = answer_to(&mut log, &load);
+        let loaded = response_to(&mut log, &load);
         assert_eq!(words(&harness.turn([loaded])), [format!("{attempt}: busy loading")]);
     }
     let load = only(harness.turn([commanded(3, reserve("tea", "r-1", 5))]));
-    let loaded = answer_to(&mut log, &load);
+    let loaded = response_to(&mut log, &load);
     assert_eq!(words(&harness.turn([loaded])), ["append after 5"]);
 }
 
@@ -48,9 +48,9 @@ fn a_reload_from_the_first_event_is_not_interrupted() {
         let accept_gap = Input::GapAccepted { request, command, reason: reason.clone() };
         let mut outputs = harness.turn([accept_gap]);
         while let [request @ (Output::Load { .. } | Output::Append { .. })] = &outputs[..] {
-            let answer = answer_to(&mut log, request);
+            let response = response_to(&mut log, request);
             harness.advance_without_waking(WAITS_MS);
-            outputs = harness.turn([answer]);
+            outputs = harness.turn([response]);
         }
         reply_texts = words(&outputs);
         if reply_texts != [format!("{attempt}: busy loading")] {

@@ -29,16 +29,16 @@ use cloudlysis_consumer::erasure::losses::Losses;
 use cloudlysis_machine::outcome::{Outcome, Token};
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::testkit::{Committed, Harness, MutationTests, injected_faults, test_mutations};
-use cloudlysis_machine::wire::answer::{PublishRefused, Published};
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::{Command, Event, EventMessage};
 use cloudlysis_machine::wire::headers::{self, Headers};
 use cloudlysis_machine::wire::id::TenantId;
+use cloudlysis_machine::wire::response::{PublishRefused, Published};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 pub(crate) const MUTATION_TESTS: MutationTests = &[
-    (faults::AGGREGATE_CONFLICT_IS_FOREIGN, script::the_stream_is_read_after_an_append_without_an_answer),
+    (faults::AGGREGATE_CONFLICT_IS_FOREIGN, script::the_stream_is_read_after_an_append_without_a_response),
     (faults::AGGREGATE_FORGET_UNANSWERED, script::a_command_that_may_be_stored_is_answered_unknown),
     (faults::AGGREGATE_NO_EXPECTATION, script::a_command_is_decided_appended_and_answered),
     (faults::AGGREGATE_REFUSE_UNVERIFIED, script::a_refusal_is_decided_on_the_current_stream),
@@ -76,7 +76,7 @@ const LIMITS: Limits = Limits {
     attempts_max: 4,
     load_messages_max: 2,
     loading_ms_max: 60_000,
-    answer_timeout_ms: 5_000,
+    response_timeout_ms: 5_000,
     audit_ms: 3_600_000,
     confirm_ms: 0,
     backoff_ms: 100,
@@ -248,7 +248,7 @@ impl EventLog {
         self.store_message(&subject, message.context.headers(&message.tenant), message.encode())
     }
 
-    /// Performs a request like the real stream, and returns its answer.
+    /// Performs a request like the real stream, and returns its response.
     fn perform(&mut self, output: &Output) -> Option<Input> {
         match output {
             Output::Inspect { token, look_at, .. } => {
@@ -301,7 +301,7 @@ const fn token(output: &Output) -> Option<Token> {
     }
 }
 
-/// The result of a request that had no answer.
+/// The result of a request that had no response.
 fn unknown(output: &Output) -> Input {
     match output {
         Output::Inspect { token, .. } => Input::Inspected { token: *token, outcome: Outcome::Unknown },
@@ -378,8 +378,8 @@ fn run_until_idle(
     while !outputs.is_empty() {
         let replies: Vec<Output> = outputs.iter().filter(|output| token(output).is_none()).cloned().collect();
         reply_texts.extend(words(&replies));
-        let answers: Vec<Input> = outputs.iter().filter_map(|output| log.perform(output)).collect();
-        outputs = if answers.is_empty() { Vec::new() } else { harness.turn(answers) };
+        let responses: Vec<Input> = outputs.iter().filter_map(|output| log.perform(output)).collect();
+        outputs = if responses.is_empty() { Vec::new() } else { harness.turn(responses) };
     }
     reply_texts
 }

@@ -1,6 +1,6 @@
 //! Tests of commands with a precondition on the version, and of command ids that were used for another command before.
 
-use super::script::{answer_to, only};
+use super::script::{only, response_to};
 use super::{
     Command, CommandRow, EventLog, Style, add, command_row, commanded, harness, reserve, subject, submit,
     words,
@@ -57,9 +57,9 @@ fn a_precondition_is_checked_on_the_state_that_the_append_expects() {
     // The precondition holds for the cached row, but not any more when the append arrives.
     let append = only(harness.turn([commanded(2, if_version(1, add("tea", "c-2", 1)))]));
     log.rival(&add("tea", "r-1", 5), &[("stock_added", json!({ "qty": 5 }))]);
-    let conflict = answer_to(&mut log, &append);
+    let conflict = response_to(&mut log, &append);
     let load = only(harness.turn([conflict]));
-    let tail = answer_to(&mut log, &load);
+    let tail = response_to(&mut log, &load);
     assert_eq!(words(&harness.turn([tail])), ["2: precondition failed at v2"]);
     // The precondition does not hold for the cached row, but for the current state.
     log.rival(&add("tea", "r-2", 5), &[("stock_added", json!({ "qty": 5 }))]);

@@ -30,24 +30,24 @@ enum Op {
         article: usize,
         adds: bool,
     },
-    /// A request reaches the stream, and its answer is in flight. The stream may be full. With `again`, a copy of the
+    /// A request reaches the stream, and its response is in flight. The stream may be full. With `again`, a copy of the
     /// request stays in flight.
     Reach {
         nth: Index,
         full: bool,
         again: bool,
     },
-    /// A request or its answer is lost: the adapter reports an unknown outcome.
-    Unanswered {
+    /// A request or its response is lost: the adapter reports an unknown outcome.
+    WithoutResponse {
         nth: Index,
         lost: bool,
     },
-    /// An answer arrives. With `again`, a copy of it stays in flight.
-    Answer {
+    /// A response arrives. With `again`, a copy of it stays in flight.
+    Response {
         nth: Index,
         again: bool,
     },
-    LoseAnswer {
+    LoseResponse {
         nth: Index,
     },
     Connection {
@@ -81,9 +81,9 @@ fn op() -> impl Strategy<Value = Op> {
         8 => (article(), 0..6_u8).prop_map(|(article, nth)| Op::Command { article, nth }),
         2 => (article(), any::<bool>()).prop_map(|(article, adds)| Op::Rival { article, adds }),
         14 => (nth(), rarely(), rarely()).prop_map(|(nth, full, again)| Op::Reach { nth, full, again }),
-        3 => (nth(), any::<bool>()).prop_map(|(nth, lost)| Op::Unanswered { nth, lost }),
-        14 => (nth(), rarely()).prop_map(|(nth, again)| Op::Answer { nth, again }),
-        2 => nth().prop_map(|nth| Op::LoseAnswer { nth }),
+        3 => (nth(), any::<bool>()).prop_map(|(nth, lost)| Op::WithoutResponse { nth, lost }),
+        14 => (nth(), rarely()).prop_map(|(nth, again)| Op::Response { nth, again }),
+        2 => nth().prop_map(|nth| Op::LoseResponse { nth }),
         1 => any::<bool>().prop_map(|connected| Op::Connection { connected }),
         1 => style.prop_map(|style| Op::Style { style }),
         6 => ms().prop_map(|ms| Op::Wait { ms }),
@@ -117,7 +117,7 @@ pub(super) struct World {
     /// Requests in flight from the node to the stream.
     pub(super) requests: Vec<Output>,
     /// Answers in flight from the stream to the node.
-    pub(super) answers: Vec<Input>,
+    pub(super) responses: Vec<Input>,
     /// Callers that wait for a reply since the last restart.
     waiting: BTreeMap<u64, WaitingCaller>,
     /// The last request to the stream, by subject.
@@ -139,7 +139,7 @@ impl World {
             harness: harness(&mut log),
             log,
             requests: Vec::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
             waiting: BTreeMap::new(),
             last: BTreeMap::new(),
             outcomes: BTreeMap::new(),
@@ -154,7 +154,7 @@ impl World {
     pub(super) fn turn(&mut self, inputs: Vec<Input>) {
         let incarnation = self.harness.incarnation();
         let outputs = match self.fail_commit.take() {
-            Some(landed) => self.harness.turn_without_answer(landed, inputs),
+            Some(landed) => self.harness.turn_without_response(landed, inputs),
             None => self.harness.turn(inputs),
         };
         self.check_refusals();
@@ -327,7 +327,7 @@ impl World {
         let request = if again && !full { self.requests[at].clone() } else { self.requests.remove(at) };
         let append = matches!(request, Output::Append { .. });
         let before = self.log.last_seq;
-        let answer = if full && append {
+        let response = if full && append {
             refused(&request, PublishRefused::Full)
         } else {
             self.log.perform(&request).expect("a request")
@@ -335,7 +335,7 @@ impl World {
         if append && self.log.last_seq > before {
             self.stored.extend(token(&request));
         }
-        self.answers.push(answer);
+        self.responses.push(response);
     }
 
     pub(super) fn unanswered(&mut self, at: usize, lost: bool) {
@@ -343,12 +343,12 @@ impl World {
         self.turn(vec![unknown(&request)]);
     }
 
-    pub(super) fn answer(&mut self, at: usize, again: bool) {
-        let answer = if again { self.answers[at].clone() } else { self.answers.remove(at) };
-        self.turn(vec![answer]);
+    pub(super) fn respond(&mut self, at: usize, again: bool) {
+        let response = if again { self.responses[at].clone() } else { self.responses.remove(at) };
+        self.turn(vec![response]);
     }
 
-    /// Handles an input whose commit has no answer. Returns whether the node restarted.
+    /// Handles an input whose commit has no response. Returns whether the node restarted.
     pub(super) fn turn_with_failing_commit(&mut self, landed: Committed, input: Input) -> bool {
         let incarnation = self.harness.incarnation();
         self.fail_commit = Some(landed);
@@ -371,19 +371,19 @@ impl World {
                     self.reach(nth.index(self.requests.len()), *full, *again);
                 }
             }
-            Op::Unanswered { nth, lost } => {
+            Op::WithoutResponse { nth, lost } => {
                 if !self.requests.is_empty() {
                     self.unanswered(nth.index(self.requests.len()), *lost);
                 }
             }
-            Op::Answer { nth, again } => {
-                if !self.answers.is_empty() {
-                    self.answer(nth.index(self.answers.len()), *again);
+            Op::Response { nth, again } => {
+                if !self.responses.is_empty() {
+                    self.respond(nth.index(self.responses.len()), *again);
                 }
             }
-            Op::LoseAnswer { nth } => {
-                if !self.answers.is_empty() {
-                    self.answers.remove(nth.index(self.answers.len()));
+            Op::LoseResponse { nth } => {
+                if !self.responses.is_empty() {
+                    self.responses.remove(nth.index(self.responses.len()));
                 }
             }
             Op::Connection { connected } => {
@@ -410,8 +410,8 @@ impl World {
             while !self.requests.is_empty() {
                 self.reach(0, false, false);
             }
-            while !self.answers.is_empty() {
-                self.answer(0, false);
+            while !self.responses.is_empty() {
+                self.respond(0, false);
             }
             self.wait(LIMITS.backoff_ms_max);
         }

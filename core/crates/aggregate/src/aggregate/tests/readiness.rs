@@ -1,6 +1,6 @@
 //! Tests of the binding to the event stream: when the node accepts commands, and when it stops.
 
-use super::script::{answer_to, only};
+use super::script::{only, response_to};
 use super::{
     Config, EventLog, Harness, Input, LIMITS, Limits, Outcome, Style, add, bind, commanded, config, harness,
     is_idle, submit, unbound, words,
@@ -16,8 +16,8 @@ use serde_json::json;
 /// Binds the node and returns the fence if it stops.
 fn fence(harness: &mut Harness<Aggregate>, log: &mut EventLog) -> Option<Fence> {
     let inspect = only(harness.run_due_timers());
-    let answer = answer_to(log, &inspect);
-    match harness.try_turn([answer]) {
+    let response = response_to(log, &inspect);
+    match harness.try_turn([response]) {
         Ok(_) => None,
         Err(Halt::Fenced(fence)) => Some(fence),
         Err(halt @ (Halt::Store(_) | Halt::Corrupt { .. } | Halt::Broken(_))) => panic!("{halt}"),
@@ -38,13 +38,13 @@ fn commands_are_accepted_after_the_stream_was_inspected() {
     let (mut harness, mut log) = (unbound(), EventLog::new(Style::Single));
     assert_eq!(harness.deadline(), Some((Mono::ZERO, Timer::Bind)));
     assert_eq!(words(&harness.turn([commanded(1, add("tea", "c-1", 3))]))[0], "1: busy binding");
-    let mut inspections = harness.advance(2 * LIMITS.answer_timeout_ms);
+    let mut inspections = harness.advance(2 * LIMITS.response_timeout_ms);
     assert!(
         words(&inspections).iter().all(|word| word == "inspect") && inspections.len() > 1,
         "{inspections:?}"
     );
-    let answer = answer_to(&mut log, &inspections.pop().expect("the last"));
-    harness.turn([answer]);
+    let response = response_to(&mut log, &inspections.pop().expect("the last"));
+    harness.turn([response]);
     assert_eq!((harness.machine().not_ready(), is_idle(&harness)), (None, true));
 }
 
@@ -56,8 +56,8 @@ fn the_node_waits_for_a_stream_that_does_not_exist_yet() {
     harness.turn([Input::Inspected { token, outcome: Outcome::Refused(NoStream) }]);
     assert_eq!(harness.machine().not_ready(), Some("stream_missing"));
     let inspect = only(harness.advance(LIMITS.backoff_ms_max));
-    let answer = answer_to(&mut log, &inspect);
-    harness.turn([answer]);
+    let response = response_to(&mut log, &inspect);
+    harness.turn([response]);
     assert_eq!(harness.machine().not_ready(), None);
 }
 
@@ -96,12 +96,12 @@ fn a_stream_that_goes_backwards_is_inspected_again() {
     // messages.
     log = EventLog::new(Style::Single);
     let append = only(harness.turn([commanded(2, add("tea", "c-2", 3))]));
-    let conflict = answer_to(&mut log, &append);
+    let conflict = response_to(&mut log, &append);
     let load = only(harness.turn([conflict]));
-    let tail = answer_to(&mut log, &load);
+    let tail = response_to(&mut log, &load);
     let outputs = harness.turn([tail]);
     assert_eq!(words(&outputs), ["inspect"], "nothing is appended to what may be another stream");
-    let facts = answer_to(&mut log, &outputs[0]);
+    let facts = response_to(&mut log, &outputs[0]);
     let halt = harness.try_turn([facts]).expect_err("its end is lost");
     assert!(matches!(halt, Halt::Fenced(Fence::StreamTruncated { .. })), "{halt}");
 }
@@ -109,8 +109,8 @@ fn a_stream_that_goes_backwards_is_inspected_again() {
 /// Moves the clock to the next audit and runs it.
 fn audit(harness: &mut Harness<Aggregate>, log: &mut EventLog) -> Result<(), Halt> {
     let inspect = only(harness.advance(LIMITS.audit_ms));
-    let answer = answer_to(log, &inspect);
-    harness.try_turn([answer]).map(drop)
+    let response = response_to(log, &inspect);
+    harness.try_turn([response]).map(drop)
 }
 
 #[test]
@@ -156,10 +156,10 @@ pub(super) fn an_event_stored_at_a_lower_sequence_leads_to_an_inspection() {
     log.messages.remove(&2);
     log.last_seq = 1;
     let append = only(harness.turn([commanded(3, add("mug", "c-3", 1))]));
-    let appended = answer_to(&mut log, &append);
+    let appended = response_to(&mut log, &append);
     let outputs = harness.turn([appended]);
     assert_eq!(words(&outputs), ["3: accepted 2 v1", "inspect"]);
-    let facts = answer_to(&mut log, &outputs[1]);
+    let facts = response_to(&mut log, &outputs[1]);
     let replaced = Fence::MessageReplaced { stream: "AGGREGATE_EVENTS".into(), seq: 2 };
     assert_eq!(harness.try_turn([facts]).map(drop), Err(replaced.into()));
 }
@@ -199,8 +199,8 @@ fn an_event_appended_during_an_inspection_is_no_contradiction() {
     let append = only(harness.turn([commanded(1, add("tea", "c-1", 3))]));
     harness.turn([Input::ConnectionChanged { connected: false }]);
     let inspect = only(harness.turn([Input::ConnectionChanged { connected: true }]));
-    let facts = answer_to(&mut log, &inspect);
-    let appended = answer_to(&mut log, &append);
+    let facts = response_to(&mut log, &inspect);
+    let appended = response_to(&mut log, &append);
     assert_eq!(words(&harness.turn([appended])), ["1: accepted 1 v1"]);
     harness.turn([facts]);
     assert_eq!(harness.machine().not_ready(), None);
@@ -221,7 +221,7 @@ fn a_command_in_flight_waits_until_the_stream_was_inspected() {
         ["1: unknown"],
         "and asked nothing of the stream"
     );
-    let facts = answer_to(&mut log, &inspect);
+    let facts = response_to(&mut log, &inspect);
     let halt = harness.try_turn([facts]).expect_err("not ours");
     assert!(matches!(halt, Halt::Fenced(Fence::StreamReplaced { .. })), "{halt}");
     assert_eq!(log.messages.len(), 0);

@@ -1,6 +1,6 @@
 //! Tests of recorded refusals: they are events in the event log, where every owner finds them.
 
-use super::script::{answer_to, only};
+use super::script::{only, response_to};
 use super::{
     Command, EventLog, Harness, Outcome, Published, Style, add, command_row, commanded, harness, key_of,
     record, reserve, run_until_idle, subject, submit, unknown, words,
@@ -52,7 +52,7 @@ fn a_recorded_refusal_changes_the_version_and_not_the_state() {
 fn a_refusal_is_decided_again_after_a_conflict() {
     let (mut log, mut harness) = with_stock(3);
     let load = only(harness.turn([commanded(2, reserve_for_saga("w-1", 4))]));
-    let tail = answer_to(&mut log, &load);
+    let tail = response_to(&mut log, &load);
     let append = only(harness.turn([tail]));
     assert_eq!(words(std::slice::from_ref(&append)), ["append after 1"]);
     log.rival(&add("tea", "r-1", 5), &[("stock_added", serde_json::json!({ "qty": 5 }))]);
@@ -61,11 +61,11 @@ fn a_refusal_is_decided_again_after_a_conflict() {
 }
 
 #[test]
-fn the_stream_is_read_after_a_refusal_without_an_answer() {
+fn the_stream_is_read_after_a_refusal_without_a_response() {
     for landed in [true, false] {
         let (mut log, mut harness) = with_stock(3);
         let load = only(harness.turn([commanded(2, reserve_for_saga("w-1", 4))]));
-        let tail = answer_to(&mut log, &load);
+        let tail = response_to(&mut log, &load);
         let append = only(harness.turn([tail]));
         if landed {
             log.perform(&append);
@@ -96,7 +96,7 @@ fn a_new_store_reads_recorded_refusals_from_the_stream() {
 fn the_stream_is_read_after_a_duplicate_refusal() {
     let (mut log, mut harness) = with_stock(3);
     let load = only(harness.turn([commanded(2, reserve_for_saga("w-1", 4))]));
-    let tail = answer_to(&mut log, &load);
+    let tail = response_to(&mut log, &load);
     let append = only(harness.turn([tail]));
     log.perform(&append);
     let token = super::token(&append).expect("a request");

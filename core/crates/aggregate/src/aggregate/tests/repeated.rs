@@ -19,7 +19,7 @@ pub(super) fn a_repeated_command_is_a_duplicate_at_a_new_node() {
 }
 
 #[test]
-fn a_repeated_command_is_a_duplicate_if_its_append_has_no_answer() {
+fn a_repeated_command_is_a_duplicate_if_its_append_has_no_response() {
     for style in STYLES {
         let mut log = EventLog::new(style);
         let mut old_node = harness(&mut log);

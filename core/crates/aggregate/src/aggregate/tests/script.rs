@@ -18,8 +18,8 @@ pub(super) fn only(mut outputs: Vec<Output>) -> Output {
     outputs.remove(0)
 }
 
-/// Performs a request to the stream and returns the answer.
-pub(super) fn answer_to(log: &mut EventLog, request: &Output) -> Input {
+/// Performs a request to the stream and returns the response.
+pub(super) fn response_to(log: &mut EventLog, request: &Output) -> Input {
     log.perform(request).expect("a request to the stream")
 }
 
@@ -46,17 +46,17 @@ pub(super) fn a_command_is_decided_appended_and_answered() {
     assert_eq!(message_headers.get(headers::NATS_MSG_ID), Some("acme:stock:tea:c-1"));
     assert_eq!(message_headers.get(headers::NATS_EXPECTED_STREAM), Some("AGGREGATE_EVENTS"));
     assert_eq!(message_headers.get(headers::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE), Some("0"));
-    let give_up_at = harness.now.mono.plus_ms(LIMITS.answer_timeout_ms);
+    let give_up_at = harness.now.mono.plus_ms(LIMITS.response_timeout_ms);
     assert_eq!((harness.machine().commands(), harness.deadline()), (1, Some((give_up_at, Timer::Retry))));
-    let answer = answer_to(&mut log, &append);
-    assert_eq!(words(&harness.turn([answer])), ["1: accepted 1 v1"]);
+    let response = response_to(&mut log, &append);
+    assert_eq!(words(&harness.turn([response])), ["1: accepted 1 v1"]);
     assert_eq!((harness.machine().commands(), is_idle(&harness)), (0, true));
     let next = only(harness.turn([commanded(2, reserve("tea", "c-2", 1))]));
     assert_eq!(words(std::slice::from_ref(&next)), ["append after 1"], "the row at hand is enough");
 }
 
 #[test]
-fn a_repeated_command_id_gets_the_same_answer() {
+fn a_repeated_command_id_gets_the_same_response() {
     let mut log = EventLog::new(Style::Single);
     let mut harness = harness(&mut log);
     let large_reservation = reserve("tea", "c-2", 9);
@@ -66,7 +66,7 @@ fn a_repeated_command_id_gets_the_same_answer() {
     harness.crash();
     super::bind(&mut harness, &mut log);
     assert_eq!(words(&harness.turn([commanded(4, add("tea", "c-1", 3))])), ["4: accepted 1 v1 again"]);
-    // There is enough stock now, but a command id keeps its answer (INV-AGG-2).
+    // There is enough stock now, but a command id keeps its response (INV-AGG-2).
     assert_eq!(words(&harness.turn([commanded(5, large_reservation)])), ["5: refused out_of_stock"]);
     assert_eq!(harness.mark_count(marks::AGGREGATE_DUPLICATE), 1);
     assert_eq!(harness.mark_count(marks::AGGREGATE_SAME_REFUSAL), 1);
@@ -96,11 +96,11 @@ pub(super) fn a_refusal_is_decided_on_the_current_stream() {
     // According to the cached row there is not enough stock.
     let load = only(harness.turn([commanded(2, reserve("tea", "c-2", 4))]));
     assert_eq!(words(std::slice::from_ref(&load)), ["load 2.."], "INV-AGG-7");
-    let tail = answer_to(&mut log, &load);
+    let tail = response_to(&mut log, &load);
     let append = only(harness.turn([tail]));
     assert_eq!(words(std::slice::from_ref(&append)), ["append after 2"]);
-    let answer = answer_to(&mut log, &append);
-    assert_eq!(words(&harness.turn([answer])), ["2: accepted 3 v3"]);
+    let response = response_to(&mut log, &append);
+    assert_eq!(words(&harness.turn([response])), ["2: accepted 3 v3"]);
     assert_eq!(submit(&mut harness, &mut log, 3, reserve("tea", "c-3", 4)), ["3: refused out_of_stock"]);
     assert_eq!(harness.mark_count(marks::AGGREGATE_VERIFIED), 1);
 }
@@ -113,10 +113,10 @@ pub(super) fn a_command_is_decided_again_after_a_conflict() {
     log.rival(&reserve("tea", "r-1", 1), &[("stock_reserved", json!({ "order": "r-1", "qty": 1 }))]);
     let append = only(harness.turn([commanded(2, reserve("tea", "c-2", 2))]));
     assert_eq!(words(std::slice::from_ref(&append)), ["append after 1"]);
-    let conflict = answer_to(&mut log, &append);
+    let conflict = response_to(&mut log, &append);
     let load = only(harness.turn([conflict]));
     assert_eq!(words(std::slice::from_ref(&load)), ["load 2.."], "INV-AGG-3");
-    let tail = answer_to(&mut log, &load);
+    let tail = response_to(&mut log, &load);
     assert_eq!(words(&harness.turn([tail])), ["2: refused out_of_stock"]);
     assert_eq!(
         (stored(&log), harness.mark_count(marks::AGGREGATE_CONFLICT)),
@@ -125,7 +125,7 @@ pub(super) fn a_command_is_decided_again_after_a_conflict() {
 }
 
 #[test]
-pub(super) fn the_stream_is_read_after_an_append_without_an_answer() {
+pub(super) fn the_stream_is_read_after_an_append_without_a_response() {
     for landed in [true, false] {
         for style in [Style::Single, Style::Cluster, Style::Forgetful] {
             let mut log = EventLog::new(style);
@@ -154,12 +154,12 @@ fn a_repeated_append_is_found_on_single_servers_and_clusters() {
         let first = only(harness.turn([commanded(1, add("tea", "c-1", 3))]));
         harness.turn([unknown(&first)]);
         let load = after_a_pause(&mut harness);
-        let tail = answer_to(&mut log, &load);
+        let tail = response_to(&mut log, &load);
         // The first attempt arrives after the load, and before the second attempt.
         log.perform(&first);
         let second = only(harness.turn([tail]));
-        let answer = answer_to(&mut log, &second);
-        let load = only(harness.turn([answer]));
+        let response = response_to(&mut log, &second);
+        let load = only(harness.turn([response]));
         assert_eq!(words(std::slice::from_ref(&load)), ["load 1.."]);
         assert_eq!(run_until_idle(&mut harness, &mut log, vec![load]), ["1: accepted 1 v1"], "{style:?}");
         assert_eq!(stored(&log), ["c-1"]);
@@ -171,11 +171,11 @@ fn a_timeout_counts_as_an_unknown_answer() {
     let mut log = EventLog::new(Style::Single);
     let mut harness = harness(&mut log);
     let append = only(harness.turn([commanded(1, add("tea", "c-1", 3))]));
-    assert_eq!(harness.advance(LIMITS.answer_timeout_ms), []);
+    assert_eq!(harness.advance(LIMITS.response_timeout_ms), []);
     let first = after_a_pause(&mut harness);
-    assert_eq!(harness.advance(LIMITS.answer_timeout_ms), [], "a look may stay without answer too");
+    assert_eq!(harness.advance(LIMITS.response_timeout_ms), [], "a look may stay without answer too");
     let second = after_a_pause(&mut harness);
-    let late = [answer_to(&mut log, &append), answer_to(&mut log, &first)];
+    let late = [response_to(&mut log, &append), response_to(&mut log, &first)];
     assert_eq!(harness.turn(late), [], "too late");
     assert_eq!(harness.mark_count(marks::AGGREGATE_STALE), 2);
     assert_eq!(run_until_idle(&mut harness, &mut log, vec![second]), ["1: accepted 1 v1"]);
@@ -218,9 +218,9 @@ fn the_number_of_conflicts_is_limited() {
     for rival in 1..100 {
         let rival_command = add("tea", &format!("r-{rival}"), 1);
         log.rival(&rival_command, &[("stock_added", json!({ "qty": 1 }))]);
-        let conflict = answer_to(&mut log, &request);
+        let conflict = response_to(&mut log, &request);
         let load = only(harness.turn([conflict]));
-        let tail = answer_to(&mut log, &load);
+        let tail = response_to(&mut log, &load);
         request = only(harness.turn([tail]));
         if matches!(request, Output::Reply { .. }) {
             assert_eq!(words(&[request]), ["1: busy too_many_writers"], "INV-AGG-4: nothing was stored");
@@ -243,7 +243,7 @@ fn an_append_that_cannot_be_stored_any_more_counts_as_not_done() {
             log.rival(&add("tea", "r-1", 1), &[("stock_added", json!({ "qty": 1 }))]);
         }
         let load = after_a_pause(&mut harness);
-        let tail = answer_to(&mut log, &load);
+        let tail = response_to(&mut log, &load);
         let append = only(harness.turn([tail]));
         let reply_texts = words(&harness.turn([refused(&append, PublishRefused::Full)]));
         assert_eq!(reply_texts, [if overtaken { "1: busy stream_full" } else { "1: unknown" }]);
@@ -293,7 +293,7 @@ pub(super) fn a_command_that_may_be_stored_is_answered_unknown() {
         let first = only(harness.turn([commanded(1, add("tea", "c-1", 3))]));
         harness.turn([unknown(&first)]);
         let load = after_a_pause(&mut harness);
-        let tail = answer_to(&mut log, &load);
+        let tail = response_to(&mut log, &load);
         let second = only(harness.turn([tail]));
         // The first attempt is still in flight when the second is refused.
         assert_eq!(words(&harness.turn([refused(&second, error)])), ["1: unknown"]);
@@ -313,8 +313,8 @@ fn commands_for_one_aggregate_run_one_after_the_other() {
         commanded(4, reserve("tea", "c-4", 2)),
     ]);
     assert_eq!(words(&outputs), ["append after 0", "append after 0"], "one of each article");
-    let answer = answer_to(&mut log, &outputs[0]);
-    assert_eq!(words(&harness.turn([answer])), ["1: accepted 1 v1", "append after 1"]);
+    let response = response_to(&mut log, &outputs[0]);
+    assert_eq!(words(&harness.turn([response])), ["1: accepted 1 v1", "append after 1"]);
     harness.crash();
     assert_eq!(
         (harness.machine().commands(), harness.run_due_timers().len()),
@@ -440,8 +440,12 @@ fn a_command_is_found_by_its_id_after_a_failed_commit() {
         let mut log = EventLog::new(Style::Forgetful);
         let mut harness = harness(&mut log);
         let append = only(harness.turn([commanded(1, add("tea", "c-1", 3))]));
-        let answer = answer_to(&mut log, &append);
-        assert_eq!(harness.turn_without_answer(landed, [answer]), [], "nobody is told what is not durable");
+        let response = response_to(&mut log, &append);
+        assert_eq!(
+            harness.turn_without_response(landed, [response]),
+            [],
+            "nobody is told what is not durable"
+        );
         super::bind(&mut harness, &mut log);
         let reply_text = submit(&mut harness, &mut log, 2, add("tea", "c-1", 3)).concat();
         // The row shows it, or the conflict with our own message.
@@ -451,7 +455,7 @@ fn a_command_is_found_by_its_id_after_a_failed_commit() {
 }
 
 #[test]
-fn an_answer_with_an_unknown_token_changes_nothing() {
+fn a_response_with_an_unknown_token_changes_nothing() {
     let mut log = EventLog::new(Style::Single);
     let mut harness = harness(&mut log);
     let append = only(harness.turn([commanded(1, add("tea", "c-1", 3))]));
@@ -460,6 +464,6 @@ fn an_answer_with_an_unknown_token_changes_nothing() {
     let outcome = Outcome::Done(Published { seq: 9, duplicate: false });
     assert_eq!(harness.turn([Input::Appended { token, outcome }]), []);
     assert_eq!((harness.machine(), harness.mark_count(marks::AGGREGATE_STALE)), (&before, 1));
-    let answer = answer_to(&mut log, &append);
-    assert_eq!(words(&harness.turn([answer.clone(), answer])), ["1: accepted 1 v1"]);
+    let response = response_to(&mut log, &append);
+    assert_eq!(words(&harness.turn([response.clone(), response])), ["1: accepted 1 v1"]);
 }

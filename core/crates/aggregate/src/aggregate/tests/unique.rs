@@ -69,10 +69,10 @@ fn run_until(
     }
 }
 
-/// The reply or the state in the answer to a command.
+/// The reply or the state in the response to a command.
 fn value_of(harness: &mut Harness<Aggregate>, log: &mut EventLog, command: Command) -> Option<Value> {
-    let answer = run_until(harness, log, commanded(1, command), |output| token(output).is_none());
-    let Output::Reply { reply: Reply::Accepted { reply, .. }, .. } = answer else { panic!("{answer:?}") };
+    let response = run_until(harness, log, commanded(1, command), |output| token(output).is_none());
+    let Output::Reply { reply: Reply::Accepted { reply, .. }, .. } = response else { panic!("{response:?}") };
     reply
 }
 
@@ -201,10 +201,10 @@ enum Op {
         email: Option<u8>,
         nick: Option<u8>,
     },
-    /// A request reaches the stream. Its node may not get the answer.
+    /// A request reaches the stream. Its node may not get the response.
     Reach {
         nth: Index,
-        is_answered: bool,
+        has_response: bool,
     },
     /// A node gives a request up, which stays on its way.
     TimeOut {
@@ -223,7 +223,7 @@ fn op() -> impl Strategy<Value = Op> {
     let value = || prop::option::weighted(0.7, 0..2_u8);
     prop_oneof![
         4 => (0..2_usize, 0..3_u8, value(), value()).prop_map(|(node, user, email, nick)| Op::Change { node, user, email, nick }),
-        40 => (any::<Index>(), prop::bool::weighted(0.97)).prop_map(|(nth, is_answered)| Op::Reach { nth, is_answered }),
+        40 => (any::<Index>(), prop::bool::weighted(0.97)).prop_map(|(nth, has_response)| Op::Reach { nth, has_response }),
         1 => any::<Index>().prop_map(|nth| Op::TimeOut { nth }),
         4 => (0..2_usize, prop::sample::select(vec![25, 1_000])).prop_map(|(node, ms)| Op::Wait { node, ms }),
         1 => (0..2_usize).prop_map(|node| Op::Crash { node }),
@@ -262,10 +262,10 @@ proptest! {
                     (node, nodes[node].turn([commanded(number, change(&format!("u{user}"), &format!("c{number}"), state))]))
                 }
                 Op::Reach { .. } | Op::TimeOut { .. } if requests.is_empty() => continue,
-                Op::Reach { nth, is_answered } => {
+                Op::Reach { nth, has_response } => {
                     let (node, request) = requests.remove(nth.index(requests.len()));
-                    let answer = log.perform(&request).expect("a request");
-                    (node, nodes[node].turn([if is_answered { answer } else { unknown(&request) }]))
+                    let response = log.perform(&request).expect("a request");
+                    (node, nodes[node].turn([if has_response { response } else { unknown(&request) }]))
                 }
                 Op::TimeOut { nth } => {
                     let (node, request) = nth.get(&requests);

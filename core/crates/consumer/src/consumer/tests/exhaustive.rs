@@ -16,11 +16,11 @@ enum Move {
     Overtake,
     /// The oldest delivery in flight is lost.
     Lose,
-    /// The oldest delivery in flight arrives, and its commit has no answer.
+    /// The oldest delivery in flight arrives, and its commit has no response.
     FailCommit(Committed),
     /// The process crashes and restarts.
     Crash,
-    /// Time passes so that the consumer can bind again; all answers arrive, but no messages.
+    /// Time passes so that the consumer can bind again; all responses arrive, but no messages.
     Bind,
 }
 
@@ -66,7 +66,7 @@ fn step(world: &mut World, action: &Move) {
         Move::Lose => drop(world.in_flight.remove(0)),
         Move::FailCommit(landed) => {
             let sent = world.in_flight.remove(0);
-            let outputs = world.harness.turn_without_answer(*landed, [Input::from(sent)]);
+            let outputs = world.harness.turn_without_response(*landed, [Input::from(sent)]);
             world.perform(outputs);
         }
         Move::Crash => world.harness.crash(),

@@ -43,7 +43,7 @@ pub(super) enum Op {
     },
     SpuriousTick,
     Crash,
-    /// The next commit has no answer.
+    /// The next commit has no response.
     FailCommit {
         landed: Committed,
     },
@@ -108,7 +108,7 @@ impl World {
 
     pub(super) fn turn(&mut self, inputs: Vec<Input>) {
         let outputs = match self.fail_commit.take() {
-            Some(landed) => self.harness.turn_without_answer(landed, inputs),
+            Some(landed) => self.harness.turn_without_response(landed, inputs),
             None => self.harness.turn(inputs),
         };
         self.perform(outputs);

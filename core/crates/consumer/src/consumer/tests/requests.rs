@@ -227,7 +227,7 @@ fn a_consumer_is_recreated_and_then_deleted_if_another_partition_has_its_tenants
 }
 
 #[test]
-fn a_missing_reply_is_never_taken_for_an_answer() {
+fn a_missing_reply_is_never_taken_for_a_response() {
     for silent in 0..9 {
         let (mut inspection, first) = Inspection::begin(STREAM, inspect());
         let outcome = Server::new(OTHERS).run(first, Some(silent), |reply| inspection.on_reply(reply));

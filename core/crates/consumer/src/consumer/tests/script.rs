@@ -226,7 +226,7 @@ fn a_consumer_is_unbound_while_the_connection_is_lost() {
 }
 
 #[test]
-fn binding_starts_over_after_a_request_without_an_answer() {
+fn binding_starts_over_after_a_request_without_a_response() {
     let (mut harness, mut upstream) = (harness(), stream(1));
     let first = harness.run_due_timers();
     let second = harness.advance(LIMITS.request_timeout_ms);
@@ -301,7 +301,7 @@ fn a_message_is_acked_only_after_its_checkpoint_is_committed() {
     for landed in [Committed::Yes, Committed::No] {
         let (mut harness, mut upstream) = bound(2);
         let delivery = served(&mut upstream);
-        assert_eq!(harness.turn_without_answer(landed, [delivery]), [], "INV-CONSUMER-1");
+        assert_eq!(harness.turn_without_response(landed, [delivery]), [], "INV-CONSUMER-1");
         let start = if landed == Committed::Yes { 2 } else { 1 };
         let inspected = reply(&mut upstream, harness.run_due_timers());
         assert_eq!(words(&harness.turn([inspected])), [format!("position {start}")]);
@@ -358,7 +358,7 @@ fn a_delivery_of_an_earlier_generation_changes_nothing() {
 }
 
 #[test]
-fn unexpected_answers_change_nothing() {
+fn unexpected_responses_change_nothing() {
     let (mut harness, upstream) = bound(1);
     let token = Token { incarnation: 1, seq: 1 };
     assert_ignored(

@@ -76,8 +76,8 @@ impl Machine for Parent {
         let Message { key, seq, broken } = match input {
             Input::Arrived(message) => message,
             Input::Requested(operation) => {
-                let answer = self.0.operate(now, &operation, cx)?;
-                cx.emit(release::show(answer));
+                let response = self.0.operate(now, &operation, cx)?;
+                cx.emit(release::show(response));
                 return Ok(());
             }
             Input::Repaired => {
@@ -267,7 +267,7 @@ fn a_key_contains_its_tenant_and_subject() {
 fn a_message_is_stored_in_the_commit_of_its_turn_or_not_at_all() {
     for landed in [Committed::Yes, Committed::No] {
         let mut harness = harness();
-        assert_eq!(harness.turn_without_answer(landed, [broken("a", 1), valid("b", 2)]), [""; 0]);
+        assert_eq!(harness.turn_without_response(landed, [broken("a", 1), valid("b", 2)]), [""; 0]);
         let there = u64::from(landed == Committed::Yes);
         let applied = harness.store.table(Table::View).count() as u64;
         assert_eq!((harness.machine().0.message_count(), applied), (there, there), "INV-DEAD-2");
@@ -352,9 +352,9 @@ proptest! {
                 continue;
             }
             match fault {
-                0 => drop(harness.turn_without_answer(Committed::Yes, [input])),
+                0 => drop(harness.turn_without_response(Committed::Yes, [input])),
                 1 => {
-                    harness.turn_without_answer(Committed::No, [input]);
+                    harness.turn_without_response(Committed::No, [input]);
                     continue;
                 }
                 2 => {

@@ -46,9 +46,9 @@ impl Parent {
     }
 }
 
-/// The answer to an operator as text.
-pub(super) fn show(answer: Result<DeadLetterResult, Refusal>) -> String {
-    match answer {
+/// The response to an operator as text.
+pub(super) fn show(response: Result<DeadLetterResult, Refusal>) -> String {
+    match response {
         Ok(DeadLetterResult::Selection { id, selection, changed, .. }) => {
             format!("{id}: {} of {} left, changed: {changed}", selection.left, selection.keys)
         }

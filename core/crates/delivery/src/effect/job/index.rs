@@ -56,7 +56,7 @@ fn keys_of(entry: &Entry) -> Vec<Vec<u8>> {
 }
 
 fn corrupt(detail: &str) -> Halt {
-    Halt::Corrupt { table: Table::Job, detail: detail.to_owned() }
+    Table::Job.corrupt(detail)
 }
 
 fn read(txn: &dyn ReadTxn, row_key: &[u8]) -> Result<Entry, Halt> {
@@ -95,15 +95,7 @@ pub(super) fn due(txn: &dyn ReadTxn, now: Wall, count: usize) -> Result<(Vec<Ent
 
 /// At most `count` jobs whose keys have this prefix, from the key `from` on.
 fn queued(txn: &dyn ReadTxn, prefix: &[u8], from: &[u8], count: usize) -> Result<Vec<Entry>, Halt> {
-    let mut entries = Vec::new();
-    try_scan(txn, Table::Job, from, &mut |key, row_key| {
-        if !key.starts_with(prefix) || entries.len() == count {
-            return Ok(ControlFlow::Break(()));
-        }
-        entries.push(read(txn, row_key)?);
-        Ok(ControlFlow::Continue(()))
-    })?;
-    Ok(entries)
+    Table::Job.rows(txn, prefix).starting_at(from).take(count).map(|row| read(txn, &row?.1)).collect()
 }
 
 /// The number of queued jobs of each effect.

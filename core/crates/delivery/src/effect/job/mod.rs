@@ -30,7 +30,7 @@ mod status;
 
 pub(super) use index::scan_open;
 pub use index::{check_entry, is_due_key};
-pub use requests::{JobAnswer, JobRefusal, JobRequest, PROGRESS_BYTES_MAX, Report, TakenJob};
+pub use requests::{JobRefusal, JobRequest, JobResponse, PROGRESS_BYTES_MAX, Report, TakenJob};
 pub use status::JobStatus;
 
 use super::attempt::{OUT_OF_ATTEMPTS, OUT_OF_TIME};
@@ -229,7 +229,12 @@ impl Effects {
         for id in ids {
             let Some(mut entry) = Entry::read(cx.txn(), &keys::effect(tenant, id))? else { continue };
             let is_parked = matches!(entry.row.phase, Phase::NeedsAttention { .. });
-            let is_job = entry.row.job.is_some() || is_parked;
+            let has_worker = self
+                .config
+                .definitions
+                .get(&entry.row.effect)
+                .is_some_and(|effect| effect.worker().is_some());
+            let is_job = entry.row.job.is_some() || (is_parked && has_worker);
             let Some(call) = entry.row.call.as_mut().filter(|_| is_job) else { continue };
             cx.mark(marks::JOB_CANCELLED);
             call.is_cancelled = true;

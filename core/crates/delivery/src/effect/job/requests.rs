@@ -63,7 +63,7 @@ pub enum Report {
 }
 
 #[derive(Clone, PartialEq, Debug)]
-pub enum JobAnswer {
+pub enum JobResponse {
     Taken(Box<TakenJob>),
     NoJob,
     Extended {
@@ -153,7 +153,7 @@ impl Effects {
         now: Now,
         request: JobRequest,
         cx: &mut Cx<'_, I, Output>,
-    ) -> Result<Result<JobAnswer, JobRefusal>, Halt> {
+    ) -> Result<Result<JobResponse, JobRefusal>, Halt> {
         if self.calls_paused {
             return Ok(Err(JobRefusal::Unavailable));
         }
@@ -167,7 +167,7 @@ impl Effects {
                     Some(tenant) => index::first_of(cx.txn(), &effect, tenant)?,
                     None => index::first_after(cx.txn(), &effect, self.jobs.last_tenants.get(&effect))?,
                 };
-                let Some(entry) = next else { return Ok(Ok(JobAnswer::NoJob)) };
+                let Some(entry) = next else { return Ok(Ok(JobResponse::NoJob)) };
                 if tenant.is_none() {
                     self.jobs.last_tenants.insert(effect, entry.tenant.clone());
                 }
@@ -188,21 +188,21 @@ impl Effects {
         }
     }
 
-    /// Starts an attempt. INV-EFF-1: the worker gets the answer after the commit.
+    /// Starts an attempt. INV-EFF-1: the worker gets the response after the commit.
     fn lease_job<I>(
         &mut self,
         now: Now,
         mut entry: Entry,
         lease: Lease,
         cx: &mut Cx<'_, I, Output>,
-    ) -> JobAnswer {
+    ) -> JobResponse {
         // INV-EFF-6: the next tick ends this job. Then the worker can look again.
         if entry.row.job.is_some_and(|place| place.due <= now.wall) {
             self.jobs.expect(now, now.wall);
             self.jobs.queued.insert(JobsQueued::In { effect: entry.row.effect, tenant: entry.tenant });
-            return JobAnswer::NoJob;
+            return JobResponse::NoJob;
         }
-        let Some(call) = entry.row.call.clone() else { return JobAnswer::NoJob };
+        let Some(call) = entry.row.call.clone() else { return JobResponse::NoJob };
 
         let options = WorkerOptions { heartbeat_ms: lease.heartbeat_ms, timeout_ms: lease.timeout_ms };
         let place = JobPlace { due: lease.due_after(now.wall), queued_at: None };
@@ -212,7 +212,7 @@ impl Effects {
         entry.row.lease = Some(Box::new(lease));
         self.place_job(now, &mut entry, place, cx);
 
-        JobAnswer::Taken(Box::new(TakenJob {
+        JobResponse::Taken(Box::new(TakenJob {
             idempotency_key: self.idempotency_key(&entry.tenant, &entry.command_id, entry.row.attempts),
             tenant: entry.tenant,
             id: entry.command_id,
@@ -231,14 +231,14 @@ impl Effects {
         lease_id: &str,
         report: Report,
         cx: &mut Cx<'_, I, Output>,
-    ) -> Result<JobAnswer, JobRefusal> {
+    ) -> Result<JobResponse, JobRefusal> {
         // INV-EFF-18. Injected fault: any lease counts as the last one.
         let accepts_any = self.config.faults.has(faults::JOB_ACCEPT_LOST_LEASE);
         let lease = entry.row.lease.clone().filter(|lease| lease.id == lease_id || accepts_any);
         let mut lease = match lease {
             Some(lease) if entry.row.current_lease().is_some() => lease,
             Some(lease) if lease.reported.is_some() && lease.reported == report.outcome() => {
-                return Ok(JobAnswer::Duplicate);
+                return Ok(JobResponse::Duplicate);
             }
             Some(_) | None => {
                 cx.mark(marks::JOB_REPORT_REFUSED);
@@ -259,7 +259,7 @@ impl Effects {
                     call.progress = progress;
                 }
                 self.place_job(now, &mut entry, JobPlace { due, queued_at: None }, cx);
-                return Ok(JobAnswer::Extended { is_cancelled: entry.is_cancelled() });
+                return Ok(JobResponse::Extended { is_cancelled: entry.is_cancelled() });
             }
             Report::Complete { result } => {
                 entry.row.record_last(Some(now.wall), None);
@@ -279,7 +279,7 @@ impl Effects {
                 }
             }
         }
-        Ok(JobAnswer::Ended { took_ms })
+        Ok(JobResponse::Ended { took_ms })
     }
 
     /// A result that does not match its schema would block the saga, and could not be corrected.

@@ -1,9 +1,8 @@
 //! Services that ask to wait before the next call (`Retry-After`).
 
 use super::{
-    Answered, CircuitLimits, Config, Harness, Input, LIMITS, Output, Phase, TestRunner, answer,
-    assert_nothing_open, charge, command, config, key, ledger_row, only, outcomes, phase, receipt, received,
-    returned,
+    CircuitLimits, Config, Harness, Input, LIMITS, Output, Phase, Responded, TestRunner, assert_nothing_open,
+    charge, command, config, key, ledger_row, only, outcomes, phase, receipt, received, respond, returned,
 };
 use crate::effect::Limits;
 use cloudlysis_machine::outcome::Outcome;
@@ -18,7 +17,7 @@ fn harness_without_failures() -> Harness<TestRunner> {
 }
 
 fn asks_to_wait(call: &Output, status: u16, ms: u64) -> Input {
-    returned(call, Outcome::Done(Answered { status, body: Value::Null, retry_after_ms: Some(ms) }))
+    returned(call, Outcome::Done(Responded { status, body: Value::Null, retry_after_ms: Some(ms) }))
 }
 
 #[test]
@@ -28,16 +27,16 @@ pub(super) fn a_service_that_asks_to_wait_gets_no_calls() {
         let calls = harness.turn(["w-1", "w-2", "slow"].map(|id| received(charge(id))));
         assert_eq!(harness.turn([asks_to_wait(&calls[0], status, WAIT_MS)]), []);
         // Other effects wait too, even if the service answers an earlier call.
-        assert_eq!(harness.turn([received(charge("w-3")), answer(&calls[2], 200)]), [], "INV-EFF-10");
+        assert_eq!(harness.turn([received(charge("w-3")), respond(&calls[2], 200)]), [], "INV-EFF-10");
         harness.turn([asks_to_wait(&calls[1], status, WAIT_MS / 2)]);
         assert_eq!(harness.advance(WAIT_MS - 1), [], "INV-EFF-10");
         let probe = only(harness.advance(1));
-        let mut calls = harness.turn([answer(&probe, 200)]);
+        let mut calls = harness.turn([respond(&probe, 200)]);
         while let Some(call) = calls.pop() {
-            calls.extend(harness.turn([answer(&call, 200)]));
+            calls.extend(harness.turn([respond(&call, 200)]));
         }
         for call in harness.advance(200) {
-            harness.turn([answer(&call, 200)]);
+            harness.turn([respond(&call, 200)]);
         }
         assert_eq!(outcomes(&harness).len(), 4, "{:?}", outcomes(&harness));
         let attempts = ["w-1", "w-2", "w-3"].map(|id| ledger_row(&harness, id).map_or(0, |row| row.attempts));
@@ -52,7 +51,7 @@ fn a_service_that_is_busy_with_one_request_gets_other_calls() {
     let call = only(harness.turn([received(charge("w-1"))]));
     harness.turn([asks_to_wait(&call, 409, WAIT_MS)]);
     let other = only(harness.turn([received(charge("w-2"))]));
-    harness.turn([answer(&other, 200)]);
+    harness.turn([respond(&other, 200)]);
     assert_eq!(harness.advance(WAIT_MS - 1), [], "INV-EFF-10");
     assert_eq!(key(&only(harness.advance(1))), "acme:w-1");
 }
@@ -66,6 +65,25 @@ fn a_service_may_ask_to_wait_several_times() {
         harness.turn([asks_to_wait(&call, 503, WAIT_MS)]);
         assert_eq!(harness.advance(WAIT_MS - 1), [], "INV-EFF-10");
         call = only(harness.advance(1_000));
+    }
+}
+
+#[test]
+pub(super) fn a_wait_survives_a_restart() {
+    // With 409 only this effect waits. With 503 the circuit breaker holds the other one too.
+    for (status, others) in [(409, 1), (503, 0)] {
+        let mut harness = harness_without_failures();
+        let call = only(harness.turn([received(charge("w-1"))]));
+        harness.turn([asks_to_wait(&call, status, WAIT_MS)]);
+        harness.crash();
+
+        let calls = harness.turn([received(charge("w-2"))]);
+        assert_eq!(calls.len(), others, "INV-EFF-10");
+        harness.turn(calls.iter().map(|call| respond(call, 200)));
+
+        // The restart has taken a millisecond.
+        assert_eq!(harness.advance(WAIT_MS - 2), [], "INV-EFF-10");
+        assert!(!harness.advance(1_000).is_empty());
     }
 }
 

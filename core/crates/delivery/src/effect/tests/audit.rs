@@ -1,6 +1,8 @@
 //! The audit of effects that ended in every possible way.
 
-use super::{Harness, Output, TestRunner, answer, charge, harness, no_answer, not_sent, receipt, received};
+use super::{
+    Harness, Output, TestRunner, charge, harness, no_response, not_sent, receipt, received, respond,
+};
 use crate::effect::audit::{Counts, Verdict, audit};
 use cloudlysis_machine::wire::id::TenantId;
 
@@ -18,25 +20,25 @@ fn next_attempt(harness: &mut Harness<TestRunner>) -> Output {
 fn the_verdict_depends_on_how_the_effect_ended() {
     let mut harness = harness();
     let once = call(&mut harness, "a-once", false);
-    harness.turn([answer(&once, 201)]);
+    harness.turn([respond(&once, 201)]);
     let refused = call(&mut harness, "b-refused", false);
-    harness.turn([answer(&refused, 402)]);
+    harness.turn([respond(&refused, 402)]);
     let first = call(&mut harness, "c-not-sent", false);
     harness.turn([not_sent(&first, false)]);
     let second = next_attempt(&mut harness);
-    harness.turn([answer(&second, 201)]);
+    harness.turn([respond(&second, 201)]);
     let first = call(&mut harness, "d-twice", false);
-    harness.turn([no_answer(&first)]);
+    harness.turn([no_response(&first)]);
     let second = next_attempt(&mut harness);
-    harness.turn([answer(&second, 201)]);
+    harness.turn([respond(&second, 201)]);
     let lost = call(&mut harness, "e-maybe", true);
-    harness.turn([no_answer(&lost)]);
+    harness.turn([no_response(&lost)]);
     let forbidden = call(&mut harness, "f-forbidden", false);
     harness.turn([not_sent(&forbidden, true)]);
     let first = call(&mut harness, "g-refused-at-last", false);
-    harness.turn([no_answer(&first)]);
+    harness.turn([no_response(&first)]);
     let second = next_attempt(&mut harness);
-    harness.turn([answer(&second, 402)]);
+    harness.turn([respond(&second, 402)]);
     call(&mut harness, "h-open", false);
 
     let page = audit(&harness.store, None, b"", 100).expect("reads");

@@ -10,19 +10,19 @@ enum Move {
     /// A call reaches the service.
     Reach(usize),
     /// The service answers "not now".
-    AnswerNotNow,
+    ResponseNotNow,
     /// The service refuses the call before it looks at the idempotency key.
     RefuseEarly,
     /// The result of the first call is lost.
     LoseResult {
         executed: bool,
     },
-    /// An answer arrives.
-    Answer(usize),
-    /// The first answer arrives, and the result of its commit is unknown.
+    /// A response arrives.
+    Response(usize),
+    /// The first response arrives, and the result of its commit is unknown.
     FailCommit(Committed),
-    /// The first answer is lost.
-    LoseAnswer,
+    /// The first response is lost.
+    LoseResponse,
     /// The first command arrives again.
     Redeliver,
     /// Time passes until all backoffs and call timeouts are over.
@@ -33,17 +33,17 @@ enum Move {
 fn possible(world: &World) -> Vec<Move> {
     let mut moves = vec![Move::Wait, Move::Crash, Move::Redeliver];
     moves.extend((0..world.calls.len().min(2)).map(Move::Reach));
-    moves.extend((0..world.answers.len().min(2)).map(Move::Answer));
+    moves.extend((0..world.responses.len().min(2)).map(Move::Response));
     if !world.calls.is_empty() {
         moves.extend([
-            Move::AnswerNotNow,
+            Move::ResponseNotNow,
             Move::RefuseEarly,
             Move::LoseResult { executed: true },
             Move::LoseResult { executed: false },
         ]);
     }
-    if !world.answers.is_empty() {
-        moves.extend([Move::FailCommit(Committed::Yes), Move::FailCommit(Committed::No), Move::LoseAnswer]);
+    if !world.responses.is_empty() {
+        moves.extend([Move::FailCommit(Committed::Yes), Move::FailCommit(Committed::No), Move::LoseResponse]);
     }
     moves
 }
@@ -51,17 +51,17 @@ fn possible(world: &World) -> Vec<Move> {
 fn step(world: &mut World, action: &Move) {
     match action {
         Move::Reach(nth) => world.reach_service(*nth, Reply::Success),
-        Move::AnswerNotNow => world.reach_service(0, Reply::NotNow),
+        Move::ResponseNotNow => world.reach_service(0, Reply::NotNow),
         Move::RefuseEarly => world.reach_service(0, Reply::RefusedEarly),
         Move::LoseResult { executed } => world.lose_result(0, *executed),
-        Move::Answer(nth) => world.deliver_answer(*nth, false),
+        Move::Response(nth) => world.deliver_response(*nth, false),
         Move::FailCommit(landed) => {
-            let answer = world.answers.remove(0);
-            world.turn_with_failed_commit(*landed, answer);
+            let response = world.responses.remove(0);
+            world.turn_with_failed_commit(*landed, response);
         }
-        Move::LoseAnswer => drop(world.answers.remove(0)),
+        Move::LoseResponse => drop(world.responses.remove(0)),
         Move::Redeliver => world.receive_commands(&[(Kind::Charge, 1)]),
-        Move::Wait => world.wait(2_000 + LIMITS.answer_slack_ms),
+        Move::Wait => world.wait(2_000 + LIMITS.response_slack_ms),
         Move::Crash => {
             world.harness.crash();
             world.wait(0);

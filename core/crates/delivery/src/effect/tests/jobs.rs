@@ -4,7 +4,7 @@ use super::{
     Input, TestRunner, command, config, harness, ledger_row, only, outcomes, phase, received, results, tenant,
 };
 use crate::effect::job::{
-    JobAnswer, JobRefusal, JobRequest, JobStatus, PROGRESS_BYTES_MAX, Report, TakenJob,
+    JobRefusal, JobRequest, JobResponse, JobStatus, PROGRESS_BYTES_MAX, Report, TakenJob,
 };
 use crate::effect::operate::{Operation, Verb};
 use crate::effect::queries::{self, EffectFilter, Stage};
@@ -27,7 +27,7 @@ schemas: { response: { type: object, required: [pages] } }
 ";
 
 type Runner = Harness<TestRunner>;
-type Answer = Result<JobAnswer, JobRefusal>;
+type Response = Result<JobResponse, JobRefusal>;
 
 fn with_jobs(ids: &[&str]) -> Runner {
     let mut runner = harness();
@@ -38,7 +38,7 @@ fn with_jobs(ids: &[&str]) -> Runner {
     runner
 }
 
-fn ask(runner: &mut Runner, request: JobRequest) -> Answer {
+fn ask(runner: &mut Runner, request: JobRequest) -> Response {
     runner.turn([Input::Job(Box::new(request))]);
     runner.machine().2.clone().expect("an answer")
 }
@@ -50,7 +50,7 @@ fn take_of(runner: &mut Runner, tenant: Option<TenantId>, lease: &str) -> Option
         lease: lease.into(),
         worker: "w".into(),
     };
-    let JobAnswer::Taken(job) = ask(runner, request).expect("no refusal") else { return None };
+    let JobResponse::Taken(job) = ask(runner, request).expect("no refusal") else { return None };
     Some(*job)
 }
 
@@ -58,7 +58,7 @@ fn take(runner: &mut Runner, lease: &str) -> Option<TakenJob> {
     take_of(runner, None, lease)
 }
 
-fn report(runner: &mut Runner, id: &str, lease: &str, report: Report) -> Answer {
+fn report(runner: &mut Runner, id: &str, lease: &str, report: Report) -> Response {
     let (effect, id) = ("render".parse().expect("valid"), id.parse().expect("valid"));
     ask(runner, JobRequest::Report { effect, tenant: tenant(), id, lease: lease.into(), report })
 }
@@ -80,7 +80,7 @@ fn cancel(runner: &mut Runner, ids: &[&str]) {
     runner.run_due_timers();
 }
 
-const GOES_ON: Answer = Ok(JobAnswer::Extended { is_cancelled: false });
+const GOES_ON: Response = Ok(JobResponse::Extended { is_cancelled: false });
 
 #[test]
 fn a_job_is_queued_leased_and_completed_once() {
@@ -93,8 +93,8 @@ fn a_job_is_queued_leased_and_completed_once() {
     assert_eq!(job.payload["cents"], 5);
     assert_eq!(ledger_row(&runner, "j-1").expect("a row").job_status(), Some(JobStatus::Queued));
 
-    assert_eq!(report(&mut runner, "j-2", "a", complete()), Ok(JobAnswer::Ended { took_ms: 0 }));
-    assert_eq!(report(&mut runner, "j-2", "a", complete()), Ok(JobAnswer::Duplicate));
+    assert_eq!(report(&mut runner, "j-2", "a", complete()), Ok(JobResponse::Ended { took_ms: 0 }));
+    assert_eq!(report(&mut runner, "j-2", "a", complete()), Ok(JobResponse::Duplicate));
     assert_eq!(report(&mut runner, "j-2", "a", fail(false)), Err(JobRefusal::LeaseLost));
 
     take(&mut runner, "b").expect("a job");
@@ -177,7 +177,7 @@ pub(super) fn a_cancelled_job_is_not_taken_or_retried() {
 
     assert_eq!(
         report(&mut runner, "stops", "a", heartbeat(None)),
-        Ok(JobAnswer::Extended { is_cancelled: true })
+        Ok(JobResponse::Extended { is_cancelled: true })
     );
     report(&mut runner, "stops", "a", fail(false)).expect("accepted");
     report(&mut runner, "finishes", "b", complete()).expect("accepted");

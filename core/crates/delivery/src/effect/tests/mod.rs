@@ -17,10 +17,10 @@ mod time;
 mod upstreams;
 mod used_up;
 
-use super::job::{JobAnswer, JobRefusal, JobRequest};
+use super::job::{JobRefusal, JobRequest, JobResponse};
 use super::operate::{CommandResult, Operation};
 use super::{
-    Answered, Arrival, CircuitLimits, Config, Effects, Ended, LedgerRow, Limits, NotSent, Output, Phase,
+    Arrival, CircuitLimits, Config, Effects, Ended, LedgerRow, Limits, NotSent, Output, Phase, Responded,
     Timer,
 };
 use crate::effect::keys;
@@ -51,16 +51,16 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     ),
     (
         faults::EFFECT_RETRY_AT_MOST_ONCE,
-        script::an_at_most_once_effect_is_not_retried_after_an_attempt_without_an_answer,
+        script::an_at_most_once_effect_is_not_retried_after_an_attempt_without_a_response,
     ),
     (
         faults::EFFECT_RETRY_IN_DOUBT,
         operate::an_ambiguous_at_most_once_effect_is_retried_only_if_the_operator_allows_it,
     ),
     (faults::EFFECT_SETTLE_UNTOLD, operate::the_result_set_by_an_operator_is_sent_once),
-    (faults::EFFECT_ACCEPT_STALE, script::the_answer_to_an_earlier_attempt_changes_nothing),
+    (faults::EFFECT_ACCEPT_STALE, script::the_response_to_an_earlier_attempt_changes_nothing),
     (faults::EFFECT_PAUSE_IN_DOUBT, script::an_at_most_once_effect_is_retried_if_it_was_not_sent),
-    (faults::EFFECT_TRUST_REFUSAL, doubt::a_refusal_after_an_attempt_without_an_answer_is_not_definite),
+    (faults::EFFECT_TRUST_REFUSAL, doubt::a_refusal_after_an_attempt_without_a_response_is_not_definite),
     (faults::EFFECT_IGNORE_RETRY_AFTER, asked::a_service_that_asks_to_wait_gets_no_calls),
     (faults::EFFECT_FORGET_LEDGER, script::a_duplicate_command_is_not_executed_again),
     (faults::EFFECT_IGNORE_CIRCUIT, circuit::an_upstream_that_fails_repeatedly_gets_no_calls),
@@ -77,6 +77,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::JOB_ACCEPT_LOST_LEASE, jobs::a_worker_that_lost_its_lease_cannot_end_the_job),
     (faults::JOB_IGNORE_CANCEL, jobs::a_cancelled_job_is_not_taken_or_retried),
     (faults::EFFECT_START_NOT_STORED, script::a_command_is_stored_called_and_settled_with_its_result),
+    (faults::EFFECT_FORGETS_WAIT, asked::a_wait_survives_a_restart),
 ];
 
 #[test]
@@ -87,8 +88,13 @@ fn every_fault_of_effects_is_noticed() {
 /// The circuit breaker never opens.
 const NEVER_OPENS: CircuitLimits = CircuitLimits { failures_max: u32::MAX, pause_ms: 1, pause_ms_max: 1 };
 
-const LIMITS: Limits =
-    Limits { in_flight_max: 2, tracked_max: 3, throttles_max: 4, answer_slack_ms: 500, circuit: NEVER_OPENS };
+const LIMITS: Limits = Limits {
+    in_flight_max: 2,
+    tracked_max: 3,
+    throttles_max: 4,
+    response_slack_ms: 500,
+    circuit: NEVER_OPENS,
+};
 
 /// Longer than any backoff and any timeout of the effects in these tests.
 const LONG_MS: u64 = 10_000;
@@ -152,9 +158,9 @@ retry: { attempts_max: 2, total_ms_max: 1000, backoff_ms: 100, backoff_ms_max: 1
 limits: { in_flight_max: 1 }
 ";
 
-/// The effects, the answers to the last operator and the last worker, and a table with the results in order.
+/// The effects, the responses to the last operator and the last worker, and a table with the results in order.
 #[derive(Clone, PartialEq, Debug)]
-struct TestRunner(Effects, Option<CommandResult>, Option<Result<JobAnswer, JobRefusal>>);
+struct TestRunner(Effects, Option<CommandResult>, Option<Result<JobResponse, JobRefusal>>);
 
 #[derive(Clone, PartialEq, Debug)]
 enum Input {
@@ -305,16 +311,16 @@ fn received(command: EffectCommand) -> Input {
     Input::Command(Box::new(command))
 }
 
-fn returned(output: &Output, outcome: Outcome<Answered, NotSent>) -> Input {
+fn returned(output: &Output, outcome: Outcome<Responded, NotSent>) -> Input {
     let Output::Execute { token, .. } = output;
     Input::Effect(super::Input::Returned { token: *token, outcome, why: None })
 }
 
-fn answer(output: &Output, status: u16) -> Input {
-    returned(output, Outcome::Done(Answered::new(status, json!({ "id": "p-1" }))))
+fn respond(output: &Output, status: u16) -> Input {
+    returned(output, Outcome::Done(Responded::new(status, json!({ "id": "p-1" }))))
 }
 
-fn no_answer(output: &Output) -> Input {
+fn no_response(output: &Output) -> Input {
     returned(output, Outcome::Unknown)
 }
 

@@ -1,9 +1,9 @@
 //! Operator actions on effects. Nothing else changes an effect that needs attention.
 
 use super::{
-    CommandResult, Harness, Input, LONG_MS, Operation, Output, Phase, TestRunner, answer,
-    assert_nothing_open, charge, command, describe, harness, key, ledger_row, no_answer, only, outcomes,
-    phase, receipt, received, results, tenant, with_line,
+    CommandResult, Harness, Input, LONG_MS, Operation, Output, Phase, TestRunner, assert_nothing_open,
+    charge, command, describe, harness, key, ledger_row, no_response, only, outcomes, phase, receipt,
+    received, respond, results, tenant, with_line,
 };
 use crate::effect::Durable;
 use crate::effect::audit::{Counts, audit};
@@ -34,19 +34,19 @@ fn operate(
     verb: Verb,
 ) -> (Result<EffectAfterCommand, Refusal>, Vec<Output>) {
     let outputs = harness.turn([operator_input(id, verb)]);
-    let answer = match harness.machine().1.clone().expect("a response") {
+    let response = match harness.machine().1.clone().expect("a response") {
         CommandResult::Done { operated, .. } => Ok(operated),
         CommandResult::Refused(refusal) => Err(refusal),
     };
-    (answer, outputs)
+    (response, outputs)
 }
 
-fn changed(answer: &Result<EffectAfterCommand, Refusal>) -> bool {
-    answer.as_ref().expect("done").changed
+fn changed(response: &Result<EffectAfterCommand, Refusal>) -> bool {
+    response.as_ref().expect("done").changed
 }
 
-fn is_conflict(answer: &Result<EffectAfterCommand, Refusal>, hint: &str) -> bool {
-    matches!(answer, Err(Refusal::Conflict { detail }) if detail.contains(hint))
+fn is_conflict(response: &Result<EffectAfterCommand, Refusal>, hint: &str) -> bool {
+    matches!(response, Err(Refusal::Conflict { detail }) if detail.contains(hint))
 }
 
 fn counts(harness: &Harness<TestRunner>, effect: &str) -> Counts {
@@ -63,13 +63,13 @@ fn next_attempt(harness: &mut Harness<TestRunner>) -> Output {
     only(harness.advance(at.ms_since(harness.now.mono)))
 }
 
-/// Uses all three attempts, without an answer.
+/// Uses all three attempts, without a response.
 fn use_up_attempts(harness: &mut Harness<TestRunner>, mut call: Output) {
     for _ in 0..2 {
-        harness.turn([no_answer(&call)]);
+        harness.turn([no_response(&call)]);
         call = next_attempt(harness);
     }
-    assert_eq!(harness.turn([no_answer(&call)]), []);
+    assert_eq!(harness.turn([no_response(&call)]), []);
     assert!(matches!(phase(harness, "w-1"), Phase::NeedsAttention { .. }));
     assert_nothing_open(harness);
 }
@@ -95,7 +95,7 @@ fn a_retry_by_an_operator_allows_all_attempts_again_and_keeps_the_key() {
     use_up_attempts(&mut harness, call);
     assert_eq!(ledger_row(&harness, "w-1").map(|row| (row.attempts, row.ambiguous)), Some((6, 6)));
     let (_, calls) = operate(&mut harness, "w-1", retry(false));
-    harness.turn([answer(&only(calls), 200)]);
+    harness.turn([respond(&only(calls), 200)]);
     assert_eq!(
         (outcomes(&harness), counts(&harness, "poke").maybe_twice),
         (vec!["w-1 succeeded".to_owned()], 1)
@@ -110,15 +110,15 @@ fn a_retry_by_an_operator_allows_all_attempts_again_and_keeps_the_key() {
 fn a_retry_by_an_operator_restarts_the_time_limit_once() {
     let mut harness = harness();
     let call = only(harness.turn([received(command("ping", "w-1"))]));
-    harness.turn([no_answer(&call)]);
+    harness.turn([no_response(&call)]);
     harness.advance_without_waking(super::time::TOTAL_MS);
     harness.run_due_timers();
     assert!(matches!(phase(&harness, "w-1"), Phase::NeedsAttention { .. }));
     harness.advance_without_waking(60 * LONG_MS);
     let (_, calls) = operate(&mut harness, "w-1", retry(false));
-    harness.turn([no_answer(&only(calls))]);
+    harness.turn([no_response(&only(calls))]);
     let call = next_attempt(&mut harness);
-    harness.turn([no_answer(&call)]);
+    harness.turn([no_response(&call)]);
     harness.advance_without_waking(super::time::TOTAL_MS);
     assert_eq!(harness.run_due_timers(), [], "INV-EFF-6");
     assert!(matches!(phase(&harness, "w-1"), Phase::NeedsAttention { .. }));
@@ -128,7 +128,7 @@ fn a_retry_by_an_operator_restarts_the_time_limit_once() {
 pub(super) fn an_ambiguous_at_most_once_effect_is_retried_only_if_the_operator_allows_it() {
     let mut harness = harness();
     let call = only(harness.turn([received(receipt("w-1"))]));
-    harness.turn([no_answer(&call)]);
+    harness.turn([no_response(&call)]);
     harness.crash();
     assert_eq!(harness.machine().0.durable(), Durable { open: 0, parked: 1 });
     let (refused, calls) = operate(&mut harness, "w-1", retry(false));
@@ -136,7 +136,7 @@ pub(super) fn an_ambiguous_at_most_once_effect_is_retried_only_if_the_operator_a
     assert!(is_conflict(&refused, "may_repeat"), "{refused:?}");
     let (done, calls) = operate(&mut harness, "w-1", retry(true));
     assert!(changed(&done));
-    harness.turn([no_answer(&only(calls))]);
+    harness.turn([no_response(&only(calls))]);
     assert!(matches!(phase(&harness, "w-1"), Phase::NeedsAttention { .. }), "once said is not forever");
     assert!(is_conflict(&operate(&mut harness, "w-1", retry(false)).0, "may_repeat"));
 }
@@ -145,7 +145,7 @@ pub(super) fn an_ambiguous_at_most_once_effect_is_retried_only_if_the_operator_a
 pub(super) fn the_result_set_by_an_operator_is_sent_once() {
     let mut harness = harness();
     let call = only(harness.turn([received(receipt("w-1"))]));
-    harness.turn([no_answer(&call)]);
+    harness.turn([no_response(&call)]);
     let succeeded = || settle(EffectOutcome::Succeeded, json!({ "id": "p-7" }));
     let (done, calls) = operate(&mut harness, "w-1", succeeded());
     assert!(changed(&done) && calls.is_empty());
@@ -157,7 +157,7 @@ pub(super) fn the_result_set_by_an_operator_is_sent_once() {
     for verb in [retry(true), settle(EffectOutcome::Failed, json!({}))] {
         assert!(matches!(operate(&mut harness, "w-1", verb).0, Err(Refusal::EffectFinished { .. })));
     }
-    harness.turn([answer(&call, 200), received(receipt("w-1"))]);
+    harness.turn([respond(&call, 200), received(receipt("w-1"))]);
     assert_eq!(outcomes(&harness), ["w-1 succeeded"]);
     let row = ledger_row(&harness, "w-1").expect("a row");
     assert_eq!(
@@ -183,10 +183,10 @@ fn an_operator_can_settle_a_waiting_effect_but_not_one_in_flight() {
         assert!(changed(&operate(&mut harness, id, failed()).0), "{id}");
     }
     // During the backoff after an attempt.
-    let calls = harness.turn([no_answer(&busy[0])]);
+    let calls = harness.turn([no_response(&busy[0])]);
     assert_eq!(describe(&calls), ["charge_card acme:w-5 #1"]);
     assert!(changed(&operate(&mut harness, "w-1", failed()).0));
-    harness.turn([answer(&busy[1], 200), answer(&calls[0], 200)]);
+    harness.turn([respond(&busy[1], 200), respond(&calls[0], 200)]);
     assert_eq!(harness.advance(LONG_MS), []);
     assert_eq!(
         outcomes(&harness),
@@ -200,7 +200,7 @@ fn unknown_effects_and_payloads_that_are_too_large_are_refused() {
     let mut harness = harness();
     assert!(matches!(operate(&mut harness, "w-9", retry(false)).0, Err(Refusal::NotFound { .. })));
     let call = only(harness.turn([received(receipt("w-1"))]));
-    harness.turn([no_answer(&call)]);
+    harness.turn([no_response(&call)]);
     let large = json!("x".repeat(PAYLOAD_BYTES_MAX));
     let deep = (0..121).fold(json!(1), |inner, _| json!([inner]));
     for payload in [large, deep] {
@@ -214,9 +214,9 @@ fn unknown_effects_and_payloads_that_are_too_large_are_refused() {
 fn effects_are_listed_in_pages_by_name_and_stage() {
     let mut harness = harness();
     let call = only(harness.turn([received(receipt("w-1"))]));
-    harness.turn([no_answer(&call)]);
+    harness.turn([no_response(&call)]);
     let call = only(harness.turn([received(charge("w-2"))]));
-    harness.turn([answer(&call, 200), received(charge("w-3"))]);
+    harness.turn([respond(&call, 200), received(charge("w-3"))]);
     let ids = |filter: &EffectFilter, from: &[u8], limit| {
         let page = list(&harness.store, filter, from, limit).expect("a page");
         let ids: Vec<String> = page.effects.iter().map(|listed| listed.command_id.to_string()).collect();
@@ -240,7 +240,7 @@ fn effects_are_listed_in_pages_by_name_and_stage() {
 fn a_list_of_open_effects_reads_no_settled_one() {
     let mut harness = harness();
     let call = only(harness.turn([received(charge("w-2"))]));
-    harness.turn([answer(&call, 200)]);
+    harness.turn([respond(&call, 200)]);
     harness.turn(["w-4", "w-1", "w-3"].map(|id| received(charge(id))));
     let settled = crate::effect::keys::effect(&tenant(), &"w-2".parse().expect("an id"));
     harness.store.rows.insert((Table::Effect, settled), b"unreadable".to_vec());

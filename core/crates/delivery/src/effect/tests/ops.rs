@@ -1,4 +1,4 @@
-//! Operations for property tests: commands, calls and their answers, time, operator actions, crashes.
+//! Operations for property tests: commands, calls and their responses, time, operator actions, crashes.
 
 use super::{Committed, EffectCommand, charge, command, operate, receipt, with_line};
 use crate::effect::operate::Verb;
@@ -29,7 +29,7 @@ pub(super) enum Op {
     Command {
         ids: Vec<(Kind, u8)>,
     },
-    /// A call reaches the service, which sends an answer.
+    /// A call reaches the service, which sends a response.
     Reach {
         nth: Index,
         reply: Reply,
@@ -43,11 +43,11 @@ pub(super) enum Op {
         nth: Index,
         forbidden: bool,
     },
-    Answer {
+    Response {
         nth: Index,
         duplicate: bool,
     },
-    LoseAnswer {
+    LoseResponse {
         nth: Index,
     },
     Wait {
@@ -112,8 +112,8 @@ pub(super) fn op() -> impl Strategy<Value = Op> {
         12 => (nth(), reply).prop_map(|(nth, reply)| Op::Reach { nth, reply }),
         3 => (nth(), any::<bool>()).prop_map(|(nth, executed)| Op::LoseResult { nth, executed }),
         2 => (nth(), prop::bool::weighted(0.2)).prop_map(|(nth, forbidden)| Op::NotSent { nth, forbidden }),
-        12 => (nth(), prop::bool::weighted(0.1)).prop_map(|(nth, duplicate)| Op::Answer { nth, duplicate }),
-        2 => nth().prop_map(|nth| Op::LoseAnswer { nth }),
+        12 => (nth(), prop::bool::weighted(0.1)).prop_map(|(nth, duplicate)| Op::Response { nth, duplicate }),
+        2 => nth().prop_map(|nth| Op::LoseResponse { nth }),
         6 => ms().prop_map(|ms| Op::Wait { ms }),
         1 => ms().prop_map(|ms| Op::Oversleep { ms }),
         3 => (nth(), verb).prop_map(|(nth, verb)| Op::Operate { nth, verb }),

@@ -3,7 +3,7 @@
 use super::ops::{Kind, Op, OperatorVerb, Reply, command_of, op};
 use super::{
     Committed, Config, EffectCommand, Harness, Input, LIMITS, LONG_MS, LedgerRow, Output, Phase, Table,
-    TestRunner, answer, config, key, no_answer, not_sent, operate, received, results, rows, token,
+    TestRunner, config, key, no_response, not_sent, operate, received, respond, results, rows, token,
 };
 use crate::effect::{self, CircuitLimits, Limits};
 use cloudlysis_machine::outcome::Token;
@@ -43,7 +43,7 @@ pub(super) struct World {
     /// Released calls that have not reached the service.
     pub(super) calls: Vec<Output>,
     /// Answers of the service that have not reached the effects.
-    pub(super) answers: Vec<Input>,
+    pub(super) responses: Vec<Input>,
     /// Commands that are certainly committed, by idempotency key.
     commands: BTreeMap<String, EffectCommand>,
     definitions: BTreeMap<Name, Arc<EffectDef>>,
@@ -65,7 +65,7 @@ impl World {
             harness: Harness::new(config),
             service: BTreeMap::new(),
             calls: Vec::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
             commands: BTreeMap::new(),
             forbidden: BTreeSet::new(),
             fail_commit: None,
@@ -95,7 +95,7 @@ impl World {
             }
         }
         let outputs = match self.fail_commit.take() {
-            Some(landed) => self.harness.turn_without_answer(landed, inputs),
+            Some(landed) => self.harness.turn_without_response(landed, inputs),
             None => self.harness.turn(inputs),
         };
         self.on_released(outputs);
@@ -133,7 +133,7 @@ impl World {
             ended: false,
         });
         let calls = || self.started.iter().filter(|call| call.throttle == throttle);
-        let given_up_ms = self.definitions[&row.effect].timeout_ms + LIMITS.answer_slack_ms;
+        let given_up_ms = self.definitions[&row.effect].timeout_ms + LIMITS.response_slack_ms;
         let is_in_flight = |call: &&StartedCall| {
             let is_of_this_process = call.token.incarnation == token(output).incarnation;
             is_of_this_process && !call.ended && now.mono.ms_since(call.at.mono) < given_up_ms
@@ -235,24 +235,24 @@ impl World {
             (None, Reply::Refused) => *record.status.insert(422),
             (None, Reply::NotNow) => 503,
         };
-        self.answers.push(answer(&call, status));
+        self.responses.push(respond(&call, status));
     }
 
-    /// The answer of a call is lost. If `executed`, the service has carried out the call.
+    /// The response of a call is lost. If `executed`, the service has carried out the call.
     pub(super) fn lose_result(&mut self, index: usize, executed: bool) {
         let call = self.calls[index].clone();
         if executed {
             self.reach_service(index, Reply::Success);
-            self.answers.pop();
+            self.responses.pop();
         } else {
             self.calls.remove(index);
         }
-        self.turn(vec![no_answer(&call)]);
+        self.turn(vec![no_response(&call)]);
     }
 
-    pub(super) fn deliver_answer(&mut self, index: usize, duplicate: bool) {
-        let answer = if duplicate { self.answers[index].clone() } else { self.answers.remove(index) };
-        self.turn(vec![answer]);
+    pub(super) fn deliver_response(&mut self, index: usize, duplicate: bool) {
+        let response = if duplicate { self.responses[index].clone() } else { self.responses.remove(index) };
+        self.turn(vec![response]);
     }
 
     pub(super) fn wait(&mut self, ms: u64) {
@@ -287,14 +287,14 @@ impl World {
                     self.turn(vec![not_sent(&call, *forbidden)]);
                 }
             }
-            Op::Answer { nth, duplicate } => {
-                if !self.answers.is_empty() {
-                    self.deliver_answer(nth.index(self.answers.len()), *duplicate);
+            Op::Response { nth, duplicate } => {
+                if !self.responses.is_empty() {
+                    self.deliver_response(nth.index(self.responses.len()), *duplicate);
                 }
             }
-            Op::LoseAnswer { nth } => {
-                if !self.answers.is_empty() {
-                    self.answers.remove(nth.index(self.answers.len()));
+            Op::LoseResponse { nth } => {
+                if !self.responses.is_empty() {
+                    self.responses.remove(nth.index(self.responses.len()));
                 }
             }
             Op::Operate { nth, verb } => {
@@ -322,9 +322,9 @@ impl World {
         self.fail_commit = None;
         for _ in 0..30 {
             self.wait(LONG_MS);
-            while !(self.calls.is_empty() && self.answers.is_empty()) {
+            while !(self.calls.is_empty() && self.responses.is_empty()) {
                 if self.calls.is_empty() {
-                    self.deliver_answer(0, false);
+                    self.deliver_response(0, false);
                 } else {
                     self.reach_service(0, Reply::Success);
                 }

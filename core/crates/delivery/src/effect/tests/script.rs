@@ -1,9 +1,9 @@
 //! Tests for each arrow of the diagram in the module documentation, and for its invariants.
 
 use super::{
-    Committed, Config, Harness, Input, LIMITS, LONG_MS, Output, Phase, TestRunner, Timer, answer,
-    assert_nothing_open, charge, command, config, describe, harness, key, ledger_row, no_answer, not_sent,
-    only, outcomes, phase, receipt, received, results, token,
+    Committed, Config, Harness, Input, LIMITS, LONG_MS, Output, Phase, TestRunner, Timer,
+    assert_nothing_open, charge, command, config, describe, harness, key, ledger_row, no_response, not_sent,
+    only, outcomes, phase, receipt, received, respond, results, token,
 };
 use crate::effect::registry::{invariants, marks};
 use crate::effect::{self, Limits, keys};
@@ -34,9 +34,9 @@ pub(super) fn a_command_is_stored_called_and_settled_with_its_result() {
     assert_eq!(headers, &[("x-tenant-id".to_owned(), "acme".to_owned())]);
     assert_eq!(body, &Some(json!({ "order": "o-1", "cents": 5, "card": "valid" })));
     assert_eq!(phase(&harness, "w-1"), Phase::Started { incarnation: 1 }, "INV-EFF-1");
-    let give_up_at = Mono::ZERO.plus_ms(2_000 + LIMITS.answer_slack_ms);
+    let give_up_at = Mono::ZERO.plus_ms(2_000 + LIMITS.response_slack_ms);
     assert_eq!(harness.deadline(), Some((give_up_at, Timer::Retry)));
-    assert_eq!(harness.turn([answer(&call, 201)]), []);
+    assert_eq!(harness.turn([respond(&call, 201)]), []);
     let (id, result) = results(&harness).remove(0);
     assert_eq!(
         (id.as_str(), &result["result_type"], &result["payload"]),
@@ -52,7 +52,7 @@ pub(super) fn a_command_is_stored_called_and_settled_with_its_result() {
 fn a_definite_refusal_is_a_result() {
     let mut harness = harness();
     let call = only(harness.turn([received(charge("w-1"))]));
-    harness.turn([answer(&call, 402)]);
+    harness.turn([respond(&call, 402)]);
     assert_eq!(results(&harness)[0].1["payload"], json!({ "status": 402, "body": { "id": "p-1" } }));
     let call = only(harness.turn([received(charge("w-2"))]));
     harness.turn([not_sent(&call, true)]);
@@ -62,11 +62,11 @@ fn a_definite_refusal_is_a_result() {
 }
 
 #[test]
-fn a_call_that_was_not_sent_or_has_no_answer_is_retried_after_a_backoff() {
-    type Answer<'a> = &'a dyn Fn(&Output) -> Input;
-    let answers: [(Answer<'_>, u32); 3] =
-        [(&no_answer, 1), (&|call| answer(call, 503), 1), (&|call| not_sent(call, false), 0)];
-    for (failure, ambiguous) in answers {
+fn a_call_that_was_not_sent_or_has_no_response_is_retried_after_a_backoff() {
+    type Response<'a> = &'a dyn Fn(&Output) -> Input;
+    let responses: [(Response<'_>, u32); 3] =
+        [(&no_response, 1), (&|call| respond(call, 503), 1), (&|call| not_sent(call, false), 0)];
+    for (failure, ambiguous) in responses {
         let mut harness = harness();
         let mut call = only(harness.turn([received(charge("w-1"))]));
         for attempt in 1..10 {
@@ -81,22 +81,22 @@ fn a_call_that_was_not_sent_or_has_no_answer_is_retried_after_a_backoff() {
             let row = ledger_row(&harness, "w-1").expect("known");
             assert_eq!((row.attempts, row.ambiguous), (attempt + 1, ambiguous * attempt));
         }
-        harness.turn([answer(&call, 200)]);
+        harness.turn([respond(&call, 200)]);
         assert_eq!(outcomes(&harness), ["w-1 succeeded"], "INV-EFF-4");
         assert_nothing_open(&harness);
     }
 }
 
 #[test]
-fn a_call_timeout_counts_as_no_answer() {
+fn a_call_timeout_counts_as_no_response() {
     let mut harness = harness();
     let first = only(harness.turn([received(charge("w-1"))]));
-    assert_eq!(harness.advance(2_000 + LIMITS.answer_slack_ms), []);
+    assert_eq!(harness.advance(2_000 + LIMITS.response_slack_ms), []);
     assert_eq!((harness.machine().0.in_flight(), harness.mark_count(marks::EFFECT_RETRY_UNKNOWN)), (0, 1));
     let second = next_attempt(&mut harness);
-    assert_eq!(harness.turn([answer(&first, 402)]), [], "too late");
+    assert_eq!(harness.turn([respond(&first, 402)]), [], "too late");
     assert_eq!((outcomes(&harness), harness.mark_count(marks::EFFECT_STALE)), (vec![], 1), "INV-EFF-3");
-    harness.turn([answer(&second, 200)]);
+    harness.turn([respond(&second, 200)]);
     assert_eq!(outcomes(&harness), ["w-1 succeeded"]);
 }
 
@@ -106,7 +106,7 @@ pub(super) fn the_idempotency_key_is_the_same_in_all_attempts_and_after_restarts
     let mut call = only(harness.turn([received(charge("w-1"))]));
     for _ in 0..3 {
         assert_eq!(key(&call), "acme:w-1", "INV-EFF-2");
-        harness.turn([no_answer(&call)]);
+        harness.turn([no_response(&call)]);
         call = next_attempt(&mut harness);
         assert_eq!(key(&call), "acme:w-1", "INV-EFF-2");
         harness.crash();
@@ -120,7 +120,7 @@ pub(super) fn a_duplicate_command_is_not_executed_again() {
     let mut harness = harness();
     let call = only(harness.turn([received(charge("w-1")), received(charge("w-1"))]));
     harness.turn([received(charge("w-1"))]);
-    harness.turn([answer(&call, 200)]);
+    harness.turn([respond(&call, 200)]);
     harness.crash();
     assert_eq!(harness.turn([received(charge("w-1"))]), [], "INV-EFF-4");
     assert_eq!(
@@ -138,18 +138,18 @@ fn a_call_in_flight_at_a_crash_is_repeated_and_counted_as_ambiguous() {
     let retried = only(harness.run_due_timers());
     assert_eq!(describe(std::slice::from_ref(&retried)), ["charge_card acme:w-1 #2"]);
     assert_eq!(ledger_row(&harness, "w-1").map(|row| row.ambiguous), Some(1));
-    assert_eq!(harness.turn([answer(&first, 402)]), [], "a response for an earlier life");
-    harness.turn([answer(&retried, 200)]);
+    assert_eq!(harness.turn([respond(&first, 402)]), [], "a response for an earlier life");
+    harness.turn([respond(&retried, 200)]);
     assert_eq!(outcomes(&harness), ["w-1 succeeded"]);
 }
 
 #[test]
-pub(super) fn an_at_most_once_effect_is_not_retried_after_an_attempt_without_an_answer() {
+pub(super) fn an_at_most_once_effect_is_not_retried_after_an_attempt_without_a_response() {
     type Failure<'a> = &'a dyn Fn(&mut Harness<TestRunner>, &Output);
     let failures: [Failure<'_>; 4] = [
-        &|harness, call| drop(harness.turn([no_answer(call)])),
-        &|harness, call| drop(harness.turn([answer(call, 503)])),
-        &|harness, _| drop(harness.advance(2_000 + LIMITS.answer_slack_ms)),
+        &|harness, call| drop(harness.turn([no_response(call)])),
+        &|harness, call| drop(harness.turn([respond(call, 503)])),
+        &|harness, _| drop(harness.advance(2_000 + LIMITS.response_slack_ms)),
         &|harness, _| harness.crash(),
     ];
     for failure in failures {
@@ -159,7 +159,7 @@ pub(super) fn an_at_most_once_effect_is_not_retried_after_an_attempt_without_an_
         assert_eq!(harness.advance(LONG_MS), [], "INV-EFF-5");
         assert!(matches!(phase(&harness, "w-1"), Phase::NeedsAttention { .. }));
         assert_eq!((outcomes(&harness), harness.mark_count(marks::EFFECT_NEEDS_ATTENTION)), (vec![], 1));
-        assert_eq!(harness.turn([answer(&call, 200)]), [], "nobody listens any more");
+        assert_eq!(harness.turn([respond(&call, 200)]), [], "nobody listens any more");
         harness.crash();
         assert_eq!(harness.run_due_timers(), []);
         assert_nothing_open(&harness);
@@ -177,7 +177,7 @@ pub(super) fn an_at_most_once_effect_is_retried_if_it_was_not_sent() {
     harness.crash();
     let retried = only(harness.run_due_timers());
     assert_eq!(ledger_row(&harness, "w-1").map(|row| (row.attempts, row.ambiguous)), Some((3, 0)));
-    harness.turn([answer(&retried, 200)]);
+    harness.turn([respond(&retried, 200)]);
     assert_eq!(outcomes(&harness), ["w-1 succeeded"]);
 }
 
@@ -186,7 +186,7 @@ fn the_row_describes_the_last_failure_until_the_effect_succeeds() {
     let mut harness = harness();
     let last = |harness: &Harness<TestRunner>| ledger_row(harness, "w-1").and_then(|row| row.last);
     let call = only(harness.turn([received(charge("w-1"))]));
-    harness.turn([answer(&call, 503)]);
+    harness.turn([respond(&call, 503)]);
     assert!(last(&harness).is_some_and(|last| last.starts_with("status 503")), "{:?}", last(&harness));
     let call = next_attempt(&mut harness);
     harness.turn([not_sent(&call, false)]);
@@ -195,18 +195,18 @@ fn the_row_describes_the_last_failure_until_the_effect_succeeds() {
     harness.crash();
     let call = only(harness.run_due_timers());
     assert_eq!(last(&harness).as_deref(), Some("the process ended during the call"));
-    harness.turn([no_answer(&call)]);
+    harness.turn([no_response(&call)]);
     assert_eq!(last(&harness).as_deref(), Some("no response"));
     let call = next_attempt(&mut harness);
-    harness.turn([answer(&call, 200)]);
+    harness.turn([respond(&call, 200)]);
     assert_eq!(last(&harness), None);
 }
 
 #[test]
-fn a_restart_does_not_count_an_attempt_without_an_answer_twice() {
+fn a_restart_does_not_count_an_attempt_without_a_response_twice() {
     let mut harness = harness();
     let call = only(harness.turn([received(charge("w-1"))]));
-    harness.turn([no_answer(&call)]);
+    harness.turn([no_response(&call)]);
     harness.crash();
     only(harness.run_due_timers());
     assert_eq!(ledger_row(&harness, "w-1").map(|row| (row.attempts, row.ambiguous)), Some((2, 1)));
@@ -215,7 +215,7 @@ fn a_restart_does_not_count_an_attempt_without_an_answer_twice() {
 
 #[test]
 fn an_effect_needs_attention_after_its_last_attempt() {
-    for failure in [&no_answer as &dyn Fn(&Output) -> Input, &|call| not_sent(call, false)] {
+    for failure in [&no_response as &dyn Fn(&Output) -> Input, &|call| not_sent(call, false)] {
         let mut harness = harness();
         let mut call = only(harness.turn([received(command("poke", "w-1"))]));
         for attempt in 2..=3 {
@@ -276,14 +276,14 @@ fn calls_in_flight_are_limited_and_other_effects_wait_on_disk_in_order() {
         let call = calls.remove(0);
         assert!(harness.machine().0.in_flight() <= LIMITS.in_flight_max);
         order.push(key(&call).clone());
-        calls.extend(harness.turn([answer(&call, 200)]));
+        calls.extend(harness.turn([respond(&call, 200)]));
     }
     assert_eq!(order, (1..=7).map(|n| format!("acme:w-{n}")).collect::<Vec<_>>());
     assert_nothing_open(&harness);
 }
 
 #[test]
-fn the_row_says_why_there_was_no_answer() {
+fn the_row_says_why_there_was_no_response() {
     let mut harness = harness();
     let call = only(harness.turn([received(charge("w-1"))]));
     let why = Some("the connection was closed".to_owned());
@@ -297,19 +297,19 @@ fn the_row_says_why_there_was_no_answer() {
 fn a_backoff_leaves_its_capacity_to_others() {
     let mut harness = harness();
     let calls = harness.turn(["w-1", "w-2", "w-3"].map(|id| received(charge(id))));
-    assert_eq!(describe(&harness.turn([no_answer(&calls[0])])), ["charge_card acme:w-3 #1"]);
+    assert_eq!(describe(&harness.turn([no_response(&calls[0])])), ["charge_card acme:w-3 #1"]);
 }
 
 #[test]
-pub(super) fn the_answer_to_an_earlier_attempt_changes_nothing() {
+pub(super) fn the_response_to_an_earlier_attempt_changes_nothing() {
     let mut harness = harness();
     let call = only(harness.turn([received(charge("w-1"))]));
     let before = harness.machine().clone();
     let token = Token { incarnation: 0, seq: token(&call).seq };
-    let outcome = Outcome::Done(effect::Answered::new(200, json!(null)));
+    let outcome = Outcome::Done(effect::Responded::new(200, json!(null)));
     harness.turn([Input::Effect(effect::Input::Returned { token, outcome, why: None })]);
     assert_eq!((harness.machine(), harness.mark_count(marks::EFFECT_STALE)), (&before, 1), "INV-EFF-3");
-    harness.turn([answer(&call, 200), answer(&call, 402)]);
+    harness.turn([respond(&call, 200), respond(&call, 402)]);
     assert_eq!(outcomes(&harness), ["w-1 succeeded"], "INV-EFF-4: a response told twice is heard once");
 }
 
@@ -317,7 +317,7 @@ pub(super) fn the_answer_to_an_earlier_attempt_changes_nothing() {
 fn after_a_commit_with_unknown_result_an_effect_is_called_if_it_was_stored() {
     for (landed, calls) in [(Committed::Yes, 1), (Committed::No, 0)] {
         let mut harness = harness();
-        assert_eq!(harness.turn_without_answer(landed, [received(charge("w-1"))]), [], "INV-EFF-1");
+        assert_eq!(harness.turn_without_response(landed, [received(charge("w-1"))]), [], "INV-EFF-1");
         assert_eq!(harness.run_due_timers().len(), calls);
     }
 }
@@ -326,19 +326,19 @@ fn after_a_commit_with_unknown_result_an_effect_is_called_if_it_was_stored() {
 fn a_call_is_repeated_if_its_result_was_not_committed() {
     let mut harness = harness();
     let call = only(harness.turn([received(charge("w-1"))]));
-    harness.turn_without_answer(Committed::No, [answer(&call, 200)]);
+    harness.turn_without_response(Committed::No, [respond(&call, 200)]);
     assert_eq!(outcomes(&harness), [""; 0], "INV-EFF-4: no result without its end");
     let retried = only(harness.run_due_timers());
-    harness.turn([answer(&retried, 200)]);
+    harness.turn([respond(&retried, 200)]);
     assert_eq!(outcomes(&harness), ["w-1 succeeded"]);
 }
 
 #[test]
-fn an_answer_that_is_too_large_is_replaced_by_a_note() {
+fn a_response_that_is_too_large_is_replaced_by_a_note() {
     let mut harness = harness();
     let call = only(harness.turn([received(charge("w-1"))]));
     let body = json!("x".repeat(PAYLOAD_BYTES_MAX));
-    harness.turn([super::returned(&call, Outcome::Done(effect::Answered::new(200, body)))]);
+    harness.turn([super::returned(&call, Outcome::Done(effect::Responded::new(200, body)))]);
     let (_, result) = results(&harness).remove(0);
     assert_eq!(
         (&result["result_type"], &result["payload"]["truncated"]),
@@ -352,7 +352,7 @@ fn space_for_one_effect_is_enough() {
     let mut harness = Harness::<TestRunner>::new(Config { limits, ..config() });
     let mut calls = harness.turn(["w-1", "w-2", "w-3"].map(|id| received(charge(id))));
     while let Some(call) = calls.pop() {
-        calls = harness.turn([answer(&call, 200)]);
+        calls = harness.turn([respond(&call, 200)]);
         assert!(calls.len() <= 1);
     }
     assert_eq!(outcomes(&harness).len(), 3);

@@ -1,9 +1,9 @@
 //! Limits by key: which effects wait, in which order, and which are not affected.
 
 use super::{
-    CircuitLimits, Config, EffectCommand, Harness, LIMITS, LONG_MS, Output, Phase, TestRunner, answer,
-    assert_nothing_open, charge, command, config, key, ledger_row, no_answer, only, outcomes, phase,
-    received, with_line,
+    CircuitLimits, Config, EffectCommand, Harness, LIMITS, LONG_MS, Output, Phase, TestRunner,
+    assert_nothing_open, charge, command, config, key, ledger_row, no_response, only, outcomes, phase,
+    received, respond, with_line,
 };
 use crate::effect::Limits;
 use crate::effect::registry::marks;
@@ -31,15 +31,19 @@ fn ids(calls: &[Output]) -> Vec<&str> {
 }
 
 /// Answers every call at once for some time. Returns the start time and id of each call.
-fn answer_all(harness: &mut Harness<TestRunner>, mut calls: Vec<Output>, for_ms: u64) -> Vec<(u64, String)> {
+fn respond_to_all(
+    harness: &mut Harness<TestRunner>,
+    mut calls: Vec<Output>,
+    for_ms: u64,
+) -> Vec<(u64, String)> {
     let end = harness.now.mono.plus_ms(for_ms);
     let mut started = Vec::new();
     loop {
         let at_ms = harness.now.mono.as_ns() / 1_000_000;
         started.extend(ids(&calls).into_iter().map(|id| (at_ms, id.to_owned())));
-        let answers: Vec<_> = calls.iter().map(|call| answer(call, 200)).collect();
-        if !answers.is_empty() {
-            calls = harness.turn(answers);
+        let responses: Vec<_> = calls.iter().map(|call| respond(call, 200)).collect();
+        if !responses.is_empty() {
+            calls = harness.turn(responses);
             continue;
         }
         match harness.deadline().filter(|(at, _)| *at <= end) {
@@ -55,11 +59,11 @@ pub(super) fn calls_in_flight_do_not_exceed_the_limit_of_their_key() {
     let calls = harness.turn((1..=5).map(|nth| received(ring("a", nth))));
     assert_eq!(ids(&calls), ["a-1", "a-2"], "INV-EFF-8");
     assert_eq!((harness.machine().0.queued(), harness.mark_count(marks::EFFECT_THROTTLE_FULL)), (3, 3));
-    assert_eq!(ids(&harness.turn([answer(&calls[1], 200)])), ["a-3"], "INV-EFF-8");
-    assert_eq!(ids(&harness.turn([answer(&calls[0], 422)])), ["a-4"], "INV-EFF-8");
+    assert_eq!(ids(&harness.turn([respond(&calls[1], 200)])), ["a-3"], "INV-EFF-8");
+    assert_eq!(ids(&harness.turn([respond(&calls[0], 422)])), ["a-4"], "INV-EFF-8");
     assert_eq!(harness.turn([received(ring("a", 6))]), [], "it does not overtake a-5");
     assert_eq!(
-        ids(&harness.advance(500 + LIMITS.answer_slack_ms)),
+        ids(&harness.advance(500 + LIMITS.response_slack_ms)),
         ["a-5", "a-6"],
         "given up is not under way"
     );
@@ -69,7 +73,7 @@ pub(super) fn calls_in_flight_do_not_exceed_the_limit_of_their_key() {
 pub(super) fn calls_per_second_do_not_exceed_the_limit_of_their_key() {
     let mut harness = harness_of(LARGE_LIMITS);
     let calls = harness.turn((1..=8).map(|nth| received(beat("a", nth))));
-    let started = answer_all(&mut harness, calls, LONG_MS);
+    let started = respond_to_all(&mut harness, calls, LONG_MS);
     let times: Vec<u64> = started.iter().map(|(at_ms, _)| *at_ms).collect();
     assert_eq!(
         times,
@@ -80,7 +84,7 @@ pub(super) fn calls_per_second_do_not_exceed_the_limit_of_their_key() {
     harness.advance_without_waking(LONG_MS);
     let start_ms = harness.now.mono.as_ns() / 1_000_000;
     let calls = harness.turn((11..=15).map(|nth| received(beat("a", nth))));
-    let started = answer_all(&mut harness, calls, LONG_MS);
+    let started = respond_to_all(&mut harness, calls, LONG_MS);
     let times: Vec<u64> = started.iter().map(|(at_ms, _)| at_ms - start_ms).collect();
     assert_eq!(times, [0, 0, 250, 500, 750], "INV-EFF-8");
     assert_nothing_open(&harness);
@@ -90,9 +94,9 @@ pub(super) fn calls_per_second_do_not_exceed_the_limit_of_their_key() {
 fn a_retry_waits_behind_earlier_effects() {
     let mut harness = harness_of(LARGE_LIMITS);
     let calls = harness.turn((1..=2).map(|nth| received(ring("a", nth))));
-    harness.turn([no_answer(&calls[0]), received(ring("a", 3)), received(ring("a", 4))]);
+    harness.turn([no_response(&calls[0]), received(ring("a", 3)), received(ring("a", 4))]);
     assert_eq!(harness.advance(LONG_MS / 100), [], "INV-EFF-8: a-2 and a-3 are under way");
-    assert_eq!(ids(&harness.turn([answer(&calls[1], 200)])), ["a-4"]);
+    assert_eq!(ids(&harness.turn([respond(&calls[1], 200)])), ["a-4"]);
 }
 
 #[test]
@@ -104,9 +108,9 @@ fn a_long_queue_does_not_block_other_keys_or_effects() {
     assert!(harness.mark_count(marks::EFFECT_THROTTLE_FORGOTTEN) > 0, "memory has a place for some");
     let calls = harness.turn([received(ring("b", 1)), received(charge("c-1")), received(ring("b", 2))]);
     assert_eq!(ids(&calls), ["b-1", "c-1", "b-2"]);
-    assert_eq!(harness.turn(calls.iter().map(|call| answer(call, 200))), []);
+    assert_eq!(harness.turn(calls.iter().map(|call| respond(call, 200))), []);
     // Evicted effects start too, in order of arrival.
-    let started = answer_all(&mut harness, busy, LONG_MS);
+    let started = respond_to_all(&mut harness, busy, LONG_MS);
     let ids: Vec<&str> = started.iter().map(|(_, id)| id.as_str()).collect();
     assert_eq!(ids, (1..=40).map(|nth| format!("a-{nth}")).collect::<Vec<_>>());
     assert_nothing_open(&harness);
@@ -120,13 +124,13 @@ fn more_keys_than_throttles_are_served_in_round_robin() {
     assert!(harness.mark_count(marks::EFFECT_THROTTLES_CROWDED) > 0);
     let first =
         |started: &[(u64, String)], line: &str| started.iter().position(|(_, id)| id.starts_with(line));
-    let started = answer_all(&mut harness, calls, LONG_MS);
+    let started = respond_to_all(&mut harness, calls, LONG_MS);
     assert!(first(&started, "b") < Some(6) && first(&started, "c") < Some(12), "{started:?}");
     assert_eq!(started.len(), 18);
     assert_nothing_open(&harness);
     // A throttle is not removed before its bucket is full.
     let calls = harness.turn([received(beat("a", 11)), received(beat("b", 11))]);
-    let started = answer_all(&mut harness, calls, LONG_MS);
+    let started = respond_to_all(&mut harness, calls, LONG_MS);
     assert_eq!(started.len(), 2);
     assert!(started[1].0 - started[0].0 >= 250, "{started:?}");
     assert_nothing_open(&harness);
@@ -140,7 +144,7 @@ fn effects_that_always_fail_do_not_block_others() {
         let mut started = std::collections::BTreeSet::new();
         for _ in 0..200 {
             started.extend(ids(&calls).into_iter().map(str::to_owned));
-            let failed: Vec<_> = calls.iter().map(no_answer).collect();
+            let failed: Vec<_> = calls.iter().map(no_response).collect();
             calls = harness.turn(failed);
             if calls.is_empty() {
                 let (at, _) = harness.deadline().expect("tries again");
@@ -203,16 +207,16 @@ fn queued_effects_wait_for_their_upstream_and_start_after_it_answers() {
     let circuit = CircuitLimits { failures_max: 2, pause_ms: 1_000, pause_ms_max: 1_000 };
     let mut harness = harness_of(Limits { circuit, ..LARGE_LIMITS });
     let calls = harness.turn((1..=6).map(|nth| received(ring("a", nth))));
-    assert_eq!(harness.turn(calls.iter().map(no_answer)), []);
+    assert_eq!(harness.turn(calls.iter().map(no_response)), []);
     assert_eq!(
         (harness.machine().0.waiting_for_upstream(), harness.machine().0.queued()),
         (4, 0),
         "they wait for their upstream"
     );
     let probe = only(harness.advance(1_000));
-    let calls = harness.turn([answer(&probe, 200)]);
+    let calls = harness.turn([respond(&probe, 200)]);
     assert_eq!(calls.len(), 2, "INV-EFF-8");
-    assert_eq!(answer_all(&mut harness, calls, LONG_MS).len(), 5);
+    assert_eq!(respond_to_all(&mut harness, calls, LONG_MS).len(), 5);
     assert_nothing_open(&harness);
 }
 
@@ -220,7 +224,7 @@ fn queued_effects_wait_for_their_upstream_and_start_after_it_answers() {
 fn effects_without_limits_use_no_throttle() {
     let mut harness = harness_of(LARGE_LIMITS);
     let calls = harness.turn((1..=5).map(|nth| received(charge(&format!("w-{nth}")))));
-    harness.turn([no_answer(&calls[0]), answer(&calls[1], 200)]);
+    harness.turn([no_response(&calls[0]), respond(&calls[1], 200)]);
     assert_eq!(harness.machine().0.throttles, Throttles::default());
     assert_eq!(outcomes(&harness), ["w-2 succeeded"]);
 }

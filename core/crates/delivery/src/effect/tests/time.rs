@@ -1,8 +1,8 @@
 //! The time limit of an effect: it holds over restarts and over changes of the wall clock.
 
 use super::{
-    Harness, LIMITS, Output, Phase, TestRunner, assert_nothing_open, command, harness, ledger_row, no_answer,
-    not_sent, only, outcomes, phase, received,
+    Harness, LIMITS, Output, Phase, TestRunner, assert_nothing_open, command, harness, ledger_row,
+    no_response, not_sent, only, outcomes, phase, received,
 };
 use crate::effect::registry::marks;
 use cloudlysis_machine::time::Wall;
@@ -13,13 +13,13 @@ fn ping(harness: &mut Harness<TestRunner>) -> Output {
     only(harness.turn([received(command("ping", "w-1"))]))
 }
 
-/// No call gets an answer. Returns when the last attempt started, relative to the start of this function.
+/// No call gets a response. Returns when the last attempt started, relative to the start of this function.
 fn last_attempt_ms(harness: &mut Harness<TestRunner>, mut call: Output) -> u64 {
     let begin = harness.now.mono;
     loop {
         let started = harness.now.mono;
         assert!(started.ms_since(begin) <= TOTAL_MS, "INV-EFF-6: it goes on");
-        assert_eq!(harness.turn([no_answer(&call)]), []);
+        assert_eq!(harness.turn([no_response(&call)]), []);
         let Some((at, _)) = harness.deadline() else { return started.ms_since(begin) };
         call = only(harness.advance(at.ms_since(harness.now.mono)));
     }
@@ -51,11 +51,11 @@ pub(super) fn an_effect_needs_attention_after_its_time_limit() {
 }
 
 #[test]
-fn a_call_in_flight_at_the_time_limit_may_still_get_an_answer() {
+fn a_call_in_flight_at_the_time_limit_may_still_get_a_response() {
     let mut harness = harness();
     let call = ping(&mut harness);
     harness.advance_without_waking(TOTAL_MS);
-    harness.turn([super::answer(&call, 200)]);
+    harness.turn([super::respond(&call, 200)]);
     assert_eq!(outcomes(&harness), ["w-1 succeeded"]);
 }
 
@@ -66,7 +66,7 @@ fn an_effect_that_waited_beyond_its_time_limit_is_not_called() {
     assert_eq!((busy.len(), LIMITS.in_flight_max), (2, 2));
     assert_eq!(harness.turn([received(command("ping", "w-1"))]), []);
     harness.advance_without_waking(TOTAL_MS);
-    assert_eq!(harness.turn(busy.iter().map(|call| super::answer(call, 200))), []);
+    assert_eq!(harness.turn(busy.iter().map(|call| super::respond(call, 200))), []);
     assert_eq!(ledger_row(&harness, "w-1").map(|row| row.attempts), Some(0));
     let Phase::NeedsAttention { .. } = phase(&harness, "w-1") else { panic!("it does not need attention") };
 }
@@ -116,13 +116,13 @@ fn a_wall_clock_set_back_before_a_restart_restarts_the_time_limit_once() {
 
 #[test]
 pub(super) fn a_slow_commit_does_not_use_up_the_time_of_an_attempt() {
-    for blocked_ms in [LIMITS.answer_slack_ms, 60_000] {
+    for blocked_ms in [LIMITS.response_slack_ms, 60_000] {
         let mut harness = harness();
         let calls = harness.turn(["w-1", "w-2"].map(|id| received(super::receipt(id))));
         harness.block_for(blocked_ms);
 
-        harness.advance(2_000 + LIMITS.answer_slack_ms - 1);
-        harness.turn([super::answer(&calls[0], 200)]);
+        harness.advance(2_000 + LIMITS.response_slack_ms - 1);
+        harness.turn([super::respond(&calls[0], 200)]);
         assert_eq!(outcomes(&harness), ["w-1 succeeded"], "INV-EFF-12");
 
         harness.advance(1);

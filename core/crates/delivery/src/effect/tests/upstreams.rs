@@ -1,8 +1,8 @@
 //! Computed upstreams, and the choice of probes: calls that fail do not delay calls that would succeed.
 
 use super::{
-    APP, CircuitLimits, Config, Harness, Input, LIMITS, Limits, Output, Phase, TestRunner, answer, command,
-    config, key, no_answer, only, phase, received,
+    APP, CircuitLimits, Config, Harness, Input, LIMITS, Limits, Output, Phase, TestRunner, command, config,
+    key, no_response, only, phase, received, respond,
 };
 use crate::effect::CircuitState;
 use crate::effect::upstreams::COMPUTED_MAX;
@@ -48,15 +48,15 @@ pub(super) fn a_broken_upstream_does_not_delay_calls_to_another() {
     for provider in [BY_HOST, BY_SUBJECT, BY_EXPRESSION] {
         let mut harness = harness_with(provider);
         let call = only(harness.turn([hook("broken", "w-1")]));
-        harness.turn([answer(&call, 500)]);
+        harness.turn([respond(&call, 500)]);
 
         let calls = harness.turn([hook("broken", "w-2"), hook("healthy", "w-3")]);
         assert_eq!(calls.iter().map(key).collect::<Vec<_>>(), ["acme:w-3"], "INV-EFF-13");
-        assert_eq!(harness.turn([answer(&calls[0], 200)]), [], "INV-EFF-7");
+        assert_eq!(harness.turn([respond(&calls[0], 200)]), [], "INV-EFF-7");
         assert_eq!(shown_state(&harness), Some(CircuitState::Open));
 
         let probe = next_probe(&mut harness);
-        assert_eq!(harness.turn([answer(&probe, 200)]).len(), 1);
+        assert_eq!(harness.turn([respond(&probe, 200)]).len(), 1);
         assert_eq!(shown_state(&harness), Some(CircuitState::Closed));
     }
 }
@@ -66,15 +66,15 @@ pub(super) fn calls_that_always_fail_do_not_delay_a_new_call() {
     for status in [500, 503] {
         let mut harness = harness_with(BY_HOST);
         let calls = harness.turn((0..3).map(|nth| hook("host", &format!("bad-{nth}"))));
-        harness.turn(calls.iter().map(|call| answer(call, status)));
+        harness.turn(calls.iter().map(|call| respond(call, status)));
         for _ in 0..6 {
             let probe = next_probe(&mut harness);
-            harness.turn([answer(&probe, status)]);
+            harness.turn([respond(&probe, status)]);
         }
 
         let calls = harness.turn([hook("host", "good")]);
         assert_eq!(calls.len(), 1, "INV-EFF-14");
-        harness.turn([answer(&calls[0], 200)]);
+        harness.turn([respond(&calls[0], 200)]);
         assert_eq!(harness.machine().0.waiting_for_upstream(), 0, "the circuit breaker is closed");
     }
 }
@@ -83,20 +83,20 @@ pub(super) fn calls_that_always_fail_do_not_delay_a_new_call() {
 fn a_probe_that_hangs_delays_a_new_call_by_one_pause_at_most() {
     let mut harness = harness_with(BY_HOST);
     let calls = harness.turn([hook("host", "bad-1"), hook("host", "bad-2")]);
-    harness.turn(calls.iter().map(|call| answer(call, 500)));
+    harness.turn(calls.iter().map(|call| respond(call, 500)));
     next_probe(&mut harness);
 
     assert_eq!(harness.turn([hook("host", "good")]), [], "INV-EFF-7");
     let call = only(harness.advance(CIRCUIT.pause_ms));
     assert_eq!(key(&call), "acme:good", "INV-EFF-14");
-    assert_eq!(harness.turn([answer(&call, 200)]).len(), 1, "the other retry starts");
+    assert_eq!(harness.turn([respond(&call, 200)]).len(), 1, "the other retry starts");
 }
 
 #[test]
 fn only_first_attempts_follow_a_probe_that_hangs_and_their_pause_doubles() {
     let mut harness = harness_with(BY_HOST);
     let calls = harness.turn([hook("host", "bad-1"), hook("host", "bad-2")]);
-    harness.turn(calls.iter().map(|call| answer(call, 500)));
+    harness.turn(calls.iter().map(|call| respond(call, 500)));
     let hanging = next_probe(&mut harness);
     assert_eq!(harness.advance(2 * CIRCUIT.pause_ms), [], "INV-EFF-7");
 
@@ -105,9 +105,9 @@ fn only_first_attempts_follow_a_probe_that_hangs_and_their_pause_doubles() {
     let third = only(harness.advance(1));
 
     // After all probes have ended, retries are probes again.
-    assert_eq!(harness.turn([&hanging, &second, &third].map(no_answer)), []);
+    assert_eq!(harness.turn([&hanging, &second, &third].map(no_response)), []);
     let probe = next_probe(&mut harness);
-    assert_eq!(harness.turn([answer(&probe, 200)]).len(), 3);
+    assert_eq!(harness.turn([respond(&probe, 200)]).len(), 3);
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn the_pause_for_first_attempts_grows_only_if_the_whole_upstream_fails() {
         let mut harness = harness_with(BY_HOST);
         let mut call = only(harness.turn([hook("host", "first")]));
         for (nth, pause_ms) in pauses_ms.into_iter().enumerate() {
-            harness.turn([answer(&call, status)]);
+            harness.turn([respond(&call, status)]);
             harness.turn([hook("host", &format!("old-{nth}")), hook("host", &format!("new-{nth}"))]);
             assert_eq!(harness.advance(pause_ms - 1), [], "{status}");
             call = only(harness.advance(1));
@@ -131,12 +131,12 @@ fn the_pause_for_first_attempts_grows_only_if_the_whole_upstream_fails() {
 fn beyond_the_limit_retries_share_a_circuit_breaker_and_first_attempts_do_not_wait() {
     let mut harness = harness_with(BY_HOST);
     let calls = harness.turn((0..COMPUTED_MAX + 2).map(|nth| hook(&format!("h{nth}"), &format!("w-{nth}"))));
-    harness.turn(calls.iter().map(no_answer));
+    harness.turn(calls.iter().map(no_response));
 
     // Only the last two have no circuit breaker of their own. Their retries open the shared one.
     let retries = harness.advance(100);
     assert_eq!(retries.len(), 2);
-    harness.turn(retries.iter().map(no_answer));
+    harness.turn(retries.iter().map(no_response));
     assert_eq!(harness.advance(100), []);
     assert_eq!(harness.machine().0.waiting_for_upstream(), COMPUTED_MAX + 2);
 

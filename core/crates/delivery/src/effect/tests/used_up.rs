@@ -1,7 +1,7 @@
 //! Effects with `then: fail`: their saga gets a failure when the attempts or the time are used up.
 
 use super::{
-    Input, Output, answer, assert_nothing_open, command, harness, no_answer, not_sent, only, received,
+    Input, Output, assert_nothing_open, command, harness, no_response, not_sent, only, received, respond,
     results, returned,
 };
 use crate::effect::{NotSent, Obstacle};
@@ -13,9 +13,9 @@ fn the_last_attempt_ends_in_a_failure_that_says_whether_it_is_in_doubt() {
     type Ending<'a> = &'a dyn Fn(&Output) -> Input;
     let endings: [(Ending<'_>, bool); 4] = [
         (&|call| not_sent(call, false), false),
-        (&|call| answer(call, 429), false),
-        (&|call| answer(call, 500), true),
-        (&no_answer, true),
+        (&|call| respond(call, 429), false),
+        (&|call| respond(call, 500), true),
+        (&no_response, true),
     ];
 
     for (end, is_in_doubt) in endings {

@@ -12,13 +12,13 @@ enum Move {
     /// The first request arrives, and will arrive a second time.
     ReachTwice,
     /// The relay is told that the result of the first request is unknown.
-    Unanswered {
+    WithoutResponse {
         lost: bool,
     },
-    Answer(usize),
-    /// The first answer arrives, and the result of its commit is unknown.
+    Response(usize),
+    /// The first response arrives, and the result of its commit is unknown.
     FailCommit(Committed),
-    LoseAnswer,
+    LoseResponse,
     /// All pauses end, and all attempts time out that are old enough.
     Wait,
     Crash,
@@ -27,12 +27,16 @@ enum Move {
 fn possible(world: &World) -> Vec<Move> {
     let mut moves = vec![Move::Wait, Move::Crash];
     moves.extend((0..world.requests.len().min(3)).map(Move::Reach));
-    moves.extend((0..world.answers.len().min(2)).map(Move::Answer));
+    moves.extend((0..world.responses.len().min(2)).map(Move::Response));
     if !world.requests.is_empty() {
-        moves.extend([Move::ReachTwice, Move::Unanswered { lost: true }, Move::Unanswered { lost: false }]);
+        moves.extend([
+            Move::ReachTwice,
+            Move::WithoutResponse { lost: true },
+            Move::WithoutResponse { lost: false },
+        ]);
     }
-    if !world.answers.is_empty() {
-        moves.extend([Move::FailCommit(Committed::Yes), Move::FailCommit(Committed::No), Move::LoseAnswer]);
+    if !world.responses.is_empty() {
+        moves.extend([Move::FailCommit(Committed::Yes), Move::FailCommit(Committed::No), Move::LoseResponse]);
     }
     moves
 }
@@ -41,14 +45,14 @@ fn step(world: &mut World, action: &Move) {
     match action {
         Move::Reach(nth) => world.reach(*nth, false, false),
         Move::ReachTwice => world.reach(0, false, true),
-        Move::Unanswered { lost } => world.unanswered(0, *lost),
-        Move::Answer(nth) => world.answer(*nth, false),
+        Move::WithoutResponse { lost } => world.unanswered(0, *lost),
+        Move::Response(nth) => world.respond(*nth, false),
         Move::FailCommit(landed) => {
-            let answer = world.answers.remove(0);
-            let outputs = world.harness.turn_without_answer(*landed, [answer]);
+            let response = world.responses.remove(0);
+            let outputs = world.harness.turn_without_response(*landed, [response]);
             world.released(outputs);
         }
-        Move::LoseAnswer => drop(world.answers.remove(0)),
+        Move::LoseResponse => drop(world.responses.remove(0)),
         Move::Wait => world.wait(LIMITS.attempt_timeout_ms),
         Move::Crash => {
             world.harness.crash();

@@ -6,8 +6,8 @@ use super::{
 };
 use cloudlysis_machine::testkit::Committed;
 
-/// There is no answer until the old entries are given up.
-fn give_up_without_answers(harness: &mut Harness<Relay>, mut outputs: Vec<Output>) {
+/// There is no response until the old entries are given up.
+fn give_up_without_responses(harness: &mut Harness<Relay>, mut outputs: Vec<Output>) {
     for _ in 0..LIMITS.retry_ms_max / LIMITS.backoff_ms_max + 2 {
         outputs = harness.turn(outputs.iter().map(unknown));
         outputs.extend(harness.advance(LIMITS.backoff_ms_max));
@@ -30,7 +30,7 @@ fn given_up() -> Harness<Relay> {
     let mut harness = harness();
     let outputs = harness.turn([message("o-1", "w-1"), command("o-1", "w-2")].map(enqueued));
     assert_eq!(summary(&outputs), ["publish w-1"]);
-    give_up_without_answers(&mut harness, outputs);
+    give_up_without_responses(&mut harness, outputs);
     assert_eq!(lanes(&harness), lane_positions(&[0, 1]));
     harness
 }
@@ -137,8 +137,8 @@ fn an_entry_is_removed_and_becomes_a_dead_letter_in_one_commit() {
             outputs = harness.turn(outputs.iter().map(unknown));
             outputs.extend(harness.advance(LIMITS.backoff_ms_max));
         }
-        let answers: Vec<Input> = outputs.iter().map(unknown).collect();
-        harness.turn_without_answer(landed, answers.into_iter().chain([cloudlysis_machine::Tick.into()]));
+        let responses: Vec<Input> = outputs.iter().map(unknown).collect();
+        harness.turn_without_response(landed, responses.into_iter().chain([cloudlysis_machine::Tick.into()]));
         assert_eq!(
             (lanes(&harness).len(), waiting(&harness).len()),
             (dead_letters, 1 - dead_letters),
@@ -175,7 +175,7 @@ fn with_given_up_lane_behind_a_long_one(tracked_max: usize) -> Harness<Relay> {
     harness.crash();
     let mut outputs = harness.run_due_timers();
     for _ in 0..3 {
-        // The entry of the long lane has no answer at all; for the other one, the result is unknown.
+        // The entry of the long lane has no response at all; for the other one, the result is unknown.
         let last: Vec<Output> = outputs.into_iter().filter(is_last).collect();
         outputs = harness.turn(last.iter().map(unknown));
         outputs.extend(harness.advance(LIMITS.backoff_ms_max));

@@ -5,6 +5,7 @@ mod given_up;
 mod properties;
 mod script;
 mod tenants;
+mod waiting;
 
 use super::{
     Body, CommandAccepted, CommandRefused, Config, End, Entry, Found, Limits, Origin, Outbox, Output, Row,
@@ -18,20 +19,20 @@ use cloudlysis_machine::outcome::{Outcome, Token};
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::testkit::{Committed, Harness, MutationTests, injected_faults, rows, test_mutations};
 use cloudlysis_machine::time::{Mono, Now};
-use cloudlysis_machine::wire::answer::{PublishRefused, Published};
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::{Command, EffectCommand, EffectOutcome, EffectResult, SagaRef};
 use cloudlysis_machine::wire::headers;
 use cloudlysis_machine::wire::id::TenantId;
+use cloudlysis_machine::wire::response::{PublishRefused, Published};
 use cloudlysis_manifest::program::contract::Refusal;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::OUTBOX_TAIL_NOT_PERSISTED, script::positions_are_never_reused),
-    (faults::OUTBOX_DELETE_ON_UNKNOWN, script::an_entry_without_a_definite_answer_is_retried_after_a_pause),
+    (faults::OUTBOX_DELETE_ON_UNKNOWN, script::an_entry_without_a_definite_response_is_retried_after_a_pause),
     (faults::OUTBOX_FRESH_ID_PER_ATTEMPT, script::every_attempt_has_the_message_id_of_its_entry),
-    (faults::OUTBOX_ACCEPT_STALE, script::an_answer_to_an_unknown_attempt_changes_nothing),
+    (faults::OUTBOX_ACCEPT_STALE, script::a_response_to_an_unknown_attempt_changes_nothing),
     (faults::OUTBOX_CONFLICT_IS_FOREIGN, script::after_a_conflict_the_message_on_the_subject_is_read),
     (faults::OUTBOX_LOOKS_AT_LAST, script::after_a_conflict_the_message_on_the_subject_is_read),
     (faults::OUTBOX_IGNORE_LANE, script::the_entries_of_a_lane_are_sent_in_order_and_one_at_a_time),
@@ -45,8 +46,12 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::OUTBOX_ONE_TOO_MANY, tenants::the_limit_of_entries_in_flight_is_for_all_tenants),
     (faults::OUTBOX_COUNTS_REMOVED, script::positions_are_never_reused),
     (faults::OUTBOX_CONFLICT_IS_OWN, script::after_a_conflict_the_message_on_the_subject_is_read),
-    (faults::OUTBOX_REFUSAL_IS_SUCCESS, script::the_answer_to_a_command_ends_its_entry),
+    (faults::OUTBOX_REFUSAL_IS_SUCCESS, script::the_response_to_a_command_ends_its_entry),
     (faults::OUTBOX_RELEASE_MOVES_CURSOR, given_up::entries_on_disk_before_a_released_one_are_not_skipped),
+    (
+        faults::OUTBOX_WAITING_KEEPS_PLACE,
+        waiting::entries_for_an_unavailable_receiver_delay_no_others_and_are_woken,
+    ),
 ];
 
 #[test]
@@ -325,15 +330,15 @@ fn summary(outputs: &[Output]) -> Vec<String> {
     outputs.iter().map(|output| format!("{} {}", verb(output), last(output))).collect()
 }
 
-/// The answer that the command or message was accepted, or that the message on the subject is ours.
+/// The response that the command or message was accepted, or that the message on the subject is ours.
 fn done(output: &Output, seq: u64) -> Input {
     let token = token(output);
     Input::Outbox(match output {
-        Output::Submit { .. } => super::Input::CommandAnswered {
+        Output::Submit { .. } => super::Input::CommandResponded {
             token,
             outcome: Outcome::Done(CommandAccepted { seq, version: seq, reply: None }),
         },
-        Output::Publish { .. } => super::Input::PublishAnswered {
+        Output::Publish { .. } => super::Input::PublishResponded {
             token,
             outcome: Outcome::Done(Published { seq, duplicate: false }),
         },
@@ -344,25 +349,25 @@ fn done(output: &Output, seq: u64) -> Input {
     })
 }
 
-/// The answer when the result is unknown.
+/// The response when the result is unknown.
 const fn unknown(output: &Output) -> Input {
     let token = token(output);
     Input::Outbox(match output {
-        Output::Submit { .. } => super::Input::CommandAnswered { token, outcome: Outcome::Unknown },
-        Output::Publish { .. } => super::Input::PublishAnswered { token, outcome: Outcome::Unknown },
+        Output::Submit { .. } => super::Input::CommandResponded { token, outcome: Outcome::Unknown },
+        Output::Publish { .. } => super::Input::PublishResponded { token, outcome: Outcome::Unknown },
         Output::ReadMessage { .. } => super::Input::MessageRead { token, outcome: Outcome::Unknown },
     })
 }
 
-/// The answer that nothing was done, and that a retry may succeed.
+/// The response that nothing was done, and that a retry may succeed.
 const fn not_now(output: &Output) -> Input {
     let token = token(output);
     Input::Outbox(match output {
         Output::Submit { .. } => {
-            super::Input::CommandAnswered { token, outcome: Outcome::Refused(CommandRefused::Busy) }
+            super::Input::CommandResponded { token, outcome: Outcome::Refused(CommandRefused::Busy) }
         }
         Output::Publish { .. } => {
-            super::Input::PublishAnswered { token, outcome: Outcome::Refused(PublishRefused::Full) }
+            super::Input::PublishResponded { token, outcome: Outcome::Refused(PublishRefused::Full) }
         }
         Output::ReadMessage { .. } => {
             super::Input::MessageRead { token, outcome: Outcome::Done(Found::Nothing) }
@@ -372,7 +377,7 @@ const fn not_now(output: &Output) -> Input {
 
 fn conflict(output: &Output) -> Input {
     let outcome = Outcome::Refused(PublishRefused::Conflict);
-    Input::Outbox(super::Input::PublishAnswered { token: token(output), outcome })
+    Input::Outbox(super::Input::PublishResponded { token: token(output), outcome })
 }
 
 /// Simulated aggregates and a NATS server: they store each command and message once.
@@ -385,7 +390,7 @@ struct Receivers {
 }
 
 impl Receivers {
-    /// Handles a request and returns the answer.
+    /// Handles a request and returns the response.
     fn perform(&mut self, output: &Output) -> Input {
         let subject = subject(output);
         match output {

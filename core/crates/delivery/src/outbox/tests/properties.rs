@@ -29,17 +29,17 @@ enum Op {
         refuse: bool,
         duplicate: bool,
     },
-    /// A request or its answer is lost: the relay is told that the result is unknown.
-    Unanswered {
+    /// A request or its response is lost: the relay is told that the result is unknown.
+    WithoutResponse {
         nth: Index,
         lost: bool,
     },
-    /// An answer arrives. It may arrive again later.
-    Answer {
+    /// A response arrives. It may arrive again later.
+    Response {
         nth: Index,
         duplicate: bool,
     },
-    LoseAnswer {
+    LoseResponse {
         nth: Index,
     },
     /// Another client publishes on the subject of an entry.
@@ -73,9 +73,9 @@ fn op() -> impl Strategy<Value = Op> {
         6 => kinds.prop_map(|kinds| Op::Enqueue { kinds }),
         12 => (nth(), prop::bool::weighted(0.2), prop::bool::weighted(0.1))
             .prop_map(|(nth, refuse, duplicate)| Op::Reach { nth, refuse, duplicate }),
-        3 => (nth(), any::<bool>()).prop_map(|(nth, lost)| Op::Unanswered { nth, lost }),
-        12 => (nth(), prop::bool::weighted(0.1)).prop_map(|(nth, duplicate)| Op::Answer { nth, duplicate }),
-        2 => nth().prop_map(|nth| Op::LoseAnswer { nth }),
+        3 => (nth(), any::<bool>()).prop_map(|(nth, lost)| Op::WithoutResponse { nth, lost }),
+        12 => (nth(), prop::bool::weighted(0.1)).prop_map(|(nth, duplicate)| Op::Response { nth, duplicate }),
+        2 => nth().prop_map(|nth| Op::LoseResponse { nth }),
         1 => nth().prop_map(|nth| Op::Occupy { nth }),
         6 => ms().prop_map(|ms| Op::Wait { ms }),
         1 => ms().prop_map(|ms| Op::Oversleep { ms }),
@@ -93,7 +93,7 @@ pub(super) struct World {
     /// Sent by the relay, not yet received.
     pub(super) requests: Vec<Output>,
     /// Sent to the relay, not yet received.
-    pub(super) answers: Vec<Input>,
+    pub(super) responses: Vec<Input>,
     fail_commit: Option<Committed>,
     /// Committed entries by name: the id that their receiver knows, and their lane.
     entries: BTreeMap<String, (String, String)>,
@@ -110,7 +110,7 @@ impl World {
             harness: Harness::new(Config { limits, ..config() }),
             receivers: Receivers::default(),
             requests: Vec::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
             fail_commit: None,
             entries: BTreeMap::new(),
             positions: BTreeMap::new(),
@@ -141,7 +141,7 @@ impl World {
 
     pub(super) fn turn(&mut self, inputs: Vec<Input>) {
         let outputs = match self.fail_commit.take() {
-            Some(landed) => self.harness.turn_without_answer(landed, inputs),
+            Some(landed) => self.harness.turn_without_response(landed, inputs),
             None => self.harness.turn(inputs),
         };
         self.released(outputs);
@@ -220,17 +220,17 @@ impl World {
 
     pub(super) fn reach(&mut self, at: usize, refuse: bool, duplicate: bool) {
         let request = if duplicate { self.requests[at].clone() } else { self.requests.remove(at) };
-        let answer = if refuse && !matches!(request, Output::ReadMessage { .. }) {
+        let response = if refuse && !matches!(request, Output::ReadMessage { .. }) {
             not_now(&request)
         } else {
             self.receivers.perform(&request)
         };
-        self.answers.push(answer);
+        self.responses.push(response);
     }
 
-    pub(super) fn answer(&mut self, at: usize, duplicate: bool) {
-        let answer = if duplicate { self.answers[at].clone() } else { self.answers.remove(at) };
-        self.turn(vec![answer]);
+    pub(super) fn respond(&mut self, at: usize, duplicate: bool) {
+        let response = if duplicate { self.responses[at].clone() } else { self.responses.remove(at) };
+        self.turn(vec![response]);
     }
 
     pub(super) fn unanswered(&mut self, at: usize, lost: bool) {
@@ -251,19 +251,19 @@ impl World {
                     self.reach(nth.index(self.requests.len()), *refuse, *duplicate);
                 }
             }
-            Op::Unanswered { nth, lost } => {
+            Op::WithoutResponse { nth, lost } => {
                 if !self.requests.is_empty() {
                     self.unanswered(nth.index(self.requests.len()), *lost);
                 }
             }
-            Op::Answer { nth, duplicate } => {
-                if !self.answers.is_empty() {
-                    self.answer(nth.index(self.answers.len()), *duplicate);
+            Op::Response { nth, duplicate } => {
+                if !self.responses.is_empty() {
+                    self.respond(nth.index(self.responses.len()), *duplicate);
                 }
             }
-            Op::LoseAnswer { nth } => {
-                if !self.answers.is_empty() {
-                    self.answers.remove(nth.index(self.answers.len()));
+            Op::LoseResponse { nth } => {
+                if !self.responses.is_empty() {
+                    self.responses.remove(nth.index(self.responses.len()));
                 }
             }
             Op::Occupy { nth } => {
@@ -309,8 +309,8 @@ impl World {
             while !self.requests.is_empty() {
                 self.reach(0, false, false);
             }
-            while !self.answers.is_empty() {
-                self.answer(0, false);
+            while !self.responses.is_empty() {
+                self.respond(0, false);
             }
             self.wait(1_000);
             for lane in self.blocked_lanes() {

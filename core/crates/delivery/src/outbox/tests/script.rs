@@ -11,8 +11,8 @@ use cloudlysis_machine::marks::Mark;
 use cloudlysis_machine::outcome::{Outcome, Token};
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::time::Mono;
-use cloudlysis_machine::wire::answer::{PublishRefused, Published};
 use cloudlysis_machine::wire::headers;
+use cloudlysis_machine::wire::response::{PublishRefused, Published};
 use cloudlysis_manifest::program::contract::Refusal;
 
 /// The only output of a turn.
@@ -32,7 +32,7 @@ fn next_attempt(harness: &mut Harness<Relay>) -> Output {
 
 fn refused(output: &Output, refusal: PublishRefused) -> Input {
     let outcome = Outcome::Refused(refusal);
-    Input::Outbox(outbox::Input::PublishAnswered { token: token(output), outcome })
+    Input::Outbox(outbox::Input::PublishResponded { token: token(output), outcome })
 }
 
 fn looked(output: &Output, found: Found) -> Input {
@@ -58,13 +58,13 @@ fn a_message_is_stored_published_and_then_removed() {
 }
 
 #[test]
-pub(super) fn the_answer_to_a_command_ends_its_entry() {
+pub(super) fn the_response_to_a_command_ends_its_entry() {
     let mut harness = harness();
     let outputs = enqueue(&mut harness, [command("o-1", "w-1"), command("o-2", "w-2")]);
     assert_eq!(summary(&outputs), ["submit w-1", "submit w-2"]);
     let refusal = Refusal::new("out_of_stock", "none");
     let outcome = Outcome::Refused(CommandRefused::Refusal(refusal));
-    let refused = Input::Outbox(outbox::Input::CommandAnswered { token: token(&outputs[1]), outcome });
+    let refused = Input::Outbox(outbox::Input::CommandResponded { token: token(&outputs[1]), outcome });
     harness.turn([refused, done(&outputs[0], 3)]);
     assert_eq!(settled(&harness), ["w-2 refused out_of_stock", "w-1 accepted 3 v3"]);
     nothing_waits(&harness);
@@ -80,20 +80,20 @@ fn a_message_that_is_too_large_is_refused() {
 }
 
 #[test]
-pub(super) fn an_entry_without_a_definite_answer_is_retried_after_a_pause() {
+pub(super) fn an_entry_without_a_definite_response_is_retried_after_a_pause() {
     let misconfigured = PublishRefused::Misconfigured { err_code: 10_060, description: "no".into() };
-    type Answer<'a> = &'a dyn Fn(&Output) -> Input;
-    let answers: [(Answer<'_>, Mark); 4] = [
+    type Response<'a> = &'a dyn Fn(&Output) -> Input;
+    let responses: [(Response<'_>, Mark); 4] = [
         (&unknown, marks::OUTBOX_RETRY_UNKNOWN),
         (&not_now, marks::OUTBOX_RETRY_BUSY),
         (&|output| refused(output, PublishRefused::Full), marks::OUTBOX_RETRY_BUSY),
         (&|output| refused(output, misconfigured.clone()), marks::OUTBOX_RETRY_BUSY),
     ];
-    for (answer, mark) in answers {
+    for (respond, mark) in responses {
         let mut harness = harness();
         let mut attempt = only(enqueue(&mut harness, [message("o-1", "w-1")]));
         for attempts in 1..12 {
-            assert_eq!(harness.turn([answer(&attempt)]), [], "not at once");
+            assert_eq!(harness.turn([respond(&attempt)]), [], "not at once");
             let pause = harness.deadline().expect("tries again").0.ms_since(harness.now.mono);
             assert!((1..=LIMITS.backoff_ms_max).contains(&pause), "{pause}");
             assert!(attempts > 1 || pause <= LIMITS.backoff_ms, "the first pause is short: {pause}");
@@ -110,7 +110,7 @@ pub(super) fn an_entry_without_a_definite_answer_is_retried_after_a_pause() {
 }
 
 #[test]
-fn an_attempt_without_an_answer_times_out() {
+fn an_attempt_without_a_response_times_out() {
     let mut harness = harness();
     let first = only(enqueue(&mut harness, [message("o-1", "w-1")]));
     assert_eq!(harness.advance(LIMITS.attempt_timeout_ms), []);
@@ -172,9 +172,9 @@ pub(super) fn after_a_conflict_the_message_on_the_subject_is_read() {
 fn a_message_is_published_again_if_its_subject_is_empty_or_cannot_be_read() {
     let mut harness = harness();
     let mut publish = only(enqueue(&mut harness, [message("o-1", "w-1")]));
-    for answer in [&unknown as &dyn Fn(&Output) -> Input, &not_now] {
+    for respond in [&unknown as &dyn Fn(&Output) -> Input, &not_now] {
         let look = only(harness.turn([conflict(&publish)]));
-        assert_eq!(harness.turn([answer(&look)]), []);
+        assert_eq!(harness.turn([respond(&look)]), []);
         publish = next_attempt(&mut harness);
         assert_eq!(summary(std::slice::from_ref(&publish)), ["publish w-1"]);
     }
@@ -251,16 +251,16 @@ fn entries_in_flight_at_a_crash_are_sent_again() {
 fn an_entry_whose_commit_failed_is_not_sent() {
     for (landed, sent) in [(Committed::Yes, vec!["publish w-1"]), (Committed::No, vec![])] {
         let mut harness = harness();
-        assert_eq!(harness.turn_without_answer(landed, [enqueued(message("o-1", "w-1"))]), []);
+        assert_eq!(harness.turn_without_response(landed, [enqueued(message("o-1", "w-1"))]), []);
         assert_eq!(summary(&harness.run_due_timers()), sent);
     }
 }
 
 #[test]
-fn an_answer_whose_commit_failed_is_found_again() {
+fn a_response_whose_commit_failed_is_found_again() {
     let mut harness = harness();
     let publish = only(enqueue(&mut harness, [message("o-1", "w-1")]));
-    harness.turn_without_answer(Committed::No, [done(&publish, 7)]);
+    harness.turn_without_response(Committed::No, [done(&publish, 7)]);
     let retry = only(harness.run_due_timers());
     let look = only(harness.turn([conflict(&retry)]));
     harness.turn([done(&look, 7)]);
@@ -291,13 +291,13 @@ pub(super) fn a_restart_with_gaps_after_the_last_entry_does_not_spin() {
 }
 
 #[test]
-pub(super) fn an_answer_to_an_unknown_attempt_changes_nothing() {
+pub(super) fn a_response_to_an_unknown_attempt_changes_nothing() {
     let mut harness = harness();
     let publish = only(enqueue(&mut harness, [message("o-1", "w-1")]));
     let before = harness.machine().clone();
     let token = Token { incarnation: 0, seq: 1 };
     let outcome = Outcome::Done(Published { seq: 9, duplicate: false });
-    harness.turn([Input::Outbox(outbox::Input::PublishAnswered { token, outcome })]);
+    harness.turn([Input::Outbox(outbox::Input::PublishResponded { token, outcome })]);
     assert_eq!((harness.machine(), harness.mark_count(marks::OUTBOX_STALE)), (&before, 1));
     harness.turn([done(&publish, 1), done(&publish, 1)]);
     assert_eq!(settled(&harness), ["w-1 published 1"], "a response told twice is heard once");

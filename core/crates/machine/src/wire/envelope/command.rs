@@ -7,7 +7,7 @@ use crate::wire::precondition::Precondition;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// A request to an aggregate. Sending a command again with the same id gives the same answer.
+/// A request to an aggregate. Sending a command again with the same id gives the same response.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Command {
     pub tenant: TenantId,
@@ -20,7 +20,7 @@ pub struct Command {
     pub command_id: CommandId,
     pub context: Context,
     /// Whether a refusal is recorded in the history of the aggregate. A saga needs this: it acts on the refusal, so
-    /// every node must give the same answer.
+    /// every node must give the same response.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub record_refusal: bool,
     /// The aggregate versions for which the command is valid.

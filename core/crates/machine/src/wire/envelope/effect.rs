@@ -59,7 +59,7 @@ pub struct EffectResult {
     pub outcome: EffectOutcome,
     /// The effect failed, but an earlier attempt may have been carried out.
     pub in_doubt: bool,
-    /// The answer of the service.
+    /// The response of the service.
     pub payload: Value,
     /// The work item that waits for the result.
     pub saga: Option<SagaRef>,

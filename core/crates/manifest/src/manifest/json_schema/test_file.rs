@@ -18,7 +18,7 @@ pub(super) fn tests() -> Value {
         field("tenant", "the default tenant", "whose commands these are", text()),
         field("at", "2026-01-01T12:00:00Z", "when the test begins", text()),
         field("given", "none", "what happened before: events and commands", list(given)),
-        field("effects", "none", services, answers()),
+        field("effects", "none", services, responses()),
         field(
             "steps",
             "none",
@@ -54,12 +54,12 @@ fn step() -> Vec<Field> {
         field("body", "none", "the body of the `webhook`", value()),
         field("headers", "none", "the headers of the `webhook`", json!({ "type": "object" })),
         field("schedule", "", "fires one occurrence of this schedule", name()),
-        alias("answer", "respond", answers()),
+        alias("answer", "respond", responses()),
         field(
             "respond",
             "",
             "like `effects`, from now on. Calls in flight get their responses first",
-            answers(),
+            responses(),
         ),
         field("wait", "", "lets this much time pass", such_as(text(), [json!("15m")])),
         field("until", "", "lets time pass until then", such_as(text(), [json!("2026-06-01T10:00:00Z")])),
@@ -68,9 +68,9 @@ fn step() -> Vec<Field> {
     fields
 }
 
-fn answers() -> Value {
-    let answer = || {
-        let answer = object(
+fn responses() -> Value {
+    let response = || {
+        let response = object(
             "response",
             vec![
                 field("succeeded", "", "the effect is done, with this body", value()),
@@ -79,9 +79,9 @@ fn answers() -> Value {
                 field("body", "none", "the body of a response with `status`", value()),
             ],
         );
-        with_one_of(answer, &["succeeded", "failed", "status"])
+        with_one_of(response, &["succeeded", "failed", "status"])
     };
-    by_name(json!({ "if": { "type": "array" }, "then": { "items": answer() }, "else": answer() }))
+    by_name(json!({ "if": { "type": "array" }, "then": { "items": response() }, "else": response() }))
 }
 
 /// The field `then` of a step: what the test expects.

@@ -10,7 +10,7 @@
 //! `js_message` decides which messages exist. Recovery reads only its keys, and the first row of each run.
 //!
 //! A read that fails finds nothing, and is remembered. The machine must ask for [`Runs::failure`] after each step and
-//! halt. So the many callers of a log need no second kind of error, and no wrong answer is ever released.
+//! halt. So the many callers of a log need no second kind of error, and no wrong response is ever released.
 //!
 //! Cost: a lookup of a subject asks the Bloom filter of each run, and reads one block for each run that has it. A
 //! filter with wildcards reads all blocks of a run.

@@ -44,38 +44,38 @@ fn every_kind_of_ack_has_its_output() {
     harness.durable("A", "c", |config| config.ack_wait_ns = 5 * S);
     harness.publish_many("a.a", 6);
     let taken = harness.take("A", "c", 6);
-    assert_eq!(harness.answer(&taken[0].ack, ""), confirmed());
-    assert_eq!(harness.answer(&taken[0].ack, ""), confirmed(), "answered is not the same as was pending");
+    assert_eq!(harness.respond(&taken[0].ack, ""), confirmed());
+    assert_eq!(harness.respond(&taken[0].ack, ""), confirmed(), "answered is not the same as was pending");
     for (delivery, payload) in taken[1..4].iter().zip(["-NAK", "+WPI", "+TERM bad thing"]) {
-        assert_eq!(harness.answer(&delivery.ack, payload), confirmed());
+        assert_eq!(harness.respond(&delivery.ack, payload), confirmed());
     }
     assert_eq!(harness.fetch("A", "c", 6), ["2.2.7 0", "404 No Messages"]);
     assert_eq!(harness.info("A", "c"), "del 7/6 floor 1/1 ackp 4 redel 1 wait 0 pend 0");
     for (payload, delay, redelivery) in
         [("-NAK {\"delay\": 700000000}", 700, "2.5.8 0"), ("-NAK 300ms", 300, "3.5.9 0")]
     {
-        harness.answer(&taken[4].ack, payload);
+        harness.respond(&taken[4].ack, payload);
         let (inbox, outputs) = harness.start_pull("A", "c", waiting(1, 2 * S));
         assert_eq!(received(&outputs, &inbox), [""; 0]);
         assert_eq!(received(&harness.advance(delay - 1), &inbox), [""; 0]);
         assert_eq!(received(&harness.advance(1), &inbox), [redelivery]);
     }
     let beyond = AckSubject { stream_seq: 999, consumer_seq: 999, ..taken[0].ack.clone() };
-    for (payload, answer) in [
+    for (payload, response) in [
         ("", none()),
         ("+TERM", none()),
         ("-NAK", confirmed()),
         ("+WPI", confirmed()),
         ("bogus", confirmed()),
     ] {
-        assert_eq!(harness.answer(&beyond, payload), answer, "{payload:?} beyond the stream");
+        assert_eq!(harness.respond(&beyond, payload), response, "{payload:?} beyond the stream");
     }
     harness.publish("a.b");
     let undelivered = AckSubject { stream_seq: 7, consumer_seq: 99, ..taken[0].ack.clone() };
-    assert_eq!(harness.answer(&undelivered, ""), none());
+    assert_eq!(harness.respond(&undelivered, ""), none());
     assert_eq!(harness.info("A", "c"), "del 9/6 floor 1/1 ackp 4 redel 2 wait 0 pend 1");
     let unknown = AckSubject { consumer: "zz".into(), ..taken[0].ack.clone() };
-    assert_eq!(harness.answer(&unknown, ""), Some(format!("503 {unknown}")));
+    assert_eq!(harness.respond(&unknown, ""), Some(format!("503 {unknown}")));
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn without_acks_a_delivery_settles_the_message() {
     harness.publish_many("an.a", 2);
     let taken = harness.take("AN", "c", 2);
     assert_eq!(harness.info("AN", "c"), "del 2/2 floor 2/2 ackp 0 redel 0 wait 0 pend 0");
-    assert_eq!(harness.answer(&taken[0].ack, ""), Some(format!("503 {}", taken[0].ack)));
+    assert_eq!(harness.respond(&taken[0].ack, ""), Some(format!("503 {}", taken[0].ack)));
     harness.advance(60_000);
     assert_eq!(harness.fetch("AN", "c", 2), ["404 No Messages"]);
 }
@@ -123,7 +123,7 @@ fn backoff_applies_to_expired_ack_waits_but_not_to_naks() {
     harness.durable("BN", "c", |config| (config.backoff_ns, config.max_deliver) = (vec![2 * S, 2 * S], 5));
     harness.publish("bn.a");
     let taken = harness.take("BN", "c", 1);
-    harness.answer(&taken[0].ack, "-NAK");
+    harness.respond(&taken[0].ack, "-NAK");
     assert_eq!(harness.fetch("BN", "c", 1), ["2.1.2 0"]);
 }
 
@@ -173,7 +173,7 @@ fn the_ack_floor_stops_at_exhausted_messages_until_nothing_is_pending() {
     let fourth = harness.take("PF", "c", 1);
     harness.ack(&fourth[0]);
     assert_eq!(harness.info("PF", "c"), "del 4/4 floor 4/4 ackp 0 redel 0 wait 0 pend 0");
-    assert_eq!(harness.answer(&taken[0].ack, ""), confirmed());
+    assert_eq!(harness.respond(&taken[0].ack, ""), confirmed());
     assert_eq!(harness.info("PF", "c"), "del 4/4 floor 4/4 ackp 0 redel 0 wait 0 pend 0");
 }
 
@@ -184,17 +184,17 @@ fn a_nak_of_the_last_delivery_takes_effect_with_the_next_pull() {
     harness.durable("N", "c", |config| (config.max_deliver, config.ack_wait_ns) = (2, 60 * S));
     harness.publish_many("n.a", 2);
     let taken = harness.take("N", "c", 2);
-    harness.answer(&taken[0].ack, "-NAK");
+    harness.respond(&taken[0].ack, "-NAK");
     let redelivered = harness.take("N", "c", 1);
     assert_eq!(
         redelivered[0].ack.to_string().split('.').skip(4).take(3).collect::<Vec<_>>(),
         ["2", "1", "3"]
     );
-    harness.answer(&redelivered[0].ack, "-NAK");
+    harness.respond(&redelivered[0].ack, "-NAK");
     assert_eq!(harness.info("N", "c"), "del 3/2 floor 0/0 ackp 2 redel 1 wait 0 pend 0");
     assert_eq!(harness.fetch("N", "c", 1), ["404 No Messages"]);
     assert_eq!(harness.info("N", "c"), "del 3/2 floor 0/0 ackp 1 redel 1 wait 0 pend 0");
-    assert_eq!(harness.answer(&taken[0].ack, ""), confirmed());
+    assert_eq!(harness.respond(&taken[0].ack, ""), confirmed());
     assert_eq!(harness.info("N", "c"), "del 3/2 floor 0/0 ackp 1 redel 0 wait 0 pend 0");
     harness.ack(&taken[1]);
     assert_eq!(harness.info("N", "c"), "del 3/2 floor 3/2 ackp 0 redel 0 wait 0 pend 0");
@@ -208,7 +208,7 @@ fn an_ack_of_a_message_that_is_not_pending_does_not_move_the_ack_floor() {
     harness.publish_many("x.a", 3);
     let taken = harness.take("X", "c", 3);
     harness.advance(500);
-    assert_eq!(harness.answer(&taken[0].ack, ""), confirmed());
+    assert_eq!(harness.respond(&taken[0].ack, ""), confirmed());
     assert_eq!(harness.info("X", "c"), "del 3/3 floor 0/0 ackp 0 redel 0 wait 0 pend 0");
     harness.durable("X", "e", |config| (config.max_deliver, config.ack_wait_ns) = (1, 300 * MS));
     let first = harness.take("X", "e", 1);
@@ -222,7 +222,7 @@ fn an_ack_of_a_message_that_is_not_pending_does_not_move_the_ack_floor() {
     let taken = harness.take("X", "f", 1);
     harness.ack(&taken[0]);
     let undelivered = AckSubject { stream_seq: 3, consumer_seq: 3, ..taken[0].ack.clone() };
-    assert_eq!(harness.answer(&undelivered, ""), none());
+    assert_eq!(harness.respond(&undelivered, ""), none());
     assert_eq!(harness.info("X", "f"), "del 1/1 floor 1/1 ackp 0 redel 0 wait 0 pend 2");
     assert_eq!(harness.fetch("X", "f", 3), ["1.2.2 1", "1.3.3 0", "404 No Messages"]);
 }
@@ -234,10 +234,10 @@ fn a_delayed_nak_removes_a_message_from_the_redelivery_queue() {
     harness.durable("N", "d", |config| config.ack_wait_ns = 60 * S);
     harness.publish_many("n.a", 2);
     let taken = harness.take("N", "d", 1);
-    harness.answer(&taken[0].ack, "-NAK {\"delay\":200000000}");
+    harness.respond(&taken[0].ack, "-NAK {\"delay\":200000000}");
     assert_eq!(harness.info("N", "d"), "del 1/1 floor 0/0 ackp 1 redel 0 wait 0 pend 1");
     harness.advance(500);
-    harness.answer(&taken[0].ack, "-NAK 50ms");
+    harness.respond(&taken[0].ack, "-NAK 50ms");
     assert_eq!(harness.fetch("N", "d", 1), ["1.2.2 0"]);
     harness.advance(50);
     assert_eq!(harness.fetch("N", "d", 1), ["2.1.3 0"]);
@@ -251,7 +251,7 @@ fn a_second_nak_does_not_change_the_order() {
     harness.publish_many("nn.a", 2);
     let taken = harness.take("NN", "c", 2);
     for index in [1, 0, 1] {
-        harness.answer(&taken[index].ack, "-NAK");
+        harness.respond(&taken[index].ack, "-NAK");
     }
     assert_eq!(harness.fetch("NN", "c", 2), ["2.2.3 0", "2.1.4 0"]);
 }
@@ -266,13 +266,13 @@ fn in_progress_restarts_the_ack_wait_but_does_not_stop_a_redelivery() {
     harness.publish("wp.a");
     let taken = harness.take("WP", "c", 1);
     harness.advance(700);
-    assert_eq!(harness.answer(&taken[0].ack, "+WPI"), confirmed());
+    assert_eq!(harness.respond(&taken[0].ack, "+WPI"), confirmed());
     assert_eq!(harness.fetch("WP", "c", 1), ["2.1.2 0"]);
     harness.publish("wk.a");
     let taken = harness.take("WK", "c", 1);
     for _ in 0..4 {
         harness.advance(250);
-        harness.answer(&taken[0].ack, "+WPI");
+        harness.respond(&taken[0].ack, "+WPI");
     }
     assert_eq!(harness.fetch("WK", "c", 1), ["404 No Messages"]);
     assert_eq!(harness.info("WK", "c"), "del 1/1 floor 0/0 ackp 1 redel 0 wait 0 pend 0");
@@ -285,7 +285,7 @@ fn with_one_pending_ack_the_order_is_strict() {
     harness.durable("HL", "c", |config| config.max_ack_pending = 1);
     harness.publish_many("hl.a", 3);
     let taken = harness.take("HL", "c", 1);
-    harness.answer(&taken[0].ack, "-NAK {\"delay\": 800000000}");
+    harness.respond(&taken[0].ack, "-NAK {\"delay\": 800000000}");
     assert_eq!(harness.pull("HL", "c", waiting(1, 3 * S), 799), [""; 0]);
     harness.advance(1);
     assert_eq!(harness.info("HL", "c"), "del 2/1 floor 0/0 ackp 1 redel 1 wait 0 pend 2");
@@ -298,7 +298,7 @@ fn later_messages_overtake_a_delayed_one() {
     harness.durable("OV", "c", |_| {});
     harness.publish_many("ov.k", 3);
     let taken = harness.take("OV", "c", 1);
-    harness.answer(&taken[0].ack, "-NAK {\"delay\": 300000000}");
+    harness.respond(&taken[0].ack, "-NAK {\"delay\": 300000000}");
     assert_eq!(harness.pull("OV", "c", waiting(2, S), 0), ["1.2.2 1", "1.3.3 0"]);
     harness.advance(400);
     assert_eq!(harness.pull("OV", "c", waiting(1, S), 0), ["2.1.4 0"]);

@@ -45,8 +45,8 @@ impl Harness {
         let reply = self.inbox();
         let mut outputs = self.turn(vec![Input::Requested { reply: reply.clone(), request }]);
         outputs.extend(self.advance(0));
-        let answer = answers(outputs.clone(), &reply).pop();
-        assert!(matches!(answer, Some(Answer::SnapshotBegun { .. })), "{answer:?}");
+        let response = responses(outputs.clone(), &reply).pop();
+        assert!(matches!(response, Some(Response::SnapshotBegun { .. })), "{response:?}");
         parts(&outputs)
     }
 
@@ -79,16 +79,16 @@ impl Harness {
     }
 
     fn begin_restore(&mut self, config: StreamConfig) -> Result<String, String> {
-        let answer = self.request(Request::StreamRestore { config: Box::new(config) });
-        if let Answer::Failed(error) = &answer {
+        let response = self.request(Request::StreamRestore { config: Box::new(config) });
+        if let Response::Failed(error) = &response {
             return Err(refused(error));
         }
-        let Answer::RestoreBegun { deliver_subject } = answer else { panic!("{answer:?}") };
+        let Response::RestoreBegun { deliver_subject } = response else { panic!("{response:?}") };
         let id = deliver_subject.strip_prefix("$JS.SNAPSHOT.RESTORE.").expect("a restore");
         Ok(id.split_once('.').expect("a stream").1.to_owned())
     }
 
-    fn send(&mut self, restore: &str, payload: &[u8]) -> Option<Answer> {
+    fn send(&mut self, restore: &str, payload: &[u8]) -> Option<Response> {
         let reply = self.inbox();
         let input = Input::RestoreChunk {
             restore: restore.into(),
@@ -97,18 +97,18 @@ impl Harness {
         };
         let mut outputs = self.turn(vec![input]);
         outputs.extend(self.advance(0));
-        let mut answers = answers(outputs, &reply);
-        assert!(answers.len() < 2, "{answers:?}");
-        answers.pop()
+        let mut responses = responses(outputs, &reply);
+        assert!(responses.len() < 2, "{responses:?}");
+        responses.pop()
     }
 
     fn restore(&mut self, config: StreamConfig, archive: &[u8], chunk: usize) -> Result<(), String> {
         let restore = self.begin_restore(config)?;
         for payload in archive.chunks(chunk) {
-            assert_eq!(self.send(&restore, payload), Some(Answer::AckProcessed));
+            assert_eq!(self.send(&restore, payload), Some(Response::AckProcessed));
         }
-        let answer = self.send(&restore, b"");
-        let Some(Answer::Restored(restored)) = answer else { panic!("{answer:?}") };
+        let response = self.send(&restore, b"");
+        let Some(Response::Restored(restored)) = response else { panic!("{response:?}") };
         restored.map(drop).map_err(|error| refused(&error))
     }
 
@@ -209,7 +209,7 @@ fn a_stream_is_closed_during_its_restore() {
     let mut other = Harness::new();
     let restore = other.begin_restore(config.clone()).expect("begins");
     let half = archive.len() / 2;
-    assert_eq!(other.send(&restore, &archive[..half]), Some(Answer::AckProcessed));
+    assert_eq!(other.send(&restore, &archive[..half]), Some(Response::AckProcessed));
     assert!(other.state("S").messages > 0);
     assert_eq!(other.publish("s.1"), "503 s.1");
     assert_eq!(
@@ -222,11 +222,11 @@ fn a_stream_is_closed_during_its_restore() {
     );
     // A consumer that is created during the restore gets all messages.
     other.durable("S", "early", |_| ());
-    assert_eq!(other.send(&restore, &archive[half..]), Some(Answer::AckProcessed));
-    assert!(matches!(other.send(&restore, b""), Some(Answer::Restored(Ok(_)))));
+    assert_eq!(other.send(&restore, &archive[half..]), Some(Response::AckProcessed));
+    assert!(matches!(other.send(&restore, b""), Some(Response::Restored(Ok(_)))));
     assert_eq!(other.publish("s.1"), "S 301");
     assert_eq!(other.info("S", "early"), "del 0/1 floor 0/1 ackp 0 redel 0 wait 0 pend 297");
-    assert!(matches!(other.send(&restore, b"more"), Some(Answer::NoResponders { .. })));
+    assert!(matches!(other.send(&restore, b"more"), Some(Response::NoResponders { .. })));
 }
 
 #[test]
@@ -235,11 +235,11 @@ fn a_restore_ends_when_the_client_is_silent() {
     let archive = harness.archive("S");
     let mut other = Harness::new();
     let restore = other.begin_restore(config).expect("begins");
-    assert_eq!(other.send(&restore, &archive[..archive.len() / 2]), Some(Answer::AckProcessed));
+    assert_eq!(other.send(&restore, &archive[..archive.len() / 2]), Some(Response::AckProcessed));
     other.advance(4_999);
     assert_eq!(other.publish("s.1"), "503 s.1");
     assert_eq!(advisories(&other.advance(1)), Vec::<String>::new());
-    assert!(matches!(other.send(&restore, b""), Some(Answer::NoResponders { .. })));
+    assert!(matches!(other.send(&restore, b""), Some(Response::NoResponders { .. })));
     assert!(other.publish("s.1").starts_with("S "));
     // After a crash, the stream can be used at once.
     let mut crashed = Harness::new();
@@ -359,7 +359,7 @@ fn a_highly_compressed_archive_is_restored_in_small_steps() {
         stored = messages;
         outputs = harness.turn(Vec::new());
     }
-    assert!(matches!(harness.send(&restore, b""), Some(Answer::Restored(Ok(_)))));
+    assert!(matches!(harness.send(&restore, b""), Some(Response::Restored(Ok(_)))));
     assert_eq!(harness.state("S").messages, count);
 }
 
@@ -376,7 +376,7 @@ fn the_size_of_waiting_chunks_is_limited() {
     let inputs = (0..40).map(|_| part()).collect();
     harness.turn(inputs);
     harness.advance(0);
-    let Some(Answer::Restored(Err(error))) = harness.send(&restore, b"") else { panic!("no answer") };
+    let Some(Response::Restored(Err(error))) = harness.send(&restore, b"") else { panic!("no answer") };
     assert_eq!(error.err_code, 10_062);
 }
 

@@ -1,9 +1,9 @@
 //! Atomic batches.
 
 use super::super::api::Discard;
-use super::{Harness, answers};
+use super::{Harness, responses};
 use crate::jetstream::advisory::AbandonReason;
-use crate::jetstream::{Answer, Input, Output, Publish, advisory::Event};
+use crate::jetstream::{Input, Output, Publish, Response, advisory::Event};
 use bytes::Bytes;
 use cloudlysis_machine::wire::header_block::HeaderBlock;
 
@@ -30,13 +30,13 @@ fn publish_in_batch(
         headers: block,
         payload: Bytes::from_static(payload.as_bytes()),
     };
-    match answers(harness.turn(vec![Input::Published(publish)]), &inbox).pop() {
+    match responses(harness.turn(vec![Input::Published(publish)]), &inbox).pop() {
         None => "silence".into(),
-        Some(Answer::BatchMessageStaged) => String::new(),
-        Some(Answer::BatchPublished { stream, seq, batch, count }) => {
+        Some(Response::BatchMessageStaged) => String::new(),
+        Some(Response::BatchPublished { stream, seq, batch, count }) => {
             format!("{stream} {seq} of {batch}/{count}")
         }
-        Some(Answer::NotPublished { error, .. }) => super::refused(&error),
+        Some(Response::NotPublished { error, .. }) => super::refused(&error),
         other => panic!("{other:?}"),
     }
 }

@@ -2,7 +2,7 @@
 //! server, with the scripts `p03`, `p04` and `p08`.
 
 use super::super::api::{AckPolicy, ConsumerConfig, DeliverPolicy};
-use super::super::{Answer, ConsumerAction, Request};
+use super::super::{ConsumerAction, Request, Response};
 use super::{Harness, LIMITS, S, durable, waiting};
 use crate::jetstream::Limits;
 
@@ -178,9 +178,9 @@ fn consumers_can_be_created_and_updated() {
     assert_eq!(refused.as_deref(), Some("400 10148 consumer already exists"));
     assert_eq!(harness.error(request(ConsumerAction::CreateOrUpdate)), None);
     let names = harness.request(Request::ConsumerNames { stream: "DP".into(), offset: 0 });
-    assert!(matches!(names, Answer::ConsumerNames(names) if names.items == ["d", "s"]));
+    assert!(matches!(names, Response::ConsumerNames(names) if names.items == ["d", "s"]));
     assert!(
-        matches!(harness.request(Request::ConsumerList { stream: "DP".into(), offset: 0 }), Answer::Consumers(all) if all.items.len() == 2)
+        matches!(harness.request(Request::ConsumerList { stream: "DP".into(), offset: 0 }), Response::Consumers(all) if all.items.len() == 2)
     );
     let missing = Request::ConsumerInfo { stream: "DP".into(), consumer: "zz".into() };
     assert_eq!(harness.error(missing).as_deref(), Some("404 10014 consumer not found"));
@@ -315,7 +315,7 @@ fn purged_messages_are_settled_for_a_consumer() {
     assert_eq!(harness.info("PG", "d"), "del 3/3 floor 0/0 ackp 3 redel 0 wait 0 pend 2");
     harness.purge("PG", None, None, None);
     assert_eq!(harness.info("PG", "d"), "del 3/5 floor 3/5 ackp 0 redel 0 wait 0 pend 0");
-    assert_eq!(harness.answer(&taken[0].ack, ""), Some(String::new()));
+    assert_eq!(harness.respond(&taken[0].ack, ""), Some(String::new()));
     harness.advance(800);
     assert_eq!(harness.fetch("PG", "d", 3), ["404 No Messages"]);
     harness.publish_many("pg.a", 2);

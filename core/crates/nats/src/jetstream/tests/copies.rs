@@ -1,7 +1,7 @@
 //! Mirrors and sources.
 
 use super::super::api::{SourceConsumer, StreamConfig, StreamSource, SubjectTransform};
-use super::{Answer, Harness, LIMITS, MessageBy, Request};
+use super::{Harness, LIMITS, MessageBy, Request, Response};
 use crate::jetstream::api::Retention;
 use crate::jetstream::{Fault, Input, JetStream, Limits};
 use cloudlysis_machine::store::Store;
@@ -178,8 +178,8 @@ fn a_missing_origin_is_reported() {
     let info = harness.broker.machine().stream("M").expect("a stream");
     let mirror = info.mirror.expect("a mirror");
     assert_eq!((mirror.active_ns, mirror.error.map(|error| error.err_code)), (-1, Some(10_059)));
-    let answer = harness.request(Request::MessageGet { stream: "M".into(), by: MessageBy::Seq(1) });
-    assert!(matches!(answer, Answer::Failed(_)));
+    let response = harness.request(Request::MessageGet { stream: "M".into(), by: MessageBy::Seq(1) });
+    assert!(matches!(response, Response::Failed(_)));
 }
 
 fn copy_error(harness: &Harness, stream: &str) -> Option<u32> {

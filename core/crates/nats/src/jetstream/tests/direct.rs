@@ -1,11 +1,11 @@
 //! Direct gets.
 
 use super::super::api::{MessageGet, Storage};
-use super::{Answer, Harness, Input, MessageBy, Request, answers};
+use super::{Harness, Input, MessageBy, Request, Response, responses};
 use crate::jetstream::DirectStatus;
 use cloudlysis_machine::time::Wall;
 
-fn read(harness: &mut Harness, by: MessageBy) -> Answer {
+fn read(harness: &mut Harness, by: MessageBy) -> Response {
     harness.request(Request::DirectGet { stream: "D".into(), get: Box::new(by.into()) })
 }
 
@@ -14,45 +14,45 @@ fn read_all(harness: &mut Harness, get: MessageGet) -> Vec<String> {
     let inbox = harness.inbox();
     let request = Request::DirectGet { stream: "D".into(), get: Box::new(get) };
     let outputs = harness.turn(vec![Input::Requested { reply: inbox.clone(), request }]);
-    let line = |answer| match answer {
-        Answer::Direct(direct) => {
+    let line = |response| match response {
+        Response::Direct(direct) => {
             let place =
                 direct.place.map_or_else(String::new, |at| format!(" {}/{}", at.num_pending, at.last_seq));
             format!("{}{place}", direct.message.seq)
         }
-        Answer::DirectStatus(status) => {
+        Response::DirectStatus(status) => {
             let headers = status.headers();
             let numbers: Vec<&str> = headers.iter().map(|(_, number)| number).collect();
             format!("{} {} {}", status.code(), status.description(), numbers.join("/")).trim_end().to_owned()
         }
-        other @ (Answer::Published { .. }
-        | Answer::BatchPublished { .. }
-        | Answer::BatchMessageStaged
-        | Answer::NotPublished { .. }
-        | Answer::Failed(_)
-        | Answer::Account(_)
-        | Answer::Stream(_)
-        | Answer::StreamDescribed { .. }
-        | Answer::Streams(_)
-        | Answer::StreamNames(_)
-        | Answer::SnapshotBegun { .. }
-        | Answer::RestoreBegun { .. }
-        | Answer::Restored(_)
-        | Answer::StreamDeleted
-        | Answer::Purged { .. }
-        | Answer::Message(_)
-        | Answer::MessageDeleted
-        | Answer::Consumer(_)
-        | Answer::Consumers(_)
-        | Answer::ConsumerNames(_)
-        | Answer::ConsumerPaused { .. }
-        | Answer::ConsumerReset { .. }
-        | Answer::ConsumerUnpinned
-        | Answer::ConsumerDeleted
-        | Answer::AckProcessed
-        | Answer::NoResponders { .. }) => panic!("{other:?}"),
+        other @ (Response::Published { .. }
+        | Response::BatchPublished { .. }
+        | Response::BatchMessageStaged
+        | Response::NotPublished { .. }
+        | Response::Failed(_)
+        | Response::Account(_)
+        | Response::Stream(_)
+        | Response::StreamDescribed { .. }
+        | Response::Streams(_)
+        | Response::StreamNames(_)
+        | Response::SnapshotBegun { .. }
+        | Response::RestoreBegun { .. }
+        | Response::Restored(_)
+        | Response::StreamDeleted
+        | Response::Purged { .. }
+        | Response::Message(_)
+        | Response::MessageDeleted
+        | Response::Consumer(_)
+        | Response::Consumers(_)
+        | Response::ConsumerNames(_)
+        | Response::ConsumerPaused { .. }
+        | Response::ConsumerReset { .. }
+        | Response::ConsumerUnpinned
+        | Response::ConsumerDeleted
+        | Response::AckProcessed
+        | Response::NoResponders { .. }) => panic!("{other:?}"),
     };
-    answers(outputs, &inbox).into_iter().map(line).collect()
+    responses(outputs, &inbox).into_iter().map(line).collect()
 }
 
 #[test]
@@ -116,13 +116,13 @@ fn a_batch_ends_with_a_status_that_says_where_to_continue() {
 #[test]
 fn direct_gets_must_be_allowed_by_the_stream() {
     let mut harness = Harness::new();
-    let nobody = Answer::NoResponders { subject: "$JS.API.DIRECT.GET.D".into() };
+    let nobody = Response::NoResponders { subject: "$JS.API.DIRECT.GET.D".into() };
     assert_eq!(read(&mut harness, MessageBy::Seq(1)), nobody);
     harness.stream("D", |_| {});
     harness.publish("d.a");
     assert_eq!(read(&mut harness, MessageBy::Seq(1)), nobody);
     assert_eq!(harness.update("D", |config| config.allow_direct = true), None);
-    assert!(matches!(read(&mut harness, MessageBy::Seq(1)), Answer::Direct(_)));
+    assert!(matches!(read(&mut harness, MessageBy::Seq(1)), Response::Direct(_)));
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn a_direct_get_has_headers_with_stream_subject_and_sequence() {
             MessageBy::LastBySubject("d.a".into()),
             MessageBy::NextBySubject { subject: "d.*".into(), seq: 0 },
         ] {
-            let Answer::Direct(found) = read(&mut harness, by) else { panic!("not found") };
+            let Response::Direct(found) = read(&mut harness, by) else { panic!("not found") };
             let headers = found.headers();
             let expected = [
                 ("A", "1"),
@@ -156,7 +156,7 @@ fn a_direct_get_has_headers_with_stream_subject_and_sequence() {
             MessageBy::LastBySubject("d.z".into()),
             MessageBy::NextBySubject { subject: "d.a".into(), seq: 2 },
         ] {
-            assert_eq!(read(&mut harness, by), Answer::DirectStatus(DirectStatus::NotFound));
+            assert_eq!(read(&mut harness, by), Response::DirectStatus(DirectStatus::NotFound));
         }
     }
 }

@@ -1,12 +1,12 @@
 //! Subject transforms, republishing, counters, message TTLs and delete markers.
 
 use super::super::api::{Republish, StreamConfig, SubjectTransform};
-use super::{Answer, Bytes, Harness, Input, MessageBy, Output, Publish, Request, S};
+use super::{Bytes, Harness, Input, MessageBy, Output, Publish, Request, Response, S};
 use cloudlysis_machine::wire::header_block::HeaderBlock;
 
 fn read(harness: &mut Harness, stream: &str, by: MessageBy) -> String {
-    let answer = harness.request(Request::MessageGet { stream: stream.into(), by });
-    let Answer::Message(message) = answer else { return format!("{answer:?}") };
+    let response = harness.request(Request::MessageGet { stream: stream.into(), by });
+    let Response::Message(message) = response else { return format!("{response:?}") };
     let headers = message.headers.to_headers();
     let headers: Vec<String> = headers.iter().map(|(name, value)| format!("{name}={value}")).collect();
     format!("{} {} {} {:?}", message.seq, message.subject, headers.join(","), message.payload)
@@ -137,7 +137,7 @@ fn an_expired_last_message_leaves_a_delete_marker() {
 }
 
 #[test]
-fn a_stream_without_acks_sends_no_answers() {
+fn a_stream_without_acks_sends_no_responses() {
     let mut harness = Harness::new();
     harness.stream("Q", |config| config.no_ack = true);
     let publish = |payload: usize| Publish {

@@ -1,7 +1,7 @@
 //! Priority groups. The expected results were recorded from an original server, with the scripts of the conformance test.
 
 use super::super::api::{ConsumerConfig, PriorityPolicy, PullRequest};
-use super::super::{Answer, Delivery, Output, Request};
+use super::super::{Delivery, Output, Request, Response};
 use super::{Harness, MS, S, advisories, deliveries, received, refused, waiting};
 use crate::jetstream::groups::PIN_ID;
 
@@ -21,11 +21,11 @@ fn unpin(harness: &mut Harness, group: &str) -> Result<Vec<Output>, String> {
     let request = Request::ConsumerUnpin { stream: "G".into(), consumer: "c".into(), group: group.into() };
     let reply = harness.inbox();
     let outputs = harness.turn(vec![super::Input::Requested { reply: reply.clone(), request }]);
-    let answer = super::answers(outputs.clone(), &reply).pop().expect("an answer");
-    if let Answer::Failed(error) = &answer {
+    let response = super::responses(outputs.clone(), &reply).pop().expect("an answer");
+    if let Response::Failed(error) = &response {
         return Err(refused(error));
     }
-    assert_eq!(answer, Answer::ConsumerUnpinned);
+    assert_eq!(response, Response::ConsumerUnpinned);
     Ok(outputs)
 }
 

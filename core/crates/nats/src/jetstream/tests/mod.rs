@@ -27,8 +27,8 @@ use super::api::{
     AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, PullRequest, StreamConfig, StreamState,
 };
 use super::{
-    AckKind, AckSubject, Answer, ConsumerAction, Delivery, Input, JetStream, Limits, MessageBy, Output,
-    Publish, PullStatus, Request,
+    AckKind, AckSubject, ConsumerAction, Delivery, Input, JetStream, Limits, MessageBy, Output, Publish,
+    PullStatus, Request, Response,
 };
 use bytes::Bytes;
 use cloudlysis_machine::cx::Machine;
@@ -146,14 +146,16 @@ impl Harness {
             payload: Bytes::copy_from_slice(payload.as_bytes()),
         };
         let outputs = self.turn(vec![Input::Published(publish)]);
-        let answer = answers(outputs, &inbox).pop();
-        if let Some(Answer::NotPublished { error, .. }) = &answer {
+        let response = responses(outputs, &inbox).pop();
+        if let Some(Response::NotPublished { error, .. }) = &response {
             return refused(error);
         }
-        if let Some(Answer::NoResponders { subject }) = &answer {
+        if let Some(Response::NoResponders { subject }) = &response {
             return format!("503 {subject}");
         }
-        let Some(Answer::Published { stream, seq, duplicate, val }) = answer else { panic!("{answer:?}") };
+        let Some(Response::Published { stream, seq, duplicate, val }) = response else {
+            panic!("{response:?}")
+        };
         let val = val.map_or_else(String::new, |val| format!(" counts {val}"));
         format!("{stream} {seq}{}{val}", if duplicate { " duplicate" } else { "" })
     }
@@ -177,15 +179,15 @@ impl Harness {
 
     // ------------------------------------------------------------------------------------------- the API
 
-    pub(super) fn request(&mut self, request: Request) -> Answer {
+    pub(super) fn request(&mut self, request: Request) -> Response {
         let inbox = self.inbox();
         let outputs = self.turn(vec![Input::Requested { reply: inbox.clone(), request }]);
-        answers(outputs, &inbox).pop().expect("an answer")
+        responses(outputs, &inbox).pop().expect("an answer")
     }
 
     pub(super) fn error(&mut self, request: Request) -> Option<String> {
-        let answer = self.request(request);
-        if let Answer::Failed(error) = answer { Some(refused(&error)) } else { None }
+        let response = self.request(request);
+        if let Response::Failed(error) = response { Some(refused(&error)) } else { None }
     }
 
     /// Creates a stream on `<name>.>`.
@@ -219,11 +221,11 @@ impl Harness {
         keep: Option<u64>,
     ) -> String {
         let filter = filter.map(ToOwned::to_owned);
-        let answer = self.request(Request::StreamPurge { stream: stream.into(), filter, seq, keep });
-        if let Answer::Failed(error) = &answer {
+        let response = self.request(Request::StreamPurge { stream: stream.into(), filter, seq, keep });
+        if let Response::Failed(error) = &response {
             return refused(error);
         }
-        let Answer::Purged { messages } = answer else { panic!("{answer:?}") };
+        let Response::Purged { messages } = response else { panic!("{response:?}") };
         messages.to_string()
     }
 
@@ -233,11 +235,11 @@ impl Harness {
 
     /// The sequence of the message that was found, or the error.
     pub(super) fn get(&mut self, stream: &str, by: MessageBy) -> Result<u64, String> {
-        let answer = self.request(Request::MessageGet { stream: stream.into(), by });
-        if let Answer::Failed(error) = &answer {
+        let response = self.request(Request::MessageGet { stream: stream.into(), by });
+        if let Response::Failed(error) = &response {
             return Err(refused(error));
         }
-        let Answer::Message(message) = answer else { panic!("{answer:?}") };
+        let Response::Message(message) = response else { panic!("{response:?}") };
         Ok(message.seq)
     }
 
@@ -335,7 +337,7 @@ impl Harness {
     }
 
     /// Answers a delivery. Returns the confirmation: empty, `503 …`, or `None`.
-    pub(super) fn answer(&mut self, delivery: &AckSubject, payload: &str) -> Option<String> {
+    pub(super) fn respond(&mut self, delivery: &AckSubject, payload: &str) -> Option<String> {
         let inbox = self.inbox();
         let acked = Input::Acked {
             delivery: delivery.clone(),
@@ -343,16 +345,16 @@ impl Harness {
             reply: Some(inbox.clone()),
         };
         let outputs = self.turn(vec![acked]);
-        let answer = answers(outputs, &inbox).pop()?;
-        if let Answer::NoResponders { subject } = &answer {
+        let response = responses(outputs, &inbox).pop()?;
+        if let Response::NoResponders { subject } = &response {
             return Some(format!("503 {subject}"));
         }
-        assert_eq!(answer, Answer::AckProcessed);
+        assert_eq!(response, Response::AckProcessed);
         Some(String::new())
     }
 
     pub(super) fn ack(&mut self, delivery: &Delivery) {
-        assert_eq!(self.answer(&delivery.ack, ""), Some(String::new()));
+        assert_eq!(self.respond(&delivery.ack, ""), Some(String::new()));
     }
 }
 
@@ -377,9 +379,9 @@ pub(super) fn refused(error: &ApiError) -> String {
     format!("{} {} {}", error.code, error.err_code, error.description)
 }
 
-pub(super) fn answers(outputs: Vec<Output>, inbox: &str) -> Vec<Answer> {
-    let answer = |output| match output {
-        Output::Reply { to, answer } if to == inbox => Some(answer),
+pub(super) fn responses(outputs: Vec<Output>, inbox: &str) -> Vec<Response> {
+    let response = |output| match output {
+        Output::Reply { to, response } if to == inbox => Some(response),
         Output::Reply { .. }
         | Output::Deliver(_)
         | Output::Status { .. }
@@ -388,7 +390,7 @@ pub(super) fn answers(outputs: Vec<Output>, inbox: &str) -> Vec<Answer> {
         | Output::SnapshotEnded { .. }
         | Output::Republish { .. } => None,
     };
-    outputs.into_iter().filter_map(answer).collect()
+    outputs.into_iter().filter_map(response).collect()
 }
 
 pub(super) fn deliveries(outputs: Vec<Output>, inbox: &str) -> Vec<Delivery> {

@@ -5,7 +5,7 @@
 //! that is recovered from the store must have the same durable state (see [`Harness::try_turn`]).
 
 use super::super::api::ConsumerConfig;
-use super::super::{AckKind, AckSubject, Answer, Input, Output, Publish, Request};
+use super::super::{AckKind, AckSubject, Input, Output, Publish, Request, Response};
 use super::operations::{Op, op};
 use super::{Harness, LIMITS, MS, durable};
 use crate::jetstream::api::PullRequest;
@@ -106,8 +106,8 @@ impl Model {
 
     fn request(&mut self, request: Request) {
         let outputs = self.turn(vec![Input::Requested { reply: "r".into(), request }]);
-        let answers = super::answers(outputs, "r");
-        assert!(!matches!(answers[..], [Answer::Failed(_)]), "{answers:?}");
+        let responses = super::responses(outputs, "r");
+        assert!(!matches!(responses[..], [Response::Failed(_)]), "{responses:?}");
     }
 
     fn advance(&mut self, ms: u64) {
@@ -192,8 +192,8 @@ impl Model {
         let is_young =
             stored_before.is_some_and(|(at, _)| now.as_ms().saturating_sub(at.as_ms()) < WINDOW_MS);
         let outputs = self.harness.turn(vec![Input::Published(publish)]);
-        let answer = super::answers(outputs.clone(), "ack").pop();
-        let Some(Answer::Published { seq, duplicate, .. }) = answer else { panic!("{answer:?}") };
+        let response = super::responses(outputs.clone(), "ack").pop();
+        let Some(Response::Published { seq, duplicate, .. }) = response else { panic!("{response:?}") };
         if duplicate {
             assert_eq!(Some(seq), stored_before.map(|(_, seq)| seq), "a duplicate of another message");
             assert!(is_young || self.wall_jumped, "{id:?} is remembered beyond the window");
@@ -236,7 +236,7 @@ impl Model {
                 let (stream, consumer) = ("S".to_owned(), CONSUMERS[*consumer].0.to_owned());
                 self.turn(vec![Input::Pulled { stream, consumer, inbox, request, has_interest: true }]);
             }
-            Op::Answer { index, kind } => {
+            Op::Response { index, kind } => {
                 if self.received_acks.is_empty() {
                     return;
                 }

@@ -19,7 +19,7 @@ pub(super) enum Op {
         expires_ms: u64,
     },
     /// Answers one of the deliveries that were received so far.
-    Answer {
+    Response {
         index: prop::sample::Index,
         kind: AckKind,
     },
@@ -71,7 +71,7 @@ pub(super) fn op() -> impl Strategy<Value = Op> {
         8 => (0..CONSUMERS.len(), 1..5_u64, any::<bool>(), prop::sample::select(vec![0, 50, 700])).prop_map(
             |(consumer, batch, no_wait, expires_ms)| Op::Pull { consumer, batch, no_wait, expires_ms }
         ),
-        12 => (any::<prop::sample::Index>(), kind).prop_map(|(index, kind)| Op::Answer { index, kind }),
+        12 => (any::<prop::sample::Index>(), kind).prop_map(|(index, kind)| Op::Response { index, kind }),
         4 => prop::sample::select(vec![1_u64, 99, 101, 499, 501, 3_000]).prop_map(|ms| Op::Advance { ms }),
         3 => Just(Op::SpuriousTick),
         1 => (-3_000..3_000_i64).prop_map(|ms| Op::WallJump { ms }),

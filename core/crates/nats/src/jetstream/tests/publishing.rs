@@ -1,4 +1,4 @@
-//! The answers to publishers. The expected results were recorded from `nats-server`.
+//! The responses to publishers. The expected results were recorded from `nats-server`.
 
 use super::super::api::{Discard, StreamConfig};
 use super::super::{MessageBy, Request};

@@ -1,7 +1,7 @@
 //! Pull requests and how they end. The expected results were recorded from `nats-server`.
 
 use super::super::api::PullRequest;
-use super::super::{Answer, ConsumerAction, Input, Request};
+use super::super::{ConsumerAction, Input, Request, Response};
 use super::{Harness, LIMITS, MS, S, deliveries, durable, no_wait, received, waiting};
 use crate::jetstream::Limits;
 
@@ -276,7 +276,7 @@ fn a_step_delivers_a_limited_number_of_messages_to_all_consumers() {
     let outputs = harness.advance(0);
     assert_eq!((served(&a, &outputs), served(&b, &outputs)), (2, 4));
     assert!(
-        matches!(harness.request(Request::StreamList { subject: None, offset: 0 }), Answer::Streams(list) if list.items.len() == 1)
+        matches!(harness.request(Request::StreamList { subject: None, offset: 0 }), Response::Streams(list) if list.items.len() == 1)
     );
 }
 

@@ -1,7 +1,7 @@
 //! Push consumers and ephemeral consumers. The expected results were recorded from `nats-server`.
 
 use super::super::api::{AckPolicy, ConsumerConfig, DeliverPolicy};
-use super::super::{Answer, ConsumerAction, Input, Output, Request};
+use super::super::{ConsumerAction, Input, Output, Request, Response};
 use super::{Harness, LIMITS, MS, S, deliveries, durable, received, refused, waiting};
 use crate::jetstream::Limits;
 
@@ -31,34 +31,34 @@ fn create(harness: &mut Harness, stream: &str, config: ConsumerConfig) -> Result
         action,
         pedantic: false,
     }) {
-        Answer::Consumer(info) => Ok(info.name),
-        Answer::Failed(error) => Err(refused(&error)),
-        other @ (Answer::Published { .. }
-        | Answer::BatchPublished { .. }
-        | Answer::BatchMessageStaged
-        | Answer::NotPublished { .. }
-        | Answer::Account(_)
-        | Answer::Stream(_)
-        | Answer::StreamDescribed { .. }
-        | Answer::Streams(_)
-        | Answer::StreamNames(_)
-        | Answer::SnapshotBegun { .. }
-        | Answer::RestoreBegun { .. }
-        | Answer::Restored(_)
-        | Answer::StreamDeleted
-        | Answer::Purged { .. }
-        | Answer::Message(_)
-        | Answer::Direct(_)
-        | Answer::DirectStatus(_)
-        | Answer::MessageDeleted
-        | Answer::Consumers(_)
-        | Answer::ConsumerNames(_)
-        | Answer::ConsumerPaused { .. }
-        | Answer::ConsumerReset { .. }
-        | Answer::ConsumerUnpinned
-        | Answer::ConsumerDeleted
-        | Answer::AckProcessed
-        | Answer::NoResponders { .. }) => panic!("{other:?}"),
+        Response::Consumer(info) => Ok(info.name),
+        Response::Failed(error) => Err(refused(&error)),
+        other @ (Response::Published { .. }
+        | Response::BatchPublished { .. }
+        | Response::BatchMessageStaged
+        | Response::NotPublished { .. }
+        | Response::Account(_)
+        | Response::Stream(_)
+        | Response::StreamDescribed { .. }
+        | Response::Streams(_)
+        | Response::StreamNames(_)
+        | Response::SnapshotBegun { .. }
+        | Response::RestoreBegun { .. }
+        | Response::Restored(_)
+        | Response::StreamDeleted
+        | Response::Purged { .. }
+        | Response::Message(_)
+        | Response::Direct(_)
+        | Response::DirectStatus(_)
+        | Response::MessageDeleted
+        | Response::Consumers(_)
+        | Response::ConsumerNames(_)
+        | Response::ConsumerPaused { .. }
+        | Response::ConsumerReset { .. }
+        | Response::ConsumerUnpinned
+        | Response::ConsumerDeleted
+        | Response::AckProcessed
+        | Response::NoResponders { .. }) => panic!("{other:?}"),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The state after a restart. The expected results were recorded from `nats-server`.
 
-use super::super::{Answer, Input, JetStream};
+use super::super::{Input, JetStream, Response};
 use super::{Harness, MS, S, waiting};
 use cloudlysis_machine::cx::Machine;
 use cloudlysis_machine::halt::{Halt, StoreError};
@@ -215,6 +215,6 @@ fn the_log_can_be_read_from_the_tables() {
     assert_eq!(harness.broker.machine().stream_names().collect::<Vec<_>>(), ["T", "T2"]);
     assert!(!matches!(
         harness.request(super::Request::StreamList { subject: None, offset: 0 }),
-        Answer::Failed(_)
+        Response::Failed(_)
     ));
 }

@@ -45,8 +45,8 @@ fn a_work_queue_keeps_messages_that_are_not_settled() {
     let taken = harness.take("W", "c", 3);
     harness.ack(&taken[1]);
     assert_eq!(harness.show("W"), "3/102 1..4 1");
-    harness.answer(&taken[0].ack, "+TERM");
-    harness.answer(&taken[2].ack, "-NAK");
+    harness.respond(&taken[0].ack, "+TERM");
+    harness.respond(&taken[2].ack, "-NAK");
     assert_eq!(harness.fetch("W", "c", 1), ["1.4.4 0"]);
     assert_eq!(harness.info("W", "c"), "del 4/4 floor 2/2 ackp 1 redel 0 wait 0 pend 0");
     assert_eq!(harness.show("W"), "2/68 3..4 0", "delivered often enough, and still there");

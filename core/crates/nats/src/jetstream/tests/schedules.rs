@@ -3,8 +3,8 @@
 use super::*;
 
 fn read(harness: &mut Harness, by: MessageBy) -> String {
-    let answer = harness.request(Request::MessageGet { stream: "S".into(), by });
-    let Answer::Message(message) = answer else { return "none".into() };
+    let response = harness.request(Request::MessageGet { stream: "S".into(), by });
+    let Response::Message(message) = response else { return "none".into() };
     let headers = message.headers.to_headers();
     let headers: Vec<String> = headers.iter().map(|(name, value)| format!("{name}={value}")).collect();
     format!("{} {} {:?}", message.subject, headers.join(","), message.payload)
@@ -245,7 +245,7 @@ fn a_batch_can_create_and_cancel_schedules() {
         let headers = extra.iter().copied().chain([("Nats-Batch-Id", "b")]).collect::<HeaderBlock>();
         let (subject, payload) = (subject.to_owned(), Bytes::from_static(b"x"));
         let publish = Publish { subject, reply: Some(inbox.clone()), headers, payload };
-        answers(harness.turn(vec![Input::Published(publish)]), &inbox).pop()
+        responses(harness.turn(vec![Input::Published(publish)]), &inbox).pop()
     };
     let target = ("Nats-Schedule-Target", "s.t");
     publish_part(
@@ -256,7 +256,7 @@ fn a_batch_can_create_and_cancel_schedules() {
     let cancel = [("Nats-Schedule-Next", "purge"), ("Nats-Scheduler", "s.a")];
     let commit = [("Nats-Batch-Sequence", "2"), ("Nats-Batch-Commit", "1")];
     let done = publish_part(&mut harness, "s.done", &[&cancel[..], &commit[..]].concat());
-    assert!(matches!(done, Some(Answer::BatchPublished { count: 2, .. })), "{done:?}");
+    assert!(matches!(done, Some(Response::BatchPublished { count: 2, .. })), "{done:?}");
     harness.advance(3_600_000);
     assert_eq!(count(&harness, "s.t"), 1);
     assert!(last(&mut harness, "s.t").contains("Nats-Scheduler=s.b,"), "{}", last(&mut harness, "s.t"));

@@ -1,37 +1,37 @@
 //! Consumers that are paused, reset, started at a time, or replayed at the original speed.
 
 use super::super::api::{AckPolicy, ConsumerConfig, DeliverPolicy, ReplayPolicy, ZERO_TIME};
-use super::super::{Answer, ConsumerAction, Output, Request};
+use super::super::{ConsumerAction, Output, Request, Response};
 use super::{Harness, MS, S, advisories, no_wait, received, refused, waiting};
 use cloudlysis_machine::time::Wall;
 
 const LATER: &str = "2100-01-01T00:00:00Z";
 const BEFORE: &str = "2000-01-01T00:00:00Z";
 
-/// The answer in the form `paused until`, and all outputs.
+/// The response in the form `paused until`, and all outputs.
 fn pause(harness: &mut Harness, until: Option<&str>) -> (String, Vec<Output>) {
     let reply = harness.inbox();
     let pause_until = until.map(str::to_owned);
     let request = Request::ConsumerPause { stream: "P".into(), consumer: "c".into(), pause_until };
     let outputs = harness.turn(vec![super::Input::Requested { reply: reply.clone(), request }]);
-    let answer = super::answers(outputs.clone(), &reply).pop().expect("an answer");
-    if let Answer::Failed(error) = &answer {
+    let response = super::responses(outputs.clone(), &reply).pop().expect("an answer");
+    if let Response::Failed(error) = &response {
         return (refused(error), outputs);
     }
-    let Answer::ConsumerPaused { is_paused, pause_until, pause_remaining_ns } = answer else {
-        panic!("{answer:?}")
+    let Response::ConsumerPaused { is_paused, pause_until, pause_remaining_ns } = response else {
+        panic!("{response:?}")
     };
     assert_eq!(is_paused, pause_remaining_ns > 0);
     (format!("{is_paused} {pause_until}"), outputs)
 }
 
 fn reset(harness: &mut Harness, consumer: &str, seq: Option<u64>) -> Result<u64, String> {
-    let answer =
+    let response =
         harness.request(Request::ConsumerReset { stream: "R".into(), consumer: consumer.into(), seq });
-    if let Answer::Failed(error) = &answer {
+    if let Response::Failed(error) = &response {
         return Err(refused(error));
     }
-    let Answer::ConsumerReset { reset_seq, .. } = answer else { panic!("{answer:?}") };
+    let Response::ConsumerReset { reset_seq, .. } = response else { panic!("{response:?}") };
     Ok(reset_seq)
 }
 
@@ -41,9 +41,9 @@ fn a_paused_consumer_delivers_nothing() {
     harness.stream("P", |_| {});
     harness.durable("P", "c", |_| {});
     harness.publish_many("p.a", 3);
-    let (answer, outputs) = pause(&mut harness, Some("2100-01-01T01:00:00+01:00"));
+    let (response, outputs) = pause(&mut harness, Some("2100-01-01T01:00:00+01:00"));
     assert_eq!(
-        (answer.as_str(), advisories(&outputs).as_slice()),
+        (response.as_str(), advisories(&outputs).as_slice()),
         ("true 2100-01-01T00:00:00Z", ["CONSUMER.PAUSE.P.c".to_owned()].as_slice())
     );
     assert_eq!(harness.pull("P", "c", waiting(1, 300 * MS), 300), ["408 Request Timeout 1/0"]);
@@ -52,8 +52,8 @@ fn a_paused_consumer_delivers_nothing() {
     // The same pause again has no effect.
     let (_, outputs) = pause(&mut harness, Some(LATER));
     assert_eq!(advisories(&outputs), [""; 0]);
-    let (answer, outputs) = pause(&mut harness, None);
-    assert_eq!(answer, format!("false {ZERO_TIME}"));
+    let (response, outputs) = pause(&mut harness, None);
+    assert_eq!(response, format!("false {ZERO_TIME}"));
     assert_eq!(received(&outputs, &waiting_inbox), ["1.1.1 2", "1.2.2 1"]);
     assert_eq!(advisories(&outputs), ["CONSUMER.PAUSE.P.c"]);
     assert_eq!(pause(&mut harness, Some(BEFORE)).0, format!("false {BEFORE}"));
@@ -121,7 +121,7 @@ fn a_reset_must_not_go_before_the_configured_start() {
         (c.deliver_policy, c.opt_start_time) = (DeliverPolicy::ByStartTime, Some(LATER.into()));
     };
     let not_allowed = Err("400 10204 invalid reset: not allowed".to_owned());
-    for (name, change, answers) in [
+    for (name, change, responses) in [
         ("seq", start, [Err("400 10204 invalid reset: below start seq".to_owned()), Ok(4)]),
         ("late", late, [2, 4].map(|_| Err("400 10204 invalid reset: below start time".to_owned()))),
         ("last", |c| c.deliver_policy = DeliverPolicy::Last, [not_allowed.clone(), not_allowed.clone()]),
@@ -129,7 +129,7 @@ fn a_reset_must_not_go_before_the_configured_start() {
         ("none", |c| c.ack_policy = AckPolicy::None, [Ok(2), Ok(4)]),
     ] {
         harness.durable("R", name, change);
-        assert_eq!([2, 4].map(|seq| reset(&mut harness, name, Some(seq))), answers, "{name}");
+        assert_eq!([2, 4].map(|seq| reset(&mut harness, name, Some(seq))), responses, "{name}");
     }
     assert_eq!(reset(&mut harness, "nobody", None), Err("404 10014 consumer not found".to_owned()));
 }

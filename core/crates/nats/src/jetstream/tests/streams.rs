@@ -2,7 +2,7 @@
 //! the scripts `p01`, `p02`, `p04`, `p08` and `p12`.
 
 use super::super::api::{Discard, StreamConfig};
-use super::super::{Answer, Request};
+use super::super::{Request, Response};
 use super::{Harness, LIMITS, MS, S};
 use crate::jetstream::Limits;
 
@@ -32,9 +32,9 @@ fn creating_the_same_stream_again_has_no_effect() {
     harness.stream("DEF", |config| config.subjects.clear());
     assert_eq!(harness.broker.machine().stream("DEF").expect("a stream").config.subjects, ["DEF"]);
     let names = harness.request(Request::StreamNames { subject: None, offset: 0 });
-    assert!(matches!(names, Answer::StreamNames(names) if names.items == ["DEF", "T1"]));
+    assert!(matches!(names, Response::StreamNames(names) if names.items == ["DEF", "T1"]));
     let names = harness.request(Request::StreamNames { subject: Some("t1.a".into()), offset: 0 });
-    assert!(matches!(names, Answer::StreamNames(names) if names.items == ["T1"]));
+    assert!(matches!(names, Response::StreamNames(names) if names.items == ["T1"]));
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn a_new_stream_with_the_same_name_has_no_old_data() {
     harness.durable("PK", "d", |_| {});
     let before = harness.broker.machine().stream("PK").expect("a stream");
     assert_eq!(before.config.metadata["epoch"], "1");
-    assert_eq!(harness.request(Request::StreamDelete { stream: "PK".into() }), Answer::StreamDeleted);
+    assert_eq!(harness.request(Request::StreamDelete { stream: "PK".into() }), Response::StreamDeleted);
     assert!(harness.store.rows.keys().all(|(table, _)| table.name() == "meta"), "a row outlived its stream");
     harness.stream("PK", |_| {});
     assert_ne!(harness.broker.machine().stream("PK").expect("a stream").created, before.created);
@@ -207,9 +207,9 @@ fn stream_details_are_sent_on_request() {
     harness.publish("st.b");
     harness.delete_message("ST", 2);
     let (stream, subjects_filter) = ("ST".to_owned(), Some("st.a".to_owned()));
-    let answer =
+    let response =
         harness.request(Request::StreamInfo { stream, subjects_filter, offset: 0, deleted_details: true });
-    let Answer::StreamDescribed { info, .. } = answer else { panic!("{answer:?}") };
+    let Response::StreamDescribed { info, .. } = response else { panic!("{response:?}") };
     assert_eq!((info.state.num_deleted, info.state.deleted), (1, vec![2]));
     assert_eq!(info.state.subjects, [("st.a".to_owned(), 2)].into());
     assert_eq!(info.state.first_ts, "2026-11-21T03:31:10.000Z");

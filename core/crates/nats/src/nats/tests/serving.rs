@@ -12,7 +12,7 @@ fn open_harness(limits: Limits) -> Harness {
 }
 
 #[test]
-fn a_request_is_answered() {
+fn a_request_is_responded() {
     let mut harness = open_harness(Limits::DEFAULT);
     for client in 1..=3 {
         harness.connect_with(client, if client == 3 { "" } else { PROTOCOL });
@@ -65,7 +65,7 @@ fn clients_must_authenticate() {
     let token = || Auth::token("tok");
     let user = || Auth::user("u", "p");
     let violation = "-ERR 'Authorization Violation'\r\n";
-    for (auth, sent, answer) in [
+    for (auth, sent, response) in [
         (token(), r#"CONNECT {"verbose":false,"auth_token":"tok"}"#, ""),
         (token(), r#"CONNECT {"verbose":true,"auth_token":"tok"}"#, "+OK\r\n"),
         (token(), r#"CONNECT {"auth_token":"no"}"#, violation),
@@ -80,10 +80,10 @@ fn clients_must_authenticate() {
         let mut harness = Harness::new(config(auth));
         assert!(harness.connect(1).contains(r#""auth_required":true"#));
         harness.send(1, format!("{sent}\r\nPING\r\n").as_bytes());
-        let (received, is_refused) = (harness.received(1), answer == violation);
+        let (received, is_refused) = (harness.received(1), response == violation);
         assert_eq!(
             received,
-            if is_refused { answer.to_owned() } else { format!("{answer}PONG\r\n") },
+            if is_refused { response.to_owned() } else { format!("{response}PONG\r\n") },
             "{sent}"
         );
         assert_eq!(harness.is_closed(1), is_refused, "{sent}");

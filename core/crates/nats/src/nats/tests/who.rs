@@ -3,7 +3,7 @@
 use super::talk::{Harness, NONCE, config};
 use crate::nats::auth::{Credentials, Grant, Secret, Users, UsersError};
 use crate::nats::nkey::PublicKey;
-use crate::nats::permissions::{Answering, Lists, NotASubject, Permissions, REPLY_SUBJECTS_MAX, Subjects};
+use crate::nats::permissions::{Lists, NotASubject, Permissions, REPLY_SUBJECTS_MAX, Responding, Subjects};
 use crate::nats::server::{Config, Input};
 use crate::nats::{Auth, Limits};
 
@@ -18,8 +18,8 @@ fn lists(allow: &[&str], deny: &[&str]) -> Lists {
     Lists { allow: subjects(allow), deny: subjects(deny) }
 }
 
-fn permissions(publish: Lists, subscribe: Lists, answering: Option<Answering>) -> Option<Permissions> {
-    Some(Permissions { publish, subscribe, answering })
+fn permissions(publish: Lists, subscribe: Lists, responding: Option<Responding>) -> Option<Permissions> {
+    Some(Permissions { publish, subscribe, responding })
 }
 
 /// A user with a password equal to the name.
@@ -31,7 +31,8 @@ fn user(name: &str, account: &str, permissions: Option<Permissions>) -> (Credent
 /// The users in the configuration of `recorded_auth.txt`.
 pub(super) fn recorded_users() -> Auth {
     let none = || lists(&[], &[]);
-    let answering = |count_max, ttl_ms| Some(Answering { count_max: Some(count_max), ttl_ms: Some(ttl_ms) });
+    let responding =
+        |count_max, ttl_ms| Some(Responding { count_max: Some(count_max), ttl_ms: Some(ttl_ms) });
     let users = [
         (
             "a",
@@ -48,9 +49,9 @@ pub(super) fn recorded_users() -> Auth {
         ("c", permissions(lists(&["pp"], &[]), lists(&["svc"], &[]), None)),
         ("d", permissions(none(), lists(&[], &["ok.>", "ok.x q", "*.y"]), None)),
         ("e", permissions(none(), none(), None)),
-        ("r", permissions(lists(&[], &[">"]), lists(&["svc"], &[]), answering(2, 60_000))),
-        ("t", permissions(lists(&["svc"], &[]), lists(&["svc", "rep.>"], &[]), answering(1, 120_000))),
-        ("v", permissions(none(), lists(&["svc"], &[]), Some(Answering::DEFAULT))),
+        ("r", permissions(lists(&[], &[">"]), lists(&["svc"], &[]), responding(2, 60_000))),
+        ("t", permissions(lists(&["svc"], &[]), lists(&["svc", "rep.>"], &[]), responding(1, 120_000))),
+        ("v", permissions(none(), lists(&["svc"], &[]), Some(Responding::DEFAULT))),
         ("w", permissions(lists(&[], &["x.*"]), lists(&[], &["x.y"]), None)),
         ("s", permissions(lists(&["s.>", "s2", "x.>"], &[]), lists(&[], &["x.*"]), None)),
         ("h", permissions(none(), none(), None)),
@@ -106,7 +107,7 @@ fn only_valid_keys_and_signatures_are_accepted() {
 fn a_client_with_a_key_must_sign_the_nonce() {
     let connect = |fields: &str| format!("CONNECT {{\"verbose\":false{fields}}}\r\nPING\r\n");
     let with_signature = |sig: &str| connect(&format!(r#","nkey":"{KEY}","sig":"{sig}""#));
-    for (sent, answer) in [
+    for (sent, response) in [
         (with_signature(SIGNATURE), "PONG\r\n"),
         (with_signature(&SIGNATURE.replace("LSy", "LSz")), VIOLATION),
         (with_signature(""), VIOLATION),
@@ -119,7 +120,7 @@ fn a_client_with_a_key_must_sign_the_nonce() {
         let info = harness.connect(1);
         assert!(info.contains(&format!(r#""nonce":"{NONCE}""#)), "{info}");
         harness.send(1, sent.as_bytes());
-        assert_eq!(harness.received(1), answer, "{sent}");
+        assert_eq!(harness.received(1), response, "{sent}");
     }
     let mut harness = Harness::new(config(recorded_users()));
     assert!(!harness.connect(1).contains("nonce"), "nobody can sign");

@@ -35,8 +35,8 @@ fn archive_requests_are_decoded_as_by_the_original_server() {
         ),
         ("STREAM.RESTORE.T", r#"{"state":{}}"#, "$JS.SNAPSHOT.RESTORE.T."),
     ] {
-        let answer = harness.request(call, body);
-        assert!(answer.contains(expected), "{call} {body}: {answer}");
+        let response = harness.request(call, body);
+        assert!(response.contains(expected), "{call} {body}: {response}");
     }
 }
 
@@ -67,8 +67,8 @@ fn a_stream_can_be_saved_and_restored() {
 
     harness.request("STREAM.DELETE.S", "");
     harness.send(1, "SUB push 10\r\n");
-    let answer = harness.request("STREAM.RESTORE.S", r#"{"config":{"name":"S","subjects":["s.>"]}}"#);
-    let response: serde_json::Value = serde_json::from_str(&answer).expect("JSON");
+    let response = harness.request("STREAM.RESTORE.S", r#"{"config":{"name":"S","subjects":["s.>"]}}"#);
+    let response: serde_json::Value = serde_json::from_str(&response).expect("JSON");
     let subject = response["deliver_subject"].as_str().expect("a subject").to_owned();
     let mut request = format!("PUB {subject} _INBOX.1.a {}\r\n", archive.len()).into_bytes();
     request.extend_from_slice(&archive);

@@ -5,17 +5,20 @@ use super::Harness;
 #[test]
 fn unknown_fields_are_errors_and_null_means_absent() {
     let mut harness = Harness::new();
-    let answer = harness.request("STREAM.CREATE.S", r#"{"name":"S","subjcts":["s"]}"#);
-    assert!(answer.starts_with(r#"{"type":"io.nats.jetstream.api.v1.stream_create_response","#), "{answer}");
+    let response = harness.request("STREAM.CREATE.S", r#"{"name":"S","subjcts":["s"]}"#);
+    assert!(
+        response.starts_with(r#"{"type":"io.nats.jetstream.api.v1.stream_create_response","#),
+        "{response}"
+    );
     for part in [
         r#""code":400"#,
         r#""err_code":10025"#,
         r#""description":"invalid JSON: json: unknown field \"subjcts\"""#,
     ] {
-        assert!(answer.contains(part), "{part}: {answer}");
+        assert!(response.contains(part), "{part}: {response}");
     }
-    let answer = harness.request("STREAM.CREATE.S", r#"{"name":"S","subjects":["s"],"description":null}"#);
-    assert!(answer.contains(r#""did_create":true"#), "{answer}");
+    let response = harness.request("STREAM.CREATE.S", r#"{"name":"S","subjects":["s"],"description":null}"#);
+    assert!(response.contains(r#""did_create":true"#), "{response}");
 }
 
 #[test]
@@ -30,8 +33,8 @@ fn names_in_subject_and_body_must_be_equal() {
         ("CONSUMER.DURABLE.CREATE.S.c", r#""name":"c""#, "10018"),
         ("CONSUMER.CREATE.S.c.s", r#""name":"c","filter_subject":"t""#, "10131"),
     ] {
-        let answer = harness.request(call, &body(config));
-        assert!(answer.contains(number), "{call} {config}: {answer}");
+        let response = harness.request(call, &body(config));
+        assert!(response.contains(number), "{call} {config}: {response}");
     }
     let other = harness.request("CONSUMER.CREATE.S.c", r#"{"stream_name":"T","config":{"name":"c"}}"#);
     assert!(other.contains("10056"), "{other}");
@@ -92,8 +95,8 @@ fn invalid_requests_are_refused_without_damage() {
             // Where a body may be absent, a value that is neither an object nor an array is treated as absent.
             let is_page = call.starts_with("CONSUMER.") && !call.contains("CREATE");
             let is_error = !is_page || body.starts_with(['{', '[']);
-            let answer = harness.request(call, body);
-            assert_eq!(answer.contains("\"error\""), is_error, "{call} {body:?}: {answer}");
+            let response = harness.request(call, body);
+            assert_eq!(response.contains("\"error\""), is_error, "{call} {body:?}: {response}");
         }
     }
     assert!(harness.request("STREAM.INFO.S", "").contains("\"messages\":0"));
@@ -109,9 +112,9 @@ fn requests_for_a_cluster_are_refused() {
         ("STREAM.LEADER.STEPDOWN.NOPE", r#"{"x":1}"#, "stream_leader_stepdown"),
         ("STREAM.PEER.REMOVE.S", r#"{"peer":"x"}"#, "stream_remove_peer"),
     ] {
-        let answer = harness.request(call, body);
-        assert!(answer.contains(description) && answer.contains(r#""err_code":10010"#), "{answer}");
-        assert!(answer.contains(&format!("v1.{schema}_response")), "{answer}");
+        let response = harness.request(call, body);
+        assert!(response.contains(description) && response.contains(r#""err_code":10010"#), "{response}");
+        assert!(response.contains(&format!("v1.{schema}_response")), "{response}");
     }
 }
 

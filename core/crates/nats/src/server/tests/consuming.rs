@@ -11,8 +11,8 @@ fn harness() -> Harness {
     }
     let config =
         r#"{"stream_name":"S","config":{"durable_name":"d","ack_policy":"explicit"},"action":"create"}"#;
-    let answer = harness.request("CONSUMER.CREATE.S.d", config);
-    assert!(!answer.contains("error"), "{answer}");
+    let response = harness.request("CONSUMER.CREATE.S.d", config);
+    assert!(!response.contains("error"), "{response}");
     harness
 }
 
@@ -28,9 +28,9 @@ fn pause_requests_are_answered_as_by_the_original_server() {
     for body in ["", "{}", "7", "null", r#"{"pause_until":null}"#, "  "] {
         assert_eq!(harness.request("CONSUMER.PAUSE.S.d", body), format!("{schema},{not_paused}"), "{body}");
     }
-    let answer = harness.request("CONSUMER.PAUSE.S.d", r#"{"pause_until":"2036-01-01T02:00:00+02:00"}"#);
+    let response = harness.request("CONSUMER.PAUSE.S.d", r#"{"pause_until":"2036-01-01T02:00:00+02:00"}"#);
     let paused = r#""paused":true,"pause_until":"2036-01-01T00:00:00Z","pause_remaining":"#;
-    assert!(answer.starts_with(&format!("{schema},{paused}")), "{answer}");
+    assert!(response.starts_with(&format!("{schema},{paused}")), "{response}");
     assert!(harness.request("CONSUMER.INFO.S.d", "").contains(r#""paused":true,"pause_remaining":"#));
     for (call, body, error) in [
         (
@@ -41,8 +41,8 @@ fn pause_requests_are_answered_as_by_the_original_server() {
         ("S.e", "", r#"{"code":404,"err_code":10014,"description":"consumer not found"}"#),
         ("X.e", "", r#"{"code":404,"err_code":10059,"description":"stream not found"}"#),
     ] {
-        let answer = harness.request(&format!("CONSUMER.PAUSE.{call}"), body);
-        assert_eq!(answer, format!(r#"{schema},"error":{error},{not_paused}"#), "{call} {body}");
+        let response = harness.request(&format!("CONSUMER.PAUSE.{call}"), body);
+        assert_eq!(response, format!(r#"{schema},"error":{error},{not_paused}"#), "{call} {body}");
     }
     assert!(harness.request("CONSUMER.PAUSE.S.d", r#"{"pause_until":"soon"}"#).contains("10025"));
     assert!(harness.request("CONSUMER.PAUSE.S.d", "[]").contains("10025"));
@@ -53,17 +53,17 @@ fn reset_requests_are_answered_as_by_the_original_server() {
     let mut harness = harness();
     let schema = r#"{"type":"io.nats.jetstream.api.v1.consumer_reset_response""#;
     for (body, seq) in [("", 1), (r#"{"seq":2}"#, 2), (r#"{"seq":0}"#, 2), (r#"{"x":1}"#, 2), ("null", 2)] {
-        let answer = harness.request("CONSUMER.RESET.S.d", body);
-        assert!(answer.starts_with(&format!(r#"{schema},"stream_name":"S","name":"d","#)), "{answer}");
-        assert!(answer.ends_with(&format!(r#","reset_seq":{seq}}}"#)), "{body}: {answer}");
+        let response = harness.request("CONSUMER.RESET.S.d", body);
+        assert!(response.starts_with(&format!(r#"{schema},"stream_name":"S","name":"d","#)), "{response}");
+        assert!(response.ends_with(&format!(r#","reset_seq":{seq}}}"#)), "{body}: {response}");
     }
     for body in ["[]", "7", r#"{"seq":-1}"#, r#"{"seq":"1"}"#, "{"] {
-        let answer = harness.request("CONSUMER.RESET.S.d", body);
+        let response = harness.request("CONSUMER.RESET.S.d", body);
         assert!(
-            answer.starts_with(&format!(r#"{schema},"error":{{"code":400,"err_code":10025"#)),
-            "{answer}"
+            response.starts_with(&format!(r#"{schema},"error":{{"code":400,"err_code":10025"#)),
+            "{response}"
         );
-        assert!(answer.ends_with(r#"},"reset_seq":0}"#), "{answer}");
+        assert!(response.ends_with(r#"},"reset_seq":0}"#), "{response}");
     }
 }
 
@@ -95,8 +95,8 @@ fn unpin_requests_are_answered_as_by_the_original_server() {
         ),
         ("S.e", r#"{"group":"g"}"#, r#"{"code":404,"err_code":10014,"description":"consumer not found"}"#),
     ] {
-        let answer = harness.request(&format!("CONSUMER.UNPIN.{call}"), body);
-        assert_eq!(answer, format!(r#"{schema},"error":{error}}}"#), "{call} {body}");
+        let response = harness.request(&format!("CONSUMER.UNPIN.{call}"), body);
+        assert_eq!(response, format!(r#"{schema},"error":{error}}}"#), "{call} {body}");
     }
     // The consumer has the priority group, but no pinned client.
     let info = harness.request("CONSUMER.INFO.S.p", "");
@@ -119,12 +119,12 @@ fn consumer_lists_have_pages_but_no_filter() {
     let no_page = r#""total":0,"offset":0,"limit":0,"consumers":[]}"#;
     let error =
         r#"{"code":400,"err_code":10025,"description":"invalid JSON: json: unknown field \"subject\""}"#;
-    let answer = harness.request("CONSUMER.NAMES.S", r#"{"subject":"x"}"#);
-    assert_eq!(answer, format!(r#"{schema},"error":{error},{no_page}"#));
-    let answer = harness.request("CONSUMER.LIST.X", "");
+    let response = harness.request("CONSUMER.NAMES.S", r#"{"subject":"x"}"#);
+    assert_eq!(response, format!(r#"{schema},"error":{error},{no_page}"#));
+    let response = harness.request("CONSUMER.LIST.X", "");
     let error = r#"{"code":404,"err_code":10059,"description":"stream not found"}"#;
     let schema = r#"{"type":"io.nats.jetstream.api.v1.consumer_list_response""#;
-    assert_eq!(answer, format!(r#"{schema},"error":{error},{no_page}"#));
+    assert_eq!(response, format!(r#"{schema},"error":{error},{no_page}"#));
 }
 
 #[test]
@@ -154,8 +154,11 @@ fn invalid_consumer_configurations_are_refused() {
         (r#""headers_only":"x""#, r#""err_code":10025"#),
         (r#""metadata":{"a":1}"#, r#""err_code":10025"#),
     ] {
-        let answer = create(&mut harness, "CONSUMER.CREATE.S.e", &format!(r#""name":"e",{config}"#));
-        assert!(answer.contains(r#""error":{"code":400,"#) && answer.contains(error), "{config}: {answer}");
+        let response = create(&mut harness, "CONSUMER.CREATE.S.e", &format!(r#""name":"e",{config}"#));
+        assert!(
+            response.contains(r#""error":{"code":400,"#) && response.contains(error),
+            "{config}: {response}"
+        );
     }
     for config in [
         r#""inactive_threshold":-1"#,
@@ -164,8 +167,8 @@ fn invalid_consumer_configurations_are_refused() {
         r#""max_ack_pending":-5,"max_waiting":-5,"max_deliver":-5,"max_batch":-1,"max_bytes":-1"#,
         r#""direct":false,"priority_policy":"none","priority_groups":[],"opt_start_seq":0"#,
     ] {
-        let answer = create(&mut harness, "CONSUMER.CREATE.S.e", &format!(r#""name":"e",{config}"#));
-        assert!(answer.contains(r#""name":"e","created""#), "{config}: {answer}");
+        let response = create(&mut harness, "CONSUMER.CREATE.S.e", &format!(r#""name":"e",{config}"#));
+        assert!(response.contains(r#""name":"e","created""#), "{config}: {response}");
         harness.request("CONSUMER.DELETE.S.e", "");
     }
     for (body, error) in [
@@ -182,16 +185,16 @@ fn invalid_consumer_configurations_are_refused() {
         (r#"{"stream_name":"S","config":{"name":"e"},"pedantic":7}"#, "10025"),
         (r#"{"stream_name":"S","config":{"name":"e","max_waiting":-1},"pedantic":true}"#, "10157"),
     ] {
-        let answer = harness.request("CONSUMER.CREATE.S.e", body);
-        assert!(answer.contains(error), "{body}: {answer}");
+        let response = harness.request("CONSUMER.CREATE.S.e", body);
+        assert!(response.contains(error), "{body}: {response}");
     }
 }
 
 #[test]
 fn the_consumer_name_in_the_subject_has_priority() {
     let mut harness = harness();
-    let answer = create(&mut harness, "CONSUMER.CREATE.S.g", r#""name":"h""#);
-    assert!(answer.contains(r#""name":"g","created""#), "{answer}");
+    let response = create(&mut harness, "CONSUMER.CREATE.S.g", r#""name":"h""#);
+    assert!(response.contains(r#""name":"g","created""#), "{response}");
     assert!(create(&mut harness, "CONSUMER.CREATE.S.g", r#""durable_name":"h""#).contains("10017"));
     assert!(create(&mut harness, "CONSUMER.CREATE.S", r#""durable_name":"h""#).contains("10020"));
     assert!(harness.request("CONSUMER.LEADER.STEPDOWN.S.d", "").contains(r#""code":503,"err_code":10010"#));

@@ -45,6 +45,10 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::PROJECTION_ROW_WITHOUT_CHECKPOINT, script::a_row_and_its_checkpoint_are_one_commit),
     (faults::PROJECTION_FORGETS_UPCASTS, upcasts::an_upcast_that_is_taken_back_leaves_no_trace),
     (faults::DEAD_LETTER_NOT_STORED, script::a_dead_letter_and_the_checkpoint_are_one_commit),
+    (
+        faults::PROJECTION_READ_PASSES_DEAD_LETTER,
+        queries::a_row_is_incomplete_while_an_event_for_it_is_a_dead_letter,
+    ),
 ];
 
 #[test]
@@ -164,8 +168,8 @@ fn sent(view: &str, sent: Sent) -> Input {
 fn perform(upstream: &mut Upstream, outputs: Vec<Output>) -> Vec<Sent> {
     let consumers = outputs.into_iter().filter_map(|output| match output {
         Output::Consumer { output, .. } => upstream.perform(output),
-        Output::Answered(_)
-        | Output::ViewAnswered(_)
+        Output::Responded(_)
+        | Output::ViewResponded(_)
         | Output::RowChanged(_)
         | Output::KeyBlocked(_)
         | Output::Progressed { .. } => None,
@@ -201,13 +205,13 @@ fn bound(view: &str, upstream: &mut Upstream) -> Harness<Projection> {
 
 /// Delivers every message, each in its own turn. Returns the acks and terms as texts.
 fn consume(harness: &mut Harness<Projection>, upstream: &mut Upstream, view: &str) -> Vec<String> {
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     while let Some(delivery) = upstream.serve() {
         let outputs = harness.turn([sent(view, Sent::Message(delivery))]);
-        answers.extend(words(&outputs));
+        responses.extend(words(&outputs));
         perform(upstream, outputs);
     }
-    answers
+    responses
 }
 
 fn words(outputs: &[Output]) -> Vec<String> {
@@ -217,8 +221,8 @@ fn words(outputs: &[Output]) -> Vec<String> {
             Some(format!("term {ack}: {reason}"))
         }
         Output::Consumer { .. }
-        | Output::Answered(_)
-        | Output::ViewAnswered(_)
+        | Output::Responded(_)
+        | Output::ViewResponded(_)
         | Output::RowChanged(_)
         | Output::KeyBlocked(_)
         | Output::Progressed { .. } => None,

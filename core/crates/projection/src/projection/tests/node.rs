@@ -25,13 +25,13 @@ pub(super) struct Node {
     stream: Upstream,
     pub(super) copies: BTreeMap<Name, Upstream>,
     versions: BTreeMap<(String, String), u64>,
-    pub(super) answers: Vec<Result<u32, Refusal>>,
+    pub(super) responses: Vec<Result<u32, Refusal>>,
 }
 
 impl Node {
     pub(super) fn new(config: Config) -> Self {
-        let (copies, versions, answers) = Default::default();
-        Self { harness: Harness::new(config), stream: Upstream::new(), copies, versions, answers }
+        let (copies, versions, responses) = Default::default();
+        Self { harness: Harness::new(config), stream: Upstream::new(), copies, versions, responses }
     }
 
     pub(super) fn deploy(&mut self, config: Config) {
@@ -67,8 +67,8 @@ impl Node {
     pub(super) fn turn(&mut self, mut inputs: Vec<Input>) {
         loop {
             for output in self.harness.turn(std::mem::take(&mut inputs)) {
-                if let Output::ViewAnswered(reply) = output {
-                    self.answers.push(reply.answer);
+                if let Output::ViewResponded(reply) = output {
+                    self.responses.push(reply.response);
                 } else if let Output::Consumer { view, output } = output {
                     let copy = self.copies.entry(view.clone()).or_insert_with(|| self.stream.clone());
                     inputs.extend(copy.perform(output).map(|fact| sent(view.as_str(), fact)));
@@ -110,11 +110,11 @@ impl Node {
         self.settle();
     }
 
-    /// `None` while the answer is outstanding.
+    /// `None` while the response is outstanding.
     pub(super) fn ask(&mut self, verb: ViewVerb) -> Option<Result<u32, String>> {
-        self.answers.clear();
+        self.responses.clear();
         self.turn(vec![Input::ViewRequest { ticket: 1, view: name("odd"), verb }]);
-        self.answers.pop().map(|answer| answer.map_err(|refusal| refusal.to_string()))
+        self.responses.pop().map(|response| response.map_err(|refusal| refusal.to_string()))
     }
 
     /// The numbers of the retired version, the serving one and the candidate; 0 for none.

@@ -136,7 +136,7 @@ impl World {
 
     fn turn(&mut self, inputs: Vec<Input>) {
         let outputs = match self.fail_commit.take() {
-            Some(landed) => self.harness.turn_without_answer(landed, inputs),
+            Some(landed) => self.harness.turn_without_response(landed, inputs),
             None => self.harness.turn(inputs),
         };
         self.in_flight.extend(perform(&mut self.upstream, outputs));

@@ -13,7 +13,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 /// A row is the payload of its last event.
 fn copying(indexes: &str) -> Config {
@@ -387,4 +387,32 @@ proptest! {
             prop_assert_eq!(count, Ok(Count { rows: ids.len().min(limit), is_exact: ids.len() <= limit }));
         }
     }
+}
+
+#[test]
+pub(super) fn a_row_is_incomplete_while_an_event_for_it_is_a_dead_letter() {
+    let source =
+        "stock.stock_added: { view_id: event.payload.row, project: { view: { n: = 1 / event.payload.n } } }";
+    let config = super::config_with("odd", &format!("projection: odd\non:\n  {source}"));
+    let definition = Arc::clone(&config.definitions[&name("odd")]);
+    let incomplete_rows = |node: &Node| {
+        let view = node.view().expect("it responds");
+        ["a", "b", "c"].map(|id| {
+            let key = view.dead_letter_of_row(&node.harness.store, &definition, &id.parse().expect("an id"));
+            key.expect("reads").is_some()
+        })
+    };
+
+    // The second event waits behind the first one, and is for another row.
+    let mut node = Node::new(config);
+    node.add("tea", json!({ "row": "a", "n": 0 }));
+    node.add("tea", json!({ "row": "b", "n": 1 }));
+    node.add("mug", json!({ "row": "c", "n": 1 }));
+    node.settle();
+    assert_eq!(incomplete_rows(&node), [true, true, false], "INV-PRJ-8");
+
+    // Nobody knows the row of this one.
+    node.add("mug", json!({ "n": 1 }));
+    node.settle();
+    assert_eq!(incomplete_rows(&node), [true; 3]);
 }

@@ -25,7 +25,7 @@ fn request(harness: &mut Harness<Projection>, verb: Verb) -> Result<DeadLetterRe
     let mut outputs = harness.turn([Input::OperatorRequest { ticket: 7, operation }]);
     outputs.retain(|output| !matches!(output, Output::RowChanged(_)));
     match outputs.pop() {
-        Some(Output::Answered(answered)) if answered.ticket == 7 => answered.answer,
+        Some(Output::Responded(responded)) if responded.ticket == 7 => responded.response,
         other => panic!("no response: {other:?}"),
     }
 }

@@ -55,7 +55,7 @@ pub(super) fn a_row_and_its_checkpoint_are_one_commit() {
         let mut harness = bound(STOCK, &mut upstream);
         store(&mut upstream, &message("acme", "tea", 1, vec![added(5)]));
         let delivery = upstream.serve().expect("one");
-        let acked = harness.turn_without_answer(landed, [sent(STOCK, Sent::Message(delivery))]);
+        let acked = harness.turn_without_response(landed, [sent(STOCK, Sent::Message(delivery))]);
         assert_eq!(words(&acked), [""; 0]);
         let is_committed = landed == Committed::Yes;
         assert_eq!(row(&harness, STOCK, "acme", "tea").is_some(), is_committed, "INV-PRJ-1");
@@ -120,9 +120,9 @@ fn a_gap_in_the_versions_blocks_the_source() {
     for (article, version) in [("tea", 1), ("tea", 3), ("mug", 1), ("tea", 4), ("mug", 2)] {
         store(&mut upstream, &message("acme", article, version, vec![added(1)]));
     }
-    let answers = consume(&mut harness, &mut upstream, STOCK);
-    assert!(answers[1].starts_with("term 2: version_gap: version 3 follows version 1"), "{answers:?}");
-    assert_eq!(answers[2..], ["ack 3", "ack 4", "ack 5"]);
+    let responses = consume(&mut harness, &mut upstream, STOCK);
+    assert!(responses[1].starts_with("term 2: version_gap: version 3 follows version 1"), "{responses:?}");
+    assert_eq!(responses[2..], ["ack 3", "ack 4", "ack 5"]);
     assert_eq!(value(&harness, STOCK, "acme", "tea")["on_hand"], 1, "INV-PRJ-3");
     assert_eq!(value(&harness, STOCK, "acme", "mug")["on_hand"], 2, "others flow");
     let blocked = blocked_keys(&harness);
@@ -193,9 +193,9 @@ fn an_event_that_cannot_be_applied_blocks_its_source_and_changes_no_row() {
         damage(&mut upstream);
         store(&mut upstream, &message("acme", "tea", 3, vec![added(8)]));
         store(&mut upstream, &message("acme", "mug", 1, vec![added(6)]));
-        let answers = consume(&mut harness, &mut upstream, ODD);
-        assert!(answers[1].starts_with(&format!("term 2: {kind}")), "{answers:?}");
-        assert_eq!(answers[2..], ["ack 3", "ack 4"]);
+        let responses = consume(&mut harness, &mut upstream, ODD);
+        assert!(responses[1].starts_with(&format!("term 2: {kind}")), "{responses:?}");
+        assert_eq!(responses[2..], ["ack 3", "ack 4"]);
         assert_eq!(value(&harness, ODD, "acme", "tea"), json!({ "qty": 5 }), "all of a message or nothing");
         assert_eq!(value(&harness, ODD, "acme", "mug"), json!({ "qty": 6 }));
         let blocked = blocked_keys(&harness);
@@ -211,7 +211,7 @@ pub(super) fn a_dead_letter_and_the_checkpoint_are_one_commit() {
         let mut harness = bound(STOCK, &mut upstream);
         upstream.store(TEA, Headers::default(), "{");
         let delivery = upstream.serve().expect("one");
-        harness.turn_without_answer(landed, [sent(STOCK, Sent::Message(delivery))]);
+        harness.turn_without_response(landed, [sent(STOCK, Sent::Message(delivery))]);
         let is_committed = landed == Committed::Yes;
         assert_eq!(
             (blocked_keys(&harness).len() as u64, checkpoint(&harness)),

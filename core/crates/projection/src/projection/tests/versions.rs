@@ -38,8 +38,8 @@ fn filled(config: Config) -> Node {
 }
 
 #[track_caller]
-fn refused(answer: Option<Result<u32, String>>, text: &str) {
-    assert!(matches!(&answer, Some(Err(refusal)) if refusal.contains(text)), "{answer:?}");
+fn refused(response: Option<Result<u32, String>>, text: &str) {
+    assert!(matches!(&response, Some(Err(refusal)) if refusal.contains(text)), "{response:?}");
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn an_operator_compares_promotes_rolls_back_and_drops() {
     );
     assert_eq!(node.ask(PROMOTE), None, "it is behind");
     node.deliver("odd-v2");
-    assert_eq!((node.answers.pop(), node.roles()), (Some(Ok(2)), [1, 2, 0]));
+    assert_eq!((node.responses.pop(), node.roles()), (Some(Ok(2)), [1, 2, 0]));
     refused(node.ask(PROMOTE), "no new version");
     assert_eq!(node.ask(ROLLBACK), Some(Ok(1)));
     refused(node.ask(ROLLBACK), "no retired version");

@@ -11,7 +11,7 @@ use crate::batch::{
     Action, ActionName, Batch, BatchId, BatchKey, BatchState, Counts, EventsRead, ItemKind, ReadEvents, Row,
     TABLE, Target, queries,
 };
-use crate::saga::queries::{InstanceFilter, StatusFilter};
+use crate::saga::queries::{InstanceFilter, StatusFilter, WaitCause};
 use cloudlysis_delivery::effect::CircuitLimits;
 use cloudlysis_delivery::effect::queries::EffectFilter;
 use cloudlysis_machine::operator::{Reason, Refusal};
@@ -88,7 +88,7 @@ impl World {
     }
 
     fn select(&self, selection: Selection) -> Vec<Target> {
-        selection.targets(&self.harness.store, &tenant("acme")).expect("reads")
+        selection.targets(&self.harness.store, &tenant("acme"), super::injected_faults()).expect("reads")
     }
 
     fn all_instances(&self) -> Vec<Target> {
@@ -218,7 +218,7 @@ proptest! {
                 }
                 Step::FailCommit(landed) => {
                     world.harness.advance_without_waking(50);
-                    let outputs = world.harness.turn_without_answer(landed, []);
+                    let outputs = world.harness.turn_without_response(landed, []);
                     world.deliver_all(outputs);
                 }
             }
@@ -441,4 +441,48 @@ fn settled_effects_reach_their_sagas() {
     assert_eq!(ORDERS.map(|order| world.status("acme", order)), ORDERS.map(|_| Some(Status::Compensated)));
 
     assert_eq!(world.run_batch("again", settle, selected), Counts { skipped: 5, ..Counts::default() });
+}
+
+#[test]
+pub(super) fn a_parent_does_not_react_to_the_end_of_a_child_in_the_same_batch() {
+    let mut world = World::with_open_child(super::children::REPEATS);
+    let per_second = NonZeroU32::new(2).expect("not zero");
+    world.start_batch("kill", NewBatch { per_second, ..new_batch(Action::Kill, world.all_instances()) });
+    world.finish_batch("kill");
+
+    let child = world.member("child");
+    assert_eq!((child.run(), child.status.is_final()), (1, true), "INV-BATCH-2");
+    assert_eq!(world.member("parent").status, Status::Killed);
+}
+
+#[test]
+pub(super) fn an_instance_whose_cause_has_ended_is_skipped() {
+    let saga = "
+saga: odd
+correlate: { order.order_placed: event.aggregate_id }
+starts_on: [order.order_placed]
+on_event:
+  order.order_placed: { timers: [{ name: deadline, after: 1h }] }
+  deadline.fired: { complete: true }
+  signal.bump: { cancel: [deadline] }
+";
+    let mut world = World::with_odd_saga(saga);
+    ORDERS.iter().for_each(|order| world.place_order("acme", order));
+    world.run();
+
+    let filter = Box::new(InstanceFilter {
+        tenant: Some(tenant("acme")),
+        cause: Some(WaitCause::Timer),
+        moment: Some(world.moment()),
+        ..InstanceFilter::default()
+    });
+    let selected =
+        world.select(Selection::Instances { filter, natives: Natives::default(), only_by_name: [].into() });
+    world.run_batch("bump", bump(), selected[..2].to_vec());
+
+    assert_eq!(
+        world.run_batch("pause", Action::Pause, selected),
+        Counts { skipped: 2, ..done(3) },
+        "INV-BATCH-3"
+    );
 }

@@ -3,7 +3,8 @@
 use super::rebuilt::replaced;
 use super::recovery::retry_all;
 use super::{Config, Dispatch, Mode, Status, World, config, shop_with};
-use crate::saga::{Incoming, Instance};
+use crate::saga::queries::WaitCause;
+use crate::saga::{Incoming, Instance, Verb};
 use cloudlysis_machine::store::{Table, count_prefix};
 use cloudlysis_machine::time::Wall;
 
@@ -32,7 +33,7 @@ const LEAVES: &str = "
 ";
 
 /// The parent starts its child again after a failure.
-const REPEATS: &str = "
+pub(super) const REPEATS: &str = "
   pay.succeeded: { work: [{ name: ship, saga: { name: child, id: o-1 } }] }
   ship.failed: { work: [{ name: ship, saga: { name: child, id: o-1 } }] }
   ship.succeeded: { complete: true }
@@ -50,14 +51,18 @@ on_event:
 ";
 
 fn family(programs: &str) -> Config {
+    family_with(programs, CHILD)
+}
+
+fn family_with(programs: &str, child: &str) -> Config {
     let parent = [PARENT, programs].concat();
-    let mut sagas = shop_with(&[("sagas/parent.yaml", &parent), ("sagas/child.yaml", CHILD)]).sagas;
+    let mut sagas = shop_with(&[("sagas/parent.yaml", &parent), ("sagas/child.yaml", child)]).sagas;
     sagas.retain(|name, _| ["parent", "child"].contains(&name.as_str()));
     Config { sagas, mode: Mode::Combined(Dispatch::Commit), ..config() }
 }
 
 impl World {
-    fn with_open_child(programs: &str) -> Self {
+    pub(super) fn with_open_child(programs: &str) -> Self {
         let mut world = Self::new(family(programs));
         world.run();
         world.store_event("o-1", 1, "order_placed");
@@ -66,7 +71,7 @@ impl World {
         world
     }
 
-    fn member(&self, saga: &str) -> Instance {
+    pub(super) fn member(&self, saga: &str) -> Instance {
         self.instance(saga, "acme", "o-1").unwrap_or_else(|| panic!("no instance of {saga}"))
     }
 
@@ -148,4 +153,71 @@ fn the_cancellation_of_a_child_cannot_be_discarded() {
     } });
     let cancellation: Incoming = serde_json::from_value(row).expect("a message");
     assert_eq!(cancellation.clone().dropped("test"), Some(cancellation));
+}
+
+#[test]
+pub(super) fn a_second_start_fails_while_the_parent_waits_for_that_child() {
+    let twice = "
+  pay.succeeded: { work: [{ name: ship, saga: { name: child, id: o-1 } }] }
+  signal.approve: { work: [{ name: ship, saga: { name: child, id: o-1 } }] }
+  ship.failed: { set: { error: = event.payload.error } }
+  ship.succeeded: {}
+";
+    // The child has finished when the parent gets the signal, but its result comes after it.
+    let mut world = World::with_open_child(twice);
+    world.operate_on("parent", super::pause());
+    world.store_approval("parent", "o-1");
+    world.live(1_000);
+    world.store_event("o-1", 2, "order_cancelled");
+    world.live(1_000);
+    world.operate_on("parent", Verb::Resume);
+    world.live(1_000);
+
+    assert_eq!(world.member("child").run(), 1, "INV-SAGA-22");
+    assert_eq!(world.member("parent").state["error"], "instance_exists");
+}
+
+#[test]
+pub(super) fn a_child_in_another_case_does_not_keep_a_finished_parent_open() {
+    let on_failure = "
+  pay.succeeded: { work: [{ name: close, command: { aggregate: order, id: o-1, name: cancel } }] }
+  close.accepted: { complete: true }
+  pay.failed: { work: [{ name: ship, saga: { name: child, id: o-1 } }] }
+  ship.succeeded: { complete: true }
+";
+    let mut first = World::new(family(on_failure));
+    first.run();
+    first.store_event("o-1", 1, "order_placed");
+    first.live(2_000);
+
+    let mut world = replaced(first, family(on_failure));
+    world.live(8_000);
+    assert_eq!((world.member("parent").status, retry_all(&mut world)), (Status::Completed, 0), "INV-SAGA-24");
+}
+
+#[test]
+pub(super) fn a_child_that_is_rebuilt_late_holds_a_command_that_is_not_in_the_stream() {
+    let child = "
+saga: child
+starts_on: [parent.started]
+on_event:
+  parent.started: { work: [{ name: close, command: { aggregate: order, id: o-1, name: cancel } }] }
+  close.accepted: { complete: true }
+";
+    let mut first = World::new(family_with(WAITS, child));
+    first.run();
+    first.services.aggregates_are_down = true;
+    first.store_event("o-1", 1, "order_placed");
+    first.live(2_000);
+
+    let mut world = replaced(first, family_with(WAITS, child));
+    world.services.aggregates_are_down = false;
+    world.live(8_000);
+    retry_all(&mut world);
+    world.live(2_000);
+    assert_eq!(world.with_cause(WaitCause::Recovery), ["o-1"]);
+
+    world.operate_on("child", Verb::Resume);
+    world.live(2_000);
+    assert_eq!(world.member("parent").status, Status::Completed);
 }

@@ -8,7 +8,7 @@ use cloudlysis_machine::operator::Refusal;
 use serde_json::{Value, json};
 
 impl World {
-    /// A checkout whose first command has no answer, until the outbox gives it up.
+    /// A checkout whose first command has no response, until the outbox gives it up.
     pub(super) fn with_given_up_command() -> Self {
         let mut world = Self::bound();
         world.services.aggregates_are_down = true;
@@ -29,7 +29,7 @@ impl World {
         world
     }
 
-    /// There is no answer for so long that the outbox gives up.
+    /// There is no response for so long that the outbox gives up.
     pub(super) fn wait_until_given_up(&mut self) {
         for _ in 0..4 {
             self.wait(OUTBOX_LIMITS.backoff_ms_max);
@@ -47,7 +47,7 @@ impl World {
 }
 
 #[test]
-pub(super) fn an_entry_without_an_answer_becomes_a_dead_letter_and_can_be_replayed() {
+pub(super) fn an_entry_without_a_response_becomes_a_dead_letter_and_can_be_replayed() {
     let mut world = World::with_given_up_command();
     let (key, blocked) = world.only_blocked_key();
     assert_eq!((blocked.key.as_str(), blocked.messages), ("deadletter:outbox:s:acme:checkout:o-1", 1));

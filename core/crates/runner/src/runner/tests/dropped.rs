@@ -52,7 +52,7 @@ impl World {
     /// What operators can do to let the instance continue.
     fn remedies(&self) -> Vec<Remedy> {
         let (instance, name) = (self.odd(), "odd".parse().expect("a name"));
-        let definition = &self.harness.machine().sagas.definitions()[&name];
+        let definition = self.harness.machine().sagas.definitions.current(&name).expect("a definition");
         let key = (&tenant("acme"), &"o-1".parse().expect("an id"));
         let waits = queries::waits_for(&self.harness.store, key, definition, &instance).expect("reads");
         let remedies = waits.into_iter().find_map(|wait| match wait {

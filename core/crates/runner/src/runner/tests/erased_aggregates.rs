@@ -5,6 +5,8 @@ use super::replay::Options;
 use super::{Config, Dispatch, Mode, Source, Status, World, config, order_events, shop_with, tenant};
 use crate::runner::compression::expand_row;
 use crate::runner::erased_aggregates::remains;
+use crate::saga::Verb;
+use crate::saga::queries::WaitCause;
 use cloudlysis_delivery::effect::LedgerRow;
 use cloudlysis_machine::store::{Table, WriteBatch};
 use cloudlysis_machine::testkit::quick_or_full;
@@ -314,15 +316,15 @@ fn a_rebuilt_instance_that_may_lack_erased_events_waits_for_an_operator() {
     let mut world = replaced(first, config);
     world.live(8_000);
     assert_eq!(world.services.calls, 0);
-    assert!(format!("{:?}", world.only_blocked_key()).contains("events_erased"));
+    assert_eq!(world.with_cause(WaitCause::Recovery), ["o-1"]);
 
-    assert_eq!(world.replay_all().applied, 1);
+    world.operate_on("timed", Verb::Resume);
     world.live(1_000);
     assert_eq!(world.services.log_of("acme/o-1"), ["cancel"]);
 }
 
 #[test]
-fn a_waiting_signal_of_an_incomplete_instance_becomes_its_dead_letter() {
+fn an_incomplete_instance_that_requests_no_command_needs_no_decision() {
     let saga = "
 saga: timed
 correlate: { order.order_placed: event.aggregate_id, order.order_confirmed: \"'o-1'\" }
@@ -353,10 +355,23 @@ on_event:
 
     let mut world = replaced(first, config);
     world.live(8_000);
-    assert!(format!("{:?}", world.only_blocked_key()).contains("events_erased"));
 
-    world.replay_all();
-    world.live(8_000);
     let instance = world.instance("timed", "acme", "o-1").expect("an instance");
     assert_eq!((instance.status, &instance.state["approved"]), (Status::Completed, &json!(true)));
+}
+
+#[test]
+pub(super) fn the_result_of_an_instance_is_erased() {
+    let mut world = World::hiding_values(
+        &NOTE.replace("complete: true", "complete: true, result: = event.payload.email"),
+    );
+    world.place_with("o-1", SECRET, SHORT);
+    assert_eq!(
+        world.instance("odd", "acme", "o-1").and_then(|instance| instance.result),
+        Some(json!(SECRET))
+    );
+
+    world.store_erasure("o-1");
+    world.live(8_000);
+    assert!(!world.has_text(SECRET), "INV-ERS-3");
 }

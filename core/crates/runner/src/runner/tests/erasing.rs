@@ -27,7 +27,7 @@ fn publish_unreadable_event(world: &mut World, tenant_id: &str) {
     world.stream(Source::Events).store(subject.as_str(), Headers::default(), "no JSON");
 }
 
-/// For each tenant: a finished order, a paused order, dead letters, and work that waits for services without an answer.
+/// For each tenant: a finished order, a paused order, dead letters, and work that waits for services without a response.
 fn busy(dispatch: Dispatch) -> World {
     let mut world = World::new(of_three(dispatch, Erased::default()));
     world.run();

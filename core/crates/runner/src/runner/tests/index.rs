@@ -150,7 +150,7 @@ fn the_index_is_built_again_after_an_earlier_release_has_used_the_store() {
     world.store_event_at("acme", "o-1", 1, "order_placed", 0);
 
     // Such a release changes instances, but neither the index nor its stamp.
-    let is_of_index = |table: Table, key: &[u8]| table == Table::ViewIndex || key == b"saga_index";
+    let is_of_index = |table: Table, key: &[u8]| table == Table::ViewIndex || key == b"saga_index_2";
     let mut untouched = world.harness.store.rows.clone();
     untouched.retain(|(table, key), _| is_of_index(*table, key));
     world.harness.crash();
@@ -235,20 +235,13 @@ fn matches(which: &InstanceFilter, listed: &ListedInstance) -> bool {
         | StatusFilter::Compensated
         | StatusFilter::Killed => serde_json::json!(status) == *listed.status,
     };
-    // A pause or a dead letter hides the timer in the column `cause`.
-    let has_cause = |cause| {
-        listed.cause == Some(cause)
-            || (cause == WaitCause::Timer
-                && (listed.paused || listed.cause == Some(WaitCause::DeadLetter))
-                && listed.step.as_ref().is_some_and(|step| step.as_str() == "deadline"))
-    };
 
     which.tenant.as_ref().is_none_or(|tenant| *tenant == listed.tenant_id)
         && which.prefix.as_ref().is_none_or(|prefix| listed.correlation.as_str().starts_with(prefix.as_str()))
         && which.step.as_ref().is_none_or(|step| listed.step.as_ref() == Some(step))
         && which.fields.iter().all(|(path, text)| listed.fields.get(path) == Some(text))
         && which.status.is_none_or(has_status)
-        && which.cause.is_none_or(has_cause)
+        && which.cause.is_none_or(|cause| listed.cause == Some(cause))
         && which.since.is_none_or(|since| since <= started_at)
         && which.until.is_none_or(|until| started_at < until)
 }

@@ -11,6 +11,7 @@ mod dropped;
 mod erased_aggregates;
 mod erasing;
 mod explain;
+mod holds;
 mod index;
 mod long_lists;
 mod occurrence;
@@ -31,13 +32,15 @@ mod signals;
 
 use super::operate::{self, Operation, OperationResult};
 use super::{Config, Input, KeyBlocked, Mode, Output, Runner, Source};
-use crate::batch::registry::faults::BATCH_FORGETS_PROGRESS;
+use crate::batch::registry::faults::{BATCH_CHILD_COMES_FIRST, BATCH_FORGETS_PROGRESS, BATCH_TRUSTS_CAUSE};
 use crate::runner::registry::faults;
 use crate::saga::registry::faults::{
-    SAGA_COMPRESSION_LOSES_ENTRY, SAGA_ERASURE_KEEPS_HISTORY, SAGA_EVENT_OVERTAKES_RESULT,
-    SAGA_FIRST_READS_OLD_EVENTS, SAGA_FORGET_DROPPED, SAGA_IGNORES_NEXT_RUN, SAGA_INDEX_KEEPS_OLD,
-    SAGA_KEEPS_UNSENT_COMMANDS, SAGA_LATE_COMES_FIRST, SAGA_OLD_OUTCOME_IS_NEW, SAGA_REPLAY_FORGETS,
-    SAGA_REPLAY_OVERTAKES, SAGA_RUN_TAKES_ALL, SAGA_RUN_TAKES_COPY, SAGA_RUNS_OUT_OF_ORDER,
+    SAGA_ANY_CHILD_DELAYS_END, SAGA_CHILD_FORGETS_REBUILD, SAGA_COMPRESSION_LOSES_ENTRY, SAGA_COUNTS_TWICE,
+    SAGA_ERASURE_KEEPS_HISTORY, SAGA_ERASURE_KEEPS_RESULT, SAGA_EVENT_OVERTAKES_RESULT,
+    SAGA_FIRST_READS_OLD_EVENTS, SAGA_FORGET_DROPPED, SAGA_HIDES_LOST_INSTANCE, SAGA_IGNORES_NEXT_RUN,
+    SAGA_INDEX_KEEPS_OLD, SAGA_KEEPS_UNSENT_COMMANDS, SAGA_LATE_COMES_FIRST, SAGA_OLD_OUTCOME_IS_NEW,
+    SAGA_REPLAY_FORGETS, SAGA_REPLAY_OVERTAKES, SAGA_RUN_TAKES_ALL, SAGA_RUN_TAKES_COPY,
+    SAGA_RUN_TAKES_RESULT, SAGA_RUNS_OUT_OF_ORDER, SAGA_SENDS_UNKNOWN_COMMAND, SAGA_STARTS_CHILD_TWICE,
     SAGA_STATE_ONLY_CACHED, SAGA_TIMER_KEEPS_GRACE, SAGA_TRUSTS_OLD_EVENT, SAGA_TRUSTS_OLD_TIMER,
 };
 use crate::saga::{self, Dispatch, Instance, Status, Verb, keys};
@@ -48,20 +51,20 @@ use cloudlysis_consumer::erasure::Erased;
 use cloudlysis_consumer::placement::Tenants;
 use cloudlysis_consumer::testkit::{Sent, Upstream};
 use cloudlysis_delivery::effect::registry::faults::{EFFECT_NEVER_HELD, RETENTION_FORGETS_EFFECT};
-use cloudlysis_delivery::effect::{self, Answered};
+use cloudlysis_delivery::effect::{self, Responded};
 use cloudlysis_delivery::outbox::registry::faults::OUTBOX_GIVES_UP_FOR_GOOD;
 use cloudlysis_delivery::outbox::{self, CommandAccepted, CommandRefused, Found};
 use cloudlysis_machine::operator::{self, Reason};
 use cloudlysis_machine::outcome::Outcome;
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::testkit::{Committed, Harness, MutationTests, injected_faults, test_mutations};
-use cloudlysis_machine::wire::answer::{PublishRefused, Published};
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::{Command, Event, EventMessage};
 use cloudlysis_machine::wire::headers;
 use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_machine::wire::keys::event_message_id;
 use cloudlysis_machine::wire::registry::faults::SAGA_SIGNAL_ID_SHARED;
+use cloudlysis_machine::wire::response::{PublishRefused, Published};
 use cloudlysis_machine::wire::stream::PlatformStream;
 use cloudlysis_manifest::program::contract::Refusal;
 use serde_json::{Value, json};
@@ -71,7 +74,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::RETENTION_TOO_SOON, retention::finished_instances_and_effects_are_removed_after_their_retention),
     (
         OUTBOX_GIVES_UP_FOR_GOOD,
-        dead_letter::an_entry_without_an_answer_becomes_a_dead_letter_and_can_be_replayed,
+        dead_letter::an_entry_without_a_response_becomes_a_dead_letter_and_can_be_replayed,
     ),
     (BATCH_FORGETS_PROGRESS, batches::a_batch_keeps_its_rate_and_can_be_stopped),
     (SAGA_FORGET_DROPPED, dropped::discarded_work_is_compensated_when_its_saga_is_cancelled),
@@ -97,7 +100,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (SAGA_RUN_TAKES_ALL, runs::a_message_that_the_open_run_ignores_is_kept_for_the_next_run),
     (faults::TIMER_OVERTAKES_STREAM, order::a_payment_in_time_comes_first_after_an_outage),
     (faults::MESSAGE_OVERTAKES_TIMER, order::a_late_payment_comes_second_after_an_outage),
-    (faults::TIMER_OVERTAKES_OUTCOME, order::an_outcome_without_an_answer_comes_first),
+    (faults::TIMER_OVERTAKES_OUTCOME, order::an_outcome_without_a_response_comes_first),
     (faults::TIMER_OVERTAKES_DEAD_LETTER, order::a_timer_waits_for_events_that_cannot_be_correlated),
     (faults::DEFERRED_TIMER_OVERTAKES, order::a_deferred_timer_waits_for_the_event_before_it),
     (
@@ -111,6 +114,23 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (SAGA_TIMER_KEEPS_GRACE, rebuilt::a_payment_just_after_a_replaced_deadline_stays_ignored),
     (SAGA_INDEX_KEEPS_OLD, index::totals_follow_an_instance_from_step_to_step),
     (SAGA_IGNORES_NEXT_RUN, restore::a_month_that_was_paid_after_the_backup_does_not_expire),
+    (SAGA_SENDS_UNKNOWN_COMMAND, holds::a_command_that_is_not_in_the_stream_waits_for_an_operator),
+    (SAGA_COUNTS_TWICE, holds::an_instance_with_two_causes_counts_once),
+    (SAGA_HIDES_LOST_INSTANCE, holds::an_instance_whose_first_event_was_erased_is_listed),
+    (
+        SAGA_CHILD_FORGETS_REBUILD,
+        children::a_child_that_is_rebuilt_late_holds_a_command_that_is_not_in_the_stream,
+    ),
+    (SAGA_ANY_CHILD_DELAYS_END, children::a_child_in_another_case_does_not_keep_a_finished_parent_open),
+    (SAGA_STARTS_CHILD_TWICE, children::a_second_start_fails_while_the_parent_waits_for_that_child),
+    (SAGA_RUN_TAKES_RESULT, runs::the_result_of_a_run_stays_when_the_next_one_begins),
+    (BATCH_CHILD_COMES_FIRST, batches::a_parent_does_not_react_to_the_end_of_a_child_in_the_same_batch),
+    (BATCH_TRUSTS_CAUSE, batches::an_instance_whose_cause_has_ended_is_skipped),
+    (
+        faults::TIMER_WAITS_FOR_OLDER_EVENT,
+        order::a_dead_letter_from_before_an_instance_does_not_stop_its_timer,
+    ),
+    (SAGA_ERASURE_KEEPS_RESULT, erased_aggregates::the_result_of_an_instance_is_erased),
 ];
 
 #[test]
@@ -177,10 +197,10 @@ fn config() -> Config {
             in_flight_max: 4,
             tracked_max: 8,
             throttles_max: 4,
-            answer_slack_ms: 500,
+            response_slack_ms: 500,
             circuit,
         },
-        schedule_limits: crate::schedule::Limits { fired_max: 3, clock_check_ms_max: 1_000, settle_ms: 0 },
+        schedule_limits: crate::timers::Limits { fired_max: 3, clock_check_ms_max: 1_000, settle_ms: 0 },
         dead_letters_max: 2_000,
         retention_ms: 3_600_000_000,
         gas_max: 100_000,
@@ -230,8 +250,8 @@ struct Services {
     services_are_down: bool,
     /// Services refuse every refund.
     refuses_refunds: bool,
-    /// Services carry calls out, but their answers are lost.
-    answers_are_lost: bool,
+    /// Services carry calls out, but their responses are lost.
+    responses_are_lost: bool,
 }
 
 impl Services {
@@ -262,7 +282,7 @@ impl Services {
         }
     }
 
-    fn call(&mut self, output: &effect::Output) -> Answered {
+    fn call(&mut self, output: &effect::Output) -> Responded {
         let effect::Output::Execute { idempotency_key, tenant, effect, request, .. } = output;
         self.requested.push(idempotency_key.clone());
         let body = request.body().cloned().unwrap_or_default();
@@ -272,12 +292,12 @@ impl Services {
         if effect.as_str() == "refund_card"
             && self.log_of(&format!("{tenant}/{order}")).contains(&"charge_card: no")
         {
-            return Answered::new(200, json!({ "id": null }));
+            return Responded::new(200, json!({ "id": null }));
         }
         let ill_fate = if self.refuses_refunds { "refund_card" } else { "broke charge_card" };
         let done = self.carry_out(idempotency_key, format!("{tenant}/{order} {effect}"), ill_fate);
         let status = if done { 200 } else { 402 };
-        Answered::new(status, json!({ "id": idempotency_key }))
+        Responded::new(status, json!({ "id": idempotency_key }))
     }
 
     /// What was done for one order, in order.
@@ -296,7 +316,7 @@ struct World {
     services: Services,
     drained: Vec<bool>,
     finished: Vec<String>,
-    answered: Vec<operate::Answered>,
+    responded: Vec<operate::Responded>,
     /// The NATS server stores no message and does not answer.
     server_is_down: bool,
     dead_letters: Vec<KeyBlocked>,
@@ -316,7 +336,7 @@ impl World {
             drained: Vec::new(),
             finished: Vec::new(),
             out_of_order: Vec::new(),
-            answered: Vec::new(),
+            responded: Vec::new(),
             server_is_down: false,
             dead_letters: Vec::new(),
             command_events: BTreeMap::new(),
@@ -367,7 +387,7 @@ impl World {
         self.publish(&order_events(tenant_id, order, 1, &["order_placed"]));
     }
 
-    /// Handles an output as the environment does, and returns the answer.
+    /// Handles an output as the environment does, and returns the response.
     fn perform(&mut self, output: Output) -> Option<Input> {
         match output {
             Output::Consumer { source, output } => {
@@ -379,7 +399,7 @@ impl World {
                     true => Outcome::Unknown,
                     false => Outcome::Done(self.services.call(&output)),
                 };
-                let outcome = if self.services.answers_are_lost { Outcome::Unknown } else { outcome };
+                let outcome = if self.services.responses_are_lost { Outcome::Unknown } else { outcome };
                 let effect::Output::Execute { token, .. } = output;
                 Some(Input::Effect(effect::Input::Returned { token, outcome, why: None }))
             }
@@ -396,10 +416,10 @@ impl World {
                 self.finished.push(format!("{} {}", finished.saga, finished.correlation));
                 None
             }
-            Output::JobAnswered(_) | Output::JobsQueued(_) => None,
+            Output::JobResponded(_) | Output::JobsQueued(_) => None,
             Output::ReadEvents(request) => Some(self.read_events(request)),
-            Output::Answered(answered) => {
-                self.answered.push(*answered);
+            Output::Responded(responded) => {
+                self.responded.push(*responded);
                 None
             }
             Output::Drained(report) => {
@@ -420,10 +440,10 @@ impl World {
                     Outcome::Refused(refused) => Outcome::Refused(refused),
                     Outcome::Unknown => Outcome::Unknown,
                 };
-                outbox::Input::CommandAnswered { token: *token, outcome }
+                outbox::Input::CommandResponded { token: *token, outcome }
             }
             outbox::Output::Publish { token, .. } if self.server_is_down => {
-                outbox::Input::PublishAnswered { token: *token, outcome: Outcome::Unknown }
+                outbox::Input::PublishResponded { token: *token, outcome: Outcome::Unknown }
             }
             outbox::Output::Publish { token, stream, subject, headers, payload } => {
                 let stream = self.stream(source_of(*stream));
@@ -434,7 +454,7 @@ impl World {
                     let seq = stream.store(subject, headers.clone(), payload.clone());
                     Outcome::Done(Published { seq, duplicate: false })
                 };
-                outbox::Input::PublishAnswered { token: *token, outcome }
+                outbox::Input::PublishResponded { token: *token, outcome }
             }
             outbox::Output::ReadMessage { token, stream, subject, place: _ } => {
                 let messages = &self.stream(source_of(*stream)).messages;
@@ -479,7 +499,7 @@ impl World {
         }
     }
 
-    /// An operator requests an operation on a checkout, and gets the answer.
+    /// An operator requests an operation on a checkout, and gets the response.
     fn operate_saga(
         &mut self,
         tenant_id: &str,
@@ -489,13 +509,13 @@ impl World {
         self.request(|ticket| saga_request(ticket, tenant_id, order, verb))
     }
 
-    /// An operator makes a request, and gets the answer.
+    /// An operator makes a request, and gets the response.
     fn request(&mut self, input: impl FnOnce(u64) -> Input) -> Result<OperationResult, operator::Refusal> {
-        let ticket = self.answered.len() as u64;
+        let ticket = self.responded.len() as u64;
         let outputs = self.harness.turn([input(ticket)]);
         self.deliver_all(outputs);
-        let answered = self.answered.iter().find(|answered| answered.ticket == ticket);
-        answered.expect("answered").answer.clone()
+        let responded = self.responded.iter().find(|responded| responded.ticket == ticket);
+        responded.expect("answered").response.clone()
     }
 
     fn instance(&self, saga: &str, tenant_id: &str, order: &str) -> Option<Instance> {

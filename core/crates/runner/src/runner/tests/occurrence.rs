@@ -4,9 +4,9 @@ use super::redrive::reason;
 use super::{
     Committed, Config, Harness, Input, Mode, OUTBOX_LIMITS, Output, Runner, World, config, effect, shop_with,
 };
-use crate::recurring::registry::marks;
-use crate::recurring::{FIRED_MAX, Row};
 use crate::saga::{Dispatch, Status};
+use crate::schedules::registry::marks;
+use crate::schedules::{FIRED_MAX, Row};
 use cloudlysis_consumer::dead_letters::DeadLetterKey;
 use cloudlysis_consumer::dead_letters::operate::Verb;
 use cloudlysis_machine::outcome::Outcome;
@@ -82,7 +82,7 @@ impl World {
     }
 
     fn row(&self, schedule: &str) -> Row {
-        let mut rows = self.harness.machine().recurring().rows();
+        let mut rows = self.harness.machine().schedules().rows();
         rows.find(|(key, _)| key.schedule.as_str() == schedule).expect("a row").1.clone()
     }
 }
@@ -206,8 +206,8 @@ fn a_saga_is_started_in_the_commit_of_its_occurrence() {
         world.harness.advance_without_waking(10_000);
         let due = world.row("starts").next.expect("due").rfc3339();
         let audits = world.harness.run_due_timers();
-        let answers: Vec<Input> = audits.into_iter().filter_map(|output| world.perform(output)).collect();
-        assert!(world.harness.turn_without_answer(landed, answers).is_empty());
+        let responses: Vec<Input> = audits.into_iter().filter_map(|output| world.perform(output)).collect();
+        assert!(world.harness.turn_without_response(landed, responses).is_empty());
         assert_eq!(world.instance("round", "acme", &due).is_some(), landed == Committed::Yes);
         world.wait(5_000);
         let instance = world.instance("round", "acme", &due).expect("it is started");
@@ -251,18 +251,19 @@ mod slow {
         let tenants = each(60, &|n| format!("t{n}"));
         let crowd = format!("schedule: crowd\nevery: 10s\ntenants: [{tenants}]\nsaga: {{ name: much }}\n");
         let app = shop_with(&[("sagas/much.yaml", &saga), ("schedules/crowd.yaml", &crowd)]);
-        let limits = crate::schedule::Limits { fired_max: 256, clock_check_ms_max: 1_000, settle_ms: 0 };
+        let limits = crate::timers::Limits { fired_max: 256, clock_check_ms_max: 1_000, settle_ms: 0 };
         let (sagas, schedules) = (app.sagas, app.schedules);
         let mut world = World::new(Config { sagas, schedules, schedule_limits: limits, ..config() });
         world.run();
         world.harness.advance_without_waking(10_000);
         let audits = world.harness.run_due_timers();
-        let mut answers: Vec<Input> = audits.into_iter().filter_map(|output| world.perform(output)).collect();
+        let mut responses: Vec<Input> =
+            audits.into_iter().filter_map(|output| world.perform(output)).collect();
 
         let mut harness: Harness<Runner> = world.harness;
         let mut turns = 0;
-        while harness.machine().recurring().rows().any(|(_, row)| row.counts.fired == 0) {
-            harness.turn(std::mem::take(&mut answers));
+        while harness.machine().schedules().rows().any(|(_, row)| row.counts.fired == 0) {
+            harness.turn(std::mem::take(&mut responses));
             turns += 1;
         }
         assert_eq!(

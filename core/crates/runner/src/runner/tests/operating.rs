@@ -1,4 +1,4 @@
-//! Requests of operators, and their answers.
+//! Requests of operators, and their responses.
 
 use super::{
     Committed, Operation, OperationResult, Sent, Source, World, order_events, pause, saga_request, sent,
@@ -13,9 +13,9 @@ use cloudlysis_machine::operator::{Reason, Refusal};
 use cloudlysis_machine::wire::envelope::EffectOutcome;
 use serde_json::json;
 
-/// The state of the instance from the answer.
-fn done(answer: Result<OperationResult, Refusal>) -> InstanceAfterCommand {
-    match answer.expect("done") {
+/// The state of the instance from the response.
+fn done(response: Result<OperationResult, Refusal>) -> InstanceAfterCommand {
+    match response.expect("done") {
         OperationResult::Saga(operated) => operated,
         OperationResult::DeadLetters(operated) => panic!("{operated:?}"),
         OperationResult::Schedule(operated) => panic!("of a schedule: {operated:?}"),
@@ -54,7 +54,7 @@ fn a_paused_order_continues_where_it_stopped() {
 }
 
 #[test]
-fn an_answer_is_sent_after_the_commit_and_a_request_can_be_repeated() {
+fn a_response_is_sent_after_the_commit_and_a_request_can_be_repeated() {
     for landed in [Committed::Yes, Committed::No] {
         let mut world = World::bound();
         world.place_order("acme", "o-soldout");
@@ -64,7 +64,7 @@ fn an_answer_is_sent_after_the_commit_and_a_request_can_be_repeated() {
         let message = world.stream(Source::Events).serve().expect("a message");
         let message = sent(Source::Events, Sent::Message(message));
         world.harness.turn([message]);
-        let outputs = world.harness.turn_without_answer(landed, [saga_request(0, "acme", "o-1", pause())]);
+        let outputs = world.harness.turn_without_response(landed, [saga_request(0, "acme", "o-1", pause())]);
         assert!(outputs.is_empty(), "no response: nobody knows");
         let operated = done(world.operate_saga("acme", "o-1", pause()));
         assert_eq!(operated.changed, landed == Committed::No);
@@ -182,7 +182,7 @@ fn retrying_an_effect_of_a_killed_instance_gives_a_warning() {
     assert!(retried(&mut world).is_some_and(|warning| warning.contains("was killed")));
 }
 
-/// The charge of an order has no answer, and an operator sets its result.
+/// The charge of an order has no response, and an operator sets its result.
 fn with_settled_charge(dispatch: Dispatch, outcome: EffectOutcome, first: Option<Verb>) -> World {
     let mut world = World::bound_with(dispatch);
     world.services.services_are_down = true;
@@ -202,8 +202,8 @@ fn with_settled_charge(dispatch: Dispatch, outcome: EffectOutcome, first: Option
     };
     let (tenant, command_id) = (tenant("acme"), charge.id.clone());
     let operation = Operation::Effect(effect::Operation { tenant, command_id, verb });
-    let answer = world.request(|ticket| Input::OperatorRequest { ticket, operation: Box::new(operation) });
-    let Ok(OperationResult::Effect(operated)) = answer else { panic!("{answer:?}") };
+    let response = world.request(|ticket| Input::OperatorRequest { ticket, operation: Box::new(operation) });
+    let Ok(OperationResult::Effect(operated)) = response else { panic!("{response:?}") };
     assert_eq!((operated.outcome, operated.changed), (Some(outcome), true));
     world
 }

@@ -235,13 +235,13 @@ fn a_paused_instance_gets_the_same_order() {
     assert_eq!(world.seen("o-1"), json!(["approved", "deadline", "paid"]));
 }
 
-/// A world in which the command of `o-1` has no answer, and its deadline is over.
-fn with_unanswered_command(is_stored: bool, before_answer: impl FnOnce(&mut World)) -> World {
+/// A world in which the command of `o-1` has no response, and its deadline is over.
+fn with_unanswered_command(is_stored: bool, before_response: impl FnOnce(&mut World)) -> World {
     let mut world = placed(PAYMENT, &["o-1", "o-2"]);
     world.services.aggregates_are_down = !is_stored;
     world.store_event("o-1", 2, "order_invoiced");
 
-    // The command is sent, and its answer is lost.
+    // The command is sent, and its response is lost.
     let delivery = world.stream(Source::Events).serve().expect("a delivery");
     for output in world.harness.turn([Input::Delivered { source: Source::Events, delivery }]) {
         world.perform(output);
@@ -254,7 +254,7 @@ fn with_unanswered_command(is_stored: bool, before_answer: impl FnOnce(&mut Worl
     world.harness.advance_without_waking(2 * DEADLINE_MS);
     world.restart();
     assert_eq!(world.seen("o-2"), json!(["deadline"]), "other instances do not wait");
-    before_answer(&mut world);
+    before_response(&mut world);
 
     world.services.aggregates_are_down = false;
     world.live(2_000);
@@ -262,7 +262,7 @@ fn with_unanswered_command(is_stored: bool, before_answer: impl FnOnce(&mut Worl
 }
 
 #[test]
-pub(super) fn an_outcome_without_an_answer_comes_first() {
+pub(super) fn an_outcome_without_a_response_comes_first() {
     assert_eq!(with_unanswered_command(true, |_| {}).seen("o-1"), json!(["held", "deadline"]));
 }
 
@@ -322,6 +322,19 @@ pub(super) fn a_timer_waits_for_events_that_cannot_be_correlated() {
     world.replay_all();
     world.live(2_000);
     assert_eq!(world.seen("o-1"), json!(["paid", "deadline", "paid"]));
+}
+
+#[test]
+pub(super) fn a_dead_letter_from_before_an_instance_does_not_stop_its_timer() {
+    let broken =
+        PAYMENT.replace("order_confirmed: event.aggregate_id", "order_confirmed: event.payload.missing");
+    let mut world = placed(&broken, &["o-1"]);
+    world.store_event("o-1", 2, "order_confirmed");
+    world.live(500);
+    world.store_event("o-2", 1, "order_placed");
+    world.live(2 * DEADLINE_MS);
+
+    assert_eq!((world.seen("o-1"), world.seen("o-2")), (json!([]), json!(["deadline"])));
 }
 
 #[test]

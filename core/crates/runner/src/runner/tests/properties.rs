@@ -14,7 +14,7 @@ enum Op {
     Place {
         order: usize,
     },
-    /// A request is carried out or lost, and its answer is on its way.
+    /// A request is carried out or lost, and its response is on its way.
     Perform {
         nth: Index,
         lost: bool,
@@ -82,7 +82,7 @@ struct Faulty {
 impl Faulty {
     fn turn(&mut self, inputs: Vec<Input>) {
         let outputs = match self.fail_commit.take() {
-            Some(landed) => self.world.harness.turn_without_answer(landed, inputs),
+            Some(landed) => self.world.harness.turn_without_response(landed, inputs),
             None => self.world.harness.turn(inputs),
         };
         self.requests.extend(outputs);
@@ -163,7 +163,7 @@ impl Faulty {
     }
 }
 
-/// What was done, without receipts: a receipt without an answer needs manual action.
+/// What was done, without receipts: a receipt without a response needs manual action.
 fn done(world: &World, order: &str) -> Vec<String> {
     let log = world.services.log_of(order).into_iter().filter(|entry| *entry != "send_receipt");
     log.map(str::to_owned).collect()

@@ -3,6 +3,7 @@
 use super::recovery::{needs_attention, retry_all};
 use super::{Config, Dispatch, Mode, Status, World, config, shop_with};
 use crate::saga::WorkState;
+use crate::saga::queries::WaitCause;
 
 const START: &str = "
 saga: timed
@@ -148,11 +149,11 @@ fn an_old_timer_waits_for_the_decision_about_a_call() {
 }
 
 #[test]
-fn the_answer_to_a_command_does_not_release_an_old_timer() {
+fn the_response_to_a_command_does_not_release_an_old_timer() {
     let hold = "cents: 1 } } }, { name: hold, command: { aggregate: stock, id: o-1, name: add } }]";
     let mut world = finished_and_lost(&TIMEOUT.replace("cents: 1 } } }]", hold), |_| {});
 
-    // The stream does not show the outcome of the command, so it is sent again. Its answer comes after the timer was due.
+    // The stream does not show the outcome of the command, so it is sent again. Its response comes after the timer was due.
     let seq = *world.command_events.values().next().expect("a command");
     world.stream(super::Source::Events).lose(seq);
     world.services.aggregates_are_down = true;
@@ -224,6 +225,7 @@ pub(super) fn a_command_that_the_lost_runner_did_not_request_is_not_sent() {
 
     world.live(8_000);
     assert_eq!(status(&world), Status::Compensated);
+    assert_eq!(world.with_cause(WaitCause::Recovery), [""; 0], "INV-SAGA-24");
     assert!(!world.services.log_of("acme/o-1").contains(&"ship"));
 }
 
@@ -293,6 +295,7 @@ fn shipped_after_recovery(mut world: World) -> usize {
     world.live(8_000);
 
     assert_eq!(status(&world), Status::Completed);
+    assert_eq!(world.with_cause(WaitCause::Recovery), [""; 0], "INV-SAGA-24");
     assert_eq!(world.harness.store.table(super::Table::Recovery).count(), 0);
     world.services.log_of("acme/o-1").iter().filter(|name| **name == "ship").count()
 }

@@ -90,8 +90,9 @@ impl Story {
 /// Lets the instance go on, and returns the commands that it has ever sent, and its state.
 fn decisions(mut world: World) -> (Vec<String>, serde_json::Value) {
     world.live(2_000);
-    retry_all(&mut world);
+    world.allow_all("timed");
     world.live(8_000);
+    world.allow_all("timed");
     assert_eq!(status(&world), Status::Running);
 
     let sent = world.services.log_of("acme/o-1");

@@ -92,13 +92,13 @@ fn no_effect_is_retried_while_the_past_events_are_read() {
 fn an_effect_that_may_have_been_called_waits_for_a_decision_and_keeps_its_key() {
     for dispatch in Dispatch::ALL {
         let mut world = World::bound_with(dispatch);
-        world.services.answers_are_lost = true;
+        world.services.responses_are_lost = true;
         world.place_order("acme", "o-1");
         world.run();
         assert_eq!(world.services.log_of("acme/o-1"), ["reserve", "charge_card"]);
         // The lost runner did not read this order.
         let mut world = with_new_store(&world, dispatch);
-        world.services.answers_are_lost = false;
+        world.services.responses_are_lost = false;
         world.place_order("acme", "o-2");
         world.run();
         assert_eq!(world.services.log_of("acme/o-1"), ["reserve", "charge_card"]);
@@ -130,6 +130,8 @@ fn after_a_lost_store_a_result_in_the_stream_settles_its_effect() {
     let mut world = with_new_store(&world, Dispatch::Broker);
     world.run();
     assert_eq!(needs_attention(&world), []);
+
+    world.operate_on("checkout", crate::saga::Verb::Resume);
     assert_eq!(
         (world.services.log_of("acme/o-1"), world.status("acme", "o-1")),
         (WHOLE.to_vec(), Some(Status::Completed))
@@ -154,7 +156,7 @@ fn a_first_start_is_not_a_recovery() {
 #[test]
 fn a_second_loss_of_the_store_is_recovered_too() {
     let mut world = World::bound_with(Dispatch::Commit);
-    world.services.answers_are_lost = true;
+    world.services.responses_are_lost = true;
     world.place_order("acme", "o-1");
     world.run();
     let mut second = with_new_store(&world, Dispatch::Commit);
@@ -164,7 +166,7 @@ fn a_second_loss_of_the_store_is_recovered_too() {
     let positions = second.harness.turn(inspected);
     positions.into_iter().for_each(|output| drop(second.perform(output)));
     let mut third = with_new_store(&second, Dispatch::Commit);
-    third.services.answers_are_lost = false;
+    third.services.responses_are_lost = false;
     third.run();
     assert_eq!((third.services.log_of("acme/o-1").len(), needs_attention(&third).len()), (2, 1));
 }
@@ -178,11 +180,11 @@ fn work_of_an_earlier_release_keeps_its_ids() {
     let up_to = keys::position(1).to_vec();
     world.harness.store.rows.insert((Table::Meta, keys::earlier_release(&consumer)), up_to);
     world.harness.crash();
-    world.services.answers_are_lost = true;
+    world.services.responses_are_lost = true;
     world.run();
     assert_eq!(world.instance("checkout", "acme", "o-1").expect("it began").steps, None);
     let mut world = with_new_store(&world, dispatch);
-    world.services.answers_are_lost = false;
+    world.services.responses_are_lost = false;
     world.run();
     assert_eq!(world.services.log_of("acme/o-1"), ["reserve", "charge_card"], "the stock is reserved once");
     assert_eq!(needs_attention(&world).len(), 1);

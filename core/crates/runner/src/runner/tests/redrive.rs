@@ -38,12 +38,12 @@ impl World {
     }
 
     pub(super) fn operate_dead_letters(&mut self, verb: Verb) -> Result<DeadLetterResult, Refusal> {
-        let ticket = self.answered.len() as u64;
+        let ticket = self.responded.len() as u64;
         let operation = Operation::DeadLetters(operate::Operation { tenant: None, verb });
         let outputs = self.harness.turn([Input::OperatorRequest { ticket, operation: Box::new(operation) }]);
         self.deliver_all(outputs);
-        let answered = self.answered.iter().find(|answered| answered.ticket == ticket).expect("answered");
-        match answered.answer.clone()? {
+        let responded = self.responded.iter().find(|responded| responded.ticket == ticket).expect("answered");
+        match responded.response.clone()? {
             OperationResult::DeadLetters(operated) => Ok(operated),
             other @ (OperationResult::Saga(_)
             | OperationResult::Schedule(_)

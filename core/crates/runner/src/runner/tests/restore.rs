@@ -1,9 +1,10 @@
 //! A runner that is restored from a backup: it repeats no call that it may have made since.
 
 use super::rebuilt::config_with;
-use super::recovery::{WHOLE, needs_attention, retry_all};
+use super::recovery::{WHOLE, needs_attention};
 use super::{Config, Dispatch, Mode, Source, Status, World, config, sent};
 use crate::runner::restore::convert_row;
+use crate::saga::queries::WaitCause;
 use cloudlysis_consumer::fairness::Limits;
 use cloudlysis_consumer::testkit::Sent;
 use cloudlysis_delivery::outbox::{Body, Row};
@@ -34,7 +35,7 @@ pub(super) fn a_restored_runner_repeats_no_call_without_an_operator() {
         |_, _| {},
         |world, is_on| world.services.aggregates_are_down = is_on,
         |world, is_on| world.services.services_are_down = is_on,
-        |world, is_on| world.services.answers_are_lost = is_on,
+        |world, is_on| world.services.responses_are_lost = is_on,
         |world, is_on| world.server_is_down = is_on,
     ];
     for (dispatch, obstacle) in Dispatch::ALL.into_iter().flat_map(|way| obstacles.map(|other| (way, other)))
@@ -72,7 +73,7 @@ pub(super) fn a_restored_runner_repeats_no_call_without_an_operator() {
             world.place_order("acme", "o-3");
             world.run();
             assert_eq!(world.services.log_of("acme/o-3"), WHOLE, "a new order does not wait");
-            retry_all(&mut world);
+            world.allow_all("checkout");
             for order in ["o-1", "o-2"] {
                 assert_eq!(world.services.log_of(&format!("acme/{order}")), WHOLE, "the keys are the same");
                 assert_eq!(world.status("acme", order), Some(Status::Completed));
@@ -98,7 +99,8 @@ fn deferred_events_of_a_backup_may_have_been_applied_since() {
 
     world.harness = Harness::with(restored(&world.harness.store), config);
     (0..5).for_each(|_| world.run());
-    assert_eq!((calls_of_services(&world), needs_attention(&world).len()), (0, 3), "INV-EFF-11");
+    let decisions = needs_attention(&world).len() + world.with_cause(WaitCause::Recovery).len();
+    assert_eq!((calls_of_services(&world), decisions), (0, 3), "INV-EFF-11");
 }
 
 /// Each month is a run. It is paid in time, or it expires.
@@ -154,4 +156,5 @@ pub(super) fn a_month_that_was_paid_after_the_backup_does_not_expire() {
     world.harness.now.wall = now;
     world.live(20_000);
     assert_eq!(world.services.log, before_restore, "INV-SAGA-18");
+    assert_eq!(world.with_cause(WaitCause::Recovery), [""; 0], "INV-SAGA-24");
 }

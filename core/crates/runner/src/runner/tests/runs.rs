@@ -3,7 +3,8 @@
 use super::order::{operate, placed};
 use super::redrive::reason;
 use super::{Input, Operation, Verb, World, order_events, tenant};
-use crate::saga;
+use crate::saga::queries::result::{self, Progress};
+use crate::saga::{self, Status};
 use cloudlysis_consumer::dead_letters::DeadLetters;
 use serde_json::{Value, json};
 
@@ -189,4 +190,40 @@ pub(super) fn a_copy_of_a_message_that_overtook_a_start_event_is_not_applied_to_
         world.send_to_run("end", &[FINISH], &Value::Null);
         assert_eq!(world.number_of_run(), json!(3));
     }
+}
+
+#[test]
+fn a_start_event_that_was_discarded_has_started_nothing() {
+    let mut world = World::with_odd_saga(RUNS);
+    world.send_to_run("o-1", &[START], &json!("no number"));
+    let progress = |world: &World| {
+        let definition = world.harness.machine().sagas.definitions.current(&"odd".parse().expect("a name"));
+        let start = order_events("acme", "o-1", 1, &[START]);
+        result::of_command(&world.harness.store, definition.expect("a definition"), &start, 1)
+            .expect("reads")
+            .1
+    };
+    assert_eq!(progress(&world), Progress::Pending);
+
+    world.discard_all();
+    assert_eq!(progress(&world), Progress::NotStarted);
+}
+
+#[test]
+pub(super) fn the_result_of_a_run_stays_when_the_next_one_begins() {
+    let mut world =
+        placed(&MONTHS.replace("complete: true", "complete: true, result: = state.start"), &["o-1"]);
+    world.store_event("o-1", 2, "order_confirmed");
+    world.store_event("o-1", 3, START);
+    world.live(1_000);
+    assert_eq!(state_of_month(&world)["start"], 3);
+
+    let definition = world.harness.machine().sagas.definitions.in_use().next().expect("a definition");
+    let start = order_events("acme", "o-1", 1, &[START]);
+    let (_, progress) = result::of_command(&world.harness.store, definition, &start, 1).expect("reads");
+    assert_eq!(
+        progress,
+        Progress::Started { status: Status::Completed, result: Some(json!(1)) },
+        "INV-SAGA-21"
+    );
 }

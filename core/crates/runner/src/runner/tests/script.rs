@@ -11,9 +11,9 @@ use cloudlysis_consumer::consumer;
 use cloudlysis_delivery::effect::registry::marks::EFFECT_HANDED_BACK;
 use cloudlysis_delivery::outbox;
 use cloudlysis_machine::outcome::Outcome;
-use cloudlysis_machine::wire::answer::PublishRefused;
 use cloudlysis_machine::wire::envelope::EffectCommand;
 use cloudlysis_machine::wire::headers::Headers;
+use cloudlysis_machine::wire::response::PublishRefused;
 
 /// A world with only the saga whose reactions fail.
 fn odd() -> World {
@@ -29,8 +29,8 @@ fn next(world: &mut World, source: Source) -> Input {
     sent(source, Sent::Message(world.stream(source).serve().expect("a message")))
 }
 
-fn answers(outputs: &[Output]) -> Vec<String> {
-    let answer = |output: &Output| match output {
+fn responses(outputs: &[Output]) -> Vec<String> {
+    let response = |output: &Output| match output {
         Output::Consumer { source, output: consumer::Output::Ack { ack } } => {
             Some(format!("{source:?}: ack {ack}"))
         }
@@ -43,15 +43,15 @@ fn answers(outputs: &[Output]) -> Vec<String> {
         | Output::Finished(_)
         | Output::StartIgnored(_)
         | Output::OutOfOrder(_)
-        | Output::Answered(_)
-        | Output::JobAnswered(_)
+        | Output::Responded(_)
+        | Output::JobResponded(_)
         | Output::JobsQueued(_)
         | Output::ReadEvents(_)
         | Output::Drained(_)
         | Output::KeyBlocked(_)
         | Output::EntryEnded(_) => None,
     };
-    outputs.iter().filter_map(answer).collect()
+    outputs.iter().filter_map(response).collect()
 }
 
 #[test]
@@ -138,7 +138,7 @@ pub(super) fn an_effect_is_dispatched_in_the_commit_of_its_saga() {
         let delivery = next(&mut world, Source::Events);
         let outputs = world.harness.turn([delivery]);
         let accepted: Vec<Input> = outputs.into_iter().filter_map(|output| world.perform(output)).collect();
-        assert_eq!(world.harness.turn_without_answer(landed, accepted), []);
+        assert_eq!(world.harness.turn_without_response(landed, accepted), []);
         let works = world.instance("checkout", "acme", "o-1").map_or(0, |instance| instance.works.len());
         let there = usize::from(landed == Committed::Yes);
         assert_eq!(works, 1 + there, "INV-SAGA-4");
@@ -169,7 +169,7 @@ fn everything_that_a_delivery_causes_is_one_commit() {
         let mut world = World::bound();
         world.place_order("acme", "o-1");
         let delivery = next(&mut world, Source::Events);
-        assert_eq!(world.harness.turn_without_answer(landed, [delivery]), []);
+        assert_eq!(world.harness.turn_without_response(landed, [delivery]), []);
         let there = landed == Committed::Yes;
         assert_eq!(world.status("acme", "o-1").is_some(), there, "INV-SAGA-4");
         assert_eq!(world.harness.store.table(Table::Outbox).count(), usize::from(there), "INV-SAGA-4");
@@ -188,7 +188,7 @@ fn a_delivery_is_acknowledged_after_its_commit() {
     let commits = world.harness.store.commits;
     let outputs = world.harness.turn([delivery]);
     assert_eq!(world.harness.store.commits, commits + 1);
-    assert_eq!(answers(&outputs), ["Events: ack 1"]);
+    assert_eq!(responses(&outputs), ["Events: ack 1"]);
     let submits =
         outputs.iter().filter(|output| matches!(output, Output::Outbox(outbox::Output::Submit { .. })));
     assert_eq!(submits.count(), 1);
@@ -244,10 +244,13 @@ fn an_unreadable_message_blocks_its_subject_in_every_stream() {
         world.stream(source).store(subject, Headers::default(), "{");
         world.stream(source).store(subject, Headers::default(), "{}");
         let first = next(&mut world, source);
-        let first_answers = answers(&world.harness.turn([first]));
-        assert!(first_answers[0].starts_with(&format!("{source:?}: term 1: decode")), "{first_answers:?}");
+        let first_responses = responses(&world.harness.turn([first]));
+        assert!(
+            first_responses[0].starts_with(&format!("{source:?}: term 1: decode")),
+            "{first_responses:?}"
+        );
         let second = next(&mut world, source);
-        assert_eq!(answers(&world.harness.turn([second])), [format!("{source:?}: ack 2")]);
+        assert_eq!(responses(&world.harness.turn([second])), [format!("{source:?}: ack 2")]);
         let blocked = world.blocked_keys();
         assert_eq!((blocked.len(), blocked[0].messages, world.checkpoint(source)), (1, 2, 2), "INV-DEAD-1");
         world.place_order("acme", "o-2");
@@ -263,17 +266,17 @@ fn an_event_that_cannot_be_correlated_blocks_its_subject() {
     shipped.events[0].payload = json!({ "parcel": 5 });
     world.publish(&shipped);
     let delivery = next(&mut world, Source::Events);
-    let first_answers = answers(&world.harness.turn([delivery]));
+    let first_responses = responses(&world.harness.turn([delivery]));
     assert!(
-        first_answers[0].contains("term 1: correlate: saga odd: invalid output: expected a string"),
-        "{first_answers:?}"
+        first_responses[0].contains("term 1: correlate: saga odd: invalid output: expected a string"),
+        "{first_responses:?}"
     );
     // An event is ignored if the program returns null as its instance.
     shipped.events[0].payload = json!({ "parcel": Value::Null });
     shipped.id = "o-2".parse().expect("an id");
     world.publish(&shipped);
     let delivery = next(&mut world, Source::Events);
-    assert_eq!(answers(&world.harness.turn([delivery])), ["Events: ack 2"]);
+    assert_eq!(responses(&world.harness.turn([delivery])), ["Events: ack 2"]);
 }
 
 #[test]
@@ -281,12 +284,12 @@ fn a_failing_program_blocks_only_its_instance() {
     let mut world = odd();
     world.publish(&order_events("acme", "o-1", 1, &["order_shipped"]));
     let delivery = next(&mut world, Source::Events);
-    let first_answers = answers(&world.harness.turn([delivery]));
-    assert!(first_answers[0].starts_with("Events: term 1: program_"), "{first_answers:?}");
+    let first_responses = responses(&world.harness.turn([delivery]));
+    assert!(first_responses[0].starts_with("Events: term 1: program_"), "{first_responses:?}");
     assert_eq!(world.instance("odd", "acme", "p"), None);
     world.publish(&order_events("acme", "o-9", 1, &["order_shipped"]));
     let delivery = next(&mut world, Source::Events);
-    assert_eq!(answers(&world.harness.turn([delivery])), ["Events: ack 2"], "it waits behind the first");
+    assert_eq!(responses(&world.harness.turn([delivery])), ["Events: ack 2"], "it waits behind the first");
     let blocked = world.blocked_keys();
     assert_eq!((blocked.len(), blocked[0].messages), (1, 2), "INV-DEAD-1");
     assert!(blocked[0].key.starts_with("deadletter:saga:acme:odd:p"), "{blocked:?}");
@@ -306,7 +309,7 @@ fn a_settlement_that_cannot_be_applied_does_not_affect_later_deliveries() {
     assert_eq!((blocked.len(), blocked[0].messages, world.harness.machine().outbox().depth()), (1, 1, 0));
     world.place_order("acme", "o-2");
     let delivery = next(&mut world, Source::Events);
-    assert_eq!(answers(&world.harness.turn([delivery])), ["Events: ack 3"]);
+    assert_eq!(responses(&world.harness.turn([delivery])), ["Events: ack 3"]);
 }
 
 #[test]
@@ -320,11 +323,11 @@ fn an_effect_that_cannot_be_published_has_failed_for_its_saga() {
         if let Output::Outbox(outbox::Output::Publish { token, .. }) = output {
             break token;
         }
-        let answer = world.perform(output);
-        outputs.extend(world.harness.turn(answer));
+        let response = world.perform(output);
+        outputs.extend(world.harness.turn(response));
     };
     let outcome = Outcome::Refused(PublishRefused::TooLarge);
-    let refused = Input::Outbox(outbox::Input::PublishAnswered { token: publish, outcome });
+    let refused = Input::Outbox(outbox::Input::PublishResponded { token: publish, outcome });
     let outputs = world.harness.turn([refused]);
     world.deliver_all(outputs);
     assert_eq!(world.services.log_of("acme/o-1"), ["reserve", "reject", "release"]);
@@ -403,7 +406,7 @@ fn a_stopping_runner_finishes_work_in_flight_and_takes_no_new_work() {
     world.place_order("acme", "o-2");
     let (first, second) = (next(&mut world, Source::Events), next(&mut world, Source::Events));
     let on_network = world.harness.turn([first]);
-    assert_eq!(answers(&world.harness.turn([Input::Stopped { deadline_ms: 10_000 }])), [""; 0]);
+    assert_eq!(responses(&world.harness.turn([Input::Stopped { deadline_ms: 10_000 }])), [""; 0]);
     assert_eq!(world.harness.turn([second]), [], "INV-DRN-1");
     assert!(world.drained.is_empty());
     world.deliver_all(on_network);

@@ -10,10 +10,12 @@
 
 use super::{Decided, Entry, Received, SagaHistory};
 use crate::saga::correlate::correlated;
+use crate::saga::message::Incoming;
 use crate::saga::{
     ByOperator, CompensationStep, Dispatch, Instance, InstanceEvent, Operation, ReactionOutcome, SagaConfig,
     Sagas, Status, TimerFired, Verb, WorkEnded, WorkState, keys, queries,
 };
+use cloudlysis_delivery::outbox::WorkRef;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::marks::MarkCounts;
@@ -73,7 +75,7 @@ pub fn compare(
     };
     let mut store = MemoryStore::default();
     let mut txn = store.begin()?;
-    let mut rerun = Rerun { history, definition, sagas: Sagas::recover(config, &txn)? };
+    let mut rerun = Rerun { history, definition, sagas: Sagas::recover(&config, &txn)? };
 
     let mut comparison = Comparison::default();
     while let Some(entry) = history.entries.get(comparison.compared) {
@@ -189,6 +191,18 @@ impl Rerun<'_> {
         queries::show(cx.txn(), &self.history.tenant_id, &self.history.saga, &self.history.correlation)
     }
 
+    /// The history has the order of the messages, so none waits in the inbox.
+    fn apply(
+        &mut self,
+        now: Now,
+        incoming: Incoming,
+        cx: &mut Cx<'_, (), ()>,
+    ) -> Result<ReactionOutcome, Halt> {
+        let key = incoming.instance_key();
+        let stored = self.sagas.instances.load(&key, cx.txn())?;
+        self.sagas.apply(now, &key, stored, &incoming, cx)
+    }
+
     /// Applies a message; `None` if it would not reach the instance.
     /// `nth` is the position of its entry in the history. It stands in for the sequence or the cause, which are not
     /// recorded.
@@ -209,28 +223,26 @@ impl Rerun<'_> {
                 };
                 match correlated(self.definition, &message, 0, nth as u64 + 1, GAS_MAX_DEFAULT) {
                     Ok(Some(happened)) if happened.correlation == history.correlation => {
-                        self.sagas.on_event(now, &happened, cx)
+                        self.apply(now, Incoming::Happened(Box::new(happened)), cx)
                     }
                     Ok(_) => return Ok(None),
                     Err(cause) => Ok(ReactionOutcome::Poisoned(cause)),
                 }
             }
             Trigger::Signal { .. } | Trigger::Schedule { .. } | Trigger::Parent { .. } => {
+                let key = (&history.tenant_id, &history.saga, &history.correlation);
                 let happened = InstanceEvent {
-                    tenant: history.tenant_id.clone(),
-                    saga: history.saga.clone(),
-                    correlation: history.correlation.clone(),
-                    cause: format!("entry/{nth}"),
                     at: event["timestamp"].as_str().and_then(Wall::of_rfc3339),
-                    stream_seq: None,
-                    stored_at: None,
-                    trigger: trigger.clone(),
                     starts: self.definition.is_started_by(trigger),
-                    event: event.clone(),
-                    context: Context::generate("history"),
-                    first_sent_after: None,
+                    ..InstanceEvent::new(
+                        key,
+                        format!("entry/{nth}"),
+                        trigger.clone(),
+                        event.clone(),
+                        Context::generate("history"),
+                    )
                 };
-                self.sagas.on_event(now, &happened, cx)
+                self.apply(now, Incoming::Happened(Box::new(happened)), cx)
             }
             Trigger::Work { work, outcome } => return self.end_work(now, work, *outcome, event, cx),
             Trigger::Timer { timer } => return self.fire_timer(now, timer, cx),
@@ -264,21 +276,17 @@ impl Rerun<'_> {
         }
         let work = work.clone();
         let SagaHistory { tenant_id, saga, correlation, .. } = self.history;
-        self.sagas.cache.insert(&keys::saga(tenant_id, saga, correlation), instance, 0);
+        self.sagas.instances.keep(&keys::saga(tenant_id, saga, correlation), instance);
 
+        let saga = SagaRef { saga: saga.clone(), correlation: correlation.clone(), work: work.name };
+        let work = WorkRef { tenant: tenant_id.clone(), saga, work_id: work.id };
         let ended = WorkEnded {
-            tenant: tenant_id.clone(),
-            saga: SagaRef { saga: saga.clone(), correlation: correlation.clone(), work: work.name },
-            work_id: work.id,
-            outcome,
             in_doubt: event["in_doubt"] == true,
-            payload: event["payload"].clone(),
-            timestamp: None,
-            stored_at: None,
             // A refused compensation is in a history only if an operator replayed it.
             by_operator: Some(ByOperator::Replayed),
+            ..WorkEnded::new(work, outcome, event["payload"].clone())
         };
-        self.sagas.on_work_ended(now, &ended, cx).map(Some)
+        self.apply(now, Incoming::WorkEnded(Box::new(ended)), cx).map(Some)
     }
 
     /// Fires the pending timer with this name; `None` if there is none.
@@ -302,7 +310,7 @@ impl Rerun<'_> {
             due_at: timer.due.rfc3339(),
             dropped: false,
         };
-        self.sagas.on_timer_fired(now, &fired, cx).map(Some)
+        self.apply(now, Incoming::TimerFired(Box::new(fired)), cx).map(Some)
     }
 
     /// Runs the next compensation step. The instance knows which one that is, so the message needs no position.
@@ -316,7 +324,7 @@ impl Rerun<'_> {
             work: None,
             by_operator: None,
         };
-        self.sagas.on_compensation_step(now, &step, cx)
+        self.apply(now, Incoming::Undoing(Box::new(step)), cx)
     }
 
     /// Continues the compensation until it requests work, fails or ends. Returns its last decision.

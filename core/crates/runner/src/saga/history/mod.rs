@@ -14,9 +14,9 @@ mod row;
 
 pub use compare::{Comparison, Difference, compare};
 
-use super::compressed::InlineHistory;
 use super::instance::{Instance, Status};
 use super::operate::Verb;
+use super::store::compressed::InlineHistory;
 use super::transition::Transition;
 use crate::saga::keys;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
@@ -104,7 +104,7 @@ pub struct RequestedWork {
 
 /// How much of the history of an instance is stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Extent {
+pub(crate) struct Extent {
     entries: u16,
     bytes: usize,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -208,6 +208,13 @@ impl Instance {
         self.history.iter_mut().for_each(|extent| extent.truncated = true);
     }
 
+    /// Whether nobody knows its result: it has finished in a rebuild without its last steps, or its data was erased.
+    pub(super) fn has_lost_result(&self) -> bool {
+        (self.is_rebuilt || self.state.is_null())
+            && self.result.is_none()
+            && self.history.is_some_and(|extent| extent.truncated)
+    }
+
     /// Adds a work item to the next entry.
     pub(super) fn note_request(&mut self, transition: &Transition<'_>, work: &WorkItem) {
         let undone = transition.undoes.and_then(|id| self.works.iter().find(|work| work.id == *id));
@@ -215,8 +222,18 @@ impl Instance {
             .push(RequestedWork { work: work.clone(), undoes: undone.map(|work| work.name.clone()) });
     }
 
-    /// Stages the entry for the current transition. `key` is the key of the instance.
+    /// Stages the entry for a transition.
     pub(super) fn record<I, O>(
+        &mut self,
+        transition: &Transition<'_>,
+        received: Received<'_>,
+        cx: &mut Cx<'_, I, O>,
+    ) {
+        self.record_at(transition.now, transition.key, received, cx);
+    }
+
+    /// Stages an entry. `key` is the key of the instance.
+    pub(super) fn record_at<I, O>(
         &mut self,
         now: Now,
         key: &[u8],

@@ -60,7 +60,7 @@ impl Entry<'_> {
     /// [`Halt::Corrupt`] when the row is not an entry.
     pub fn decode(row: &[u8]) -> Result<Self, Halt> {
         let entry = if row.starts_with(b"[") { Self::decode_list(row) } else { json::decode(row) };
-        entry.map_err(|error| Halt::Corrupt { table: Table::SagaHistory, detail: error.to_string() })
+        entry.map_err(|error| Table::SagaHistory.corrupt(error))
     }
 
     /// Decodes the short form. The number of values says whether they are those of `EVENT` or of `STEP`.

@@ -1,17 +1,15 @@
 //! Checks INV-SAGA-19.
 
-use super::TABLE;
 use super::keys::InstanceKey;
+use super::{Index, TABLE};
 use crate::saga::instance::Instance;
 use crate::saga::registry::invariants;
-use crate::saga::transition::Sagas;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::invariant;
-use cloudlysis_machine::store::{ReadTxn, try_scan};
+use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_machine::wire::keys::parse_position;
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
 /// The rows that the index must have. The value of an entry counts as 0.
 pub(crate) type ExpectedRows = BTreeMap<Vec<u8>, u64>;
@@ -20,15 +18,15 @@ fn tenant_of(key: &[u8]) -> Option<TenantId> {
     TenantId::from_token(str::from_utf8(key.split(|byte| *byte == b':').nth(1)?).ok()?)
 }
 
-impl Sagas {
+impl Index {
     /// Adds what the index must have for one instance.
-    pub(crate) fn expect_in_index(
+    pub(crate) fn expect(
         &self,
         row_key: &[u8],
         instance: &Instance,
         expected: &mut ExpectedRows,
     ) -> Result<(), Halt> {
-        if self.index.rebuild.has_reached(row_key) {
+        if self.rebuild.has_reached(row_key) {
             let key = InstanceKey::parse(row_key)?;
             let listing = self.listing_of(key, instance);
             expected.extend(listing.entries(key).map(|entry| (entry, 0)));
@@ -39,28 +37,28 @@ impl Sagas {
 
     /// Compares the whole index with what is expected. Only tenants that stay count: a sweep removes the instances of the
     /// others before their entries.
-    pub(crate) fn check_index(
+    pub(crate) fn check(
         &self,
         txn: &dyn ReadTxn,
         mut expected: ExpectedRows,
         stays: impl Fn(&TenantId) -> bool,
     ) -> Result<(), Halt> {
-        if self.index.rebuild.is_clearing() {
+        if self.rebuild.is_clearing() {
             return Ok(());
         }
         let is_swept = |key: &[u8]| tenant_of(key).is_some_and(|tenant| !stays(&tenant));
 
-        try_scan(txn, TABLE, b"", &mut |key, value| {
-            let found = parse_position(value).unwrap_or(0);
-            let wanted = expected.remove(key);
+        for row in TABLE.rows(txn, b"") {
+            let (key, value) = row?;
+            let found = parse_position(&value).unwrap_or(0);
+            let wanted = expected.remove(&key);
             invariant!(
-                wanted == Some(found) || is_swept(key),
+                wanted == Some(found) || is_swept(&key),
                 invariants::SAGA_19,
                 "the index has {} with {found}, instead of {wanted:?}",
                 key.escape_ascii()
             );
-            Ok(ControlFlow::Continue(()))
-        })?;
+        }
 
         let missing = expected.keys().find(|key| !is_swept(key)).map(|key| key.escape_ascii().to_string());
         invariant!(missing.is_none(), invariants::SAGA_19, "the index lacks {missing:?}");

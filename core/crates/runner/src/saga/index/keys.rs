@@ -6,13 +6,14 @@
 //! term:TENANT:SAGA:TERM:    start 8  ID     ─► nothing
 //! ```
 //!
-//! `GROUP` is a letter for the status, a letter for paused or stuck, and the step. `TERM` is a hash of a field and its value.
+//! `GROUP` is a letter for the status, a letter for the cause, and the step. `TERM` is a hash of a field and its value.
 //! Entries with the same prefix are a *range*. A range is sorted by the start of its instances.
 
 use super::{Group, StatusKind, TABLE};
+use crate::saga::queries::WaitCause;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::time::Wall;
-use cloudlysis_machine::wire::id::{Name, TenantId, derive_hex};
+use cloudlysis_machine::wire::id::{EntityId, Name, TenantId, derive_hex};
 use cloudlysis_machine::wire::keys::position;
 use cloudlysis_manifest::manifest::searchable::comparable;
 
@@ -21,15 +22,21 @@ pub(in crate::saga) const TOTAL: &[u8] = b"total";
 const GROUP: &[u8] = b"group";
 const TERM: &[u8] = b"term";
 
-const NEITHER: u8 = b'-';
-const PAUSED: u8 = b'p';
-const STUCK: u8 = b's';
+/// The causes that the row of an instance can show, each with its letter.
+const CAUSES: [(WaitCause, u8); 6] = [
+    (WaitCause::Paused, b'p'),
+    (WaitCause::Stuck, b's'),
+    (WaitCause::InProgress, b'w'),
+    (WaitCause::ChildSaga, b'c'),
+    (WaitCause::Timer, b't'),
+    (WaitCause::Message, b'-'),
+];
 
 /// Half of a hash is enough, because a list compares the field itself too.
 const TERM_BYTES: usize = 16;
 
 pub(in crate::saga) fn corrupt() -> Halt {
-    Halt::Corrupt { table: TABLE, detail: "a key is not one of the index of instances".to_owned() }
+    TABLE.corrupt("a key is not one of the index of instances")
 }
 
 /// Stands for a field with a value. The value itself may be long, or personal.
@@ -37,6 +44,11 @@ pub(in crate::saga) fn term(path: &str, text: &str) -> String {
     let mut hash = derive_hex(&[path, &comparable(text)]);
     hash.truncate(TERM_BYTES);
     hash
+}
+
+/// The id of the instance in an entry of this range.
+pub(in crate::saga) fn id_in(range: &[u8], entry: &[u8]) -> Option<EntityId> {
+    EntityId::from_token(str::from_utf8(entry.get(range.len() + size_of::<u64>()..)?).ok()?)
 }
 
 const fn letter(status: StatusKind) -> u8 {
@@ -68,11 +80,7 @@ impl Scope<'_> {
     }
 
     fn with_group(self, space: &[u8], group: &Group, time: &[u8], id: &[u8]) -> Vec<u8> {
-        let mark = match group {
-            Group { paused: true, .. } => PAUSED,
-            Group { stuck: true, .. } => STUCK,
-            Group { .. } => NEITHER,
-        };
+        let mark = CAUSES.iter().find(|(cause, _)| *cause == group.cause).map_or(b'-', |(_, letter)| *letter);
         let step = group.step.as_ref().map_or("", Name::as_str);
         [space, self.0, &[letter(group.status), mark], step.as_bytes(), b":", time, id].concat()
     }
@@ -127,13 +135,14 @@ impl<'k> TotalKey<'k> {
 
         let ([status, mark], step) = group.as_bytes().split_first_chunk()?;
         let status = StatusKind::ALL.into_iter().find(|kind| letter(*kind) == *status)?;
+        let (cause, _) = CAUSES.into_iter().find(|(_, letter)| letter == mark)?;
         let step = if step.is_empty() { None } else { Some(Name::parse(str::from_utf8(step).ok()?).ok()?) };
 
         Some(Self {
             scope: Scope(scope.as_bytes()),
             tenant: TenantId::from_token(tenant)?,
             saga: Name::from_token(saga)?,
-            group: Group { status, paused: *mark == PAUSED, stuck: *mark == STUCK, step },
+            group: Group::new(status, cause, step),
         })
     }
 }

@@ -23,13 +23,13 @@ mod rebuild;
 pub(crate) use check::ExpectedRows;
 pub(super) use rebuild::Stamp;
 
-use super::definitions::ByHash;
-use super::instance::{Instance, Status, WorkState};
+use super::definitions::Definitions;
+use super::instance::{Instance, Status, stuck};
+use super::queries::WaitCause;
 use super::registry::faults;
-use super::stuck;
-use super::transition::Sagas;
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::time::Wall;
@@ -39,6 +39,7 @@ use cloudlysis_manifest::manifest::searchable::search_texts_at;
 use keys::InstanceKey;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 pub(super) const TABLE: Table = Table::ViewIndex;
 
@@ -105,6 +106,9 @@ pub struct Group {
     /// The last work item that is in flight, or else the next timer, or else the step at which it is stuck.
     /// `None` if it has finished, or waits only for a message.
     pub step: Option<Name>,
+    /// The most urgent cause that its row shows. Its dead letters, its effects and its outbox may show a more urgent one.
+    #[serde(skip)]
+    pub(crate) cause: WaitCause,
 }
 
 impl Group {
@@ -113,16 +117,24 @@ impl Group {
         let status = instance.status.kind();
         let paused = instance.paused.is_some();
 
-        let in_flight = instance.works.iter().rev().find(|work| work.state == WorkState::InFlight);
+        let in_flight = instance.in_flight().next_back();
         let next_timer = || instance.timers.iter().min_by_key(|timer| timer.due).map(|timer| &timer.name);
         let step = in_flight.map(|work| &work.name).or_else(next_timer).or(stuck_at);
 
-        Self {
-            status,
-            paused,
-            stuck: stuck_at.is_some() && !paused,
-            step: step.filter(|_| !status.is_final()).cloned(),
-        }
+        let cause = match in_flight {
+            _ if status.is_final() => WaitCause::Message,
+            _ if paused => WaitCause::Paused,
+            _ if stuck_at.is_some() => WaitCause::Stuck,
+            Some(_) if instance.in_flight().all(|work| work.child.is_some()) => WaitCause::ChildSaga,
+            Some(_) => WaitCause::InProgress,
+            None if instance.timers.is_empty() => WaitCause::Message,
+            None => WaitCause::Timer,
+        };
+        Self::new(status, cause, step.filter(|_| !status.is_final()).cloned())
+    }
+
+    pub(super) fn new(status: StatusKind, cause: WaitCause, step: Option<Name>) -> Self {
+        Self { status, paused: cause == WaitCause::Paused, stuck: cause == WaitCause::Stuck, step, cause }
     }
 }
 
@@ -136,8 +148,13 @@ struct Listing {
 }
 
 impl Listing {
-    fn of(key: InstanceKey<'_>, instance: &Instance, searchable: &Searchable, definitions: &ByHash) -> Self {
-        let definition = stuck::is_idle(instance).then(|| definitions.get(&instance.definition)).flatten();
+    fn of(
+        key: InstanceKey<'_>,
+        instance: &Instance,
+        searchable: &Searchable,
+        definitions: &Definitions,
+    ) -> Self {
+        let definition = stuck::is_idle(instance).then(|| definitions.get(instance)).flatten();
         let stuck_at = definition.and_then(|definition| stuck::first_step(definition, instance));
 
         let paths = searchable.iter().filter(|(saga, _)| key.is_of_saga(saga)).flat_map(|(_, paths)| paths);
@@ -161,7 +178,9 @@ impl Listing {
 
 /// The index in memory. By default it is off, and nothing is written.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub(super) struct Index {
+pub(crate) struct Index {
+    definitions: Arc<Definitions>,
+    faults: InjectedFaults,
     rebuild: rebuild::Rebuild,
     /// The listings of the instances that were written last, by their keys. It has all that the current turn has written,
     /// because a step does not see its own writes.
@@ -171,6 +190,10 @@ pub(super) struct Index {
 }
 
 impl Index {
+    pub(crate) fn new(definitions: Arc<Definitions>, faults: InjectedFaults) -> Self {
+        Self { definitions, faults, ..Self::default() }
+    }
+
     fn add<I, O>(&mut self, key: InstanceKey<'_>, listing: &Listing, cx: &mut Cx<'_, I, O>) {
         listing.entries(key).for_each(|entry| cx.put(TABLE, &entry, b""));
         *self.changes.entry(key.total(&listing.group)).or_default() += 1;
@@ -196,16 +219,14 @@ impl Index {
         }
         Ok(())
     }
-}
 
-impl Sagas {
     fn listing_of(&self, key: InstanceKey<'_>, instance: &Instance) -> Listing {
-        Listing::of(key, instance, self.index.rebuild.searchable(), &self.by_hash)
+        Listing::of(key, instance, self.rebuild.searchable(), &self.definitions)
     }
 
     /// The listing that the index has for an instance, which leaves the memory. `None` if there is no such instance.
     fn take_listing<I, O>(&mut self, row_key: &[u8], cx: &Cx<'_, I, O>) -> Result<Option<Listing>, Halt> {
-        if let Some(listing) = self.index.known.remove(row_key) {
+        if let Some(listing) = self.known.remove(row_key) {
             return Ok(Some(listing));
         }
 
@@ -216,31 +237,31 @@ impl Sagas {
     }
 
     /// Indexes an instance that has no row yet.
-    pub(super) fn index_new<I, O>(
+    pub(super) fn on_created<I, O>(
         &mut self,
         row_key: &[u8],
         instance: &Instance,
         cx: &mut Cx<'_, I, O>,
     ) -> Result<(), Halt> {
-        if !self.index.rebuild.has_reached(row_key) {
+        if !self.rebuild.has_reached(row_key) {
             return Ok(());
         }
 
         let key = InstanceKey::parse(row_key)?;
         let listing = self.listing_of(key, instance);
-        self.index.add(key, &listing, cx);
-        self.index.known.insert(row_key.to_vec(), listing);
+        self.add(key, &listing, cx);
+        self.known.insert(row_key.to_vec(), listing);
         Ok(())
     }
 
     /// Updates the entries of an instance whose row this step replaces.
-    pub(super) fn index_changed<I, O>(
+    pub(super) fn on_changed<I, O>(
         &mut self,
         row_key: &[u8],
         instance: &Instance,
         cx: &mut Cx<'_, I, O>,
     ) -> Result<(), Halt> {
-        if !self.index.rebuild.has_reached(row_key) {
+        if !self.rebuild.has_reached(row_key) {
             return Ok(());
         }
 
@@ -250,31 +271,31 @@ impl Sagas {
 
         if old.as_ref() != Some(&new) {
             // Injected fault: the old entries stay.
-            if let Some(old) = old.filter(|_| !self.config.faults.has(faults::SAGA_INDEX_KEEPS_OLD)) {
-                self.index.remove(key, &old, cx);
+            if let Some(old) = old.filter(|_| !self.faults.has(faults::SAGA_INDEX_KEEPS_OLD)) {
+                self.remove(key, &old, cx);
             }
-            self.index.add(key, &new, cx);
+            self.add(key, &new, cx);
         }
-        self.index.known.insert(row_key.to_vec(), new);
+        self.known.insert(row_key.to_vec(), new);
         Ok(())
     }
 
     /// Removes the entries of an instance whose row this step deletes.
-    pub(crate) fn index_removed<I, O>(&mut self, row_key: &[u8], cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
-        if self.index.rebuild.has_reached(row_key)
+    pub(crate) fn on_removed<I, O>(&mut self, row_key: &[u8], cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
+        if self.rebuild.has_reached(row_key)
             && let Some(listing) = self.take_listing(row_key, cx)?
         {
-            self.index.remove(InstanceKey::parse(row_key)?, &listing, cx);
+            self.remove(InstanceKey::parse(row_key)?, &listing, cx);
         }
         Ok(())
     }
 
     /// The last step of a turn: writes the totals that the turn has changed.
-    pub(crate) fn finish_indexing<I, O>(&mut self, cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
-        if self.index.known.len() > KNOWN_MAX {
-            self.index.known.clear();
+    pub(crate) fn finish_turn<I, O>(&mut self, cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
+        if self.known.len() > KNOWN_MAX {
+            self.known.clear();
         }
-        self.index.rebuild.write_stamp(cx);
-        self.index.write_totals(cx)
+        self.rebuild.write_stamp(cx);
+        self.write_totals(cx)
     }
 }

@@ -12,19 +12,17 @@
 //! Limits: one step deletes [`CLEARED_MAX`] rows, or reads [`FILLED_MAX`] instances or [`FILLED_BYTES_MAX`].
 
 use super::keys::InstanceKey;
-use super::{Searchable, TABLE};
+use super::{Index, Searchable, TABLE};
 use crate::saga::instance::Instance;
-use crate::saga::transition::Sagas;
-use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::json;
-use cloudlysis_machine::store::{ReadTxn, Table, count_prefix, try_scan};
+use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::{Mono, Now};
+use cloudlysis_machine::{CollectTree, json};
 use serde::{Deserialize, Serialize};
-use std::ops::ControlFlow;
 
-const STAMP: &[u8] = b"saga_index";
+/// It has the version of the keys. So a release with other keys finds a gap, and builds its own index.
+const STAMP: &[u8] = b"saga_index_2";
 
 const CLEARED_MAX: usize = 2_048;
 const FILLED_MAX: usize = 256;
@@ -95,15 +93,11 @@ impl Rebuild {
     }
 }
 
-fn is_empty(txn: &dyn ReadTxn, table: Table) -> Result<bool, Halt> {
-    Ok(count_prefix(txn, table, b"", 1)? == 0)
-}
-
 /// Where a new rebuild begins.
 fn first_stage(txn: &dyn ReadTxn) -> Result<Progress, Halt> {
-    Ok(if !is_empty(txn, TABLE)? {
+    Ok(if TABLE.has_any(txn, b"")? {
         Progress::Clearing
-    } else if !is_empty(txn, Table::Saga)? {
+    } else if Table::Saga.has_any(txn, b"")? {
         Progress::Filling(String::new())
     } else {
         Progress::Complete
@@ -112,19 +106,14 @@ fn first_stage(txn: &dyn ReadTxn) -> Result<Progress, Halt> {
 
 /// Deletes the next rows of the index.
 fn clear<I, O>(cx: &mut Cx<'_, I, O>) -> Result<Progress, Halt> {
-    let mut deleted = 0;
-    cx.txn().scan_keys(TABLE, b"", &mut |key| {
-        cx.delete(TABLE, key);
-        deleted += 1;
-        if deleted < CLEARED_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    })?;
+    let deleted = TABLE.delete_some(b"", CLEARED_MAX, cx)?;
     Ok(if deleted < CLEARED_MAX { Progress::Filling(String::new()) } else { Progress::Clearing })
 }
 
-impl Sagas {
+impl Index {
     /// Turns the index on. It continues where the last incarnation has stopped, or is built again.
-    pub(crate) fn recover_index(&mut self, incarnation: u64, txn: &dyn ReadTxn) -> Result<(), Halt> {
-        let with_fields = self.config.definitions.values().filter(|saga| !saga.searchable.is_empty());
+    pub(crate) fn recover(&mut self, incarnation: u64, txn: &dyn ReadTxn) -> Result<(), Halt> {
+        let with_fields = self.definitions.all_current().filter(|saga| !saga.searchable.is_empty());
         let searchable = with_fields.map(|saga| (saga.name.clone(), saga.searchable.clone())).collect_tree();
 
         let stored = Stamp::read(txn)?;
@@ -134,13 +123,13 @@ impl Sagas {
 
         let stamp = Stamp { incarnation, searchable, progress };
         let next_step_at = (!stamp.is_complete()).then_some(Mono::ZERO);
-        self.index.rebuild = Rebuild { stamp, has_unwritten_stamp: true, next_step_at };
+        self.rebuild = Rebuild { stamp, has_unwritten_stamp: true, next_step_at };
         Ok(())
     }
 
     /// When the rebuild of the index continues.
     pub(crate) const fn rebuild_deadline(&self) -> Option<Mono> {
-        self.index.rebuild.next_step_at
+        self.rebuild.next_step_at
     }
 
     /// Makes the next step of the rebuild, if one is due. The same step must not change the listing of an instance.
@@ -149,13 +138,13 @@ impl Sagas {
             return Ok(());
         }
 
-        let progress = match self.index.rebuild.stamp.progress.clone() {
+        let progress = match self.rebuild.stamp.progress.clone() {
             Progress::Clearing => clear(cx)?,
             Progress::Filling(from) => self.fill(from.as_bytes(), cx)?,
             Progress::Complete => Progress::Complete,
         };
 
-        let rebuild = &mut self.index.rebuild;
+        let rebuild = &mut self.rebuild;
         rebuild.stamp.progress = progress;
         rebuild.has_unwritten_stamp = true;
         rebuild.next_step_at = (!rebuild.stamp.is_complete()).then(|| now.mono.plus_ms(PAUSE_MS));
@@ -164,25 +153,20 @@ impl Sagas {
 
     /// Adds the entries of the next instances.
     fn fill<I, O>(&mut self, from: &[u8], cx: &mut Cx<'_, I, O>) -> Result<Progress, Halt> {
-        let mut progress = Progress::Complete;
-        let mut instances = 0;
         let mut bytes = 0;
-
-        try_scan(cx.txn(), Table::Saga, from, &mut |row_key, row| {
-            if instances == FILLED_MAX || bytes > FILLED_BYTES_MAX {
-                progress = Progress::Filling(String::from_utf8_lossy(row_key).into_owned());
-                return Ok(ControlFlow::Break(()));
+        for (nth, row) in Table::Saga.rows(cx.txn(), b"").starting_at(from).enumerate() {
+            let (row_key, row) = row?;
+            if nth == FILLED_MAX || bytes > FILLED_BYTES_MAX {
+                return Ok(Progress::Filling(String::from_utf8_lossy(&row_key).into_owned()));
             }
-            instances += 1;
             bytes += row.len();
 
             // A damaged row must not stop the runner here. The check of the store reports it.
-            if let (Ok(key), Ok(instance)) = (InstanceKey::parse(row_key), Instance::decode(row)) {
+            if let (Ok(key), Ok(instance)) = (InstanceKey::parse(&row_key), Instance::decode(&row)) {
                 let listing = self.listing_of(key, &instance);
-                self.index.add(key, &listing, cx);
+                self.add(key, &listing, cx);
             }
-            Ok(ControlFlow::Continue(()))
-        })?;
-        Ok(progress)
+        }
+        Ok(Progress::Complete)
     }
 }

@@ -7,10 +7,10 @@
 use super::by_start::{Merge, Place};
 use super::census::instances_with;
 use super::filter::{InstanceFilter, Order, StatusFilter};
-use crate::saga::instance::Instance;
+use crate::saga::instance::INSTANCES;
 use crate::saga::keys;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
+use cloudlysis_machine::store::ReadTxn;
 use std::collections::BTreeSet;
 
 const CANDIDATES_MAX: usize = 4_000;
@@ -28,8 +28,8 @@ pub(super) fn with_cause(
     let mut places = BTreeSet::new();
     for key in found {
         // An instance whose first event is a dead letter has no row.
-        if let Some(row) = txn.get(Table::Saga, &key)? {
-            places.insert(Place::of(key, &Instance::decode(row)?));
+        if let Some(instance) = INSTANCES.get(txn, &key)? {
+            places.insert(Place::of(key, &instance));
         }
     }
 

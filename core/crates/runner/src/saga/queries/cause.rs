@@ -3,11 +3,14 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Why an instance waits. The most urgent cause comes first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+/// Why an instance waits. The most urgent cause comes first. Lists and counts give each instance only its most urgent one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WaitCause {
     DeadLetter,
+    NotRebuilt,
+    Recovery,
+    Paused,
     Stuck,
     ParkedEffect,
     CommandDenied,
@@ -16,19 +19,22 @@ pub enum WaitCause {
     EffectUnauthorized,
     CircuitOpen,
     EffectFailing,
-    Paused,
-    TimerOverdue,
     Throttled,
     NoWorker,
+    TimerOverdue,
     InProgress,
     ChildSaga,
     Timer,
+    #[default]
     Message,
 }
 
 impl WaitCause {
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 19] = [
         Self::DeadLetter,
+        Self::NotRebuilt,
+        Self::Recovery,
+        Self::Paused,
         Self::Stuck,
         Self::ParkedEffect,
         Self::CommandDenied,
@@ -37,10 +43,9 @@ impl WaitCause {
         Self::EffectUnauthorized,
         Self::CircuitOpen,
         Self::EffectFailing,
-        Self::Paused,
-        Self::TimerOverdue,
         Self::Throttled,
         Self::NoWorker,
+        Self::TimerOverdue,
         Self::InProgress,
         Self::ChildSaga,
         Self::Timer,
@@ -52,6 +57,8 @@ impl WaitCause {
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::DeadLetter => "dead_letter",
+            Self::NotRebuilt => "not_rebuilt",
+            Self::Recovery => "recovery",
             Self::Stuck => "stuck",
             Self::ParkedEffect => "parked_effect",
             Self::CommandDenied => "command_denied",
@@ -81,11 +88,13 @@ impl WaitCause {
     pub const fn description(self) -> &'static str {
         match self {
             Self::DeadLetter => "a message could not be applied, and is a dead letter",
+            Self::NotRebuilt => "a store was lost, and the instance cannot be rebuilt",
+            Self::Recovery => "a rebuilt instance requests a command that is not in the stream",
             Self::Stuck => "a step has ended, and the saga did not react to it",
             Self::ParkedEffect => "an effect is parked",
             Self::CommandDenied => "the gateway denies the commands of the runner",
             Self::BrokerUnavailable => "the runner cannot use the broker",
-            Self::CommandFailing => "a command gets no definite response",
+            Self::CommandFailing => "a command or a read is retried, because it cannot be carried out now",
             Self::EffectUnauthorized => "the credentials for a service are missing or not accepted",
             Self::CircuitOpen => "a service is failing, and its circuit breaker holds the calls",
             Self::EffectFailing => "a call has failed, and is retried",
@@ -105,6 +114,12 @@ impl WaitCause {
     pub const fn advice(self) -> Option<&'static str> {
         Some(match self {
             Self::DeadLetter => "Correct the manifest or the message, and replay the dead letter.",
+            Self::NotRebuilt => {
+                "It may never have existed. If it was open, do its remaining work by hand. Then kill it."
+            }
+            Self::Recovery => {
+                "Compare the instance with its aggregates. Resume it to send the command, or kill it to drop the command."
+            }
             Self::Stuck => "Add a program for that end of the step, deploy it, and retry the instance.",
             Self::ParkedEffect => {
                 "Ask the service whether it has carried out the call. Then retry or settle the effect."
@@ -114,7 +129,7 @@ impl WaitCause {
             }
             Self::BrokerUnavailable => "Run `cloudlysis doctor`, and repair the NATS servers.",
             Self::CommandFailing => {
-                "Check that the runner reaches the gateway, and that the nodes behind it are ready."
+                "Read the error. Repair the aggregate or the view that it names, or check that the runner reaches the gateway."
             }
             Self::EffectUnauthorized => "Replace the secret of the effect. The calls then continue.",
             Self::CircuitOpen | Self::EffectFailing => {
@@ -139,7 +154,12 @@ impl WaitCause {
     #[must_use]
     pub const fn needs_decision(self) -> bool {
         match self {
-            Self::DeadLetter | Self::Stuck | Self::ParkedEffect | Self::Paused => true,
+            Self::DeadLetter
+            | Self::NotRebuilt
+            | Self::Recovery
+            | Self::Stuck
+            | Self::ParkedEffect
+            | Self::Paused => true,
             Self::CommandDenied
             | Self::BrokerUnavailable
             | Self::CommandFailing
@@ -153,6 +173,31 @@ impl WaitCause {
             | Self::ChildSaga
             | Self::Timer
             | Self::Message => false,
+        }
+    }
+
+    /// Whether a finished instance can have it too.
+    #[must_use]
+    pub const fn outlives_instance(self) -> bool {
+        matches!(self, Self::NotRebuilt | Self::Recovery)
+    }
+
+    /// Whether an instance can have this cause, if its row shows that one.
+    pub(super) fn is_possible_with(self, by_row: Self) -> bool {
+        match self {
+            Self::DeadLetter | Self::NotRebuilt | Self::Recovery => true,
+            Self::Paused | Self::Stuck | Self::ChildSaga | Self::Timer | Self::Message => by_row == self,
+            Self::TimerOverdue => [Self::InProgress, Self::ChildSaga, Self::Timer].contains(&by_row),
+            Self::ParkedEffect
+            | Self::CommandDenied
+            | Self::BrokerUnavailable
+            | Self::CommandFailing
+            | Self::EffectUnauthorized
+            | Self::CircuitOpen
+            | Self::EffectFailing
+            | Self::Throttled
+            | Self::NoWorker
+            | Self::InProgress => by_row == Self::InProgress,
         }
     }
 }

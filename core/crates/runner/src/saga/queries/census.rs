@@ -1,28 +1,29 @@
-//! Counts the instances that wait for an unusual cause, by saga, step and cause.
+//! Counts the instances that wait for an unusual cause, by saga, step and cause. Each counts once, for its most urgent cause
+//! (INV-SAGA-23).
 //!
-//! It reads no instance. It reads the totals, the blocked keys, the open and the parked effects, and the outbox if something
-//! fails there. So its cost does not depend on the instances that wait for timers and messages. An overdue timer is not counted.
-//!
-//! An instance counts once in each group in which it waits.
+//! It reads the totals, the blocked keys, the holds, the open and the parked effects, and the outbox if something fails there. So its
+//! cost does not depend on the instances that wait for timers and messages. An overdue timer is not counted.
 //!
 //! Limit: [`CENSUS_ROWS_MAX`] rows of each of these tables. For one tenant, it also skips at most ten times as many effects of others.
 
 use super::WaitCause;
 use super::totals::{SomeTenants, for_each_total};
 use super::waits::{self, Delays, Wait};
-use crate::saga::index::Stamp;
-use crate::saga::keys;
+use crate::saga::index::{self, Group, Stamp, TABLE};
+use crate::saga::recovery::holds;
+use crate::saga::registry::faults;
+use crate::saga::{Instance, keys};
 use cloudlysis_consumer::dead_letters::{BlockedKey, DeadLetterKey, DeadLetters, KeyFilter, Subject};
 use cloudlysis_delivery::effect::{self, job};
-use cloudlysis_delivery::outbox::{self, Origin};
+use cloudlysis_delivery::outbox::{self, WorkRef};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table, count_prefix, try_scan};
+use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::envelope::SagaRef;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 
 pub const CENSUS_ROWS_MAX: usize = 50_000;
 /// It is much faster to skip an entry of another tenant than to read a row.
@@ -68,28 +69,28 @@ struct GroupKey {
     dead_letter_group: Option<String>,
 }
 
-/// The instances of a group that were found so far.
-#[derive(Default)]
-struct Members {
-    /// Those that were found one by one.
-    found: BTreeSet<(TenantId, EntityId)>,
-    /// The number of those that are known from totals.
-    counted: u64,
-    tenants: SomeTenants,
-    upstream: Option<String>,
-    error: Option<String>,
-    since: Option<Wall>,
-    next_attempt_at: Option<Wall>,
-}
+impl WaitingGroup {
+    fn new(GroupKey { cause, saga, step, effect, dead_letter_group }: GroupKey) -> Self {
+        let tenants = SomeTenants::default();
+        Self {
+            cause,
+            saga,
+            step,
+            effect,
+            dead_letter_group,
+            instances: 0,
+            tenants,
+            upstream: None,
+            error: None,
+            since: None,
+            next_attempt_at: None,
+        }
+    }
 
-fn earliest(one: Option<Wall>, other: Option<Wall>) -> Option<Wall> {
-    one.into_iter().chain(other).min()
-}
-
-impl Members {
-    fn add(&mut self, tenant: TenantId, correlation: EntityId, wait: Wait) {
-        self.tenants.add(&tenant);
-        self.found.insert((tenant, correlation));
+    fn add(&mut self, tenant: &TenantId, instances: u64, wait: Wait) {
+        let earliest = |one: Option<Wall>, other: Option<Wall>| one.into_iter().chain(other).min();
+        self.instances += instances;
+        self.tenants.add(tenant);
         self.upstream = self.upstream.take().or(wait.upstream);
         self.since = earliest(self.since, wait.since);
         self.next_attempt_at = earliest(self.next_attempt_at, wait.next_attempt_at);
@@ -107,45 +108,25 @@ impl Members {
 /// # Errors
 /// When a table cannot be read.
 pub fn census(txn: &dyn ReadTxn, tenant: Option<&TenantId>, delays: &Delays) -> Result<Census, Halt> {
-    let mut counter = Counter {
-        txn,
-        tenant,
-        delays,
-        rows_max: CENSUS_ROWS_MAX,
-        groups: BTreeMap::new(),
-        is_complete: true,
-    };
-    counter.stuck_and_paused()?;
-    counter.blocked()?;
-    counter.parked_effects()?;
-    counter.open_effects()?;
-    if !delays.sends.is_empty() {
-        counter.outbox()?;
-    }
+    let mut finder = Finder::new(txn, tenant, delays, CENSUS_ROWS_MAX);
+    finder.blocked()?;
+    finder.held()?;
+    finder.parked_effects()?;
+    finder.open_effects()?;
+    finder.outbox()?;
+    let totals = finder.paused_and_stuck()?;
 
-    let groups = counter.groups.into_iter().map(|(key, members)| {
-        let GroupKey { cause, saga, step, effect, dead_letter_group } = key;
-        let Members { found, counted, tenants, upstream, error, since, next_attempt_at } = members;
-        let instances = counted + found.len() as u64;
-        WaitingGroup {
-            cause,
-            saga,
-            step,
-            effect,
-            dead_letter_group,
-            instances,
-            tenants,
-            upstream,
-            error,
-            since,
-            next_attempt_at,
-        }
-    });
-    Ok(Census { groups: groups.collect(), complete: counter.is_complete })
+    let mut groups = BTreeMap::new();
+    for (key, tenant, instances, wait) in
+        finder.found.into_iter().map(|((tenant, ..), (key, wait))| (key, tenant, 1, wait)).chain(totals)
+    {
+        groups.entry(key.clone()).or_insert_with(|| WaitingGroup::new(key)).add(&tenant, instances, wait);
+    }
+    Ok(Census { groups: groups.into_values().collect(), complete: finder.is_complete })
 }
 
-/// The keys of the instances that may wait for a cause. `None` if the cause has no table of its own, or if that has `rows_max`
-/// rows or more.
+/// The keys of the instances that may wait for a cause. `None` if the index finds them, or if their table has `rows_max` rows
+/// or more.
 pub(super) fn instances_with(
     txn: &dyn ReadTxn,
     tenant: Option<&TenantId>,
@@ -153,19 +134,20 @@ pub(super) fn instances_with(
     delays: &Delays,
     rows_max: usize,
 ) -> Result<Option<BTreeSet<Vec<u8>>>, Halt> {
-    let mut counter = Counter { txn, tenant, delays, rows_max, groups: BTreeMap::new(), is_complete: true };
+    let mut finder = Finder::new(txn, tenant, delays, rows_max);
     match cause {
-        WaitCause::DeadLetter => counter.blocked()?,
-        WaitCause::ParkedEffect => counter.parked_effects()?,
+        WaitCause::DeadLetter => finder.blocked()?,
+        WaitCause::NotRebuilt | WaitCause::Recovery => finder.held()?,
+        WaitCause::ParkedEffect => finder.parked_effects()?,
         WaitCause::EffectUnauthorized
         | WaitCause::CircuitOpen
         | WaitCause::EffectFailing
         | WaitCause::Throttled
-        | WaitCause::NoWorker => counter.open_effects()?,
+        | WaitCause::NoWorker => finder.open_effects()?,
+        WaitCause::CommandDenied | WaitCause::BrokerUnavailable | WaitCause::CommandFailing => {
+            finder.outbox()?
+        }
         WaitCause::Stuck
-        | WaitCause::CommandDenied
-        | WaitCause::BrokerUnavailable
-        | WaitCause::CommandFailing
         | WaitCause::Paused
         | WaitCause::TimerOverdue
         | WaitCause::InProgress
@@ -174,67 +156,78 @@ pub(super) fn instances_with(
         | WaitCause::Message => return Ok(None),
     }
 
-    let mut instances = BTreeSet::new();
-    for (group, members) in counter.groups.iter().filter(|(group, _)| group.cause == cause) {
-        instances.extend(members.found.iter().map(|(tenant, id)| keys::saga(tenant, &group.saga, id)));
-    }
-    Ok(counter.is_complete.then_some(instances))
+    let with_cause = finder.found.iter().filter(|(_, (key, _))| key.cause == cause);
+    let instances = with_cause.map(|((tenant, saga, id), _)| keys::saga(tenant, saga, id));
+    Ok(finder.is_complete.then(|| instances.collect_tree()))
 }
 
 /// Finds the key of a row of the ledger in the key and the value of an entry of an index.
 type EffectOfEntry = for<'r> fn(&'r [u8], &'r [u8]) -> Option<&'r [u8]>;
 
-struct Counter<'a> {
+/// Finds instances by the tables in which their causes are.
+struct Finder<'a> {
     txn: &'a dyn ReadTxn,
     tenant: Option<&'a TenantId>,
     delays: &'a Delays,
     /// For each table.
     rows_max: usize,
-    groups: BTreeMap<GroupKey, Members>,
+    /// The most urgent cause of each instance so far.
+    found: BTreeMap<(TenantId, Name, EntityId), (GroupKey, Wait)>,
     is_complete: bool,
 }
 
-impl Counter<'_> {
-    fn stuck_and_paused(&mut self) -> Result<(), Halt> {
-        if !Stamp::read(self.txn)?.is_complete() {
-            self.is_complete = false;
-            return Ok(());
+impl<'a> Finder<'a> {
+    const fn new(
+        txn: &'a dyn ReadTxn,
+        tenant: Option<&'a TenantId>,
+        delays: &'a Delays,
+        rows_max: usize,
+    ) -> Self {
+        Self { txn, tenant, delays, rows_max, found: BTreeMap::new(), is_complete: true }
+    }
+
+    fn add(&mut self, instance: (TenantId, Name, EntityId), dead_letter_group: Option<String>, wait: Wait) {
+        let saga = instance.1.clone();
+        let key = GroupKey {
+            cause: wait.cause,
+            saga,
+            step: wait.step.clone(),
+            effect: wait.effect.clone(),
+            dead_letter_group,
+        };
+        if self.found.get(&instance).is_none_or(|(known, _)| key.cause < known.cause) {
+            self.found.insert(instance, (key, wait));
         }
+    }
 
-        for_each_total(self.txn, self.tenant, |total, count| {
-            let (cause, step) = match total.group {
-                group if group.stuck => (WaitCause::Stuck, group.step),
-                group if group.paused => (WaitCause::Paused, None),
-                _ => return,
-            };
+    /// Whether a scan may go on after this many rows.
+    fn may_read(&mut self, rows: usize, max: usize) -> bool {
+        self.is_complete &= rows < max;
+        rows < max
+    }
 
-            let key = GroupKey { cause, saga: total.saga, step, effect: None, dead_letter_group: None };
-            let members = self.groups.entry(key).or_default();
-            members.counted += count;
-            members.tenants.add(&total.tenant);
-        })
+    /// The beginning of the keys of its tenant, after `space`.
+    fn prefix(&self, space: &[u8]) -> Vec<u8> {
+        [space, self.tenant.map(|tenant| format!("{}:", tenant.token())).unwrap_or_default().as_bytes()]
+            .concat()
     }
 
     /// This includes instances that could not start, because their first event is a dead letter.
     fn blocked(&mut self) -> Result<(), Halt> {
         let which = KeyFilter { tenant: self.tenant.cloned(), ..KeyFilter::default() };
-        let mut after = String::new();
+        let mut after = Some(String::new());
         let mut rows = 0;
-
-        while rows < self.rows_max {
-            let page = DeadLetters::list(self.txn, &which, &after, self.rows_max - rows)?;
+        while let Some(from) = after.filter(|_| self.may_read(rows, self.rows_max)) {
+            let page = DeadLetters::list(self.txn, &which, &from, self.rows_max - rows)?;
             rows += page.items.len().max(1);
             page.items.into_iter().for_each(|blocked| self.add_blocked(blocked));
-
-            let Some(next) = page.next else { return Ok(()) };
-            after = next;
+            after = page.next;
         }
-        self.is_complete = false;
         Ok(())
     }
 
     fn add_blocked(&mut self, BlockedKey { key, since, cause, group, .. }: BlockedKey) {
-        let (tenant, saga, correlation) = match DeadLetterKey::parse(&key).and_then(|key| key.subject()) {
+        let instance = match DeadLetterKey::parse(&key).and_then(|key| key.subject()) {
             Some(Subject::Instance { tenant, saga, correlation }) => (tenant, saga, correlation),
             Some(Subject::Lane { tenant, lane }) => {
                 let Some((saga, correlation)) = outbox::instance_of_lane(&lane) else { return };
@@ -242,11 +235,22 @@ impl Counter<'_> {
             }
             Some(Subject::Source { .. } | Subject::Events { .. }) | None => return,
         };
-
         let wait = Wait { error: Some(cause.detail), since: Some(since), ..Wait::new(WaitCause::DeadLetter) };
-        let key =
-            GroupKey { cause: wait.cause, saga, step: None, effect: None, dead_letter_group: Some(group) };
-        self.groups.entry(key).or_default().add(tenant, correlation, wait);
+        self.add(instance, Some(group), wait);
+    }
+
+    fn held(&mut self) -> Result<(), Halt> {
+        for (rows, row) in holds::HOLDS.rows(self.txn, &self.prefix(holds::PREFIX)).enumerate() {
+            let (key, hold) = row?;
+            if !self.may_read(rows, self.rows_max) {
+                break;
+            }
+            if let Some((tenant, saga, id)) = keys::parse_saga(&keys::instance_of(&key)) {
+                let wait = waits::of_hold((&tenant, &saga, &id), &hold, false);
+                self.add((tenant, saga, id), None, wait);
+            }
+        }
+        Ok(())
     }
 
     fn parked_effects(&mut self) -> Result<(), Halt> {
@@ -261,73 +265,106 @@ impl Counter<'_> {
 
     fn effects(&mut self, index: Table, effect_of: EffectOfEntry) -> Result<(), Halt> {
         let mut rows = 0;
-        let mut skipped = 0;
-
-        try_scan(self.txn, index, b"", &mut |key, value| {
-            let effect = effect_of(key, value).and_then(effect::keys::parse_effect);
+        for (seen, entry) in index.rows(self.txn, b"").enumerate() {
+            let (key, value) = entry?;
+            if !self.may_read(rows, self.rows_max)
+                || !self.may_read(seen - rows, SKIPPED_PER_ROW * self.rows_max)
+            {
+                break;
+            }
+            let effect = effect_of(&key, &value).and_then(effect::keys::parse_effect);
             let Some((tenant, id)) = effect.filter(|(tenant, _)| self.tenant.is_none_or(|own| own == tenant))
             else {
-                return Ok(self.count_row(&mut skipped, SKIPPED_PER_ROW * self.rows_max));
+                continue;
             };
 
+            rows += 1;
             if let Some(row) = effect::queries::show(self.txn, &tenant, &id)?
                 && let Some(saga) = row.call.as_ref().and_then(|call| call.saga.clone())
             {
                 let wait = waits::of_effect(&tenant, &id, row, &self.delays.calls);
-                self.add_step(tenant, saga, wait)?;
+                self.add_step(WorkRef { tenant, saga, work_id: id }, wait)?;
             }
-            Ok(self.count_row(&mut rows, self.rows_max))
-        })
+        }
+        Ok(())
     }
 
     fn outbox(&mut self) -> Result<(), Halt> {
-        let prefix = self.tenant.map(|tenant| format!("{}:", tenant.token())).unwrap_or_default();
-        let mut rows = 0;
-
-        try_scan(self.txn, Table::Outbox, prefix.as_bytes(), &mut |key, row| {
-            if !key.starts_with(prefix.as_bytes()) {
-                return Ok(ControlFlow::Break(()));
-            }
-
-            let entry = outbox::Row::decode(row)?.entry;
-            let wait = waits::of_send(entry.tenant(), &entry.lane(), &self.delays.sends);
-            match entry.origin {
-                Origin::Command(work) | Origin::Read(work) | Origin::EffectCommand(work) => {
-                    self.add_step(work.tenant, work.saga, wait)?;
-                }
-                Origin::EffectResult { .. }
-                | Origin::Occurrence { .. }
-                | Origin::Reminder { .. }
-                | Origin::Signal { .. } => {}
-            }
-            Ok(self.count_row(&mut rows, self.rows_max))
-        })
-    }
-
-    /// Ends a scan at its limit.
-    fn count_row(&mut self, rows: &mut usize, max: usize) -> ControlFlow<()> {
-        *rows += 1;
-        if *rows < max {
-            return ControlFlow::Continue(());
+        if self.delays.sends.is_empty() {
+            return Ok(());
         }
-        self.is_complete = false;
-        ControlFlow::Break(())
+
+        for (rows, row) in Table::Outbox.rows(self.txn, &self.prefix(b"")).enumerate() {
+            if !self.may_read(rows, self.rows_max) {
+                break;
+            }
+            let entry = outbox::Row::decode(&row?.1)?.entry;
+            if let Some(work) = entry.origin.work().cloned() {
+                let wait = waits::of_send(entry.tenant(), &entry.lane(), &self.delays.sends);
+                self.add_step(work, wait)?;
+            }
+        }
+        Ok(())
     }
 
-    /// Adds the instance of a work item, unless that is merely in progress, or the instance has finished.
-    fn add_step(&mut self, tenant: TenantId, step: SagaRef, wait: Wait) -> Result<(), Halt> {
-        let SagaRef { saga, correlation, work } = step;
+    /// Adds the instance of a work item, unless that is merely in progress, or its run has finished.
+    fn add_step(&mut self, WorkRef { tenant, saga, work_id }: WorkRef, wait: Wait) -> Result<(), Halt> {
         if wait.cause == WaitCause::InProgress {
             return Ok(());
         }
 
-        // INV-SAGA-16: only an open instance has causes.
-        let causes = keys::saga_cause_prefix(&tenant, &saga, &correlation);
-        if count_prefix(self.txn, Table::SagaCause, &causes, 1)? > 0 {
-            let effect = wait.effect.clone();
-            let key = GroupKey { cause: wait.cause, saga, step: Some(work), effect, dead_letter_group: None };
-            self.groups.entry(key).or_default().add(tenant, correlation, wait);
+        let SagaRef { saga, correlation, work } = saga;
+        let is_waiting = |instance: Instance| {
+            let may_have_it =
+                !instance.long_lists.is_empty() || instance.awaited_work().any(|work| work.id == work_id);
+            !instance.status.is_final() && may_have_it
+        };
+        if super::row(self.txn, &tenant, &saga, &correlation)?.is_some_and(is_waiting) {
+            self.add((tenant, saga, correlation), None, Wait { step: Some(work), ..wait });
         }
         Ok(())
+    }
+
+    /// The totals of the paused and the stuck instances. One that was found for another cause keeps only the more urgent one.
+    fn paused_and_stuck(&mut self) -> Result<Vec<(GroupKey, TenantId, u64, Wait)>, Halt> {
+        let mut totals = Vec::new();
+        if Stamp::read(self.txn)?.is_complete() {
+            for_each_total(self.txn, self.tenant, |total, count| {
+                if total.group.paused || total.group.stuck {
+                    totals.push((
+                        total.scope.range_of_group(&total.group),
+                        total.tenant,
+                        total.saga,
+                        total.group,
+                        count,
+                    ));
+                }
+            })?;
+        } else {
+            self.is_complete = false;
+        }
+
+        let mut counted = Vec::new();
+        for (range, tenant, saga, Group { cause, step, stuck, .. }, mut count) in totals {
+            for (rows, entry) in TABLE.rows(self.txn, &range).enumerate() {
+                // Injected fault: the instance keeps both causes.
+                let keeps_both = self.delays.faults.has(faults::SAGA_COUNTS_TWICE);
+                if self.found.is_empty() || keeps_both || !self.may_read(rows, self.rows_max) {
+                    break;
+                }
+                let Some(id) = index::keys::id_in(&range, &entry?.0) else { continue };
+                let instance = (tenant.clone(), saga.clone(), id);
+                match self.found.get(&instance) {
+                    Some((key, _)) if key.cause < cause => count -= 1,
+                    Some(_) => drop(self.found.remove(&instance)),
+                    None => {}
+                }
+            }
+
+            let key =
+                GroupKey { cause, saga, step: step.filter(|_| stuck), effect: None, dead_letter_group: None };
+            counted.extend((count > 0).then(|| (key, tenant, count, Wait::new(cause))));
+        }
+        Ok(counted)
     }
 }

@@ -6,9 +6,9 @@ use crate::saga::index::{Group, StatusKind};
 use crate::saga::instance::Instance;
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
-use cloudlysis_manifest::manifest::searchable::{comparable, search_texts_at};
+use cloudlysis_manifest::manifest::searchable::{is_found_by, values_at};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A filter for instances. An instance must match all its fields.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -23,7 +23,7 @@ pub struct InstanceFilter {
     pub status: Option<StatusFilter>,
     /// See [`Group::step`]. With `cause`, it is the step that waits for that cause.
     pub step: Option<Name>,
-    /// Only instances that wait for this cause. It needs `moment`.
+    /// Only instances whose most urgent cause this is. It needs `moment`.
     pub cause: Option<WaitCause>,
     /// Only instances that started at this time or later.
     pub since: Option<Wall>,
@@ -31,6 +31,8 @@ pub struct InstanceFilter {
     pub until: Option<Wall>,
     /// The values of searchable fields, by their paths.
     pub fields: BTreeMap<String, String>,
+    /// The searchable fields of each saga whose strings are decimals or times, and so are compared by value.
+    pub with_spellings: BTreeSet<(Name, String)>,
     /// Only instances of which an operator discarded the end of a work item, or marked a step as done by hand.
     pub by_hand: bool,
     /// The correlation id or the trace id of the instance, or the id of one of its last work items.
@@ -145,16 +147,14 @@ impl InstanceFilter {
     }
 
     fn is_only_for_open(&self) -> bool {
-        self.open
-            || self.step.is_some()
-            || self.cause.is_some()
+        let is_implied = self.open || self.step.is_some() || self.cause.is_some();
+        (is_implied && !self.cause.is_some_and(WaitCause::outlives_instance))
             || self.status.is_some_and(|status| !status.is_final())
     }
 
     /// Whether instances of this group can match.
     pub(super) fn matches_group(&self, group: &Group) -> bool {
-        let can_have_cause = (self.cause != Some(WaitCause::Stuck) || group.stuck)
-            && (self.cause != Some(WaitCause::Paused) || group.paused);
+        let can_have_cause = self.cause.is_none_or(|cause| cause.is_possible_with(group.cause));
 
         !(self.is_only_for_open() && group.status.is_final())
             && self.status.is_none_or(|status| status.matches(group))
@@ -168,7 +168,7 @@ impl InstanceFilter {
         let is_at_step = |wait: &Wait| {
             self.step.is_none() || self.step.as_ref() == wait.step.as_ref().or(group.step.as_ref())
         };
-        waits.iter().any(|wait| wait.cause == cause && is_at_step(wait))
+        waits.iter().take_while(|wait| wait.cause == cause).any(is_at_step)
     }
 
     pub(super) fn matches_key(&self, tenant: &TenantId, saga: &Name, id: &EntityId) -> bool {
@@ -178,7 +178,7 @@ impl InstanceFilter {
     }
 
     /// The conditions that need neither the definition of the instance nor another row.
-    pub(super) fn matches_row(&self, instance: &Instance) -> bool {
+    pub(super) fn matches_row(&self, saga: &Name, instance: &Instance) -> bool {
         let context = &instance.context;
         let is_related = |id: &str| {
             context.correlation_id == id
@@ -186,7 +186,8 @@ impl InstanceFilter {
                 || instance.works.iter().any(|work| work.id.as_str() == id)
         };
         let has_value = |(path, text): (&String, &String)| {
-            search_texts_at(&instance.state, path).iter().any(|found| comparable(found) == comparable(text))
+            let has_spellings = self.with_spellings.contains(&(saga.clone(), path.clone()));
+            values_at(&instance.state, path).into_iter().any(|found| is_found_by(found, text, has_spellings))
         };
         let started_at = instance.started_at().unwrap_or_default();
         // `None` is less than any sequence, so a filter without `reacted_since` passes every instance.

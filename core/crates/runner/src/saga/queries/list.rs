@@ -8,13 +8,13 @@ use super::by_start::{Merge, Place};
 use super::filter::{InstanceFilter, Plan, parse_cursor_by_end};
 use super::{WaitCause, WaitsFor, candidates, waits_for, waits_of};
 use crate::saga::index::{Group, Stamp};
-use crate::saga::instance::Instance;
-use crate::saga::{definition_of, keys, stuck};
+use crate::saga::instance::{Instance, stuck};
+use crate::saga::{definition_of, keys};
 use cloudlysis_consumer::of_tenant::OfTenant;
 use cloudlysis_delivery::retention::{self, FinishedKind};
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
+use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_manifest::manifest::SagaDef;
@@ -118,13 +118,10 @@ pub fn list(
     Ok(Page { instances: reader.instances, next })
 }
 
-fn corrupt(table: Table) -> Halt {
-    Halt::Corrupt { table, detail: "not an instance".to_owned() }
-}
-
 /// A key up to its last colon, with that.
 fn before_last_part(key: &[u8], table: Table) -> Result<&[u8], Halt> {
-    let last_colon = key.iter().rposition(|byte| *byte == b':').ok_or_else(|| corrupt(table))?;
+    let last_colon =
+        key.iter().rposition(|byte| *byte == b':').ok_or_else(|| table.corrupt("not an instance"))?;
     Ok(&key[..=last_colon])
 }
 
@@ -162,7 +159,8 @@ impl PageReader<'_> {
     /// Adds the instance with this key, if it exists and matches.
     fn add(&mut self, key: &[u8]) -> Result<(), Halt> {
         self.scanned += 1;
-        let (tenant_id, saga, correlation) = keys::parse_saga(key).ok_or_else(|| corrupt(Table::Saga))?;
+        let (tenant_id, saga, correlation) =
+            keys::parse_saga(key).ok_or_else(|| Table::Saga.corrupt("not an instance"))?;
         let paths = self.stamp.searchable.get(&saga).cloned().unwrap_or_default();
         let has_fields = self.which.fields.keys().all(|path| paths.contains(path));
         if !has_fields || !self.which.matches_key(&tenant_id, &saga, &correlation) {
@@ -170,7 +168,7 @@ impl PageReader<'_> {
         }
 
         let instance = Instance::read(self.txn, key)?;
-        let Some(instance) = instance.filter(|instance| self.which.matches_row(instance)) else {
+        let Some(instance) = instance.filter(|instance| self.which.matches_row(&saga, instance)) else {
             return Ok(());
         };
         let definition = self.definition_of(&instance)?;
@@ -180,16 +178,16 @@ impl PageReader<'_> {
             return Ok(());
         }
 
-        let mut waits = Vec::new();
+        let mut items = Vec::new();
         if let Some(definition) = definition.filter(|_| group.stuck || self.which.moment.is_some()) {
-            let items = waits_for(self.txn, (&tenant_id, &correlation), &definition, &instance)?;
+            items = waits_for(self.txn, (&tenant_id, &correlation), &definition, &instance)?;
             // The index does not know that an instance is blocked. Then it is not stuck.
             group.stuck = items.iter().any(|item| matches!(item, WaitsFor::Cancel { .. }));
-
-            if let Some(moment) = &self.which.moment {
-                waits = waits_of(self.txn, (&tenant_id, &saga, &correlation), &instance, &items, moment)?;
-            }
         }
+        let waits = match &self.which.moment {
+            Some(moment) => waits_of(self.txn, (&tenant_id, &saga, &correlation), &instance, &items, moment)?,
+            None => Vec::new(),
+        };
         if !self.which.matches_group(&group) || !self.which.matches_waits(&group, &waits) {
             return Ok(());
         }
@@ -301,25 +299,20 @@ impl PageReader<'_> {
 
     /// The first key of the tenant in a table, from this one on.
     fn first_key(&self, table: Table, from: &[u8]) -> Result<Option<Vec<u8>>, Halt> {
-        let mut first = None;
-        OfTenant(self.txn, self.which.tenant.as_ref()).scan_keys(table, from, &mut |key| {
-            first = Some(key.to_vec());
-            ControlFlow::Break(())
-        })?;
-        Ok(first)
+        table.first_key(&OfTenant(self.txn, self.which.tenant.as_ref()), from)
     }
 
     /// Adds the matching instances in the order of their keys, starting at the key `from`.
     fn all(&mut self, from: &[u8]) -> Result<Option<Vec<u8>>, Halt> {
-        let mut next = None;
-        try_scan(&OfTenant(self.txn, self.which.tenant.as_ref()), Table::Saga, from, &mut |key, _| {
+        let txn = OfTenant(self.txn, self.which.tenant.as_ref());
+        for row in Table::Saga.rows(&txn, b"").starting_at(from) {
+            let (key, _) = row?;
             if self.is_full() {
-                next = Some(key.to_vec());
-                return Ok(ControlFlow::Break(()));
+                return Ok(Some(key));
             }
-            self.add(key).map(ControlFlow::Continue)
-        })?;
-        Ok(next)
+            self.add(&key)?;
+        }
+        Ok(None)
     }
 
     /// Adds one instance for each group of keys that differ only after their last colon, and skips the rest of the group.
@@ -360,7 +353,7 @@ impl PageReader<'_> {
         let txn = self.txn;
         txn.scan_backwards(Table::Ended, &start[..]..&end[..], &mut |index, _| {
             result = match retention::parse_finished(index) {
-                None => Err(corrupt(Table::Ended)),
+                None => Err(Table::Ended.corrupt("not an instance")),
                 Some(_) if self.instances.len() >= self.limit => Ok(Some(std::mem::take(&mut last_row))),
                 Some((_, at, _)) if self.is_full() && at.as_ms() != last_at => Ok(Some(Vec::new())),
                 Some((_, at, row)) => {

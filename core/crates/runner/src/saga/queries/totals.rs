@@ -1,14 +1,14 @@
 //! The numbers of instances by saga, status and step. It reads one row for each of these and each tenant, and no instance.
 
+use super::cause::WaitCause;
 use crate::saga::index::keys::{TOTAL, TotalKey, corrupt};
 use crate::saga::index::{Group, Stamp, TABLE};
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, try_scan};
+use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::wire::id::{Name, TenantId};
 use cloudlysis_machine::wire::keys::parse_position;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 
 const TENANTS_MAX: usize = 100;
 
@@ -62,13 +62,11 @@ pub(super) fn for_each_total(
     let of_tenant = tenant.map(|tenant| format!("{}:", tenant.token())).unwrap_or_default();
     let prefix = [TOTAL, b":", of_tenant.as_bytes()].concat();
 
-    try_scan(txn, TABLE, &prefix, &mut |key, count| {
-        if !key.starts_with(&prefix) {
-            return Ok(ControlFlow::Break(()));
-        }
-        visit(TotalKey::parse(key).ok_or_else(corrupt)?, parse_position(count).ok_or_else(corrupt)?);
-        Ok(ControlFlow::Continue(()))
-    })
+    for row in TABLE.rows(txn, &prefix) {
+        let (key, count) = row?;
+        visit(TotalKey::parse(&key).ok_or_else(corrupt)?, parse_position(&count).ok_or_else(corrupt)?);
+    }
+    Ok(())
 }
 
 /// The totals of one tenant, or the sums of all.
@@ -84,7 +82,7 @@ pub fn totals(txn: &dyn ReadTxn, tenant: Option<&TenantId>) -> Result<Totals, Ha
     if complete {
         for_each_total(txn, tenant, |key, count| {
             tenants.add(&key.tenant);
-            *sums.entry((key.saga, key.group)).or_default() += count;
+            *sums.entry((key.saga, Group { cause: WaitCause::default(), ..key.group })).or_default() += count;
         })?;
     }
 

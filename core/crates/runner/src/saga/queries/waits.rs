@@ -6,16 +6,18 @@
 
 use super::explain::OVERDUE_MS;
 use super::{Remedy, RemedyAction, WaitCause, WaitsFor};
-use crate::saga::history;
 use crate::saga::instance::Instance;
+use crate::saga::recovery::holds::{self, Hold};
+use crate::saga::{InstanceKey, history, keys};
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_delivery::effect::job::JobStatus;
 use cloudlysis_delivery::effect::{self, CallDelay, CallDelays, LedgerRow, Phase};
 use cloudlysis_delivery::outbox::{SendDelays, Target, lane_of_instance};
+use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::time::Wall;
-use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
+use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -24,6 +26,7 @@ use std::sync::Arc;
 pub struct Delays {
     pub calls: CallDelays,
     pub sends: SendDelays,
+    pub faults: InjectedFaults,
 }
 
 /// What a query must know besides the rows to name causes.
@@ -82,7 +85,7 @@ fn tenant_option(tenant: &TenantId) -> String {
 }
 
 /// A command with the arguments for an instance. Neither a shell nor the command line takes its id for anything but text.
-fn command_for(command: &str, (tenant, saga, correlation): Key<'_>) -> String {
+fn command_for(command: &str, (tenant, saga, correlation): InstanceKey<'_>) -> String {
     let id = correlation.as_str();
     let end_of_options = if id.starts_with('-') { " --" } else { "" };
     let is_plain = correlation.token() == id;
@@ -90,26 +93,26 @@ fn command_for(command: &str, (tenant, saga, correlation): Key<'_>) -> String {
     format!("{command} {}{end_of_options} {saga} {id}", tenant_option(tenant))
 }
 
-type Key<'a> = (&'a TenantId, &'a Name, &'a EntityId);
-
 /// The causes of what an instance waits for, the most urgent one first. Messages are a cause only if there is no other.
 ///
 /// # Errors
 /// When a table cannot be read.
 pub fn waits_of(
     txn: &dyn ReadTxn,
-    key: Key<'_>,
+    key: InstanceKey<'_>,
     instance: &Instance,
     waits_for: &[WaitsFor],
     moment: &Moment,
 ) -> Result<Vec<Wait>, Halt> {
-    let mut waits = Vec::new();
+    let (tenant, saga, correlation) = key;
+    let hold = holds::first(txn, &keys::saga(tenant, saga, correlation))?;
+    let mut waits = Vec::from_iter(hold.map(|hold| of_hold(key, &hold, hold.is_of_earlier_run(instance))));
     for item in waits_for {
         waits.extend(wait_of(txn, key, instance, item, moment)?);
     }
 
-    // The end of a step can be the dead letter itself. That step is not in progress.
-    if waits.iter().any(|wait| wait.cause == WaitCause::DeadLetter) {
+    // A step is not in progress if it is held back, or if its end is the dead letter.
+    if waits.iter().any(|wait| [WaitCause::DeadLetter, WaitCause::Recovery].contains(&wait.cause)) {
         waits.retain(|wait| wait.cause != WaitCause::InProgress || wait.effect.is_some());
     }
     if waits.is_empty() && !instance.status.is_final() {
@@ -129,7 +132,7 @@ pub fn waits_of(
 
 fn wait_of(
     txn: &dyn ReadTxn,
-    (tenant, saga, correlation): Key<'_>,
+    (tenant, saga, correlation): InstanceKey<'_>,
     instance: &Instance,
     item: &WaitsFor,
     Moment { now, delays }: &Moment,
@@ -194,7 +197,7 @@ fn wait_of(
 }
 
 /// A result that an operator has discarded is gone, so the instance cannot react to it again.
-fn remedies_for_stuck(key: Key<'_>, was_discarded: bool) -> Vec<Remedy> {
+fn remedies_for_stuck(key: InstanceKey<'_>, was_discarded: bool) -> Vec<Remedy> {
     let retry = remedy(
         RemedyAction::RetrySaga,
         command_for("saga retry --reason WHY", key),
@@ -206,6 +209,36 @@ fn remedies_for_stuck(key: Key<'_>, was_discarded: bool) -> Vec<Remedy> {
         "only its compensations run; an aggregate that none of them changes stays as it is",
     );
     if was_discarded { vec![cancel] } else { vec![retry, cancel] }
+}
+
+/// Why a recovery holds back an instance.
+pub(super) fn of_hold(
+    key: InstanceKey<'_>,
+    Hold { since, entry, .. }: &Hold,
+    is_of_earlier_run: bool,
+) -> Wait {
+    let kill = |outcome| remedy(RemedyAction::KillSaga, command_for("saga kill --reason WHY", key), outcome);
+    let Some((work, subject)) =
+        entry.as_ref().and_then(|entry| Some((entry.origin.work()?, entry.target_subject())))
+    else {
+        let remedies = vec![kill("removes it from this list")];
+        return Wait { since: Some(*since), remedies, ..Wait::new(WaitCause::NotRebuilt) };
+    };
+
+    let resume =
+        remedy(RemedyAction::ResumeSaga, command_for("saga resume", key), "sends the commands of this step");
+    let (run, killed) = match is_of_earlier_run {
+        true => (" of an earlier run", "drops them; the current run goes on"),
+        false => ("", "drops them, and compensates nothing"),
+    };
+    Wait {
+        step: Some(work.saga.work.clone()),
+        command_id: Some(work.work_id.clone()),
+        error: Some(format!("the lost runner has not sent this command{run} to {subject}")),
+        since: Some(*since),
+        remedies: vec![resume, kill(killed)],
+        ..Wait::new(WaitCause::Recovery)
+    }
 }
 
 /// Why the entries of a lane are not delivered.

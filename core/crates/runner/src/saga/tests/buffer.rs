@@ -147,7 +147,7 @@ fn a_paused_instance_waits_for_the_operator_first() {
     let instance = checkout(&harness, "o-1");
     assert_eq!(instance.works[0].state, WorkState::InFlight);
     let name = "checkout".parse().expect("a name");
-    let definition = &harness.machine().0.definitions()[&name];
+    let definition = harness.machine().0.definitions.current(&name).expect("a definition");
     let waits = queries::waits_for(
         &harness.store,
         (&tenant(), &"o-1".parse().expect("an id")),

@@ -11,7 +11,7 @@ enum Move {
         nth: usize,
         done: bool,
     },
-    /// The first work item in flight ends, but the commit returns no answer.
+    /// The first work item in flight ends, but the commit returns no response.
     FailCommit(Committed),
     Cancel,
     /// The first event is delivered again.
@@ -38,7 +38,7 @@ fn step(world: &mut World, action: &Move) {
         }
         Move::FailCommit(landed) => {
             let (order, work) = world.in_flight().swap_remove(0);
-            world.turn_without_answer(*landed, World::end_input(order, &work, true));
+            world.turn_without_response(*landed, World::end_input(order, &work, true));
         }
         Move::Cancel => world.turn(cancelled("o-1")),
         Move::Redeliver => world.turn(placed("o-1")),

@@ -77,7 +77,13 @@ fn a_program_error_during_compensation_is_a_dead_letter() {
 fn a_signal_without_effect_is_recognised_before_it_is_stored() {
     let mut harness = harness();
     harness.turn([happened("paid", "o-1", "order_placed", "c-1")]);
-    let definition = harness.machine().0.definitions()[&"paid".parse().expect("a name")].clone();
+    let definition = harness
+        .machine()
+        .0
+        .definitions
+        .current(&"paid".parse().expect("a name"))
+        .expect("a definition")
+        .clone();
     let reason = |harness: &Harness<TestMachine>, signal: &str| {
         let (row, signal) =
             (instance(harness, "paid", "o-1").expect("an instance"), signal.parse().expect("a name"));

@@ -127,7 +127,7 @@ enum Input {
     Undoing(Box<CompensationStep>),
     Restarted(Box<Restart>, Box<InstanceEvent>),
     Operation(Box<Operation>),
-    LateDue(Vec<u8>),
+    InboxDue(Vec<u8>),
     Tick(Tick),
 }
 
@@ -148,12 +148,12 @@ impl Machine for TestMachine {
     type Durable = ();
 
     fn recover(config: SagaConfig, _: u64, txn: &dyn ReadTxn) -> Result<Self, Halt> {
-        Ok(Self(Sagas::recover(config, txn)?))
+        Ok(Self(Sagas::recover(&config, txn)?))
     }
 
     fn handle(&mut self, now: Now, input: Input, cx: &mut Cx<'_, Input, Reported>) -> Result<(), Halt> {
         self.apply(now, input, cx)?;
-        self.0.take_ready().for_each(|row| cx.then(Input::LateDue(row)));
+        self.0.take_ready().for_each(|row| cx.then(Input::InboxDue(row)));
         Ok(())
     }
 
@@ -164,20 +164,20 @@ impl Machine for TestMachine {
     fn durable(&self) {}
 
     fn check(&self, txn: &dyn ReadTxn) -> Result<(), Halt> {
-        self.0.check(txn, &mut |_, _| Ok(()))
+        self.0.instances.check(txn, &mut |_, _| Ok(()))
     }
 }
 
 impl TestMachine {
     fn apply(&mut self, now: Now, input: Input, cx: &mut Cx<'_, Input, Reported>) -> Result<(), Halt> {
         let reacted = match input {
-            Input::LateDue(row) => {
-                self.0.receive_late(now, &row, cx)?.map_or(ReactionOutcome::Held, |late| late.outcome)
+            Input::InboxDue(row) => {
+                self.0.receive_next(now, &row, cx)?.map_or(ReactionOutcome::Held, |next| next.outcome)
             }
-            Input::Happened(happened) => self.0.on_event(now, &happened, cx)?,
-            Input::Ended(ended) => self.0.on_work_ended(now, &ended, cx)?,
-            Input::Fired(fired) => self.0.on_timer_fired(now, &fired, cx)?,
-            Input::Undoing(undoing) => self.0.on_compensation_step(now, &undoing, cx)?,
+            Input::Happened(happened) => self.0.receive(now, &Incoming::Happened(happened), cx)?,
+            Input::Ended(ended) => self.0.receive(now, &Incoming::WorkEnded(ended), cx)?,
+            Input::Fired(fired) => self.0.receive(now, &Incoming::TimerFired(fired), cx)?,
+            Input::Undoing(undoing) => self.0.receive(now, &Incoming::Undoing(undoing), cx)?,
             Input::Operation(operation) => {
                 let commanded = self.0.operate(now, &operation, cx)?;
                 emit_result(commanded, cx);
@@ -253,14 +253,15 @@ fn emit_requests(requests: Requests, cx: &mut Cx<'_, Input, Reported>) {
     let before = rows(cx.txn(), Table::Outbox).len() as u64;
     for (at, request) in (before..).zip(work) {
         let entry = match request {
-            WorkRequest::ThroughOutbox(entry) => entry,
-            WorkRequest::Child(start) => panic!("these sagas have no children: {start:?}"),
+            WorkRequest::ThroughOutbox(entry) | WorkRequest::Decided(entry) => entry,
+            WorkRequest::ToRelative(start) => panic!("these sagas have no children: {start:?}"),
             WorkRequest::InCommit(command) => {
                 let saga = command.saga.clone().expect("of a saga");
                 cx.emit(format!("hands over {}", saga.work));
                 continue;
             }
-            WorkRequest::Doubtful(command) => {
+            WorkRequest::DoubtfulCommand(command) => panic!("these sagas are not rebuilt: {command:?}"),
+            WorkRequest::DoubtfulEffect(command) => {
                 let saga = command.saga.clone().expect("of a saga");
                 cx.emit(format!("may have asked for {}", saga.work));
                 continue;

@@ -131,7 +131,7 @@ fn a_binary_without_a_program_that_is_in_use_does_not_start() {
         .with("native.undo@1", Returns(json!({})));
     let definitions = load(&newer, &natives).unwrap_or_else(|faults| panic!("{faults:?}")).sagas;
     let config = SagaConfig { definitions, natives, ..config(self::natives(asks_more())) };
-    let refused = super::Sagas::recover(config, &harness.store);
+    let refused = super::Sagas::recover(&config, &harness.store);
     let is_fence = matches!(&refused, Err(Halt::Fenced(Fence::DefinitionUnreadable { detail, .. }))
         if detail.contains("this binary has no native program `native.placed@1`"));
     assert!(is_fence, "{refused:?}");

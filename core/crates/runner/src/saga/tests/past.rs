@@ -64,7 +64,7 @@ pub(super) fn billed() -> Harness<TestMachine> {
 fn any_number_of_work_items_is_compensated_last_first() {
     let mut harness = billed();
     let instance = years(&harness);
-    assert_eq!((instance.asked, instance.works.len()), (1 + 2 * BILLS as u64, WORKS_KEPT));
+    assert_eq!((instance.requested, instance.works.len()), (1 + 2 * BILLS as u64, WORKS_KEPT));
     let bills_in_row = instance.works.iter().filter(|work| work.name.as_str() == "bill").count();
     assert_eq!(harness.store.table(Table::SagaDone).count(), BILLS - bills_in_row, "and no notes");
     // The first work item ends last, and is compensated last all the same.

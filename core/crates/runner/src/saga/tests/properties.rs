@@ -74,7 +74,7 @@ impl World {
     pub(super) fn turn(&mut self, input: Input) {
         self.before = self.instances().collect();
         let output = match self.fail_commit.take() {
-            Some(landed) => self.harness.turn_without_answer(landed, [input]),
+            Some(landed) => self.harness.turn_without_response(landed, [input]),
             None => self.harness.turn([input]),
         };
         let poisoned = |output: &&Reported| !output.starts_with("asks");
@@ -83,7 +83,7 @@ impl World {
         self.before.clear();
     }
 
-    pub(super) fn turn_without_answer(&mut self, landed: Committed, input: Input) {
+    pub(super) fn turn_without_response(&mut self, landed: Committed, input: Input) {
         self.fail_commit = Some(landed);
         self.turn(input);
     }

@@ -87,7 +87,7 @@ fn requests_commit_with_the_state_or_not_at_all() {
     let mut ids = Vec::new();
     for landed in [Committed::Yes, Committed::No] {
         let mut harness = harness();
-        assert_eq!(harness.turn_without_answer(landed, [placed("o-1")]), NOTHING);
+        assert_eq!(harness.turn_without_response(landed, [placed("o-1")]), NOTHING);
         let is_committed = landed == Committed::Yes;
         assert_eq!(instance(&harness, "checkout", "o-1").is_some(), is_committed, "INV-SAGA-4");
         assert_eq!(requested(&harness).len(), usize::from(is_committed), "INV-SAGA-4");
@@ -289,7 +289,7 @@ fn an_instance_can_compensate_the_maximum_of_work_in_flight() {
     let all: Vec<Reported> = (0..works).rev().map(|nth| format!("asks u{}", nth % 16)).collect();
     assert_eq!(output, all, "INV-SAGA-3");
     let row = instance(&harness, "much", "o-1").expect("an instance");
-    assert_eq!((row.status, row.asked), (Status::Compensated, 2 * works as u64));
+    assert_eq!((row.status, row.requested), (Status::Compensated, 2 * works as u64));
 }
 
 #[test]

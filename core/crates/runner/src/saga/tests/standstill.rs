@@ -23,7 +23,8 @@ pub(super) fn with_refusal(saga: &str, program: &str) -> String {
 /// The reasons why an instance is stuck.
 fn stuck_reasons(harness: &super::Harness<super::TestMachine>, saga: &str) -> Vec<String> {
     let instance = instance(harness, saga, "o-1").expect("an instance");
-    let definition = &harness.machine().0.definitions()[&saga.parse().expect("a name")];
+    let definition =
+        harness.machine().0.definitions.current(&saga.parse().expect("a name")).expect("a definition");
     let key = (&tenant(), &"o-1".parse().expect("an id"));
     let waits = queries::waits_for(&harness.store, key, definition, &instance).expect("reads");
     let reasons = waits.into_iter().filter_map(|wait| match wait {

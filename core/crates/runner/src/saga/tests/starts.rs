@@ -134,7 +134,8 @@ fn events_of_an_earlier_run_do_not_reach_a_later_one() {
     finish(&mut harness);
     harness.turn([start(3, 30)]);
 
-    let replayed = |event: &InstanceEvent| harness.machine().0.replay_result(event, true, &harness.store);
+    let replayed =
+        |event: &InstanceEvent| harness.machine().0.definitions.replay_result(event, true, &harness.store);
     assert_eq!(replayed(&event("order_placed", 1, 10)), Ok(ReplayResult::Known));
     assert_eq!(replayed(&shipped), Ok(ReplayResult::Ended));
 

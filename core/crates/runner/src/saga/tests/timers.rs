@@ -137,7 +137,7 @@ fn a_query_shows_what_an_instance_waits_for() {
     harness.turn([alarm("order_placed", "1"), happened("checkout", "o-2", "order_placed", "1")]);
     let definition = |saga: &str| {
         let name = saga.parse().expect("a name");
-        std::sync::Arc::clone(&harness.machine().0.definitions()[&name])
+        std::sync::Arc::clone(harness.machine().0.definitions.current(&name).expect("a definition"))
     };
     let kinds = |saga: &str, order: &str| {
         let instance = super::instance(&harness, saga, order).expect("an instance");

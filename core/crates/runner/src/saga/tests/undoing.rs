@@ -14,7 +14,7 @@ fn by_operator(input: Input, decide: impl Fn(Incoming) -> Option<Incoming>) -> I
         | Input::Fired(_)
         | Input::Restarted(..)
         | Input::Operation(_)
-        | Input::LateDue(_)
+        | Input::InboxDue(_)
         | Input::Tick(_)) => panic!("{other:?}"),
     };
     super::input(decide(incoming).expect("its instance waits for it"))

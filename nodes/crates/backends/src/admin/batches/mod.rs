@@ -20,6 +20,7 @@ use cloudlysis_core::batch::{
     queries,
 };
 use cloudlysis_core::dead_letters::Page;
+use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::operator::Reason;
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_io_nats::store::Snapshots;
@@ -88,7 +89,7 @@ impl Batches {
         // A filter can read a whole table, so it gets a thread of its own.
         let snapshots = self.snapshots.clone();
         let owner = tenant.clone();
-        let read = move || rows::read(&snapshots, |txn| selection.targets(txn, &owner));
+        let read = move || rows::read(&snapshots, |txn| selection.targets(txn, &owner, InjectedFaults::NONE));
         let targets = task::blocking(read).await.map_err(AdminError::unreadable)??;
 
         if targets.is_empty() {

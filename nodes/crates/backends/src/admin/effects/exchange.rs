@@ -67,7 +67,7 @@ impl Exchange {
             Some(call) => Some(call.payload.clone()),
             None => payload_in(&steps, command_id),
         };
-        let response = row.answer.as_ref().map(|answer| answer.payload.clone());
+        let response = row.response.as_ref().map(|response| response.payload.clone());
         Ok(Self {
             idempotency_key: keys::idempotency_key(tenant, command_id),
             request: payload.and_then(|payload| ShownRequest::build(app, effect, payload)),
@@ -121,7 +121,7 @@ impl ShownRequest {
         let (method, body) = match &request {
             EffectRequest::Http(http) => (Some(http.method.to_owned()), http.body.clone()),
             EffectRequest::Nats(_) | EffectRequest::Job(_) => (None, request.body().cloned()),
-            // Its body is the answer.
+            // Its body is the response.
             EffectRequest::Builtin(_) => (None, Some(payload)),
         };
 

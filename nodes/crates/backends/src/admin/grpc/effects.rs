@@ -51,7 +51,7 @@ pub(super) fn list(
     let filter = EffectFilter { tenant: tenant(tenant_id)?, effect, stage };
     let newest_first = false;
     let found = effects.list(&filter, newest_first, &page(after, limit))?;
-    // A list omits the payloads. Unlike the answer for one effect, it says whether an effect is abandoned.
+    // A list omits the payloads. Unlike the response for one effect, it says whether an effect is abandoned.
     let listed = |ListItem { listed, abandoned }| {
         let abandoned = abandoned.map(str::to_owned);
         wire::Effect { payload: None, abandoned, ..wire_effect(listed) }
@@ -80,7 +80,7 @@ fn wire_effect(ListedEffect { tenant, command_id, row }: ListedEffect) -> wire::
         last,
         intervention,
         failures: _,
-        answer: _,
+        response: _,
         call,
         job: _,
         lease: _,

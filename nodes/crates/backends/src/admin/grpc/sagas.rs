@@ -89,8 +89,17 @@ pub(super) fn show(
     sagas: &Sagas,
     request: wire::ShowSagaRequest,
 ) -> Result<wire::ShowSagaResponse, AdminError> {
-    let InstanceDetails { key, instance, today, has_many_runs, waits_for, waits: _, still_open, quarantined } =
-        sagas.show(key(request.key)?)?;
+    let InstanceDetails {
+        key,
+        instance,
+        today,
+        has_many_runs,
+        waits_for,
+        waits: _,
+        inbox: _,
+        still_open,
+        quarantined,
+    } = sagas.show(key(request.key)?)?;
     let earlier_works = instance.earlier_works();
     let run = instance.run();
     let waiting_starts = queries::waiting_starts(&instance);

@@ -5,7 +5,7 @@ use crate::admin::fields;
 use crate::admin::schedules::{self, ScheduleDetails, Schedules};
 use cloudlysis_core::Wall;
 use cloudlysis_core::manifest::Overlap;
-use cloudlysis_core::recurring::{
+use cloudlysis_core::schedules::{
     Backfill, Counts, Fired, OperatorRequest, Paused, Request, Row, RowKey, Running, ScheduleAfterCommand,
     Verb,
 };
@@ -36,7 +36,8 @@ pub(super) fn show(
 }
 
 fn wire_schedule(ScheduleDetails { key, row, definition }: ScheduleDetails) -> wire::Schedule {
-    let Row { times: _, next, fired, running, queued, paused, asked, backfill, counts, error } = row;
+    let Row { times: _, next, fired, running, queued, late_until: _, paused, asked, backfill, counts, error } =
+        row;
     let overlap = definition.as_ref().map(|definition| match definition.overlap {
         Overlap::Skip => schedule::Overlap::Skip,
         Overlap::Allow => schedule::Overlap::Allow,

@@ -1,4 +1,4 @@
-//! The HTTP route that checks the store of a node, one page at a time. A gateway does not offer it, because its answers are
+//! The HTTP route that checks the store of a node, one page at a time. A gateway does not offer it, because its responses are
 //! about all tenants.
 //!
 //! Each page has a snapshot of its own, because a store cannot grow during a snapshot. Only that of the last page is long.

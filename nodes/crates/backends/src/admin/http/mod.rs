@@ -4,8 +4,8 @@
 //! previous page.
 //!
 //! ```text
-//! POST /admin/drain    {"deadline_ms"?}     drain the process; the answer comes when the drain has ended, with what remains
-//! POST /admin/reload   {"deadline_ms"?}     reload the manifests of the runner; the answer lists the changes
+//! POST /admin/drain    {"deadline_ms"?}     drain the process; the response comes when the drain has ended, with what remains
+//! POST /admin/reload   {"deadline_ms"?}     reload the manifests of the runner; the response lists the changes
 //! GET  /admin/nodes                         the state of the process; at a gateway, of all nodes
 //! GET  /admin/nodes/samples                 their throughput, latency and lag in the last hour
 //! GET  /admin/backup                        a copy of the store; not JSON, and not through a gateway
@@ -163,7 +163,7 @@ pub fn runner(runner: Runner) -> Router {
     handlers.router().merge(dead_letters("runner", reader)).merge(redrive("runner", changes))
 }
 
-/// An answer whose fields are sorted by name. The fields of other answers have the order of their type. An answer keeps its
+/// A response whose fields are sorted by name. The fields of other answers have the order of their type. A response keeps its
 /// order, because clients may compare texts.
 struct Sorted<T>(T);
 

@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use cloudlysis_core::dead_letters::operate::{DeadLetterResult, Verb};
 use cloudlysis_process::admin_error::AdminError;
 
-/// The answer is a [`ChangedSelection`] or a [`ChangedKey`], depending on the operation.
+/// The response is a [`ChangedSelection`] or a [`ChangedKey`], depending on the operation.
 async fn change_and_respond(
     redrive: &Redrive,
     request: &Request,

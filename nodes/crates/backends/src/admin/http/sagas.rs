@@ -51,8 +51,17 @@ pub(super) async fn lost(
 }
 
 pub(super) async fn show(sagas: Sagas, request: Request) -> Result<Sorted<ShownInstance>, AdminError> {
-    let InstanceDetails { key, instance, today, has_many_runs, waits_for, waits, still_open, quarantined } =
-        sagas.show(key(&request)?)?;
+    let InstanceDetails {
+        key,
+        instance,
+        today,
+        has_many_runs,
+        waits_for,
+        waits,
+        inbox,
+        still_open,
+        quarantined,
+    } = sagas.show(key(&request)?)?;
 
     let earlier_works = instance.earlier_works();
     let run = instance.run();
@@ -70,6 +79,7 @@ pub(super) async fn show(sagas: Sagas, request: Request) -> Result<Sorted<ShownI
         many_runs: has_many_runs,
         run,
         waiting_starts,
+        inbox,
         ignored_starts,
         started_at,
         ended_at: instance.ended_at,

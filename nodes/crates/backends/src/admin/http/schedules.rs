@@ -7,13 +7,14 @@ use crate::admin::messages::Rfc3339;
 use crate::admin::messages::schedules::{
     Backfill, ChangedSchedule, Fired, OperationBody, OperatorRequest, Paused, SchedulesPage, ShownSchedule,
 };
-use crate::admin::schedules::{self, ScheduleDetails, Schedules};
+use crate::admin::schedules::{ScheduleDetails, Schedules};
 use crate::admin::verbs::{Object, Operation};
-use cloudlysis_core::recurring::{self, Row, ScheduleAfterCommand, Verb};
+use cloudlysis_core::schedules::{self, Row, ScheduleAfterCommand, Verb};
 use cloudlysis_process::admin_error::AdminError;
 
 fn shown_schedule(ScheduleDetails { key, row, definition }: ScheduleDetails) -> ShownSchedule {
-    let Row { times: _, next, fired, running, queued, paused, asked, backfill, counts, error } = row;
+    let Row { times: _, next, fired, running, queued, late_until: _, paused, asked, backfill, counts, error } =
+        row;
     ShownSchedule {
         schedule: key.schedule,
         tenant_id: key.tenant,
@@ -37,7 +38,7 @@ fn shown_schedule(ScheduleDetails { key, row, definition }: ScheduleDetails) -> 
 }
 
 fn operator_request(
-    recurring::OperatorRequest { key, at, reason, what }: recurring::OperatorRequest,
+    schedules::OperatorRequest { key, at, reason, what }: schedules::OperatorRequest,
 ) -> OperatorRequest {
     OperatorRequest { key, at: Rfc3339(at), reason, what: what.as_str().into() }
 }
@@ -57,7 +58,7 @@ pub(super) async fn show(
     schedules: Schedules,
     request: Request,
 ) -> Result<Sorted<ShownSchedule>, AdminError> {
-    let key = schedules::key(request.tenant_or_default()?, request.id()?)?;
+    let key = crate::admin::schedules::key(request.tenant_or_default()?, request.id()?)?;
     Ok(Sorted(shown_schedule(schedules.show(key)?)))
 }
 
@@ -89,7 +90,7 @@ pub(super) async fn post_verb(
     request: Request,
 ) -> Result<Sorted<ChangedSchedule>, AdminError> {
     let [schedule, name] = request.path()?;
-    let key = schedules::key(request.tenant_or_default()?, schedule)?;
+    let key = crate::admin::schedules::key(request.tenant_or_default()?, schedule)?;
 
     let ScheduleAfterCommand { paused, changed, occurrence: occurrence_id, fell_due, missed, left, dropped } =
         schedules.change_schedule(key, verb(name, &request)?).await?;

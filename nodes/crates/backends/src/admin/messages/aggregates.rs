@@ -30,7 +30,7 @@ pub struct ShowQuery {
     pub at: Option<String>,
 }
 
-/// The answer to a request that claims the unique values of an aggregate.
+/// The response to a request that claims the unique values of an aggregate.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Claimed {
     /// Why it has not got them, such as a value that another aggregate has.
@@ -45,14 +45,14 @@ pub struct ReasonBody {
     pub reason: String,
 }
 
-/// The answer to a request that accepts missing events.
+/// The response to a request that accepts missing events.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct GapAccepted {
     /// False if no events are missing.
     pub changed: bool,
 }
 
-/// The answer to a request that erases an aggregate.
+/// The response to a request that erases an aggregate.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ErasureProgress {
     /// False if it was erased before.

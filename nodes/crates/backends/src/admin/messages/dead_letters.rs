@@ -29,7 +29,7 @@ page! {
     GroupsPage, groups: Group
 }
 
-/// Which messages of a key are listed. The answer is a page of [`Messages`].
+/// Which messages of a key are listed. The response is a page of [`Messages`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MessagesQuery {
@@ -71,7 +71,7 @@ pub struct RunBody {
     pub migrate: bool,
 }
 
-/// The answer to [`SelectBody`] and [`RunBody`]: the new state of the selection.
+/// The response to [`SelectBody`] and [`RunBody`]: the new state of the selection.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ChangedSelection<S = NamedSelection> {
     pub selection: S,
@@ -101,7 +101,7 @@ pub struct EditBody {
     pub payload: String,
 }
 
-/// The answer to [`SkipBody`] and [`EditBody`]: the new state of the key.
+/// The response to [`SkipBody`] and [`EditBody`]: the new state of the key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ChangedKey {
     pub key: String,

@@ -54,7 +54,7 @@ pub struct EffectState {
     /// Why it needs manual action, if it does.
     pub reason: Option<String>,
     pub attempts: u32,
-    /// Attempts without an answer: the service may have carried them out.
+    /// Attempts without a response: the service may have carried them out.
     pub ambiguous: u32,
     /// It failed, and its saga was told that it may have been carried out nevertheless.
     #[serde(default)]
@@ -134,7 +134,7 @@ pub struct OperationBody {
     /// For `settle`: an [`outcome_name`].
     #[serde(default)]
     pub outcome: Option<String>,
-    /// For `settle`: the result for the saga, instead of an answer of the service.
+    /// For `settle`: the result for the saga, instead of a response of the service.
     #[serde(default)]
     pub payload: Option<Value>,
 }
@@ -148,7 +148,7 @@ pub const fn outcome_name(outcome: EffectOutcome) -> &'static str {
     }
 }
 
-/// The answer to [`OperationBody`]: the new state of the effect.
+/// The response to [`OperationBody`]: the new state of the effect.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ChangedEffect {
     pub effect: Name,

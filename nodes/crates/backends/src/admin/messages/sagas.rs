@@ -10,11 +10,10 @@ pub use cloudlysis_core::saga::queries::Totals;
 use super::page;
 use cloudlysis_core::Wall;
 use cloudlysis_core::dead_letters::BlockedKey;
-use cloudlysis_core::saga::Parent;
 use cloudlysis_core::saga::queries::{
-    Order, StatusFilter, Wait, WaitCause, WaitingGroup, WaitingStart, WaitsFor,
+    InboxSummary, Order, StatusFilter, Wait, WaitCause, WaitingGroup, WaitingStart, WaitsFor,
 };
-use cloudlysis_core::saga::{Intervention, Paused, PendingTimer, Work};
+use cloudlysis_core::saga::{Intervention, Parent, Paused, PendingTimer, Work};
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -145,6 +144,9 @@ pub struct ShownInstance {
     /// The start events that wait until this run has finished, in order.
     #[serde(default)]
     pub waiting_starts: Vec<WaitingStart>,
+    /// The messages that it has received, but not applied. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inbox: Option<InboxSummary>,
     /// How many start events it has ignored after it had finished.
     #[serde(default)]
     pub ignored_starts: u64,
@@ -200,7 +202,7 @@ pub struct OperationBody {
     pub reason: Option<String>,
 }
 
-/// The answer to [`OperationBody`]: the new state of the instance.
+/// The response to [`OperationBody`]: the new state of the instance.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ChangedInstance {
     pub status: Cow<'static, str>,
@@ -224,7 +226,7 @@ pub struct RestartBody {
     pub dry_run: bool,
 }
 
-/// The answer to [`RestartBody`].
+/// The response to [`RestartBody`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RestartedInstance {
     pub status: Cow<'static, str>,
@@ -235,7 +237,7 @@ pub struct RestartedInstance {
     pub asks: Vec<Name>,
 }
 
-/// Replays earlier events for a saga. The answer is a [`ReplayReport`].
+/// Replays earlier events for a saga. The response is a [`ReplayReport`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReplayBody {
@@ -250,7 +252,7 @@ pub struct ReplayBody {
     pub reason: String,
 }
 
-/// Sends a signal to an instance. The answer is a [`StoredSignal`].
+/// Sends a signal to an instance. The response is a [`StoredSignal`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SignalBody {

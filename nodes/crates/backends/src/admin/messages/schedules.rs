@@ -1,7 +1,7 @@
 //! The requests and answers about schedules.
 
 use super::{Rfc3339, page};
-use cloudlysis_core::recurring::{Counts, Running};
+use cloudlysis_core::schedules::{Counts, Running};
 use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -87,7 +87,7 @@ pub struct OperationBody {
     pub to: Option<String>,
 }
 
-/// The answer to [`OperationBody`]: the new state of the schedule.
+/// The response to [`OperationBody`]: the new state of the schedule.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ChangedSchedule {
     pub paused: bool,

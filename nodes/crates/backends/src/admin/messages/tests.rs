@@ -10,9 +10,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-/// Reads an answer as a `T`, and writes it again.
-fn rewritten<T: Serialize + DeserializeOwned>(answer: &Value) -> Value {
-    let read = T::deserialize(answer).unwrap_or_else(|error| panic!("{error}: {answer}"));
+/// Reads a response as a `T`, and writes it again.
+fn rewritten<T: Serialize + DeserializeOwned>(response: &Value) -> Value {
+    let read = T::deserialize(response).unwrap_or_else(|error| panic!("{error}: {response}"));
     serde_json::to_value(read).expect("JSON")
 }
 
@@ -77,7 +77,7 @@ fn without(mut object: Value, fields: &[&str]) -> Value {
 }
 
 #[test]
-fn an_answer_is_read_as_it_was_written() {
+fn a_response_is_read_as_it_was_written() {
     let listed = json!({
         "tenant_id": "", "saga": "checkout", "correlation": "o-1", "status": "running", "paused": false,
         "quarantined": true,

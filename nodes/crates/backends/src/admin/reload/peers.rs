@@ -120,8 +120,8 @@ async fn replace_machine(
         receiver.await.map_err(|_| refused())
     };
 
-    let no_answer = |_| AdminError::unreadable("the partition does not respond; see its log");
-    tokio::time::timeout_at((deadline + SLACK).into(), replaced).await.map_err(no_answer)?
+    let no_response = |_| AdminError::unreadable("the partition does not respond; see its log");
+    tokio::time::timeout_at((deadline + SLACK).into(), replaced).await.map_err(no_response)?
 }
 
 const fn sum(a: Report, b: Report) -> Report {

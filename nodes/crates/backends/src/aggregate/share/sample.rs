@@ -11,7 +11,7 @@ use cloudlysis_core::wire::id::{TenantId, derive_hex};
 use cloudlysis_core::wire::jetstream::{StreamInfo, StreamState};
 use cloudlysis_core::wire::stream::{PlatformStream, incarnation};
 use cloudlysis_core::wire::subject::tenant_of;
-use cloudlysis_io_nats::client::{ApiAnswer, JetStreamClient, MessageSelector};
+use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient, MessageSelector};
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 
@@ -95,9 +95,9 @@ impl Sample {
 /// The tenant of a message. The outer `None` means that the broker does not answer.
 async fn read_tenant(broker: &JetStreamClient, seq: u64) -> Option<Option<TenantId>> {
     let asked_at = Instant::now();
-    let answer =
+    let response =
         broker.message(broker.stream(PlatformStream::AggregateEvents), MessageSelector::At(seq)).await;
-    let ApiAnswer::Ok(message) = answer else { return None };
+    let ApiResponse::Ok(message) = response else { return None };
 
     tokio::time::sleep(asked_at.elapsed() * PAUSE_FACTOR).await;
     Some(message.and_then(|message| tenant_of(&message.subject)))

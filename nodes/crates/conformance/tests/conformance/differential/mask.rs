@@ -40,14 +40,14 @@ pub(super) fn line(message: &Message) -> String {
 /// Sorts a list of consumers by name. The servers sort it by random names, which are replaced by placeholders in `line`.
 pub(super) fn sort_consumers(line: String) -> String {
     let Some((before, payload)) = line.split_once("{\"consumers\":") else { return line };
-    let Ok(mut answer) = serde_json::from_str::<Value>(&format!("{{\"consumers\":{payload}")) else {
+    let Ok(mut response) = serde_json::from_str::<Value>(&format!("{{\"consumers\":{payload}")) else {
         return line;
     };
-    if let Some(Value::Array(consumers)) = answer.get_mut("consumers") {
+    if let Some(Value::Array(consumers)) = response.get_mut("consumers") {
         let name = |consumer: &Value| consumer.get("name").unwrap_or(consumer).to_string();
         consumers.sort_by_key(name);
     }
-    format!("{before}{answer}")
+    format!("{before}{response}")
 }
 
 /// Masks the timestamp in an ack subject.

@@ -7,7 +7,7 @@ use cloudlysis_core::wire::jetstream::{MessageGet, PullRequest};
 use cloudlysis_core::{Checks, Driver, InjectedFaults, Mono, Now, Wall};
 use cloudlysis_io_nats::store::{HeedStore, MapSize};
 use cloudlysis_nats_core::jetstream::{
-    AckKind, AckSubject, Answer, Delivery, Input, JetStream, Limits, Output, Publish, Request,
+    AckKind, AckSubject, Delivery, Input, JetStream, Limits, Output, Publish, Request, Response,
 };
 use serde_json::Value;
 use std::time::Duration;
@@ -107,9 +107,9 @@ impl Engine {
         Some(found)
     }
 
-    fn answer(&mut self, inbox: &str) -> Option<Answer> {
+    fn respond(&mut self, inbox: &str) -> Option<Response> {
         self.take(|effect| match effect {
-            Output::Reply { to, answer } if to == inbox => Some(answer.clone()),
+            Output::Reply { to, response } if to == inbox => Some(response.clone()),
             Output::Reply { .. }
             | Output::Deliver(_)
             | Output::Status { .. }
@@ -161,10 +161,10 @@ fn pairs(headers: &Headers) -> Vec<(String, String)> {
 impl Broker for Engine {
     type Pull = String;
 
-    async fn publish(&mut self, publish: Publish) -> Option<Answer> {
+    async fn publish(&mut self, publish: Publish) -> Option<Response> {
         let inbox = self.inbox();
         self.turn(Some(Input::Published(Publish { reply: Some(inbox.clone()), ..publish })));
-        self.answer(&inbox)
+        self.respond(&inbox)
     }
 
     async fn listen(&mut self, subject: &str) -> String {
@@ -183,17 +183,17 @@ impl Broker for Engine {
         self.turn(Some(Input::FlowControlled { last: None, stream, consumer, token }));
     }
 
-    async fn request(&mut self, request: Request) -> Answer {
+    async fn request(&mut self, request: Request) -> Response {
         let reply = self.inbox();
         self.turn(Some(Input::Requested { reply: reply.clone(), request }));
-        self.answer(&reply).expect("an answer")
+        self.respond(&reply).expect("an answer")
     }
 
-    async fn read_directly(&mut self, stream: &str, get: MessageGet) -> Vec<Answer> {
+    async fn read_directly(&mut self, stream: &str, get: MessageGet) -> Vec<Response> {
         let reply = self.inbox();
         let request = Request::DirectGet { stream: stream.to_owned(), get: Box::new(get) };
         self.turn(Some(Input::Requested { reply: reply.clone(), request }));
-        std::iter::from_fn(|| self.answer(&reply)).collect()
+        std::iter::from_fn(|| self.respond(&reply)).collect()
     }
 
     async fn pull(&mut self, stream: &str, consumer: &str, request: PullRequest) -> String {
@@ -222,11 +222,11 @@ impl Broker for Engine {
         }
     }
 
-    async fn ack(&mut self, delivery: &AckSubject, payload: &str) -> Option<Answer> {
+    async fn ack(&mut self, delivery: &AckSubject, payload: &str) -> Option<Response> {
         let reply = self.inbox();
         let kind = AckKind::parse(payload.as_bytes());
         self.turn(Some(Input::Acked { delivery: delivery.clone(), kind, reply: Some(reply.clone()) }));
-        self.answer(&reply)
+        self.respond(&reply)
     }
 
     async fn ack_and_pull(&mut self, delivery: &AckSubject, payload: &str) -> String {

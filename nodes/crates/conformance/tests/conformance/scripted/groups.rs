@@ -95,7 +95,7 @@ pub(crate) async fn pinned_client(s: &mut Script<impl Broker>) {
     }
     s.unpin("PI", "d", "g").await;
     s.unpin("PX", "d", "g").await;
-    // A request with an invalid pin id gets an answer.
+    // A request with an invalid pin id gets a response.
     s.sleep(800).await;
     s.advisories(1).await;
     s.publish("pi.a").await;

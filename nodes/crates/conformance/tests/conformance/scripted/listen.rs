@@ -4,7 +4,7 @@ use super::script::{Script, Waiting};
 use super::side::{Broker, Received, TIMEOUT, advisory_text, comparable_time};
 use cloudlysis_core::Wall;
 use cloudlysis_core::wire::jetstream::{AckPolicy, ConsumerConfig, PullRequest};
-use cloudlysis_nats_core::jetstream::{AckSubject, Answer, ConsumerAction, Request};
+use cloudlysis_nats_core::jetstream::{AckSubject, ConsumerAction, Request, Response};
 use std::time::Duration;
 
 /// A subscription to a subject.
@@ -30,8 +30,8 @@ impl<B: Broker> Script<B> {
             action,
             pedantic: false,
         };
-        let answer = self.ask(what, request).await;
-        if let Answer::Consumer(info) = answer { Some(info.name) } else { None }
+        let response = self.ask(what, request).await;
+        if let Response::Consumer(info) = response { Some(info.name) } else { None }
     }
 
     /// Creates a durable consumer in pedantic mode: the server refuses a configuration instead of correcting it.

@@ -46,7 +46,7 @@ use engine::Engine;
 use script::{Script, Step};
 use server::Server;
 
-/// Runs each script on both brokers and compares the answers.
+/// Runs each script on both brokers and compares the responses.
 macro_rules! conform {
     ($($module:ident::$script:ident),* $(,)?) => {$(
         #[tokio::test]
@@ -54,10 +54,10 @@ macro_rules! conform {
         async fn $script() {
             let mut engine = Script::on(Engine::new(), Vec::new());
             $module::$script(&mut engine).await;
-            let steps = engine.answers();
+            let steps = engine.responses();
             let mut server = Script::on(Server::start().await, steps.clone());
             $module::$script(&mut server).await;
-            compare(&steps, &server.answers());
+            compare(&steps, &server.responses());
         }
     )*};
 }
@@ -160,12 +160,12 @@ fn compare(engine: &[Step], server: &[Step]) {
     assert_eq!(requests(engine), requests(server), "the script took another course");
     let mut differences = Vec::new();
     for (at, (engine, server)) in engine.iter().zip(server).enumerate() {
-        let Step { what, answer } = engine;
-        match (deliberate::why(what), *answer == server.answer) {
+        let Step { what, response } = engine;
+        match (deliberate::why(what), *response == server.response) {
             (None, true) | (Some(_), false) => {}
             (None, false) => {
-                let start = common_start(answer, &server.answer);
-                let (engine, server) = (&answer[start..], &server.answer[start..]);
+                let start = common_start(response, &server.response);
+                let (engine, server) = (&response[start..], &server.response[start..]);
                 differences.push(format!("{at}. {what}\n  engine: …{engine}\n  server: …{server}"));
             }
             (Some(reason), true) => {

@@ -1,4 +1,4 @@
-//! The answers to a publisher: expectations, duplicates and refusals.
+//! The responses to a publisher: expectations, duplicates and refusals.
 
 use super::script::{MS, Script};
 use super::side::Broker;

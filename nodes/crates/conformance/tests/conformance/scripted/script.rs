@@ -1,4 +1,4 @@
-//! The methods that scripts use. Every answer is recorded, so that the answers of both brokers can be compared.
+//! The methods that scripts use. Every response is recorded, so that the responses of both brokers can be compared.
 
 use super::deliberate;
 use super::side::{Broker, Received, TIMEOUT, text};
@@ -6,56 +6,56 @@ use cloudlysis_core::wire::header_block::HeaderBlock;
 use cloudlysis_core::wire::jetstream::{
     AckPolicy, ConsumerConfig, DeliverPolicy, MessageGet, PullRequest, StreamConfig, StreamState,
 };
-use cloudlysis_nats_core::jetstream::{AckSubject, Answer, ConsumerAction, MessageBy, Publish, Request};
+use cloudlysis_nats_core::jetstream::{AckSubject, ConsumerAction, MessageBy, Publish, Request, Response};
 use std::time::Duration;
 
 pub(crate) const MS: u64 = 1_000_000;
 pub(crate) const S: u64 = 1_000_000_000;
 
-/// One request and its answer.
+/// One request and its response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Step {
     pub(crate) what: String,
-    pub(crate) answer: String,
+    pub(crate) response: String,
 }
 
 pub(crate) struct Script<B> {
     pub(crate) broker: B,
-    answers: Vec<Step>,
-    /// The answers of the other broker.
+    responses: Vec<Step>,
+    /// The responses of the other broker.
     other: Vec<Step>,
 }
 
 impl<B: Broker> Script<B> {
     pub(crate) const fn on(broker: B, other: Vec<Step>) -> Self {
-        Self { broker, answers: Vec::new(), other }
+        Self { broker, responses: Vec::new(), other }
     }
 
-    pub(crate) fn answers(self) -> Vec<Step> {
-        self.answers
+    pub(crate) fn responses(self) -> Vec<Step> {
+        self.responses
     }
 
-    pub(crate) fn note(&mut self, what: impl Into<String>, answer: impl Into<String>) {
-        self.answers.push(Step { what: what.into(), answer: answer.into() });
+    pub(crate) fn note(&mut self, what: impl Into<String>, response: impl Into<String>) {
+        self.responses.push(Step { what: what.into(), response: response.into() });
     }
 
-    pub(crate) async fn ask(&mut self, what: impl Into<String>, request: Request) -> Answer {
-        let answer = self.broker.request(request).await;
-        self.note(what, text(answer.clone()));
-        answer
+    pub(crate) async fn ask(&mut self, what: impl Into<String>, request: Request) -> Response {
+        let response = self.broker.request(request).await;
+        self.note(what, text(response.clone()));
+        response
     }
 
     /// Sends a request for a description. The server updates its statistics shortly after the ack of a publish, so the
-    /// second broker gets some time until its answer equals that of the first.
+    /// second broker gets some time until its response equals that of the first.
     pub(crate) async fn query(&mut self, what: String, request: Request) {
-        let other = self.other.get(self.answers.len()).map(|step| step.answer.clone());
+        let other = self.other.get(self.responses.len()).map(|step| step.response.clone());
         let other = other.filter(|_| deliberate::why(&what).is_none());
         let started = self.broker.elapsed();
         loop {
-            let answer = text(self.broker.request(request.clone()).await);
-            let agrees = other.as_ref().is_none_or(|other| *other == answer);
+            let response = text(self.broker.request(request.clone()).await);
+            let agrees = other.as_ref().is_none_or(|other| *other == response);
             if agrees || self.broker.elapsed() - started > TIMEOUT / 5 {
-                return self.note(what, answer);
+                return self.note(what, response);
             }
             self.broker.sleep(Duration::from_millis(10)).await;
         }
@@ -88,12 +88,12 @@ impl<B: Broker> Script<B> {
 /// Publishing and streams.
 impl<B: Broker> Script<B> {
     pub(crate) async fn publish_with(&mut self, subject: &str, payload: &str, headers: &[(&str, &str)]) {
-        let answer = self.try_publish(subject, payload, headers).await;
+        let response = self.try_publish(subject, payload, headers).await;
         let texts = headers.iter().map(|(name, value)| format!("{name}: {:.40}", value));
         let texts: Vec<String> = texts.collect();
         self.note(
             format!("publish {subject} [{}], {} bytes", texts.join(", "), payload.len()),
-            text_of(answer),
+            text_of(response),
         );
     }
 
@@ -102,7 +102,7 @@ impl<B: Broker> Script<B> {
         subject: &str,
         payload: &str,
         headers: &[(&str, &str)],
-    ) -> Option<Answer> {
+    ) -> Option<Response> {
         let headers = headers.iter().copied().collect::<HeaderBlock>();
         let (subject, payload) = (subject.to_owned(), payload.to_owned().into());
         self.broker.publish(Publish { subject, reply: None, headers, payload }).await
@@ -121,15 +121,15 @@ impl<B: Broker> Script<B> {
     /// Publishes with the same message id until the message is not a duplicate any more.
     pub(crate) async fn publish_until_new(&mut self, subject: &str, id: &str) {
         let started = self.broker.elapsed();
-        let answer = loop {
-            let answer = self.try_publish(subject, "x", &[("Nats-Msg-Id", id)]).await;
-            let is_duplicate = matches!(answer, Some(Answer::Published { duplicate: true, .. }));
+        let response = loop {
+            let response = self.try_publish(subject, "x", &[("Nats-Msg-Id", id)]).await;
+            let is_duplicate = matches!(response, Some(Response::Published { duplicate: true, .. }));
             if !is_duplicate || self.broker.elapsed() - started > TIMEOUT {
-                break answer;
+                break response;
             }
             self.sleep(10).await;
         };
-        self.note(format!("publish {subject} until {id} is forgotten"), text_of(answer));
+        self.note(format!("publish {subject} until {id} is forgotten"), text_of(response));
     }
 
     /// Creates a stream with the subjects `<name>.>`.
@@ -148,11 +148,11 @@ impl<B: Broker> Script<B> {
         let mut config = StreamConfig::new(name, &[]);
         change(&mut config);
         let request = Request::StreamCreate { config: Box::new(config), pedantic: false };
-        let mut answer = self.broker.request(request).await;
-        if let Answer::Stream(info) = &mut answer {
+        let mut response = self.broker.request(request).await;
+        if let Response::Stream(info) = &mut response {
             info.state.clone_from(&StreamState::default());
         }
-        self.note(format!("create stream {name}"), text(answer));
+        self.note(format!("create stream {name}"), text(response));
     }
 
     /// Creates a stream in pedantic mode: the server refuses a configuration instead of correcting it.
@@ -191,7 +191,7 @@ impl<B: Broker> Script<B> {
 
     pub(crate) async fn update(&mut self, name: &str, change: impl FnOnce(&mut StreamConfig)) {
         let found = self.broker.request(describe(name)).await;
-        let found = if let Answer::StreamDescribed { info, .. } = found { Some(info.config) } else { None };
+        let found = if let Response::StreamDescribed { info, .. } = found { Some(info.config) } else { None };
         let mut config = found.unwrap_or_else(|| StreamConfig::new(name, &["none"]));
         change(&mut config);
         self.ask(
@@ -209,11 +209,10 @@ impl<B: Broker> Script<B> {
     pub(crate) async fn until_messages(&mut self, stream: &str, messages: u64) {
         let started = self.broker.elapsed();
         loop {
-            let answer = self.broker.request(describe(stream)).await;
-            let done =
-                matches!(&answer, Answer::StreamDescribed { info, .. } if info.state.messages == messages);
+            let response = self.broker.request(describe(stream)).await;
+            let done = matches!(&response, Response::StreamDescribed { info, .. } if info.state.messages == messages);
             if done || self.broker.elapsed() - started > TIMEOUT {
-                return self.note(format!("{stream} until it has {messages}"), text(answer));
+                return self.note(format!("{stream} until it has {messages}"), text(response));
             }
             self.sleep(10).await;
         }
@@ -230,11 +229,10 @@ impl<B: Broker> Script<B> {
     pub(crate) async fn until_copied(&mut self, stream: &str, messages: u64) {
         let started = self.broker.elapsed();
         loop {
-            let answer = self.broker.request(describe(stream)).await;
-            let done =
-                matches!(&answer, Answer::StreamDescribed { info, .. } if info.state.messages == messages);
+            let response = self.broker.request(describe(stream)).await;
+            let done = matches!(&response, Response::StreamDescribed { info, .. } if info.state.messages == messages);
             if done || self.broker.elapsed() - started > TIMEOUT {
-                return self.note(format!("{stream} until {messages} are copied"), text(answer));
+                return self.note(format!("{stream} until {messages} are copied"), text(response));
             }
             self.sleep(10).await;
         }
@@ -244,10 +242,11 @@ impl<B: Broker> Script<B> {
     pub(crate) async fn until_last(&mut self, stream: &str, seq: u64) {
         let started = self.broker.elapsed();
         loop {
-            let answer = self.broker.request(describe(stream)).await;
-            let done = matches!(&answer, Answer::StreamDescribed { info, .. } if info.state.last_seq == seq);
+            let response = self.broker.request(describe(stream)).await;
+            let done =
+                matches!(&response, Response::StreamDescribed { info, .. } if info.state.last_seq == seq);
             if done || self.broker.elapsed() - started > TIMEOUT {
-                return self.note(format!("{stream} until it ends at {seq}"), text(answer));
+                return self.note(format!("{stream} until it ends at {seq}"), text(response));
             }
             self.sleep(10).await;
         }
@@ -259,9 +258,8 @@ impl<B: Broker> Script<B> {
         let by = MessageBy::LastBySubject(subject.to_owned());
         loop {
             let request = Request::MessageGet { stream: stream.to_owned(), by: by.clone() };
-            let answer = self.broker.request(request).await;
-            let done =
-                matches!(&answer, Answer::Message(last) if last.headers.text("Nats-Marker-Reason").is_some());
+            let response = self.broker.request(request).await;
+            let done = matches!(&response, Response::Message(last) if last.headers.text("Nats-Marker-Reason").is_some());
             if done || self.broker.elapsed() - started > TIMEOUT {
                 return self.note(format!("{stream} until {subject} is marked"), done.to_string());
             }
@@ -327,8 +325,8 @@ impl<B: Broker> Script<B> {
 
     pub(crate) async fn read_directly(&mut self, stream: &str, get: MessageGet) {
         let what = format!("get {} of {stream} directly", serde_json::to_string(&get).expect("JSON"));
-        let answers = self.broker.read_directly(stream, get).await;
-        self.note(what, answers.into_iter().map(text).collect::<Vec<_>>().join("\n"));
+        let responses = self.broker.read_directly(stream, get).await;
+        self.note(what, responses.into_iter().map(text).collect::<Vec<_>>().join("\n"));
     }
 
     pub(crate) async fn get(&mut self, stream: &str, by: MessageBy) {
@@ -337,8 +335,8 @@ impl<B: Broker> Script<B> {
     }
 }
 
-fn text_of(answer: Option<Answer>) -> String {
-    answer.map_or_else(|| "silence".to_owned(), text)
+fn text_of(response: Option<Response>) -> String {
+    response.map_or_else(|| "silence".to_owned(), text)
 }
 
 fn describe(stream: &str) -> Request {
@@ -473,11 +471,11 @@ impl<B: Broker> Script<B> {
 
     /// Acknowledges a delivery and waits for the confirmation.
     pub(crate) async fn ack(&mut self, delivery: &AckSubject, payload: &str) {
-        let answer = self.broker.ack(delivery, payload).await;
+        let response = self.broker.ack(delivery, payload).await;
         let AckSubject { stream, consumer, stream_seq, .. } = delivery;
         self.note(
             format!("{payload:?} for {stream}/{consumer} {stream_seq}"),
-            answer.map_or("unconfirmed".to_owned(), text),
+            response.map_or("unconfirmed".to_owned(), text),
         );
     }
 }

@@ -12,8 +12,8 @@ use cloudlysis_core::wire::jetstream::{
     ApiError, ConsumerInfo, MessageGet, Page, PullRequest, StreamConfig, StreamInfo,
 };
 use cloudlysis_nats_core::jetstream::{
-    AckSubject, Answer, ConsumerAction, DirectMessage, DirectPlace, DirectStatus, MessageBy, Publish,
-    Request, StoredMessage,
+    AckSubject, ConsumerAction, DirectMessage, DirectPlace, DirectStatus, MessageBy, Publish, Request,
+    Response, StoredMessage,
 };
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::nats_server::NatsServer;
@@ -48,9 +48,9 @@ impl Server {
         // The server expects an empty body for these requests, and refuses even `null`.
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let request = self.client.request(format!("$JS.API.{endpoint}"), body.into());
-        let answer = tokio::time::timeout(TIMEOUT, request).await.expect("an answer in time");
-        let answer = answer.unwrap_or_else(|error| panic!("{endpoint}: {error}"));
-        serde_json::from_slice(&answer.payload).expect("JSON")
+        let response = tokio::time::timeout(TIMEOUT, request).await.expect("an answer in time");
+        let response = response.unwrap_or_else(|error| panic!("{endpoint}: {error}"));
+        serde_json::from_slice(&response.payload).expect("JSON")
     }
 }
 
@@ -165,9 +165,9 @@ fn which(by: &MessageBy) -> Value {
     }
 }
 
-/// A message in the answer to a direct get. The headers that the server adds describe the stored message.
-fn stored(answer: &async_nats::Message) -> Answer {
-    let mut headers = pairs(answer.headers.as_ref());
+/// A message in the response to a direct get. The headers that the server adds describe the stored message.
+fn stored(response: &async_nats::Message) -> Response {
+    let mut headers = pairs(response.headers.as_ref());
     let mut take = |name: &str| {
         let at = headers.iter().position(|(header, _)| header == name)?;
         Some(headers.remove(at).1)
@@ -180,20 +180,20 @@ fn stored(answer: &async_nats::Message) -> Answer {
         seq: seq.unwrap_or_default(),
         subject: subject.unwrap_or_default().into(),
         headers: headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect(),
-        payload: answer.payload.clone(),
+        payload: response.payload.clone(),
         stored_at: Wall::default(),
     };
     let place = place.map(|(num_pending, last_seq)| DirectPlace { num_pending, last_seq });
-    Answer::Direct(Box::new(DirectMessage { stream: stream.unwrap_or_default(), message, place, no_hdr }))
+    Response::Direct(Box::new(DirectMessage { stream: stream.unwrap_or_default(), message, place, no_hdr }))
 }
 
-fn direct_status(code: u16, answer: &async_nats::Message) -> DirectStatus {
-    let headers = pairs(answer.headers.as_ref());
+fn direct_status(code: u16, response: &async_nats::Message) -> DirectStatus {
+    let headers = pairs(response.headers.as_ref());
     let number = |name: &str| {
         let (_, value) = headers.iter().find(|(header, _)| header == name)?;
         value.parse().ok()
     };
-    match (code, answer.description.as_deref().unwrap_or_default()) {
+    match (code, response.description.as_deref().unwrap_or_default()) {
         (404, "Message Not Found") => DirectStatus::NotFound,
         (404, "No Results") => DirectStatus::NoResults,
         (413, "Too Many Results") => DirectStatus::TooManyResults,
@@ -212,47 +212,49 @@ fn read<T: DeserializeOwned>(value: &Value) -> T {
     serde_json::from_value(value.clone()).unwrap_or_else(|error| panic!("{error}: {value}"))
 }
 
-fn answer(request: &Request, answer: &Value) -> Answer {
-    if !answer["error"].is_null() {
-        return Answer::Failed(read::<ApiError>(&answer["error"]));
+fn respond(request: &Request, response: &Value) -> Response {
+    if !response["error"].is_null() {
+        return Response::Failed(read::<ApiError>(&response["error"]));
     }
     match request {
-        Request::AccountInfo => Answer::Account(Box::new(read(answer))),
+        Request::AccountInfo => Response::Account(Box::new(read(response))),
         Request::StreamCreate { .. } | Request::StreamUpdate { .. } => {
-            Answer::Stream(Box::new(read::<StreamInfo>(answer)))
+            Response::Stream(Box::new(read::<StreamInfo>(response)))
         }
-        Request::StreamInfo { .. } => Answer::StreamDescribed { info: read(answer), subjects: read(answer) },
-        Request::StreamDelete { .. } => Answer::StreamDeleted,
-        Request::StreamPurge { .. } => Answer::Purged { messages: read(&answer["purged"]) },
-        Request::StreamNames { .. } => Answer::StreamNames(page(answer, "streams")),
-        Request::StreamList { .. } => Answer::Streams(page(answer, "streams")),
-        Request::MessageGet { .. } => Answer::Message(Box::new(message(&answer["message"]))),
+        Request::StreamInfo { .. } => {
+            Response::StreamDescribed { info: read(response), subjects: read(response) }
+        }
+        Request::StreamDelete { .. } => Response::StreamDeleted,
+        Request::StreamPurge { .. } => Response::Purged { messages: read(&response["purged"]) },
+        Request::StreamNames { .. } => Response::StreamNames(page(response, "streams")),
+        Request::StreamList { .. } => Response::Streams(page(response, "streams")),
+        Request::MessageGet { .. } => Response::Message(Box::new(message(&response["message"]))),
         Request::StreamSnapshot { .. } | Request::StreamRestore { .. } => unreachable!("never asked"),
         Request::DirectGet { .. } | Request::ConsumerInvalid { .. } => {
             unreachable!("not answered with JSON")
         }
-        Request::MessageDelete { .. } => Answer::MessageDeleted,
+        Request::MessageDelete { .. } => Response::MessageDeleted,
         Request::ConsumerCreate { .. } | Request::ConsumerInfo { .. } => {
-            Answer::Consumer(Box::new(read::<ConsumerInfo>(answer)))
+            Response::Consumer(Box::new(read::<ConsumerInfo>(response)))
         }
-        Request::ConsumerPause { .. } => Answer::ConsumerPaused {
-            is_paused: read(&answer["paused"]),
-            pause_until: read(&answer["pause_until"]),
-            pause_remaining_ns: answer["pause_remaining"].as_u64().unwrap_or(0),
+        Request::ConsumerPause { .. } => Response::ConsumerPaused {
+            is_paused: read(&response["paused"]),
+            pause_until: read(&response["pause_until"]),
+            pause_remaining_ns: response["pause_remaining"].as_u64().unwrap_or(0),
         },
-        Request::ConsumerReset { .. } => Answer::ConsumerReset {
-            info: Box::new(read::<ConsumerInfo>(answer)),
-            reset_seq: read(&answer["reset_seq"]),
+        Request::ConsumerReset { .. } => Response::ConsumerReset {
+            info: Box::new(read::<ConsumerInfo>(response)),
+            reset_seq: read(&response["reset_seq"]),
         },
-        Request::ConsumerUnpin { .. } => Answer::ConsumerUnpinned,
-        Request::ConsumerDelete { .. } => Answer::ConsumerDeleted,
-        Request::ConsumerNames { .. } => Answer::ConsumerNames(page(answer, "consumers")),
-        Request::ConsumerList { .. } => Answer::Consumers(page(answer, "consumers")),
+        Request::ConsumerUnpin { .. } => Response::ConsumerUnpinned,
+        Request::ConsumerDelete { .. } => Response::ConsumerDeleted,
+        Request::ConsumerNames { .. } => Response::ConsumerNames(page(response, "consumers")),
+        Request::ConsumerList { .. } => Response::Consumers(page(response, "consumers")),
     }
 }
 
-fn page<T: DeserializeOwned>(answer: &Value, items: &str) -> Page<T> {
-    Page { paging: read(answer), items: read::<Option<Vec<T>>>(&answer[items]).unwrap_or_default() }
+fn page<T: DeserializeOwned>(response: &Value, items: &str) -> Page<T> {
+    Page { paging: read(response), items: read::<Option<Vec<T>>>(&response[items]).unwrap_or_default() }
 }
 
 fn with_pedantic(config: &StreamConfig, pedantic: bool) -> Value {
@@ -275,7 +277,7 @@ fn message(value: &Value) -> StoredMessage {
 impl Broker for Server {
     type Pull = Subscriber;
 
-    async fn publish(&mut self, publish: Publish) -> Option<Answer> {
+    async fn publish(&mut self, publish: Publish) -> Option<Response> {
         let Publish { subject, headers, payload, .. } = publish;
         let request = self
             .client
@@ -284,24 +286,24 @@ impl Broker for Server {
         let acked = match request {
             Ok(acked) => acked,
             Err(error) if error.kind() == RequestErrorKind::NoResponders => {
-                return Some(Answer::NoResponders { subject });
+                return Some(Response::NoResponders { subject });
             }
             Err(error) if error.kind() == RequestErrorKind::TimedOut => return None,
             Err(error) => panic!("{subject}: {error}"),
         };
         if acked.payload.is_empty() {
-            return Some(Answer::BatchMessageStaged);
+            return Some(Response::BatchMessageStaged);
         }
         let ack: Value = serde_json::from_slice(&acked.payload).expect("JSON");
         let stream = read(&ack["stream"]);
         if !ack["error"].is_null() {
-            return Some(Answer::NotPublished { stream, error: read(&ack["error"]) });
+            return Some(Response::NotPublished { stream, error: read(&ack["error"]) });
         }
         if !ack["batch"].is_null() {
             let (seq, batch, count) = (read(&ack["seq"]), read(&ack["batch"]), read(&ack["count"]));
-            return Some(Answer::BatchPublished { stream, seq, batch, count });
+            return Some(Response::BatchPublished { stream, seq, batch, count });
         }
-        Some(Answer::Published {
+        Some(Response::Published {
             stream,
             seq: read(&ack["seq"]),
             duplicate: ack["duplicate"] == true,
@@ -309,29 +311,29 @@ impl Broker for Server {
         })
     }
 
-    async fn request(&mut self, request: Request) -> Answer {
+    async fn request(&mut self, request: Request) -> Response {
         let (endpoint, body) = encode(&request);
-        answer(&request, &self.ask(&endpoint, &body).await)
+        respond(&request, &self.ask(&endpoint, &body).await)
     }
 
-    async fn read_directly(&mut self, stream: &str, get: MessageGet) -> Vec<Answer> {
+    async fn read_directly(&mut self, stream: &str, get: MessageGet) -> Vec<Response> {
         let (inbox, subject) = (self.client.new_inbox(), format!("$JS.API.DIRECT.GET.{stream}"));
-        let mut answers = self.client.subscribe(inbox.clone()).await.expect("subscribed");
+        let mut responses = self.client.subscribe(inbox.clone()).await.expect("subscribed");
         let is_several = get.batch > 0 || !get.multi_last.is_empty();
         let body = serde_json::to_vec(&get).expect("JSON");
         self.client.publish_with_reply(subject.clone(), inbox, body.into()).await.expect("sent");
         let mut received = Vec::new();
         loop {
-            let answer = tokio::time::timeout(TIMEOUT, answers.next()).await.expect("an answer in time");
-            let answer = answer.expect("an open subscription");
-            match answer.status {
-                None => received.push(stored(&answer)),
+            let response = tokio::time::timeout(TIMEOUT, responses.next()).await.expect("an answer in time");
+            let response = response.expect("an open subscription");
+            match response.status {
+                None => received.push(stored(&response)),
                 Some(status) if status.as_u16() == 503 => {
-                    received.push(Answer::NoResponders { subject });
+                    received.push(Response::NoResponders { subject });
                     return received;
                 }
                 Some(status) => {
-                    received.push(Answer::DirectStatus(direct_status(status.as_u16(), &answer)));
+                    received.push(Response::DirectStatus(direct_status(status.as_u16(), &response)));
                     return received;
                 }
             }
@@ -400,17 +402,17 @@ impl Broker for Server {
         })
     }
 
-    async fn ack(&mut self, delivery: &AckSubject, payload: &str) -> Option<Answer> {
+    async fn ack(&mut self, delivery: &AckSubject, payload: &str) -> Option<Response> {
         let request = async_nats::Request::new().payload(payload.to_owned().into());
         let request = request.timeout(Some(ACK_TIMEOUT));
         match self.client.send_request(delivery.to_string(), request).await {
             Ok(confirmed) => {
                 assert!(confirmed.payload.is_empty(), "{confirmed:?}");
-                Some(Answer::AckProcessed)
+                Some(Response::AckProcessed)
             }
             Err(error) => match error.kind() {
                 RequestErrorKind::NoResponders => {
-                    Some(Answer::NoResponders { subject: delivery.to_string() })
+                    Some(Response::NoResponders { subject: delivery.to_string() })
                 }
                 RequestErrorKind::TimedOut => None,
                 RequestErrorKind::InvalidSubject

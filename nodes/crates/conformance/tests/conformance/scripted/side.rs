@@ -1,11 +1,11 @@
-//! The interface of both brokers, and the text form in which their answers are compared.
+//! The interface of both brokers, and the text form in which their responses are compared.
 
 use cloudlysis_core::Wall;
 use cloudlysis_core::wire::jetstream::{
     AccountInfo, ApiError, ConsumerInfo, MessageGet, Page, Paging, PriorityGroupState, PullRequest,
     SequenceInfo, StreamInfo, ZERO_TIME,
 };
-use cloudlysis_nats_core::jetstream::{AckSubject, Answer, Publish, Request};
+use cloudlysis_nats_core::jetstream::{AckSubject, Publish, Request, Response};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,13 +18,13 @@ pub(crate) trait Broker {
     /// The subscription to the inbox of a pull request, or to another subject.
     type Pull;
 
-    /// Publishes a message; `None` if there is no answer.
-    async fn publish(&mut self, publish: Publish) -> Option<Answer>;
+    /// Publishes a message; `None` if there is no response.
+    async fn publish(&mut self, publish: Publish) -> Option<Response>;
 
-    async fn request(&mut self, request: Request) -> Answer;
+    async fn request(&mut self, request: Request) -> Response;
 
     /// Sends a direct get. Returns all messages and the final status.
-    async fn read_directly(&mut self, stream: &str, get: MessageGet) -> Vec<Answer>;
+    async fn read_directly(&mut self, stream: &str, get: MessageGet) -> Vec<Response>;
 
     /// Sends a pull request, and returns when the broker has received it.
     async fn pull(&mut self, stream: &str, consumer: &str, request: PullRequest) -> Self::Pull;
@@ -35,14 +35,14 @@ pub(crate) trait Broker {
     /// Unsubscribes, and returns when the subscription has ended.
     async fn unsubscribe(&mut self, listening: Self::Pull);
 
-    /// Sends an empty message, for example the answer to a flow control request.
+    /// Sends an empty message, for example the response to a flow control request.
     async fn confirm(&mut self, subject: &str);
 
     /// The next message or status on a subscription; `None` after the timeout.
     async fn next(&mut self, pull: &mut Self::Pull, within: Duration) -> Option<Received>;
 
     /// Acknowledges a delivery; `None` if the broker does not confirm it.
-    async fn ack(&mut self, delivery: &AckSubject, payload: &str) -> Option<Answer>;
+    async fn ack(&mut self, delivery: &AckSubject, payload: &str) -> Option<Response>;
 
     /// Acknowledges a delivery with an ack that is also a pull request.
     async fn ack_and_pull(&mut self, delivery: &AckSubject, payload: &str) -> Self::Pull;
@@ -153,55 +153,57 @@ pub(crate) fn refused(error: &ApiError) -> String {
     format!("{} {} {}", error.code, error.err_code, error.description)
 }
 
-/// The text of an answer, without timestamps and without the metadata that a server adds.
-pub(crate) fn text(answer: Answer) -> String {
-    match answer {
-        Answer::Published { stream, seq, duplicate, val } => {
+/// The text of a response, without timestamps and without the metadata that a server adds.
+pub(crate) fn text(response: Response) -> String {
+    match response {
+        Response::Published { stream, seq, duplicate, val } => {
             let val = val.map_or_else(String::new, |total| format!(" counts {total}"));
             format!("{stream} {seq}{}{val}", if duplicate { " duplicate" } else { "" })
         }
-        Answer::BatchPublished { stream, seq, batch, count } => format!("{stream} {seq} of {batch}/{count}"),
-        Answer::NotPublished { stream, error } => format!("{stream}: {}", refused(&error)),
-        Answer::Failed(error) => refused(&error),
-        Answer::Stream(info) => stream_text(*info),
-        Answer::StreamDescribed { info, subjects } => {
+        Response::BatchPublished { stream, seq, batch, count } => {
+            format!("{stream} {seq} of {batch}/{count}")
+        }
+        Response::NotPublished { stream, error } => format!("{stream}: {}", refused(&error)),
+        Response::Failed(error) => refused(&error),
+        Response::Stream(info) => stream_text(*info),
+        Response::StreamDescribed { info, subjects } => {
             let origins = origins_text(&info);
             format!("{subjects:?} {}{origins}", stream_text(*info))
         }
-        Answer::Account(account) => account_text(*account),
-        Answer::Streams(all) => page_text(all, stream_text),
-        Answer::Consumer(info) => consumer_text(*info),
+        Response::Account(account) => account_text(*account),
+        Response::Streams(all) => page_text(all, stream_text),
+        Response::Consumer(info) => consumer_text(*info),
         // A real server may return the previous state in the other fields.
-        Answer::ConsumerReset { info, reset_seq } => format!("{} to {reset_seq}", info.name),
-        Answer::ConsumerPaused { is_paused, pause_until, pause_remaining_ns } => {
+        Response::ConsumerReset { info, reset_seq } => format!("{} to {reset_seq}", info.name),
+        Response::ConsumerPaused { is_paused, pause_until, pause_remaining_ns } => {
             let remaining = if pause_remaining_ns > 0 { ", for a while" } else { "" };
             format!("paused {is_paused} until {}{remaining}", comparable_time(&pause_until))
         }
-        Answer::Consumers(all) => page_text(all, consumer_text),
-        Answer::StreamNames(names) | Answer::ConsumerNames(names) => page_text(names, |name| name),
-        Answer::Message(message) => {
+        Response::Consumers(all) => page_text(all, consumer_text),
+        Response::StreamNames(names) | Response::ConsumerNames(names) => page_text(names, |name| name),
+        Response::Message(message) => {
             let headers: Vec<_> =
                 message.headers.to_headers().iter().map(|(a, b)| (a.to_owned(), b.to_owned())).collect();
             format!("{} {} {} {:?}", message.seq, message.subject, pairs(&headers), message.payload)
         }
-        Answer::Direct(reply) => {
+        Response::Direct(reply) => {
             let headers = reply.headers().to_headers();
             let mut headers: Vec<_> = headers.iter().map(|(a, b)| (a.to_owned(), b.to_owned())).collect();
             headers.retain(|(name, _)| name != "Nats-Time-Stamp");
             format!("direct {} {:?}", pairs(&headers), reply.message.payload)
         }
-        Answer::NoResponders { .. } => "503".to_owned(),
-        done @ (Answer::StreamDeleted
-        | Answer::SnapshotBegun { .. }
-        | Answer::RestoreBegun { .. }
-        | Answer::Restored(_)
-        | Answer::Purged { .. }
-        | Answer::BatchMessageStaged
-        | Answer::DirectStatus(_)
-        | Answer::MessageDeleted
-        | Answer::ConsumerDeleted
-        | Answer::ConsumerUnpinned
-        | Answer::AckProcessed) => format!("{done:?}"),
+        Response::NoResponders { .. } => "503".to_owned(),
+        done @ (Response::StreamDeleted
+        | Response::SnapshotBegun { .. }
+        | Response::RestoreBegun { .. }
+        | Response::Restored(_)
+        | Response::Purged { .. }
+        | Response::BatchMessageStaged
+        | Response::DirectStatus(_)
+        | Response::MessageDeleted
+        | Response::ConsumerDeleted
+        | Response::ConsumerUnpinned
+        | Response::AckProcessed) => format!("{done:?}"),
     }
 }
 

@@ -50,7 +50,7 @@ impl Incoming {
         }
     }
 
-    /// The answer to `GET /v1/me`: who the caller is, and which verbs, commands and views they may use.
+    /// The response to `GET /v1/me`: who the caller is, and which verbs, commands and views they may use.
     pub(in crate::gateway) fn describe_caller(&self, request: &Parts) -> Result<Response, Problem> {
         let gateway = &*self.gateway;
         let requested = context::tenant(&request.headers)?;

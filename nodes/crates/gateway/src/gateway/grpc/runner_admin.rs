@@ -180,12 +180,12 @@ impl Method {
         let retry = if self.right.only_reads() { Retry::Idempotent } else { Retry::IfNotSent };
         match node.call_encoded(self.path, &message, retry, permit.call).await {
             // An error with a code is the node's answer, and is passed on. Any other means that the call has failed.
-            Err(status) if problem_code(&status).is_none() => Err(admin::no_answer(&status).into()),
-            Ok(answer) if redact::lists_causes(self.right) && !permit.allows(AdminVerb::DlqShow) => {
-                let redacted = redact::causes_in_message(self.path, answer);
+            Err(status) if problem_code(&status).is_none() => Err(admin::no_response(&status).into()),
+            Ok(response) if redact::lists_causes(self.right) && !permit.allows(AdminVerb::DlqShow) => {
+                let redacted = redact::causes_in_message(self.path, response);
                 redacted.map_err(|error| Status::internal(error.to_string()))
             }
-            answer => answer,
+            response => response,
         }
     }
 }

@@ -228,7 +228,7 @@ async fn send_command(
         Some(Outcome::Accepted(accepted)) => Ok(Ending::of_stored(accepted.duplicate)),
         Some(Outcome::Refused(refusal)) => Ok(Ending::Refused(refusal.code)),
         failure => {
-            let response = commands::answer(failure, &message.message_id, &context.correlation_id);
+            let response = commands::respond(failure, &message.message_id, &context.correlation_id);
             Err(response
                 .err()
                 .unwrap_or_else(|| bad_request("invalid_request", "the command was not executed")))

@@ -227,8 +227,8 @@ async fn ask_partition<A: Message + Default>(
     path: &'static str,
     message: &impl Message,
 ) -> Result<A, Problem> {
-    let answer = permit.nodes().runners.call(tenant, path, message, permit.call).await;
-    answer.map_err(|error| error.into_problem(problem))
+    let response = permit.nodes().runners.call(tenant, path, message, permit.call).await;
+    response.map_err(|error| error.into_problem(problem))
 }
 
 fn job_body(effect: &Name, job: Job) -> Value {

@@ -286,7 +286,7 @@ fn the_recorded_configuration_can_be_read() {
     let text = format!("{users:?}");
     assert_eq!(text.matches("Grant {").count(), 11);
     assert!(text.contains(r#"groups: [(b"al.x", b"q"), (b"qs", b"q"), (b"qw", b"q.*")]"#), "{text}");
-    assert!(text.contains("answering: Some(Answering { count_max: Some(2), ttl_ms: Some(60000) })"));
+    assert!(text.contains("responding: Some(Responding { count_max: Some(2), ttl_ms: Some(60000) })"));
 }
 
 fn piece() -> impl Strategy<Value = String> {

@@ -6,7 +6,7 @@ use super::value::{Node, Problem, Value};
 use cloudlysis_nats_core::nats::Auth;
 use cloudlysis_nats_core::nats::auth::{Credentials, GLOBAL_ACCOUNT, Grant, Secret, Users};
 use cloudlysis_nats_core::nats::nkey::PublicKey;
-use cloudlysis_nats_core::nats::permissions::{Answering, Lists, Permissions, Subjects};
+use cloudlysis_nats_core::nats::permissions::{Lists, Permissions, Responding, Subjects};
 use std::time::Duration;
 
 /// All settings about users and accounts.
@@ -263,7 +263,7 @@ fn permissions(node: &Node, problems: &mut Vec<Problem>) -> Result<Permissions, 
         match key {
             "pub" | "publish" | "import" => out.publish = lists(node, false, problems)?,
             "sub" | "subscribe" | "export" => out.subscribe = lists(node, true, problems)?,
-            "publish_allow_responses" | "allow_responses" => out.answering = answering(node, problems)?,
+            "publish_allow_responses" | "allow_responses" => out.responding = responding(node, problems)?,
             _ => return Ok(Field::Unknown),
         }
         Ok(Field::Read)
@@ -294,12 +294,12 @@ fn subjects(node: &Node, groups: bool) -> Result<Subjects, Problem> {
 }
 
 /// Reads `allow_responses`: a switch, or a map with limits.
-fn answering(node: &Node, problems: &mut Vec<Problem>) -> Result<Option<Answering>, Problem> {
+fn responding(node: &Node, problems: &mut Vec<Problem>) -> Result<Option<Responding>, Problem> {
     if let Value::Bool(on) = node.value {
-        return Ok(on.then_some(Answering::DEFAULT));
+        return Ok(on.then_some(Responding::DEFAULT));
     }
 
-    let mut out = Answering::DEFAULT;
+    let mut out = Responding::DEFAULT;
     read_fields(node.map()?, problems, |key, node, _| {
         match key {
             // In the original server, 0 means the default, and a negative number means no limit.

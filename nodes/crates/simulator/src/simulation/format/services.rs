@@ -14,7 +14,7 @@ use cloudlysis_core::wire::id::Name;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-const ANSWER: Contract = Contract {
+const RESPONSE: Contract = Contract {
     inputs: &["payload", "request", "effects", "n", "tenant_id"],
     sections: &[
         Section::Template("succeeded"),
@@ -36,10 +36,10 @@ const CALLBACK: Contract = Contract {
 
 #[derive(Clone, Debug)]
 pub(in crate::simulation) struct Service {
-    pub(crate) answer: Option<(DagProgram, Location)>,
+    pub(crate) response: Option<(DagProgram, Location)>,
     /// Gives the webhook that follows a success.
     pub(crate) callback: Option<(DagProgram, Location)>,
-    /// The fields of an answer that sagas read. Without `answer`, each is a made-up text.
+    /// The fields of a response that sagas read. Without `response`, each is a made-up text.
     pub(crate) fields_read: Vec<String>,
     /// The body of the fault `refused`.
     pub(crate) refusal: Value,
@@ -64,8 +64,8 @@ pub(super) fn read(
 
         let mut fields = Fields::of(node, "service", reader);
         if let Some(node) = fields.optional_with_alias("response", "answer") {
-            service.answer =
-                Some((read_program(node, ANSWER, &effect, app, reader), Location::of(file, node.span)));
+            service.response =
+                Some((read_program(node, RESPONSE, &effect, app, reader), Location::of(file, node.span)));
         }
         if let Some(node) = fields.optional("callback") {
             check_webhook_names(node, app, reader);

@@ -39,17 +39,17 @@ fn runner_crash() -> FaultKind {
     FaultKind::Node { at_ms: HOUR_MS, node: NodeId::Runner, fault: NodeFault::CrashBeforeCommit }
 }
 
-fn late_answer() -> FaultKind {
+fn late_response() -> FaultKind {
     let request = "collect/p-1/authorise".to_owned();
     let attempt = Attempt { tenant: TenantId::default_tenant(), request, nth: 1 };
-    FaultKind::Request { attempt, fault: RequestFault::AnswerLate }
+    FaultKind::Request { attempt, fault: RequestFault::ResponseLate }
 }
 
 #[test]
 fn the_order_holds_for_early_and_late_messages() {
     let simulation = payments();
     let broker_crash = FaultKind::Broker { at_ms: HOUR_MS, fault: BrokerFault::Crash };
-    for kind in [runner_crash(), broker_crash, late_answer()] {
+    for kind in [runner_crash(), broker_crash, late_response()] {
         for capture_hours in [2, 170, 200] {
             let story = simulation.tell(&scenario(capture_hours * HOUR_MS, kind.clone()));
             assert!(story.violation.is_none(), "{story}");
@@ -61,7 +61,7 @@ fn the_order_holds_for_early_and_late_messages() {
 fn a_timer_that_overtakes_an_event_or_an_outcome_is_found() {
     for (fault, scenario) in [
         (faults::TIMER_OVERTAKES_STREAM, scenario(2 * HOUR_MS, runner_crash())),
-        (faults::TIMER_OVERTAKES_OUTCOME, scenario(200 * HOUR_MS, late_answer())),
+        (faults::TIMER_OVERTAKES_OUTCOME, scenario(200 * HOUR_MS, late_response())),
     ] {
         let simulation = Simulation { injected: InjectedFaults::planted(fault), ..payments() };
         let story = simulation.tell(&scenario).to_string();

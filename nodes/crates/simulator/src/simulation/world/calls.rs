@@ -4,7 +4,7 @@
 //! |---|---|
 //! | new, forgotten or ignored | does the work, and answers after its latency |
 //! | still being processed | answers 409 with `Retry-After` |
-//! | known | repeats its answer |
+//! | known | repeats its response |
 //!
 //! A worker counts as a service that gets its job as a call.
 //!
@@ -12,12 +12,12 @@
 //! effect accordingly. If the service has not decided anything, the operator retries the effect.
 
 use super::{CheckResult, Event, WorkKey, World};
-use crate::format::answers::status_with;
+use crate::format::responses::status_with;
 use crate::simulation::format::Collection;
 use crate::simulation::scenario::RequestFault;
 use crate::simulation::story::{Violation, duration_text, payload_text};
 use cloudlysis_core::effect::operate::{Operation as EffectOperation, Verb};
-use cloudlysis_core::effect::{Answered, NotSent, Output, Phase, queries};
+use cloudlysis_core::effect::{NotSent, Output, Phase, Responded, queries};
 use cloudlysis_core::manifest::{Delivery, EffectDef, EffectRequest, Meaning};
 use cloudlysis_core::operator::Reason;
 use cloudlysis_core::runner::operate::Operation;
@@ -37,8 +37,8 @@ const UNDECIDED_MAX: u32 = 30;
 pub(super) struct Execution {
     /// The effect, if the service has carried it out and has changed something by that.
     pub(super) done: Option<Name>,
-    /// Its last definite answer, and the time of it.
-    answer: Option<(Answered, u64)>,
+    /// Its last definite response, and the time of it.
+    response: Option<(Responded, u64)>,
     /// Until when it works on a call.
     busy_until_ms: Option<u64>,
     was_retried: bool,
@@ -67,7 +67,7 @@ impl Call {
 #[derive(Clone, Debug)]
 pub(super) enum CallEvent {
     Processed(Box<Call>),
-    Returned(Token, Outcome<Answered, NotSent>),
+    Returned(Token, Outcome<Responded, NotSent>),
     OperatorLooks(WorkKey),
 }
 
@@ -81,9 +81,9 @@ impl RequestFault {
             Self::RateLimited => Some(429),
             Self::Conflict => Some(409),
             Self::Lost
-            | Self::AnswerLost
+            | Self::ResponseLost
             | Self::Slow
-            | Self::AnswerLate
+            | Self::ResponseLate
             | Self::RunnerCrash
             | Self::WebhookEarly
             | Self::WebhookLate
@@ -157,7 +157,7 @@ impl World<'_> {
         match fault {
             RequestFault::Lost if call.is_job() => {
                 self.tell(tenant, || format!("FAULT: the worker of {effect} dies before its work"));
-                self.end_without_answer(&call, 0);
+                self.end_without_response(&call, 0);
             }
             RequestFault::Lost => {
                 self.tell(tenant, || format!("FAULT: the call of {effect} is lost"));
@@ -170,15 +170,15 @@ impl World<'_> {
                     let wait = retry_after_ms.map(|ms| format!(" and asks to wait {}", duration_text(ms)));
                     format!("FAULT: service {effect} returns {status}{}", wait.unwrap_or_default())
                 });
-                self.return_answer(&call, Answered { status, body: Value::Null, retry_after_ms }, 1);
+                self.return_response(&call, Responded { status, body: Value::Null, retry_after_ms }, 1);
             }
             RequestFault::RunnerCrash => {
                 self.receive(call);
                 self.crash_runner(for_ms);
             }
-            RequestFault::AnswerLost
+            RequestFault::ResponseLost
             | RequestFault::Slow
-            | RequestFault::AnswerLate
+            | RequestFault::ResponseLate
             | RequestFault::Refused
             | RequestFault::ErrorAfterWork
             | RequestFault::WebhookEarly
@@ -201,17 +201,18 @@ impl World<'_> {
             self.tell(tenant, || {
                 format!("service {effect} is called again, and returns 409: it still works on the first call")
             });
-            let answer = Answered { status: 409, body: Value::Null, retry_after_ms: Some(until_ms - now_ms) };
-            return self.return_answer(&call, answer, 1);
+            let response =
+                Responded { status: 409, body: Value::Null, retry_after_ms: Some(until_ms - now_ms) };
+            return self.return_response(&call, response, 1);
         }
 
-        if let Some((answer, at_ms)) = execution.answer.clone()
+        if let Some((response, at_ms)) = execution.response.clone()
             && now_ms - at_ms < service.keys_ms
         {
             self.tell(tenant, || {
                 format!("service {effect} is called again, knows the key, and repeats its response")
             });
-            return self.return_answer(&call, answer, 1);
+            return self.return_response(&call, response, 1);
         }
 
         let slow_ms = if let Some((RequestFault::Slow, ms)) = call.fault { ms } else { 0 };
@@ -232,31 +233,31 @@ impl World<'_> {
 
     /// Tells the runner at the timeout of the call that its outcome is unknown.
     fn time_out(&mut self, call: &Call) {
-        self.end_without_answer(call, call.timeout_at_ms - self.now_ms());
+        self.end_without_response(call, call.timeout_at_ms - self.now_ms());
     }
 
-    fn end_without_answer(&mut self, call: &Call, delay_ms: u64) {
+    fn end_without_response(&mut self, call: &Call, delay_ms: u64) {
         self.after(delay_ms, Event::Call(CallEvent::Returned(call.token, Outcome::Unknown)));
     }
 
-    /// Sends an answer to the runner, if it still waits and no fault prevents it.
-    fn return_answer(&mut self, call: &Call, mut answer: Answered, mut delay_ms: u64) {
+    /// Sends a response to the runner, if it still waits and no fault prevents it.
+    fn return_response(&mut self, call: &Call, mut response: Responded, mut delay_ms: u64) {
         let tenant = Some(&call.key.0);
         let effect = &call.effect;
 
         // After the timeout, `receive` has already told the runner.
         let Some(left_ms) = call.timeout_at_ms.checked_sub(self.now_ms()) else { return };
 
-        if let Some((RequestFault::AnswerLost, _)) = call.fault {
+        if let Some((RequestFault::ResponseLost, _)) = call.fault {
             if call.is_job() {
                 self.tell(tenant, || format!("FAULT: the worker of {effect} dies after its work"));
-                return self.end_without_answer(call, 0);
+                return self.end_without_response(call, 0);
             }
             self.tell(tenant, || format!("FAULT: the response of {effect} is lost"));
 
             // It never arrives, so the call times out below.
             delay_ms = u64::MAX;
-        } else if let Some((RequestFault::AnswerLate, ms)) = call.fault {
+        } else if let Some((RequestFault::ResponseLate, ms)) = call.fault {
             let late = if delay_ms + ms > left_ms { ", so the call times out" } else { "" };
             self.tell(tenant, || {
                 format!("FAULT: the response of {effect} is delayed by {}{late}", duration_text(ms))
@@ -266,11 +267,11 @@ impl World<'_> {
             self.tell(tenant, || {
                 format!("FAULT: the runner gets status 500 instead of the response of {effect}")
             });
-            answer = Answered::new(500, Value::Null);
+            response = Responded::new(500, Value::Null);
         }
 
         if delay_ms <= left_ms {
-            self.after(delay_ms, Event::Call(CallEvent::Returned(call.token, Outcome::Done(answer))));
+            self.after(delay_ms, Event::Call(CallEvent::Returned(call.token, Outcome::Done(response))));
         } else {
             self.time_out(call);
         }
@@ -302,32 +303,32 @@ impl World<'_> {
             Some((RequestFault::Refused, _)) => RequestFault::Refused.status(def),
             Some(_) | None => None,
         };
-        let answer = match refusal {
-            Some(status) => Answered::new(status, self.simulation.services[&call.effect].refusal.clone()),
+        let response = match refusal {
+            Some(status) => Responded::new(status, self.simulation.services[&call.effect].refusal.clone()),
             None => self.decide(call, def)?,
         };
 
-        let meaning = def.meaning(answer.status);
+        let meaning = def.meaning(response.status);
         self.tell_at(Some(&call.key.0), |world| {
             let marker = if refusal.is_some() { "FAULT: " } else { "" };
-            let text = format!("{marker}{}", describe_answer(call, &answer, meaning));
+            let text = format!("{marker}{}", describe_response(call, &response, meaning));
             (world.simulation.sources.head("effect", &call.effect), text)
         });
 
-        self.remember_answer(call, &answer, meaning)?;
+        self.remember_response(call, &response, meaning)?;
         let mut delay_ms = 0;
         if meaning == Meaning::Succeeded {
             let inputs = [
                 ("payload", &call.payload),
                 ("request", body(&call.request)),
-                ("response", &answer.body),
+                ("response", &response.body),
                 ("n", &json!(self.nth_call(call))),
                 ("tenant_id", &json!(call.key.0)),
             ];
-            self.carry_out(call, &answer, def)?;
+            self.carry_out(call, &response, def)?;
             delay_ms = self.call_back(&call.key, &call.effect, &inputs)?;
         }
-        self.return_answer(call, answer, delay_ms);
+        self.return_response(call, response, delay_ms);
         Ok(())
     }
 
@@ -340,7 +341,7 @@ impl World<'_> {
     }
 
     /// Updates what the service knows of the effect.
-    fn remember_answer(&mut self, call: &Call, answer: &Answered, meaning: Meaning) -> CheckResult {
+    fn remember_response(&mut self, call: &Call, response: &Responded, meaning: Meaning) -> CheckResult {
         let now_ms = self.now_ms();
         let execution = self.end_work(call);
 
@@ -349,7 +350,7 @@ impl World<'_> {
             let title = format!("effect {} is repeated without end", call.effect);
             let cause = format!(
                 "The service always responds with {}, and this status means \"try again\".",
-                answer.status
+                response.status
             );
             let help = "If it is a refusal, add it to `failed`. Outages need no `response`: they are simulated as faults.";
             let location = self.simulation.sources.head("effect", &call.effect);
@@ -358,13 +359,13 @@ impl World<'_> {
 
         // A refusal of a repeated call does not undo the work that is done.
         if meaning == Meaning::Succeeded || (meaning == Meaning::Failed && execution.done.is_none()) {
-            execution.answer = Some((answer.clone(), now_ms));
+            execution.response = Some((response.clone(), now_ms));
         }
         Ok(())
     }
 
     /// Records the work of a successful call, for the checks and the rules.
-    fn carry_out(&mut self, call: &Call, answer: &Answered, def: &EffectDef) -> CheckResult {
+    fn carry_out(&mut self, call: &Call, response: &Responded, def: &EffectDef) -> CheckResult {
         let Call { key, effect, payload, request, .. } = call;
         let method = if let EffectRequest::Http(http) = request { http.method } else { "POST" };
 
@@ -378,9 +379,9 @@ impl World<'_> {
         }
 
         let instance = self.observed.steps.get(key).map(|step| &step.correlation);
-        // `answer` is the earlier name of `response`.
+        // `response` is the earlier name of `response`.
         let item = json!({
-            "instance": instance, "payload": payload, "request": body(request), "response": answer.body, "answer": answer.body,
+            "instance": instance, "payload": payload, "request": body(request), "response": response.body, "answer": response.body,
         });
         self.data.push(&key.0, Collection::Effects, effect, item);
         Ok(())
@@ -462,7 +463,7 @@ impl World<'_> {
 /// The operator settles an effect as its service has decided it, or else retries it.
 fn operator_verb(execution: &Execution, def: &EffectDef) -> Verb {
     let reason = Reason::parse("simulated operator").expect("a short text is a reason");
-    let Some((Answered { status, body, .. }, _)) = &execution.answer else {
+    let Some((Responded { status, body, .. }, _)) = &execution.response else {
         return Verb::Retry { may_repeat: true, reason };
     };
 
@@ -475,7 +476,7 @@ fn operator_verb(execution: &Execution, def: &EffectDef) -> Verb {
     }
 }
 
-fn describe_answer(call: &Call, answer: &Answered, meaning: Meaning) -> String {
+fn describe_response(call: &Call, response: &Responded, meaning: Meaning) -> String {
     let verb = match meaning {
         Meaning::Succeeded => "carries out",
         Meaning::Failed => "refuses",
@@ -483,12 +484,12 @@ fn describe_answer(call: &Call, answer: &Answered, meaning: Meaning) -> String {
     };
     let payload = payload_text(&call.payload);
     if call.is_job() {
-        return format!("a worker {verb} {}{payload} →{}", call.effect, payload_text(&answer.body));
+        return format!("a worker {verb} {}{payload} →{}", call.effect, payload_text(&response.body));
     }
-    format!("service {verb} {}{payload} → {}{}", call.effect, answer.status, payload_text(&answer.body))
+    format!("service {verb} {}{payload} → {}{}", call.effect, response.status, payload_text(&response.body))
 }
 
-/// The body that a service receives. `builtin` sends nothing: its body is its answer.
+/// The body that a service receives. `builtin` sends nothing: its body is its response.
 pub(super) fn body(request: &EffectRequest) -> &Value {
     if matches!(request, EffectRequest::Builtin(_)) {
         return &Value::Null;

@@ -15,12 +15,10 @@ use cloudlysis_core::dead_letters::{Cause, DeadLetter, DeadLetterKey, DeadLetter
 use cloudlysis_core::projection::{self, ViewRow};
 use cloudlysis_core::saga::queries::{self, WaitsFor};
 use cloudlysis_core::saga::{Incoming, Instance, Status, WorkState};
-use cloudlysis_core::store::try_scan;
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::{Halt, ReadTxn as _, Table};
 use cloudlysis_io_sim::store::SimStore;
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 
 impl World<'_> {
     /// The checks at the end of a world.
@@ -290,10 +288,5 @@ impl World<'_> {
 type Row = (Vec<u8>, Vec<u8>);
 
 fn view_rows(store: &SimStore) -> Result<BTreeSet<Row>, Halt> {
-    let mut rows = BTreeSet::new();
-    try_scan(&store.committed(), Table::View, b"", &mut |key, row| {
-        rows.insert((key.to_vec(), row.to_vec()));
-        Ok(ControlFlow::Continue(()))
-    })?;
-    Ok(rows)
+    Table::View.rows(&store.committed(), b"").collect()
 }

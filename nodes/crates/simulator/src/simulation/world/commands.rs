@@ -1,6 +1,6 @@
 //! The requests of clients, and the way of all commands to the aggregate node and back.
 //!
-//! A client repeats a command under the same id until it has a definite answer. A signal waits until the runner is up to date.
+//! A client repeats a command under the same id until it has a definite response. A signal waits until the runner is up to date.
 
 use super::{CheckResult, Event, WorkKey, World};
 use crate::cluster::NodeId;
@@ -17,7 +17,7 @@ use cloudlysis_core::wire::id::CommandId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// How long a command or its answer is on its way.
+/// How long a command or its response is on its way.
 const LATENCY_MS: u64 = 1;
 /// After this time a caller notices a lost message, and a client tries again.
 const RETRY_MS: u64 = 1_000;
@@ -47,7 +47,7 @@ pub(super) enum CommandEvent {
     Due(usize, u64),
     Repeated(SentCommand),
     Arrived(SentCommand),
-    Answered(SentCommand, Reply),
+    Responded(SentCommand, Reply),
 }
 
 #[derive(Clone, Debug, Default)]
@@ -92,7 +92,7 @@ impl World<'_> {
             CommandEvent::Due(at, pause_ms) => self.send_request(at, pause_ms)?,
             CommandEvent::Repeated(sent) => self.send(sent.caller, sent.command),
             CommandEvent::Arrived(sent) => self.on_arrived(sent)?,
-            CommandEvent::Answered(sent, reply) => self.on_answered(sent, reply)?,
+            CommandEvent::Responded(sent, reply) => self.on_responded(sent, reply)?,
         }
         Ok(())
     }
@@ -100,7 +100,7 @@ impl World<'_> {
     /// Gives a command to the aggregate node. It stays open until the node replies or crashes.
     fn on_arrived(&mut self, sent: SentCommand) -> CheckResult {
         if let Some(reply) = self.reply_without_aggregate(&sent.command)? {
-            self.answer(sent, reply);
+            self.respond(sent, reply);
             return Ok(());
         }
 
@@ -128,20 +128,20 @@ impl World<'_> {
     }
 
     /// A reply has reached its caller. A client repeats its command after a reply that is not definite.
-    fn on_answered(&mut self, sent: SentCommand, reply: Reply) -> CheckResult {
+    fn on_responded(&mut self, sent: SentCommand, reply: Reply) -> CheckResult {
         let at = match sent.caller {
             Caller::Client(at) => Some(at),
             Caller::Webhook => None,
             Caller::Runner(token) => {
-                self.cluster.answer_runner(token, reply);
+                self.cluster.respond_to_runner(token, reply);
                 return Ok(());
             }
         };
 
         match reply {
-            Reply::Accepted { .. } => at.map_or(Ok(()), |at| self.on_request_answered(at, Ok(()))),
+            Reply::Accepted { .. } => at.map_or(Ok(()), |at| self.on_request_responded(at, Ok(()))),
             Reply::Refused(refusal) | Reply::Invalid(refusal) => {
-                at.map_or(Ok(()), |at| self.on_request_answered(at, Err(refusal)))
+                at.map_or(Ok(()), |at| self.on_request_responded(at, Err(refusal)))
             }
             Reply::Busy { .. }
             | Reply::Unknown
@@ -205,12 +205,12 @@ impl World<'_> {
                 Ok(())
             }
             MessageKind::Signal => {
-                let answer =
+                let response =
                     self.cluster.signal((&tenant, &of.owner, &id), command_id, &of.name, &payload)?;
-                if let Err(refusal) = &answer {
+                if let Err(refusal) = &response {
                     self.tell(Some(&tenant), || format!("the signal is refused: {}", refusal.message));
                 }
-                self.on_request_answered(at, answer)
+                self.on_request_responded(at, response)
             }
             MessageKind::Event => {
                 let message = EventMessage {
@@ -227,15 +227,15 @@ impl World<'_> {
                 };
                 let subject = message.route().subject().to_string();
                 self.cluster.publish(subject, message.context.headers(&message.tenant), message.encode());
-                self.on_request_answered(at, Ok(()))
+                self.on_request_responded(at, Ok(()))
             }
         }
     }
 
-    /// Counts the definite answer to the request at this position. If it is accepted, the requests that follow it begin.
-    fn on_request_answered(&mut self, at: usize, answer: Result<(), Refusal>) -> CheckResult {
+    /// Counts the definite response to the request at this position. If it is accepted, the requests that follow it begin.
+    fn on_request_responded(&mut self, at: usize, response: Result<(), Refusal>) -> CheckResult {
         let Message { of, id, .. } = &self.scenario.requests[at].message;
-        if let Err(Refusal { code, message, .. }) = answer {
+        if let Err(Refusal { code, message, .. }) = response {
             // Clients may be refused, but what is `given` must succeed.
             let is_given = self.began_ms.is_none();
             if is_given {
@@ -275,7 +275,7 @@ impl World<'_> {
 
         if let Some((RequestFault::Lost, _)) = fault {
             self.tell(Some(tenant), || format!("FAULT: command {aggregate}.{name} {id} is lost"));
-            self.after(RETRY_MS, Event::Command(CommandEvent::Answered(sent, Reply::Unknown)));
+            self.after(RETRY_MS, Event::Command(CommandEvent::Responded(sent, Reply::Unknown)));
         } else if let Some((RequestFault::Slow, ms)) = fault {
             self.tell(Some(tenant), || {
                 format!("FAULT: command {aggregate}.{name} {id} is delayed by {}", duration_text(ms))
@@ -287,37 +287,37 @@ impl World<'_> {
     }
 
     /// Returns a reply to the caller, unless the fault of the attempt loses or delays it.
-    fn answer(&mut self, sent: SentCommand, mut reply: Reply) {
+    fn respond(&mut self, sent: SentCommand, mut reply: Reply) {
         let Command { tenant, aggregate, id, name, .. } = &*sent.command;
         let mut delay_ms = LATENCY_MS;
-        if let Some((RequestFault::AnswerLost, _)) = sent.fault {
+        if let Some((RequestFault::ResponseLost, _)) = sent.fault {
             self.tell(Some(tenant), || format!("FAULT: the response to {aggregate}.{name} {id} is lost"));
             delay_ms = RETRY_MS;
             reply = Reply::Unknown;
-        } else if let Some((RequestFault::AnswerLate, ms)) = sent.fault {
+        } else if let Some((RequestFault::ResponseLate, ms)) = sent.fault {
             self.tell(Some(tenant), || {
                 format!("FAULT: the response to {aggregate}.{name} {id} is delayed by {}", duration_text(ms))
             });
             delay_ms += ms;
         }
 
-        self.after(delay_ms, Event::Command(CommandEvent::Answered(sent, reply)));
+        self.after(delay_ms, Event::Command(CommandEvent::Responded(sent, reply)));
     }
 
     /// The aggregate node has crashed: the outcomes of its open commands are unknown.
     pub(super) fn abandon_open_commands(&mut self) {
         for sent in std::mem::take(&mut self.commands.open).into_values() {
-            self.answer(sent, Reply::Unknown);
+            self.respond(sent, Reply::Unknown);
         }
     }
 
     pub(super) fn on_reply(&mut self, request: RequestId, reply: Reply) -> CheckResult {
-        // A command that was open at a crash has its answer already.
+        // A command that was open at a crash has its response already.
         let Some(sent) = self.commands.open.remove(&request) else { return Ok(()) };
         if !self.has_lost_messages() && sent.command.read.is_none() {
             self.check_reply(&sent.command, &reply)?;
         }
-        self.answer(sent, reply);
+        self.respond(sent, reply);
         Ok(())
     }
 

@@ -17,7 +17,10 @@ impl World<'_> {
             return Ok(());
         }
 
-        if instance.status == before.status && instance.asked == before.asked && instance.timers.is_empty() {
+        if instance.status == before.status
+            && instance.requested == before.requested
+            && instance.timers.is_empty()
+        {
             return Ok(());
         }
         let (_, saga, id) = key;

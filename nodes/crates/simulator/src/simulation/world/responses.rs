@@ -2,11 +2,11 @@
 
 use super::calls::{Call, body};
 use super::{CheckResult, World};
-use crate::format::answers::{refused_result, status_with};
+use crate::format::responses::{refused_result, status_with};
 use crate::simulation::format::Collection;
 use crate::simulation::payloads;
 use crate::simulation::story::Violation;
-use cloudlysis_core::effect::Answered;
+use cloudlysis_core::effect::Responded;
 use cloudlysis_core::manifest::{EffectDef, EffectRequest, Meaning};
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas, Program as _};
 use cloudlysis_io_sim::rng::Rng;
@@ -19,13 +19,13 @@ impl World<'_> {
         effects[call.effect.as_str()].as_array().map_or(0, Vec::len) + 1
     }
 
-    pub(super) fn decide(&self, call: &Call, def: &EffectDef) -> CheckResult<Answered> {
-        // The flag says whether the step was done. The payload of a failure holds the status and the body of the answer.
+    pub(super) fn decide(&self, call: &Call, def: &EffectDef) -> CheckResult<Responded> {
+        // The flag says whether the step was done. The payload of a failure holds the status and the body of the response.
         match self.recorded_outcome(&call.key) {
-            Some((true, body)) => return Ok(Answered::new(success_status(def), body)),
+            Some((true, body)) => return Ok(Responded::new(success_status(def), body)),
             Some((false, result)) => {
                 let status = status_in(&result["status"]).unwrap_or_else(|| failure_status(def));
-                return Ok(Answered::new(
+                return Ok(Responded::new(
                     status,
                     if call.is_job() { result } else { result["body"].clone() },
                 ));
@@ -34,20 +34,20 @@ impl World<'_> {
         }
 
         let nth_call = self.nth_call(call);
-        if let Some(answer) = self.programmed_answer(call, def, nth_call)? {
-            if let Some(error) = refused_result(def, answer.status, &answer.body) {
+        if let Some(response) = self.programmed_response(call, def, nth_call)? {
+            if let Some(error) = refused_result(def, response.status, &response.body) {
                 let title = format!("a worker cannot complete {} with this result", call.effect);
                 return Err(
                     Violation::new(title, self.simulation.sources.head("effect", &call.effect)).with(error)
                 );
             }
-            return Ok(answer);
+            return Ok(response);
         }
 
         Ok(match &call.request {
-            EffectRequest::Builtin(builtin) => Answered::new(builtin.status, builtin.body.clone()),
+            EffectRequest::Builtin(builtin) => Responded::new(builtin.status, builtin.body.clone()),
             EffectRequest::Http(_) | EffectRequest::Nats(_) | EffectRequest::Job(_) => {
-                Answered::new(success_status(def), self.made_up_body(def, nth_call)?)
+                Responded::new(success_status(def), self.made_up_body(def, nth_call)?)
             }
         })
     }
@@ -74,9 +74,9 @@ impl World<'_> {
         })
     }
 
-    /// Runs `answer` of the service, which has carried out `n - 1` calls. `None` if it has no case for this call.
-    fn programmed_answer(&self, call: &Call, def: &EffectDef, n: usize) -> CheckResult<Option<Answered>> {
-        let Some((program, location)) = &self.simulation.services[&call.effect].answer else {
+    /// Runs `response` of the service, which has carried out `n - 1` calls. `None` if it has no case for this call.
+    fn programmed_response(&self, call: &Call, def: &EffectDef, n: usize) -> CheckResult<Option<Responded>> {
+        let Some((program, location)) = &self.simulation.services[&call.effect].response else {
             return Ok(None);
         };
         let invalid = |detail: &str| {
@@ -98,10 +98,10 @@ impl World<'_> {
 
         let status = out.get("status").map(status_in);
         match (out.get("succeeded"), out.get("failed"), status, out.get("body")) {
-            (Some(body), None, None, None) => Ok(Some(Answered::new(success_status(def), body.clone()))),
-            (None, Some(body), None, None) => Ok(Some(Answered::new(failure_status(def), body.clone()))),
+            (Some(body), None, None, None) => Ok(Some(Responded::new(success_status(def), body.clone()))),
+            (None, Some(body), None, None) => Ok(Some(Responded::new(failure_status(def), body.clone()))),
             (None, None, Some(Some(status)), body) => {
-                Ok(Some(Answered::new(status, body.cloned().unwrap_or_default())))
+                Ok(Some(Responded::new(status, body.cloned().unwrap_or_default())))
             }
             (None, None, None, None) => Ok(None),
             _ => Err(invalid(

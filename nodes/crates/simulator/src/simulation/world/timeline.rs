@@ -23,9 +23,9 @@ pub(super) struct Timeline {
     fired_until: Wall,
     /// Timers that were due up to this time may be overtaken: they have waited for a command, or were set in the past.
     excused_until: Wall,
-    /// The number of commands without an answer.
+    /// The number of commands without a response.
     commands: usize,
-    /// Timers also wait for the last commands of an earlier run, whose answers no history shows.
+    /// Timers also wait for the last commands of an earlier run, whose responses no history shows.
     may_wait_for_earlier_run: bool,
 }
 
@@ -99,7 +99,7 @@ impl Timeline {
             && let Trigger::Work { outcome: WorkOutcome::Accepted | WorkOutcome::Refused, .. } = &**trigger
         {
             self.commands = self.commands.saturating_sub(1);
-            // Commands leave in order, so those of earlier runs have their answers too.
+            // Commands leave in order, so those of earlier runs have their responses too.
             self.may_wait_for_earlier_run = false;
         }
 

@@ -3,8 +3,8 @@
 use super::{CheckResult, World};
 use crate::simulation::story::Violation;
 use cloudlysis_core::operator::Reason;
-use cloudlysis_core::recurring::{self, Row, RowKey, Verb};
 use cloudlysis_core::runner::operate::Operation;
+use cloudlysis_core::schedules::{self, Row, RowKey, Verb};
 
 impl World<'_> {
     /// Follows the stored row of a schedule, and pauses it when it has fired often enough. Otherwise the world would never end.
@@ -51,7 +51,7 @@ impl World<'_> {
     }
 
     fn operate_schedule(&mut self, RowKey { schedule, tenant }: &RowKey, verb: Verb) {
-        self.cluster.operate(Operation::Schedule(recurring::Operation {
+        self.cluster.operate(Operation::Schedule(schedules::Operation {
             schedule: schedule.clone(),
             tenant: tenant.clone(),
             verb,
@@ -63,7 +63,7 @@ impl World<'_> {
     }
 
     pub(super) fn has_timers(&self) -> bool {
-        self.cluster.runner.machine().schedule().durable() > 0
+        self.cluster.runner.machine().timers().durable() > 0
     }
 
     /// Whether the world waits for timers. It does not if sagas set them again and again.

@@ -154,8 +154,8 @@ impl World<'_> {
             return Ok(());
         }
 
-        let answer = self.cluster.signal((tenant, receiver, id), message_id.clone(), name, payload)?;
-        let Err(refusal) = answer else { return Ok(()) };
+        let response = self.cluster.signal((tenant, receiver, id), message_id.clone(), name, payload)?;
+        let Err(refusal) = response else { return Ok(()) };
         self.tell(Some(tenant), || format!("the signal is refused: {}", refusal.message));
 
         match refusal.code.as_str() {

@@ -1,0 +1,319 @@
+//! Discarded dead letters: the saga instance or schedule that waits for the message is told that it will not be
+//! applied.
+//!
+//! ```text
+//! message for an instance ───────────► the instance records how its work ended, and does not react
+//! lane of the outbox: a command ─────► it may have been carried out
+//!                     an effect ─────► if it is not in the ledger yet, it will never be called
+//!                     a result ──────► the work item ended with this result
+//!                     a reminder ────► the instance no longer waits for the timer
+//! message of a stream: a result, a reminder or an effect command is handled like one of the outbox
+//! ```
+//!
+//! If effects run in a process of their own, only the result message says how an effect ended. Such a result cannot be
+//! discarded, for the saga could not be told. A message that cannot be decoded is handled if it names its instance.
+//!
+//! - INV-SAGA-11: an instance that compensates either finishes, or shows what an operator can do.
+
+use super::given_up::corrupt;
+use super::{Input, Output, Runner, Source};
+use crate::runner::route::occurrence::OccurrenceEnded;
+use crate::runner::route::outcomes::{ResultFor, end_from_result};
+use crate::runner::streams::source::Mode;
+use crate::saga::registry::faults;
+use crate::saga::{Incoming, ReactionOutcome, TimerFired, WorkEnded};
+use cloudlysis_consumer::dead_letters::{Cause, DeadLetter, DeadLetterKey, DeadLetters, Subject};
+use cloudlysis_delivery::effect::{Arrival, Ended};
+use cloudlysis_delivery::outbox::{Body, Entry, Origin, WorkRef};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::json;
+use cloudlysis_machine::store::ReadTxn;
+use cloudlysis_machine::time::{Now, Wall};
+use cloudlysis_machine::wire::context::Context;
+use cloudlysis_machine::wire::envelope::{EffectOutcome, EffectResult, Occurrence, SagaRef, WorkflowEvent};
+use cloudlysis_machine::wire::headers::Headers;
+use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
+use cloudlysis_machine::wire::subject::Route;
+use cloudlysis_manifest::manifest::WorkOutcome;
+use serde_json::{Value, json};
+
+/// A requested effect, as far as the message says.
+struct RequestedEffect {
+    tenant: TenantId,
+    effect: Name,
+    id: CommandId,
+    saga: Option<SagaRef>,
+}
+
+/// The saga that an effect message names, if any. The rest of the message may be impossible to decode.
+fn saga_of(payload: &Value) -> Option<SagaRef> {
+    json::decode_value(&payload["metadata"]["saga"]).ok()
+}
+
+/// Whether a message is for the instance of this key.
+fn is_for(key: &DeadLetterKey, message: &Incoming) -> bool {
+    let (tenant, saga, correlation) = message.subject();
+    DeadLetterKey::instance(tenant, saga, correlation).as_ref() == Some(key)
+}
+
+impl Runner {
+    /// Why the first message of a key cannot be discarded, if it cannot. Either no other message could tell the saga
+    /// how an effect ended; or the message says that a step failed, and it was stored after the operator had made the
+    /// selection.
+    pub(crate) fn why_not_discardable(
+        &self,
+        key: &DeadLetterKey,
+        selected_at: Wall,
+        txn: &dyn ReadTxn,
+    ) -> Result<Option<Cause>, Halt> {
+        let is_instance = match key.subject() {
+            Some(Subject::Instance { .. }) => true,
+            // The saga is in another process, so a result in this outbox is its only way to learn how the effect ended.
+            Some(Subject::Lane { .. }) if self.config.mode == Mode::Effects => false,
+            Some(Subject::Lane { .. } | Subject::Source { .. } | Subject::Events { .. }) | None => {
+                return Ok(None);
+            }
+        };
+        let Some(DeadLetter { payload, parked_at, cause, .. }) = DeadLetters::messages(txn, key, 0, 1)?.pop()
+        else {
+            return Ok(None);
+        };
+
+        if is_instance {
+            let reports_failure = match json::decode_value::<Incoming>(&payload) {
+                Ok(Incoming::Undoing(_)) => true,
+                Ok(Incoming::WorkEnded(ended)) => !ended.outcome.is_done(),
+                Ok(Incoming::Happened(_) | Incoming::TimerFired(_)) | Err(_) => false,
+            };
+            let detail = "it was stored after the selection: `saga why` shows the possible actions";
+            let unseen = || Cause { kind: "came_later".into(), detail: detail.to_owned() };
+            // A message with a cause has failed by itself.
+            let is_unseen = (reports_failure || cause.is_some()) && parked_at.as_ms() > selected_at.as_ms();
+            return Ok(if is_unseen { Some(cause.unwrap_or_else(unseen)) } else { None });
+        }
+
+        let entry = json::decode_value::<Entry>(&payload).ok();
+        let is_result = entry.is_some_and(|entry| matches!(entry.origin, Origin::EffectResult { .. }));
+        let detail = "it contains the result of an effect, and a saga or schedule waits for it: replay it";
+        Ok(is_result.then(|| Cause { kind: "undroppable".into(), detail: detail.to_owned() }))
+    }
+
+    /// The first message of a key is discarded: tells the instance or schedule that waits for it.
+    pub(crate) fn discard_first(
+        &mut self,
+        now: Now,
+        key: &DeadLetterKey,
+        reason: &str,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let Some(message) = DeadLetters::messages(cx.txn(), key, 0, 1)?.pop() else { return Ok(()) };
+        // Injected fault: nobody is told, so the instance keeps waiting.
+        if self.config.faults.has(faults::SAGA_FORGET_DROPPED) {
+            return Ok(());
+        }
+
+        match key.subject() {
+            Some(Subject::Instance { .. }) => {
+                let incoming = json::decode_value::<Incoming>(&message.payload).ok();
+                match incoming.and_then(|incoming| incoming.dropped(reason)) {
+                    // The parent of a discarded start has its own order of messages.
+                    Some(dropped) if !is_for(key, &dropped) => {
+                        cx.then(Input::SagaMessageArrived(dropped));
+                        Ok(())
+                    }
+                    Some(dropped) => self.apply_discarded(now, &dropped, cx),
+                    None => Ok(()),
+                }
+            }
+            Some(Subject::Lane { .. }) => {
+                let entry: Entry =
+                    json::decode_value(&message.payload).map_err(|error| corrupt(key, &error))?;
+                self.discard_entry(now, entry, reason, cx)
+            }
+            Some(Subject::Source { .. }) => self.discard_message(now, message, reason, cx),
+            // The saga never sees the event, and does not wait for it.
+            Some(Subject::Events { .. }) | None => Ok(()),
+        }
+    }
+
+    /// Tells the instance at once: the message was the next one for it.
+    fn apply_discarded(
+        &mut self,
+        now: Now,
+        dropped: &Incoming,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        match self.sagas.receive(now, dropped, cx)? {
+            ReactionOutcome::Applied(requested) => self.on_requested(now, requested, cx),
+            ReactionOutcome::Held => {}
+            // Not expected: no program runs for a discarded message, and a blocked instance is not paused.
+            ReactionOutcome::Overflowed(_) | ReactionOutcome::Poisoned(_) => {
+                cx.then(Input::SagaReceived(dropped.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    /// The message did not reach its instance yet: sends it there, marked as discarded, behind earlier ones.
+    fn send_discarded(incoming: Incoming, reason: &str, cx: &mut Cx<'_, Input, Output>) {
+        if let Some(dropped) = incoming.dropped(reason) {
+            cx.then(Input::SagaReceived(dropped));
+        }
+    }
+
+    /// Discards an entry of the outbox, and tells the instance or schedule that waits for it.
+    fn discard_entry(
+        &mut self,
+        now: Now,
+        Entry { origin, body }: Entry,
+        reason: &str,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        match (origin, body) {
+            (Origin::Occurrence { tenant, id, .. }, _) => {
+                let error = Some("an operator discarded it".to_owned());
+                cx.then(Input::OccurrenceEnded(Box::new(OccurrenceEnded { tenant, id, error })));
+            }
+            (Origin::Command(work), _) => {
+                // An attempt without a response may have reached the aggregate.
+                let in_doubt = true;
+                let ended = unknown_end(work, WorkOutcome::Refused, in_doubt);
+                Self::send_discarded(ended, reason, cx);
+            }
+            (Origin::Read(work), _) => {
+                let in_doubt = false;
+                Self::send_discarded(unknown_end(work, WorkOutcome::Failed, in_doubt), reason, cx);
+            }
+            (Origin::EffectCommand(work), Body::Message { subject, .. }) => {
+                let Some(Route::Effect { effect, .. }) = Route::parse(&subject) else { return Ok(()) };
+
+                // Another process may have the effect already. In this process, the ledger prevents the call.
+                let is_elsewhere = self.config.mode == Mode::Sagas;
+                if is_elsewhere
+                    || self.effects.fail_if_unknown(now, &work.tenant, &work.work_id, &effect, reason, cx)?
+                {
+                    self.on_effect_settled(now);
+                    let ended = unknown_end(work, WorkOutcome::Failed, is_elsewhere);
+                    Self::send_discarded(ended, reason, cx);
+                }
+            }
+            (
+                Origin::EffectResult { .. } | Origin::Reminder { .. } | Origin::Signal { .. },
+                Body::Message { subject, payload, .. },
+            ) => {
+                let payload = json::decode(payload.as_bytes()).unwrap_or_default();
+                self.discard_result(&subject, &payload, reason, cx)?;
+            }
+            // These entries are always messages, never commands.
+            (
+                Origin::EffectCommand(_)
+                | Origin::EffectResult { .. }
+                | Origin::Reminder { .. }
+                | Origin::Signal { .. },
+                Body::Command(_),
+            ) => {}
+        }
+        Ok(())
+    }
+
+    /// Discards a message of a stream. No work item waits for an event of an aggregate.
+    fn discard_message(
+        &mut self,
+        now: Now,
+        DeadLetter { stream, subject, payload, .. }: DeadLetter,
+        reason: &str,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        match Source::ALL.into_iter().find(|source| source.stream().name() == stream) {
+            Some(Source::Results) => self.discard_result(&subject, &payload, reason, cx),
+            Some(Source::Commands) => {
+                let Some(Route::Effect { tenant, effect, command: id }) = Route::parse(&subject) else {
+                    return Ok(());
+                };
+                let requested = RequestedEffect { tenant, effect, id, saga: saga_of(&payload) };
+                self.discard_effect(now, requested, reason, cx)
+            }
+            Some(Source::Events) | None => Ok(()),
+        }
+    }
+
+    /// Discards a requested effect. Unless it is in the ledger, its result is that it failed.
+    fn discard_effect(
+        &mut self,
+        now: Now,
+        RequestedEffect { tenant, effect, id, saga }: RequestedEffect,
+        reason: &str,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        if !self.effects.fail_if_unknown(now, &tenant, &id, &effect, reason, cx)? {
+            return Ok(());
+        }
+
+        let context = Context::generate(id.as_str());
+        let result = EffectResult {
+            tenant,
+            effect,
+            command_id: id,
+            outcome: EffectOutcome::Failed,
+            in_doubt: false,
+            payload: json!({ "code": "dropped", "message": reason }),
+            saga,
+            timestamp: Some(now.wall.rfc3339()),
+            context,
+        };
+        self.on_effect_ended(now, Ended { result, arrival: Arrival::Delivered }, cx);
+        Ok(())
+    }
+
+    /// Discards an effect result or a reminder.
+    fn discard_result(
+        &self,
+        subject: &str,
+        payload: &Value,
+        reason: &str,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let headers = Headers::default();
+        let body = payload.to_string().into_bytes();
+
+        match Route::parse(subject) {
+            Some(Route::EffectResult { tenant, command, .. }) => {
+                if let Ok(result) = EffectResult::decode(subject, &headers, &body, subject) {
+                    match end_from_result(result, None) {
+                        ResultFor::Work(ended) => {
+                            Self::send_discarded(Incoming::WorkEnded(ended), reason, cx)
+                        }
+                        ResultFor::Occurrence(ended) => cx.then(Input::OccurrenceEnded(ended)),
+                    }
+                } else if let Some(saga) = saga_of(payload) {
+                    // The result cannot be decoded, so nobody knows whether the effect was carried out.
+                    let in_doubt = true;
+                    let ended = unknown_end(
+                        WorkRef { tenant, saga, work_id: command },
+                        WorkOutcome::Failed,
+                        in_doubt,
+                    );
+                    Self::send_discarded(ended, reason, cx);
+                }
+            }
+            Some(Route::WorkflowEvent { .. }) => {
+                if let Ok(WorkflowEvent { tenant, saga, correlation, id, what, .. }) =
+                    WorkflowEvent::decode(subject, &headers, &body, subject)
+                    && let Occurrence::Reminder { timer, due_at } = what
+                {
+                    let fired = TimerFired { tenant, saga, correlation, timer, id, due_at, dropped: true };
+                    Self::send_discarded(Incoming::TimerFired(Box::new(fired)), reason, cx);
+                }
+            }
+            Some(Route::Aggregate { .. } | Route::Effect { .. }) | None => {}
+        }
+        Ok(())
+    }
+}
+
+/// The end of a work item whose outcome will never be known.
+fn unknown_end(work: WorkRef, outcome: WorkOutcome, in_doubt: bool) -> Incoming {
+    let payload = json!({ "code": "dropped", "message": "an operator discarded it" });
+    Incoming::WorkEnded(Box::new(WorkEnded { in_doubt, ..WorkEnded::new(work, outcome, payload) }))
+}

@@ -1,0 +1,191 @@
+//! Stage 3: finds the saga instances that the events of a message are for.
+//!
+//! ```text
+//! message ─► each saga that reads one of its events ─┬─ earlier messages are blocked ──► stored behind them
+//!                                                    ├─ it cannot find the instance ───► dead letter, for this saga only
+//!                                                    └─ it can ────────────────────────► its instances react, in order
+//! ```
+//!
+//! If the `correlate` program of a saga fails, the other sagas are not affected: each saga has its own key for the dead
+//! letters of a subject. Later events of the same aggregate wait behind the first one, for this saga only. So the saga
+//! sees them in order when its manifest is repaired and an operator replays them.
+//!
+//! Events are also deferred for one saga alone, if its tenant has used up its time slice
+//! ([`deferred`](super::deferred)).
+//!
+//! An instance is found by the definition that it started with. If that program fails, the current definition is tried,
+//! so a repaired `correlate` works for older instances too.
+//!
+//! Limit: [`HAPPENED_MAX`].
+
+use super::delivery::{reason, unreadable};
+use crate::runner::{Input, Output, Runner};
+use crate::saga::correlate::correlated;
+use crate::saga::{HELD_MAX, Incoming, InstanceEvent, Sagas};
+use cloudlysis_consumer::dead_letters::release::ReleasedMessage;
+use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, NewDeadLetter};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::ReadTxn;
+use cloudlysis_machine::time::{Now, Wall};
+use cloudlysis_machine::wire::envelope::EventMessage;
+use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::wire::stream::PlatformStream;
+use cloudlysis_manifest::manifest::SagaDef;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Most events, timers and held messages that are applied to instances in one step. One message can have many events,
+/// each for several sagas; messages of our own aggregates have only a few.
+pub const HAPPENED_MAX: usize = 10_000;
+const _: () = assert!(HELD_MAX <= HAPPENED_MAX);
+
+/// An event that is stored as a dead letter for one saga.
+struct BlockedEvent {
+    key: DeadLetterKey,
+    /// The hash of the definition that could not correlate it.
+    definition: Option<String>,
+    /// Absent if it only waits for an earlier one.
+    cause: Option<Cause>,
+}
+
+impl Runner {
+    /// Delivers the events of a message to their instances, in order. A saga that cannot take them gets its own dead
+    /// letter. The inner error says why the whole message must become a dead letter instead.
+    pub(crate) fn deliver_to_sagas(
+        &mut self,
+        now: Now,
+        message: &EventMessage,
+        raw_message: &NewDeadLetter<'_>,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<Result<(), Cause>, Halt> {
+        let mut all = Vec::new();
+        let mut blocked = Vec::new();
+        for (saga, definitions) in readers(&self.sagas, message) {
+            if self.defer_event(&message.tenant, &saga, now, raw_message, cx) {
+                continue;
+            }
+
+            let key = DeadLetterKey::events(&saga, raw_message.subject);
+            // Without a cause, the message only waits behind the earlier dead letters of its key.
+            let cause = if self.is_blocked(key.as_ref(), cx.txn())? {
+                None
+            } else {
+                let capacity = HAPPENED_MAX - all.len();
+                match find_instances(
+                    &self.sagas,
+                    message,
+                    raw_message.stream_seq,
+                    &definitions,
+                    capacity,
+                    cx.txn(),
+                )? {
+                    Ok(found) => {
+                        all.extend(found);
+                        continue;
+                    }
+                    Err(cause) => Some(cause),
+                }
+            };
+
+            // Without a key, the subject is too long for one. No subject of the platform is.
+            let Some(key) = key else { return Ok(cause.map_or(Ok(()), Err)) };
+            blocked.push(BlockedEvent { key, definition: self.sagas.definitions.hash_of(&saga), cause });
+        }
+
+        // The dead letters are stored only now, so that the early return above stores none.
+        for BlockedEvent { key, definition, cause } in blocked {
+            if let Some(cause) = &cause {
+                self.poison = Some(reason(cause));
+            }
+            let dead_letter = NewDeadLetter { definition: definition.as_deref(), ..raw_message.clone() };
+            let position = Some((PlatformStream::AggregateEvents, raw_message.stream_seq));
+            self.add_dead_letters(now, &key, &[dead_letter], position, cause, cx)?;
+        }
+
+        send_to_instances(all, raw_message.stored_at, cx);
+        Ok(Ok(()))
+    }
+}
+
+/// Sends each event to its instance, in this order.
+fn send_to_instances(all: Vec<InstanceEvent>, stored_at: Option<Wall>, cx: &mut Cx<'_, Input, Output>) {
+    for happened in all {
+        let happened = InstanceEvent { stored_at, ..happened };
+        cx.then(Input::SagaReceived(Incoming::Happened(Box::new(happened))));
+    }
+}
+
+/// Delivers a released dead letter or a deferred message to the one saga that it was stored for. The inner error
+/// says why it stays or becomes a dead letter.
+pub(crate) fn deliver_stored_to_saga(
+    sagas: &Sagas,
+    saga: &Name,
+    message: &ReleasedMessage,
+    cx: &mut Cx<'_, Input, Output>,
+) -> Result<Result<(), Cause>, Halt> {
+    let ReleasedMessage { stream, stream_seq, subject, headers, payload, .. } = message;
+    let position = format!("{stream}:{stream_seq}");
+    let decoded = match EventMessage::decode(subject, headers, payload, &position) {
+        Ok(decoded) => decoded,
+        Err(error) => return Ok(Err(unreadable(error))),
+    };
+
+    let definitions = Vec::from_iter(sagas.definitions.of_saga(saga).cloned());
+    let found = find_instances(sagas, &decoded, *stream_seq, &definitions, HAPPENED_MAX, cx.txn())?;
+    Ok(found.map(|all| send_to_instances(all, message.stored_at, cx)))
+}
+
+/// Finds the instances for the events of a message, by these definitions of a saga, in order; at most `capacity`
+/// events. The inner error says why the message is a dead letter for this saga.
+pub(crate) fn find_instances(
+    sagas: &Sagas,
+    message: &EventMessage,
+    stream_seq: u64,
+    definitions: &[Arc<SagaDef>],
+    capacity: usize,
+    txn: &dyn ReadTxn,
+) -> Result<Result<Vec<InstanceEvent>, Cause>, Halt> {
+    let mut all = Vec::new();
+    for nth in 0..message.events.len() {
+        let correlated =
+            |definition: &SagaDef| correlated(definition, message, nth, stream_seq, sagas.settings.gas_max);
+        for saga in definitions {
+            // If an older definition fails, the current one is tried: its `correlate` may have been repaired.
+            let current = sagas.definitions.current(&saga.name).filter(|current| current.hash != saga.hash);
+            let happened = match (correlated(saga), current) {
+                (Err(_), Some(current)) => correlated(current),
+                (result, _) => result,
+            };
+            let happened = match happened {
+                Ok(Some(happened)) => happened,
+                Ok(None) => continue,
+                Err(cause) => return Ok(Err(cause)),
+            };
+
+            // Several definitions may find the same instance. Only one of them counts, or it would react twice.
+            if !sagas.definitions.is_found_by(saga, &message.tenant, &happened.correlation, txn)? {
+                continue;
+            }
+
+            if all.len() == capacity {
+                let detail = format!("its events would be applied to sagas more than {HAPPENED_MAX} times");
+                return Ok(Err(Cause { kind: "too_many_events".into(), detail }));
+            }
+            let starts = happened.starts && sagas.definitions.is_current(saga);
+            all.push(InstanceEvent { starts, ..happened });
+        }
+    }
+    Ok(Ok(all))
+}
+
+/// The sagas that read an event of this message, each with its definitions in use.
+fn readers(sagas: &Sagas, message: &EventMessage) -> BTreeMap<Name, Vec<Arc<SagaDef>>> {
+    let mut readers = BTreeMap::<Name, Vec<Arc<SagaDef>>>::new();
+    for definition in sagas.definitions.in_use() {
+        if message.events.iter().any(|event| definition.trigger(&message.aggregate, &event.kind).is_some()) {
+            readers.entry(definition.name.clone()).or_default().push(Arc::clone(definition));
+        }
+    }
+    readers
+}

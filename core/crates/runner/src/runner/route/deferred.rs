@@ -1,0 +1,164 @@
+//! Stage 2: a message for a saga is applied at once, or later if its tenant has used up its time slice.
+//!
+//! ```text
+//! event ──────────────────► must its flow wait? ─┬─ yes ─► deferred as it is: its instance is determined later
+//! result, signal, timer ──►                      └─ no ──► its instance reacts
+//! ```
+//!
+//! Messages between a parent and its child are always deferred, so that they cannot keep one turn from ending.
+//!
+//! Some messages never wait: the next step of a compensation, occurrences of schedules, released dead letters, and the
+//! events from which sagas are rebuilt after the store was lost. They can overtake deferred messages, as they can
+//! overtake messages that are still in the stream.
+
+use super::correlate::deliver_stored_to_saga;
+use crate::runner::{Input, Output, Runner};
+use crate::saga::Incoming;
+use cloudlysis_consumer::dead_letters::release::ReleasedMessage;
+use cloudlysis_consumer::dead_letters::{DeadLetterKey, NewDeadLetter};
+use cloudlysis_consumer::fairness::{Due, Flow, MESSAGES_PER_TURN};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::Table;
+use cloudlysis_machine::time::Now;
+use cloudlysis_machine::wire::id::{Name, TenantId};
+use cloudlysis_machine::wire::stream::PlatformStream;
+
+/// First byte of the row of an event message.
+const EVENT: u8 = b'e';
+/// First byte of the row of any other message.
+const INCOMING: u8 = b'i';
+
+pub(crate) fn flow_of(incoming: &Incoming) -> Flow {
+    let (tenant, saga, _) = incoming.subject();
+    Flow { tenant: tenant.clone(), name: saga.clone() }
+}
+
+impl Runner {
+    /// Whether messages of a flow must be deferred. Sagas that are rebuilt need all events in the order of the stream.
+    fn must_wait(&self, flow: &Flow) -> bool {
+        !self.streams.reads_past_events() && self.fairness.must_defer(flow)
+    }
+
+    /// Stores a message for later. If the table is too full now, the flow must apply its oldest messages at once.
+    fn defer(&mut self, flow: Flow, kind: u8, message: &[u8], cx: &mut Cx<'_, Input, Output>) {
+        let is_table_full = self.fairness.defer(&flow, 0, &[&[kind], message].concat(), cx);
+        if is_table_full {
+            cx.then(Input::DeferredDue(flow, Due::TableFull));
+        }
+    }
+
+    /// Defers an event message for one saga if its flow must wait, and returns whether it did. If not, the current step
+    /// counts for the time slice of the flow.
+    pub(crate) fn defer_event(
+        &mut self,
+        tenant: &TenantId,
+        saga: &Name,
+        now: Now,
+        message: &NewDeadLetter<'_>,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> bool {
+        let flow = Flow { tenant: tenant.clone(), name: saga.clone() };
+        let must_wait = self.must_wait(&flow);
+        if must_wait {
+            self.defer(flow, EVENT, &message.encode(now.wall), cx);
+        } else {
+            self.fairness.charge(flow);
+        }
+        must_wait
+    }
+
+    /// Handles a message for an instance: it reacts, or the message is deferred.
+    pub(crate) fn on_saga_message_arrived(
+        &mut self,
+        now: Now,
+        incoming: &Incoming,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let flow = flow_of(incoming);
+        if self.must_wait(&flow) {
+            self.defer(flow, INCOMING, &incoming.encode(), cx);
+            return Ok(());
+        }
+        self.on_received(now, incoming, cx)
+    }
+
+    /// Sends a message of an instance to its parent or its child.
+    pub(crate) fn send_to_relative(&mut self, message: Incoming, cx: &mut Cx<'_, Input, Output>) {
+        // A rebuilt child must exist before the next event is read, which may show the outcome of its first command.
+        if self.streams.reads_past_events() && matches!(message, Incoming::Happened(_)) {
+            cx.then(Input::SagaReceived(message));
+        } else {
+            self.defer(flow_of(&message), INCOMING, &message.encode(), cx);
+        }
+    }
+
+    /// The next flow with deferred messages applies them.
+    pub(crate) fn resume_deferred(&mut self, cx: &mut Cx<'_, Input, Output>) {
+        if let Some(flow) = self.fairness.next_flow(|_| true) {
+            cx.then(Input::DeferredDue(flow, Due::TimeSlice(MESSAGES_PER_TURN)));
+        }
+    }
+
+    /// Applies the first deferred message of a flow, and continues with the next one.
+    pub(crate) fn on_deferred_due(
+        &mut self,
+        now: Now,
+        flow: Flow,
+        due: Due,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        if !self.fairness.is_due(&flow, due) {
+            return Ok(());
+        }
+        let Some(row) = self.fairness.take(&flow, cx)? else { return Ok(()) };
+        self.fairness.charge(flow.clone());
+
+        // `poison` is about the delivery that is being handled, if any. A failure of this message must not change it.
+        let poison = self.poison.take();
+
+        match row.split_first() {
+            Some((&EVENT, message)) => {
+                self.on_deferred_event(now, &flow.name, &ReleasedMessage::decode(0, message)?, cx)?;
+            }
+            Some((&INCOMING, message)) => {
+                let incoming = Incoming::decode(message).map_err(|error| Table::Deferred.corrupt(error))?;
+                if !self.put_timer_back(now, &incoming, cx)? {
+                    self.on_received(now, &incoming, cx)?;
+                }
+            }
+            Some(_) | None => {
+                return Err(Table::Deferred.corrupt("it is neither an event nor a message for an instance"));
+            }
+        }
+        self.poison = poison;
+
+        cx.then(Input::DeferredDue(flow, due.next()));
+        Ok(())
+    }
+
+    /// Applies a deferred event as if it were delivered now, but only for this saga.
+    fn on_deferred_event(
+        &mut self,
+        now: Now,
+        saga: &Name,
+        message: &ReleasedMessage,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let Some(key) = DeadLetterKey::events(saga, &message.subject) else { return Ok(()) };
+        // Without a cause, the event only waits behind the earlier dead letters of its key.
+        let cause = if self.dead_letters.is_blocked(&key, cx.txn())? {
+            None
+        } else {
+            match deliver_stored_to_saga(&self.sagas, saga, message, cx)? {
+                Ok(()) => return Ok(()),
+                Err(cause) => Some(cause),
+            }
+        };
+
+        let definition = self.sagas.definitions.hash_of(saga);
+        let dead_letter = message.as_new(definition.as_deref());
+        let position = Some((PlatformStream::AggregateEvents, message.stream_seq));
+        self.add_dead_letters(now, &key, &[dead_letter], position, cause, cx)
+    }
+}

@@ -1,0 +1,110 @@
+//! Stage 4: a message enters its instance, unless that has dead letters. If the instance cannot apply it, it becomes one.
+
+use super::deferred::flow_of;
+use super::delivery::reason;
+use crate::runner::blocked::context_of;
+use crate::runner::{Input, Output, Runner};
+use crate::saga::{InboxReaction, Incoming, ReactionOutcome};
+use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, DeadLetters};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::time::Now;
+use cloudlysis_machine::wire::context::Context;
+use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
+use std::slice;
+
+/// An instance that got a message too early, because too many messages waited.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct OutOfOrder {
+    pub tenant: TenantId,
+    pub saga: Name,
+    pub correlation: EntityId,
+    pub context: Option<Context>,
+}
+
+impl Runner {
+    pub(crate) fn on_received(
+        &mut self,
+        now: Now,
+        incoming: &Incoming,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        self.fairness.charge(flow_of(incoming));
+        let (tenant, saga, correlation) = incoming.subject();
+        let key = || DeadLetterKey::instance(tenant, saga, correlation);
+
+        // Usually no key is blocked. Then the key of the instance need not be built.
+        if self.dead_letters.keys() > 0 && self.is_blocked(key().as_ref(), cx.txn())? {
+            return self.dead_letter_internal(now, slice::from_ref(incoming), None, cx);
+        }
+
+        // A finished instance may have waited for this, to lose its data.
+        if matches!(incoming, Incoming::WorkEnded(_)) {
+            self.erasures.check_again(now);
+        }
+
+        match self.sagas.receive(now, incoming, cx)? {
+            ReactionOutcome::Applied(requests) => {
+                self.on_requested(now, requests, cx);
+                self.after_reaction(incoming, cx);
+                Ok(())
+            }
+            ReactionOutcome::Held => Ok(()),
+            ReactionOutcome::Overflowed(held) => {
+                // The last message is the one that did not fit.
+                let detail =
+                    format!("more than {} messages arrived while the instance was paused", held.len() - 1);
+                self.dead_letter_internal(
+                    now,
+                    &held,
+                    Some(Cause { kind: "paused_too_long".into(), detail }),
+                    cx,
+                )
+            }
+            ReactionOutcome::Poisoned(cause) => {
+                self.poison = Some(reason(&cause));
+                self.dead_letter_internal(now, slice::from_ref(incoming), Some(cause), cx)
+            }
+        }
+    }
+
+    /// Applies the next message in the inbox of the instance with this row. It is older than the dead letters of the instance, so
+    /// it does not wait for them.
+    pub(crate) fn on_inbox_due(
+        &mut self,
+        now: Now,
+        row: &[u8],
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let Some(reaction) = self.sagas.receive_next(now, row, cx)? else { return Ok(()) };
+        let InboxReaction { message, outcome, is_out_of_order } = reaction;
+        let (tenant, saga, correlation) = message.subject();
+
+        if is_out_of_order {
+            let context = context_of(&message, cx.txn())?;
+            let instance = OutOfOrder {
+                tenant: tenant.clone(),
+                saga: saga.clone(),
+                correlation: correlation.clone(),
+                context,
+            };
+            cx.emit(Output::OutOfOrder(Box::new(instance)));
+        }
+
+        match outcome {
+            ReactionOutcome::Applied(requests) => {
+                self.on_requested(now, requests, cx);
+                self.after_reaction(&message, cx);
+                Ok(())
+            }
+            // A paused instance applies nothing from its inbox.
+            ReactionOutcome::Held | ReactionOutcome::Overflowed(_) => Ok(()),
+            ReactionOutcome::Poisoned(cause) => {
+                let Some(key) = DeadLetterKey::instance(tenant, saga, correlation) else { return Ok(()) };
+                let messages = self.sagas.take_inbox(row, cx)?;
+                self.dead_letter_internal(now, &messages, Some(cause), cx)?;
+                DeadLetters::move_behind_added(&key, messages.len() as u64, cx)
+            }
+        }
+    }
+}

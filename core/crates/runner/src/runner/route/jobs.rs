@@ -1,0 +1,66 @@
+//! Jobs in a runner: the requests of workers, and cancellations on their way from a saga to the ledger.
+//!
+//! ```text
+//! a saga starts to compensate ─┬─ jobs that were dispatched in a commit ─► the ledger, in the same commit
+//!                              └─ other jobs ─► outbox ─► WORKFLOW_COMMANDS ─► the ledger
+//! ```
+//!
+//! A cancellation is in the lane of its instance, so it does not overtake the commands of its jobs.
+
+use crate::runner::{Input, Output, Runner};
+use crate::saga::Unwanted;
+use cloudlysis_delivery::effect::job::{JobRefusal, JobRequest, JobResponse};
+use cloudlysis_delivery::outbox::Entry;
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::time::Now;
+use cloudlysis_machine::wire::envelope::{EffectCommand, JobCancellation};
+
+/// The response to a worker.
+#[derive(Clone, PartialEq, Debug)]
+pub struct JobResponded {
+    /// The ticket of the request.
+    pub ticket: u64,
+    pub response: Result<JobResponse, JobRefusal>,
+}
+
+impl Runner {
+    pub(crate) fn on_job_request(
+        &mut self,
+        now: Now,
+        ticket: u64,
+        request: JobRequest,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let response =
+            cx.child(Input::Effect, Output::Effect, |cx| self.effects.on_job_request(now, request, cx))?;
+        cx.emit(Output::JobResponded(Box::new(JobResponded { ticket, response })));
+        Ok(())
+    }
+
+    /// Cancels the effects that a saga does not want any more, if they are jobs. A call cannot be taken back.
+    pub(crate) fn on_unwanted(&self, now: Now, unwanted: Unwanted, cx: &mut Cx<'_, Input, Output>) {
+        let Unwanted { cancellation, saga, is_handed_over, context } = unwanted;
+        let is_job =
+            self.config.effects.get(&cancellation.effect).is_some_and(|effect| effect.worker().is_some());
+
+        // The ledger knows which effects are jobs, also if the manifest has changed since they were requested.
+        if self.config.mode.runs_effects() && (is_handed_over || !is_job) {
+            cx.then(Input::JobsCancelled(Box::new(cancellation)));
+        } else if is_job {
+            let command =
+                EffectCommand { timestamp: Some(now.wall.rfc3339()), ..cancellation.into_command(context) };
+            cx.then(Input::Enqueued(Box::new(Entry::effect(saga, &command))));
+        }
+    }
+
+    pub(crate) fn on_jobs_cancelled(
+        &mut self,
+        now: Now,
+        cancellation: &JobCancellation,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let JobCancellation { tenant, ids, .. } = cancellation;
+        cx.child(Input::Effect, Output::Effect, |cx| self.effects.cancel_jobs(now, tenant, ids, cx))
+    }
+}

@@ -1,0 +1,338 @@
+//! Timers that wait although the streams are read up to their time (INV-TIME-1). Other timers go on.
+//!
+//! | a timer waits while | because | it fires |
+//! |---|---|---|
+//! | a command of its instance has no response, or is a dead letter | the outcome may be stored already | with the response |
+//! | events that may be for its instance are dead letters, and are not older than it | their instance is not known yet | when they are gone |
+//! | it was due before the store was lost, and its rebuilt instance waits for work | that work may have cancelled it | when the work has ended |
+//! | it was due before the store was lost, and the stream does not show its command | an old signal may have cancelled it | when the old messages are applied |
+//!
+//! The first wait delays nothing outside: the work of an instance leaves in order, so it would wait behind that command.
+//! Messages that are stored meanwhile wait for the timer (`saga::inbox`).
+//!
+//! No timer waits for an instance that is blocked, paused or deferred. It joins the same queue as the earlier messages.
+//! But a deferred event can still become a dead letter without an instance. A timer behind it then returns to the schedule.
+
+use crate::runner::registry::faults;
+use crate::runner::{Input, Output, Runner, Source};
+use crate::saga::recovery::Recovery;
+use crate::saga::{self, Incoming, Instance, Sagas, TimerFired, Work, WorkEnded, WorkState};
+use crate::timers::registry::invariants;
+use crate::timers::{self, Timer, Timers};
+use cloudlysis_consumer::consumer::CheckpointedConsumer;
+use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters, Newest};
+use cloudlysis_delivery::outbox::{Outbox, lane_of_instance};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::faults::InjectedFaults;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::invariant;
+use cloudlysis_machine::store::ReadTxn;
+use cloudlysis_machine::time::{Now, Wall};
+use cloudlysis_machine::wire::envelope::SagaRef;
+use cloudlysis_machine::wire::id::{CommandId, Name};
+use cloudlysis_machine::wire::subject::{Filter, Route};
+use cloudlysis_manifest::manifest::SagaDef;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+/// The parts of a runner in which a message for an instance can be stuck.
+struct Obstacles<'r> {
+    sagas: &'r Sagas,
+    outbox: &'r Outbox,
+    dead_letters: &'r DeadLetters,
+    recovery: &'r Recovery,
+    events: Option<&'r CheckpointedConsumer>,
+    txn: &'r dyn ReadTxn,
+    /// Messages from before the loss of the store may not have reached their instances yet.
+    has_old_messages: bool,
+    /// The newest dead letter for each prefix of keys, so that one step reads them once.
+    newest: RefCell<BTreeMap<DeadLetterKey, Option<Newest>>>,
+    faults: InjectedFaults,
+}
+
+impl Obstacles<'_> {
+    /// Whether a timer must wait. `ended` is the work item of its instance that ends in this step, if there is one.
+    fn must_wait(&self, timer: &Timer, ended: Option<&CommandId>) -> Result<bool, Halt> {
+        // Work leaves in order. So the next command of the instance was not sent before this one ended.
+        let awaits_command = ended.is_none() && self.awaits_command(timer)?;
+        Ok(awaits_command || self.awaits_dead_letter(timer)? || self.awaits_old_input(timer, ended)?)
+    }
+
+    /// Whether the timer was due before the store was lost, and something else from that time may still cancel it.
+    fn awaits_old_input(&self, timer: &Timer, ended: Option<&CommandId>) -> Result<bool, Halt> {
+        let before = self.events.and_then(CheckpointedConsumer::before);
+        if before.is_none_or(|before| timer.due > before.at) {
+            return Ok(false);
+        }
+
+        let instance = saga::queries::row(self.txn, &timer.tenant, &timer.saga, &timer.correlation)?;
+        let Some(instance) = instance.filter(|instance| instance.is_rebuilt) else { return Ok(false) };
+
+        let awaits_signal = self.has_old_messages && instance.is_unconfirmed(&timer.id);
+        Ok(awaits_signal || instance.awaited_work().any(|work| Some(&work.id) != ended))
+    }
+
+    /// Whether a command of the instance of the timer has, or may have, no response yet.
+    fn awaits_command(&self, timer: &Timer) -> Result<bool, Halt> {
+        // Injected fault: the timer does not wait for the response.
+        if self.faults.has(faults::TIMER_OVERTAKES_OUTCOME) {
+            return Ok(false);
+        }
+
+        let Timer { tenant, saga, correlation, .. } = timer;
+        if self.recovery.holds_work_of((tenant, saga, correlation), self.txn)? {
+            return Ok(true);
+        }
+        if let Some(awaits) = self.outbox.awaits_command(tenant, &lane_of_instance(tenant, saga, correlation))
+        {
+            return Ok(awaits);
+        }
+
+        // The outbox has not read all its entries. Any work item that goes through it may be a command.
+        let instance = saga::queries::row(self.txn, tenant, saga, correlation)?;
+        let is_in_outbox = |work: &Work| work.state == WorkState::InFlight && !work.handed_over;
+        Ok(instance.is_some_and(|instance| instance.works.iter().any(is_in_outbox)))
+    }
+
+    /// Whether events that may be for the instance of the timer are dead letters, by any definition of its saga in use.
+    fn awaits_dead_letter(&self, timer: &Timer) -> Result<bool, Halt> {
+        if self.dead_letters.keys() == 0 || self.faults.has(faults::TIMER_OVERTAKES_DEAD_LETTER) {
+            return Ok(false);
+        }
+
+        for definition in self.sagas.definitions.of_saga(&timer.saga) {
+            for aggregate in definition.aggregates() {
+                if self.has_blocked_events(timer, definition, &aggregate)? {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether events of this aggregate type are dead letters that may be for the instance of the timer.
+    fn has_blocked_events(
+        &self,
+        timer: &Timer,
+        definition: &SagaDef,
+        aggregate: &Name,
+    ) -> Result<bool, Halt> {
+        if definition.correlates_by_id(aggregate) {
+            let route = Route::Aggregate {
+                tenant: timer.tenant.clone(),
+                kind: aggregate.clone(),
+                id: timer.correlation.clone(),
+            };
+            return self.any_key(&timer.saga, route.subject().as_str(), &|key| {
+                self.dead_letters.is_blocked(key, self.txn)
+            });
+        }
+
+        let filter = Filter::aggregates(aggregate).of_tenant(&timer.tenant);
+        self.any_key(&timer.saga, filter.as_str().trim_end_matches('*'), &|prefix| {
+            self.has_event_since_start(timer, prefix)
+        })
+    }
+
+    /// Whether a key with this prefix has an event that was stored after the instance of the timer had started. An older one
+    /// would have found no instance.
+    fn has_event_since_start(&self, timer: &Timer, prefix: &DeadLetterKey) -> Result<bool, Halt> {
+        let mut known = self.newest.borrow_mut();
+        if !known.contains_key(prefix) {
+            known.insert(prefix.clone(), DeadLetters::newest(self.txn, prefix)?);
+        }
+        let Some(newest) = known[prefix] else { return Ok(false) };
+
+        // Injected fault: an event of any age delays the timer.
+        let instance = saga::queries::row(self.txn, &timer.tenant, &timer.saga, &timer.correlation)?;
+        let Some(instance) = instance.filter(|_| !self.faults.has(faults::TIMER_WAITS_FOR_OLDER_EVENT))
+        else {
+            return Ok(true);
+        };
+        Ok(match instance.first_seq() {
+            Some(first) => newest.stream_seq >= first,
+            None => instance.is_rebuilt || Some(newest.parked_at) >= instance.started_at(),
+        })
+    }
+
+    /// Tests the keys of a subject: the one for events that the saga cannot correlate, and the one for unreadable events.
+    fn any_key(
+        &self,
+        saga: &Name,
+        subject: &str,
+        test: &dyn Fn(&DeadLetterKey) -> Result<bool, Halt>,
+    ) -> Result<bool, Halt> {
+        let of_consumer =
+            self.events.and_then(|consumer| DeadLetterKey::source(consumer.name().as_str(), subject));
+        for key in DeadLetterKey::events(saga, subject).into_iter().chain(of_consumer) {
+            if test(&key)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+impl Runner {
+    /// The time up to which timers may fire. They do not overtake occurrences either.
+    pub(crate) fn timers_until(&self, now: Now) -> Wall {
+        self.streams.read_until(now).min(self.schedules.next_due_for_sagas().unwrap_or(Wall::MAX))
+    }
+
+    /// The time up to which occurrences for sagas may fire. They do not overtake timers either.
+    pub(crate) fn occurrences_until(&self, now: Now) -> Wall {
+        self.streams.read_until(now).min(self.timers.next_due().unwrap_or(Wall::MAX))
+    }
+
+    /// The time of the next timer or occurrence for a saga.
+    pub(crate) fn next_due(&self) -> Option<Wall> {
+        self.timers.next_due().into_iter().chain(self.schedules.next_due_for_sagas()).min()
+    }
+
+    /// After each step: wakes the timers and schedules that need not wait for the streams any more.
+    pub(crate) fn keep_order(&mut self, now: Now) {
+        if self.streams.keep_order(now, self.next_due()) {
+            self.timers.wake(now, self.timers_until(now));
+            self.schedules.wake(now, self.occurrences_until(now));
+        }
+    }
+
+    /// The timers, and the other parts of the runner that can make them wait.
+    fn timers_and_obstacles<'r>(
+        &'r mut self,
+        now: Now,
+        txn: &'r dyn ReadTxn,
+    ) -> (&'r mut Timers, Obstacles<'r>) {
+        let obstacles = Obstacles {
+            sagas: &self.sagas,
+            outbox: &self.outbox,
+            dead_letters: &self.dead_letters,
+            recovery: &self.recovery,
+            newest: RefCell::default(),
+            events: self.streams.consumers.get(&Source::Events),
+            txn,
+            has_old_messages: self.has_old_messages(now),
+            faults: self.config.faults,
+        };
+        (&mut self.timers, obstacles)
+    }
+
+    /// Fires the timers that are due and need not wait.
+    pub(crate) fn fire_timers(&mut self, now: Now, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
+        let until = self.timers_until(now);
+        let (schedule, obstacles) = self.timers_and_obstacles(now, cx.txn());
+
+        let fired = schedule.tick(now, until, &|timer| obstacles.must_wait(timer, None), cx)?;
+        fired.into_iter().try_for_each(|timer| on_timer_due(now, timer, cx))
+    }
+
+    /// Returns a deferred timer to the schedule, if it must now wait for a dead letter. Returns whether it did.
+    pub(crate) fn put_timer_back(
+        &mut self,
+        now: Now,
+        deferred: &Incoming,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<bool, Halt> {
+        let Incoming::TimerFired(fired) = deferred else { return Ok(false) };
+        if self.dead_letters.keys() == 0 || self.config.faults.has(faults::DEFERRED_TIMER_OVERTAKES) {
+            return Ok(false);
+        }
+
+        let instance = saga::queries::row(cx.txn(), &fired.tenant, &fired.saga, &fired.correlation)?;
+        let Some(timer) = instance.and_then(|instance| timer_of(fired, instance)) else { return Ok(false) };
+
+        let (schedule, obstacles) = self.timers_and_obstacles(now, cx.txn());
+        let must_wait = obstacles.awaits_dead_letter(&timer)?;
+        if must_wait {
+            schedule.set(now, &timer, cx)?;
+        }
+        Ok(must_wait)
+    }
+
+    /// Sends the end of a work item to its instance, with the timers that have waited for it. Those that were due before the
+    /// command was stored come first. `stream_seq` is that of its events, if their time counts.
+    pub(crate) fn on_outbox_work_ended(
+        &mut self,
+        now: Now,
+        ended: WorkEnded,
+        stream_seq: Option<u64>,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let mut timers = self.take_waiting_timers(now, &ended, cx)?;
+        let stored_after = self.stored_after(now, stream_seq);
+
+        // If `stored_after` is `None`, this takes no timer, so all of them follow the end of the work item.
+        for timer in timers.extract_if(.., |timer| Some(timer.due) <= stored_after) {
+            on_timer_due(now, timer, cx)?;
+        }
+        cx.then(Input::SagaMessageArrived(Incoming::WorkEnded(Box::new(ended))));
+        timers.into_iter().try_for_each(|timer| on_timer_due(now, timer, cx))
+    }
+
+    /// A time at which the event with this sequence was not stored yet.
+    fn stored_after(&self, now: Now, stream_seq: Option<u64>) -> Option<Wall> {
+        let at = self.streams.consumers.get(&Source::Events)?.stored_after(stream_seq?)?;
+        Some(now.wall_at(at))
+    }
+
+    /// Removes the timers of an instance that wait for nothing but the end of its work item. The earliest comes first.
+    fn take_waiting_timers(
+        &mut self,
+        now: Now,
+        ended: &WorkEnded,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<Vec<Timer>, Halt> {
+        if !self.timers.has_skipped() || self.drain.is_stopping() {
+            return Ok(Vec::new());
+        }
+
+        let WorkEnded { tenant, saga: SagaRef { saga, correlation, .. }, work_id, .. } = ended;
+        let Some(instance) = saga::queries::row(cx.txn(), tenant, saga, correlation)? else {
+            return Ok(Vec::new());
+        };
+        let until = self.timers_until(now).min(now.wall);
+        let (schedule, obstacles) = self.timers_and_obstacles(now, cx.txn());
+
+        let mut timers = Vec::new();
+        for pending in instance.timers.iter().filter(|pending| pending.due <= until) {
+            if let Some(timer) = timers::find(cx.txn(), tenant, &pending.id)?
+                && !obstacles.must_wait(&timer, Some(work_id))?
+            {
+                schedule.cancel(tenant, &timer.id, cx)?;
+                timers.push(timer);
+            }
+        }
+        timers.sort_by_key(|timer| timer.due);
+        Ok(timers)
+    }
+}
+
+/// A timer that has fired, as the schedule had it. `None` if its instance no longer waits for it.
+fn timer_of(fired: &TimerFired, instance: Instance) -> Option<Timer> {
+    let pending = instance.timers.into_iter().find(|pending| pending.id == fired.id)?;
+    Some(Timer {
+        id: pending.id,
+        tenant: fired.tenant.clone(),
+        saga: fired.saga.clone(),
+        correlation: fired.correlation.clone(),
+        name: pending.name,
+        due: pending.due,
+        context: instance.context,
+    })
+}
+
+/// Sends a timer that fires to its instance. Checks INV-SCH-3 first, independently of the code that decides which timers
+/// are due.
+fn on_timer_due(now: Now, timer: Timer, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
+    let Timer { id, tenant, saga, correlation, name, due, .. } = timer;
+    invariant!(
+        due <= now.wall,
+        invariants::SCH_3,
+        "timer {name} ({id}) fired before its time {}",
+        due.rfc3339()
+    );
+    let due_at = due.rfc3339();
+    let fired = TimerFired { tenant, saga, correlation, timer: name, id, due_at, dropped: false };
+    cx.then(Input::SagaMessageArrived(Incoming::TimerFired(Box::new(fired))));
+    Ok(())
+}

@@ -1,0 +1,137 @@
+//! The streams that a runner reads: one consumer for each, and the order in time among their deliveries (`order`).
+
+pub(crate) mod order;
+pub(crate) mod read_types;
+pub(crate) mod source;
+
+use super::{Config, Source};
+use crate::saga::Sagas;
+use crate::saga::registry::faults;
+use cloudlysis_consumer::consumer::{self, CheckpointedConsumer, ConsumerStatus, PreviousOwner};
+use cloudlysis_consumer::placement::Tenants;
+use cloudlysis_machine::CollectTree;
+use cloudlysis_machine::faults::InjectedFaults;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::ReadTxn;
+use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::wire::stream::ConsumerName;
+use cloudlysis_machine::wire::subject::Filter;
+use order::Order;
+use read_types::ReadTypes;
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Streams {
+    pub(crate) consumers: BTreeMap<Source, CheckpointedConsumer>,
+    order: Order,
+    /// See [`schedule::Limits::settle_ms`](crate::timers::Limits::settle_ms).
+    settle_ms: u64,
+    faults: InjectedFaults,
+}
+
+impl Streams {
+    /// The consumers of the streams that this runner reads.
+    pub(crate) fn recover(
+        config: &Config,
+        sagas: &Sagas,
+        read_types: &ReadTypes,
+        incarnation: u64,
+        txn: &dyn ReadTxn,
+    ) -> Result<Self, Halt> {
+        let mut consumers = BTreeMap::new();
+        for source in config.mode.sources().iter().copied() {
+            let filters = if source == Source::Events
+                && config.schedules.values().any(|schedule| schedule.is_for_all_tenants)
+            {
+                // Any event can be the first of its tenant.
+                vec![all_events()]
+            } else {
+                filters(source, sagas, read_types, config.faults)
+            };
+            // A consumer without filters would read the whole stream.
+            let reads_nothing = filters.is_empty() || config.tenants == Tenants::from_iter([]);
+            let consumer = consumer::Config {
+                consumer: ConsumerName::new(source.role(), None, config.partition),
+                stream: source.stream(),
+                filters,
+                tenants: config.tenants.clone(),
+                moved: Default::default(),
+                expires: false,
+                erased: config.erased.clone(),
+                had_no_other_tenants: config.narrows,
+                store_id: config.store_id.clone(),
+                adopt: config.adopt,
+                // Messages can be read again: sagas recognise the causes that they applied, and effects recognise their
+                // commands.
+                accepts_replaced_stream: true,
+                limits: config.consumer_limits,
+                seed: config.seed ^ source as u64,
+                faults: config.faults,
+            };
+
+            let consumer = CheckpointedConsumer::recover(consumer, incarnation, txn)?;
+            if !reads_nothing {
+                consumers.insert(source, consumer);
+            }
+        }
+        Ok(Self {
+            consumers,
+            order: Order::default(),
+            settle_ms: config.schedule_limits.settle_ms,
+            faults: config.faults,
+        })
+    }
+
+    /// What the stream contained when this store replaced a lost one.
+    pub(crate) fn previous_owner(&self, source: Source) -> Option<PreviousOwner> {
+        self.consumers.get(&source).and_then(CheckpointedConsumer::before)
+    }
+
+    /// Whether sagas are being rebuilt. Meanwhile no other stream is read, and no timer fires.
+    pub(crate) fn reads_past_events(&self) -> bool {
+        self.consumers.get(&Source::Events).is_some_and(CheckpointedConsumer::is_reading_past_events)
+    }
+
+    pub(crate) fn are_bound(&self) -> bool {
+        self.consumers.values().all(|consumer| consumer.status() == ConsumerStatus::Bound)
+    }
+
+    /// No more deliveries are applied.
+    pub(crate) fn stop(&mut self) {
+        self.consumers.values_mut().for_each(CheckpointedConsumer::stop);
+        self.order = Order::default();
+    }
+}
+
+/// The subjects that a consumer reads. The workflow streams are read completely: their messages expire, and only a
+/// checkpoint that moves with every message shows whether one expired unread.
+///
+/// Without sagas, the events are read too, and nothing reacts to them. So the first saga of an application does not react to
+/// events that were there before it (INV-SAGA-15). `earlier` are the types that removed sagas may have read.
+pub(crate) fn filters(
+    source: Source,
+    sagas: &Sagas,
+    earlier: &ReadTypes,
+    faults: InjectedFaults,
+) -> Vec<Filter> {
+    let parse = |raw: &str| Filter::parse(raw).expect("a filter of ours");
+    match source {
+        Source::Events => {
+            let mut kinds: BTreeSet<Name> =
+                sagas.definitions.in_use().flat_map(|saga| saga.aggregates()).collect_tree();
+            // Injected fault: a runner without sagas gets no filter, and so reads no events.
+            if kinds.is_empty() && !faults.has(faults::SAGA_FIRST_READS_OLD_EVENTS) {
+                return vec![all_events()];
+            }
+
+            kinds.extend(earlier.iter().cloned());
+            kinds.iter().map(Filter::aggregates).collect()
+        }
+        Source::Results => vec![parse("tenant.*.effect_result.>"), parse("tenant.*.workflow_event.*.*")],
+        Source::Commands => vec![parse("tenant.*.effect.>")],
+    }
+}
+
+pub(crate) fn all_events() -> Filter {
+    Filter::parse("tenant.*.aggregate.>").expect("a filter of ours")
+}

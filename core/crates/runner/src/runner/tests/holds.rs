@@ -1,0 +1,208 @@
+//! What a recovery holds back for an operator, and what it lists.
+
+use super::rebuilt::{config_with, replaced, status};
+use super::redrive::reason;
+use super::{Input, Operation, Source, Status, Verb, World, order_events, tenant};
+use crate::saga;
+use crate::saga::queries::{self, InstanceFilter, Moment, WaitCause};
+use cloudlysis_machine::wire::envelope::{Event, EventMessage};
+use cloudlysis_manifest::program::Natives;
+use std::sync::Arc;
+
+/// It ships each order that is paid. No stream shows that an operator has killed it before.
+const SHIPS: &str = "
+  order.order_placed: { set: { open: true } }
+  order.order_confirmed: { work: [{ name: ship, command: { aggregate: order, id: o-1, name: ship } }] }
+  ship.accepted: { complete: true }
+";
+
+impl World {
+    pub(super) fn operate_on(&mut self, saga: &str, verb: Verb) {
+        self.operate_on_id(saga, "o-1", verb);
+    }
+
+    /// An operator resumes all instances that the recovery holds, and retries all effects, until none is left.
+    pub(super) fn allow_all(&mut self, saga: &str) {
+        super::recovery::retry_all(self);
+        while let Some(id) = self.with_cause(WaitCause::Recovery).pop() {
+            self.operate_on_id(saga, &id, Verb::Resume);
+            super::recovery::retry_all(self);
+        }
+    }
+
+    fn operate_on_id(&mut self, saga: &str, id: &str, verb: Verb) {
+        let (saga, correlation) = (saga.parse().expect("a name"), id.parse().expect("an id"));
+        let operation = saga::Operation { tenant: tenant("acme"), saga, correlation, verb };
+        let operation = Box::new(Operation::Saga(operation));
+        self.request(|ticket| Input::OperatorRequest { ticket, operation }).expect("it is accepted");
+    }
+
+    pub(super) fn moment(&self) -> Moment {
+        Moment {
+            now: self.harness.now.wall,
+            delays: Arc::new(self.harness.machine().delays(self.harness.now)),
+        }
+    }
+
+    /// The ids of the instances with this cause. The census must count as many.
+    pub(super) fn with_cause(&self, cause: WaitCause) -> Vec<String> {
+        let store = &self.harness.store;
+        let filter =
+            InstanceFilter { cause: Some(cause), moment: Some(self.moment()), ..InstanceFilter::default() };
+        let listed = queries::list(store, &Natives::default(), &filter, b"", 100).expect("reads").instances;
+
+        let groups = queries::census(store, None, &self.moment().delays).expect("reads").groups;
+        let counted: u64 =
+            groups.iter().filter(|group| group.cause == cause).map(|group| group.instances).sum();
+        assert_eq!(counted, listed.len() as u64, "INV-SAGA-23: {cause}");
+
+        listed.iter().map(|instance| instance.correlation.to_string()).collect()
+    }
+}
+
+fn killed_paid_and_lost(programs: &str) -> World {
+    let mut first = World::new(config_with(programs));
+    first.run();
+    first.store_event("o-1", 1, "order_placed");
+    first.live(500);
+    first.operate_on("timed", Verb::Kill { reason: reason() });
+    first.store_event("o-1", 2, "order_confirmed");
+    first.live(2_000);
+
+    let mut world = replaced(first, config_with(programs));
+    world.live(8_000);
+    world
+}
+
+#[test]
+pub(super) fn a_command_that_is_not_in_the_stream_waits_for_an_operator() {
+    for (verb, sent, end) in [
+        (Verb::Resume, vec!["ship"], Status::Completed),
+        (Verb::Cancel { reason: reason() }, vec![], Status::Compensated),
+        (Verb::Kill { reason: reason() }, vec![], Status::Killed),
+    ] {
+        let mut world = killed_paid_and_lost(SHIPS);
+        world.restart();
+        assert_eq!(world.services.calls, 0, "INV-SAGA-18");
+        assert_eq!(world.with_cause(WaitCause::Recovery), ["o-1"]);
+
+        world.operate_on("timed", verb);
+        world.live(2_000);
+        assert_eq!((world.services.log_of("acme/o-1"), status(&world)), (sent, end));
+        assert_eq!(world.with_cause(WaitCause::Recovery), [""; 0]);
+    }
+}
+
+#[test]
+fn the_last_command_of_a_finished_instance_waits_too() {
+    let mut world = killed_paid_and_lost(
+        &SHIPS.replace("}] }\n  ship.accepted: { complete: true }", "}], complete: true }"),
+    );
+    assert_eq!((status(&world), world.services.calls), (Status::Completed, 0));
+    assert_eq!(world.with_cause(WaitCause::Recovery), ["o-1"]);
+
+    world.operate_on("timed", Verb::Resume);
+    world.live(2_000);
+    assert_eq!(world.services.log_of("acme/o-1"), ["ship"]);
+}
+
+#[test]
+pub(super) fn an_instance_with_two_causes_counts_once() {
+    let mut world = killed_paid_and_lost(SHIPS);
+    world.operate_on("timed", super::pause());
+
+    assert_eq!(world.with_cause(WaitCause::Recovery), ["o-1"]);
+    assert_eq!(world.with_cause(WaitCause::Paused), [""; 0]);
+}
+
+#[test]
+pub(super) fn an_instance_whose_first_event_was_erased_is_listed() {
+    let mut first = World::new(config_with(SHIPS));
+    first.run();
+    first.store_event("o-2", 1, "order_placed");
+    first.store_event("o-1", 1, "order_placed");
+    first
+        .publish(&EventMessage { events: vec![Event::erasure(None)], ..order_events("acme", "o-1", 2, &[]) });
+    first.live(2_000);
+    first.stream(Source::Events).lose(2);
+
+    let mut world = replaced(first, config_with(SHIPS));
+    world.live(8_000);
+    assert_eq!(world.with_cause(WaitCause::NotRebuilt), ["o-1"], "INV-SAGA-20");
+
+    world.operate_on("timed", Verb::Kill { reason: reason() });
+    assert_eq!(world.with_cause(WaitCause::NotRebuilt), [""; 0]);
+}
+
+#[test]
+fn the_end_of_a_pause_sends_no_held_command() {
+    let mut world = killed_paid_and_lost(SHIPS);
+    world.operate_on("timed", super::pause());
+    world.operate_on("timed", Verb::Resume);
+    world.live(1_000);
+
+    assert_eq!((world.services.calls, world.with_cause(WaitCause::Recovery).len()), (0, 1));
+}
+
+#[test]
+fn a_decision_about_an_earlier_run_is_only_about_its_command() {
+    let runs = "
+  order.order_placed: { set: { start: = event.version } }
+  order.order_confirmed: { work: [{ name: ship, command: { aggregate: order, id: o-1, name: ship } }], complete: true }
+runs: many
+";
+    // Two runs have finished, and their commands were still in the outbox. The third one is open.
+    let mut first = World::new(config_with(runs));
+    first.run();
+    first.services.aggregates_are_down = true;
+    for (version, kind) in (1..=5).zip(["order_placed", "order_confirmed"].into_iter().cycle()) {
+        first.store_event("o-1", version, kind);
+        first.live(1_000);
+    }
+    let mut world = replaced(first, config_with(runs));
+    world.services.aggregates_are_down = false;
+    world.live(8_000);
+
+    world.operate_on("timed", Verb::Kill { reason: reason() });
+    world.live(1_000);
+    assert_eq!((status(&world), world.services.calls), (Status::Running, 0));
+    assert_eq!(world.with_cause(WaitCause::Recovery), ["o-1"]);
+
+    world.operate_on("timed", Verb::Resume);
+    world.live(1_000);
+    assert_eq!((status(&world), world.services.calls), (Status::Running, 1));
+    assert_eq!(world.with_cause(WaitCause::Recovery), [""; 0]);
+}
+
+#[test]
+fn a_held_command_that_the_stream_has_is_compensated() {
+    let programs = "
+  order.order_placed: { set: { open: true } }
+  signal.approve:
+    work:
+      - { name: hold, command: { aggregate: stock, id: o-1, name: add } }
+      - { name: ship, command: { aggregate: order, id: o-1, name: ship } }
+compensation:
+  hold: { work: [{ name: free, command: { aggregate: stock, id: o-1, name: add } }] }
+  ship: { work: [{ name: back, command: { aggregate: order, id: o-1, name: cancel } }] }
+";
+
+    let mut first = World::new(config_with(programs));
+    first.run();
+    first.store_event("o-1", 1, "order_placed");
+    first.live(500);
+    first.store_approval("timed", "o-1");
+    first.live(2_000);
+    first.stream(Source::Events).lose(2);
+
+    let mut world = replaced(first, config_with(programs));
+    world.live(8_000);
+    world.operate_on("timed", Verb::Cancel { reason: reason() });
+    world.live(2_000);
+    world.allow_all("timed");
+
+    assert_eq!(
+        (status(&world), world.services.log_of("acme/o-1")),
+        (Status::Compensated, vec!["add", "ship", "cancel"])
+    );
+}

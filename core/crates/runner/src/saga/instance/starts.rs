@@ -1,0 +1,214 @@
+//! Start events for an instance that exists already: which of them are new, and what a finished instance does with them.
+//!
+//! ```text
+//! start event for a finished instance ─┬─ the instance has received it before ─► nothing
+//!                                      ├─ it is new, and `runs` is `many` ─────► a new run (`runs`)
+//!                                      └─ it is new ───────────────────────────► ignored: recorded and reported
+//! ```
+//!
+//! The markers of causes are deleted when an instance finishes. So its row remembers the start events after the first one:
+//! the highest version for each aggregate, and the causes of those that have no version.
+//!
+//! - INV-RENEW-1: a finished instance reports each new start event that it ignores, and no repeated one.
+//!
+//! Limit: [`REMEMBERED_MAX`]. An event that is no longer remembered counts as new.
+
+use super::Instance;
+use super::ids::Steps;
+use crate::saga::message::InstanceEvent;
+use cloudlysis_machine::faults::InjectedFaults;
+use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::wire::context::Context;
+use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
+use cloudlysis_manifest::manifest::Trigger;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// The most causes of start events in the row of an instance.
+const REMEMBERED_MAX: usize = 32;
+
+/// What an instance knows about start events other than its first one. It is empty for most instances.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Starts {
+    /// Their causes, oldest first.
+    received: Vec<String>,
+    /// How many of them were ignored.
+    ignored: u64,
+    /// Only in rows of earlier releases: the messages for the next run. They are read into the inbox.
+    #[serde(skip_serializing)]
+    pub(crate) waiting: Vec<InstanceEvent>,
+    /// The causes of start events that have waited, and have begun no run yet. A later version may overtake them.
+    released: BTreeSet<String>,
+    /// The causes of the messages that a run applied while a start event waited, oldest first. They are newer than that
+    /// start event, so its run could not tell that a copy of them is repeated.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) overtakers: Vec<String>,
+    pub(crate) earlier_runs: u64,
+    /// The latest time of a start event of the earlier runs.
+    pub(crate) latest_start: Option<Wall>,
+    /// The last event to which they reacted, as sequence in `AGGREGATE_EVENTS`.
+    pub(crate) reacted_to: Option<u64>,
+}
+
+/// A new start event that an instance has ignored, because it had finished or was compensating.
+#[derive(Clone, PartialEq, Debug)]
+pub struct IgnoredStart {
+    pub tenant: TenantId,
+    pub saga: Name,
+    pub correlation: EntityId,
+    pub trigger: Trigger,
+    /// The sequence of its message in `AGGREGATE_EVENTS`, if it is an event.
+    pub stream_seq: Option<u64>,
+    pub context: Context,
+}
+
+/// The aggregate and the version in a cause of the form `event/TYPE/ID/VERSION`.
+pub(crate) fn aggregate_and_version(cause: &str) -> Option<(&str, u64)> {
+    let (aggregate, version) = cause.strip_prefix("event/")?.rsplit_once('/')?;
+    Some((aggregate, version.parse().ok()?))
+}
+
+/// Whether `cause` is the same as `known`, or an earlier event of the same aggregate.
+pub(crate) fn covers(known: &str, cause: &str) -> bool {
+    match aggregate_and_version(known).zip(aggregate_and_version(cause)) {
+        Some(((known_aggregate, known_version), (aggregate, version))) => {
+            aggregate == known_aggregate && version <= known_version
+        }
+        None => known == cause,
+    }
+}
+
+impl Starts {
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Records that a start event was received. It replaces earlier versions of its aggregate; at the limit, the oldest is
+    /// dropped.
+    pub(crate) fn remember(&mut self, cause: &str) {
+        self.released.remove(cause);
+        if self.received.iter().any(|known| covers(known, cause)) {
+            return;
+        }
+
+        self.received.retain(|known| !covers(cause, known));
+        if self.received.len() >= REMEMBERED_MAX {
+            self.received.remove(0);
+        }
+        self.received.push(cause.to_owned());
+    }
+}
+
+impl Instance {
+    /// How many start events it has ignored, because it had finished or was compensating.
+    #[must_use]
+    pub const fn ignored_starts(&self) -> u64 {
+        self.starts.ignored
+    }
+
+    /// Records a message that the open run applies, if it overtakes a start event.
+    pub(crate) fn note_applied(&mut self, cause: &str) {
+        if !self.inbox.awaits_next_run() && self.starts.released.is_empty() {
+            return;
+        }
+
+        if self.starts.overtakers.len() >= REMEMBERED_MAX {
+            self.starts.overtakers.remove(0);
+        }
+        self.starts.overtakers.push(cause.to_owned());
+    }
+
+    /// The run has finished: the messages that have waited for that come first now.
+    pub(crate) fn release_next_run(&mut self, faults: InjectedFaults) {
+        let starts = self.inbox.for_next_run().filter(|happened| happened.starts);
+        self.starts.released.extend(starts.map(|happened| happened.cause.clone()));
+        self.inbox.release_next_run(self.is_rebuilt, faults);
+    }
+
+    /// Counts a new start event that requests no work, and returns the report about it.
+    pub(crate) fn ignore_start(&mut self, happened: &InstanceEvent) -> Box<IgnoredStart> {
+        self.starts.ignored += 1;
+        Box::new(IgnoredStart {
+            tenant: happened.tenant.clone(),
+            saga: happened.saga.clone(),
+            correlation: happened.correlation.clone(),
+            trigger: happened.trigger.clone(),
+            stream_seq: happened.stream_seq,
+            context: happened.context.clone(),
+        })
+    }
+
+    /// The cause with which it started. Release 0.1.0 did not always record it.
+    pub(crate) fn first_cause(&self) -> Option<&str> {
+        let of_event = self.began_with.as_ref().map(|began| began.cause.as_str());
+        of_event.or_else(|| self.steps.as_ref().and_then(Steps::first_cause))
+    }
+
+    /// Whether it has received this start event before.
+    pub(crate) fn has_received_start(&self, cause: &str) -> bool {
+        if self.inbox.for_next_run().any(|waiting| waiting.cause == cause) {
+            return true;
+        }
+        if self.starts.released.contains(cause) {
+            return false;
+        }
+
+        let later = self.starts.received.iter().map(String::as_str);
+        later.chain(self.first_cause()).any(|known| covers(known, cause))
+    }
+}
+
+impl Instance {
+    /// The number of runs before this one, since the retention last removed the instance.
+    #[must_use]
+    pub const fn earlier_runs(&self) -> u64 {
+        self.starts.earlier_runs
+    }
+
+    /// The number of this run. The first one is 1.
+    #[must_use]
+    pub const fn run(&self) -> u64 {
+        self.earlier_runs() + 1
+    }
+
+    /// Takes over what an earlier row knew about start events. `cause` is the one with which this row starts.
+    /// If this run starts no later than an earlier one, the time does not tell their ids apart, so `cause` becomes part of
+    /// them.
+    pub(crate) fn inherit(&mut self, starts: Starts, cause: &str) {
+        if self.began_at <= starts.latest_start
+            && let Some(steps) = &mut self.steps
+        {
+            steps.set_first_cause(cause);
+        }
+        self.starts = starts;
+    }
+
+    /// What a finished run passes on to the next one, which starts with `cause`.
+    pub(crate) fn starts_for_next_run(&self, cause: &str) -> Starts {
+        let mut starts = self.starts.clone();
+        if let Some(first) = self.first_cause() {
+            starts.remember(first);
+        }
+        starts.remember(cause);
+
+        starts.overtakers.retain(|overtaker| !covers(cause, overtaker));
+        starts.earlier_runs += 1;
+        starts.latest_start = starts.latest_start.max(self.began_at);
+        starts.reacted_to = starts.reacted_to.max(self.reacted_to);
+        starts
+    }
+
+    pub(crate) fn first_seq(&self) -> Option<u64> {
+        self.began_with.as_ref().map(|began| began.stream_seq)
+    }
+
+    /// Whether an event is from the time of an earlier run. Its sequence alone does not tell: the stream may be a new one.
+    pub(crate) fn is_of_earlier_run(&self, happened: &InstanceEvent) -> bool {
+        let is_earlier_in_stream = happened.stream_seq.is_some() && happened.stream_seq < self.first_seq();
+        // A copy that was published again has a new sequence, but its old version.
+        let has_earlier_version = self.first_cause().is_some_and(|first| covers(first, &happened.cause));
+        let is_before_start = (is_earlier_in_stream || has_earlier_version) && happened.at <= self.began_at;
+        self.earlier_runs() > 0 && (is_before_start || self.starts.overtakers.contains(&happened.cause))
+    }
+}

@@ -1,0 +1,288 @@
+//! The messages for an instance, and what its programs read as `event`.
+//!
+//! A message has the same form wherever it waits: in an inbox, among the deferred messages, or as a dead letter. All values of
+//! `event` have the same first fields, and the programs of aggregates and projections read the same names.
+
+use super::operate::dropped::ByOperator;
+use crate::saga::{InstanceKey, keys};
+use cloudlysis_delivery::outbox::WorkRef;
+use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::wire::context::Context;
+use cloudlysis_machine::wire::envelope::SagaRef;
+use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
+use cloudlysis_manifest::manifest::{Trigger, WorkOutcome};
+use cloudlysis_manifest::program::contract::CommandAccepted;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+/// A message for an instance.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Incoming {
+    /// An event, a signal or a schedule occurrence.
+    /// Stored rows contain the name of this variant.
+    Happened(Box<InstanceEvent>),
+    WorkEnded(Box<WorkEnded>),
+    TimerFired(Box<TimerFired>),
+    /// The next compensation step, as a message of its own.
+    Undoing(Box<CompensationStep>),
+}
+
+/// An event, signal, schedule occurrence or message of a parent that belongs to an instance.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct InstanceEvent {
+    pub tenant: TenantId,
+    pub saga: Name,
+    pub correlation: EntityId,
+    /// Identifies what happened. The same for every delivery.
+    pub cause: String,
+    /// The timestamp in the message. The same for every delivery.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at: Option<Wall>,
+    /// The sequence of its message in `AGGREGATE_EVENTS`, if it is an event.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stream_seq: Option<u64>,
+    /// When the broker stored its message, if that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored_at: Option<Wall>,
+    /// Selects the program.
+    pub trigger: Trigger,
+    /// Whether it may start an instance.
+    pub starts: bool,
+    /// Set if a parent that is being rebuilt has sent it: the lost runner may have sent it too, but not before this time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_sent_after: Option<Wall>,
+    /// The input of the program.
+    pub event: Value,
+    pub context: Context,
+}
+
+/// The end of a work item.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct WorkEnded {
+    pub tenant: TenantId,
+    /// The instance and the name of the work item.
+    pub saga: SagaRef,
+    /// The id of the work item.
+    pub work_id: CommandId,
+    pub outcome: WorkOutcome,
+    /// The work item failed, but it may have been carried out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub in_doubt: bool,
+    /// The data in the reply.
+    pub payload: Value,
+    /// The timestamp in the message that has the outcome, RFC 3339. The response to a command has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timestamp: Option<String>,
+    /// When the result of an effect was stored, by the broker or in the ledger.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored_at: Option<Wall>,
+    /// What an operator decided about this message, if it was a dead letter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by_operator: Option<ByOperator>,
+}
+
+/// A timer of an instance fired.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct TimerFired {
+    pub tenant: TenantId,
+    pub saga: Name,
+    pub correlation: EntityId,
+    /// The name of the timer.
+    pub timer: Name,
+    /// The id of the timer. Several timers can have the same name.
+    pub id: CommandId,
+    /// When it was due, RFC 3339.
+    pub due_at: String,
+    /// An operator discarded this message: the instance stops waiting for the timer, and does not react.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dropped: bool,
+}
+
+/// The next compensation step, as a message for its instance.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct CompensationStep {
+    pub tenant: TenantId,
+    pub saga: Name,
+    pub correlation: EntityId,
+    /// The position of the work item that is compensated.
+    pub nth: u64,
+    /// The name of the work item, if its compensation program failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub work: Option<Name>,
+    /// What an operator decided about this step, if it was a dead letter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by_operator: Option<ByOperator>,
+}
+
+impl Incoming {
+    /// The stored form.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        cloudlysis_machine::json::encode(self)
+    }
+
+    /// The instance that receives the message.
+    #[must_use]
+    pub fn subject(&self) -> InstanceKey<'_> {
+        match self {
+            Self::Happened(happened) => (&happened.tenant, &happened.saga, &happened.correlation),
+            Self::WorkEnded(ended) => (&ended.tenant, &ended.saga.saga, &ended.saga.correlation),
+            Self::TimerFired(fired) => (&fired.tenant, &fired.saga, &fired.correlation),
+            Self::Undoing(undoing) => (&undoing.tenant, &undoing.saga, &undoing.correlation),
+        }
+    }
+
+    /// The key of the row of that instance.
+    pub(crate) fn instance_key(&self) -> Vec<u8> {
+        let (tenant, saga, correlation) = self.subject();
+        keys::saga(tenant, saga, correlation)
+    }
+
+    /// The sequence of its message in `AGGREGATE_EVENTS`, if it is an event.
+    pub(crate) fn event_seq(&self) -> Option<u64> {
+        match self {
+            Self::Happened(happened) => happened.stream_seq,
+            Self::WorkEnded(_) | Self::TimerFired(_) | Self::Undoing(_) => None,
+        }
+    }
+
+    /// Reads back what [`encode`](Self::encode) wrote.
+    ///
+    /// # Errors
+    /// When the row is not such a message.
+    pub fn decode(row: &[u8]) -> Result<Self, serde_json::Error> {
+        cloudlysis_machine::json::decode(row)
+    }
+}
+
+impl InstanceEvent {
+    /// A message that starts no instance, and has no time.
+    pub(crate) fn new(
+        (tenant, saga, correlation): InstanceKey<'_>,
+        cause: String,
+        trigger: Trigger,
+        event: Value,
+        context: Context,
+    ) -> Self {
+        let (tenant, saga, correlation) = (tenant.clone(), saga.clone(), correlation.clone());
+        Self {
+            tenant,
+            saga,
+            correlation,
+            cause,
+            at: None,
+            stream_seq: None,
+            stored_at: None,
+            trigger,
+            starts: false,
+            first_sent_after: None,
+            event,
+            context,
+        }
+    }
+}
+
+impl WorkEnded {
+    /// An outcome that is certain, and has no time.
+    pub(crate) fn new(
+        WorkRef { tenant, saga, work_id }: WorkRef,
+        outcome: WorkOutcome,
+        payload: Value,
+    ) -> Self {
+        Self {
+            tenant,
+            saga,
+            work_id,
+            outcome,
+            in_doubt: false,
+            payload,
+            timestamp: None,
+            stored_at: None,
+            by_operator: None,
+        }
+    }
+
+    /// Whether this is the result of a call, and not the outcome of a command.
+    pub(crate) const fn is_result(&self) -> bool {
+        match self.outcome {
+            WorkOutcome::Succeeded | WorkOutcome::Failed => true,
+            WorkOutcome::Accepted | WorkOutcome::Refused => false,
+        }
+    }
+
+    /// The input of the program.
+    pub(crate) fn event(&self, at: Wall) -> Value {
+        let work = &self.saga.work;
+        let further =
+            [("command_id", json!(self.work_id)), ("in_doubt", json!(self.in_doubt)), ("work", json!(work))];
+        let timestamp = at.rfc3339();
+        event(&self.tenant, work.as_str(), self.outcome.as_str(), Some(&timestamp), &self.payload, further)
+    }
+
+    /// Whether an operator discarded this message.
+    pub(crate) const fn is_dropped(&self) -> bool {
+        matches!(self.by_operator, Some(ByOperator::Dropped { .. }))
+    }
+
+    pub(crate) fn trigger(&self) -> Trigger {
+        Trigger::Work { work: self.saga.work.clone(), outcome: self.outcome }
+    }
+
+    /// The sequence of the command's events in `AGGREGATE_EVENTS`, if this is an accepted command.
+    pub(crate) fn caused_event(&self) -> Option<u64> {
+        match self.outcome {
+            WorkOutcome::Accepted => self.payload["seq"].as_u64(),
+            WorkOutcome::Refused | WorkOutcome::Succeeded | WorkOutcome::Failed => None,
+        }
+    }
+}
+
+/// The event `SOURCE.NAME`, such as `payment.succeeded` or `signal.waive`. `further` has the fields that only this kind of
+/// event has.
+pub(crate) fn event<const N: usize>(
+    tenant: &TenantId,
+    source: &str,
+    name: &str,
+    timestamp: Option<&str>,
+    payload: &Value,
+    further: [(&str, Value); N],
+) -> Value {
+    let common = [
+        ("name", json!(name)),
+        ("payload", payload.clone()),
+        ("tenant_id", json!(tenant)),
+        ("timestamp", json!(timestamp)),
+        ("type", [source, name].join(".").into()),
+    ];
+
+    // `collect` would first copy and sort them.
+    let mut fields = Map::new();
+    fields.extend(further.into_iter().chain(common).map(|(name, value)| (name.to_owned(), value)));
+    Value::Object(fields)
+}
+
+/// The input of the program for a timer.
+pub(crate) fn timer_event(tenant: &TenantId, timer: &Name, due_at: &str) -> Value {
+    let further = [("timer", json!(timer)), ("due_at", json!(due_at))];
+    event(tenant, timer.as_str(), "fired", Some(due_at), &Value::Null, further)
+}
+
+/// The input of the program for a signal.
+pub(crate) fn signal_event(
+    tenant: &TenantId,
+    signal: &Name,
+    payload: &Value,
+    timestamp: Option<&str>,
+) -> Value {
+    event(tenant, "signal", signal.as_str(), timestamp, payload, [("signal", json!(signal))])
+}
+
+/// The payload of `WORK.accepted`.
+pub(crate) fn accepted_payload(CommandAccepted { seq, version, reply }: CommandAccepted) -> Value {
+    let mut payload = json!({ "seq": seq, "version": version });
+    if let Some(reply) = reply {
+        payload["reply"] = reply;
+    }
+    payload
+}

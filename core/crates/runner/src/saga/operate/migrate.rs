@@ -1,0 +1,176 @@
+//! Migration: an operator changes the definition of a running instance to the current one.
+//!
+//! An instance finds the programs for its work items by name. If a name is missing in the current definition, no
+//! program would react to the end of the work item, or compensate it. Then the migration is refused, and the refusal
+//! names the steps.
+//!
+//! | work item of the instance | the current definition needs, if the old one has it |
+//! |---|---|
+//! | in flight | a program for its end |
+//! | in flight, done or in doubt, and not compensated | its compensation |
+
+use super::{Change, Changed};
+use crate::saga::InstanceKey;
+use crate::saga::definitions::Definitions;
+use crate::saga::instance::moved_work::{self, STORED_WORK};
+use crate::saga::instance::{Instance, Status, Work, WorkState};
+use crate::saga::registry::marks;
+use crate::saga::transition::Transition;
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::operator::Refusal;
+use cloudlysis_machine::store::ReadTxn;
+use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
+use cloudlysis_manifest::manifest::{SagaDef, Trigger};
+use std::collections::BTreeSet;
+
+/// Programs that the instance needs and that the current definition does not have.
+#[derive(Default)]
+struct MissingPrograms {
+    /// Work items whose end would have no program.
+    ends: BTreeSet<Name>,
+    /// Work items that would have no compensation.
+    compensations: BTreeSet<Name>,
+}
+
+impl Definitions {
+    /// Changes the definition of the instance to the current one.
+    pub(super) fn migrate<I, O>(
+        &self,
+        transition: &Transition<'_>,
+        instance: &mut Instance,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<Changed, Halt> {
+        let Some(current) = self.current(transition.saga) else {
+            let detail = format!("the application no longer defines saga `{}`", transition.saga);
+            return Ok(Err(Refusal::Conflict { detail }));
+        };
+        if current.hash == instance.definition {
+            return Ok(Ok(Change::default()));
+        }
+        let Transition { tenant, correlation, definition: old, .. } = *transition;
+        if let Some(detail) = migration_obstacle(cx.txn(), tenant, correlation, instance, old, current)? {
+            return Ok(Err(Refusal::Conflict { detail }));
+        }
+
+        self.change_definition(instance, current, cx)?;
+        Ok(Ok(Change { changed: true, ..Change::default() }))
+    }
+
+    /// Lets an open instance use another definition from now on.
+    pub(crate) fn change_definition<I, O>(
+        &self,
+        instance: &mut Instance,
+        current: &SagaDef,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<(), Halt> {
+        if current.hash != instance.definition {
+            cx.mark(marks::SAGA_MIGRATED);
+            self.unpin(&instance.definition, cx)?;
+            self.pin(current, cx)?;
+            instance.definition.clone_from(&current.hash);
+        }
+        Ok(())
+    }
+}
+
+/// Why an instance that uses the definition `old` cannot be migrated to `current`.
+/// `None` if it can.
+///
+/// # Errors
+/// When a table cannot be read.
+pub fn migration_obstacle(
+    txn: &dyn ReadTxn,
+    tenant: &TenantId,
+    correlation: &EntityId,
+    instance: &Instance,
+    old: &SagaDef,
+    current: &SagaDef,
+) -> Result<Option<String>, Halt> {
+    Ok(MissingPrograms::find((tenant, &old.name, correlation), instance, old, current, txn)?.describe())
+}
+
+impl MissingPrograms {
+    /// Compares the old and the current definition, for the work items in the row and for those that were moved out.
+    fn find(
+        key: InstanceKey<'_>,
+        instance: &Instance,
+        old: &SagaDef,
+        current: &SagaDef,
+        txn: &dyn ReadTxn,
+    ) -> Result<Self, Halt> {
+        let loses_compensation =
+            |name: &Name| old.compensation.contains_key(name) && !current.compensation.contains_key(name);
+
+        let mut missing = Self::default();
+        for work in &instance.works {
+            let is_in_flight = work.state == WorkState::InFlight;
+            if is_in_flight && reacts_to(old, &work.name) && !reacts_to(current, &work.name) {
+                missing.ends.insert(work.name.clone());
+            }
+            if loses_compensation(&work.name) && may_be_undone(instance, work) {
+                missing.compensations.insert(work.name.clone());
+            }
+        }
+
+        // The work items outside the row are read only if some compensation is lost at all.
+        if instance.last_moved_out.is_some() && old.compensation.keys().any(loses_compensation) {
+            for row in STORED_WORK.rows(txn, &moved_work::prefix(key, instance)) {
+                missing.compensations.extend(Some(row?.1.name).filter(loses_compensation));
+            }
+        }
+        Ok(missing)
+    }
+
+    /// A text for operators; `None` if no program is missing.
+    fn describe(&self) -> Option<String> {
+        let Self { ends, compensations } = self;
+        let named = |names: &BTreeSet<Name>| {
+            names.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
+        };
+
+        let ends = (!ends.is_empty())
+            .then(|| format!("has no program for the result of {}, which is in flight", named(ends)));
+        let compensations = (!compensations.is_empty()).then(|| {
+            format!(
+                "has no compensation for {}, which may still have to be compensated",
+                named(compensations)
+            )
+        });
+
+        let problems: Vec<String> = ends.into_iter().chain(compensations).collect();
+        (!problems.is_empty()).then(|| {
+            format!(
+                "the current definition {}: keep the names of these steps in the manifest, or wait until the \
+                 instance has finished",
+                problems.join(", and ")
+            )
+        })
+    }
+}
+
+/// Whether a definition has a program for an end of this work item.
+fn reacts_to(definition: &SagaDef, name: &Name) -> bool {
+    definition.on_event.keys().any(|trigger| match trigger {
+        Trigger::Work { work, .. } => work == name,
+        Trigger::Event { .. }
+        | Trigger::Timer { .. }
+        | Trigger::Signal { .. }
+        | Trigger::Schedule { .. }
+        | Trigger::Parent { .. } => false,
+    })
+}
+
+/// Whether the instance may still have to compensate this work item.
+fn may_be_undone(instance: &Instance, work: &Work) -> bool {
+    let is_remaining = match instance.status {
+        Status::Running => true,
+        // The compensation of the last checked step may still be refused. Then its program runs again.
+        Status::Compensating { remaining, .. } => {
+            let is_busy = instance.in_flight().any(|work| work.compensates);
+            work.nth < remaining || work.nth == remaining && is_busy
+        }
+        Status::Completed | Status::Compensated | Status::Killed => false,
+    };
+    is_remaining && !work.compensates && work.state != WorkState::NotDone
+}

@@ -1,0 +1,100 @@
+//! Messages for a child that has not been rebuilt yet.
+//!
+//! After the loss of a store, a parent starts its child again only when it reaches that step. That can be long after the events
+//! and signals of the child were read, for example if an operator must first decide about an effect.
+//!
+//! ```text
+//! message for a child saga, and no instance has its id ─► kept
+//! a rebuilt parent starts the child ─► the child gets the messages since the earliest time at which it can have started
+//! ```
+//!
+//! Durable: the messages, in `saga_held`.
+//!
+//! Limits: messages are kept until the recovery is over, and up to [`KEPT_BYTES_MAX`]. If one is dropped earlier, all rebuilt
+//! children count as incomplete (`erased`).
+
+use super::{Past, erased};
+use crate::saga::inbox::held::HELD;
+use crate::saga::instance::starts::aggregate_and_version;
+use crate::saga::keys;
+use crate::saga::message::{Incoming, InstanceEvent};
+use crate::saga::store::erase::Source;
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::{ReadTxn, Table};
+use cloudlysis_machine::time::{Now, Wall};
+use cloudlysis_machine::wire::id::TenantId;
+
+const KEPT_BYTES_MAX: usize = 64 << 20;
+
+pub(super) fn kept_bytes(txn: &dyn ReadTxn) -> Result<usize, Halt> {
+    Table::SagaHeld.rows(txn, keys::KEPT_MESSAGES).map(|row| Ok(row?.1.len())).sum()
+}
+
+impl Past {
+    /// Keeps a message for a child saga that has no instance with its id, if that may still be rebuilt.
+    pub(crate) fn keep_for_child<I, O>(&mut self, happened: &InstanceEvent, cx: &mut Cx<'_, I, O>) {
+        if !self.is_recovering {
+            return;
+        }
+
+        let row = Incoming::Happened(Box::new(happened.clone())).encode();
+        if self.kept_bytes + row.len() > KEPT_BYTES_MAX {
+            return erased::note_incomplete_children(cx);
+        }
+
+        let InstanceEvent { tenant, saga, correlation, cause, .. } = happened;
+        self.kept_bytes += row.len();
+        cx.put(Table::SagaHeld, &keys::kept_message(tenant, saga, correlation, cause), &row);
+    }
+
+    /// Removes the messages that were kept for the child of this start. Returns those that it must receive, oldest first.
+    pub(crate) fn take_kept<I, O>(
+        &mut self,
+        start: &InstanceEvent,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<Vec<Incoming>, Halt> {
+        let Some(earliest) = start.first_sent_after else { return Ok(Vec::new()) };
+
+        let mut messages = Vec::new();
+        for message in
+            HELD.take_all(&keys::kept_messages(&start.tenant, &start.saga, &start.correlation), cx)?
+        {
+            self.kept_bytes = self.kept_bytes.saturating_sub(message.encode().len());
+            if let Incoming::Happened(happened) = message
+                && happened.at.is_none_or(|at| at >= earliest)
+            {
+                messages.push(happened);
+            }
+        }
+
+        messages.sort_by_key(|happened| order(happened));
+        Ok(messages.into_iter().map(Incoming::Happened).collect())
+    }
+}
+
+/// Removes the kept events for which `is_erased` holds. A child that is rebuilt later lacks them, as it would if they had been
+/// erased before the recovery.
+pub(crate) fn erase_kept_messages<I, O>(
+    now: Now,
+    is_erased: impl Fn(&TenantId, &Source) -> bool,
+    cx: &mut Cx<'_, I, O>,
+) -> Result<(), Halt> {
+    for row in HELD.rows(cx.txn(), keys::KEPT_MESSAGES) {
+        let (key, message) = row?;
+        if let Incoming::Happened(happened) = message
+            && happened.source().is_some_and(|source| is_erased(&happened.tenant, &source))
+        {
+            cx.delete(Table::SagaHeld, &key);
+            cx.remove_copies(now);
+            erased::note_incomplete_children(cx);
+        }
+    }
+    Ok(())
+}
+
+/// Events and signals are in different streams, so only their times can be compared.
+fn order(happened: &InstanceEvent) -> (Option<Wall>, Option<u64>, Option<u64>) {
+    let version = aggregate_and_version(&happened.cause).map(|(_, version)| version);
+    (happened.stored_at.or(happened.at), happened.stream_seq, version)
+}

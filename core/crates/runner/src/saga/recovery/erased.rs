@@ -1,0 +1,145 @@
+//! Instances whose events were erased before the store was lost.
+//!
+//! | a past event `erased`, and a saga that | the recovery |
+//! |---|---|
+//! | starts with an event of that aggregate type | lists the instance that is missing now, with the cause `not_rebuilt` |
+//! | has a program for later events, and finds its instances by the id of the aggregate | counts that instance as incomplete |
+//! | has such a program, and finds them in another way | counts all its older instances in the tenant as incomplete |
+//!
+//! The deleted events may have finished an incomplete instance. So all its input counts as old, until an operator has decided.
+//!
+//! Nobody knows whether a missing instance was open, or whether it existed at all. It is stored as killed. If its id cannot be
+//! known, it gets one of the form `erased.TYPE.ID`.
+//!
+//! Durable: a marker among the causes of an instance, or one row in `meta` for a saga and a tenant.
+
+use super::clock::Age;
+use super::holds;
+use crate::saga::instance::{ForcedEnd, INSTANCES, Instance, Intervention, Status};
+use crate::saga::message::InstanceEvent;
+use crate::saga::receive::Sagas;
+use crate::saga::registry::{faults, marks};
+use crate::saga::store::PriorState;
+use crate::saga::transition::Transition;
+use crate::saga::{InstanceKey, Requests, keys};
+use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::{ReadTxn, Table};
+use cloudlysis_machine::time::{Now, Wall};
+use cloudlysis_machine::wire::envelope::{ERASED, EventMessage};
+use cloudlysis_machine::wire::id::{EntityId, Name, TenantId, derive_hex};
+use cloudlysis_manifest::manifest::{SagaDef, Trigger};
+use serde_json::Value;
+use std::sync::Arc;
+
+/// Prefix of the rows in `meta` that say up to which start time instances are incomplete.
+pub(crate) const ERASED_AT: &[u8] = b"erased-at:";
+/// The row that says that all rebuilt children are incomplete.
+const CHILDREN: &[u8] = b"erased-at:children";
+/// The marker of an instance whose aggregate was erased.
+const IS_INCOMPLETE: &str = "erasure/incomplete";
+
+fn erased_at_key(tenant: &TenantId, saga: &Name) -> Vec<u8> {
+    [ERASED_AT, derive_hex(&[tenant.as_str(), saga.as_str()]).as_bytes()].concat()
+}
+
+/// Handles the event `erased` among the past events.
+pub(super) fn on_past_erasure<I, O>(
+    now: Now,
+    sagas: &mut Sagas,
+    erasure: &EventMessage,
+    cx: &mut Cx<'_, I, O>,
+) -> Result<(), Halt> {
+    let EventMessage { tenant, aggregate, id, timestamp, .. } = erasure;
+    let erased_at = timestamp.as_deref().and_then(Wall::of_rfc3339).unwrap_or(now.wall);
+
+    for definition in Arc::clone(&sagas.definitions).in_use() {
+        let saga = &definition.name;
+        let is_by_id = definition.correlates_by_id(aggregate);
+        let instance = INSTANCES.get(cx.txn(), &keys::saga(tenant, saga, id))?.filter(|_| is_by_id);
+
+        let is_later_event = |trigger: &Trigger| {
+            matches!(trigger, Trigger::Event { aggregate: kind, .. } if kind == aggregate)
+                && !definition.is_started_by(trigger)
+        };
+        let reads_later_events = definition.on_event.keys().any(is_later_event);
+        if reads_later_events && (!is_by_id || definition.starts_on_parent) {
+            cx.put(Table::Meta, &erased_at_key(tenant, saga), &keys::position(erased_at.as_ms()));
+        } else if reads_later_events && instance.as_ref().is_some_and(|instance| !instance.status.is_final())
+        {
+            note_incomplete((tenant, saga, id), cx);
+        }
+
+        // Injected fault: the instance vanishes.
+        let is_listed = sagas.definitions.is_current(definition)
+            && !sagas.settings.faults.has(faults::SAGA_HIDES_LOST_INSTANCE);
+        let start =
+            definition.starts_on.iter().find(|(kind, event)| kind == aggregate && event.as_str() != ERASED);
+        if let Some((_, event)) = start.filter(|_| is_listed && instance.is_none()) {
+            let trigger = Trigger::Event { aggregate: aggregate.clone(), event: event.clone() };
+            list_as_lost(now, sagas, definition, trigger, erasure, cx)?;
+        }
+    }
+    Ok(())
+}
+
+/// Stores an instance in place of one that may have started with an erased event.
+fn list_as_lost<I, O>(
+    now: Now,
+    sagas: &mut Sagas,
+    definition: &SagaDef,
+    trigger: Trigger,
+    erasure: &EventMessage,
+    cx: &mut Cx<'_, I, O>,
+) -> Result<(), Halt> {
+    let EventMessage { tenant, aggregate, id, context, .. } = erasure;
+    let invented = |id: &str| EntityId::parse(&format!("erased.{aggregate}.{id}"));
+    let correlation = if definition.correlates_by_id(aggregate) && !definition.has_many_runs {
+        id.clone()
+    } else {
+        invented(id.as_str()).or_else(|_| invented(&derive_hex(&[id.as_str()]))).expect("a short id is valid")
+    };
+
+    let subject = (tenant, &definition.name, &correlation);
+    let key = keys::saga(tenant, &definition.name, &correlation);
+    if cx.txn().get(Table::Saga, &key)?.is_some() {
+        return Ok(());
+    }
+
+    let start = InstanceEvent::new(subject, ERASED.to_owned(), trigger, Value::Null, context.clone());
+    let mut instance = Instance::begin(definition, &InstanceEvent { at: Some(now.wall), ..start });
+    let reason = format!("it cannot be rebuilt, because the events of {aggregate} `{id}` were erased");
+    instance.status = Status::Killed;
+    instance.intervention = Some(Intervention { verb: ForcedEnd::Killed, at: now.wall, reason });
+    instance.truncate_history();
+
+    cx.mark(marks::SAGA_NOT_REBUILT);
+    holds::add(now, subject, None, false, cx)?;
+    let transition = Transition::new(subject, &key, definition, ERASED, (now, Age::Old), sagas.settings);
+    sagas.write(now, &transition, PriorState::Missing, instance, Requests::default(), cx).map(drop)
+}
+
+/// Records that messages for absent children were dropped.
+pub(super) fn note_incomplete_children<I, O>(cx: &mut Cx<'_, I, O>) {
+    cx.put(Table::Meta, CHILDREN, b"");
+}
+
+/// Records that something may have finished this open instance, which the recovery cannot repeat.
+pub(super) fn note_incomplete<I, O>((tenant, saga, id): InstanceKey<'_>, cx: &mut Cx<'_, I, O>) {
+    cx.put(Table::SagaCause, &keys::saga_cause(tenant, saga, id, IS_INCOMPLETE), b"");
+}
+
+/// Whether a rebuilt instance is incomplete.
+pub(super) fn may_lack_events(
+    (tenant, saga, correlation): InstanceKey<'_>,
+    instance: &Instance,
+    txn: &dyn ReadTxn,
+) -> Result<bool, Halt> {
+    let erased_at = txn.get(Table::Meta, &erased_at_key(tenant, saga))?.and_then(keys::parse_position);
+
+    // A child has the time at which its parent has started it again.
+    let started_at = instance.started_at().and_then(|at| instance.earliest_time_of(at));
+    Ok(erased_at.is_some_and(|ms| instance.began_at.or(started_at) <= Some(Wall::from_ms(ms)))
+        || txn.get(Table::SagaCause, &keys::saga_cause(tenant, saga, correlation, IS_INCOMPLETE))?.is_some()
+        || (instance.parent.is_some() && txn.get(Table::Meta, CHILDREN)?.is_some()))
+}

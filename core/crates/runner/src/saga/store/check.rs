@@ -1,0 +1,100 @@
+//! Checks that the rows of the instances agree with the cache, with their stored work items and with their definitions.
+
+use super::Instances;
+use crate::saga::definitions;
+use crate::saga::instance::{INSTANCES, Instance, moved_work};
+use crate::saga::registry::invariants;
+use cloudlysis_machine::cx::ChangedRows;
+use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::invariant;
+use cloudlysis_machine::store::{ReadTxn, Table};
+use std::collections::BTreeMap;
+
+/// Called with the key and the row of each instance.
+type VisitInstance<'v> = &'v mut dyn FnMut(&[u8], &Instance) -> Result<(), Halt>;
+
+impl Instances {
+    /// Checks all instances, and calls `visit` for each one.
+    ///
+    /// # Errors
+    /// [`Halt::Broken`] when an invariant does not hold, and the errors of `visit`.
+    pub(crate) fn check(&self, txn: &dyn ReadTxn, visit: VisitInstance<'_>) -> Result<(), Halt> {
+        let mut running = BTreeMap::<String, u64>::new();
+        for row in INSTANCES.rows(txn, b"") {
+            let (key, instance) = row?;
+            if !instance.status.is_final() {
+                *running.entry(instance.definition.clone()).or_default() += 1;
+            }
+            self.check_one(txn, &key, instance, visit)?;
+        }
+
+        for key in Table::SagaDone.keys(txn, b"", usize::MAX)? {
+            moved_work::check_owner_of_stored_work(txn, &key)?;
+        }
+        check_users(txn, &running)
+    }
+
+    /// The same for the instances that a turn has changed.
+    pub(crate) fn check_changes(
+        &self,
+        txn: &dyn ReadTxn,
+        changed: &ChangedRows,
+        visit: VisitInstance<'_>,
+    ) -> Result<(), Halt> {
+        for key in changed.keys(Table::Saga) {
+            if let Some(instance) = INSTANCES.get(txn, key)? {
+                self.check_one(txn, key, instance, visit)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// INV-SAGA-4: a cached instance equals its row.
+    fn check_one(
+        &self,
+        txn: &dyn ReadTxn,
+        key: &[u8],
+        instance: Instance,
+        visit: VisitInstance<'_>,
+    ) -> Result<(), Halt> {
+        let instance = instance.expanded_if_rebuilt(txn, key)?;
+        let cached = self.cache.get(key);
+        invariant!(
+            cached.is_none_or(|cached| *cached == instance),
+            invariants::SAGA_4,
+            "{} is {cached:?} in memory, but its row says {instance:?}",
+            key.escape_ascii()
+        );
+
+        visit(key, &instance)?;
+        check_rows_of(txn, key, &instance)
+    }
+}
+
+/// An open instance finds its stored work items (INV-SAGA-3) and its definition (INV-SAGA-8).
+pub(crate) fn check_rows_of(txn: &dyn ReadTxn, key: &[u8], instance: &Instance) -> Result<(), Halt> {
+    if instance.status.is_final() {
+        return Ok(());
+    }
+
+    let hash = &instance.definition;
+    let is_stored = txn.get(Table::SagaDefinition, hash.as_bytes())?.is_some();
+    invariant!(is_stored, invariants::SAGA_8, "definition {hash} is in use, but not stored");
+    moved_work::check_last_stored_work(txn, key, instance)
+}
+
+/// INV-SAGA-8: the stored counts equal `running`, the number of open instances of each definition.
+pub(crate) fn check_users(txn: &dyn ReadTxn, running: &BTreeMap<String, u64>) -> Result<(), Halt> {
+    let mut pinned = BTreeMap::<String, u64>::new();
+    for row in Table::SagaPinned.rows(txn, b"") {
+        let (hash, count) = row?;
+        pinned.insert(definitions::text(&hash)?.to_owned(), definitions::user_count(Some(&count)));
+    }
+
+    invariant!(
+        *running == pinned,
+        invariants::SAGA_8,
+        "used by running instances: {running:?}; counted: {pinned:?}"
+    );
+    Ok(())
+}

@@ -1,0 +1,184 @@
+//! Checks what operators do to the instances of a generated application, and counts which steps their actions meet.
+//!
+//! | check | invariant |
+//! |---|---|
+//! | with batches, a history gets a command of an operator only if a batch has done it in that commit, and not as a dry run | INV-BATCH-1 |
+//! | a batch ends no child before a parent that it has too | INV-BATCH-2 |
+//! | an instance that a batch pauses has the timer, the child or the step for which it was selected | INV-BATCH-3 |
+
+use super::histories::entries;
+use super::rows::unreadable;
+use super::{Turn, Violation};
+use crate::app::Application;
+use crate::generated::kinds_of_steps;
+use crate::meetings::Meetings;
+use crate::plan::Plan;
+use cloudlysis_core::batch::operate::NewBatch;
+use cloudlysis_core::batch::{self, Action, BatchKey, Item, ItemOutcome, Target};
+use cloudlysis_core::registry::invariants;
+use cloudlysis_core::saga::history::Received;
+use cloudlysis_core::saga::queries::WaitCause;
+use cloudlysis_core::saga::{Instance, WorkState, keys};
+use cloudlysis_core::{ReadTxn, Table};
+use cloudlysis_io_sim::store::Change;
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter;
+
+/// An item of a batch that is no dry run.
+#[derive(Clone, Debug)]
+struct PlannedItem {
+    action: Action,
+    instance: Vec<u8>,
+    cause: Option<WaitCause>,
+    /// Its parent at the time of the selection is a later item.
+    precedes_parent: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Operations {
+    /// By saga and step. It is empty in other applications.
+    kinds: BTreeMap<(String, String), Vec<&'static str>>,
+    has_only_batches: bool,
+    /// By the key of their rows.
+    items: BTreeMap<Vec<u8>, PlannedItem>,
+    pub(crate) meetings: Meetings,
+}
+
+/// The key of the parent of an instance.
+pub(super) fn parent_of(rows: &dyn ReadTxn, key: &[u8]) -> Option<Vec<u8>> {
+    let (tenant, ..) = keys::parse_saga(key)?;
+    let parent = Instance::read(rows, key).ok()??.parent?;
+    Some(keys::saga(&tenant, &parent.saga, &parent.id))
+}
+
+impl Operations {
+    pub(super) fn of(plan: &Plan) -> Self {
+        if plan.application != Application::Generated {
+            return Self::default();
+        }
+        Self {
+            kinds: kinds_of_steps(&plan.shape),
+            has_only_batches: plan.operators && plan.batches,
+            ..Self::default()
+        }
+    }
+
+    /// Called before a batch is requested. `rows` are those from which it was selected.
+    pub(crate) fn on_batch(&mut self, key: &BatchKey, new: &NewBatch, rows: &dyn ReadTxn) {
+        if new.dry_run || !self.has_only_batches {
+            return;
+        }
+
+        let mut later = BTreeSet::new();
+        for (nth, target) in new.first_part.iter().enumerate().rev() {
+            let Target::Instance { saga, correlation, cause, .. } = target else { continue };
+            let instance = keys::saga(&key.tenant, saga, correlation);
+            let precedes_parent = parent_of(rows, &instance).is_some_and(|parent| later.contains(&parent));
+
+            later.insert(instance.clone());
+            let item = PlannedItem { action: new.action.clone(), instance, cause: *cause, precedes_parent };
+            self.items.insert(batch::keys::item(key, nth as u64), item);
+        }
+    }
+
+    pub(super) fn on_changes(&mut self, turn: &Turn<'_>, changes: &[Change]) -> Result<(), Violation> {
+        if self.kinds.is_empty() {
+            return Ok(());
+        }
+        let done = self.take_done(changes)?;
+        for item in &done {
+            let is_alone = done.iter().filter(|other| other.instance == item.instance).count() == 1;
+            check_item(turn, item, is_alone)?;
+        }
+
+        for entry in entries(changes) {
+            let (key, entry) = entry?;
+            let Received::Operator { verb, .. } = &entry.received else { continue };
+
+            let mut family = iter::successors(Some(key.to_vec()), |key| parent_of(&turn.rows, key));
+            if self.has_only_batches && !family.any(|key| done.iter().any(|item| item.instance == key)) {
+                let detail = format!("{} gets `{verb}`, which no batch has done", key.escape_ascii());
+                return Err(Violation::new(invariants::BATCH_1, detail));
+            }
+
+            let change = changes.iter().find(|change| change.table == Table::Saga && change.key == key);
+            if let Some(before) = change.and_then(|change| Instance::decode(change.before.as_ref()?).ok()) {
+                self.count(verb, key, &before);
+                if self.has_only_batches {
+                    self.count("batch", key, &before);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The items that a commit has done.
+    fn take_done(&mut self, changes: &[Change]) -> Result<Vec<PlannedItem>, Violation> {
+        let mut done = Vec::new();
+        for change in changes.iter().filter(|change| change.table == batch::TABLE) {
+            let Some(row) = change.after.as_ref().filter(|_| self.items.contains_key(&change.key)) else {
+                continue;
+            };
+            let result = Item::decode(row).map_err(|halt| unreadable(&halt))?.result;
+            if result.is_some_and(|result| result.outcome == ItemOutcome::Done) {
+                done.extend(self.items.remove(&change.key));
+            }
+        }
+        Ok(done)
+    }
+
+    /// Counts an action for the instance with this key.
+    pub(crate) fn meet(&mut self, action: &str, rows: &dyn ReadTxn, key: &[u8]) {
+        if let Ok(Some(instance)) = Instance::read(rows, key) {
+            self.count(action, key, &instance);
+        }
+    }
+
+    /// Counts an action for all instances.
+    pub(crate) fn meet_all(&mut self, action: &str, rows: &dyn ReadTxn) {
+        for (key, _) in Table::Saga.rows(rows, b"").flatten() {
+            self.meet(action, rows, &key);
+        }
+    }
+
+    fn count(&mut self, action: &str, key: &[u8], instance: &Instance) {
+        let Some((_, saga, _)) = keys::parse_saga(key) else { return };
+        let steps = instance
+            .awaited_work()
+            .map(|work| &work.name)
+            .chain(instance.timers.iter().map(|timer| &timer.name));
+
+        let kinds = steps.filter_map(|step| self.kinds.get(&(saga.to_string(), step.to_string())));
+        for kind in BTreeSet::from_iter(kinds.flatten()) {
+            self.meetings.count(kind, action);
+        }
+    }
+}
+
+/// `is_alone`: no other batch has changed the instance in this commit.
+fn check_item(turn: &Turn<'_>, item: &PlannedItem, is_alone: bool) -> Result<(), Violation> {
+    let name = item.instance.escape_ascii();
+    if item.precedes_parent && matches!(item.action, Action::Cancel | Action::Kill) {
+        return Err(Violation::new(invariants::BATCH_2, format!("{name} is ended before its parent")));
+    }
+
+    let instance = Instance::read(&turn.rows, &item.instance).map_err(|halt| unreadable(&halt))?;
+    let Some(paused) =
+        instance.filter(|instance| instance.paused.is_some() && item.action == Action::Pause && is_alone)
+    else {
+        return Ok(());
+    };
+    let in_flight = || paused.works.iter().filter(|work| work.state == WorkState::InFlight);
+    let conditions = [
+        (WaitCause::Timer, !paused.timers.is_empty()),
+        (WaitCause::ChildSaga, in_flight().any(|work| work.child.is_some())),
+        (WaitCause::InProgress, in_flight().any(|work| work.child.is_none())),
+    ];
+    if conditions.into_iter().any(|(cause, holds)| item.cause == Some(cause) && !holds) {
+        return Err(Violation::new(
+            invariants::BATCH_3,
+            format!("{name} is paused for {:?}: {paused:?}", item.cause),
+        ));
+    }
+    Ok(())
+}

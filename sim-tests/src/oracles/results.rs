@@ -1,0 +1,85 @@
+//! Checks INV-SAGA-21: when a run has finished, whoever asks for the result of its first event always gets the same one.
+
+use super::erased_aggregates::is_of_erased;
+use super::logs::Logs;
+use super::rows::unreadable;
+use super::sagas::start_of;
+use super::{Turn, Violation};
+use crate::app::Application;
+use crate::plan::{Plan, RETENTION_MS_LONG};
+use cloudlysis_core::Table;
+use cloudlysis_core::registry::invariants;
+use cloudlysis_core::saga::queries::result::{self, Progress};
+use cloudlysis_core::saga::{Instance, keys};
+use cloudlysis_core::wire::envelope::EventMessage;
+use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_io_sim::store::Change;
+use std::collections::BTreeMap;
+
+#[derive(Clone, Debug)]
+pub(super) struct Results {
+    /// In other applications, operators restart instances.
+    is_checked: bool,
+    /// The result of a removed instance counts as pending while messages of its saga wait.
+    may_expire: bool,
+    /// By row of an instance, and by the sequence of the first event of a run.
+    finished: BTreeMap<Vec<u8>, BTreeMap<u64, Progress>>,
+}
+
+impl Results {
+    pub(super) fn of(plan: &Plan) -> Self {
+        Self {
+            is_checked: plan.application == Application::Generated,
+            may_expire: plan.retention_ms != RETENTION_MS_LONG,
+            finished: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn on_changes(
+        &mut self,
+        turn: &Turn<'_>,
+        changes: &[Change],
+        logs: &Logs,
+    ) -> Result<(), Violation> {
+        for change in changes.iter().filter(|change| self.is_checked && change.table == Table::Saga) {
+            if is_of_erased(&change.key, logs) {
+                continue;
+            }
+            for (seq, known) in self.finished.get(&change.key).into_iter().flatten() {
+                let Some(progress) = progress_of(turn, &change.key, *seq) else { continue };
+                if progress != *known
+                    && !(self.may_expire && matches!(progress, Progress::Expired | Progress::Pending))
+                {
+                    let detail = format!("the result of event {seq} was {known:?}, and is {progress:?}");
+                    return Err(Violation::new(invariants::SAGA_21, detail));
+                }
+            }
+
+            let instance = change
+                .after
+                .as_deref()
+                .map(Instance::decode)
+                .transpose()
+                .map_err(|halt| unreadable(&halt))?;
+            if let Some(instance) = instance.filter(|instance| instance.status.is_final())
+                && let Some(seq) = start_of(&instance)
+            {
+                let progress = Progress::Started { status: instance.status, result: instance.result };
+                self.finished.entry(change.key.clone()).or_default().insert(seq, progress);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// What a caller gets who asks for the result of the event with this sequence.
+fn progress_of(turn: &Turn<'_>, key: &[u8], seq: u64) -> Option<Progress> {
+    let (_, saga, _) = keys::parse_saga(key)?;
+    let stored = turn.broker.log(PlatformStream::AggregateEvents.name(), seq).ok()?.into_iter().next()?;
+    let message =
+        EventMessage::decode(&stored.subject, &stored.headers.to_headers(), &stored.payload, "").ok()?;
+
+    let (_, progress) =
+        result::of_command(&turn.rows, &turn.editions.first.sagas[&saga], &message, seq).ok()?;
+    Some(progress)
+}
