@@ -10,7 +10,7 @@
 //!
 //! A row that cannot be decoded is [`Halt::Corrupt`], with the name of its table. Reads do not see the writes of the current step.
 //!
-//! Limit: an iterator reads at most [`CHUNK_ROWS_MAX`] rows ahead, or [`CHUNK_BYTES_MAX`] and one row.
+//! Limit: an iterator reads at most `CHUNK_ROWS_MAX` rows ahead, or `CHUNK_BYTES_MAX` and one row.
 
 use crate::cx::Cx;
 use crate::halt::Halt;

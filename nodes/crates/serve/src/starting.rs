@@ -113,7 +113,7 @@ impl Starting {
         Self::serve(socket, endpoint, probes.router(), "the node is starting: /ready shows what it waits for")
     }
 
-    /// Like [`response`](Self::response), with any routes. `detail` is the response to all other requests.
+    /// Like [`respond`](Self::respond), with any routes. `detail` is the response to all other requests.
     pub fn serve(
         socket: &Socket,
         endpoint: Endpoint<'_>,
