@@ -208,7 +208,7 @@ impl Instance {
         self.history.iter_mut().for_each(|extent| extent.truncated = true);
     }
 
-    /// Whether nobody knows its result: it has finished in a rebuild without its last steps, or its data was erased.
+    /// Whether its result is unknown. A recovery has skipped its last steps, or its data was erased.
     pub(super) fn has_lost_result(&self) -> bool {
         (self.is_rebuilt || self.state.is_null())
             && self.result.is_none()

@@ -111,7 +111,7 @@ pub fn waits_of(
         waits.extend(wait_of(txn, key, instance, item, moment)?);
     }
 
-    // A step is not in progress if it is held back, or if its end is the dead letter.
+    // A held command is not in progress. Neither is a step whose outcome is a dead letter.
     if waits.iter().any(|wait| [WaitCause::DeadLetter, WaitCause::Recovery].contains(&wait.cause)) {
         waits.retain(|wait| wait.cause != WaitCause::InProgress || wait.effect.is_some());
     }
