@@ -1,7 +1,8 @@
 //! The applications of the simulated worlds. Most worlds have the example shop with short delays, an alarm clock, a bank, and
 //! recurring schedules. Some also run the [club] or the [hotel]. A [generated](crate::generated) application replaces all of these.
 
-use crate::generated::{Shape, manifests};
+use crate::generated::manifests;
+use crate::plan::Plan;
 use crate::{club, hotel};
 use cloudlysis_core::manifest::{AggregateDef, App, ProjectionDef, SagaDef, ScheduleDef, SourceFile};
 use cloudlysis_core::runner::Source;
@@ -127,12 +128,14 @@ impl Editions {
     /// # Panics
     /// If a generated manifest is invalid.
     #[must_use]
-    pub fn of(application: Application, shape: &Shape) -> Self {
-        if application != Application::Generated {
+    pub fn of(plan: &Plan) -> Self {
+        if plan.application != Application::Generated {
             return SHOP.clone();
         }
 
-        let [first, next] = [1, 2].map(|edition| Arc::new(parse(&manifests::files(shape, edition))));
+        let load = |edition| Arc::new(parse(&manifests::files(&plan.shape, edition)));
+        let first = load(1);
+        let next = if plan.deploys { load(2) } else { Arc::clone(&first) };
         Self { first, next_views: Arc::clone(&next), next }
     }
 

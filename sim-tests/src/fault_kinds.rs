@@ -93,4 +93,6 @@ fault_kinds! {
     SlowCommit = slow_commit;
     /// The cache of an aggregate node is full.
     CacheFull = cache_full;
+    /// Deliveries wait for the replicas of their consumer. Only generated worlds have this.
+    ReplicationSlow = replication_slow;
 }

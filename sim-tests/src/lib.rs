@@ -42,6 +42,7 @@ pub mod app;
 pub mod chance;
 pub mod club;
 pub mod crashes;
+pub mod departure;
 pub mod disaster;
 pub mod exemptions;
 pub mod failover;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 /// `batch` counts an action once more. `replay` is that of a dead letter, and `settle` any decision about an effect.
-pub const ACTIONS: [&str; 12] = [
+pub const ACTIONS: [&str; 13] = [
     "pause",
     "resume",
     "cancel",
@@ -18,6 +18,7 @@ pub const ACTIONS: [&str; 12] = [
     "lost store",
     "restore",
     "takeover",
+    "split",
 ];
 
 #[derive(Clone, Debug, Default)]

@@ -8,6 +8,7 @@ use crate::action::Action;
 use crate::app::Application;
 use crate::chance::RandomFaults;
 use crate::club::{Club, Loss, Outage};
+use crate::departure::Departure;
 use crate::disaster::Disaster;
 use crate::fault_kinds::{Faults, OneIn};
 use crate::generated::Shape;
@@ -180,6 +181,10 @@ pub struct Plan {
     pub deploys: bool,
     /// Whether tenants join the partition during the run.
     pub placement: bool,
+    /// Some tenants leave the runner during the run.
+    pub departure: Option<Departure>,
+    /// When the application gets its sagas, if it begins without them.
+    pub first_sagas_at_ms: Option<u64>,
     /// The disaster, and the stream that it damages.
     pub disaster: Option<(Disaster, PlatformStream)>,
     /// Which of the randomly drawn faults happen.
@@ -210,7 +215,10 @@ impl Plan {
     fn draw_lost_store(seed: u64, injected: InjectedFaults) -> Self {
         let mut rng = Rng::new(seed).fork("lost store");
         let scenario = *rng.pick(&SCENARIOS_WITH_LOSS);
-        Self::draw_shop(seed, scenario, injected).with_generated().with_loss(Loss::draw(&mut rng))
+        let plan = Self::draw_shop(seed, scenario, injected).with_generated().with_loss(Loss::draw(&mut rng));
+
+        // These begin only with the new store.
+        Self { operators: rng.one_in(2), deploys: rng.one_in(3), ..plan }
     }
 
     /// The same kind of run, with a generated application in place of the shop.
@@ -224,6 +232,18 @@ impl Plan {
         self.duplicate = None;
         self.club.outages = (0..rng.within(0, 2)).map(|_| Outage::draw(&mut rng)).collect();
         self.operators |= rng.one_in(3);
+        if self.replicas > 1 && self.faults.leader_change > 0 {
+            self.faults.replication_slow = 6;
+        }
+
+        // Both need a runner that has all tenants from the start.
+        match rng.below(12) {
+            _ if self.placement => {}
+            0 => self.first_sagas_at_ms = Some(rng.within(0, 3_000)),
+            1..=5 if !self.halves => self.departure = Some(Departure::draw(&mut rng)),
+            _ => {}
+        }
+
         self
     }
 
@@ -277,6 +297,8 @@ impl Plan {
         self.halves = false;
         self.duplicate = None;
         self.placement = false;
+        self.departure = None;
+        self.first_sagas_at_ms = None;
         self.retention_ms = RETENTION_MS_LONG;
         self
     }
@@ -360,6 +382,8 @@ impl Plan {
             },
             deploys: disaster.is_none() && (scenario == Scenario::Operators || rng.fork("deploys").one_in(2)),
             placement: disaster.is_none() && rng.fork("placement").one_in(3),
+            departure: None,
+            first_sagas_at_ms: None,
             disaster,
             random_faults: RandomFaults::All,
             actions: Vec::new(),
@@ -503,6 +527,7 @@ fn draw_faults(scenario: Scenario, replicas: u8, rng: &mut Rng) -> Faults {
         timer_late: family(servers, 40),
         broker_clock: family(servers, 200),
         slow_commit: 0,
+        replication_slow: 0,
         cache_full: if scenario == Scenario::Owners { 20 } else { 0 },
     }
 }

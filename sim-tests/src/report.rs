@@ -7,7 +7,8 @@ use crate::shrink::Shrunk;
 use crate::trace::Keep;
 use crate::world::Stats;
 use crate::world::runbook::Reaction;
-use cloudlysis_core::{Invariant, Mark, MarkCounts, registry};
+use cloudlysis_core::registry::{self, invariants};
+use cloudlysis_core::{Invariant, Mark, MarkCounts};
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
@@ -298,11 +299,10 @@ pub fn disasters(out: &mut (impl Write + Send), jobs: &[Job]) -> io::Result<(Sum
     let summary = run(out, jobs)?;
     writeln!(out)?;
     summary.grid.print(out)?;
-    let silent = summary
-        .failed
-        .iter()
-        .filter(|(_, invariant)| *invariant == Some(registry::invariants::DIV_1))
-        .count();
+    let is_silent = |invariant: &Invariant| {
+        [invariants::DIV_1, invariants::AGG_8, invariants::CONSUMER_6].contains(invariant)
+    };
+    let silent = summary.failed.iter().filter_map(|(_, invariant)| *invariant).filter(is_silent).count();
     let [detected, halted, quarantined, agrees] = Reaction::ALL.map(|reaction| summary.grid.total(reaction));
     writeln!(
         out,

@@ -29,7 +29,7 @@
 //! | `broker dies` | the broker crashes, and restarts from its disk |
 //!
 //! Possible settings are `tenants`, `orders`, `transfers`, `members`, `outages` and `owners`, and with the values 0 or 1 `halves`, `duplicate`,
-//! `operators`, `deploys` and `placement`. A generated application also has `sagas`, `steps`, `entities`, and a switch for each
+//! `operators`, `deploys`, `placement` and `departure`. A generated application also has `sagas`, `steps`, `entities`, and a switch for each
 //! [`Feature`]. A comment needs its own line. The defaults are `scenario calm`, `seed 1` and
 //! `strikes all`. The disaster of `scenario disaster` always happens; `strikes` does not apply to it.
 //!
@@ -71,6 +71,8 @@ pub enum Setting {
     Deploys,
     /// Whether tenants join during the run.
     Placement,
+    /// Whether tenants leave, if the seed has drawn that.
+    Departure,
     /// The size of a generated application.
     Sagas,
     Steps,
@@ -84,6 +86,7 @@ impl Setting {
     pub fn all() -> impl Iterator<Item = Self> {
         let of_world = [
             Self::DuplicateRunner,
+            Self::Departure,
             Self::Placement,
             Self::Deploys,
             Self::Operators,
@@ -114,6 +117,7 @@ impl Setting {
             Self::Operators => "operators",
             Self::Deploys => "deploys",
             Self::Placement => "placement",
+            Self::Departure => "departure",
             Self::Sagas => "sagas",
             Self::Steps => "steps",
             Self::Entities => "entities",
@@ -135,6 +139,7 @@ impl Setting {
             | Self::Operators
             | Self::Deploys
             | Self::Placement
+            | Self::Departure
             | Self::Feature(_) => (0, 1),
         }
     }
@@ -154,6 +159,7 @@ impl Setting {
             Self::Operators => plan.operators as u64,
             Self::Deploys => plan.deploys as u64,
             Self::Placement => plan.placement as u64,
+            Self::Departure => plan.departure.is_some() as u64,
             Self::Sagas => plan.shape.sagas,
             Self::Steps => plan.shape.steps,
             Self::Entities => plan.shape.entities,
@@ -174,6 +180,7 @@ impl Setting {
             Self::Operators => plan.operators = value > 0,
             Self::Deploys => plan.deploys = value > 0,
             Self::Placement => plan.placement = value > 0,
+            Self::Departure => plan.departure = plan.departure.filter(|_| value > 0),
             Self::Sagas => plan.shape.sagas = value,
             Self::Steps => plan.shape.steps = value,
             Self::Entities => plan.shape.entities = value,

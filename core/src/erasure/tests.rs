@@ -2,6 +2,7 @@
 
 use cloudlysis_aggregate::aggregate;
 use cloudlysis_consumer::erasure::losses::{Extent, Losses, Purge};
+use cloudlysis_consumer::erasure::registry::faults;
 use cloudlysis_consumer::erasure::{Erased, ErasureId};
 use cloudlysis_consumer::fairness;
 use cloudlysis_consumer::placement::Tenants;
@@ -9,7 +10,7 @@ use cloudlysis_consumer::testkit::{erased, tenant};
 use cloudlysis_delivery::retention::{self, FinishedKind};
 use cloudlysis_delivery::{effect, outbox};
 use cloudlysis_machine::store::{Store, Table, Txn, WriteBatch};
-use cloudlysis_machine::testkit::{MemoryStore, rows};
+use cloudlysis_machine::testkit::{MemoryStore, MutationTests, injected_faults, rows, test_mutations};
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name};
 use cloudlysis_machine::wire::stream::PlatformStream;
@@ -20,6 +21,14 @@ use cloudlysis_runner::sweep::{Finished, ROWS_MAX, Stage, Sweep, count};
 use cloudlysis_runner::{batch, schedules, timers};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
+
+const MUTATION_TESTS: MutationTests =
+    &[(faults::SWEEP_LEAVES_HISTORIES, all_rows_of_the_tenant_are_deleted_and_no_others)];
+
+#[test]
+fn every_injected_fault_of_the_sweep_is_noticed() {
+    test_mutations(MUTATION_TESTS);
+}
 
 /// Deletes all rows of the erased tenants. Returns the number of steps.
 fn sweep(store: &mut MemoryStore, erased: &Erased) -> usize {
@@ -47,7 +56,7 @@ fn sweep_without(store: &mut MemoryStore, erased: &Erased, forgotten: Option<Tab
         is_more
     };
     while step(&mut first, false) {}
-    let mut sweep = first.beside();
+    let mut sweep = first.beside().with_faults(injected_faults());
     while step(&mut sweep, true) {}
     steps
 }
@@ -82,6 +91,9 @@ fn fill(store: &mut MemoryStore, tenant_name: &str) {
     for position in [1, u64::from_be_bytes(*b"::::::::")] {
         put(Table::Outbox, outbox::keys::outbox(&tenant_id, position), b"x");
     }
+    let instance = keys::saga(&tenant_id, &name, &id);
+    put(Table::Recovery, [b"signals:", &instance[..]].concat(), b"");
+    put(Table::Recovery, format!("behind:{}", tenant_name.to_uppercase()).into_bytes(), &instance);
     put(Table::Deferred, fairness::keys::deferred(&tenant_id, &name, 1), b"x");
     put(Table::Timer, timers::keys::timer(&tenant_id, &command), &keys::position(9));
     put(Table::TimerDue, timers::keys::timer_due(Wall::from_ms(9), &tenant_id, &command), b"x");

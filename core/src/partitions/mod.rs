@@ -10,6 +10,8 @@
 
 mod layout;
 mod rows;
+mod splitter;
 
 pub use layout::{HASHED_MAX, Layout, Origin, Partition, Request, SplitError};
 pub use rows::{Child, divide};
+pub use splitter::{SplitStep, Splitter};

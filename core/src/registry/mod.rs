@@ -98,6 +98,7 @@ pub mod faults {
     pub use cloudlysis_aggregate::aggregate::registry::faults::*;
     pub use cloudlysis_consumer::consumer::registry::faults::*;
     pub use cloudlysis_consumer::dead_letters::registry::faults::*;
+    pub use cloudlysis_consumer::erasure::registry::faults::*;
     pub use cloudlysis_consumer::fairness::registry::faults::*;
     pub use cloudlysis_delivery::effect::registry::faults::*;
     pub use cloudlysis_delivery::outbox::registry::faults::*;
@@ -130,6 +131,7 @@ pub mod faults {
         cloudlysis_machine::drain::registry::faults::ALL,
         cloudlysis_journal::registry::faults::ALL,
         cloudlysis_runner::batch::registry::faults::ALL,
+        cloudlysis_consumer::erasure::registry::faults::ALL,
     ];
 
     pub fn all() -> impl Iterator<Item = InjectedFault> {

@@ -79,7 +79,9 @@ pub(super) fn print_why(
         print(&format!("  it is the step `{}` of {} {}", parent.work, parent.saga, cell(parent.id.as_str())));
     }
     let has_cause = |cause| causes.iter().any(|shown| shown.wait.cause == cause);
-    if let Some(intervention) = intervention.filter(|_| !has_cause(WaitCause::NotRebuilt)) {
+    if let Some(intervention) = intervention.as_ref().filter(|_| has_cause(WaitCause::NotRebuilt)) {
+        print(&format!("  {}", intervention.reason));
+    } else if let Some(intervention) = intervention {
         let verb = match intervention.verb {
             ForcedEnd::Cancelled => "cancelled",
             ForcedEnd::Killed => "killed",

@@ -3,7 +3,7 @@
 use super::output::size;
 use super::{VerbError, print};
 use crate::cli::{Store, StoreArguments};
-use cloudlysis_core::runner::compression::{EXPANDED_TABLES, expand_row, long_pause};
+use cloudlysis_core::runner::compression::{EXPANDED_TABLES, downgrade_obstacle, expand_row};
 use cloudlysis_io_nats::store::{self, CompactError, HeedStore, MapSize};
 use serde_json::json;
 use std::io;
@@ -62,11 +62,9 @@ fn downgrade(store: &Path, is_json: bool) -> Result<(), VerbError> {
     if super::serve::read_position(&mut opened)?.is_some() {
         return Err(failed(&"its journal is in a stream: run `cloudlysis partition detach` first"));
     }
-    let paused = opened.snapshots().read(long_pause).map_err(|error| failed(&error))?;
-    if let Some(instance) = paused.map_err(|halt| failed(&halt))? {
-        return Err(failed(&format!(
-            "{instance} holds more messages than an earlier release can: resume it first"
-        )));
+    let obstacle = opened.snapshots().read(downgrade_obstacle).map_err(|error| failed(&error))?;
+    if let Some(obstacle) = obstacle.map_err(|halt| failed(&halt))? {
+        return Err(failed(&obstacle));
     }
     opened.downgrade(&EXPANDED_TABLES, expand_row).map_err(|halt| failed(&halt))?;
 

@@ -66,6 +66,32 @@ overlap: skip
 catch_up: { policy: all, window: 20s, occurrences_max: 3 }
 ";
 
+pub(crate) const WITH_SPARE_CHILD: &str = "receipt";
+
+/// Its last command shows that it has not started the child.
+const WITH_SPARE_CHILD_MANIFEST: &str = "\
+saga: receipt
+starts_on: [item.opened]
+correlate: { item.opened: event.aggregate_id }
+on_event:
+  item.opened:
+    - when: state == null
+      set: { id: = event.aggregate_id, by: \"= event.payload.path + '/receipt'\" }
+      work: [{ name: send, effect: { name: call, payload: { by: \"= event.payload.path + '/receipt'\", fails: false } } }]
+  send.succeeded:
+    work: [{ name: note, command: { aggregate: tally, id: = state.id, name: record, payload: { by: = state.by, fails: false } } }]
+  note.accepted: { complete: true }
+  send.failed: { work: [{ name: escalate, saga: { name: spare } }] }
+  escalate.succeeded: { complete: true }
+  escalate.failed: { complete: true }
+";
+
+const SPARE_CHILD_MANIFEST: &str = "\
+saga: spare
+starts_on: [parent.started]
+on_event: { parent.started: { complete: true } }
+";
+
 /// All manifests. A later edition has other sagas and views, which write its number.
 #[must_use]
 pub fn files(shape: &Shape, edition: u8) -> Vec<SourceFile> {
@@ -94,6 +120,10 @@ pub fn files(shape: &Shape, edition: u8) -> Vec<SourceFile> {
     ];
     files.extend(optional.into_iter().filter(|(feature, _)| shape.has(*feature)).map(|(_, file)| file));
 
+    if shape.has(Feature::SpareChild) && shape.has(Feature::Effects) {
+        files.push(file("sagas/receipt.yaml", WITH_SPARE_CHILD_MANIFEST));
+        files.push(file("sagas/spare.yaml", SPARE_CHILD_MANIFEST));
+    }
     for saga in sagas(shape) {
         files.push(file(&format!("sagas/{}.yaml", saga.name), &as_yaml(&saga.manifest(edition))));
     }

@@ -8,7 +8,7 @@
 //! Each step and each entity has its own random numbers. So a smaller shape leaves the rest as it is, and `sim shrink` can
 //! reduce the manifests.
 //!
-//! Limit: no generated world has a split, and the events of an erased aggregate stay in the stream.
+//! Limit: the events of an erased aggregate stay in the stream.
 
 pub mod manifests;
 pub mod requests;
@@ -56,10 +56,12 @@ pub enum Feature {
     ViewErrors,
     /// Some of the aggregates whose events start sagas are erased.
     Erasures,
+    /// A fixed saga, whose only child is in a case that it seldom takes.
+    SpareChild,
 }
 
 impl Feature {
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::Branches,
         Self::Effects,
         Self::SingleCalls,
@@ -82,6 +84,7 @@ impl Feature {
         Self::Schedules,
         Self::ViewErrors,
         Self::Erasures,
+        Self::SpareChild,
     ];
 
     /// The keyword in scripts.
@@ -110,6 +113,7 @@ impl Feature {
             Self::Schedules => "schedules",
             Self::ViewErrors => "view-errors",
             Self::Erasures => "erasures",
+            Self::SpareChild => "spare-child",
         }
     }
 }

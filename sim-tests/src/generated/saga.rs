@@ -61,6 +61,8 @@ struct Step {
     compensation: Option<Work>,
     side_work: Option<Work>,
     wait_ms: u64,
+    /// Whether two items of its list name the same child.
+    repeats_child: bool,
 }
 
 #[derive(Debug)]
@@ -187,6 +189,7 @@ impl Step {
             side_work: (rng.one_in(4) && shape.has(Feature::SideWork) && may_have_side_work)
                 .then_some(side_work),
             wait_ms: *rng.pick(&[50, 700, 2_500]),
+            repeats_child: rng.one_in(2),
         }
     }
 
@@ -218,13 +221,21 @@ impl<'s> Saga<'s> {
         let rng = &mut shape.rng_of(&name);
         let steps_of_child = rng.within(1, STEPS_OF_CHILD_MAX).min(shape.steps);
         let is_root = depth == 0 && name != SCHEDULED;
-        let steps = if is_root { shape.steps } else { steps_of_child };
+        let ends_at_once = rng.one_in(5) && depth > 0;
+        let steps = if is_root {
+            shape.steps
+        } else if ends_at_once {
+            0
+        } else {
+            steps_of_child
+        };
         let deadline_ms = *rng.pick(&[200, 1_500, 6_000]);
 
         Self {
             shape,
             steps: (0..steps).map(|number| Step::draw(shape, &name, depth, number)).collect(),
-            deadline_ms: (rng.one_in(2) && shape.has(Feature::Deadlines)).then_some(deadline_ms),
+            deadline_ms: (rng.one_in(2) && shape.has(Feature::Deadlines) && !ends_at_once)
+                .then_some(deadline_ms),
             has_many_runs: !rng.one_in(3) && shape.has(Feature::ManyRuns) && is_root,
             name,
             depth,
@@ -299,7 +310,7 @@ impl<'s> Saga<'s> {
     /// The case that ends an instance: `ending` is `complete` or `compensate`.
     fn last_case(&self, ending: &str) -> Value {
         let mut case = json!({ ending: true });
-        if self.shape.has(Feature::Results) {
+        if self.shape.has(Feature::Results) && !self.steps.is_empty() {
             case["result"] = json!({ "path": "= state.path", "at": "= state.at" });
             if self.depth == 0 && self.name != SCHEDULED {
                 case["result"]["email"] = json!("= state.email");
@@ -405,7 +416,8 @@ impl<'s> Saga<'s> {
                 let payload = json!({ "id": own_id, "path": path, "luck": format!("= {luck}") });
                 let mut child = json!({ "name": format!("child{}", self.depth + 1), "payload": payload });
                 if step.is_shared && self.shape.has(Feature::ChildIds) {
-                    child["id"] = json!(format!("{own_id} + '.{name}.' + string({part})"));
+                    let number = if step.repeats_child { format!("{part} / 2") } else { part.to_owned() };
+                    child["id"] = json!(format!("{own_id} + '.{name}.' + string({number})"));
                 }
                 json!({ "name": name, "saga": child })
             }

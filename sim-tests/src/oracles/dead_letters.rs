@@ -55,11 +55,7 @@ fn removed_positions(changes: &[Change]) -> BTreeMap<&[u8], Vec<u64>> {
     let mut removed: BTreeMap<&[u8], Vec<u64>> = BTreeMap::new();
     // A key can be freed and blocked again in one commit. Its first position then has a new dead letter.
     let is_removed = |change: &Change| {
-        let is_replaced = || {
-            read(change.before.as_ref())["parked_at"] != read(change.after.as_ref())["parked_at"]
-                && is_blocked_again(changes, change)
-        };
-        change.before.is_some() && (change.after.is_none() || is_replaced())
+        change.before.is_some() && (change.after.is_none() || is_blocked_again(changes, change))
     };
     for change in changes.iter().filter(|change| change.table == Table::DeadLetter && is_removed(change)) {
         // The row key is the blocked key, a colon, and the position in eight bytes.
@@ -73,7 +69,24 @@ fn removed_positions(changes: &[Change]) -> BTreeMap<&[u8], Vec<u64>> {
 fn is_blocked_again(changes: &[Change], dead_letter: &Change) -> bool {
     let key = &dead_letter.key[..dead_letter.key.len() - 9];
     let change = changes.iter().find(|change| change.table == Table::DeadLetterKey && change.key == key);
-    change.is_some_and(|change| read(change.before.as_ref())["since"] != read(change.after.as_ref())["since"])
+    let Some(change) = change else { return false };
+    let before = read(change.before.as_ref());
+    let after = read(change.after.as_ref());
+
+    // Within one millisecond, only the selection shows that the key was free.
+    let has_left_selection = before["selection"].is_string() && after["selection"].is_null();
+    before["since"] != after["since"] || (has_left_selection && has_only_released(changes))
+}
+
+/// Whether selections have released keys in this turn, and none has failed or was given back.
+fn has_only_released(changes: &[Change]) -> bool {
+    let has_grown = |field: &str| {
+        let mut selections = changes.iter().filter(|change| change.table == Table::Redrive);
+        selections.any(|change| {
+            number(&read(change.after.as_ref()), field) > number(&read(change.before.as_ref()), field)
+        })
+    };
+    has_grown("released") && !has_grown("failed") && !has_grown("given_back")
 }
 
 /// Checks INV-DEAD-1: a key loses only its first dead letters, and its row changes with them. Returns how many were removed,

@@ -79,7 +79,8 @@ pub(super) fn check(
 ) -> Result<(), Violation> {
     responses.check_end(logs)?;
     let sagas = sagas(end, forgotten)?;
-    let ledger = ledger(&end.effects, forgotten)?;
+    let mut ledger = ledger(&end.effects, forgotten)?;
+    ledger.retain(|(tenant, _), _| !logs.departed.contains(tenant));
     check_outcomes(&sagas, &ledger, forgotten)?;
     check_effects(end, logs, ledger, effect_requests, requested)?;
     for order in end.orders {
@@ -174,14 +175,19 @@ fn check_effects(
 ) -> Result<(), Violation> {
     for subject in logs.effect_commands() {
         let Some(Route::Effect { tenant, command, .. }) = Route::parse(subject) else { continue };
-        if !JobCancellation::has_id(&command) && !ledger.contains_key(&(tenant, command)) {
+        if !JobCancellation::has_id(&command)
+            && !logs.departed.contains(&tenant)
+            && !ledger.contains_key(&(tenant, command))
+        {
             let detail = format!("{subject} was stored, and has no row in the ledger");
             return Err(violation(invariants::ONCE_1, detail));
         }
     }
 
     let mut executed: BTreeMap<&str, u64> = BTreeMap::new();
-    for execution in end.executions {
+    let has_left =
+        |key: &str| logs.departed.iter().any(|tenant| key.starts_with(&format!("{}:", tenant.token())));
+    for execution in end.executions.iter().filter(|execution| !has_left(&execution.key)) {
         *executed.entry(execution.key.as_str()).or_default() += 1;
     }
     // By tenant: the effects of the schedule in the ledger, minus those that were due.

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | each command, read, call and job was requested by a reaction, and no request has two ids | INV-ONCE-1 |
 //! | each command that a reaction has requested is sent | INV-ONCE-1 |
+//! | no event is in two runs of an instance | INV-SAGA-1 |
 //! | a step ends as its child has ended | INV-SAGA-22 |
 //! | a row has the events to which its reader has reacted, and those of its earlier commands | INV-PRJ-8 |
 //! | the definition gives each history again, and the same state | INV-SAGA-4 |
@@ -52,6 +53,8 @@ pub(super) struct Histories {
     demands: BTreeMap<(TenantId, String), Demand>,
     /// By row of an instance: the events that it knows.
     known: BTreeMap<Vec<u8>, Vec<Stored>>,
+    /// The events in all histories: by row of an instance, aggregate and version.
+    applied: BTreeSet<(Vec<u8>, String, u64)>,
     /// By read: the events that its instance knew.
     promised: BTreeMap<CommandId, Vec<Stored>>,
     /// By step that has started a child: how the child has ended.
@@ -117,6 +120,15 @@ impl Histories {
             let demand = self.demand_for(&tenant, &requested.work.target);
             demand.requests += 1;
             demand.is_command = matches!(requested.work.target, Target::Command(_));
+        }
+
+        if let Some(event) = entry.received.event_message(&tenant)
+            && !self.applied.insert((instance.to_vec(), event.route().subject().to_string(), event.version))
+        {
+            return Err(Violation::new(
+                invariants::SAGA_1,
+                format!("{} gets {event:?} again", instance.escape_ascii()),
+            ));
         }
 
         let Received::Message { trigger, event } = &entry.received else { return Ok(()) };
@@ -200,9 +212,21 @@ impl Histories {
         Ok(())
     }
 
-    pub(super) fn check_end(&self, end: &End<'_>) -> Result<(), Violation> {
+    /// The new store applies old events again, and its children can end differently.
+    pub(super) fn on_runner_lost(&mut self) {
+        self.children.clear();
+        self.known.clear();
+        self.promised.clear();
+        self.applied.clear();
+    }
+
+    pub(super) fn check_end(&self, end: &End<'_>, logs: &Logs) -> Result<(), Violation> {
         let is_unsent = |demand: &Demand| demand.is_command && demand.ids.len() < demand.requests;
-        if let Some((target, demand)) = self.demands.iter().find(|(_, demand)| is_unsent(demand)) {
+        if let Some((target, demand)) = self
+            .demands
+            .iter()
+            .find(|((tenant, _), demand)| is_unsent(demand) && !logs.departed.contains(tenant))
+        {
             return Err(once(format!("{target:?} was requested more often than sent: {demand:?}")));
         }
 

@@ -5,18 +5,19 @@ use super::upcast::converted;
 use crate::app::Editions;
 use crate::club::{MEMBER, Member};
 use cloudlysis_core::aggregate::{AggregateKey, keys};
+use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas, contract};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::envelope::EventMessage;
 use cloudlysis_core::wire::headers::TENANT_ID;
-use cloudlysis_core::wire::id::{CommandId, Name};
+use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_core::wire::subject::Route;
+use cloudlysis_core::wire::subject::{Route, tenant_of};
 use cloudlysis_core::{Halt, Invariant, Wall};
 use cloudlysis_io_sim::server::SimulatedServer;
 use cloudlysis_nats_core::jetstream::StoredMessage;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A message that was published by an operator, not by a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -73,6 +74,8 @@ pub struct Timeline {
 #[derive(Clone, Debug)]
 pub struct Logs {
     pub(super) editions: Editions,
+    /// The tenants that have left the runner.
+    pub(super) departed: BTreeSet<TenantId>,
     timelines: BTreeMap<String, Timeline>,
     /// By row key of an aggregate: its subject.
     aggregate_rows: BTreeMap<Vec<u8>, String>,
@@ -82,7 +85,8 @@ pub struct Logs {
     workflow: BTreeMap<(PlatformStream, String), u64>,
     injected: BTreeMap<(PlatformStream, u64), (Injected, String)>,
     last: BTreeMap<PlatformStream, u64>,
-    last_of_kind: BTreeMap<String, u64>,
+    /// The last sequence of each subject.
+    last_of_subject: BTreeMap<(PlatformStream, String), u64>,
     /// By sequence in the event stream: the subject of the message.
     event_subjects: BTreeMap<u64, String>,
     /// When each message of the event stream was stored, by sequence.
@@ -99,13 +103,14 @@ impl Logs {
     pub(super) fn new(editions: &Editions) -> Self {
         Self {
             editions: editions.clone(),
+            departed: BTreeSet::new(),
             timelines: BTreeMap::new(),
             aggregate_rows: BTreeMap::new(),
             command_rows: BTreeMap::new(),
             workflow: BTreeMap::new(),
             injected: BTreeMap::new(),
             last: BTreeMap::new(),
-            last_of_kind: BTreeMap::new(),
+            last_of_subject: BTreeMap::new(),
             event_subjects: BTreeMap::new(),
             event_times: BTreeMap::new(),
             workflow_times: BTreeMap::new(),
@@ -128,9 +133,9 @@ impl Logs {
 
     fn on_stored(&mut self, stream: PlatformStream, message: &StoredMessage) -> Result<(), Violation> {
         let subject = message.subject.to_string();
+        self.last_of_subject.insert((stream, subject.clone()), message.seq);
         match Route::parse(&subject) {
-            Some(Route::Aggregate { kind, .. }) => {
-                self.last_of_kind.insert(kind.to_string(), message.seq);
+            Some(Route::Aggregate { .. }) => {
                 self.event_subjects.insert(message.seq, subject.clone());
                 self.event_times.insert(message.seq, message.stored_at);
             }
@@ -370,8 +375,35 @@ impl Logs {
     pub fn last_seq(&self, stream: PlatformStream, kind: Option<&str>) -> u64 {
         match kind {
             None => self.last.get(&stream).copied().unwrap_or(0),
-            Some(kind) => self.last_of_kind.get(kind).copied().unwrap_or(0),
+            Some(_) => self.last_seq_for(&Tenants::All, stream, kind),
         }
+    }
+
+    /// The sequence of the last event up to `seq` that is of one of these aggregate types, or 0.
+    pub(super) fn last_event_up_to(&self, seq: u64, kinds: &[&Name]) -> u64 {
+        let is_wanted = |subject: &str| matches!(Route::parse(subject), Some(Route::Aggregate { kind, .. }) if kinds.contains(&&kind));
+        self.event_subjects
+            .range(..=seq)
+            .rev()
+            .find(|(_, subject)| is_wanted(subject))
+            .map_or(0, |(seq, _)| *seq)
+    }
+
+    /// As [`Self::last_seq`], for a consumer of these tenants.
+    #[must_use]
+    pub fn last_seq_for(&self, tenants: &Tenants, stream: PlatformStream, kind: Option<&str>) -> u64 {
+        let is_delivered = |subject: &str| {
+            let is_of_kind = |wanted| matches!(Route::parse(subject), Some(Route::Aggregate { kind, .. }) if kind.as_str() == wanted);
+            // Only a list of tenants becomes a filter of the consumer.
+            let is_filtered = matches!(tenants, Tenants::Of(_))
+                && !tenant_of(subject).is_some_and(|tenant| tenants.has(&tenant));
+            kind.is_none_or(is_of_kind) && !is_filtered
+        };
+        let subjects = self
+            .last_of_subject
+            .iter()
+            .filter(|((other, subject), _)| *other == stream && is_delivered(subject));
+        subjects.map(|(_, seq)| *seq).max().unwrap_or(0)
     }
 }
 

@@ -24,11 +24,12 @@
 //! | [`bank`] | the balances of all accounts at the end | INV-CONS-1 |
 //! | [`ledger`] | every row of the effect ledger, compared with the operators' requests | INV-EFF-4 |
 //! | `histories` | everything that a runner sends, compared with the histories of its instances | see its table |
-//! | `operations` | everything that operators do to the instances of a generated application | INV-BATCH-1 to 3 |
+//! | `operations` | everything that operators do to the instances of a generated application | INV-BATCH-1 to 4 |
 //! | `results` | the result of every finished run | INV-SAGA-21 |
 //! | `jobs` | every response to a worker, and every row of a job | INV-EFF-18, INV-EFF-19 |
 //! | `club` | the histories, runs, calls and recoveries of the club | see its table |
 //! | `erased_aggregates` | all rows at the end, for the addresses of the guests | INV-ERS-3 |
+//! | `departed` | all rows of a runner that tenants have left | INV-ERS-1, INV-SPLIT-1 |
 //! | [`end`] | everything at the end | INV-CONS-1, INV-ONCE-1, INV-EFF-5, INV-SAGA-3, INV-AGG-2 |
 //!
 //! In addition, every machine checks its own invariants, and a second machine is recovered from its disk and compared with
@@ -44,6 +45,7 @@ mod club;
 mod compact_rows;
 mod compensation;
 pub mod dead_letters;
+pub(crate) mod departed;
 pub mod divergence;
 pub(crate) mod drain;
 pub mod end;
@@ -85,10 +87,11 @@ use cloudlysis_core::effect::job::{JobRequest, JobResponse};
 use cloudlysis_core::effect::operate::Verb;
 use cloudlysis_core::effect::{self, LedgerRow, NotSent, Responded};
 use cloudlysis_core::manifest::AggregateDef;
+use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::program::contract::Target;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::envelope::{Command, WorkflowEvent};
-use cloudlysis_core::wire::id::Name;
+use cloudlysis_core::wire::id::{Name, TenantId};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::{Halt, Invariant, Outcome, ReadTxn, Table, Token};
 use cloudlysis_io_sim::server::SimulatedServer;
@@ -109,7 +112,7 @@ use requested::Requested;
 use responses::Responses;
 use results::Results;
 use rows::Rows;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use timers::Timers;
@@ -218,6 +221,8 @@ pub struct Oracles {
     leases: Leases,
     pub(crate) operations: Operations,
     results: Results,
+    /// The last event before the first sagas were deployed.
+    pub(crate) sagas_begin_after: u64,
     /// Set after the store of the runner was lost. Its rows no longer follow from the earlier ones.
     recovery: Option<Recovery>,
     /// How long the outbox retries an entry, in milliseconds.
@@ -248,6 +253,7 @@ impl Oracles {
             leases: Leases::default(),
             operations: Operations::of(plan),
             results: Results::of(plan),
+            sagas_begin_after: 0,
             recovery: None,
             retry_ms_max: plan.outbox.retry_ms_max,
             suspended: false,
@@ -281,6 +287,7 @@ impl Oracles {
                 return recovery.on_changes(turn, changes, &self.requested);
             }
             self.requested.on_changes(changes);
+            sagas::check_starts(turn, changes, self.sagas_begin_after)?;
             self.results.on_changes(turn, changes, &self.logs)?;
             jobs::on_changes(turn, changes)?;
             self.check_club(turn, changes)?;
@@ -320,6 +327,7 @@ impl Oracles {
     pub fn on_runner_lost(&mut self, lost: &Committed<'_>, has_backup: bool) {
         self.operations.meet_all(if has_backup { "restore" } else { "lost store" }, lost);
         self.recovery = Some(Recovery::of(lost, has_backup));
+        self.histories.iter_mut().for_each(Histories::on_runner_lost);
         self.effect_requests = EffectRequests::default();
         self.leases = Leases::default();
     }
@@ -329,6 +337,24 @@ impl Oracles {
         if let Some(recovery) = &mut self.recovery {
             recovery.decided.insert(instance);
         }
+    }
+
+    /// Checks INV-SAGA-24 before an operator decides about an effect of the instance with this key.
+    ///
+    /// # Errors
+    /// If the invariant does not hold.
+    pub fn check_decision(&self, instance: &[u8]) -> Result<(), Violation> {
+        self.recovery.as_ref().map_or(Ok(()), |recovery| recovery.check_decision(instance))
+    }
+
+    /// Called when tenants leave the runner. It does nothing for them from now on.
+    pub fn on_departure(&mut self, tenants: BTreeSet<TenantId>) {
+        self.logs.departed = tenants;
+    }
+
+    #[must_use]
+    pub const fn departed(&self) -> &BTreeSet<TenantId> {
+        &self.logs.departed
     }
 
     /// Called when a commit of a runner begins that takes this long.
@@ -540,7 +566,7 @@ impl Oracles {
         }
 
         if let Some(histories) = &self.histories {
-            histories.check_end(end)?;
+            histories.check_end(end, &self.logs)?;
         }
 
         // After the retention, a bill starts the trial again.
@@ -565,5 +591,17 @@ impl Oracles {
     #[must_use]
     pub fn last_seq(&self, stream: PlatformStream, kind: Option<&str>) -> u64 {
         self.logs.last_seq(stream, kind)
+    }
+
+    /// The sequence of the last event up to `seq` that is of one of these aggregate types, or 0.
+    #[must_use]
+    pub fn last_event_up_to(&self, seq: u64, kinds: &[&Name]) -> u64 {
+        self.logs.last_event_up_to(seq, kinds)
+    }
+
+    /// As [`Self::last_seq`], for a consumer of these tenants.
+    #[must_use]
+    pub fn last_seq_for(&self, tenants: &Tenants, stream: PlatformStream, kind: Option<&str>) -> u64 {
+        self.logs.last_seq_for(tenants, stream, kind)
     }
 }

@@ -5,6 +5,7 @@
 //! | with batches, a history gets a command of an operator only if a batch has done it in that commit, and not as a dry run | INV-BATCH-1 |
 //! | a batch ends no child before a parent that it has too | INV-BATCH-2 |
 //! | an instance that a batch pauses has the timer, the child or the step for which it was selected | INV-BATCH-3 |
+//! | an item has the outcome that a dry run had for the same row | INV-BATCH-4 |
 
 use super::histories::entries;
 use super::rows::unreadable;
@@ -15,6 +16,7 @@ use crate::meetings::Meetings;
 use crate::plan::Plan;
 use cloudlysis_core::batch::operate::NewBatch;
 use cloudlysis_core::batch::{self, Action, BatchKey, Item, ItemOutcome, Target};
+use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::history::Received;
 use cloudlysis_core::saga::queries::WaitCause;
@@ -24,12 +26,14 @@ use cloudlysis_io_sim::store::Change;
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
 
-/// An item of a batch that is no dry run.
+/// An item of a batch.
 #[derive(Clone, Debug)]
 struct PlannedItem {
     action: Action,
     instance: Vec<u8>,
     cause: Option<WaitCause>,
+    target: Target,
+    dry_run: bool,
     /// Its parent at the time of the selection is a later item.
     precedes_parent: bool,
 }
@@ -41,7 +45,46 @@ pub(crate) struct Operations {
     has_only_batches: bool,
     /// By the key of their rows.
     items: BTreeMap<Vec<u8>, PlannedItem>,
+    /// The last dry run for each instance.
+    previews: BTreeMap<Vec<u8>, (Situation, ItemOutcome)>,
     pub(crate) meetings: Meetings,
+}
+
+/// All that the outcome of an item depends on: the item, the row of its instance, and whether that has dead letters.
+#[derive(Clone, PartialEq, Debug)]
+struct Situation {
+    action: Action,
+    target: Target,
+    row: Vec<u8>,
+    is_blocked: bool,
+}
+
+impl Situation {
+    /// `None` if the outcome also depends on something else, or if something else may have changed in the same commit.
+    fn of(turn: &Turn<'_>, changes: &[Change], item: &PlannedItem) -> Option<Self> {
+        let Target::Instance { saga, correlation, cause: None, parent: None, .. } = &item.target else {
+            return None;
+        };
+        let mut own_entries = entries(changes).flatten().filter(|(key, _)| *key == item.instance);
+        let has_reacted = own_entries.any(|(_, entry)| !matches!(entry.received, Received::Operator { .. }));
+        if item.action == Action::Migrate
+            || has_reacted
+            || changes.iter().any(|change| change.table == Table::DeadLetterKey)
+        {
+            return None;
+        }
+
+        let row =
+            match changes.iter().find(|change| change.table == Table::Saga && change.key == item.instance) {
+                Some(change) => change.before.clone().filter(|_| !item.dry_run && change.after.is_some())?,
+                None => turn.rows.get(Table::Saga, &item.instance).ok()??.to_vec(),
+            };
+        let (tenant, ..) = keys::parse_saga(&item.instance)?;
+        let is_blocked = DeadLetters::find(&turn.rows, &DeadLetterKey::instance(&tenant, saga, correlation)?)
+            .ok()?
+            .is_some();
+        Some(Self { action: item.action.clone(), target: item.target.clone(), row, is_blocked })
+    }
 }
 
 /// The key of the parent of an instance.
@@ -58,14 +101,14 @@ impl Operations {
         }
         Self {
             kinds: kinds_of_steps(&plan.shape),
-            has_only_batches: plan.operators && plan.batches,
+            has_only_batches: plan.operators && plan.batches && plan.club.loss.is_none(),
             ..Self::default()
         }
     }
 
     /// Called before a batch is requested. `rows` are those from which it was selected.
     pub(crate) fn on_batch(&mut self, key: &BatchKey, new: &NewBatch, rows: &dyn ReadTxn) {
-        if new.dry_run || !self.has_only_batches {
+        if !self.has_only_batches {
             return;
         }
 
@@ -76,7 +119,14 @@ impl Operations {
             let precedes_parent = parent_of(rows, &instance).is_some_and(|parent| later.contains(&parent));
 
             later.insert(instance.clone());
-            let item = PlannedItem { action: new.action.clone(), instance, cause: *cause, precedes_parent };
+            let item = PlannedItem {
+                action: new.action.clone(),
+                instance,
+                cause: *cause,
+                target: target.clone(),
+                dry_run: new.dry_run,
+                precedes_parent,
+            };
             self.items.insert(batch::keys::item(key, nth as u64), item);
         }
     }
@@ -85,7 +135,7 @@ impl Operations {
         if self.kinds.is_empty() {
             return Ok(());
         }
-        let done = self.take_done(changes)?;
+        let done = self.take_done(turn, changes)?;
         for item in &done {
             let is_alone = done.iter().filter(|other| other.instance == item.instance).count() == 1;
             check_item(turn, item, is_alone)?;
@@ -96,7 +146,12 @@ impl Operations {
             let Received::Operator { verb, .. } = &entry.received else { continue };
 
             let mut family = iter::successors(Some(key.to_vec()), |key| parent_of(&turn.rows, key));
-            if self.has_only_batches && !family.any(|key| done.iter().any(|item| item.instance == key)) {
+            // The replay of a dead letter can migrate its instance.
+            let is_replay = verb == "migrate" && changes.iter().any(|change| change.table == Table::Redrive);
+            if self.has_only_batches
+                && !is_replay
+                && !family.any(|key| done.iter().any(|item| item.instance == key))
+            {
                 let detail = format!("{} gets `{verb}`, which no batch has done", key.escape_ascii());
                 return Err(Violation::new(invariants::BATCH_1, detail));
             }
@@ -113,18 +168,52 @@ impl Operations {
     }
 
     /// The items that a commit has done.
-    fn take_done(&mut self, changes: &[Change]) -> Result<Vec<PlannedItem>, Violation> {
-        let mut done = Vec::new();
+    fn take_done(&mut self, turn: &Turn<'_>, changes: &[Change]) -> Result<Vec<PlannedItem>, Violation> {
+        let mut processed = Vec::new();
         for change in changes.iter().filter(|change| change.table == batch::TABLE) {
             let Some(row) = change.after.as_ref().filter(|_| self.items.contains_key(&change.key)) else {
                 continue;
             };
             let result = Item::decode(row).map_err(|halt| unreadable(&halt))?.result;
-            if result.is_some_and(|result| result.outcome == ItemOutcome::Done) {
-                done.extend(self.items.remove(&change.key));
+            if let Some(result) = result {
+                processed.extend(self.items.remove(&change.key).map(|item| (item, result.outcome)));
             }
         }
-        Ok(done)
+
+        for (item, outcome) in &processed {
+            let is_alone = processed.iter().filter(|(other, _)| other.instance == item.instance).count() == 1;
+            if let Some(situation) = Situation::of(turn, changes, item).filter(|_| is_alone) {
+                self.compare_with_dry_run(item, situation, *outcome)?;
+            }
+        }
+
+        processed.retain(|(item, outcome)| !item.dry_run && *outcome == ItemOutcome::Done);
+        Ok(processed.into_iter().map(|(item, _)| item).collect())
+    }
+
+    fn compare_with_dry_run(
+        &mut self,
+        item: &PlannedItem,
+        situation: Situation,
+        outcome: ItemOutcome,
+    ) -> Result<(), Violation> {
+        if item.dry_run {
+            self.previews.insert(item.instance.clone(), (situation, outcome));
+            return Ok(());
+        }
+
+        match self.previews.get(&item.instance) {
+            Some((previewed, expected)) if *previewed == situation && *expected != outcome => {
+                Err(Violation::new(
+                    invariants::BATCH_4,
+                    format!(
+                        "{:?} of {:?} is {outcome:?}, and its dry run said {expected:?}",
+                        item.action, item.target
+                    ),
+                ))
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Counts an action for the instance with this key.

@@ -25,7 +25,7 @@ fn contains_id(turn: &Turn<'_>, table: Table, prefix: &[u8], id: &CommandId) -> 
     Ok(is_found)
 }
 
-/// Whether the message with this id is stored for a paused instance, is late, or is deferred.
+/// Whether the message with this id is stored for a paused instance, is in its inbox, is a dead letter, or is deferred.
 pub(super) fn is_postponed(
     turn: &Turn<'_>,
     tenant: &TenantId,
@@ -41,7 +41,12 @@ pub(super) fn is_postponed(
         .current()
         .iter()
         .any(|late| String::from_utf8_lossy(&late.message.encode()).contains(id.as_str()));
-    Ok(is_stored || is_late || contains_id(turn, Table::Deferred, &keys::deferred_prefix(tenant, saga), id)?)
+    let dead_letters = [b"deadletter:", &saga::keys::saga(tenant, saga, correlation)[..]].concat();
+    let is_dead_letter = contains_id(turn, Table::DeadLetter, &dead_letters, id)?;
+    Ok(is_stored
+        || is_late
+        || is_dead_letter
+        || contains_id(turn, Table::Deferred, &keys::deferred_prefix(tenant, saga), id)?)
 }
 
 /// The sequences of the events that are deferred for a view.

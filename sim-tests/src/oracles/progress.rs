@@ -97,7 +97,9 @@ impl Progress {
 
     /// Checks INV-CONSUMER-8: `true` if a tenant lost progress or was removed.
     pub(super) fn has_regressed(&self, after: &Self) -> bool {
-        let Tenants::Of(ids) = &self.members.tenants else { return after.members.tenants != Tenants::All };
+        let Tenants::Of(ids) = &self.members.tenants else {
+            return after.members.tenants != self.members.tenants && after.members.tenants != Tenants::All;
+        };
         // A tenant without applied messages cannot lose progress.
         let has_lost = |tenant| {
             after.members.applied_up_to(tenant, after.seq) < self.members.applied_up_to(tenant, self.seq)

@@ -37,6 +37,7 @@ pub(super) fn on_changes(turn: &Turn<'_>, changes: &[Change]) -> Result<(), Viol
         let before = read(&change.before);
         if let Some(before) = &before {
             check_passed(&key, before, &after)?;
+            check_late(&key, before, &after)?;
         }
 
         // A new row has not fired before.
@@ -143,6 +144,19 @@ fn check_passed(key: &RowKey, before: &Row, after: &Row) -> Result<(), Violation
         let detail =
             format!("{passed} occurrences passed, {accounted} are accounted for: {before:?}, {after:?}");
         return Err(broken(invariants::CRON_3, key, &detail));
+    }
+    Ok(())
+}
+
+/// Checks INV-CRON-3: an occurrence that was due when a schedule began to catch up is not skipped.
+fn check_late(key: &RowKey, before: &Row, after: &Row) -> Result<(), Violation> {
+    let Some((until, next)) = before.late_until.zip(after.next) else { return Ok(()) };
+    if after.counts.skipped > before.counts.skipped && next.as_ms() <= until.as_ms() + PERIOD_MS {
+        return Err(broken(
+            invariants::CRON_3,
+            key,
+            &format!("a late occurrence is skipped: {before:?}, {after:?}"),
+        ));
     }
     Ok(())
 }

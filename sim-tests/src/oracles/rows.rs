@@ -228,7 +228,9 @@ fn passed_over(
     for message in messages.iter().take_while(|message| message.seq <= after.seq) {
         let subject = message.subject.as_ref();
         let is_new = !before.has(subject, message.seq) && after.has(subject, message.seq);
-        if !is_new || context.logs.is_poisoned(subject) {
+        let has_left =
+            Route::parse(subject).is_some_and(|route| context.logs.departed.contains(route.tenant()));
+        if !is_new || has_left || context.logs.is_poisoned(subject) {
             continue;
         }
 

@@ -40,6 +40,7 @@ pub(super) fn check_saga(turn: &Turn<'_>, change: &Change, context: &Context<'_>
     }
     check_names(turn, change, before.as_ref(), &after)?;
     check_repeats(turn, change, &after)?;
+    check_children(turn, change, &after)?;
     check_compensations(turn, change, before.as_ref(), &after)
 }
 
@@ -116,13 +117,48 @@ fn check_repeats(turn: &Turn<'_>, change: &Change, after: &Instance) -> Result<(
         (work.name.clone(), work.item.as_ref().map(Value::to_string), work.undoes.map(|undoes| undoes.nth))
     };
 
+    // An erasure removes the state, and the items by which the work of a list differs.
     let mut seen = BTreeSet::new();
-    if after.works.iter().filter(counts).all(|work| seen.insert(identity(work))) {
+    if after.state.is_null() || after.works.iter().filter(counts).all(|work| seen.insert(identity(work))) {
         return Ok(());
     }
 
     let detail = format!("the same work is asked for twice: {:?}", after.works);
     Err(broken(invariants::SAGA_1, turn, change, &detail))
+}
+
+/// Checks INV-SAGA-22: of the items of a list that name the same child, only one starts it.
+fn check_children(turn: &Turn<'_>, change: &Change, after: &Instance) -> Result<(), Violation> {
+    let done = after.works.iter().filter(|work| work.state == WorkState::Done && !work.compensates);
+    let mut started = done.filter_map(|work| Some((&work.name, &work.child.as_ref()?.id)));
+
+    let mut seen = BTreeSet::new();
+    match started.find(|child| !seen.insert(*child)) {
+        Some(child) => {
+            Err(broken(invariants::SAGA_22, turn, change, &format!("it has started {child:?} twice")))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Checks INV-SAGA-15: no instance starts with an event up to this sequence.
+pub(super) fn check_starts(
+    turn: &Turn<'_>,
+    changes: &[Change],
+    last_old_event: u64,
+) -> Result<(), Violation> {
+    for change in changes.iter().filter(|change| last_old_event > 0 && change.table == Table::Saga) {
+        let start = change.after.as_deref().and_then(|row| start_of(&Instance::decode(row).ok()?));
+        if let Some(seq) = start.filter(|seq| *seq <= last_old_event) {
+            return Err(broken(
+                invariants::SAGA_15,
+                turn,
+                change,
+                &format!("it starts with the old event {seq}"),
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Checks INV-SAGA-3: compensations begin when no step is in flight, are in the right order, and undo all that was done.
@@ -171,7 +207,10 @@ fn check_names(
     let Some((tenant, saga, correlation)) = keys::parse_saga(&change.key) else { return Ok(()) };
     let is_old = |id: &CommandId| before.is_some_and(|before| before.works.iter().any(|work| work.id == *id));
 
-    for work in after.works.iter().filter(|work| !is_old(&work.id)) {
+    // An instance forgets the steps of a compensation when the next one begins, which can be in the same turn.
+    let is_forgotten = |work: &Work| work.compensates && work.state == WorkState::Done;
+
+    for work in after.works.iter().filter(|work| !is_old(&work.id) && !is_forgotten(work)) {
         if !after.has_asked_for((&tenant, &saga, &correlation), &work.id) {
             return Err(broken(
                 invariants::SAGA_13,

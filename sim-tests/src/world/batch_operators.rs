@@ -105,10 +105,19 @@ impl World {
         }
 
         let per_second = self.random.operators.within(PER_SECOND.0, PER_SECOND.1);
+        let is_generated = self.plan.application == Application::Generated;
+        let dry_run =
+            self.faults_ended_at.is_none() && self.random.operators.one_in(if is_generated { 3 } else { 8 });
+        if dry_run && is_generated {
+            self.operators.selected = Some((tenant.clone(), action.clone(), targets.clone()));
+        } else if matches!(action, Action::Resume | Action::Cancel | Action::Kill) {
+            self.note_decisions(&tenant, &targets);
+        }
+
         let new = NewBatch {
             action,
             reason: reason(),
-            dry_run: self.faults_ended_at.is_none() && self.random.operators.one_in(8),
+            dry_run,
             per_second: u32::try_from(per_second)
                 .ok()
                 .and_then(NonZeroU32::new)
@@ -126,5 +135,13 @@ impl World {
         let operation = operate::Operation { key, verb: Verb::Create(Box::new(new)) };
         let operation = Box::new(Operation::Batch(operation));
         self.push::<Runner>(NodeId::Runner, Input::OperatorRequest { ticket, operation });
+    }
+
+    fn note_decisions(&mut self, tenant: &TenantId, targets: &[Target]) {
+        for target in targets {
+            if let Target::Instance { saga, correlation, .. } = target {
+                self.oracles.on_decided(keys::saga(tenant, saga, correlation));
+            }
+        }
     }
 }

@@ -238,6 +238,16 @@ impl World {
 
     /// Sends an output of the broker to its node.
     pub(super) fn deliver(&mut self, output: Output) {
+        let Some(node) = SimClient::recipient(&output).and_then(|(number, _)| NodeId::of_number(number))
+        else {
+            return;
+        };
+        if let Some(output) = self.replicate(node, output) {
+            self.send_to_node(output);
+        }
+    }
+
+    pub(super) fn send_to_node(&mut self, output: Output) {
         let Some((number, connection)) = SimClient::recipient(&output) else { return };
         let Some(node) = NodeId::of_number(number) else { return };
 

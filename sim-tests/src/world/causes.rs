@@ -1,6 +1,7 @@
 //! What operators see of the waiting instances: the list, and the counts by cause.
 
 use super::World;
+use super::departure::Stage;
 use crate::app::Application;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
@@ -45,6 +46,10 @@ impl World {
         let Some(moment) = self.moment().filter(|_| self.plan.application == Application::Generated) else {
             return Ok(());
         };
+        // The index still counts the instances that a sweep has removed.
+        if matches!(self.departure, Stage::Sweeping(_)) {
+            return Ok(());
+        }
         let broken = |detail: String| Err(Violation::new(invariants::SAGA_23, detail));
 
         let mut listed = BTreeMap::new();

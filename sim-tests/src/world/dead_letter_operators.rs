@@ -17,6 +17,7 @@
 //! If a generated view fails, they discard its dead letters at the end, but only when nothing else is left to do (INV-OUT-10).
 //!
 //! They never discard a message of the club. They correct its failed commands and its payments without a member, and replay them.
+//! They do not correct a payment while a timer of a younger instance is overdue, because that must not wait for it.
 
 use super::event::Event;
 use super::operators::{IRREVERSIBLE, PendingRequest};
@@ -85,7 +86,9 @@ pub(super) fn is_uncorrelated(blocked: &BlockedKey) -> bool {
 
 /// Whether sagas wait until this key is replayed.
 fn must_be_replayed(blocked: &BlockedKey) -> bool {
-    is_lane(blocked) || is_uncorrelated(blocked)
+    is_lane(blocked)
+        || is_uncorrelated(blocked)
+        || (is_instance(blocked) && &*blocked.cause.kind == "not_tried")
 }
 
 /// The request that adds the missing field to the first message of a key: the level of a command, or the member of a payment.
@@ -109,7 +112,7 @@ fn correction(blocked: &BlockedKey, rows: &dyn ReadTxn) -> Option<Verb> {
 
 /// The request that marks a refused compensation as done by hand.
 fn by_hand(blocked: &BlockedKey, rows: &dyn ReadTxn) -> Option<Verb> {
-    if !is_instance(blocked) {
+    if !is_instance(blocked) || must_be_replayed(blocked) {
         return None;
     }
     let key = DeadLetterKey::parse(&blocked.key)?;
@@ -291,7 +294,12 @@ impl World {
     fn work_on_dead_letters(&mut self, id: NodeId) -> Result<(), Violation> {
         self.dead_letter_operators.discarding = None;
         let overview = self.dead_letters_of(id).map_err(|halt| Violation::of_halt(id, &halt))?;
-        let correction = overview.unselected().find_map(|blocked| correction(blocked, &self.rows_of(id)));
+        let may_correct =
+            |blocked: &&BlockedKey| !is_uncorrelated(blocked) || !self.delays_younger_timer(&overview);
+        let correction = overview
+            .unselected()
+            .filter(may_correct)
+            .find_map(|blocked| correction(blocked, &self.rows_of(id)));
         let verb = match self.faults_ended_at {
             _ if correction.is_some() => correction,
             None => self.draw_dead_letter_verb(id, &overview),
@@ -324,6 +332,27 @@ impl World {
             self.push::<Runner>(id, Input::OperatorRequest { ticket, operation });
         }
         Ok(())
+    }
+
+    /// Whether a timer is overdue whose instance has started after all events that could not be correlated.
+    fn delays_younger_timer(&self, overview: &Overview) -> bool {
+        let rows = self.rows_of(NodeId::Runner);
+        let keys = overview
+            .keys
+            .iter()
+            .filter(|blocked| is_uncorrelated(blocked))
+            .filter_map(|blocked| DeadLetterKey::parse(&blocked.key));
+        let messages =
+            keys.flat_map(|key| DeadLetters::messages(&rows, &key, 0, usize::MAX).unwrap_or_default());
+        let newest = messages.map(|message| message.stream_seq).max();
+
+        let now = self.hosts[NodeId::Runner].clock.now(self.now_ns).wall;
+        let instances =
+            Table::Saga.rows(&rows, b"").flatten().filter_map(|(_, row)| Instance::decode(&row).ok());
+        let mut younger =
+            instances.filter(|instance| instance.began_with.as_ref().map(|event| event.stream_seq) > newest);
+        younger
+            .any(|instance| instance.paused.is_none() && instance.timers.iter().any(|timer| timer.due < now))
     }
 
     /// Cancels the saga of a discarded command, because it will never learn the result. This waits until no message of the

@@ -146,19 +146,19 @@ impl World {
         Some((key, EffectOperation { tenant, command_id, verb }))
     }
 
-    pub(super) fn on_effect_operator_acted(&mut self) {
+    pub(super) fn on_effect_operator_acted(&mut self) -> Result<(), Violation> {
         self.wake_effect_operator_later();
 
         let id = self.nodes.effects_id();
         let is_waiting = self.effect_operators.waiting.is_some_and(|pending| pending.is_awaited(self.now_ns));
         if is_waiting || !self.is_up(id) {
-            return;
+            return Ok(());
         }
 
         let may_guess = self.plan.operators && self.faults_ended_at.is_none();
         let next =
             self.ask_services().or_else(|| if may_guess { self.draw_effect_operation() } else { None });
-        let Some((key, operation)) = next else { return };
+        let Some((key, operation)) = next else { return Ok(()) };
 
         let pending = self.operators.open_request(self.now_ns);
         let ticket = pending.ticket;
@@ -166,11 +166,15 @@ impl World {
         self.effect_operators.last = Some(operation.clone());
         if let Some(instance) = self.instance_of_effect(&key) {
             self.oracles.operations.meet("settle", &self.nodes.runner.store.committed(), &instance);
+            if self.nodes.runner.running().is_some_and(|runner| runner.not_ready().is_empty()) {
+                self.oracles.check_decision(&instance)?;
+            }
             self.oracles.on_decided(instance);
         }
         self.oracles.on_effect_requested(key, &operation.verb);
         let operation = Box::new(Operation::Effect(operation));
         self.push::<Runner>(id, Input::OperatorRequest { ticket, operation });
+        Ok(())
     }
 
     /// The key of the instance that has requested the effect with this key.

@@ -1,12 +1,14 @@
 //! Checks whether everything has finished after the faults ended, and if not, describes what is still open.
 
 use super::dead_letter_operators::is_uncorrelated;
+use super::departure::Stage;
 use super::event::Event;
 use super::{MS, World};
 use crate::node_id::NodeId;
 use crate::oracles::{End, Violation};
 use cloudlysis_core::consumer::ConsumerStatus;
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters, KeyFilter};
+use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::{Runner, Source};
 use cloudlysis_core::saga::{Instance, Status, keys};
@@ -23,6 +25,8 @@ use std::ops::ControlFlow;
 const CHECK_NS: u64 = 500 * MS;
 /// The time after the faults within which everything must finish: several times the longest possible chain of timeouts.
 const LIVENESS_NS: u64 = 1_800_000 * MS;
+
+const ROWS_SHOWN: usize = 4;
 
 impl World {
     /// A world that an injected fault has blocked needs long to reach the real limit. So a quick test gives up sooner.
@@ -49,16 +53,36 @@ impl World {
         let Some((invariant, what)) = unfinished else { return self.end() };
 
         if is_overdue {
-            let detail = format!("{} s after the faults ended: {what}", self.liveness_ns() / MS / 1_000);
+            let detail = format!(
+                "{} s after the faults ended: {what}{}",
+                self.liveness_ns() / MS / 1_000,
+                self.open_rows()
+            );
             return Err(Violation::new(invariant, detail));
         }
         self.after(CHECK_NS, Event::EndChecked);
         Ok(())
     }
 
+    /// The first open instances and entries of the outbox, one on each line.
+    fn open_rows(&self) -> String {
+        let rows = self.rows_of(NodeId::Runner);
+        let is_open = |(_, row): &(Vec<u8>, Vec<u8>)| {
+            Instance::decode(row).is_ok_and(|instance| !instance.status.is_final())
+        };
+        let instances = Table::Saga.rows(&rows, b"").flatten().filter(is_open).take(ROWS_SHOWN);
+        let entries = Table::Outbox.rows(&rows, b"").flatten().take(ROWS_SHOWN);
+
+        let line = |(key, row): (Vec<u8>, Vec<u8>)| {
+            format!("\n  {}: {}", key.escape_ascii(), String::from_utf8_lossy(&row))
+        };
+        instances.chain(entries).map(line).collect()
+    }
+
     /// Ends the run, and checks its final state.
     fn end(&mut self) -> Result<(), Violation> {
         self.ended = true;
+        self.check_departed()?;
 
         for (number, node) in (0..).zip(&self.nodes.aggregates) {
             check_node(NodeId::Aggregate(number), node)?;
@@ -90,6 +114,13 @@ impl World {
         }
         if let Some(placed) = self.placed.as_ref().filter(|placed| placed.ahead > 0) {
             return Some(format!("{} steps of the placement are still to come", placed.ahead));
+        }
+
+        if !matches!(self.departure, Stage::Over) {
+            return Some("tenants are leaving".to_owned());
+        }
+        if self.nodes.runner.config.sagas.is_empty() {
+            return Some("the sagas are not deployed".to_owned());
         }
 
         let is_down = |id: &NodeId| !self.is_up(*id) && !self.halted.contains_key(id);
@@ -131,11 +162,14 @@ impl World {
             return Some(format!("{id} has not finished an erasure"));
         }
 
+        let tenants = &self.nodes.runner_of(id).config.tenants;
         for (source, consumer) in runner.consumers() {
             let last = match source {
                 // The sagas read only these events, so their checkpoint need not pass any others.
-                Source::Events => self.last_event_of(self.editions.sources_of_sagas()),
-                Source::Results | Source::Commands => self.oracles.last_seq(source.stream(), None),
+                Source::Events => self.last_event_of(tenants, self.editions.sources_of_sagas()),
+                Source::Results | Source::Commands => {
+                    self.oracles.last_seq_for(tenants, source.stream(), None)
+                }
             };
             if let Some(late) = consumer.catch_up() {
                 return Some(format!("{id} {source:?} catches up: {late:?}"));
@@ -157,9 +191,10 @@ impl World {
     }
 
     /// The sequence of the last event of these aggregate types.
-    fn last_event_of<'k>(&self, kinds: impl Iterator<Item = &'k Name>) -> u64 {
-        let last_of =
-            |kind: &Name| self.oracles.last_seq(PlatformStream::AggregateEvents, Some(kind.as_str()));
+    fn last_event_of<'k>(&self, tenants: &Tenants, kinds: impl Iterator<Item = &'k Name>) -> u64 {
+        let last_of = |kind: &Name| {
+            self.oracles.last_seq_for(tenants, PlatformStream::AggregateEvents, Some(kind.as_str()))
+        };
         kinds.map(last_of).max().unwrap_or(0)
     }
 
@@ -176,7 +211,7 @@ impl World {
         }
 
         for (view, consumer) in projection.consumers() {
-            let last = self.last_event_of(self.editions.sources_of(view));
+            let last = self.last_event_of(&Tenants::All, self.editions.sources_of(view));
             if let Some(late) = consumer.catch_up() {
                 return Some(format!("view {view} catches up: {late:?}"));
             }

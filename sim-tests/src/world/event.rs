@@ -90,6 +90,12 @@ pub enum Event {
     },
     /// The placement of tenants changes.
     Placing(Placing),
+    /// The next step of a split, or of the erasure of a tenant.
+    DepartureContinued,
+    /// The application gets its first sagas.
+    SagasDeployed,
+    /// The replicas of a consumer have stored its waiting deliveries.
+    Replicated,
     /// A node is connected to the broker again.
     Reconnected {
         node: NodeId,

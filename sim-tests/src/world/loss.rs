@@ -8,6 +8,7 @@
 
 use super::event::Event;
 use super::operators::reason;
+use super::takeover::Journal;
 use super::{MS, World};
 use crate::app::Application;
 use crate::node_id::NodeId;
@@ -67,6 +68,7 @@ impl World {
         let runner = &mut self.nodes.runner;
         runner.end_process();
         self.oracles.on_runner_lost(&runner.store.committed(), self.runner_backup.is_some());
+        self.schedule_operators.forget_requests();
 
         runner.config.adopt = true;
         if let Some(backup) = self.runner_backup.take() {
@@ -89,21 +91,28 @@ impl World {
         }
 
         if self.plan.club.outages.iter().any(|outage| outage.node.is_none()) {
-            let is_of_runner = |consumer: &ConsumerName| !ConsumerRole::Projection.is_of(consumer.as_str());
-            for (stream, consumer) in
-                self.editions.consumers().into_iter().filter(|(_, consumer)| is_of_runner(consumer))
-            {
-                let request = Request::ConsumerDelete {
-                    stream: stream.name().to_owned(),
-                    consumer: consumer.to_string(),
-                };
-                self.broker_turn(Input::Requested { reply: "nobody".to_owned(), request })?;
-            }
+            self.delete_consumers_of_runner()?;
         }
+
+        self.is_before_loss = false;
+        self.journal = Journal::of(&self.plan);
+        self.append_tables_to_journal(Table::ALL);
 
         self.after(DECISION_NS, Event::RecoveryOperatorActed);
         self.start_after.remove(&NodeId::Runner);
         self.on_node_started(NodeId::Runner)
+    }
+
+    pub(super) fn delete_consumers_of_runner(&mut self) -> Result<(), Violation> {
+        let is_of_runner = |consumer: &ConsumerName| !ConsumerRole::Projection.is_of(consumer.as_str());
+        for (stream, consumer) in
+            self.editions.consumers().into_iter().filter(|(_, consumer)| is_of_runner(consumer))
+        {
+            let request =
+                Request::ConsumerDelete { stream: stream.name().to_owned(), consumer: consumer.to_string() };
+            self.broker_turn(Input::Requested { reply: "nobody".to_owned(), request })?;
+        }
+        Ok(())
     }
 
     /// The keys of the instances that the recovery holds.
@@ -129,7 +138,7 @@ impl World {
                 1 => Verb::Cancel { reason: reason() },
                 _ => Verb::Resume,
             };
-            self.oracles.on_decided(key.clone());
+
             self.ask_runner(key, verb);
         }
         Ok(())

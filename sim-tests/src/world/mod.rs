@@ -20,11 +20,13 @@ pub mod clients;
 pub mod club;
 pub mod cluster;
 pub mod dead_letter_operators;
+mod departure;
 pub mod disaster;
 pub mod duplicate;
 pub mod effect_operators;
 pub mod end_check;
 pub mod event;
+mod first_sagas;
 mod generated;
 mod hotel;
 mod loss;
@@ -34,6 +36,7 @@ mod placement;
 pub mod projection;
 pub mod random_faults;
 mod reads;
+mod replication;
 pub mod runbook;
 pub mod runner;
 pub mod schedule_operators;
@@ -45,7 +48,7 @@ pub mod submit;
 mod takeover;
 mod workers;
 
-use crate::app::Editions;
+use crate::app::{Application, Editions};
 use crate::chance::Chance;
 use crate::crashes::Crashes;
 use crate::fault_kinds::Faults;
@@ -59,7 +62,7 @@ use cloudlysis_core::aggregate::{Aggregate, RequestId};
 use cloudlysis_core::projection::Projection;
 use cloudlysis_core::runner::{Runner, Source};
 use cloudlysis_core::wire::envelope::Command;
-use cloudlysis_core::{MarkCounts, Token};
+use cloudlysis_core::{Checks, MarkCounts, Token};
 use cloudlysis_io_sim::network::Network;
 use cloudlysis_io_sim::node::{Fate, SimNode};
 use cloudlysis_io_sim::replicas::Replicas;
@@ -281,6 +284,10 @@ pub struct World {
     backup: Option<cloudlysis_io_sim::store::SimStore>,
     runner_backup: Option<cloudlysis_io_sim::store::SimStore>,
     journal: Option<Box<takeover::Journal>>,
+    /// The runner has not got the store that replaces its first one.
+    is_before_loss: bool,
+    departure: departure::Stage,
+    replicating: Option<replication::Replicating>,
     /// An outage keeps the broker down until then.
     broker_starts_after_ns: u64,
     disaster_state: Option<DisasterState>,
@@ -305,8 +312,10 @@ impl World {
     /// # Errors
     /// If the broker cannot start.
     pub fn new(plan: Plan, keep: Keep) -> Result<Self, Violation> {
-        let broker = SimulatedServer::start(0).map_err(|halt| Violation::of_broker(&halt, 0))?;
-        let editions = Editions::of(plan.application, &plan.shape);
+        let checks = if plan.application == Application::Generated { plan.checks } else { Checks::EveryTurn };
+        let broker =
+            SimulatedServer::start_with(0, 0, checks).map_err(|halt| Violation::of_broker(&halt, 0))?;
+        let editions = Editions::of(&plan);
         let mut world = Self {
             faults: plan.faults,
             now_ns: 0,
@@ -341,7 +350,10 @@ impl World {
             oracles: Oracles::of(&plan, &editions),
             backup: None,
             runner_backup: None,
-            journal: takeover::Journal::of(&plan),
+            journal: plan.club.loss.is_none().then(|| takeover::Journal::of(&plan)).flatten(),
+            is_before_loss: plan.club.loss.is_some(),
+            departure: departure::Stage::Over,
+            replicating: None,
             broker_starts_after_ns: 0,
             disaster_state: plan.disaster.map(|(disaster, stream)| DisasterState {
                 disaster,
@@ -383,6 +395,8 @@ impl World {
         self.begin_effect_operators();
         self.begin_duplicate();
         self.begin_placement();
+        self.begin_departure();
+        self.begin_without_sagas();
         self.begin_script();
     }
 
@@ -469,7 +483,7 @@ impl World {
             Event::ScheduleOperatorActed => self.on_schedule_operator_acted(),
             Event::EffectOperatorActed => {
                 self.check_causes()?;
-                self.on_effect_operator_acted();
+                self.on_effect_operator_acted()?;
             }
 
             Event::Scripted(action) => self.on_scripted(action)?,
@@ -482,6 +496,9 @@ impl World {
                 self.on_commit_ended(node, life, took_ms, outputs)?
             }
             Event::Placing(placing) => self.on_placing(placing),
+            Event::DepartureContinued => self.on_departure_continued()?,
+            Event::SagasDeployed => self.on_sagas_deployed()?,
+            Event::Replicated => self.on_replicated(),
             Event::DuplicateStarted => self.on_duplicate_started()?,
             Event::DisasterStarted => self.on_disaster_started()?,
             Event::LogReplaced => self.replace_log()?,

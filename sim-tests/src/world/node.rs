@@ -40,6 +40,8 @@ pub(super) struct Host {
     /// Number of inputs that the machine gets before it is asked to drain.
     pub(super) before_stop: Option<usize>,
     pub(super) stops: Stops,
+    /// The ack subjects of the deliveries in its last turn that were of earlier generations.
+    pub(super) stale_acks: Vec<String>,
     /// Number of consecutive turns without any change.
     idle_turns: u32,
     /// When the first of them was.
@@ -59,6 +61,7 @@ impl Default for Host {
             drained: false,
             before_stop: None,
             stops: Stops::default(),
+            stale_acks: Vec::new(),
             idle_turns: 0,
             idle_since_ns: 0,
         }

@@ -13,6 +13,7 @@ use crate::app::Application;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use cloudlysis_core::batch::{Action, Target};
+use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_core::operator::{Reason, Refusal};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::operate::{Operation, OperationResult, Replay, Responded, Restart};
@@ -20,8 +21,8 @@ use cloudlysis_core::runner::{Input, Runner};
 use cloudlysis_core::saga::{self, Instance, Verb, keys};
 use cloudlysis_core::wire::envelope::EventMessage;
 use cloudlysis_core::wire::id::TenantId;
-use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_core::{ReadTxn, Table};
+use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
+use cloudlysis_core::{ReadTxn, Table, Wall};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
@@ -57,6 +58,8 @@ pub struct Operators {
     pub(super) selected: Option<(TenantId, Action, Vec<Target>)>,
     /// The requests without a response, by instance.
     waiting: BTreeMap<Vec<u8>, PendingRequest>,
+    /// Since when the subject of the last replay had been blocked, at the time of its request.
+    replayed_behind: Option<Wall>,
 }
 
 /// A request of an operator that has no response yet.
@@ -136,6 +139,11 @@ impl World {
     }
 
     pub(super) fn on_operator_acted(&mut self) {
+        // No stream has the decisions that a lost store had, so the oracles cannot tell what a recovery may repeat.
+        if self.is_before_loss {
+            return self.wake_operator_later();
+        }
+
         if self.plan.batches {
             self.on_batch_operator_acted();
         } else {
@@ -158,6 +166,7 @@ impl World {
         } else if self.random.operators.one_in(4)
             && let Some(replay) = self.draw_replay()
         {
+            self.operators.replayed_behind = self.blocked_since(&replay);
             self.ask_runner_for(REPLAY.to_vec(), Operation::Replay(Box::new(replay)));
         } else if !open.is_empty() {
             // Instances of an older edition are preferred, because only they can be migrated.
@@ -224,6 +233,9 @@ impl World {
     /// Requests an operation on the instance with this row key.
     pub(super) fn ask_runner(&mut self, key: Vec<u8>, verb: Verb) {
         let Some((tenant, saga, correlation)) = keys::parse_saga(&key) else { return };
+        if matches!(verb, Verb::Resume | Verb::Cancel { .. } | Verb::Kill { .. }) {
+            self.oracles.on_decided(key.clone());
+        }
         self.ask_runner_for(key, Operation::Saga(saga::Operation { tenant, saga, correlation, verb }));
     }
 
@@ -253,10 +265,7 @@ impl World {
                 let saga::Restart { tenant, saga, correlation, .. } = &restart.instance;
                 self.on_saga_operator_responded(*ticket, keys::saga(tenant, saga, correlation), response)
             }
-            Operation::Replay(_) => {
-                self.operators.waiting.remove(REPLAY);
-                Ok(())
-            }
+            Operation::Replay(replay) => self.on_replay_responded(replay, response),
             Operation::DeadLetters(operation) => {
                 self.on_dead_letter_operator_answered(*ticket, operation, response)
             }
@@ -267,6 +276,33 @@ impl World {
             // The runner checks the results of batches itself (INV-BATCH-1).
             Operation::Batch(_) => Ok(()),
         }
+    }
+
+    /// Since when the subject of a replayed message has dead letters.
+    fn blocked_since(&self, replay: &Replay) -> Option<Wall> {
+        let consumer = ConsumerName::new(ConsumerRole::SagaEvents, None, 0);
+        let key = DeadLetterKey::source(consumer.as_str(), replay.message.route().subject().as_str())?;
+        Some(DeadLetters::find(&self.rows_of(NodeId::Runner), &key).ok()??.since)
+    }
+
+    /// Checks INV-DEAD-1: a replay reaches no instance while the subject of its message is blocked.
+    fn on_replay_responded(
+        &mut self,
+        replay: &Replay,
+        response: &Result<OperationResult, Refusal>,
+    ) -> Result<(), Violation> {
+        self.operators.waiting.remove(REPLAY);
+        let Ok(OperationResult::Replay(Some(counts))) = response else { return Ok(()) };
+
+        let since = self.blocked_since(replay);
+        let was_blocked = since.is_some() && since == self.operators.replayed_behind;
+        if was_blocked && counts.begun + counts.reacted + counts.known + counts.ended > 0 {
+            return Err(Violation::new(
+                invariants::DEAD_1,
+                format!("{replay:?} passes a dead letter: {counts:?}"),
+            ));
+        }
+        Ok(())
     }
 
     /// Checks INV-SAGA-6: the response to the operator matches the committed row.

@@ -29,7 +29,14 @@ pub struct RowRead {
 impl World {
     pub(super) fn request_row(&mut self, caller: Caller, command: Box<Command>) {
         let known = self.nodes.runner.machine().last_known_event();
-        let known = known.map(|(seq, stream)| Position { seq, stream, aggregate: None });
+
+        // A projection node asks the broker whether its view lacks any event up to that one.
+        let kinds = Vec::from_iter(self.editions.sources_of(&command.aggregate));
+        let known = known.map(|(seq, stream)| Position {
+            seq: self.oracles.last_event_up_to(seq, &kinds),
+            stream,
+            aggregate: None,
+        });
         let timeout_ns = self.submit_timeout_ms() * MS;
         self.after(timeout_ns, Event::SubmitTimedOut(caller));
 

@@ -114,7 +114,12 @@ impl World {
         if scanned.is_ok() && has_dead_letters {
             return Ok(Reaction::Quarantined);
         }
-        Err(Violation::new(invariants::DIV_1, format!("{id} says it is ready, but {contradiction}")))
+        let invariant = match id {
+            NodeId::Aggregate(_) => invariants::AGG_8,
+            NodeId::Projection => invariants::CONSUMER_6,
+            NodeId::Runner | NodeId::Effects | NodeId::DuplicateRunner => invariants::DIV_1,
+        };
+        Err(Violation::new(invariant, format!("{id} says it is ready, but {contradiction}")))
     }
 
     pub(super) fn is_ready(&self, id: NodeId) -> bool {

@@ -7,13 +7,13 @@ use crate::club::PERMIT;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use crate::plan::{DEAD_LETTERS_MAX, Plan};
-use cloudlysis_core::consumer::Output as ConsumerOutput;
+use cloudlysis_core::consumer::{ConsumerStatus, Output as ConsumerOutput};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::outbox;
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::program::GAS_MAX_DEFAULT;
 use cloudlysis_core::registry::invariants;
-use cloudlysis_core::runner::{Config, Input, Mode, Output, Runner};
+use cloudlysis_core::runner::{Config, Input, Mode, Output, Runner, Source};
 use cloudlysis_io_sim::node::SimNode;
 use cloudlysis_io_sim::rng::Rng;
 use std::collections::BTreeMap;
@@ -108,6 +108,7 @@ impl Shell for Runner {
 
     fn before_turn(world: &mut World, id: NodeId, inputs: &[Input]) {
         world.record_foreign_consumers(id, inputs);
+        world.record_stale_deliveries(id, inputs);
     }
 
     fn observe(world: &mut World, id: NodeId, output: &Output) -> Result<(), Violation> {
@@ -153,9 +154,35 @@ impl Shell for Runner {
 }
 
 impl World {
-    /// Checks INV-CONSUMER-1, if this output of a consumer is an ack.
+    /// Checks INV-CONSUMER-1 and INV-CONSUMER-5, if this output of a consumer is an ack.
     pub(super) fn check_ack(&self, id: NodeId, output: &ConsumerOutput) -> Result<(), Violation> {
         let (ConsumerOutput::Ack { ack } | ConsumerOutput::Term { ack, .. }) = output else { return Ok(()) };
+        if self.hosts[id].stale_acks.contains(ack) {
+            return Err(Violation::new(
+                invariants::CONSUMER_5,
+                format!("{id} acks {ack} of an earlier generation"),
+            ));
+        }
         self.oracles.on_ack(id, &self.rows_of(id), ack)
+    }
+
+    /// A consumer that is not bound before a turn has pulled nothing in its next generation.
+    fn record_stale_deliveries(&mut self, id: NodeId, inputs: &[Input]) {
+        let runner = self.nodes.runner_of(id).machine();
+        let is_bound = |wanted: &Source| {
+            runner
+                .consumers()
+                .any(|(source, consumer)| source == wanted && consumer.status() == ConsumerStatus::Bound)
+        };
+
+        let mut acks = Vec::new();
+        for input in inputs {
+            if let Input::Delivered { source, delivery } = input
+                && !is_bound(source)
+            {
+                acks.push(delivery.ack.clone());
+            }
+        }
+        self.hosts[id].stale_acks = acks;
     }
 }

@@ -34,6 +34,13 @@ pub struct ScheduleOperators {
     last: BTreeMap<RowKey, Verb>,
 }
 
+impl ScheduleOperators {
+    /// A new store does not know the keys of earlier requests. To repeat one of them would be a request to run it again.
+    pub(super) fn forget_requests(&mut self) {
+        self.last.clear();
+    }
+}
+
 impl World {
     pub(super) fn begin_schedule_operators(&mut self) {
         if self.plan.operators {

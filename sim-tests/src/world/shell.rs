@@ -8,7 +8,6 @@ use crate::app::Editions;
 use crate::crashes::{CrashOutcome, CrashPoint};
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
-use cloudlysis_core::Halt;
 use cloudlysis_core::aggregate::Aggregate;
 use cloudlysis_core::drain::Report;
 use cloudlysis_core::manifest::AggregateDef;
@@ -17,6 +16,7 @@ use cloudlysis_core::projection::Projection;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::Runner;
 use cloudlysis_core::wire::id::Name;
+use cloudlysis_core::{Halt, Table};
 use cloudlysis_io_sim::client::Fact;
 use cloudlysis_io_sim::node::{NodeMachine, SimNode};
 use cloudlysis_io_sim::rng::Rng;
@@ -117,10 +117,12 @@ impl World {
         let is_new_runner = id == NodeId::Runner && !self.is_up(id);
         if is_new_runner {
             self.maybe_take_over()?;
+            self.prepare_departure()?;
         }
         for_node!(self.start(id)).map_err(|halt| Violation::of_halt(id, &halt))?;
         if is_new_runner {
-            self.append_start_to_journal();
+            // What a runner writes when it starts belongs to no turn.
+            self.append_tables_to_journal(&[Table::Meta]);
         }
 
         for_node!(self.wake(id));
@@ -143,7 +145,7 @@ impl World {
             return Ok(());
         }
 
-        if self.plan.deploys {
+        if self.plan.deploys && !self.is_before_loss {
             M::apply_deployment(&mut node.config, &self.editions, &mut self.random.deployments);
         }
         if let Some(placed) = &self.placed {

@@ -54,10 +54,10 @@ fn apply(store: &mut impl Store, batch: &WriteBatch) -> Result<(), StoreError> {
 }
 
 impl Journal {
-    /// A world that loses its store has none.
+    /// A world that loses its store begins it only with the new one.
     pub(super) fn of(plan: &Plan) -> Option<Box<Self>> {
         let mut rng = Rng::new(plan.seed).fork("journal");
-        if plan.application != Application::Generated || plan.club.loss.is_some() || !rng.one_in(4) {
+        if plan.application != Application::Generated || !rng.one_in(4) {
             return None;
         }
 
@@ -224,16 +224,18 @@ impl World {
         }
     }
 
-    /// What a runner writes when it starts belongs to no turn. It is all in `meta`.
-    pub(super) fn append_start_to_journal(&mut self) {
+    /// Appends all rows of these tables.
+    pub(super) fn append_tables_to_journal(&mut self, tables: &[Table]) {
         let rows = self.nodes.runner.store.committed();
-        let meta = Table::Meta.rows(&rows, b"").flatten();
-        let changes = Vec::from_iter(meta.map(|(key, row)| Change {
-            table: Table::Meta,
-            key,
-            before: None,
-            after: Some(row),
-        }));
+        let mut changes = Vec::new();
+        for &table in tables.iter().filter(|_| self.journal.is_some()) {
+            changes.extend(table.rows(&rows, b"").flatten().map(|(key, row)| Change {
+                table,
+                key,
+                before: None,
+                after: Some(row),
+            }));
+        }
         self.append_to_journal(NodeId::Runner, &changes);
     }
 }

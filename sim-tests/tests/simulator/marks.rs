@@ -14,9 +14,6 @@ use std::io::{self, Write};
 /// node that reads the accepted gap. The core's tests have two nodes (`aggregate::tests::gap`).
 const NEEDS_TWO_NODES: Mark = marks::AGGREGATE_GAP_ACCEPTED;
 
-/// No world deletes the events of an erased aggregate. The tests of the runner do (`holds`).
-const NEEDS_DELETED_EVENTS: Mark = marks::SAGA_NOT_REBUILT;
-
 /// Worlds that together reached everything, each with its seed. They run first, to save time. When the machines change, worlds
 /// change too: then the test searches, and prints the worlds to add.
 const FIRST: &[(Application, u64, Scenario)] = &[
@@ -49,11 +46,7 @@ const FIRST: &[(Application, u64, Scenario)] = &[
 
 /// The marks that no world hit.
 fn missed(summary: &Summary) -> Vec<Mark> {
-    summary
-        .missed_marks()
-        .into_iter()
-        .filter(|mark| ![NEEDS_TWO_NODES, NEEDS_DELETED_EVENTS].contains(mark))
-        .collect()
+    summary.missed_marks().into_iter().filter(|mark| *mark != NEEDS_TWO_NODES).collect()
 }
 
 /// How many marks and kinds of crash no world reached.

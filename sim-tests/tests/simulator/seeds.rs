@@ -49,10 +49,9 @@ fn all_invariants_hold_in_generated_applications() {
     hold(&jobs(Application::Generated, first_seed(), seeds(), &Scenario::CONTRACT, None));
 }
 
-/// The seeds are fixed, because some other worlds do not come to an end yet, such as 70070 and 70109.
 #[test]
 fn generated_applications_survive_a_lost_store() {
-    hold(&jobs(Application::Generated, 70_110, seeds() / 7, &[Scenario::Disaster], None));
+    hold(&jobs(Application::Generated, first_seed(), seeds() / 7, &[Scenario::Disaster], None));
 }
 
 fn hold(jobs: &[Job]) {

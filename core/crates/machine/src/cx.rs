@@ -9,6 +9,7 @@ use crate::store::{ERASED_AT, ReadTxn, Table, Write, WriteBatch};
 use crate::time::{Mono, Now};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Debug;
+use std::ops::{Deref, DerefMut};
 
 /// Time has passed, and a deadline may be due. A tick that comes early, late or twice does no harm.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -134,27 +135,16 @@ impl<C, P, F: Fn(C) -> P> Sink<C> for WrappingSink<'_, P, F> {
     }
 }
 
-/// Everything that a machine can do in one step.
-///
-/// A step sees the writes of earlier steps of its turn, but not its own. A machine that must read its own writes, or a
-/// parent that passes work to a child machine, uses [`then`](Cx::then).
-pub struct Cx<'a, I, O> {
+/// The part of a step that concerns the store. Code that gets only this returns its requests to its caller.
+pub struct StoreCx<'a> {
     txn: &'a dyn ReadTxn,
     writes: &'a mut WriteBatch,
     marks: &'a mut MarkCounts,
-    follow_ups: &'a mut dyn Sink<I>,
-    outputs: &'a mut dyn Sink<O>,
 }
 
-impl<'a, I, O> Cx<'a, I, O> {
-    pub fn new(
-        txn: &'a dyn ReadTxn,
-        writes: &'a mut WriteBatch,
-        marks: &'a mut MarkCounts,
-        follow_ups: &'a mut dyn Sink<I>,
-        outputs: &'a mut dyn Sink<O>,
-    ) -> Self {
-        Self { txn, writes, marks, follow_ups, outputs }
+impl<'a> StoreCx<'a> {
+    pub fn new(txn: &'a dyn ReadTxn, writes: &'a mut WriteBatch, marks: &'a mut MarkCounts) -> Self {
+        Self { txn, writes, marks }
     }
 
     /// The tables. The borrow is independent of `&self`, so that a machine can stage writes while it reads.
@@ -179,6 +169,51 @@ impl<'a, I, O> Cx<'a, I, O> {
         self.put(Table::Meta, ERASED_AT, &stamp);
     }
 
+    /// Counts that a rare branch was taken.
+    pub fn mark(&mut self, mark: Mark) {
+        self.marks.hit(mark);
+    }
+
+    fn reborrow(&mut self) -> StoreCx<'_> {
+        StoreCx::new(self.txn, self.writes, self.marks)
+    }
+}
+
+/// Everything that a machine can do in one step. It dereferences to a [`StoreCx`].
+///
+/// A step sees the writes of earlier steps of its turn, but not its own. A machine that must read its own writes, or a
+/// parent that passes work to a child machine, uses [`then`](Cx::then).
+pub struct Cx<'a, I, O> {
+    store: StoreCx<'a>,
+    follow_ups: &'a mut dyn Sink<I>,
+    outputs: &'a mut dyn Sink<O>,
+}
+
+impl<'a, I, O> Deref for Cx<'a, I, O> {
+    type Target = StoreCx<'a>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.store
+    }
+}
+
+impl<I, O> DerefMut for Cx<'_, I, O> {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.store
+    }
+}
+
+impl<'a, I, O> Cx<'a, I, O> {
+    pub fn new(
+        txn: &'a dyn ReadTxn,
+        writes: &'a mut WriteBatch,
+        marks: &'a mut MarkCounts,
+        follow_ups: &'a mut dyn Sink<I>,
+        outputs: &'a mut dyn Sink<O>,
+    ) -> Self {
+        Self { store: StoreCx::new(txn, writes, marks), follow_ups, outputs }
+    }
+
     /// Requests an output. It is released only after the commit.
     pub fn emit(&mut self, output: O) {
         self.outputs.push(output);
@@ -190,11 +225,6 @@ impl<'a, I, O> Cx<'a, I, O> {
         self.follow_ups.push(input);
     }
 
-    /// Counts that a rare branch was taken.
-    pub fn mark(&mut self, mark: Mark) {
-        self.marks.hit(mark);
-    }
-
     /// Runs a child machine whose outputs the parent handles itself: they are collected in `outputs`. The inputs of the
     /// child become inputs of the parent, and its writes join the same batch.
     pub fn within<CI, CO, R>(
@@ -204,9 +234,7 @@ impl<'a, I, O> Cx<'a, I, O> {
         run: impl FnOnce(&mut Cx<'_, CI, CO>) -> R,
     ) -> R {
         run(&mut Cx {
-            txn: self.txn,
-            writes: self.writes,
-            marks: self.marks,
+            store: self.store.reborrow(),
             follow_ups: &mut WrappingSink { parent: self.follow_ups, wrap: wrap_input },
             outputs,
         })
@@ -224,9 +252,7 @@ impl<'a, I, O> Cx<'a, I, O> {
         run: impl FnOnce(&mut Cx<'_, CI, CO>) -> R,
     ) -> R {
         run(&mut Cx {
-            txn: self.txn,
-            writes: self.writes,
-            marks: self.marks,
+            store: self.store.reborrow(),
             follow_ups: &mut WrappingSink { parent: self.follow_ups, wrap: wrap_input },
             outputs: &mut WrappingSink { parent: self.outputs, wrap: wrap_output },
         })

@@ -215,3 +215,6 @@ macro_rules! invariant {
         }
     };
 }
+
+/// The result of code that reads or writes tables. An error halts the partition.
+pub type Result<T, E = Halt> = std::result::Result<T, E>;

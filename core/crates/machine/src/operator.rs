@@ -1,5 +1,6 @@
 //! Types for all requests by operators: the reason that an operator gives, and the refusal that an operator gets.
 
+use crate::halt::{Halt, StoreError};
 use crate::wire::id::CommandId;
 use std::fmt;
 use thiserror::Error;
@@ -100,6 +101,46 @@ pub enum Refusal {
     /// The node is stopping.
     #[error("the node is draining: retry when it has restarted")]
     Draining,
+}
+
+/// Why a request of an operator has no result.
+#[derive(Debug, Error)]
+pub enum OperationError {
+    /// Nothing has changed, and the operator is told why.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// The partition halts, and the operator gets no response.
+    #[error(transparent)]
+    Halted(#[from] Halt),
+}
+
+/// The result of a request of an operator.
+pub type Operated<T> = Result<T, OperationError>;
+
+impl From<StoreError> for OperationError {
+    fn from(error: StoreError) -> Self {
+        Self::Halted(error.into())
+    }
+}
+
+/// Refuses a request because of the state of its object.
+///
+/// # Errors
+/// Always.
+pub fn conflict<T>(detail: impl Into<String>) -> Operated<T> {
+    Err(Refusal::Conflict { detail: detail.into() }.into())
+}
+
+/// The response for the operator.
+///
+/// # Errors
+/// If the partition must halt.
+pub fn response_of<T>(operated: Operated<T>) -> Result<Result<T, Refusal>, Halt> {
+    match operated {
+        Ok(result) => Ok(Ok(result)),
+        Err(OperationError::Refused(refusal)) => Ok(Err(refusal)),
+        Err(OperationError::Halted(halt)) => Err(halt),
+    }
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@
 //!
 //! Limit: an iterator reads at most `CHUNK_ROWS_MAX` rows ahead, or `CHUNK_BYTES_MAX` and one row.
 
-use crate::cx::Cx;
+use crate::cx::StoreCx;
 use crate::halt::Halt;
 use crate::json;
 use crate::store::{ReadTxn, Table};
@@ -86,7 +86,7 @@ impl<T> TypedTable<T> {
         txn.get(self.table, key)?.map(|row| self.decode(row)).transpose()
     }
 
-    pub fn put<I, O>(&self, key: &[u8], row: &T, cx: &mut Cx<'_, I, O>) {
+    pub fn put(&self, key: &[u8], row: &T, cx: &mut StoreCx<'_>) {
         cx.put(self.table, key, &(self.encode)(row));
     }
 
@@ -131,7 +131,7 @@ impl<T> TypedTable<T> {
     ///
     /// # Errors
     /// When a row cannot be read.
-    pub fn take_all<I, O>(&self, prefix: &[u8], cx: &mut Cx<'_, I, O>) -> Result<Vec<T>, Halt> {
+    pub fn take_all(&self, prefix: &[u8], cx: &mut StoreCx<'_>) -> Result<Vec<T>, Halt> {
         let mut taken = Vec::new();
         for row in self.rows(cx.txn(), prefix) {
             let (key, row) = row?;
@@ -190,6 +190,19 @@ impl Table {
         Ok(first)
     }
 
+    /// The last key with this prefix, of those that do not continue with the byte 0xFF.
+    ///
+    /// # Errors
+    /// When the table cannot be read.
+    pub fn last_key(self, txn: &dyn ReadTxn, prefix: &[u8]) -> Result<Option<Vec<u8>>, Halt> {
+        let mut last = None;
+        txn.scan_backwards(self, prefix..&[prefix, &[u8::MAX]].concat(), &mut |key, _| {
+            last = Some(key.to_vec());
+            ControlFlow::Break(())
+        })?;
+        Ok(last)
+    }
+
     /// Whether any key has this prefix.
     ///
     /// # Errors
@@ -202,12 +215,7 @@ impl Table {
     ///
     /// # Errors
     /// When the table cannot be read.
-    pub fn delete_some<I, O>(
-        self,
-        prefix: &[u8],
-        limit: usize,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<usize, Halt> {
+    pub fn delete_some(self, prefix: &[u8], limit: usize, cx: &mut StoreCx<'_>) -> Result<usize, Halt> {
         let keys = self.keys(cx.txn(), prefix, limit)?;
         keys.iter().for_each(|key| cx.delete(self, key));
         Ok(keys.len())
@@ -217,7 +225,7 @@ impl Table {
     ///
     /// # Errors
     /// When the table cannot be read.
-    pub fn delete_all<I, O>(self, prefix: &[u8], cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
+    pub fn delete_all(self, prefix: &[u8], cx: &mut StoreCx<'_>) -> Result<(), Halt> {
         self.delete_some(prefix, usize::MAX, cx).map(drop)
     }
 }

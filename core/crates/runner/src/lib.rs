@@ -9,7 +9,9 @@
 //! | [`sweep`] | deletes the rows of an erased tenant, from all tables |
 //! | [`runner`] | connects sagas, outbox, effects and schedules of one partition; retention |
 //!
-//! Each module imports only those above it.
+//! Each module imports only those above it. Only `runner` has inputs and outputs: the others get a `StoreCx`, and return their requests.
+//!
+//! A function that returns `halt::Result` fails if a table cannot be read, a row is corrupt, or an invariant does not hold.
 
 #![forbid(unsafe_code)]
 

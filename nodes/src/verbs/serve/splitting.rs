@@ -1,15 +1,8 @@
-//! What the owner of a partition does for its [splits](cloudlysis_core::journal::split).
-//!
-//! ```text
-//! a request: the empty journal of a child ─► a replica of it is current ─► drain, split ─► the child has purged ─► end
-//! ```
-//!
-//! Each step is found again in the layout and in the store, so any later owner continues.
+//! Carries out the steps of the [`Splitter`] of a partition, with the broker and the journal.
 
 use super::runners::Runner;
 use crate::verbs::VerbError;
-use cloudlysis_core::journal::split::Split;
-use cloudlysis_core::partitions::{Child, Layout, divide};
+use cloudlysis_core::partitions::{Request, SplitStep, Splitter, divide};
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_io_nats::store::{HeedStore, Snapshots};
 use cloudlysis_io_nats::task;
@@ -24,9 +17,7 @@ pub(super) struct Splitting<'r> {
     runner: &'r Runner<'r>,
     replica: &'r Replica,
     snapshots: Snapshots,
-    /// Neither changes while this runner is the owner, because a split is also a release.
-    tenants: Tenants,
-    unfinished: Option<Split>,
+    splitter: Splitter,
     request_at: Instant,
 }
 
@@ -38,40 +29,28 @@ impl<'r> Splitting<'r> {
         tenants: Tenants,
     ) -> Result<Self, VerbError> {
         let snapshots = store.snapshots();
-        let unfinished = snapshots.read(|txn| Split::unfinished(txn)).flatten();
-        let unfinished = unfinished.map_err(|error| VerbError::Halted(error.to_string()))?;
-        Ok(Self { runner, replica, snapshots, tenants, unfinished, request_at: Instant::now() })
-    }
+        let partition = replica.journal().name().partition;
+        let splitter = snapshots.read(|txn| Splitter::recover(partition, tenants, txn)).flatten();
+        let splitter = splitter.map_err(|error| VerbError::Halted(error.to_string()))?;
 
-    fn number(&self) -> u32 {
-        self.replica.journal().name().partition
+        Ok(Self { runner, replica, snapshots, splitter, request_at: Instant::now() })
     }
 
     /// Ends the last split, and requests the next one that the setting `partitions` needs.
     pub(super) async fn continue_requests(&mut self) {
-        let layout = self.runner.partitions.layout();
-        let has_ended = |split: &mut Split| {
-            layout.0.get(&split.partition).is_some_and(|child| child.splits_from().is_none())
-        };
-        if self.unfinished.take_if(has_ended).is_some() {
-            self.replica.end_split();
-        }
-
-        if self.unfinished.is_none() && Instant::now() >= self.request_at {
-            self.grow(&layout).await;
+        let partitions = self.runner.process.settings.count(Key::Partitions);
+        match self.splitter.next(&self.runner.partitions.layout(), partitions) {
+            Some(SplitStep::End) => self.replica.end_split(),
+            Some(SplitStep::Request(request)) if Instant::now() >= self.request_at => {
+                self.request(&request).await
+            }
+            Some(SplitStep::Request(_)) | None => {}
         }
     }
 
-    async fn grow(&mut self, layout: &Layout) {
-        // If the layout gives this partition other tenants than it has, a journal is missing.
-        let is_right = layout.tenants_of(self.number()).as_ref() == Some(&self.tenants);
-        let request = layout.grow_to(self.runner.process.settings.count(Key::Partitions));
-        let Some(request) = request.filter(|request| is_right && request.parent == self.number()) else {
-            return;
-        };
-
+    async fn request(&mut self, request: &Request) {
         let bytes_max = self.runner.process.settings.number(Key::JournalGib) << 30;
-        if let Err(error) = self.replica.journal().request_split(&request, Some(bytes_max)).await {
+        if let Err(error) = self.replica.journal().request_split(request, Some(bytes_max)).await {
             tracing::error!(%error, partition = request.child, "the journal of a new partition cannot be created; will retry");
             self.request_at = Instant::now() + PAUSE_AFTER_ERROR;
         }
@@ -79,18 +58,12 @@ impl<'r> Splitting<'r> {
 
     /// Whether the partition can be split now. Then its next drain ends with that split.
     pub(super) async fn is_due(&self) -> bool {
-        let parent = self.number();
-        let layout = self.runner.partitions.layout();
-        let Some((number, child)) = layout.unfinished_child(parent) else { return false };
-        if !self.replica.can_split() || !self.runner.has_standby(number) {
+        let is_followed = |child| self.replica.can_split() && self.runner.has_standby(child);
+        let Some(child) = self.splitter.due(&self.runner.partitions.layout(), is_followed) else {
             return false;
-        }
-
-        let child = Child {
-            partition: number,
-            journal: child.journal.clone(),
-            tenants: child.origin.tenants.clone(),
         };
+
+        let parent = self.replica.journal().name().partition;
         let snapshots = self.snapshots.clone();
         let tried = child.clone();
         let divided = task::blocking(move || snapshots.read(|txn| divide(parent, &tried, txn))).await;

@@ -5,6 +5,7 @@
 
 use super::is_of_club;
 use crate::club::DUES;
+use crate::generated::manifests::WITH_SPARE_CHILD;
 use crate::oracles::ledger::EffectRequests;
 use crate::oracles::operations::parent_of;
 use crate::oracles::requested::Requested;
@@ -13,7 +14,7 @@ use crate::oracles::{Turn, Violation};
 use cloudlysis_core::effect::{self, LedgerRow};
 use cloudlysis_core::outbox::{Body, Entry, Origin, Row};
 use cloudlysis_core::registry::invariants;
-use cloudlysis_core::saga::{Instance, Parent, keys};
+use cloudlysis_core::saga::{Instance, Parent, WorkState, keys};
 use cloudlysis_core::{ReadTxn, Table};
 use cloudlysis_io_sim::store::{Change, Committed};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,8 +34,10 @@ pub(in crate::oracles) struct Recovery {
     /// The rows of the effects that were called.
     called: BTreeSet<Vec<u8>>,
     has_backup: bool,
-    /// The rows of the open instances that an event has started.
+    /// The rows of the open instances that are no children.
     open: BTreeSet<Vec<u8>>,
+    /// The rows of the instances whose end the stream shows, in a way that the recovery must recognise.
+    shown: BTreeSet<Vec<u8>>,
     /// The rows of the instances about which an operator has decided, or about their effects.
     pub(in crate::oracles) decided: BTreeSet<Vec<u8>>,
 }
@@ -45,12 +48,16 @@ impl Recovery {
         let mut finished = BTreeMap::new();
         let mut called = BTreeSet::new();
         let mut open = BTreeSet::new();
+        let mut shown = BTreeSet::new();
 
         // The scan of a simulated store never fails, and other oracles have read each row.
         let _ = lost.scan(Table::Saga, b"", &mut |key, row| {
             let Ok(instance) = Instance::decode(row) else { return ControlFlow::Continue(()) };
-            if !instance.status.is_final() && start_of(&instance).is_some() {
+            if !instance.status.is_final() && instance.parent.is_none() {
                 open.insert(key.to_vec());
+            }
+            if !has_backup && is_shown_by_last_command(key, &instance) {
+                shown.insert(key.to_vec());
             }
             if is_of_club(key) {
                 finished_before.extend(first_open_month(key, &instance).map(|month| (key.to_vec(), month)));
@@ -65,7 +72,7 @@ impl Recovery {
             }
             ControlFlow::Continue(())
         });
-        Self { finished_before, finished, called, has_backup, open, decided: BTreeSet::new() }
+        Self { finished_before, finished, called, has_backup, open, shown, decided: BTreeSet::new() }
     }
 
     /// Checks INV-SAGA-18: a command enters the outbox for a finished run only if the lost runner had requested it too.
@@ -117,9 +124,22 @@ impl Recovery {
             .any(|key| self.decided.contains(&key))
     }
 
+    /// Checks INV-SAGA-24 before an operator decides about an effect of this instance.
+    pub(in crate::oracles) fn check_decision(&self, key: &[u8]) -> Result<(), Violation> {
+        if !self.shown.contains(key) {
+            return Ok(());
+        }
+        Err(Violation::new(
+            invariants::SAGA_24,
+            format!("{} had completed, and needs a decision", key.escape_ascii()),
+        ))
+    }
+
     /// Checks INV-SAGA-20 at the end.
     pub(in crate::oracles) fn check_survivors(&self, rows: &Committed<'_>) -> Result<(), Violation> {
-        match self.open.iter().find(|key| !matches!(Instance::read(rows, key), Ok(Some(_)))) {
+        let exists = |key: &[u8]| matches!(Instance::read(rows, key), Ok(Some(_)));
+        let is_listed = |key: &[u8]| stand_in_for(key).is_some_and(|key| exists(&key));
+        match self.open.iter().find(|key| !exists(key) && !is_listed(key)) {
             Some(key) => {
                 Err(Violation::new(invariants::SAGA_20, format!("{} has vanished", key.escape_ascii())))
             }
@@ -153,4 +173,17 @@ fn first_open_month(key: &[u8], instance: &Instance) -> Option<u64> {
         (false, true) => month,
         (false, false) => 0,
     })
+}
+
+/// The row that stands for an instance that the schedule has started.
+fn stand_in_for(key: &[u8]) -> Option<Vec<u8>> {
+    let (tenant, saga, _) = keys::parse_saga(key).filter(|(_, saga, _)| saga.as_str() == "round")?;
+    Some(keys::saga(&tenant, &saga, &"schedule.rounds".parse().ok()?))
+}
+
+/// Whether this is an instance of the saga with a spare child that has completed by its command. Its call was not in a stream.
+fn is_shown_by_last_command(key: &[u8], instance: &Instance) -> bool {
+    let [call, command] = &instance.works[..] else { return false };
+    let is_of_saga = keys::parse_saga(key).is_some_and(|(_, saga, _)| saga.as_str() == WITH_SPARE_CHILD);
+    is_of_saga && call.handed_over && command.child.is_none() && command.state == WorkState::Done
 }

@@ -41,6 +41,10 @@ impl CheckpointedConsumer {
             Phase::Bound(bound) if bound.generation == delivery.generation => bound,
             Phase::Bound(_) | Phase::Unbound(_) | Phase::Stopped => {
                 cx.mark(marks::CONSUMER_STALE_GENERATION);
+                // Injected fault: the dropped delivery is acknowledged.
+                if self.config.faults.has(faults::CONSUMER_ACKS_OLD_GENERATION) {
+                    cx.emit(Output::Ack { ack: delivery.ack.clone() });
+                }
                 return Admission::Drop;
             }
         };

@@ -14,6 +14,7 @@ cloudlysis_machine::register! {
 
     faults: InjectedFault {
         CONSUMER_RESUME_TOO_FAR = "ConsumerResumeTooFar", "a consumer starts one message too far after its checkpoint";
+        CONSUMER_ACKS_OLD_GENERATION = "ConsumerAcksOldGeneration", "a delivery of an earlier generation is acknowledged";
         CONSUMER_IGNORE_GAP = "ConsumerIgnoreGap", "a consumer ignores that a consumer sequence was skipped";
         CONSUMER_TRUST_ACK_FLOOR = "ConsumerTrustAckFloor", "a consumer assumes that everything up to the ack floor on the server was applied";
         CONSUMER_CHECKPOINT_LATE = "ConsumerCheckpointLate", "the checkpoint is not written in the turn that applies the message";

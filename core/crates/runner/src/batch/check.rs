@@ -5,16 +5,11 @@ use super::keys::{self, Section};
 use super::registry::invariants;
 use super::{Batches, Counts, Item, Row, TABLE, queries};
 use cloudlysis_machine::cx::ChangedRows;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::invariant;
-use cloudlysis_machine::store::ReadTxn;
+use cloudlysis_machine::{ReadTxn, Result, invariant};
 
 impl Batches {
     /// Counts the results of all batches again.
-    ///
-    /// # Errors
-    /// [`Halt::Broken`] when the invariant does not hold.
-    pub fn check(txn: &dyn ReadTxn) -> Result<(), Halt> {
+    pub fn check(txn: &dyn ReadTxn) -> Result<()> {
         for section in [Section::Active, Section::Ended] {
             for row in queries::rows(txn, &section.prefix(), b"", usize::MAX)? {
                 check_counts(txn, &row)?;
@@ -25,10 +20,7 @@ impl Batches {
     }
 
     /// Checks the position of each batch that a turn has changed.
-    ///
-    /// # Errors
-    /// As [`check`](Self::check).
-    pub fn check_changes(txn: &dyn ReadTxn, changed: &ChangedRows) -> Result<(), Halt> {
+    pub fn check_changes(txn: &dyn ReadTxn, changed: &ChangedRows) -> Result<()> {
         for key in changed.keys(TABLE).filter(|key| keys::is_batch(key)) {
             if let Some(row) = txn.get(TABLE, key)? {
                 Self::check_row(txn, key, row)?;
@@ -38,10 +30,7 @@ impl Batches {
     }
 
     /// Checks one item, or the position of one batch. For that, it reads two items.
-    ///
-    /// # Errors
-    /// As [`check`](Self::check).
-    pub fn check_row(txn: &dyn ReadTxn, key: &[u8], row: &[u8]) -> Result<(), Halt> {
+    pub fn check_row(txn: &dyn ReadTxn, key: &[u8], row: &[u8]) -> Result<()> {
         if keys::is_item(key) {
             return Item::decode(row).map(drop);
         }
@@ -54,7 +43,7 @@ impl Batches {
     }
 }
 
-fn check_counts(txn: &dyn ReadTxn, row: &Row) -> Result<(), Halt> {
+fn check_counts(txn: &dyn ReadTxn, row: &Row) -> Result<()> {
     let items = queries::items_from(txn, &row.batch.key(), 0, usize::MAX)?;
     let mut counts = Counts::default();
     items.iter().filter_map(|item| item.result.as_ref()).for_each(|result| counts.add(result.outcome));
@@ -70,9 +59,9 @@ fn check_counts(txn: &dyn ReadTxn, row: &Row) -> Result<(), Halt> {
 }
 
 /// The last counted item has a result, and the next one has none.
-fn check_position(txn: &dyn ReadTxn, row: &Row) -> Result<(), Halt> {
+fn check_position(txn: &dyn ReadTxn, row: &Row) -> Result<()> {
     let key = row.batch.key();
-    let has_result = |nth: u64| -> Result<Option<bool>, Halt> {
+    let has_result = |nth: u64| -> Result<Option<bool>> {
         let item = ITEMS.get(txn, &keys::item(&key, nth))?;
         Ok(item.map(|item| item.result.is_some()))
     };

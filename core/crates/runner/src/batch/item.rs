@@ -7,11 +7,10 @@ use super::TABLE;
 use crate::saga::Instance;
 use crate::saga::queries::WaitCause;
 use cloudlysis_delivery::effect::{LedgerRow, Phase};
-use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::operator::Refusal;
-use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::typed::TypedTable;
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, derive_hex};
+use cloudlysis_machine::{Result, Wall};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -193,9 +192,7 @@ impl ItemResult {
 pub(super) const ITEMS: TypedTable<Item> = TypedTable::json(TABLE);
 
 impl Item {
-    /// # Errors
-    /// [`Halt::Corrupt`] when the row is not an item.
-    pub fn decode(row: &[u8]) -> Result<Self, Halt> {
+    pub fn decode(row: &[u8]) -> Result<Self> {
         ITEMS.decode(row)
     }
 

@@ -6,24 +6,17 @@ use super::BatchKey;
 use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_machine::wire::keys::{compose, position};
 
-/// The first part of the key of a batch. So a start reads only the active ones.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Section {
-    Active,
-    Ended,
-    /// Its rows are being removed. Queries do not find it.
-    Expired,
+cloudlysis_machine::named_enum! {
+    /// The first part of the key of a batch. So a start reads only the active ones.
+    pub enum Section {
+        Active = "active",
+        Ended = "ended",
+        /// Its rows are being removed. Queries do not find it.
+        Expired = "expired",
+    }
 }
 
 impl Section {
-    const fn as_str(self) -> &'static str {
-        match self {
-            Self::Active => "active",
-            Self::Ended => "ended",
-            Self::Expired => "expired",
-        }
-    }
-
     pub(super) fn prefix(self) -> Vec<u8> {
         [self.as_str().as_bytes(), b":"].concat()
     }
@@ -40,9 +33,7 @@ pub fn batch(section: Section, key: &BatchKey) -> Vec<u8> {
 
 /// Whether this is the key of a batch. In the store of a projection node, the table has other rows.
 pub(super) fn is_batch(key: &[u8]) -> bool {
-    [Section::Active, Section::Ended, Section::Expired]
-        .iter()
-        .any(|section| key.starts_with(&section.prefix()))
+    Section::ALL.iter().any(|section| key.starts_with(&section.prefix()))
 }
 
 pub(super) fn is_item(key: &[u8]) -> bool {

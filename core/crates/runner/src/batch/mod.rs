@@ -15,6 +15,7 @@
 //! - INV-BATCH-1: a batch applies its action to each item once, and the same commit contains the result.
 //! - INV-BATCH-2: a batch ends no child before a parent that it has too, so the parent does not react to that.
 //! - INV-BATCH-3: a batch acts on an instance only while the cause holds by which it was selected.
+//! - INV-BATCH-4: a batch does what its dry run has said, if the item has not changed since.
 //!
 //! Limits: the constants below.
 
@@ -35,14 +36,11 @@ pub use row::{
 };
 
 use cloudlysis_consumer::placement::Tenants;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::faults::InjectedFaults;
-use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::operator::Reason;
-use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_machine::time::{Mono, Now};
 use cloudlysis_machine::wire::envelope::EventMessage;
-use cloudlysis_machine::{CollectTree, invariant};
+use cloudlysis_machine::{
+    CollectTree, InjectedFaults, Mono, Now, ReadTxn, Result, StoreCx, Table, invariant,
+};
 use item::ITEMS;
 use keys::Section;
 use registry::{faults, invariants};
@@ -154,10 +152,7 @@ pub struct Batches {
 
 impl Batches {
     /// Reads the active batches of these tenants. Those of others are about to be deleted.
-    ///
-    /// # Errors
-    /// When a row cannot be read.
-    pub fn recover(tenants: &Tenants, faults: InjectedFaults, txn: &dyn ReadTxn) -> Result<Self, Halt> {
+    pub fn recover(tenants: &Tenants, faults: InjectedFaults, txn: &dyn ReadTxn) -> Result<Self> {
         let rows = queries::rows(txn, &Section::Active.prefix(), b"", usize::MAX)?;
         let active = rows
             .into_iter()
@@ -191,10 +186,7 @@ impl Batches {
     }
 
     /// Does one thing that is due. Returns the batch that may go on, if any, and with how many items.
-    ///
-    /// # Errors
-    /// When a row cannot be read.
-    pub fn tick<I, O>(&mut self, now: Now, cx: &mut Cx<'_, I, O>) -> Result<Option<(BatchKey, u32)>, Halt> {
+    pub fn tick(&mut self, now: Now, cx: &mut StoreCx<'_>) -> Result<Option<(BatchKey, u32)>> {
         if self.retention.deadline().is_some_and(|at| at <= now.mono) {
             self.retention.step(now, cx)?;
             return Ok(None);
@@ -214,7 +206,7 @@ impl Batches {
     ///
     /// # Errors
     /// When a row cannot be read, or INV-BATCH-1 does not hold.
-    pub fn next(&mut self, now: Now, key: &BatchKey, txn: &dyn ReadTxn) -> Result<Option<Next>, Halt> {
+    pub fn next(&mut self, now: Now, key: &BatchKey, txn: &dyn ReadTxn) -> Result<Option<Next>> {
         let Some(active) = self.active.get_mut(key) else { return Ok(None) };
         let corrupt = |detail: &str| TABLE.corrupt(format!("{}: {detail}", key.id));
         let action = active.row.action.clone().ok_or_else(|| corrupt("it has no action"))?;
@@ -264,7 +256,7 @@ impl Batches {
 
     /// Stages the result of the item that [`next`](Self::next) has returned. [`end_turn`](Self::end_turn) must follow in
     /// the same turn.
-    pub fn record<I, O>(&mut self, now: Now, due: DueItem, result: ItemResult, cx: &mut Cx<'_, I, O>) {
+    pub fn record(&mut self, now: Now, due: DueItem, result: ItemResult, cx: &mut StoreCx<'_>) {
         let Some(active) = self.active.get_mut(&due.batch) else { return };
         let batch = &mut active.row.batch;
 
@@ -281,7 +273,7 @@ impl Batches {
     }
 
     /// Stages the progress that a batch has made in this turn.
-    pub fn end_turn<I, O>(&self, key: &BatchKey, cx: &mut Cx<'_, I, O>) {
+    pub fn end_turn(&self, key: &BatchKey, cx: &mut StoreCx<'_>) {
         // Injected fault: the progress stays in memory.
         if let Some(active) = self.active.get(key)
             && !self.faults.has(faults::BATCH_FORGETS_PROGRESS)
@@ -291,12 +283,12 @@ impl Batches {
     }
 
     /// Finishes an active batch, or stops it if there is a reason for that.
-    fn end<I, O>(
+    fn end(
         &mut self,
         now: Now,
         key: &BatchKey,
         stopped_because: Option<String>,
-        cx: &mut Cx<'_, I, O>,
+        cx: &mut StoreCx<'_>,
     ) -> Option<Batch> {
         let Active { mut row, .. } = self.active.remove(key)?;
         row.end(Some(now.wall), stopped_because);

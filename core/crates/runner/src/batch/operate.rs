@@ -8,10 +8,8 @@ use super::{
     ACTIVE_MAX, ACTIVE_OF_TENANT_MAX, Action, Active, Batch, BatchKey, BatchState, Batches, Counts, Item,
     PART_WAIT_MS, Row, TABLE, Target,
 };
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::operator::{Reason, Refusal};
-use cloudlysis_machine::time::Now;
+use cloudlysis_machine::operator::{Operated, Reason, Refusal, conflict};
+use cloudlysis_machine::{Now, StoreCx};
 use std::num::NonZeroU32;
 
 #[derive(Clone, PartialEq, Debug)]
@@ -64,52 +62,39 @@ impl Verb {
     }
 }
 
-fn conflict(detail: String) -> Result<Batch, Refusal> {
-    Err(Refusal::Conflict { detail })
-}
-
 impl Batches {
-    /// Carries out a request. The inner error is the refusal for the operator.
-    ///
-    /// # Errors
-    /// When a table cannot be read.
-    pub fn operate<I, O>(
+    /// Carries out a request.
+    pub fn operate(
         &mut self,
         now: Now,
         Operation { key, verb }: &Operation,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Result<Batch, Refusal>, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Operated<Batch> {
         match verb {
             Verb::Create(new) => self.create(now, key, new, cx),
-            Verb::Add(part) => Ok(self.add(now, key, part, cx)),
+            Verb::Add(part) => self.add(now, key, part, cx),
             Verb::Stop { reason } => {
                 if let Some(stopped) = self.end(now, key, Some(reason.to_string()), cx) {
-                    return Ok(Ok(stopped));
+                    return Ok(stopped);
                 }
                 let ended = Row::read(cx.txn(), key)?.map(|row| row.batch);
-                Ok(ended.ok_or_else(|| Refusal::NotFound { what: format!("batch `{}`", key.id) }))
+                Ok(ended.ok_or_else(|| Refusal::NotFound { what: format!("batch `{}`", key.id) })?)
             }
         }
     }
 
-    fn create<I, O>(
-        &mut self,
-        now: Now,
-        key: &BatchKey,
-        new: &NewBatch,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Result<Batch, Refusal>, Halt> {
+    fn create(&mut self, now: Now, key: &BatchKey, new: &NewBatch, cx: &mut StoreCx<'_>) -> Operated<Batch> {
         let is_expired = cx.txn().get(TABLE, &keys::batch(Section::Expired, key))?.is_some();
         if is_expired || Row::read(cx.txn(), key)?.is_some() {
-            return Ok(conflict(format!("batch `{}` exists already: repeat the request to see it", key.id)));
+            return conflict(format!("batch `{}` exists already: repeat the request to see it", key.id));
         }
 
         let of_tenant = self.active.keys().filter(|other| other.tenant == key.tenant).count();
         if of_tenant >= ACTIVE_OF_TENANT_MAX || self.active.len() >= ACTIVE_MAX {
-            return Ok(conflict(format!(
+            return conflict(format!(
                 "at most {ACTIVE_OF_TENANT_MAX} batches of a tenant and {ACTIVE_MAX} of a partition can run: wait \
                  for one, or stop it"
-            )));
+            ));
         }
         self.retention.make_room(now, &key.tenant, of_tenant, cx)?;
 
@@ -134,16 +119,10 @@ impl Batches {
             action: Some(new.action.clone()),
         };
         self.active.insert(key.clone(), Active::new(row, now.mono));
-        Ok(self.add(now, key, &new.first_part, cx))
+        self.add(now, key, &new.first_part, cx)
     }
 
-    fn add<I, O>(
-        &mut self,
-        now: Now,
-        key: &BatchKey,
-        part: &[Target],
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Batch, Refusal> {
+    fn add(&mut self, now: Now, key: &BatchKey, part: &[Target], cx: &mut StoreCx<'_>) -> Operated<Batch> {
         let active =
             self.active.get_mut(key).filter(|active| active.row.batch.state == BatchState::Selecting);
         let Some(Active { row, due_at, .. }) = active else {

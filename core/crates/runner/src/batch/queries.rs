@@ -7,25 +7,21 @@ use super::keys::{self, Section};
 use super::row::BATCHES;
 use super::{Batch, BatchKey, Item, ItemKind, ItemOutcome, Row, TABLE};
 use cloudlysis_consumer::of_tenant::OfTenant;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::wire::id::TenantId;
+use cloudlysis_machine::{ReadTxn, Result};
 use std::cmp::Reverse;
 
 pub const SCANNED_MAX: usize = 10_000;
 
 /// A page of batches, and the key at which the next one starts. The active batches are on the first pages. Each page is
 /// sorted, newest first.
-///
-/// # Errors
-/// When a row cannot be read.
 pub fn list(
     txn: &dyn ReadTxn,
     tenant: Option<&TenantId>,
     kind: ItemKind,
     from: &[u8],
     limit: usize,
-) -> Result<(Vec<Batch>, Option<Vec<u8>>), Halt> {
+) -> Result<(Vec<Batch>, Option<Vec<u8>>)> {
     let expired = Section::Expired.prefix();
     let mut batches = Vec::new();
     let mut next = None;
@@ -47,16 +43,13 @@ pub fn list(
 }
 
 /// A page of the items of a batch, and the position at which the next one starts.
-///
-/// # Errors
-/// When a row cannot be read.
 pub fn items(
     txn: &dyn ReadTxn,
     key: &BatchKey,
     outcome: Option<ItemOutcome>,
     from: u64,
     limit: usize,
-) -> Result<(Vec<Item>, Option<u64>), Halt> {
+) -> Result<(Vec<Item>, Option<u64>)> {
     let mut items = Vec::new();
     for (scanned, row) in ITEMS.rows_from(txn, &keys::items(key), &keys::item(key, from)).enumerate() {
         if items.len() == limit || scanned == SCANNED_MAX {
@@ -72,16 +65,11 @@ pub fn items(
 }
 
 /// Up to `count` items from a position on, without the limit of a page.
-pub(super) fn items_from(
-    txn: &dyn ReadTxn,
-    key: &BatchKey,
-    from: u64,
-    count: usize,
-) -> Result<Vec<Item>, Halt> {
+pub(super) fn items_from(txn: &dyn ReadTxn, key: &BatchKey, from: u64, count: usize) -> Result<Vec<Item>> {
     Ok(ITEMS.page(txn, &keys::items(key), &keys::item(key, from), count)?.into_values())
 }
 
 /// Up to `count` batches whose keys have this prefix, from the key `from` on.
-pub(super) fn rows(txn: &dyn ReadTxn, prefix: &[u8], from: &[u8], count: usize) -> Result<Vec<Row>, Halt> {
+pub(super) fn rows(txn: &dyn ReadTxn, prefix: &[u8], from: &[u8], count: usize) -> Result<Vec<Row>> {
     Ok(BATCHES.page(txn, prefix, from, count)?.into_values())
 }

@@ -8,11 +8,8 @@
 
 use super::keys::{self, Section};
 use super::{KEPT_MAX, RETENTION_MS, Row, TABLE, queries};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, WriteBatch};
-use cloudlysis_machine::time::{Mono, Now};
 use cloudlysis_machine::wire::id::TenantId;
+use cloudlysis_machine::{Mono, Now, ReadTxn, Result, StoreCx, WriteBatch};
 
 const READ_MAX: usize = 256;
 const DELETED_MAX: usize = 1_000;
@@ -28,7 +25,7 @@ pub(super) struct Retention {
 }
 
 impl Retention {
-    pub(super) fn recover(txn: &dyn ReadTxn) -> Result<Self, Halt> {
+    pub(super) fn recover(txn: &dyn ReadTxn) -> Result<Self> {
         let has_rows = TABLE.has_any(txn, b"")?;
         Ok(Self { due_at: has_rows.then_some(Mono::ZERO), from: Vec::new() })
     }
@@ -42,13 +39,13 @@ impl Retention {
     }
 
     /// If a tenant has no room for another batch, its oldest dry run expires, or else its oldest batch.
-    pub(super) fn make_room<I, O>(
+    pub(super) fn make_room(
         &mut self,
         now: Now,
         tenant: &TenantId,
         active: usize,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<(), Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<()> {
         let ended = queries::rows(cx.txn(), &Section::Ended.prefix_of(tenant), b"", KEPT_MAX)?;
         let oldest = ended.iter().min_by_key(|row| (!row.batch.dry_run, row.batch.created_at));
 
@@ -59,7 +56,7 @@ impl Retention {
         Ok(())
     }
 
-    pub(super) fn step<I, O>(&mut self, now: Now, cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
+    pub(super) fn step(&mut self, now: Now, cx: &mut StoreCx<'_>) -> Result<()> {
         self.due_at = Some(now.mono.plus_ms(STEP_PAUSE_MS));
         match queries::rows(cx.txn(), &Section::Expired.prefix(), b"", 1)?.first() {
             Some(expired) => delete_some(expired, cx),
@@ -68,7 +65,7 @@ impl Retention {
     }
 
     /// Lets the next batches expire whose retention is over.
-    fn search<I, O>(&mut self, now: Now, cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
+    fn search(&mut self, now: Now, cx: &mut StoreCx<'_>) -> Result<()> {
         let rows = queries::rows(cx.txn(), &Section::Ended.prefix(), &self.from, READ_MAX)?;
         let is_over = |row: &&Row| {
             now.wall.ms_since(row.batch.ended_at.unwrap_or(row.batch.created_at)) >= RETENTION_MS
@@ -87,14 +84,14 @@ impl Retention {
     }
 }
 
-fn expire<I, O>(row: &Row, cx: &mut Cx<'_, I, O>) {
+fn expire(row: &Row, cx: &mut StoreCx<'_>) {
     let key = row.batch.key();
     cx.delete(TABLE, &keys::batch(Section::Ended, &key));
     cx.put(TABLE, &keys::batch(Section::Expired, &key), &row.encode());
 }
 
 /// Deletes items of an expired batch, and its row with the last ones.
-fn delete_some<I, O>(row: &Row, cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
+fn delete_some(row: &Row, cx: &mut StoreCx<'_>) -> Result<()> {
     let key = row.batch.key();
     if TABLE.delete_some(&keys::items(&key), DELETED_MAX, cx)? < DELETED_MAX {
         cx.delete(TABLE, &keys::batch(Section::Expired, &key));
@@ -103,10 +100,7 @@ fn delete_some<I, O>(row: &Row, cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
 }
 
 /// Stages a row from a backup. An active batch is stopped: it may have processed more items since the backup.
-///
-/// # Errors
-/// [`Halt::Corrupt`] if the row cannot be decoded.
-pub fn restore_row(key: &[u8], value: &[u8], out: &mut WriteBatch) -> Result<(), Halt> {
+pub fn restore_row(key: &[u8], value: &[u8], out: &mut WriteBatch) -> Result<()> {
     if !key.starts_with(&Section::Active.prefix()) {
         out.put(TABLE, key, value);
         return Ok(());

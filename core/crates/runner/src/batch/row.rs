@@ -3,13 +3,10 @@
 use super::TABLE;
 use super::item::ItemOutcome;
 use super::keys::{self, Section};
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::json;
-use cloudlysis_machine::store::ReadTxn;
-use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::typed::TypedTable;
 use cloudlysis_machine::wire::envelope::EffectOutcome;
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId, derive_hex};
+use cloudlysis_machine::{ReadTxn, Result, Wall, json};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::fmt;
@@ -109,20 +106,20 @@ pub enum Action {
     Settle { outcome: EffectOutcome, payload: Value },
 }
 
-/// An [`Action`] without its arguments.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum ActionName {
-    Pause,
-    Resume,
-    Cancel,
-    Kill,
-    Migrate,
-    RetryStuck,
-    Restart,
-    Signal,
-    Retry,
-    Settle,
+cloudlysis_machine::named_enum! {
+    /// An [`Action`] without its arguments.
+    pub enum ActionName {
+        Pause = "pause",
+        Resume = "resume",
+        Cancel = "cancel",
+        Kill = "kill",
+        Migrate = "migrate",
+        RetryStuck = "retry-stuck",
+        Restart = "restart",
+        Signal = "signal",
+        Retry = "retry",
+        Settle = "settle",
+    }
 }
 
 impl Action {
@@ -155,25 +152,6 @@ impl Action {
             Self::Signal { .. } => ActionName::Signal,
             Self::Retry { .. } => ActionName::Retry,
             Self::Settle { .. } => ActionName::Settle,
-        }
-    }
-}
-
-impl ActionName {
-    /// The name on the command line and in logs.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Pause => "pause",
-            Self::Resume => "resume",
-            Self::Cancel => "cancel",
-            Self::Kill => "kill",
-            Self::Migrate => "migrate",
-            Self::RetryStuck => "retry-stuck",
-            Self::Restart => "restart",
-            Self::Signal => "signal",
-            Self::Retry => "retry",
-            Self::Settle => "settle",
         }
     }
 }
@@ -270,10 +248,7 @@ pub(super) const BATCHES: TypedTable<Row> = TypedTable::json(TABLE);
 
 impl Row {
     /// Reads a batch that is active or has ended.
-    ///
-    /// # Errors
-    /// When its row cannot be read.
-    pub fn read(txn: &dyn ReadTxn, key: &BatchKey) -> Result<Option<Self>, Halt> {
+    pub fn read(txn: &dyn ReadTxn, key: &BatchKey) -> Result<Option<Self>> {
         for section in [Section::Active, Section::Ended] {
             if let Some(row) = BATCHES.get(txn, &keys::batch(section, key))? {
                 return Ok(Some(row));
@@ -282,9 +257,7 @@ impl Row {
         Ok(None)
     }
 
-    /// # Errors
-    /// [`Halt::Corrupt`] when the row is not a batch.
-    pub fn decode(row: &[u8]) -> Result<Self, Halt> {
+    pub fn decode(row: &[u8]) -> Result<Self> {
         BATCHES.decode(row)
     }
 

@@ -11,10 +11,8 @@ use crate::saga;
 use crate::saga::queries::{InstanceFilter, ListedInstance, StatusFilter};
 use cloudlysis_delivery::effect;
 use cloudlysis_delivery::effect::queries::{EffectFilter, ListedEffect, Stage};
-use cloudlysis_machine::faults::InjectedFaults;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
+use cloudlysis_machine::{InjectedFaults, ReadTxn, Result};
 use cloudlysis_manifest::program::Natives;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,15 +39,12 @@ pub enum Selection {
 
 impl Selection {
     /// The items. There are none for an earlier batch that is unknown or lacks some of its items.
-    ///
-    /// # Errors
-    /// When a row cannot be read.
     pub fn targets(
         self,
         txn: &dyn ReadTxn,
         tenant: &TenantId,
         faults: InjectedFaults,
-    ) -> Result<Vec<Target>, Halt> {
+    ) -> Result<Vec<Target>> {
         let targets = self.find(txn, tenant)?;
         // Injected fault: the items keep their order.
         if faults.has(faults::BATCH_CHILD_COMES_FIRST) {
@@ -59,7 +54,7 @@ impl Selection {
         }
     }
 
-    fn find(self, txn: &dyn ReadTxn, tenant: &TenantId) -> Result<Vec<Target>, Halt> {
+    fn find(self, txn: &dyn ReadTxn, tenant: &TenantId) -> Result<Vec<Target>> {
         match self {
             Self::Instances { filter, natives, only_by_name } => {
                 matching_instances(txn, &natives, &filter, &only_by_name)
@@ -78,7 +73,7 @@ impl Selection {
 }
 
 /// Puts each instance behind its parent, and tells it where that is (INV-BATCH-2). All others keep their order.
-fn parents_first(txn: &dyn ReadTxn, tenant: &TenantId, targets: Vec<Target>) -> Result<Vec<Target>, Halt> {
+fn parents_first(txn: &dyn ReadTxn, tenant: &TenantId, targets: Vec<Target>) -> Result<Vec<Target>> {
     let mut positions = BTreeMap::new();
     let mut parents = Vec::new();
     for (position, target) in targets.iter().enumerate() {
@@ -113,7 +108,7 @@ fn parents_first(txn: &dyn ReadTxn, tenant: &TenantId, targets: Vec<Target>) -> 
     Ok(sorted)
 }
 
-fn of_earlier_batch(txn: &dyn ReadTxn, key: &BatchKey, action: ActionName) -> Result<Vec<Target>, Halt> {
+fn of_earlier_batch(txn: &dyn ReadTxn, key: &BatchKey, action: ActionName) -> Result<Vec<Target>> {
     let Some(Row { batch, .. }) = Row::read(txn, key)?.filter(|row| row.stored >= row.batch.items) else {
         return Ok(Vec::new());
     };
@@ -131,7 +126,7 @@ fn instance(
     saga: Name,
     correlation: EntityId,
     filter: &InstanceFilter,
-) -> Result<Target, Halt> {
+) -> Result<Target> {
     let is_selected_by_wait = filter.step.is_some()
         || filter.cause.is_some()
         || matches!(filter.status, Some(StatusFilter::Stuck | StatusFilter::Paused));
@@ -142,7 +137,7 @@ fn instance(
     Ok(Target::Instance { saga, correlation, version, waiting, cause: filter.cause, parent: None })
 }
 
-fn effect(txn: &dyn ReadTxn, tenant: &TenantId, command_id: CommandId) -> Result<Target, Halt> {
+fn effect(txn: &dyn ReadTxn, tenant: &TenantId, command_id: CommandId) -> Result<Target> {
     let version = effect::queries::show(txn, tenant, &command_id)?.as_ref().map(EffectVersion::of);
     Ok(Target::Effect { command_id, version })
 }
@@ -152,7 +147,7 @@ fn matching_instances(
     natives: &Natives,
     filter: &InstanceFilter,
     only_by_name: &BTreeSet<Name>,
-) -> Result<Vec<Target>, Halt> {
+) -> Result<Vec<Target>> {
     let is_wanted = |listed: &ListedInstance| filter.saga.is_some() || !only_by_name.contains(&listed.saga);
 
     let mut targets = Vec::new();
@@ -167,7 +162,7 @@ fn matching_instances(
     Ok(targets)
 }
 
-fn matching_effects(txn: &dyn ReadTxn, filter: &EffectFilter) -> Result<Vec<Target>, Halt> {
+fn matching_effects(txn: &dyn ReadTxn, filter: &EffectFilter) -> Result<Vec<Target>> {
     let stages = filter.stage.map_or_else(|| vec![Stage::Open, Stage::NeedsAttention], |stage| vec![stage]);
     let target = |ListedEffect { command_id, row, .. }| Target::Effect {
         command_id,

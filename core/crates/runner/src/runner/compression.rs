@@ -23,19 +23,17 @@
 
 use super::registry::marks;
 use super::retention::{CHECK_MS_MIN, Retention};
-use super::{Input, Output};
+use crate::runner::Cx;
 use crate::saga::instance::long_lists::with_long_lists;
+use crate::saga::recovery::holds;
 use crate::saga::store::Instances;
 use crate::saga::store::compressed::AtRest;
 use crate::saga::{Instance, keys};
 use cloudlysis_delivery::effect::LedgerRow;
 use cloudlysis_delivery::retention::{self, FinishedKind};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::json;
-use cloudlysis_machine::store::{COMPRESSED, ReadTxn, Table, WriteBatch};
-use cloudlysis_machine::time::{Now, Wall};
+use cloudlysis_machine::store::COMPRESSED;
 use cloudlysis_machine::wire::keys::{parse_position, position};
+use cloudlysis_machine::{Now, ReadTxn, Result, Table, Wall, WriteBatch, json};
 
 /// The key of the cursor: all instances that finished before this time are compressed.
 const CURSOR: &[u8] = b"compressed_until";
@@ -55,8 +53,8 @@ pub(super) fn compress_finished(
     store: &mut Instances,
     retention: &mut Retention,
     now: Now,
-    cx: &mut Cx<'_, Input, Output>,
-) -> Result<(), Halt> {
+    cx: &mut Cx<'_>,
+) -> Result<()> {
     let until = Wall::from_ms(now.wall.as_ms().saturating_sub(DELAY_MS));
     let cursor = cx.txn().get(Table::Meta, CURSOR)?.and_then(parse_position).map(Wall::from_ms);
     let from = cursor.unwrap_or(Wall::from_ms(0));
@@ -99,11 +97,7 @@ pub(super) struct Shortcut {
 
 impl Shortcut {
     /// Compresses the instances that came to rest in earlier turns. The callers of those turns have not waited for it.
-    pub(super) fn compress_at_rest(
-        &mut self,
-        instances: &mut Instances,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+    pub(super) fn compress_at_rest(&mut self, instances: &mut Instances, cx: &mut Cx<'_>) -> Result<()> {
         let earlier =
             if self.at_rest.len() >= AT_REST_MIN { std::mem::take(&mut self.at_rest) } else { AtRest::new() };
         self.at_rest.append(&mut instances.take_at_rest());
@@ -125,11 +119,7 @@ impl Shortcut {
 }
 
 /// Returns the size of the rows that it has read, or `None` if there was nothing to do.
-fn compress_instance(
-    instances: &mut Instances,
-    key: &[u8],
-    cx: &mut Cx<'_, Input, Output>,
-) -> Result<Option<usize>, Halt> {
+fn compress_instance(instances: &mut Instances, key: &[u8], cx: &mut Cx<'_>) -> Result<Option<usize>> {
     let row = cx.txn().get(Table::Saga, key)?.filter(|row| row.first() != Some(&COMPRESSED));
     let Some(row) = row else { return Ok(None) };
 
@@ -143,7 +133,7 @@ fn compress_instance(
 }
 
 /// Writes the next entries of the index again, with their effects. Returns whether there are more.
-fn rewrite_old_rows(cx: &mut Cx<'_, Input, Output>) -> Result<bool, Halt> {
+fn rewrite_old_rows(cx: &mut Cx<'_>) -> Result<bool> {
     let cursor = cx.txn().get(Table::Meta, REWRITE_CURSOR)?;
     if cursor.is_some_and(<[u8]>::is_empty) {
         return Ok(false);
@@ -170,7 +160,7 @@ fn rewrite_old_rows(cx: &mut Cx<'_, Input, Output>) -> Result<bool, Halt> {
 }
 
 /// The instances that finished in this period, each with its end and its key. It ends with the first one that a step leaves.
-fn finished_between(txn: &dyn ReadTxn, from: Wall, until: Wall) -> Result<Vec<(Wall, Vec<u8>)>, Halt> {
+fn finished_between(txn: &dyn ReadTxn, from: Wall, until: Wall) -> Result<Vec<(Wall, Vec<u8>)>> {
     let mut found = Vec::new();
     let first = retention::finished(FinishedKind::Instance, from, b"");
     for row in Table::Ended.rows(txn, &[FinishedKind::Instance.byte()]).starting_at(&first) {
@@ -188,26 +178,28 @@ fn finished_between(txn: &dyn ReadTxn, from: Wall, until: Wall) -> Result<Vec<(W
     Ok(found)
 }
 
-/// The key of a paused instance that holds more messages than an earlier release would apply.
-///
-/// # Errors
-/// When the table cannot be read.
-pub fn long_pause(txn: &dyn ReadTxn) -> Result<Option<String>, Halt> {
+/// Why an earlier release would lose work of this store, if it would.
+pub fn downgrade_obstacle(txn: &dyn ReadTxn) -> Result<Option<String>> {
     const EARLIER_HELD_MAX: u64 = 128;
+    let name = |key: &[u8]| keys::instance_of(key).escape_ascii().to_string();
 
-    let keys = Table::SagaHeld.keys(txn, b"", usize::MAX)?;
-    let found = keys.iter().find(|key| key.ends_with(&position(EARLIER_HELD_MAX)));
-    Ok(found.map(|key| keys::instance_of(key).escape_ascii().to_string()))
+    if Table::SagaDone.has_any(txn, holds::PREFIX)? {
+        return Ok(Some(
+            "instances have the cause `recovery` or `not_rebuilt`: start the runner, and see `saga causes`"
+                .into(),
+        ));
+    }
+    let held = Table::SagaHeld.keys(txn, b"", usize::MAX)?;
+    let found = held.iter().find(|key| key.ends_with(&position(EARLIER_HELD_MAX)));
+    Ok(found
+        .map(|key| format!("{} holds more messages than an earlier release can: resume it first", name(key))))
 }
 
 /// The tables with rows that [`expand_row`] changes, in the order in which they must be converted.
 pub const EXPANDED_TABLES: [Table; 4] = [Table::Meta, Table::Saga, Table::SagaDone, Table::Effect];
 
 /// Stages the rows that releases without compression can read, in place of one row of a store. Other rows stage nothing.
-///
-/// # Errors
-/// When a row cannot be read.
-pub fn expand_row(txn: &dyn ReadTxn, row: (Table, &[u8], &[u8]), out: &mut WriteBatch) -> Result<(), Halt> {
+pub fn expand_row(txn: &dyn ReadTxn, row: (Table, &[u8], &[u8]), out: &mut WriteBatch) -> Result<()> {
     let (table, key, value) = row;
     if table == Table::Saga {
         Instance::stage_expanded(txn, key, value, out)?;

@@ -6,7 +6,7 @@ use cloudlysis_consumer::erasure::Erased;
 use cloudlysis_consumer::placement::Tenants;
 use cloudlysis_consumer::{consumer, fairness};
 use cloudlysis_delivery::{effect, outbox};
-use cloudlysis_machine::faults::InjectedFaults;
+use cloudlysis_machine::InjectedFaults;
 use cloudlysis_machine::wire::id::Name;
 use cloudlysis_manifest::manifest::{EffectDef, SagaDef, ScheduleDef};
 use cloudlysis_manifest::program::Natives;

@@ -19,24 +19,20 @@
 //! `PAUSE_FACTOR` times as long as the pass.
 
 use super::route::correlate::deliver_stored_to_saga;
-use super::{Input, Output};
+use crate::runner::Cx;
 use crate::saga::recovery::erase_kept_messages;
 use crate::saga::store::erase::{self, Source};
 use crate::saga::store::{compressed, earlier_runs};
-use crate::saga::{Instance, Sagas, keys};
+use crate::saga::{Instance, Sagas, cause_of, keys};
 use cloudlysis_consumer::dead_letters::release::ReleasedMessage;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters, Subject};
 use cloudlysis_consumer::fairness::Fairness;
-use cloudlysis_machine::CollectTree;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_machine::time::{Mono, Now};
 use cloudlysis_machine::wire::envelope::EventMessage;
 use cloudlysis_machine::wire::headers::Headers;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId, derive_hex};
 use cloudlysis_machine::wire::keys::{compose, parse_named};
 use cloudlysis_machine::wire::subject::Route;
+use cloudlysis_machine::{CollectTree, Mono, Now, ReadTxn, Result, StoreCx, Table};
 use std::collections::BTreeSet;
 
 const ROWS_MAX: usize = 64;
@@ -74,10 +70,7 @@ pub struct Remains {
 }
 
 /// Reads what is left of an aggregate, with at most `max` instances.
-///
-/// # Errors
-/// When the table cannot be read.
-pub fn remains(txn: &dyn ReadTxn, tenant: &TenantId, source: &Source, max: usize) -> Result<Remains, Halt> {
+pub fn remains(txn: &dyn ReadTxn, tenant: &TenantId, source: &Source, max: usize) -> Result<Remains> {
     let holders = rows_after(txn, Table::Erasure, &holders_prefix(tenant, source), b"", max)?;
     let instances = holders.iter().filter_map(|(_, instance)| keys::parse_saga(instance));
     Ok(Remains {
@@ -89,13 +82,7 @@ pub fn remains(txn: &dyn ReadTxn, tenant: &TenantId, source: &Source, max: usize
 type Row = (Vec<u8>, Vec<u8>);
 
 /// At most `max` rows with this prefix, after a key.
-fn rows_after(
-    txn: &dyn ReadTxn,
-    table: Table,
-    prefix: &[u8],
-    after: &[u8],
-    max: usize,
-) -> Result<Vec<Row>, Halt> {
+fn rows_after(txn: &dyn ReadTxn, table: Table, prefix: &[u8], after: &[u8], max: usize) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     let mut bytes = 0;
     for row in table.rows(txn, prefix).after(after).take(max) {
@@ -143,7 +130,7 @@ enum Stage {
 }
 
 impl Erasures {
-    pub(super) fn recover(txn: &dyn ReadTxn) -> Result<Self, Halt> {
+    pub(super) fn recover(txn: &dyn ReadTxn) -> Result<Self> {
         let has_rows = Table::Erasure.has_any(txn, b"")?;
         Ok(Self { due_at: has_rows.then_some(Mono::ZERO), has_rows, ..Self::default() })
     }
@@ -153,7 +140,7 @@ impl Erasures {
     }
 
     /// Records an erased aggregate.
-    pub(super) fn add<I, O>(&mut self, now: Now, message: &EventMessage, cx: &mut Cx<'_, I, O>) {
+    pub(super) fn add(&mut self, now: Now, message: &EventMessage, cx: &mut StoreCx<'_>) {
         let source = (message.aggregate.clone(), message.id.clone());
         let key = pending_key(&message.tenant, &source);
         cx.put(Table::Erasure, &key, b"");
@@ -185,7 +172,7 @@ impl Erasures {
         is_due
     }
 
-    fn end_pass(&mut self, now: Now, pass: &Pass, txn: &dyn ReadTxn) -> Result<(), Halt> {
+    fn end_pass(&mut self, now: Now, pass: &Pass, txn: &dyn ReadTxn) -> Result<()> {
         let took_ms = now.mono.as_ns().saturating_sub(pass.began_at.as_ns()) / 1_000_000;
         self.paused_until = now.mono.plus_ms(took_ms * PAUSE_FACTOR);
         self.has_rows = Table::Erasure.has_any(txn, b"")?;
@@ -221,7 +208,7 @@ impl Pass {
     }
 
     /// Makes an instance a holder of each of these aggregates that is erased.
-    fn add_holder<I, O>(&self, instance: &InstanceKey, sources: &BTreeSet<Source>, cx: &mut Cx<'_, I, O>) {
+    fn add_holder(&self, instance: &InstanceKey, sources: &BTreeSet<Source>, cx: &mut StoreCx<'_>) {
         let (tenant, saga, correlation) = instance;
         for source in sources.iter().filter(|source| self.is_erased(tenant, source)) {
             let suffix = format!("{saga}:{}", correlation.token());
@@ -231,12 +218,7 @@ impl Pass {
     }
 
     /// Reads the next instances. Returns whether there may be more.
-    fn search_instances<I, O>(
-        &mut self,
-        now: Now,
-        sagas: &Sagas,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<bool, Halt> {
+    fn search_instances(&mut self, now: Now, sagas: &Sagas, cx: &mut StoreCx<'_>) -> Result<bool> {
         let Some(prefix) = self.unread.first() else { return Ok(false) };
         let rows = rows_after(cx.txn(), Table::Saga, prefix, &self.after, ROWS_MAX)?;
         if rows.is_empty() {
@@ -264,8 +246,8 @@ impl Pass {
         now: Now,
         sagas: &mut Sagas,
         dead_letters: &mut DeadLetters,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<bool, Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Result<bool> {
         for _ in 0..ROWS_MAX {
             let Some(key) = DeadLetters::key_after(cx.txn(), &self.after)? else { return Ok(false) };
             self.after = key.display().into_bytes();
@@ -281,12 +263,7 @@ impl Pass {
     }
 
     /// Returns whether the dead letters of a key can be removed. If an instance needs them, it becomes a holder instead.
-    fn examine_dead_letters(
-        &self,
-        key: &DeadLetterKey,
-
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<bool, Halt> {
+    fn examine_dead_letters(&self, key: &DeadLetterKey, cx: &mut Cx<'_>) -> Result<bool> {
         match key.subject() {
             Some(Subject::Source { subject, .. } | Subject::Events { subject, .. }) => {
                 let Some(Route::Aggregate { tenant, kind, id }) = Route::parse(&subject) else {
@@ -320,8 +297,8 @@ impl Pass {
         now: Now,
         sagas: &mut Sagas,
         dead_letters: &mut DeadLetters,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<bool, Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Result<bool> {
         let holders = rows_after(cx.txn(), Table::Erasure, HOLDER, &self.after, ROWS_MAX)?;
         for (holder, instance) in &holders {
             self.after.clone_from(holder);
@@ -346,8 +323,8 @@ impl Erasures {
         sagas: &mut Sagas,
         dead_letters: &mut DeadLetters,
         fairness: &Fairness,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
         let Some(mut pass) = self.pass.take() else { return self.begin_pass(now, fairness, cx) };
 
         let has_more = match pass.stage {
@@ -375,12 +352,7 @@ impl Erasures {
     }
 
     /// Begins a pass. It leaves out the tenants with deferred messages: an earlier event may be among them.
-    fn begin_pass(
-        &mut self,
-        now: Now,
-        fairness: &Fairness,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+    fn begin_pass(&mut self, now: Now, fairness: &Fairness, cx: &mut Cx<'_>) -> Result<()> {
         let pending = rows_after(cx.txn(), Table::Erasure, PENDING.as_bytes(), b"", AGGREGATES_MAX)?;
         let is_deferred = |tenant: &TenantId| fairness.deadline(|flow| flow.tenant == *tenant).is_some();
 
@@ -401,11 +373,7 @@ impl Erasures {
 }
 
 /// Gives the sagas the event `erased`, if that waits behind events which they could not read or correlate.
-fn deliver_blocked_erasure(
-    all: &Sagas,
-    key: &DeadLetterKey,
-    cx: &mut Cx<'_, Input, Output>,
-) -> Result<(), Halt> {
+fn deliver_blocked_erasure(all: &Sagas, key: &DeadLetterKey, cx: &mut Cx<'_>) -> Result<()> {
     let sagas: BTreeSet<Name> = match key.subject() {
         Some(Subject::Events { saga, .. }) => [saga].collect_tree(),
         Some(Subject::Source { .. }) => all.definitions.in_use().map(|saga| saga.name.clone()).collect_tree(),
@@ -418,5 +386,5 @@ fn deliver_blocked_erasure(
 
     // If the saga cannot correlate it either, its instances remain as holders.
     let message = ReleasedMessage { payload, headers: Headers::default(), stored_at: None, ..first };
-    sagas.iter().try_for_each(|saga| deliver_stored_to_saga(all, saga, &message, cx).map(drop))
+    sagas.iter().try_for_each(|saga| cause_of(deliver_stored_to_saga(all, saga, &message, cx)).map(drop))
 }

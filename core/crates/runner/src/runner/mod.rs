@@ -60,24 +60,23 @@ pub use streams::source::{Mode, Source};
 use crate::batch::{self, BatchKey, Batches, EventsRead, ReadEvents};
 use crate::saga::queries::Delays;
 use crate::saga::recovery::Recovery;
-use crate::saga::{CompensationStep, Finished, IgnoredStart, Incoming, SagaConfig, Sagas, TimerChange};
+use crate::saga::{
+    CompensationStep, Finished, IgnoredStart, Incoming, SagaConfig, Sagas, TimerChange, WorkRequest,
+};
 use crate::schedules::{self, Schedules};
-use crate::timers::{self, Timers};
+use crate::timers::Timers;
 use cloudlysis_consumer::consumer::{self, AdmittedDelivery, Checkpoint, Delivery};
 use cloudlysis_consumer::dead_letters::{self, Cause, DeadLetters};
 use cloudlysis_consumer::fairness::{self, Due, Fairness, Flow};
 use cloudlysis_consumer::placement;
 use cloudlysis_delivery::effect::job::{JobRequest, JobsQueued};
-use cloudlysis_delivery::effect::{self, Arrival, Effects};
+use cloudlysis_delivery::effect::{self, Effects};
 use cloudlysis_delivery::outbox::{self, Entry, Outbox};
-use cloudlysis_machine::CollectTree;
-use cloudlysis_machine::cx::{ChangedRows, Cx, Machine, Tick};
+use cloudlysis_machine::cx::ChangedRows;
 use cloudlysis_machine::drain::{Drain, Report};
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::ReadTxn;
-use cloudlysis_machine::time::{Mono, Now};
-use cloudlysis_machine::wire::envelope::{EffectCommand, JobCancellation};
+use cloudlysis_machine::wire::envelope::JobCancellation;
 use cloudlysis_machine::wire::id::TenantId;
+use cloudlysis_machine::{CollectTree, Machine, Mono, Now, ReadTxn, Result, Tick};
 use cloudlysis_manifest::program::contract::{TIMERS_MAX, WORK_MAX};
 use erased_aggregates::Erasures;
 use operate::{Operation, Responded};
@@ -88,6 +87,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use streams::Streams;
 use streams::read_types::ReadTypes;
+
+/// What a runner can do in one step.
+type Cx<'a> = cloudlysis_machine::Cx<'a, Input, Output>;
+type EffectCx<'a> = cloudlysis_machine::Cx<'a, effect::Input, effect::Output>;
 
 /// A delivery to acknowledge, once everything that it causes is staged.
 #[derive(Clone, PartialEq, Debug)]
@@ -176,21 +179,14 @@ pub enum Input {
     },
     /// A saga sets or cancels a timer.
     TimerChanged(Box<TimerChange>),
-    /// An entry for the outbox.
-    Enqueued(Box<Entry>),
-    /// The same for a command that old input has requested after the store was lost.
-    CommandDoubtful(Box<Entry>),
-    /// An entry for the outbox that no recovery keeps back.
-    Admitted(Box<Entry>),
+    /// Work for the outbox or for the ledger.
+    Work(Box<WorkRequest>),
     /// The outbox gave entries up: they become dead letters.
     GivenUp {
         /// How many entries may be stored in this turn.
         remaining: u32,
     },
-    /// An effect that was dispatched inside the commit.
-    EffectDispatched(Box<EffectCommand>),
-    /// A requested effect that may have been called before the store was lost.
-    EffectDoubtful(Box<EffectCommand>),
+
     /// Jobs that were dispatched inside a commit are not wanted any more.
     JobsCancelled(Box<JobCancellation>),
     /// The work of an occurrence of a schedule has ended.
@@ -198,6 +194,12 @@ pub enum Input {
     /// Everything that a delivery causes is staged.
     DeliveryApplied(PendingAck),
     Tick(Tick),
+}
+
+impl Input {
+    fn enqueue(entry: Entry) -> Self {
+        Self::Work(Box::new(WorkRequest::ThroughOutbox(entry)))
+    }
 }
 
 impl From<Tick> for Input {
@@ -242,7 +244,7 @@ pub enum Timer {
     Outbox(outbox::Timer),
     Effect(effect::Timer),
     /// Timers of sagas.
-    Schedule(timers::Waiting),
+    Schedule,
     /// Schedules.
     Recurring,
     /// Dead letters can be released, or must be stored.
@@ -317,7 +319,7 @@ impl Machine for Runner {
     const CASCADE_STEPS_MAX: usize =
         1_024 + (HAPPENED_MAX + effect::RESULTS_MAX) * (1 + WORK_MAX + 2 * TIMERS_MAX);
 
-    fn recover(config: Config, incarnation: u64, txn: &dyn ReadTxn) -> Result<Self, Halt> {
+    fn recover(config: Config, incarnation: u64, txn: &dyn ReadTxn) -> Result<Self> {
         let config = Config { tenants: config.tenants.without(&config.erased), ..config };
 
         let sagas = SagaConfig {
@@ -354,13 +356,12 @@ impl Machine for Runner {
             effects.pause_calls();
         }
 
-        let timers = timers::Config { limits: config.schedule_limits, faults: config.faults };
         Ok(Self {
             streams,
             sagas,
             outbox,
             effects,
-            timers: Timers::recover(timers, txn)?,
+            timers: Timers::recover(config.schedule_limits, config.faults, txn)?,
             schedules: Schedules::recover(occurrence::config(&config), txn)?,
             dead_letters: DeadLetters::recover(config.dead_letters_max, config.faults, txn)?,
             fairness: Fairness::recover(config.fairness, config.faults, txn)?,
@@ -378,7 +379,7 @@ impl Machine for Runner {
         })
     }
 
-    fn handle(&mut self, now: Now, input: Input, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
+    fn handle(&mut self, now: Now, input: Input, cx: &mut Cx<'_>) -> Result<()> {
         self.update_past(now);
         self.handle_input(now, input, cx)?;
         for ended in self.effects.take_results() {
@@ -404,7 +405,7 @@ impl Machine for Runner {
         self.effects.was_blocked(ms);
     }
 
-    fn finish_turn(&mut self, now: Now, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
+    fn finish_turn(&mut self, now: Now, cx: &mut Cx<'_>) -> Result<()> {
         let instances = &mut self.sagas.instances;
         self.compression.compress_at_rest(instances, cx)?;
         instances.index.continue_rebuild(now, cx)?;
@@ -423,7 +424,7 @@ impl Machine for Runner {
             .map(|(at, timer)| (at, Timer::Consumer(timer)));
         let outbox = self.outbox.deadline().map(|(at, timer)| (at, Timer::Outbox(timer)));
         let effects = self.effects.deadline().map(|(at, timer)| (at, Timer::Effect(timer)));
-        let schedule = self.timers.deadline().map(|(at, timer)| (at, Timer::Schedule(timer)));
+        let schedule = self.timers.deadline().map(|at| (at, Timer::Schedule));
         let recurring = self.schedules.deadline().map(|at| (at, Timer::Recurring));
         let dead_letters = self.dead_letters.deadline().map(|at| (at, Timer::DeadLetters));
         let retention = [
@@ -473,7 +474,7 @@ impl Machine for Runner {
         }
     }
 
-    fn check(&self, txn: &dyn ReadTxn) -> Result<(), Halt> {
+    fn check(&self, txn: &dyn ReadTxn) -> Result<()> {
         self.streams.consumers.values().try_for_each(|consumer| consumer.check(txn))?;
         self.check_sagas_and_retention(txn)?;
         self.outbox.check(txn)?;
@@ -486,7 +487,7 @@ impl Machine for Runner {
         self.fairness.check(txn)
     }
 
-    fn check_changes(&self, txn: &dyn ReadTxn, changed: &ChangedRows) -> Result<(), Halt> {
+    fn check_changes(&self, txn: &dyn ReadTxn, changed: &ChangedRows) -> Result<()> {
         self.streams.consumers.values().try_for_each(|consumer| consumer.check(txn))?;
         self.check_changed_sagas_and_retention(txn, changed)?;
         self.outbox.check_changes(changed)?;
@@ -502,14 +503,19 @@ impl Machine for Runner {
 /// Runs code of a consumer. Its follow-ups and outputs are labelled with its source.
 fn consumer_cx<R>(
     source: Source,
-    cx: &mut Cx<'_, Input, Output>,
-    run: impl FnOnce(&mut Cx<'_, consumer::Input, consumer::Output>) -> R,
+    cx: &mut Cx<'_>,
+    run: impl FnOnce(&mut cloudlysis_machine::Cx<'_, consumer::Input, consumer::Output>) -> R,
 ) -> R {
     cx.child(|input| Input::Consumer { source, input }, |output| Output::Consumer { source, output }, run)
 }
 
+/// Runs code of the machine of effects.
+fn effect_cx<R>(cx: &mut Cx<'_>, run: impl FnOnce(&mut EffectCx<'_>) -> R) -> R {
+    cx.child(Input::Effect, Output::Effect, run)
+}
+
 impl Runner {
-    fn handle_input(&mut self, now: Now, input: Input, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
+    fn handle_input(&mut self, now: Now, input: Input, cx: &mut Cx<'_>) -> Result<()> {
         match input {
             // Messages from the streams.
             Input::Delivered { source, delivery } => self.on_arrived(now, source, delivery, cx),
@@ -554,25 +560,16 @@ impl Runner {
                     cx.child(Input::Outbox, Output::Outbox, |cx| self.outbox.handle(now, input, cx))?;
                 settlement.map_or(Ok(()), |settlement| self.on_settled(now, settlement, cx))
             }
-            Input::Enqueued(entry) => self.on_enqueued(now, &entry, false, cx),
-            Input::Admitted(entry) => self.on_admitted(now, &entry, cx),
-            Input::CommandDoubtful(entry) => self.on_enqueued(now, &entry, true, cx),
+            Input::Work(request) => self.on_work(now, *request, cx),
             Input::ReleaseDue { remaining } => self.on_release_due(now, remaining, cx),
             Input::GivenUp { remaining } => self.on_given_up(now, remaining, cx),
 
             // Effects.
             Input::Effect(input) => {
-                let ended =
-                    cx.child(Input::Effect, Output::Effect, |cx| self.effects.handle(now, input, cx))?;
-                if let Some(ended) = ended {
-                    self.on_effect_ended(now, ended, cx);
-                }
+                let ended = effect_cx(cx, |cx| self.effects.handle(now, input, cx))?;
+                ended.into_iter().for_each(|ended| self.on_effect_ended(now, ended, cx));
                 Ok(())
             }
-            Input::EffectDispatched(command) => cx.child(Input::Effect, Output::Effect, |cx| {
-                self.effects.on_command(now, &command, Arrival::HandedOver, cx)
-            }),
-            Input::EffectDoubtful(command) => self.on_doubtful_effect(now, &command, Arrival::HandedOver, cx),
             Input::JobRequest { ticket, request } => self.on_job_request(now, ticket, *request, cx),
             Input::JobsCancelled(cancellation) => self.on_jobs_cancelled(now, &cancellation, cx),
 

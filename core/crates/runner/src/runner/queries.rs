@@ -11,8 +11,8 @@ use cloudlysis_consumer::fairness::Fairness;
 use cloudlysis_consumer::placement::Tenants;
 use cloudlysis_delivery::effect::Effects;
 use cloudlysis_delivery::outbox::Outbox;
+use cloudlysis_machine::Now;
 use cloudlysis_machine::drain::Remaining;
-use cloudlysis_machine::time::Now;
 
 impl Runner {
     /// Whether a schedule for all tenants waits for [`Input::TenantsListed`](super::Input::TenantsListed).

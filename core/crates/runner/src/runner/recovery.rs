@@ -2,17 +2,14 @@
 
 use super::Runner;
 use super::streams::order::Stream;
-use crate::runner::{Input, Output, Source};
+use crate::runner::{Cx, Input, Source, effect_cx};
 use crate::saga::recovery::{FinishedBeforeLoss, Learned, Recovery};
 use crate::saga::{self, Incoming};
 use cloudlysis_consumer::consumer::{CheckpointedConsumer, PreviousOwner};
 use cloudlysis_delivery::effect::{Arrival, LedgerResponse};
 use cloudlysis_delivery::outbox::Entry;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::ReadTxn;
-use cloudlysis_machine::time::{Mono, Now, Wall};
 use cloudlysis_machine::wire::envelope::{EffectCommand, EffectResult, EventMessage};
+use cloudlysis_machine::{Mono, Now, ReadTxn, Result, Wall};
 
 impl Runner {
     /// Before each input: tells the sagas what the lost runner had read.
@@ -62,13 +59,14 @@ impl Runner {
         (self.is_recovery_due || self.recovery.delays_events() || can_release).then_some(Mono::ZERO)
     }
 
+    /// Before the schedules continue: their earlier occurrences cannot be repeated.
+    pub(super) fn list_lost_occurrences(&mut self, now: Now, cx: &mut Cx<'_>) -> Result<()> {
+        let schedules = self.schedules.of_sagas().map(|(key, saga)| (&key.tenant, &key.schedule, saga));
+        saga::recovery::list_lost_occurrences(now, &mut self.sagas, schedules, cx)
+    }
+
     /// Passes on a waiting entry, or else does the other work of a recovery. At most `remaining` entries follow in this turn.
-    pub(super) fn on_recovery_due(
-        &mut self,
-        now: Now,
-        remaining: u64,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+    pub(super) fn on_recovery_due(&mut self, now: Now, remaining: u64, cx: &mut Cx<'_>) -> Result<()> {
         if remaining == 0 {
             let is_idle = self.fairness.messages() == 0;
             return self.recovery.step(now, &mut self.sagas, is_idle, self.dead_letters.keys() > 0, cx);
@@ -85,8 +83,8 @@ impl Runner {
         now: Now,
         message: &EventMessage,
         stream_seq: u64,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
         match self.recovery.on_event(now, &mut self.sagas, message, stream_seq, cx)? {
             Learned::Nothing => {}
             Learned::Outcome(ended) => cx.then(Input::SagaReceived(Incoming::WorkEnded(ended))),
@@ -94,9 +92,7 @@ impl Runner {
                 // No operator has to decide about its effects.
                 let FinishedBeforeLoss { requests, effects, released } = *finished;
                 for id in &effects {
-                    cx.child(Input::Effect, Output::Effect, |cx| {
-                        self.effects.remove_undecided(&message.tenant, id, cx)
-                    })?;
+                    effect_cx(cx, |cx| self.effects.remove_undecided(&message.tenant, id, cx))?;
                 }
 
                 self.on_requested(now, requests, cx);
@@ -107,7 +103,7 @@ impl Runner {
     }
 
     /// After an instance has received a message.
-    pub(super) fn after_reaction(&self, incoming: &Incoming, cx: &mut Cx<'_, Input, Output>) {
+    pub(super) fn after_reaction(&self, incoming: &Incoming, cx: &mut Cx<'_>) {
         Recovery::after_reaction(&self.sagas, incoming.subject(), cx);
     }
 
@@ -117,11 +113,11 @@ impl Runner {
         now: Now,
         result: &EffectResult,
         stream_seq: u64,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
         let Some(before) = self.streams.previous_owner(Source::Results) else { return Ok(()) };
         if stream_seq <= before.stored || is_ahead_of_instance(result, cx.txn())? {
-            cx.child(Input::Effect, Output::Effect, |cx| self.effects.on_stream_result(now, result, cx))?;
+            effect_cx(cx, |cx| self.effects.on_stream_result(now, result, cx))?;
             self.on_effect_settled(now);
         }
         Ok(())
@@ -133,12 +129,11 @@ impl Runner {
         now: Now,
         command: &EffectCommand,
         arrival: Arrival,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
         let runs_effects = self.config.mode.runs_effects();
-        let response = cx.child(Input::Effect, Output::Effect, |cx| {
-            self.effects.on_maybe_called(now, command, arrival, runs_effects, cx)
-        })?;
+        let response =
+            effect_cx(cx, |cx| self.effects.on_maybe_called(now, command, arrival, runs_effects, cx))?;
 
         match (response, &command.saga) {
             // The saga of this partition gets the stored result. The result of a delivered command is in the stream.
@@ -147,7 +142,7 @@ impl Runner {
             }
             // Another runner has the ledger, and decides.
             (LedgerResponse::Unknown, Some(saga)) => {
-                cx.then(Input::Enqueued(Box::new(Entry::effect(saga.clone(), command))));
+                cx.then(Input::enqueue(Entry::effect(saga.clone(), command)));
             }
             (LedgerResponse::Ended(_) | LedgerResponse::Waits | LedgerResponse::Unknown, _) => {}
         }
@@ -155,11 +150,11 @@ impl Runner {
     }
 }
 
-/// Whether a result is for an instance that is being rebuilt, and has not requested the effect again yet.
-fn is_ahead_of_instance(result: &EffectResult, txn: &dyn ReadTxn) -> Result<bool, Halt> {
+/// Whether the instance of a result has not requested the effect again yet. A child may not even exist yet.
+fn is_ahead_of_instance(result: &EffectResult, txn: &dyn ReadTxn) -> Result<bool> {
     let Some(saga) = &result.saga else { return Ok(false) };
     let instance = saga::queries::row(txn, &result.tenant, &saga.saga, &saga.correlation)?;
-    Ok(instance.is_some_and(|instance| {
+    Ok(instance.is_none_or(|instance| {
         instance.is_rebuilt && instance.works.iter().all(|work| work.id != result.command_id)
     }))
 }

@@ -19,19 +19,10 @@ use crate::saga::recovery::{ERASED_AT, RESTORED};
 use crate::{batch, schedules};
 use cloudlysis_consumer::consumer::keys;
 use cloudlysis_delivery::{effect, outbox};
-use cloudlysis_machine::faults::InjectedFaults;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{Table, WriteBatch};
+use cloudlysis_machine::{Halt, InjectedFaults, Result, Table, WriteBatch};
 
 /// Stages what a restored store contains in place of one row of the backup.
-///
-/// # Errors
-/// [`Halt::Corrupt`] if the row cannot be decoded.
-pub fn convert_row(
-    row: (Table, &[u8], &[u8]),
-    faults: InjectedFaults,
-    out: &mut WriteBatch,
-) -> Result<(), Halt> {
+pub fn convert_row(row: (Table, &[u8], &[u8]), faults: InjectedFaults, out: &mut WriteBatch) -> Result<()> {
     let (table, key, value) = row;
     // No effect stays open, and the consumers record again what the streams contain.
     let is_of_earlier_recovery = keys::is_previous_owner(key) || key.starts_with(ERASED_AT);

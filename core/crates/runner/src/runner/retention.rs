@@ -24,7 +24,8 @@
 
 use super::registry::{faults, marks};
 use super::streams::Streams;
-use super::{Config, Input, Output, Source, compression};
+use super::{Config, Input, Source, compression};
+use crate::runner::Cx;
 use crate::saga::instance::{INSTANCES, long_lists};
 use crate::saga::recovery::holds;
 use crate::saga::store::Instances;
@@ -32,13 +33,9 @@ use crate::saga::{Instance, keys};
 use cloudlysis_consumer::consumer::CheckpointedConsumer;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_delivery::retention::{self, FinishedKind};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::faults::InjectedFaults;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_machine::time::{Mono, Now, Wall};
 use cloudlysis_machine::wire::id::{Name, TenantId};
 use cloudlysis_machine::wire::stream::ConsumerName;
+use cloudlysis_machine::{InjectedFaults, Mono, Now, ReadTxn, Result, Table, Wall};
 use std::collections::BTreeSet;
 
 /// Most rows of one kind removed in one check: about fifty thousand in a second, more than can finish in a second.
@@ -86,7 +83,7 @@ enum Removal {
 
 impl Retention {
     /// After a start, rows that are in the index are checked at once.
-    pub(super) fn recover(config: &Config, txn: &dyn ReadTxn) -> Result<Self, Halt> {
+    pub(super) fn recover(config: &Config, txn: &dyn ReadTxn) -> Result<Self> {
         Ok(Self {
             check_at: Table::Ended.has_any(txn, b"")?.then_some(Mono::ZERO),
             finished: 0,
@@ -126,8 +123,8 @@ impl Retention {
         now: Now,
         instances: &mut Instances,
         streams: &Streams,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
         if self.check_at.is_none_or(|at| at > now.mono) {
             return Ok(());
         }
@@ -165,8 +162,8 @@ impl Retention {
         &self,
         streams: &Streams,
         forgotten: BTreeSet<(TenantId, Name)>,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
         let consumer = ConsumerName::new(Source::Events.role(), None, self.partition);
         for (tenant, saga) in forgotten {
             let passed = match streams.consumers.get(&Source::Events) {
@@ -189,7 +186,7 @@ impl Retention {
         now: Now,
         kind: FinishedKind,
         txn: &dyn ReadTxn,
-    ) -> Result<(Vec<EndedRow>, Option<u64>), Halt> {
+    ) -> Result<(Vec<EndedRow>, Option<u64>)> {
         // Injected fault: rows are removed after half of their retention.
         let retention_ms = if self.faults.has(faults::RETENTION_TOO_SOON) {
             self.retention_ms / 2
@@ -221,8 +218,8 @@ impl Retention {
         ended: &EndedRow,
         forgotten: &mut BTreeSet<(TenantId, Name)>,
         capacity: &mut usize,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<Removal, Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Result<Removal> {
         let EndedRow { index, row, .. } = ended;
         match kind {
             FinishedKind::Instance => {
@@ -262,7 +259,7 @@ impl Retention {
     }
 
     /// Indexes a finished instance again, as if it had finished now.
-    fn restart_retention(now: Now, ended: &EndedRow, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
+    fn restart_retention(now: Now, ended: &EndedRow, cx: &mut Cx<'_>) -> Result<()> {
         let EndedRow { index, at, row } = ended;
         // The new index entry must differ from the removed one, even if the clock was set back.
         let ended_at = Wall::from_ms(now.wall.as_ms().max(at.as_ms() + 1));

@@ -14,12 +14,11 @@
 use super::blocked::given_up::STORED_AT_ONCE_MAX;
 use super::streams::order::APPLIED_AT_ONCE_MAX;
 use super::{Input, Output, Runner, Source, consumer_cx};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::time::Now;
+use crate::runner::{Cx, effect_cx};
+use cloudlysis_machine::{Now, Result};
 
 impl Runner {
-    pub(super) fn on_tick(&mut self, now: Now, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
+    pub(super) fn on_tick(&mut self, now: Now, cx: &mut Cx<'_>) -> Result<()> {
         let reads_past_events = self.streams.reads_past_events();
         if !reads_past_events && !self.drain.is_stopping() && self.batches.take_tick(now) {
             if let Some((batch, remaining)) = self.batches.tick(now, cx)? {
@@ -36,7 +35,7 @@ impl Runner {
             }
         }
         cx.child(Input::Outbox, Output::Outbox, |cx| self.outbox.tick(now, cx))?;
-        cx.child(Input::Effect, Output::Effect, |cx| self.effects.tick(now, cx))?;
+        effect_cx(cx, |cx| self.effects.tick(now, cx))?;
 
         if !self.drain.is_stopping() {
             self.begin_due_work(now, reads_past_events, cx)?;
@@ -48,17 +47,13 @@ impl Runner {
     }
 
     /// The part of a tick that a runner leaves out while it stops.
-    fn begin_due_work(
-        &mut self,
-        now: Now,
-        reads_past_events: bool,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+    fn begin_due_work(&mut self, now: Now, reads_past_events: bool, cx: &mut Cx<'_>) -> Result<()> {
         if self.recovery.is_active(&self.sagas) {
             cx.then(Input::RecoveryDue { remaining: self.recovery.releasable(reads_past_events) });
         }
         if !reads_past_events {
             self.fire_timers(now, cx)?;
+            self.list_lost_occurrences(now, cx)?;
             for occurrence in self.schedules.tick(now, self.occurrences_until(now), cx)? {
                 self.on_occurrence(now, occurrence, cx);
             }

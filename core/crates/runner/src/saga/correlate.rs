@@ -2,7 +2,7 @@
 
 use super::InstanceEvent;
 use cloudlysis_consumer::dead_letters::Cause;
-use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::Wall;
 use cloudlysis_machine::wire::envelope::EventMessage;
 use cloudlysis_machine::wire::id::EntityId;
 use cloudlysis_manifest::manifest::{SagaDef, Trigger};

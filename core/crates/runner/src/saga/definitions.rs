@@ -15,12 +15,8 @@ use super::instance::{INSTANCES, Instance};
 use super::keys;
 use super::receive::SagaConfig;
 use super::registry::{faults, marks};
-use cloudlysis_machine::CollectTree;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::faults::InjectedFaults;
-use cloudlysis_machine::halt::{Fence, Halt};
-use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
+use cloudlysis_machine::{CollectTree, Fence, Halt, InjectedFaults, ReadTxn, Result, StoreCx, Table};
 use cloudlysis_manifest::manifest::SagaDef;
 use cloudlysis_manifest::program::Natives;
 use std::collections::BTreeMap;
@@ -38,7 +34,7 @@ pub struct Definitions {
     pub(crate) faults: InjectedFaults,
 }
 
-pub(crate) fn text(bytes: &[u8]) -> Result<&str, Halt> {
+pub(crate) fn text(bytes: &[u8]) -> Result<&str> {
     std::str::from_utf8(bytes).map_err(|error| Table::SagaDefinition.corrupt(error))
 }
 
@@ -48,7 +44,7 @@ pub(crate) fn types_key(hash: &str) -> Vec<u8> {
 }
 
 /// Compiles a stored definition, and checks that it has the hash under which it is stored.
-fn read(hash: &str, row: &[u8], natives: &Natives, txn: &dyn ReadTxn) -> Result<SagaDef, Halt> {
+fn read(hash: &str, row: &[u8], natives: &Natives, txn: &dyn ReadTxn) -> Result<SagaDef> {
     let types = txn.get(Table::Meta, &types_key(hash))?.map(text).transpose()?;
     let unreadable = |detail: String| Fence::DefinitionUnreadable { hash: hash.to_owned(), detail };
     let definition = SagaDef::of_canonical(text(row)?, types, natives).map_err(unreadable)?;
@@ -64,15 +60,12 @@ pub(crate) fn user_count(row: Option<&[u8]>) -> u64 {
 }
 
 /// The definition by which an instance reacts, read from the store. `current` is returned if it is that definition.
-///
-/// # Errors
-/// When the definition cannot be read.
 pub fn definition_of(
     txn: &dyn ReadTxn,
     instance: &Instance,
     current: Option<&Arc<SagaDef>>,
     natives: &Natives,
-) -> Result<Option<Arc<SagaDef>>, Halt> {
+) -> Result<Option<Arc<SagaDef>>> {
     if let Some(current) = current.filter(|definition| definition.hash == instance.definition) {
         return Ok(Some(Arc::clone(current)));
     }
@@ -82,7 +75,7 @@ pub fn definition_of(
 
 impl Definitions {
     /// Compiles the definitions that running instances use.
-    pub(crate) fn recover(config: &SagaConfig, txn: &dyn ReadTxn) -> Result<Self, Halt> {
+    pub(crate) fn recover(config: &SagaConfig, txn: &dyn ReadTxn) -> Result<Self> {
         let current = config.definitions.clone();
         let mut by_hash: BTreeMap<_, _> = current
             .values()
@@ -147,16 +140,13 @@ impl Definitions {
 
     /// Whether an instance is found by this definition when an event arrives. An open instance is found by its own
     /// definition, a new or finished one by the current definition.
-    ///
-    /// # Errors
-    /// When a table cannot be read.
     pub fn is_found_by(
         &self,
         definition: &SagaDef,
         tenant: &TenantId,
         correlation: &EntityId,
         txn: &dyn ReadTxn,
-    ) -> Result<bool, Halt> {
+    ) -> Result<bool> {
         let all_are_current = self.by_hash.len() == self.current.len();
         if all_are_current {
             // Each saga has only one definition, so the row need not be read.
@@ -170,12 +160,7 @@ impl Definitions {
     }
 
     /// The definition by which an instance reacts.
-    pub(crate) fn of<I, O>(
-        &self,
-        saga: &Name,
-        instance: &Instance,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Arc<SagaDef>, Halt> {
+    pub(crate) fn of(&self, saga: &Name, instance: &Instance, cx: &mut StoreCx<'_>) -> Result<Arc<SagaDef>> {
         // Injected fault: the current definition is used instead of the instance's own.
         if self.faults.has(faults::SAGA_FOLLOWS_MANIFEST)
             && let Some(current) = self.current.get(saga)
@@ -194,7 +179,7 @@ impl Definitions {
     }
 
     /// Adds a user to the definition, and stores it for the first one.
-    pub(crate) fn pin<I, O>(&self, definition: &SagaDef, cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
+    pub(crate) fn pin(&self, definition: &SagaDef, cx: &mut StoreCx<'_>) -> Result<()> {
         let key = definition.hash.as_bytes();
         let before = user_count(cx.txn().get(Table::SagaPinned, key)?);
         if before == 0 {
@@ -212,7 +197,7 @@ impl Definitions {
     }
 
     /// Removes a user from the definition, and deletes it with the last one.
-    pub(crate) fn unpin<I, O>(&self, hash: &str, cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
+    pub(crate) fn unpin(&self, hash: &str, cx: &mut StoreCx<'_>) -> Result<()> {
         let key = hash.as_bytes();
         let after = user_count(cx.txn().get(Table::SagaPinned, key)?).saturating_sub(1);
         if after == 0 || self.faults.has(faults::SAGA_UNPINS_TOO_SOON) {

@@ -17,15 +17,20 @@ pub fn saga(tenant: &TenantId, saga: &Name, correlation: &EntityId) -> Vec<u8> {
 /// The common prefix of the instances of a tenant.
 #[must_use]
 pub fn sagas_of_tenant(tenant: &TenantId) -> Vec<u8> {
-    let mut key = compose("saga", &[tenant.as_str()]);
-    key.push(b':');
-    key
+    [&compose("saga", &[tenant.as_str()])[..], b":"].concat()
 }
 
 /// Reads the key of a saga instance back.
 #[must_use]
 pub fn parse_saga(key: &[u8]) -> Option<(TenantId, Name, EntityId)> {
     parse_named("saga:", key)
+}
+
+/// The common prefix of the keys of an instance in a key space.
+fn prefix(space: &str, tenant: &TenantId, saga: &Name, correlation: &EntityId) -> Vec<u8> {
+    let mut key = compose(space, &[tenant.as_str(), saga.as_str(), correlation.as_str()]);
+    key.push(b':');
+    key
 }
 
 /// The mark that a cause was already applied to a saga instance. Causes are hashed because they may be longer than a key.
@@ -37,9 +42,7 @@ pub fn saga_cause(tenant: &TenantId, saga: &Name, correlation: &EntityId, cause:
 /// The common prefix of all [`saga_cause`] keys of a saga instance.
 #[must_use]
 pub fn saga_cause_prefix(tenant: &TenantId, saga: &Name, correlation: &EntityId) -> Vec<u8> {
-    let mut key = compose("dedupe", &[tenant.as_str(), saga.as_str(), correlation.as_str()]);
-    key.push(b':');
-    key
+    prefix("dedupe", tenant, saga, correlation)
 }
 
 /// The key of the saga instance that has this [`saga_cause_prefix`].
@@ -52,27 +55,24 @@ pub fn saga_of_cause_prefix(prefix: &[u8]) -> Vec<u8> {
 /// The common prefix of all inputs that wait because a saga instance is paused.
 #[must_use]
 pub fn saga_waiting_input_prefix(tenant: &TenantId, saga: &Name, correlation: &EntityId) -> Vec<u8> {
-    let mut key = compose("held", &[tenant.as_str(), saga.as_str(), correlation.as_str()]);
-    key.push(b':');
-    key
+    prefix("held", tenant, saga, correlation)
 }
 
 /// An input that waits because the saga instance is paused; the order of the keys is the order of the inputs.
 #[must_use]
 pub fn saga_waiting_input(tenant: &TenantId, saga: &Name, correlation: &EntityId, at: u64) -> Vec<u8> {
-    let mut key = saga_waiting_input_prefix(tenant, saga, correlation);
-    key.extend_from_slice(&position(at));
-    key
+    [&saga_waiting_input_prefix(tenant, saga, correlation)[..], &position(at)].concat()
 }
 
 /// The common prefix of all messages that are kept for children.
 pub(crate) const KEPT_MESSAGES: &[u8] = b"kept:";
 
+/// A key in `meta`, from the first deletion of a sweep until its end. Meanwhile rows can remain whose instance is deleted.
+pub(crate) const SWEEPING: &[u8] = b"sweeping";
+
 /// The common prefix of the messages that are kept until this child is rebuilt.
 pub(crate) fn kept_messages(tenant: &TenantId, saga: &Name, correlation: &EntityId) -> Vec<u8> {
-    let mut key = compose("kept", &[tenant.as_str(), saga.as_str(), correlation.as_str()]);
-    key.push(b':');
-    key
+    prefix("kept", tenant, saga, correlation)
 }
 
 /// One of these messages.
@@ -107,9 +107,7 @@ pub fn instance_of_history(key: &[u8]) -> Option<&[u8]> {
 /// The common prefix of all finished work items that were moved out of the row of a saga instance, for all its restarts.
 #[must_use]
 pub fn saga_done_prefix(tenant: &TenantId, saga: &Name, correlation: &EntityId) -> Vec<u8> {
-    let mut key = compose("done", &[tenant.as_str(), saga.as_str(), correlation.as_str()]);
-    key.push(b':');
-    key
+    prefix("done", tenant, saga, correlation)
 }
 
 /// The common prefix of the results of earlier runs. 0xFE keeps these keys apart from those of work items.
@@ -153,9 +151,7 @@ pub fn saga_list_item(list: &[u8], id: &CommandId) -> Vec<u8> {
 /// item follows.
 #[must_use]
 pub fn saga_done(tenant: &TenantId, saga: &Name, correlation: &EntityId, restarts: u32) -> Vec<u8> {
-    let mut key = saga_done_prefix(tenant, saga, correlation);
-    key.extend_from_slice(&restarts.to_be_bytes());
-    key
+    [&saga_done_prefix(tenant, saga, correlation)[..], &restarts.to_be_bytes()].concat()
 }
 
 /// The last event that had been applied when an instance of this saga was removed, for one tenant.

@@ -6,7 +6,7 @@
 use super::operate::dropped::ByOperator;
 use crate::saga::{InstanceKey, keys};
 use cloudlysis_delivery::outbox::WorkRef;
-use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::Wall;
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::SagaRef;
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
@@ -180,6 +180,13 @@ impl InstanceEvent {
             event,
             context,
         }
+    }
+}
+
+impl CompensationStep {
+    pub(crate) fn new((tenant, saga, id): InstanceKey<'_>, nth: u64, work: Option<Name>) -> Self {
+        let (tenant, saga, correlation) = (tenant.clone(), saga.clone(), id.clone());
+        Self { tenant, saga, correlation, nth, work, by_operator: None }
     }
 }
 

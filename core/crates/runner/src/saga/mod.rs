@@ -107,7 +107,9 @@ pub use queries::signal::{SignalWithoutEffect, check_signal};
 pub use queries::{lost, result};
 pub use receive::{InboxReaction, SagaConfig, Sagas};
 pub use transition::compensate::NextStep;
+pub(crate) use transition::react::command_of;
 pub use transition::unwanted::Unwanted;
+pub(crate) use transition::{NotApplied, cause_of};
 
 use crate::timers::Timer;
 use cloudlysis_consumer::dead_letters::Cause;
@@ -179,31 +181,14 @@ pub enum WorkRequest {
     ToRelative(Incoming),
 }
 
-/// How an effect goes from a saga to the ledger of the same partition, and how its result comes back.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Dispatch {
-    /// As messages, through the outbox: others can see them, and another runner can call the service.
-    Broker,
-    /// Inside the commit, unless other work of the instance is on its way through the outbox: work items leave in
-    /// order.
-    Commit,
-}
-
-impl Dispatch {
-    pub const ALL: [Self; 2] = [Self::Commit, Self::Broker];
-
-    /// The name in settings.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Broker => "broker",
-            Self::Commit => "commit",
-        }
-    }
-
-    #[must_use]
-    pub fn parse(text: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|dispatch| dispatch.as_str() == text)
+cloudlysis_machine::named_enum! {
+    /// How an effect goes from a saga to the ledger of the same partition, and how its result comes back.
+    pub enum Dispatch {
+        /// Inside the commit, unless other work of the instance is on its way through the outbox: work items leave in
+        /// order.
+        Commit = "commit",
+        /// As messages, through the outbox: others can see them, and another runner can call the service.
+        Broker = "broker",
     }
 }
 

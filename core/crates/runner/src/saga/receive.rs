@@ -13,21 +13,16 @@ use super::inbox::{self, InboxWait, is_long_ago};
 use super::instance::{INSTANCES, Instance, Status, WorkState, child};
 use super::message::{CompensationStep, Incoming, InstanceEvent, TimerFired, WorkEnded, timer_event};
 use super::operate::dropped::ByOperator;
-use super::recovery::{Age, Past};
+use super::recovery::{Age, Past, list_refused_child};
 use super::store::{Instances, PriorState};
 use super::transition::react::WorkEnd;
 use super::transition::{NotApplied, Settings, Transition};
 use super::{Dispatch, ReactionOutcome, Requests, runs};
 use crate::saga::keys;
 use crate::saga::registry::{faults, marks};
-use cloudlysis_machine::Mark;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::faults::InjectedFaults;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_machine::wire::envelope::SagaRef;
 use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::{InjectedFaults, Mark, Now, ReadTxn, Result, StoreCx, Table, Wall};
 use cloudlysis_manifest::manifest::{SagaDef, Trigger};
 use cloudlysis_manifest::program::Natives;
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,7 +66,7 @@ impl Sagas {
     ///
     /// # Errors
     /// [`Fence`](cloudlysis_machine::halt::Fence) when a definition cannot be read, or when there are too many.
-    pub fn recover(config: &SagaConfig, txn: &dyn ReadTxn) -> Result<Self, Halt> {
+    pub fn recover(config: &SagaConfig, txn: &dyn ReadTxn) -> Result<Self> {
         let SagaConfig { dispatch, gas_max, faults, .. } = *config;
         let settings = Settings { dispatch, gas_max, faults };
         let definitions = Arc::new(Definitions::recover(config, txn)?);
@@ -86,15 +81,12 @@ impl Sagas {
     }
 
     /// Applies a message to its instance, or puts it into the inbox.
-    ///
-    /// # Errors
-    /// When a table cannot be read.
-    pub fn receive<I, O>(
+    pub fn receive(
         &mut self,
         now: Now,
         incoming: &Incoming,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<ReactionOutcome, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<ReactionOutcome> {
         let key = incoming.instance_key();
         let Some(mut instance) = self.instances.load(&key, cx.txn())? else {
             return self.apply(now, &key, None, incoming, cx);
@@ -125,13 +117,13 @@ impl Sagas {
     }
 
     /// Holds a message for a paused instance.
-    fn hold<I, O>(
+    fn hold(
         &mut self,
         key: &[u8],
         mut instance: Instance,
         incoming: &Incoming,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<ReactionOutcome, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<ReactionOutcome> {
         cx.mark(marks::SAGA_HELD);
         if instance.paused.as_mut().is_some_and(|paused| paused.hold(incoming, cx)) {
             INSTANCES.put(key, &instance, cx);
@@ -146,13 +138,13 @@ impl Sagas {
     }
 
     /// Stages the row of an instance of which only the inbox has changed.
-    pub(crate) fn write_inbox<I, O>(&mut self, key: &[u8], instance: &Instance, cx: &mut Cx<'_, I, O>) {
+    pub(crate) fn write_inbox(&mut self, key: &[u8], instance: &Instance, cx: &mut StoreCx<'_>) {
         INSTANCES.put(key, instance, cx);
         self.note_if_ready(key, instance, cx);
     }
 
     /// Records the instance for [`take_ready`](Self::take_ready), if it can apply a message from its inbox.
-    pub(crate) fn note_if_ready<I, O>(&mut self, key: &[u8], instance: &Instance, cx: &mut Cx<'_, I, O>) {
+    pub(crate) fn note_if_ready(&mut self, key: &[u8], instance: &Instance, cx: &mut StoreCx<'_>) {
         if self.is_ready(instance) {
             self.ready.insert(key.to_vec());
         }
@@ -176,15 +168,12 @@ impl Sagas {
     }
 
     /// Applies the first message in the inbox of the instance with this key, if it need not wait any more.
-    ///
-    /// # Errors
-    /// When a table cannot be read.
-    pub fn receive_next<I, O>(
+    pub fn receive_next(
         &mut self,
         now: Now,
         key: &[u8],
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Option<InboxReaction>, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<Option<InboxReaction>> {
         let Some(mut instance) = self.instances.load(key, cx.txn())? else { return Ok(None) };
         if !self.is_ready(&instance) {
             self.past.on_written(key, &instance, cx);
@@ -201,11 +190,7 @@ impl Sagas {
     }
 
     /// Empties the inbox for the open run, because its first message has failed in this step. Returns the messages, with that one.
-    pub(crate) fn take_inbox<I, O>(
-        &mut self,
-        key: &[u8],
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Vec<Incoming>, Halt> {
+    pub(crate) fn take_inbox(&mut self, key: &[u8], cx: &mut StoreCx<'_>) -> Result<Vec<Incoming>> {
         // A step does not see its own writes, so the row still has the message that has failed.
         let Some(mut instance) = self.instances.load(key, cx.txn())? else { return Ok(Vec::new()) };
         let messages = instance.inbox.take_current();
@@ -214,14 +199,14 @@ impl Sagas {
     }
 
     /// Applies a message that need not wait. `stored` is its instance.
-    pub(crate) fn apply<I, O>(
+    pub(crate) fn apply(
         &mut self,
         now: Now,
         key: &[u8],
         stored: Option<Instance>,
         incoming: &Incoming,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<ReactionOutcome, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<ReactionOutcome> {
         let applied = match (incoming, stored) {
             (Incoming::Happened(happened), stored) => self.on_event(now, key, stored, happened, cx),
             (Incoming::WorkEnded(ended), Some(instance)) => self.on_work_ended(now, key, instance, ended, cx),
@@ -241,19 +226,22 @@ impl Sagas {
     }
 
     /// Applies an event, a signal, an occurrence or the message of a parent.
-    fn on_event<I, O>(
+    fn on_event(
         &mut self,
         now: Now,
         key: &[u8],
         stored: Option<Instance>,
         happened: &InstanceEvent,
-        cx: &mut Cx<'_, I, O>,
+        cx: &mut StoreCx<'_>,
     ) -> Applied {
         let InstanceEvent { saga, cause, trigger, .. } = happened;
         let faults = self.settings.faults;
         let current = self.definitions.current(saga);
         let can_be_child = current.is_some_and(|current| current.starts_on_parent);
         if let Some(result) = child::intercept(happened, stored.as_ref(), can_be_child) {
+            if let Some(other) = &stored {
+                list_refused_child(now, self, happened, other, cx)?;
+            }
             return Ok(result?);
         }
 
@@ -297,14 +285,14 @@ impl Sagas {
         Ok(Requests { ignored, ..requests })
     }
 
-    pub(crate) fn react_to_event<I, O>(
+    pub(crate) fn react_to_event(
         &mut self,
         now: Now,
         key: &[u8],
         prior: PriorState,
         mut instance: Instance,
         happened: &InstanceEvent,
-        cx: &mut Cx<'_, I, O>,
+        cx: &mut StoreCx<'_>,
     ) -> Applied {
         let InstanceEvent { tenant, saga, correlation, cause, trigger, event, .. } = happened;
         let definition = self.definitions.of(saga, &instance, cx)?;
@@ -321,13 +309,13 @@ impl Sagas {
         Ok(self.write(now, &transition, prior, instance, requests, cx)?)
     }
 
-    fn on_work_ended<I, O>(
+    fn on_work_ended(
         &mut self,
         now: Now,
         key: &[u8],
         mut instance: Instance,
         ended: &WorkEnded,
-        cx: &mut Cx<'_, I, O>,
+        cx: &mut StoreCx<'_>,
     ) -> Applied {
         let WorkEnded { tenant, saga: SagaRef { saga, correlation, .. }, work_id, .. } = ended;
         let stored = instance.item_to_move(cx.txn(), key, work_id)?;
@@ -371,13 +359,13 @@ impl Sagas {
         Ok(self.write(now, &transition, PriorState::Running, instance, requests, cx)?)
     }
 
-    fn on_timer_fired<I, O>(
+    fn on_timer_fired(
         &mut self,
         now: Now,
         key: &[u8],
         mut instance: Instance,
         fired: &TimerFired,
-        cx: &mut Cx<'_, I, O>,
+        cx: &mut StoreCx<'_>,
     ) -> Applied {
         let TimerFired { tenant, saga, correlation, timer, id, due_at, dropped } = fired;
         let pending = instance.timers.iter().position(|timer| timer.id == *id);
@@ -410,13 +398,13 @@ impl Sagas {
         Ok(self.write(now, &transition, prior, instance, requests, cx)?)
     }
 
-    fn on_compensation_step<I, O>(
+    fn on_compensation_step(
         &mut self,
         now: Now,
         key: &[u8],
         mut instance: Instance,
         step: &CompensationStep,
-        cx: &mut Cx<'_, I, O>,
+        cx: &mut StoreCx<'_>,
     ) -> Applied {
         let CompensationStep { tenant, saga, correlation, nth, by_operator, .. } = step;
         if !matches!(instance.status, Status::Compensating { .. }) || instance.has_work_in_flight() {
@@ -440,15 +428,15 @@ impl Sagas {
     }
 
     /// The end of every transition: stages the instance. Returns the requests, which now say whether it has finished.
-    pub(crate) fn write<I, O>(
+    pub(crate) fn write(
         &mut self,
         now: Now,
         transition: &Transition<'_>,
         prior: PriorState,
         mut instance: Instance,
         requests: Requests,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Requests, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<Requests> {
         if instance.status.is_final() && prior != PriorState::Finished {
             instance.ended_at = Some(now.wall);
             instance.release_next_run(self.settings.faults);
@@ -467,7 +455,7 @@ impl Sagas {
 pub(crate) type Applied = Result<Requests, NotApplied>;
 
 /// The message changes nothing, for the reason that the mark counts.
-pub(crate) fn ignore<I, O>(mark: Mark, cx: &mut Cx<'_, I, O>) -> Applied {
+pub(crate) fn ignore(mark: Mark, cx: &mut StoreCx<'_>) -> Applied {
     cx.mark(mark);
     Ok(Requests::default())
 }
@@ -475,12 +463,12 @@ pub(crate) fn ignore<I, O>(mark: Mark, cx: &mut Cx<'_, I, O>) -> Applied {
 fn has_cause(
     InstanceEvent { tenant, saga, correlation, cause, .. }: &InstanceEvent,
     txn: &dyn ReadTxn,
-) -> Result<bool, Halt> {
+) -> Result<bool> {
     Ok(txn.get(Table::SagaCause, &keys::saga_cause(tenant, saga, correlation, cause))?.is_some())
 }
 
 /// Whether a message is a copy, which need not be held.
-fn has_applied(instance: &Instance, incoming: &Incoming, txn: &dyn ReadTxn) -> Result<bool, Halt> {
+fn has_applied(instance: &Instance, incoming: &Incoming, txn: &dyn ReadTxn) -> Result<bool> {
     Ok(match incoming {
         Incoming::Happened(happened) => has_cause(happened, txn)?,
         Incoming::WorkEnded(ended) => {

@@ -25,7 +25,7 @@ cloudlysis_machine::register! {
         SAGA_17 = "INV-SAGA-17", "a rebuilt instance calls no effect without a decision that it may have called before, also behind timers";
         SAGA_18 = "INV-SAGA-18", "a recovery adds no event without a decision of an operator";
         SAGA_19 = "INV-SAGA-19", "the index for operators has exactly the entries of all instances, and each total is the number of its entries";
-        SAGA_20 = "INV-SAGA-20", "an open instance that an event has started survives the loss of its store, or is listed";
+        SAGA_20 = "INV-SAGA-20", "an open instance survives the loss of its store, or is listed";
         SAGA_21 = "INV-SAGA-21", "a final result never changes";
         SAGA_22 = "INV-SAGA-22", "a step that starts a child ends as that child has ended, and no other step replaces it meanwhile";
         SAGA_23 = "INV-SAGA-23", "each open instance has exactly one cause, and all lists and counts agree about it";
@@ -71,7 +71,7 @@ cloudlysis_machine::register! {
         SAGA_FIRST_READS_OLD_EVENTS = "SagaFirstReadsOldEvents", "a runner without sagas reads no events, so its first saga gets all old ones";
         SAGA_SENDS_UNKNOWN_COMMAND = "SagaSendsUnknownCommand", "old input makes a rebuilt instance send a command that is not in the stream";
         SAGA_CHILD_FORGETS_REBUILD = "SagaChildForgetsRebuild", "the child of a rebuilt parent takes its start for a new message";
-        SAGA_HIDES_LOST_INSTANCE = "SagaHidesLostInstance", "an instance whose first event was erased vanishes in a recovery";
+        SAGA_HIDES_LOST_INSTANCE = "SagaHidesLostInstance", "an instance that cannot be rebuilt vanishes in a recovery";
         SAGA_ANY_CHILD_DELAYS_END = "SagaAnyChildDelaysEnd", "a finished instance needs a decision because of a child in a case that it cannot have taken";
         SAGA_STARTS_CHILD_TWICE = "SagaStartsChildTwice", "a second start replaces a child whose result its parent still waits for";
         SAGA_COUNTS_TWICE = "SagaCountsTwice", "a paused or stuck instance is also counted for another cause";

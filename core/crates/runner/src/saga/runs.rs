@@ -31,11 +31,7 @@ use super::{Requests, keys};
 use crate::saga::store::earlier_runs;
 use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_delivery::retention::{self, FinishedKind};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::faults::InjectedFaults;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_machine::time::Now;
+use cloudlysis_machine::{InjectedFaults, Now, ReadTxn, Result, StoreCx, Table};
 use cloudlysis_manifest::manifest::{SagaDef, SagaProgram};
 use cloudlysis_manifest::program::{Gas, contract};
 use std::sync::Arc;
@@ -76,13 +72,13 @@ impl Definitions {
 
 impl Sagas {
     /// Handles a message for another run than the open one. It waits, unless it is repeated or its run is over.
-    pub(crate) fn wait_for_next_run<I, O>(
+    pub(crate) fn wait_for_next_run(
         &mut self,
         key: &[u8],
         definition: &SagaDef,
         mut instance: Instance,
         happened: &InstanceEvent,
-        cx: &mut Cx<'_, I, O>,
+        cx: &mut StoreCx<'_>,
     ) -> Applied {
         let starts = definition.is_started_by(&happened.trigger);
         let is_past = if starts {
@@ -107,13 +103,13 @@ impl Sagas {
     }
 
     /// Handles an event, a signal or an occurrence for a finished instance.
-    pub(crate) fn on_event_after_end<I, O>(
+    pub(crate) fn on_event_after_end(
         &mut self,
         now: Now,
         key: &[u8],
         mut finished: Instance,
         happened: &InstanceEvent,
-        cx: &mut Cx<'_, I, O>,
+        cx: &mut StoreCx<'_>,
     ) -> Applied {
         if let Some(current) = self.definitions.of_next_run(&finished, happened).cloned() {
             return self.begin_next_run(now, key, &current, &finished, happened, cx);
@@ -137,14 +133,14 @@ impl Sagas {
     }
 
     /// Replaces a finished run by a new one. If its first program fails, nothing changes.
-    fn begin_next_run<I, O>(
+    fn begin_next_run(
         &mut self,
         now: Now,
         key: &[u8],
         definition: &SagaDef,
         finished: &Instance,
         happened: &InstanceEvent,
-        cx: &mut Cx<'_, I, O>,
+        cx: &mut StoreCx<'_>,
     ) -> Applied {
         let InstanceEvent { tenant, saga, correlation, cause, trigger, event, .. } = happened;
         let mut starts = finished.starts_for_next_run(cause);
@@ -174,11 +170,7 @@ impl Sagas {
 }
 
 /// Deletes what belongs to a finished run, apart from its row and its result.
-fn remove_finished_run<I, O>(
-    transition: &Transition<'_>,
-    finished: &Instance,
-    cx: &mut Cx<'_, I, O>,
-) -> Result<(), Halt> {
+fn remove_finished_run(transition: &Transition<'_>, finished: &Instance, cx: &mut StoreCx<'_>) -> Result<()> {
     let Transition { tenant, saga, correlation, key, .. } = *transition;
     if let Some(index) = retention_index(cx.txn(), key, finished)? {
         cx.delete(Table::Ended, &index);
@@ -197,7 +189,7 @@ fn remove_finished_run<I, O>(
 }
 
 /// The key of a finished instance in the index for retention.
-fn retention_index(txn: &dyn ReadTxn, key: &[u8], finished: &Instance) -> Result<Option<Vec<u8>>, Halt> {
+fn retention_index(txn: &dyn ReadTxn, key: &[u8], finished: &Instance) -> Result<Option<Vec<u8>>> {
     if let Some(at) = finished.ended_at {
         return Ok(Some(retention::finished(FinishedKind::Instance, at, key)));
     }

@@ -10,19 +10,14 @@
 //! Durable: the names of the schedules that have got the list, in `meta`.
 
 use super::{Config, RowKey, Schedules};
-use cloudlysis_machine::CollectTree;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::json;
-use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::id::{Name, TenantId};
+use cloudlysis_machine::{CollectTree, Now, ReadTxn, Result, StoreCx, Table, json};
 use std::collections::BTreeSet;
 
 const LISTED: &[u8] = b"schedules_with_all_tenants";
 
 /// The schedules that have got the list of tenants.
-pub(super) fn read_listed(txn: &dyn ReadTxn) -> Result<BTreeSet<Name>, Halt> {
+pub(super) fn read_listed(txn: &dyn ReadTxn) -> Result<BTreeSet<Name>> {
     let listed = txn.get(Table::Meta, LISTED)?.map(json::decode).transpose();
     listed.map(Option::unwrap_or_default).map_err(|error| Table::Meta.corrupt(error))
 }
@@ -47,7 +42,7 @@ impl Schedules {
     }
 
     /// Adds the rows that a tenant with events lacks. They are staged with its event, so a crash loses no tenant.
-    pub fn add_tenant<I, O>(&mut self, now: Now, tenant: &TenantId, cx: &mut Cx<'_, I, O>) {
+    pub fn add_tenant(&mut self, now: Now, tenant: &TenantId, cx: &mut StoreCx<'_>) {
         let keys = self.config.for_all_tenants().map(|schedule| RowKey::new(schedule, tenant));
         let missing: Vec<RowKey> =
             keys.filter(|key| !self.rows.contains_key(key) && self.config.allows(key)).collect();
@@ -57,7 +52,7 @@ impl Schedules {
         }
     }
 
-    pub fn on_tenants_listed<I, O>(&mut self, now: Now, tenants: &BTreeSet<TenantId>, cx: &mut Cx<'_, I, O>) {
+    pub fn on_tenants_listed(&mut self, now: Now, tenants: &BTreeSet<TenantId>, cx: &mut StoreCx<'_>) {
         for tenant in tenants {
             self.add_tenant(now, tenant, cx);
         }
@@ -66,7 +61,7 @@ impl Schedules {
     }
 
     /// A schedule that is no longer for all tenants misses new ones. If it is for all again later, it needs the list again.
-    pub(super) fn forget_outdated_lists<I, O>(&mut self, cx: &mut Cx<'_, I, O>) {
+    pub(super) fn forget_outdated_lists(&mut self, cx: &mut StoreCx<'_>) {
         let before = self.listed.len();
         self.listed.retain(|listed| self.config.for_all_tenants().any(|schedule| schedule == listed));
         if self.listed.len() < before {

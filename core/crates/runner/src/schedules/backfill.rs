@@ -16,15 +16,11 @@
 
 use super::fire::just_before;
 use super::registry::{faults, marks};
-use super::row::{Backfill, OperatorRequest, Request, Row, RowKey};
+use super::row::{Backfill, OperatorRequest, Row, RowKey};
 use super::{Occurrence, ScheduleAfterCommand, Schedules};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::operator::{Reason, Refusal};
-use cloudlysis_machine::time::{Now, Wall};
-use cloudlysis_machine::wire::id::CommandId;
+use cloudlysis_machine::operator::Refusal;
+use cloudlysis_machine::{Now, Result, StoreCx, Wall};
 use cloudlysis_manifest::manifest::{FiredBy, Overlap, ScheduleDef};
-use std::ops::Bound;
 
 /// The largest number of occurrences in one request.
 pub const BACKFILL_MAX: u64 = 1_000;
@@ -41,32 +37,22 @@ fn refused(field: &'static str, detail: String) -> Result<ScheduleAfterCommand, 
     Err(Refusal::Invalid { field, detail })
 }
 
-/// The request of an operator for a backfill.
-#[derive(Clone, Copy)]
-pub(super) struct BackfillRequest<'a> {
-    pub(super) key: &'a CommandId,
-    pub(super) from: Wall,
-    pub(super) to: Wall,
-    pub(super) reason: &'a Reason,
-}
-
 /// Starts a backfill in a row that has none. A repeated request changes nothing.
-pub(super) fn begin<I, O>(
-    now: Now,
+pub(super) fn begin(
     def: &ScheduleDef,
     row: &mut Row,
-    request: BackfillRequest<'_>,
-    cx: &mut Cx<'_, I, O>,
+    request: OperatorRequest,
+    (from, to): (Wall, Wall),
+    cx: &mut StoreCx<'_>,
 ) -> Result<ScheduleAfterCommand, Refusal> {
-    let BackfillRequest { key, from, to, reason } = request;
-    let what = Request::Backfill { from, to };
+    let OperatorRequest { key, at: now, what, .. } = &request;
 
     // A row remembers only its last requests, and a backfill can outlast that.
     let is_active = row
         .backfill
         .as_ref()
         .is_some_and(|backfill| backfill.key == *key && backfill.from == from && backfill.to == to);
-    if is_active || row.was_requested(key, what)? {
+    if is_active || row.was_requested(key, *what)? {
         cx.mark(marks::RECURRING_ASKED_AGAIN);
         return Ok(ScheduleAfterCommand { left: remaining(def, row), ..ScheduleAfterCommand::default() });
     }
@@ -85,8 +71,8 @@ pub(super) fn begin<I, O>(
     if from > to {
         return refused("from", format!("{} is after `to`", from.rfc3339()));
     }
-    if to > now.wall {
-        let clock = now.wall.rfc3339();
+    if to > *now {
+        let clock = now.rfc3339();
         let detail = format!("{} is in the future: the clock of the node says {clock}", to.rfc3339());
         return refused("to", detail);
     }
@@ -103,12 +89,7 @@ pub(super) fn begin<I, O>(
     }
 
     row.backfill = Some(Backfill { key: key.clone(), from, next, to });
-    row.remember_request(OperatorRequest {
-        key: key.clone(),
-        at: now.wall,
-        reason: reason.as_str().to_owned(),
-        what,
-    });
+    row.remember_request(request);
     Ok(ScheduleAfterCommand { left: count, ..ScheduleAfterCommand::default() })
 }
 
@@ -122,23 +103,19 @@ pub(super) fn stop(def: &ScheduleDef, row: &mut Row) -> ScheduleAfterCommand {
 
 impl Schedules {
     /// Fires the next backfilled occurrence, in round robin over the rows. Rows that are `busy` in this step are left out.
-    pub(super) fn backfill_next<I, O>(
+    pub(super) fn backfill_next(
         &mut self,
         now: Now,
         busy: &[RowKey],
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Option<Occurrence>, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<Option<Occurrence>> {
         if self.backfill_at > now.mono || self.backfilling.is_empty() {
             return Ok(None);
         }
         self.backfill_at = now.mono.plus_ms(BACKFILL_PAUSE_MS);
 
-        let after = self.last_backfilled.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
-        let later = self.backfilling.range((after, Bound::Unbounded));
-        let earlier = self.last_backfilled.iter().flat_map(|last| self.backfilling.range(..=last));
-        let keys: Vec<RowKey> = later.chain(earlier).take(self.config.limits.fired_max).cloned().collect();
-
-        for key in keys {
+        let max = self.config.limits.fired_max;
+        for key in Self::next_round(&self.backfilling, self.last_backfilled.as_ref(), max) {
             self.last_backfilled = Some(key.clone());
             if busy.contains(&key) || self.outdated.contains(&key) {
                 continue;
@@ -151,12 +128,7 @@ impl Schedules {
     }
 
     /// Fires the next occurrence of the backfill of one row, unless it has to wait.
-    fn backfill_row<I, O>(
-        &mut self,
-        now: Now,
-        key: &RowKey,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Option<Occurrence>, Halt> {
+    fn backfill_row(&mut self, now: Now, key: &RowKey, cx: &mut StoreCx<'_>) -> Result<Option<Occurrence>> {
         let Some((def, mut row)) = self.look_up(key) else { return Ok(None) };
         // If the clock was put back, the occurrence is not due yet.
         let Some(job) = row.backfill.clone().filter(|job| job.next <= now.wall) else { return Ok(None) };

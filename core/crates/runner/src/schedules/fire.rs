@@ -4,11 +4,8 @@ use super::registry::{faults, marks};
 use super::row::{Fired, Row, RowKey, Running};
 use super::{Entry, Schedules};
 use crate::saga::{Instance, keys};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
+use cloudlysis_machine::{Now, ReadTxn, Result, StoreCx, Table, Wall};
 use cloudlysis_manifest::manifest::{FilledTarget, FiredBy, Overlap, ScheduleDef, ScheduleTarget};
 use cloudlysis_manifest::program::{Gas, ProgramError};
 use serde_json::Value;
@@ -91,13 +88,13 @@ pub(super) fn catch_up(def: &ScheduleDef, next: Wall, now: Wall) -> (Option<Wall
 
 impl Schedules {
     /// Handles the next occurrence of a row, which is due. An occurrence for a saga fires only if it is due by `until`.
-    pub(super) fn on_due<I, O>(
+    pub(super) fn on_due(
         &mut self,
         now: Now,
         until: Wall,
         key: &RowKey,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Option<Occurrence>, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<Option<Occurrence>> {
         let Some((def, mut row)) = self.look_up(key) else { return Ok(None) };
         let Some(next) = row.next else { return Ok(None) };
 
@@ -159,12 +156,12 @@ impl Schedules {
     }
 
     /// Fires the queued occurrence of a row, if the previous one has ended.
-    pub(super) fn on_waiting<I, O>(
+    pub(super) fn on_waiting(
         &mut self,
         now: Now,
         key: &RowKey,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Option<Occurrence>, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<Option<Occurrence>> {
         let Some((def, mut row)) = self.look_up(key) else { return Ok(None) };
         if self.is_running(&key.tenant, &row, cx.txn())? {
             return Ok(None);
@@ -183,7 +180,7 @@ impl Schedules {
     }
 
     /// Whether the last occurrence is still running.
-    pub(super) fn is_running(&self, tenant: &TenantId, row: &Row, txn: &dyn ReadTxn) -> Result<bool, Halt> {
+    pub(super) fn is_running(&self, tenant: &TenantId, row: &Row, txn: &dyn ReadTxn) -> Result<bool> {
         if self.config.faults.has(faults::RECURRING_IGNORE_OVERLAP) {
             return Ok(false);
         }

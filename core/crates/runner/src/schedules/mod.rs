@@ -65,14 +65,12 @@ pub use row::{ASKED_MAX, Backfill, Counts, Fired, OperatorRequest, Paused, Reque
 use crate::timers::Limits;
 use cloudlysis_consumer::erasure::Erased;
 use cloudlysis_consumer::placement::Tenants;
-use cloudlysis_machine::cx::{ChangedRows, Cx};
-use cloudlysis_machine::faults::InjectedFaults;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_machine::time::{Mono, Now, Wall};
+use cloudlysis_machine::cx::ChangedRows;
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
-use cloudlysis_machine::{CollectTree, invariant};
-use cloudlysis_manifest::manifest::ScheduleDef;
+use cloudlysis_machine::{
+    CollectTree, InjectedFaults, Mono, Now, ReadTxn, Result, StoreCx, Table, Wall, invariant,
+};
+use cloudlysis_manifest::manifest::{ScheduleDef, ScheduleTarget};
 use registry::{faults, invariants};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -134,10 +132,7 @@ pub struct Schedules {
 
 impl Schedules {
     /// Reads all rows, and finds those that the definitions add, change or remove.
-    ///
-    /// # Errors
-    /// When the table cannot be read.
-    pub fn recover(config: Config, txn: &dyn ReadTxn) -> Result<Self, Halt> {
+    pub fn recover(config: Config, txn: &dyn ReadTxn) -> Result<Self> {
         let rows = read_rows(txn)?;
 
         // A row is outdated if it is missing, has no definition, or was written for other times.
@@ -182,15 +177,7 @@ impl Schedules {
 
     /// Returns the occurrences that fire now. Those for sagas fire only if they are due by `until`. The caller must
     /// handle them in the same step.
-    ///
-    /// # Errors
-    /// When a table cannot be read.
-    pub fn tick<I, O>(
-        &mut self,
-        now: Now,
-        until: Wall,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Vec<Occurrence>, Halt> {
+    pub fn tick(&mut self, now: Now, until: Wall, cx: &mut StoreCx<'_>) -> Result<Vec<Occurrence>> {
         if self.next_check.is_none_or(|at| at > now.mono) {
             return Ok(Vec::new());
         }
@@ -221,7 +208,8 @@ impl Schedules {
         }
 
         // At most one occurrence of a row fires in a step, because a step does not see what it has caused.
-        let waiting = self.next_waiting(max);
+        let waiting = Self::next_round(&self.waiting, self.last_checked.as_ref(), max);
+        self.last_checked = waiting.last().cloned();
         for key in &waiting {
             if !due.contains(key) && !self.outdated.contains(key) {
                 fired.extend(self.on_waiting(now, key, cx)?);
@@ -262,13 +250,13 @@ impl Schedules {
 
     /// The command of an occurrence was answered, or its effect was settled; `error` says why it failed. Returns whether the
     /// id belongs to an occurrence.
-    pub fn ended<I, O>(
+    pub fn ended(
         &mut self,
         now: Now,
         tenant: &TenantId,
         id: &CommandId,
         error: Option<&str>,
-        cx: &mut Cx<'_, I, O>,
+        cx: &mut StoreCx<'_>,
     ) -> bool {
         let Some(key) = self.by_work.get(&(tenant.clone(), id.clone())).cloned() else { return false };
         let Some(Entry { row, .. }) = self.rows.get(&key) else { return false };
@@ -284,7 +272,7 @@ impl Schedules {
     }
 
     /// Adds, changes or removes a row so that it matches its definition.
-    fn reconcile<I, O>(&mut self, now: Now, key: RowKey, cx: &mut Cx<'_, I, O>) {
+    fn reconcile(&mut self, now: Now, key: RowKey, cx: &mut StoreCx<'_>) {
         self.outdated.remove(&key);
         let def = self.config.definitions.get(&key.schedule).filter(|_| self.config.allows(&key));
         let Some(def) = def else {
@@ -312,7 +300,7 @@ impl Schedules {
     }
 
     /// Stages a row, and updates memory.
-    fn write<I, O>(&mut self, key: RowKey, row: Row, cx: &mut Cx<'_, I, O>) {
+    fn write(&mut self, key: RowKey, row: Row, cx: &mut StoreCx<'_>) {
         if !self.config.faults.has(faults::RECURRING_ROW_NOT_STORED) {
             cx.put(Table::Recurring, &key.encode(), &row.encode());
         }
@@ -366,14 +354,11 @@ impl Schedules {
         }
     }
 
-    /// The next rows with a queued occurrence, in round robin.
-    fn next_waiting(&mut self, max: usize) -> Vec<RowKey> {
-        let after = self.last_checked.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
-        let later = self.waiting.range((after, Bound::Unbounded));
-        let earlier = self.last_checked.iter().flat_map(|last| self.waiting.range(..=last));
-        let keys: Vec<RowKey> = later.chain(earlier).take(max).cloned().collect();
-        self.last_checked = keys.last().cloned();
-        keys
+    /// The next keys of a set after the last one that was checked, in round robin.
+    fn next_round(keys: &BTreeSet<RowKey>, last: Option<&RowKey>, max: usize) -> Vec<RowKey> {
+        let later = keys.range((last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
+        let earlier = last.into_iter().flat_map(|last| keys.range(..=last));
+        later.chain(earlier).take(max).cloned().collect()
     }
 
     /// When the next tick is needed: for an outdated row, a due or queued occurrence, or a backfill.
@@ -404,6 +389,18 @@ impl Schedules {
         self.rows.iter().map(|(key, entry)| (key, &entry.row))
     }
 
+    /// The schedules that start sagas, each with its saga. Even one that was not due may have been triggered.
+    pub(crate) fn of_sagas(&self) -> impl Iterator<Item = (&RowKey, &Name)> {
+        let missing = self.outdated.iter().filter(|key| !self.rows.contains_key(key));
+
+        self.rows.keys().chain(missing).filter_map(|key| {
+            match &self.config.definitions.get(&key.schedule)?.target {
+                ScheduleTarget::Saga { saga, .. } => Some((key, saga)),
+                ScheduleTarget::Command { .. } | ScheduleTarget::Effect { .. } => None,
+            }
+        })
+    }
+
     /// The state that a recovered machine must have too.
     #[must_use]
     pub fn durable(&self) -> BTreeMap<RowKey, Row> {
@@ -411,10 +408,7 @@ impl Schedules {
     }
 
     /// Checks the invariants.
-    ///
-    /// # Errors
-    /// [`Halt::Broken`] with the invariant that does not hold.
-    pub fn check(&self, txn: &dyn ReadTxn) -> Result<(), Halt> {
+    pub fn check(&self, txn: &dyn ReadTxn) -> Result<()> {
         let stored = read_rows(txn)?;
         let agree = self.rows().eq(stored.iter());
         invariant!(
@@ -436,10 +430,7 @@ impl Schedules {
     }
 
     /// Checks the rows that a turn changed.
-    ///
-    /// # Errors
-    /// [`Halt::Broken`] with the invariant that does not hold.
-    pub fn check_changes(&self, txn: &dyn ReadTxn, changed: &ChangedRows) -> Result<(), Halt> {
+    pub fn check_changes(&self, txn: &dyn ReadTxn, changed: &ChangedRows) -> Result<()> {
         for bytes in changed.keys(Table::Recurring) {
             let Some(key) = RowKey::parse(bytes) else { continue };
             let stored = txn.get(Table::Recurring, bytes)?.and_then(Row::decode);
@@ -457,7 +448,7 @@ impl Schedules {
     }
 }
 
-fn read_rows(txn: &dyn ReadTxn) -> Result<BTreeMap<RowKey, Row>, Halt> {
+fn read_rows(txn: &dyn ReadTxn) -> Result<BTreeMap<RowKey, Row>> {
     let mut rows = BTreeMap::new();
     for row in Table::Recurring.rows(txn, b"") {
         let (key, row) = row?;
@@ -469,7 +460,7 @@ fn read_rows(txn: &dyn ReadTxn) -> Result<BTreeMap<RowKey, Row>, Halt> {
 }
 
 /// INV-CRON-1: the next occurrence is later than those that have fired or are queued.
-fn check_order(key: &RowKey, row: &Row) -> Result<(), Halt> {
+fn check_order(key: &RowKey, row: &Row) -> Result<()> {
     let last = row.fired.as_ref().map(|fired| fired.due).max(row.queued);
     let passed = row.next.zip(last).is_none_or(|(next, last)| next > last);
     invariant!(passed, invariants::CRON_1, "{key:?}: {last:?} has fired, but {:?} is next", row.next);

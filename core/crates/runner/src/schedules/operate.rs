@@ -15,11 +15,9 @@ use super::fire::{MISSED_MAX, catch_up, just_before};
 use super::registry::{faults, marks};
 use super::row::{OperatorRequest, Paused, Request, Row, RowKey};
 use super::{Occurrence, Schedules, backfill};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::operator::{Reason, Refusal};
-use cloudlysis_machine::time::{Now, Wall};
+use cloudlysis_machine::operator::{Operated, Reason, Refusal, conflict};
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
+use cloudlysis_machine::{Now, StoreCx, Wall};
 use cloudlysis_manifest::manifest::{FiredBy, Overlap, ScheduleDef};
 
 /// An operator action on a schedule.
@@ -109,33 +107,17 @@ pub struct ScheduleAfterCommand {
     pub dropped: u64,
 }
 
-/// The result of an operator action.
-#[derive(Clone, PartialEq, Debug)]
-pub enum CommandResult {
-    /// The action was successful, or had no effect because it was done before.
-    Done {
-        operated: ScheduleAfterCommand,
-        /// The occurrence that fires. The caller must handle it in the same step.
-        fired: Option<Box<Occurrence>>,
-    },
-    /// Nothing has changed.
-    Refused(Refusal),
-}
-
-/// The response to an action, and the occurrence that it fires.
-type Done = (ScheduleAfterCommand, Option<Box<Occurrence>>);
+/// The response to an action, and the occurrence that it fires. The caller must handle that in the same step.
+pub type CommandResult = (ScheduleAfterCommand, Option<Occurrence>);
 
 impl Schedules {
     /// Carries out an operator action.
-    ///
-    /// # Errors
-    /// When a table cannot be read.
-    pub fn operate<I, O>(
+    pub fn operate(
         &mut self,
         now: Now,
         operation: &Operation,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<CommandResult, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Operated<CommandResult> {
         let key = RowKey::new(&operation.schedule, &operation.tenant);
 
         // Right after a start, the row may still wait for the tick that creates or updates it.
@@ -144,31 +126,27 @@ impl Schedules {
         }
         let Some((def, before)) = self.look_up(&key) else {
             let what = format!("schedule `{}` of tenant `{}`", key.schedule, key.tenant.token());
-            return Ok(CommandResult::Refused(Refusal::NotFound { what }));
+            return Err(Refusal::NotFound { what }.into());
         };
 
         let mut row = before.clone();
-        let result = match &operation.verb {
-            Verb::Pause { reason } => Ok(pause(now, reason, &mut row)),
-            Verb::Resume => Ok(resume(now, &def, &mut row, cx)),
+        let (operated, fired) = match &operation.verb {
+            Verb::Pause { reason } => (pause(now, reason, &mut row), None),
+            Verb::Resume => (resume(now, &def, &mut row, cx), None),
             Verb::Trigger { key: request_key, reason } => {
-                let request = OperatorRequest {
-                    key: request_key.clone(),
-                    at: now.wall,
-                    reason: reason.as_str().to_owned(),
-                    what: Request::Trigger,
-                };
+                let request = OperatorRequest::new(now, request_key, reason, Request::Trigger);
                 self.trigger(now, &def, &key, &mut row, request, cx)?
             }
             Verb::Backfill { key: request_key, from, to, reason } => {
-                let request = backfill::BackfillRequest { key: request_key, from: *from, to: *to, reason };
-                backfill::begin(now, &def, &mut row, request, cx).map(|operated| (operated, None))
+                let request = OperatorRequest::new(
+                    now,
+                    request_key,
+                    reason,
+                    Request::Backfill { from: *from, to: *to },
+                );
+                (backfill::begin(&def, &mut row, request, (*from, *to), cx)?, None)
             }
-            Verb::StopBackfill { .. } => Ok((backfill::stop(&def, &mut row), None)),
-        };
-        let (operated, fired) = match result {
-            Ok(result) => result,
-            Err(refusal) => return Ok(CommandResult::Refused(refusal)),
+            Verb::StopBackfill { .. } => (backfill::stop(&def, &mut row), None),
         };
 
         let operated =
@@ -179,72 +157,66 @@ impl Schedules {
             // The action may have made something due.
             self.next_check = Some(now.mono);
         }
-        Ok(CommandResult::Done { operated, fired })
+        Ok((operated, fired))
     }
 
-    /// Fires one occurrence now, unless the request is repeated. The inner error is the refusal for the operator.
-    fn trigger<I, O>(
+    /// Fires one occurrence now, unless the request is repeated.
+    fn trigger(
         &self,
         now: Now,
         def: &ScheduleDef,
         key: &RowKey,
         row: &mut Row,
         request: OperatorRequest,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Result<Done, Refusal>, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Operated<CommandResult> {
         let request_key = &request.key;
         let id = def.occurrence_id(&key.tenant, now.wall, FiredBy::Trigger(request_key));
         let operated = ScheduleAfterCommand { occurrence: Some(id), ..ScheduleAfterCommand::default() };
-        match row.was_requested(request_key, Request::Trigger) {
-            // Injected fault: a repeated request skips this arm, and fires again.
-            Ok(true) if !self.config.faults.has(faults::RECURRING_TRIGGER_AGAIN) => {
-                cx.mark(marks::RECURRING_ASKED_AGAIN);
-                return Ok(Ok((operated, None)));
-            }
-            Ok(_) => {}
-            Err(refusal) => return Ok(Err(refusal)),
+        // Injected fault: a repeated request fires again.
+        if row.was_requested(request_key, Request::Trigger)?
+            && !self.config.faults.has(faults::RECURRING_TRIGGER_AGAIN)
+        {
+            cx.mark(marks::RECURRING_ASKED_AGAIN);
+            return Ok((operated, None));
         }
 
         if def.overlap != Overlap::Allow && self.is_running(&key.tenant, row, cx.txn())? {
             let overlap = def.overlap.as_str();
-            let detail = format!(
+            return conflict(format!(
                 "an occurrence of schedule `{}` is still running, and `overlap` is `{overlap}`: wait for its \
                  end",
                 key.schedule
-            );
-            return Ok(Err(Refusal::Conflict { detail }));
+            ));
         }
 
-        let occurrence = match self.begin(def, key, row, now.wall, FiredBy::Trigger(request_key)) {
-            Ok(occurrence) => occurrence,
-            Err(error) => {
-                let detail = format!(
-                    "the values of an occurrence of schedule `{}` cannot be computed: {error}",
-                    key.schedule
-                );
-                return Ok(Err(Refusal::Conflict { detail }));
-            }
-        };
+        let occurrence =
+            self.begin(def, key, row, now.wall, FiredBy::Trigger(request_key)).or_else(|error| {
+                let schedule = &key.schedule;
+                conflict(format!(
+                    "the values of an occurrence of schedule `{schedule}` cannot be computed: {error}"
+                ))
+            })?;
 
         cx.mark(marks::RECURRING_TRIGGERED);
         row.counts.triggered += 1;
         row.remember_request(request);
-        Ok(Ok((operated, Some(Box::new(occurrence)))))
+        Ok((operated, Some(occurrence)))
     }
 }
 
-fn pause(now: Now, reason: &Reason, row: &mut Row) -> Done {
+fn pause(now: Now, reason: &Reason, row: &mut Row) -> ScheduleAfterCommand {
     if row.paused.is_none() {
         row.paused = Some(Paused { since: now.wall, reason: reason.as_str().to_owned() });
     }
-    (ScheduleAfterCommand::default(), None)
+    ScheduleAfterCommand::default()
 }
 
 /// Ends the pause, and counts what fell due during it. Due occurrences stay due, so the next tick catches up, as after
 /// downtime.
-fn resume<I, O>(now: Now, def: &ScheduleDef, row: &mut Row, cx: &mut Cx<'_, I, O>) -> Done {
+fn resume(now: Now, def: &ScheduleDef, row: &mut Row, cx: &mut StoreCx<'_>) -> ScheduleAfterCommand {
     let (Some(_), Some(next)) = (row.paused.take(), row.next) else {
-        return (ScheduleAfterCommand::default(), None);
+        return ScheduleAfterCommand::default();
     };
 
     let fell_due = def.cadence.count(just_before(next), now.wall, MISSED_MAX);
@@ -252,5 +224,5 @@ fn resume<I, O>(now: Now, def: &ScheduleDef, row: &mut Row, cx: &mut Cx<'_, I, O
         cx.mark(marks::RECURRING_RESUMED);
     }
     let (_, missed) = catch_up(def, next, now.wall);
-    (ScheduleAfterCommand { fell_due, missed, ..ScheduleAfterCommand::default() }, None)
+    ScheduleAfterCommand { fell_due, missed, ..ScheduleAfterCommand::default() }
 }

@@ -4,9 +4,8 @@
 
 use super::row::{Row, RowKey};
 use cloudlysis_consumer::of_tenant::OfTenant;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::wire::id::TenantId;
+use cloudlysis_machine::{Halt, ReadTxn, Result, Table};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Page {
@@ -21,10 +20,7 @@ fn broken() -> Halt {
 }
 
 /// Lists up to `limit` rows, starting at the key `from`. `None` as the tenant means all tenants.
-///
-/// # Errors
-/// When the table cannot be read.
-pub fn list(txn: &dyn ReadTxn, tenant: Option<&TenantId>, from: &[u8], limit: usize) -> Result<Page, Halt> {
+pub fn list(txn: &dyn ReadTxn, tenant: Option<&TenantId>, from: &[u8], limit: usize) -> Result<Page> {
     let mut page = Page { rows: Vec::new(), next: None };
     let txn = OfTenant(txn, tenant);
     for row in Table::Recurring.rows(&txn, b"").starting_at(from) {
@@ -45,10 +41,7 @@ pub fn list(txn: &dyn ReadTxn, tenant: Option<&TenantId>, from: &[u8], limit: us
 }
 
 /// Shows one row.
-///
-/// # Errors
-/// When it cannot be read.
-pub fn show(txn: &dyn ReadTxn, key: &RowKey) -> Result<Option<Row>, Halt> {
+pub fn show(txn: &dyn ReadTxn, key: &RowKey) -> Result<Option<Row>> {
     let row = txn.get(Table::Recurring, &key.encode())?;
     row.map(|row| Row::decode(row).ok_or_else(broken)).transpose()
 }

@@ -1,9 +1,9 @@
 //! The stored state of a schedule for one tenant.
 
 use super::keys;
-use cloudlysis_machine::operator::Refusal;
-use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::operator::{Reason, Refusal};
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
+use cloudlysis_machine::{Now, Wall};
 use serde::{Deserialize, Serialize};
 
 /// The largest number of operator requests that a row remembers.
@@ -39,7 +39,7 @@ impl RowKey {
 }
 
 /// The progress of a schedule, for one tenant.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Row {
     /// The hash of the due times. If it changes, the schedule continues with the new times.
     pub times: String,
@@ -96,6 +96,12 @@ pub struct OperatorRequest {
     pub reason: String,
     #[serde(flatten)]
     pub what: Request,
+}
+
+impl OperatorRequest {
+    pub(super) fn new(now: Now, key: &CommandId, reason: &Reason, what: Request) -> Self {
+        Self { key: key.clone(), at: now.wall, reason: reason.as_str().to_owned(), what }
+    }
 }
 
 /// The kind of an operator request.
@@ -174,19 +180,7 @@ pub struct Counts {
 
 impl Row {
     pub(super) fn new(times: &str, next: Option<Wall>) -> Self {
-        Self {
-            times: times.to_owned(),
-            next,
-            fired: None,
-            running: None,
-            queued: None,
-            late_until: None,
-            paused: None,
-            asked: Vec::new(),
-            backfill: None,
-            counts: Counts::default(),
-            error: None,
-        }
+        Self { times: times.to_owned(), next, ..Self::default() }
     }
 
     /// Its row in a store that is restored from a backup. Occurrences may have fired since, so the schedule continues as if
@@ -223,9 +217,7 @@ impl Row {
 
     pub(super) fn record_error(&mut self, error: &str) {
         self.counts.failed += 1;
-        let length_max = error.len().min(ERROR_BYTES_MAX);
-        let end = (0..=length_max).rev().find(|index| error.is_char_boundary(*index)).unwrap_or_default();
-        self.error = Some(error[..end].to_owned());
+        self.error = Some(error[..error.floor_char_boundary(ERROR_BYTES_MAX)].to_owned());
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {

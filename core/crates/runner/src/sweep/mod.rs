@@ -20,21 +20,21 @@ pub mod tables;
 
 use crate::saga::Instance;
 use crate::saga::definitions::types_key;
+use crate::saga::keys::SWEEPING;
 use cloudlysis_consumer::consumer::erase::erase_members;
 use cloudlysis_consumer::dead_letters::erase as dead_letters;
+use cloudlysis_consumer::erasure::registry::faults;
 use cloudlysis_consumer::erasure::{Erased, ErasureId};
 use cloudlysis_consumer::placement::{Share, Tenants};
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table, Write, WriteBatch};
-use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_machine::wire::keys;
+use cloudlysis_machine::{InjectedFaults, ReadTxn, Result, Table, Wall, Write, WriteBatch};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
-use tables::{OwnerOf, Phase, Removal, Search, removal, row_name, token};
+use tables::{OwnerOf, Phase, ROW_NAMES, Removal, Search, removal, token};
 
 /// Called for each deleted row, to change the rows that belong to it.
-type OnRemoved<'e> = &'e mut dyn FnMut(&[u8], &[u8], &mut WriteBatch) -> Result<(), Halt>;
+type OnRemoved<'e> = &'e mut dyn FnMut(&[u8], &[u8], &mut WriteBatch) -> Result<()>;
 
 /// Maximum number of rows that one step deletes. There can be a few more.
 pub const ROWS_MAX: usize = 1_000;
@@ -106,20 +106,14 @@ pub struct Finished {
 
 impl Finished {
     /// Reads the record of an erasure. `None` if there may be rows left.
-    ///
-    /// # Errors
-    /// When the row cannot be read.
-    pub fn read(erasure: &ErasureId, txn: &dyn ReadTxn) -> Result<Option<Self>, Halt> {
+    pub fn read(erasure: &ErasureId, txn: &dyn ReadTxn) -> Result<Option<Self>> {
         let corrupt = |error: serde_json::Error| Table::Meta.corrupt(error);
         let row = txn.get(Table::Meta, &finished(erasure))?;
         row.map(|row| serde_json::from_slice(row).map_err(corrupt)).transpose()
     }
 
     /// All erasures that this store has finished.
-    ///
-    /// # Errors
-    /// When the table cannot be read.
-    pub fn all(txn: &dyn ReadTxn) -> Result<Erased, Halt> {
+    pub fn all(txn: &dyn ReadTxn) -> Result<Erased> {
         let mut found = Vec::new();
         for key in Table::Meta.keys(txn, FINISHED.as_bytes(), usize::MAX)? {
             let id = std::str::from_utf8(&key[FINISHED.len()..]).ok();
@@ -135,10 +129,7 @@ fn finished(erasure: &ErasureId) -> Vec<u8> {
 }
 
 /// Counts the rows of these tenants.
-///
-/// # Errors
-/// When a row cannot be read.
-pub fn count(erased: &Erased, txn: &dyn ReadTxn) -> Result<Counts, Halt> {
+pub fn count(erased: &Erased, txn: &dyn ReadTxn) -> Result<Counts> {
     let mut sweep = Sweep { counts_only: true, ..Sweep::new(Stage::MachineStopped, erased.clone()) };
     for stage in [Stage::MachineStopped, Stage::MachineRunning] {
         sweep.tables = tables(stage);
@@ -173,6 +164,15 @@ impl Sweep {
         self.tables.retain(|(table, _)| *table != forgotten);
     }
 
+    /// Injected fault: the histories are left alone.
+    #[must_use]
+    pub fn with_faults(mut self, faults: InjectedFaults) -> Self {
+        if faults.has(faults::SWEEP_LEAVES_HISTORIES) {
+            self.forget_table(Table::SagaHistory);
+        }
+        self
+    }
+
     /// A sweep that starts with this stage.
     #[must_use]
     pub fn new(stage: Stage, erased: Erased) -> Self {
@@ -187,10 +187,7 @@ impl Sweep {
     }
 
     /// The first stage for the erasures and the split that this store has not finished. `None` if there are none.
-    ///
-    /// # Errors
-    /// When the table cannot be read.
-    pub fn of(erased: &Erased, txn: &dyn ReadTxn) -> Result<Option<Self>, Halt> {
+    pub fn of(erased: &Erased, txn: &dyn ReadTxn) -> Result<Option<Self>> {
         let mut unfinished = Vec::new();
         for erasure in erased.iter() {
             if txn.get(Table::Meta, &finished(erasure))?.is_none() {
@@ -220,15 +217,12 @@ impl Sweep {
 
     /// Stages the deletion of some rows in an empty batch. Returns whether there may be more. The caller must commit
     /// the batch even if this returns `false`.
-    ///
-    /// # Errors
-    /// When a row cannot be read.
-    pub fn step(&mut self, now: Wall, txn: &dyn ReadTxn, batch: &mut WriteBatch) -> Result<bool, Halt> {
+    pub fn step(&mut self, now: Wall, txn: &dyn ReadTxn, batch: &mut WriteBatch) -> Result<bool> {
         let Some((table, search)) = self.tables.front().copied() else { return Ok(false) };
 
         let is_more = match search {
             Search::ByTenant(parts, related) => {
-                let mut on_removed = |key: &[u8], row: &[u8], batch: &mut WriteBatch| -> Result<(), Halt> {
+                let mut on_removed = |key: &[u8], row: &[u8], batch: &mut WriteBatch| -> Result<()> {
                     if let Some((table, key)) = related(key, row) {
                         batch.delete(table, &key);
                     }
@@ -238,7 +232,7 @@ impl Sweep {
             }
             Search::Sagas => {
                 let mut running = BTreeMap::<String, u64>::new();
-                let mut on_removed = |_: &[u8], row: &[u8], _: &mut WriteBatch| -> Result<(), Halt> {
+                let mut on_removed = |_: &[u8], row: &[u8], _: &mut WriteBatch| -> Result<()> {
                     let instance = Instance::decode(row)?;
                     if !instance.status.is_final() {
                         *running.entry(instance.definition).or_default() += 1;
@@ -262,6 +256,9 @@ impl Sweep {
         };
 
         self.count_removed(table, batch);
+        if !batch.is_empty() {
+            batch.put(Table::Meta, SWEEPING, b"");
+        }
         if !is_more {
             self.tables.pop_front();
             self.from.clear();
@@ -271,6 +268,8 @@ impl Sweep {
 
     /// Stages the records of the finished erasures. They must be committed with the last step, or after it.
     pub fn finish(&self, batch: &mut WriteBatch) {
+        batch.delete(Table::Meta, SWEEPING);
+
         let row = Finished { removed: self.removed.clone() };
         let row = serde_json::to_vec(&row).expect("a row serialises");
         self.tenants.erased.iter().for_each(|erasure| batch.put(Table::Meta, &finished(erasure), &row));
@@ -289,7 +288,7 @@ impl Sweep {
         on_removed: OnRemoved<'_>,
         txn: &dyn ReadTxn,
         batch: &mut WriteBatch,
-    ) -> Result<bool, Halt> {
+    ) -> Result<bool> {
         let mut checked = 0;
         let mut removed = 0;
         while checked < CHECKED_MAX && removed < ROWS_MAX {
@@ -334,7 +333,7 @@ impl Sweep {
         owner_of: OwnerOf,
         txn: &dyn ReadTxn,
         batch: &mut WriteBatch,
-    ) -> Result<bool, Halt> {
+    ) -> Result<bool> {
         let mut removed = 0;
         for (checked, row) in table.rows(txn, b"").starting_at(&self.from).enumerate() {
             let (key, row) = row?;
@@ -366,7 +365,7 @@ impl Sweep {
         for write in batch.iter() {
             if let Write::Delete { table, .. } = write
                 && (!self.counts_only || is_counted_here(table))
-                && let Some(row_name) = row_name(table)
+                && let Some((_, row_name)) = ROW_NAMES.into_iter().find(|(named, _)| *named == table)
             {
                 *self.removed.entry(row_name.to_owned()).or_default() += 1;
             }
@@ -375,7 +374,7 @@ impl Sweep {
 }
 
 /// Removes users from saga definitions, and deletes the definitions without users.
-fn unpin(running: BTreeMap<String, u64>, txn: &dyn ReadTxn, batch: &mut WriteBatch) -> Result<(), Halt> {
+fn unpin(running: BTreeMap<String, u64>, txn: &dyn ReadTxn, batch: &mut WriteBatch) -> Result<()> {
     for (hash, removed) in running {
         let users = txn.get(Table::SagaPinned, hash.as_bytes())?.and_then(keys::parse_position);
         match users.unwrap_or_default().saturating_sub(removed) {

@@ -2,11 +2,11 @@
 //!
 //! The `match` has no wildcard: for every new table, its author must decide here how the rows of a tenant are deleted.
 
+use crate::saga::recovery;
 use crate::schedules::keys;
 use cloudlysis_delivery::effect::job::is_due_key;
-use cloudlysis_delivery::retention;
-use cloudlysis_delivery::retention::FinishedKind;
-use cloudlysis_machine::store::Table;
+use cloudlysis_delivery::retention::{self, FinishedKind};
+use cloudlysis_machine::Table;
 
 /// When the rows of a table are deleted. The phases run in this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -63,6 +63,7 @@ pub const fn removal(table: Table) -> Removal {
         Table::Outbox => Removal::Swept(Phase::InMemory, Search::ByTenant(0, |_, _| None)),
         Table::Timer => Removal::Swept(Phase::InMemory, Search::ByTenant(1, due)),
         Table::Recurring => Removal::Swept(Phase::InMemory, Search::Scan(schedule)),
+        Table::Recovery => Removal::Swept(Phase::InMemory, Search::Scan(of_recovery)),
         Table::DeadLetterKey => Removal::Swept(Phase::InMemory, Search::DeadLetters),
         Table::Deferred | Table::Erasure => Removal::Swept(Phase::InMemory, ALONE),
         Table::EffectOpen => Removal::Swept(Phase::InMemory, Search::Scan(open)),
@@ -88,10 +89,8 @@ pub const fn removal(table: Table) -> Removal {
             Removal::With(Table::DeadLetterKey)
         }
         Table::SagaDefinition | Table::SagaPinned => Removal::With(Table::Saga),
-        // A checkpoint contains a hash of the last message, until the next message replaces it. Rows of `history` are
-        // deleted when they are read.
+        // A checkpoint contains a hash of the last message, until the next message replaces it.
         Table::Checkpoint
-        | Table::Recovery
         | Table::JsStream
         | Table::JsMessage
         | Table::JsConsumer
@@ -117,6 +116,15 @@ fn schedule(key: &[u8], _: &[u8]) -> Option<(String, Option<Row>)> {
     Some((tenant.token(), None))
 }
 
+/// The tenant of a row of a recovery. Most keys are a prefix before the key of an instance or an effect.
+fn of_recovery(key: &[u8], row: &[u8]) -> Option<(String, Option<Row>)> {
+    if key.starts_with(recovery::QUEUE) {
+        return Some((recovery::tenant_of_entry(row)?.token(), None));
+    }
+    let tenant = if key.starts_with(recovery::BEHIND) { token(row, 1) } else { token(key, 2) };
+    Some((tenant?.to_owned(), None))
+}
+
 /// The tenant of an open effect, and its row in the ledger. The value of the index is the key of that row.
 fn open(_: &[u8], effect: &[u8]) -> Option<(String, Option<Row>)> {
     Some((token(effect, 1)?.to_owned(), Some((Table::Effect, effect.to_vec()))))
@@ -138,46 +146,17 @@ fn ended(key: &[u8], _: &[u8]) -> Option<(String, Option<Row>)> {
     Some((token(row, 1)?.to_owned(), Some((table, row.to_vec()))))
 }
 
-/// The name of the rows for operators. `None` for tables whose rows only belong to other rows.
-pub(super) const fn row_name(table: Table) -> Option<&'static str> {
-    match table {
-        Table::Aggregate => Some("aggregates"),
-        Table::Command => Some("commands"),
-        Table::Refusal => Some("refusals"),
-        Table::View => Some("view_rows"),
-        Table::Saga => Some("sagas"),
-        Table::Timer => Some("timers"),
-        Table::Recurring => Some("schedules"),
-        Table::Outbox => Some("outbox_entries"),
-        Table::Effect => Some("effects"),
-        Table::DeadLetter => Some("dead_letters"),
-        Table::Deferred => Some("deferred_messages"),
-        Table::Meta
-        | Table::Checkpoint
-        | Table::ViewSource
-        | Table::ViewIndex
-        | Table::SagaDefinition
-        | Table::SagaPinned
-        | Table::SagaCause
-        | Table::SagaDone
-        | Table::SagaHistory
-        | Table::SagaHeld
-        | Table::Recovery
-        | Table::SagaForgotten
-        | Table::Ended
-        | Table::EffectOpen
-        | Table::Job
-        | Table::EffectNeedsAttention
-        | Table::TimerDue
-        | Table::DeadLetterKey
-        | Table::DeadLetterGroup
-        | Table::Redrive
-        | Table::RedriveKey
-        | Table::JsStream
-        | Table::JsMessage
-        | Table::JsConsumer
-        | Table::JsIndex
-        | Table::Erasure
-        | Table::JsSchedule => None,
-    }
-}
+/// The names of rows for operators. The rows of all other tables only belong to these.
+pub(super) const ROW_NAMES: [(Table, &str); 11] = [
+    (Table::Aggregate, "aggregates"),
+    (Table::Command, "commands"),
+    (Table::Refusal, "refusals"),
+    (Table::View, "view_rows"),
+    (Table::Saga, "sagas"),
+    (Table::Timer, "timers"),
+    (Table::Recurring, "schedules"),
+    (Table::Outbox, "outbox_entries"),
+    (Table::Effect, "effects"),
+    (Table::DeadLetter, "dead_letters"),
+    (Table::Deferred, "deferred_messages"),
+];

@@ -3,10 +3,8 @@
 //! Limit: due timers are counted once in [`COUNT_EVERY_MS`], up to [`COUNT_MAX`].
 
 use super::Timers;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_machine::time::{Mono, Now};
 use cloudlysis_machine::wire::keys::position;
+use cloudlysis_machine::{Mono, Now, ReadTxn, Result, Table};
 
 const COUNT_EVERY_MS: u64 = 1_000;
 const COUNT_MAX: u64 = 100_000;
@@ -22,7 +20,7 @@ pub(super) struct Backlog {
 
 impl Timers {
     /// Counts the timers that are still due after a scan. The table still has the `fired` ones.
-    pub(super) fn measure_backlog(&mut self, now: Now, fired: u64, txn: &dyn ReadTxn) -> Result<(), Halt> {
+    pub(super) fn measure_backlog(&mut self, now: Now, fired: u64, txn: &dyn ReadTxn) -> Result<()> {
         self.backlog.has_scanned = true;
         if self.next_due.is_none_or(|due| due > now.wall) {
             self.backlog.due = self.skipped.count;

@@ -2,7 +2,7 @@
 //!
 //! They are part of the stored format, and never change.
 
-use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::Wall;
 use cloudlysis_machine::wire::id::{CommandId, TenantId};
 use cloudlysis_machine::wire::keys::compose;
 

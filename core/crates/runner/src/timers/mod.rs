@@ -33,15 +33,12 @@ pub mod registry;
 pub(crate) mod tests;
 
 use backlog::Backlog;
-use cloudlysis_machine::cx::{ChangedRows, Cx};
-use cloudlysis_machine::faults::InjectedFaults;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::invariant;
-use cloudlysis_machine::store::{ReadTxn, Table, count_prefix};
-use cloudlysis_machine::time::{Mono, Now, Wall};
+use cloudlysis_machine::cx::ChangedRows;
+use cloudlysis_machine::store::count_prefix;
 use cloudlysis_machine::typed::TypedTable;
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
+use cloudlysis_machine::{InjectedFaults, Mono, Now, ReadTxn, Result, StoreCx, Table, Wall, invariant};
 use registry::{faults, invariants, marks};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -54,7 +51,7 @@ const SKIPPED_FOR_EACH_PAUSE: u64 = 10_000;
 const TIMERS: TypedTable<Timer> = TypedTable::json(Table::TimerDue);
 
 /// Whether a timer that is due must wait.
-pub type MustWait<'w> = dyn Fn(&Timer) -> Result<bool, Halt> + 'w;
+pub type MustWait<'w> = dyn Fn(&Timer) -> Result<bool> + 'w;
 
 /// Limits for the timers of a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -66,13 +63,6 @@ pub struct Limits {
     /// How long a stored message may need to reach the server of its consumer, in milliseconds. A timer fires this much
     /// after its time. It is also the shortest interval at which the broker is asked for the sake of timers.
     pub settle_ms: u64,
-}
-
-/// The configuration of [`Timers`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Config {
-    pub limits: Limits,
-    pub faults: InjectedFaults,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -89,17 +79,11 @@ pub struct Timer {
     pub context: Context,
 }
 
-/// Why timers need a tick.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Waiting {
-    /// A timer is due, or the wall clock has to be checked.
-    Due,
-}
-
 /// The timers of one partition. See the module documentation.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Timers {
-    config: Config,
+    limits: Limits,
+    faults: InjectedFaults,
     /// Derived: the number of rows in the table.
     pending: u64,
     /// When to check for due timers; `None` if no timer is pending.
@@ -131,16 +115,14 @@ struct Scanned {
 
 impl Timers {
     /// Counts the pending timers.
-    ///
-    /// # Errors
-    /// When a table cannot be read.
-    pub fn recover(config: Config, txn: &dyn ReadTxn) -> Result<Self, Halt> {
+    pub fn recover(limits: Limits, faults: InjectedFaults, txn: &dyn ReadTxn) -> Result<Self> {
         // The count is not stored, so the table is read once at every start.
         let pending = count_prefix(txn, Table::Timer, b"", u64::MAX)?;
 
         let next_check = (pending > 0).then_some(Mono::ZERO);
         Ok(Self {
-            config,
+            limits,
+            faults,
             pending,
             next_check,
             next_due: first_due(txn)?,
@@ -150,10 +132,7 @@ impl Timers {
     }
 
     /// Sets a timer. If there is a timer with this id, nothing changes.
-    ///
-    /// # Errors
-    /// When a table cannot be read.
-    pub fn set<I, O>(&mut self, now: Now, timer: &Timer, cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
+    pub fn set(&mut self, now: Now, timer: &Timer, cx: &mut StoreCx<'_>) -> Result<()> {
         let by_id = keys::timer(&timer.tenant, &timer.id);
         if cx.txn().get(Table::Timer, &by_id)?.is_some() {
             return Ok(());
@@ -179,21 +158,13 @@ impl Timers {
     }
 
     /// Cancels a timer. If it has fired or does not exist, nothing changes.
-    ///
-    /// # Errors
-    /// When a table cannot be read.
-    pub fn cancel<I, O>(
-        &mut self,
-        tenant: &TenantId,
-        id: &CommandId,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<(), Halt> {
+    pub fn cancel(&mut self, tenant: &TenantId, id: &CommandId, cx: &mut StoreCx<'_>) -> Result<()> {
         let by_id = keys::timer(tenant, id);
         let Some(row) = cx.txn().get(Table::Timer, &by_id)? else { return Ok(()) };
         let due = read_due(row)?;
         cx.delete(Table::Timer, &by_id);
         // Injected fault: the timer stays in the index by due time.
-        if !self.config.faults.has(faults::SCHEDULE_HALF_CANCELLED) {
+        if !self.faults.has(faults::SCHEDULE_HALF_CANCELLED) {
             cx.delete(Table::TimerDue, &keys::timer_due(due, tenant, id));
         }
         self.pending -= 1;
@@ -202,16 +173,13 @@ impl Timers {
 
     /// Removes the timers that are due by `until` and need not wait, and returns them. The caller must handle them in the
     /// same step.
-    ///
-    /// # Errors
-    /// When a table cannot be read.
-    pub fn tick<I, O>(
+    pub fn tick(
         &mut self,
         now: Now,
         until: Wall,
         must_wait: &MustWait<'_>,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Vec<Timer>, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<Vec<Timer>> {
         if self.skipped.visit_at.is_some_and(|at| at <= now.mono) {
             self.skipped = Skipped::default();
         } else if self.next_check.is_none_or(|at| at > now.mono) {
@@ -220,7 +188,7 @@ impl Timers {
 
         let until = until.min(now.wall);
         let Scanned { fired, next_due } = self.scan(now, until, must_wait, cx.txn())?;
-        if !self.config.faults.has(faults::SCHEDULE_FIRE_AND_KEEP) {
+        if !self.faults.has(faults::SCHEDULE_FIRE_AND_KEEP) {
             for Timer { id, tenant, due, .. } in &fired {
                 cx.delete(Table::TimerDue, &keys::timer_due(*due, tenant, id));
                 cx.delete(Table::Timer, &keys::timer(tenant, id));
@@ -228,7 +196,7 @@ impl Timers {
             self.pending -= fired.len() as u64;
         }
 
-        let fired_max = self.config.limits.fired_max;
+        let fired_max = self.limits.fired_max;
         invariant!(fired.len() <= fired_max, invariants::SCH_4, "{} timers fire in one step", fired.len());
         if fired.len() == fired_max {
             cx.mark(marks::SCHEDULE_CROWDED);
@@ -246,10 +214,10 @@ impl Timers {
         until: Wall,
         must_wait: &MustWait<'_>,
         txn: &dyn ReadTxn,
-    ) -> Result<Scanned, Halt> {
-        let fired_max = self.config.limits.fired_max;
-        let ignores_clock = self.config.faults.has(faults::SCHEDULE_TRUST_SLEEP);
-        let ignores_limit = self.config.faults.has(faults::SCHEDULE_FIRE_ALL);
+    ) -> Result<Scanned> {
+        let fired_max = self.limits.fired_max;
+        let ignores_clock = self.faults.has(faults::SCHEDULE_TRUST_SLEEP);
+        let ignores_limit = self.faults.has(faults::SCHEDULE_FIRE_ALL);
         let skipped_max = self.skipped.count + SKIPPED_AT_ONCE_MAX;
 
         let mut scanned = Scanned::default();
@@ -277,7 +245,7 @@ impl Timers {
     /// Sets the times of the next check, and of the next visit of the skipped timers. `next_due` is the time of the first
     /// timer that was neither fired nor skipped; `until` is the time up to which timers could fire in this step.
     fn plan_next_tick(&mut self, now: Now, until: Wall, next_due: Option<Wall>) {
-        let pause_ms = self.config.limits.clock_check_ms_max;
+        let pause_ms = self.limits.clock_check_ms_max;
         self.next_due = next_due;
         self.next_check = next_due.map(|due| {
             // The caller wakes the timers when it allows this one.
@@ -314,13 +282,13 @@ impl Timers {
     /// When to check for a timer that is due at this time.
     fn check_time(&self, now: Now, due: Wall) -> Mono {
         let ms = due.as_ms().saturating_sub(now.wall.as_ms());
-        now.mono.plus_ms(ms.min(self.config.limits.clock_check_ms_max))
+        now.mono.plus_ms(ms.min(self.limits.clock_check_ms_max))
     }
 
     /// When the next tick is needed.
     #[must_use]
-    pub fn deadline(&self) -> Option<(Mono, Waiting)> {
-        self.next_check.into_iter().chain(self.skipped.visit_at).min().map(|at| (at, Waiting::Due))
+    pub fn deadline(&self) -> Option<Mono> {
+        self.next_check.into_iter().chain(self.skipped.visit_at).min()
     }
 
     /// Timers that have not fired.
@@ -336,10 +304,7 @@ impl Timers {
     }
 
     /// INV-SCH-1: the timers that a turn set are in both tables.
-    ///
-    /// # Errors
-    /// [`Halt::Broken`] with the invariant that does not hold.
-    pub fn check_changes(txn: &dyn ReadTxn, changed: &ChangedRows) -> Result<(), Halt> {
+    pub fn check_changes(txn: &dyn ReadTxn, changed: &ChangedRows) -> Result<()> {
         for key in changed.keys(Table::TimerDue) {
             if let Some(row) = txn.get(Table::TimerDue, key)? {
                 let Timer { id, tenant, due, .. } = TIMERS.decode(row)?;
@@ -355,10 +320,7 @@ impl Timers {
     }
 
     /// Checks the invariants.
-    ///
-    /// # Errors
-    /// [`Halt::Broken`] with the invariant that does not hold.
-    pub fn check(&self, txn: &dyn ReadTxn) -> Result<(), Halt> {
+    pub fn check(&self, txn: &dyn ReadTxn) -> Result<()> {
         let mut by_id = BTreeMap::new();
         for row in Table::Timer.rows(txn, b"") {
             by_id.extend([row?]);
@@ -387,21 +349,18 @@ impl Timers {
 }
 
 /// A timer that has not fired.
-///
-/// # Errors
-/// When a table cannot be read.
-pub fn find(txn: &dyn ReadTxn, tenant: &TenantId, id: &CommandId) -> Result<Option<Timer>, Halt> {
+pub fn find(txn: &dyn ReadTxn, tenant: &TenantId, id: &CommandId) -> Result<Option<Timer>> {
     let Some(row) = txn.get(Table::Timer, &keys::timer(tenant, id))? else { return Ok(None) };
     TIMERS.get(txn, &keys::timer_due(read_due(row)?, tenant, id))
 }
 
-fn read_due(row: &[u8]) -> Result<Wall, Halt> {
+fn read_due(row: &[u8]) -> Result<Wall> {
     let corrupt = || Table::Timer.corrupt("the row is not a valid time");
     keys::parse_position(row).map(Wall::from_ms).ok_or_else(corrupt)
 }
 
 /// The time of the first timer. Its key begins with it.
-fn first_due(txn: &dyn ReadTxn) -> Result<Option<Wall>, Halt> {
+fn first_due(txn: &dyn ReadTxn) -> Result<Option<Wall>> {
     let key = Table::TimerDue.first_key(txn, b"")?;
     Ok(key.and_then(|key| keys::parse_position(key.get(..size_of::<u64>())?)).map(Wall::from_ms))
 }

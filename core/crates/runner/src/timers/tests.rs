@@ -1,6 +1,6 @@
 //! Tests of timers. [`TestTimers`] stores the fired timers in a table, like a runner with its outbox.
 
-use super::{Config, Limits, Timer, Timers, Waiting};
+use super::{Limits, Timer, Timers};
 use crate::timers::registry::{faults, marks};
 use cloudlysis_machine::cx::{Cx, Machine, Tick};
 use cloudlysis_machine::halt::Halt;
@@ -45,14 +45,14 @@ impl From<Tick> for Input {
 }
 
 impl Machine for TestTimers {
-    type Config = Config;
+    type Config = Limits;
     type Input = Input;
     type Output = String;
-    type Timer = Waiting;
+    type Timer = ();
     type Durable = u64;
 
-    fn recover(config: Config, _: u64, txn: &dyn ReadTxn) -> Result<Self, Halt> {
-        Ok(Self(Timers::recover(config, txn)?))
+    fn recover(limits: Limits, _: u64, txn: &dyn ReadTxn) -> Result<Self, Halt> {
+        Ok(Self(Timers::recover(limits, injected_faults(), txn)?))
     }
 
     fn handle(&mut self, now: Now, input: Input, cx: &mut Cx<'_, Input, String>) -> Result<(), Halt> {
@@ -71,8 +71,8 @@ impl Machine for TestTimers {
         }
     }
 
-    fn deadline(&self) -> Option<(Mono, Waiting)> {
-        self.0.deadline()
+    fn deadline(&self) -> Option<(Mono, ())> {
+        self.0.deadline().map(|at| (at, ()))
     }
 
     fn durable(&self) -> u64 {
@@ -89,7 +89,7 @@ fn tenant() -> TenantId {
 }
 
 fn harness() -> Harness<TestTimers> {
-    Harness::new(Config { limits: LIMITS, faults: injected_faults() })
+    Harness::new(LIMITS)
 }
 
 fn id(raw: &str) -> CommandId {

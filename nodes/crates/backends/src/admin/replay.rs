@@ -9,7 +9,7 @@
 use super::sagas::{EVENTS, Sagas};
 use cloudlysis_core::operator::Reason;
 use cloudlysis_core::runner::operate::Replay;
-use cloudlysis_core::saga::{ReplayCounts, ReplayResult};
+use cloudlysis_core::saga::ReplayCounts;
 use cloudlysis_core::wire::envelope::EventMessage;
 use cloudlysis_core::wire::id::{Name, TenantId};
 use cloudlysis_io_nats::client::MessageSelector;
@@ -76,7 +76,7 @@ impl Sagas {
             let seq = stored.seq;
             let position = format!("{}:{seq}", EVENTS.name());
             match EventMessage::decode(&stored.subject, &stored.headers, &stored.payload, &position) {
-                Err(_) => report.events.count(ReplayResult::Unreadable),
+                Err(_) => report.events.unreadable += 1,
                 Ok(message) => {
                     let replay = Replay {
                         saga: saga.clone(),

@@ -45,6 +45,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::CONSUMER_JOIN_TOO_SOON, tenants::a_joining_tenant_catches_up_and_then_all_continue),
     (faults::CONSUMER_CHECKPOINT_LATE, script::messages_that_do_not_match_leave_no_gap),
     (faults::CONSUMER_ACK_AFTER_GAP, script::a_gap_in_the_deliveries_makes_the_consumer_bind_again),
+    (faults::CONSUMER_ACKS_OLD_GENERATION, script::a_delivery_of_an_earlier_generation_changes_nothing),
     (faults::CONSUMER_FORGET_PULLS, script::pulls_never_request_more_than_the_limit),
     (faults::CONSUMER_CATCH_UP_NOT_STORED, tenants::a_joining_tenant_catches_up_and_then_all_continue),
     (faults::CONSUMER_TRUST_STREAM_END, watermark::an_outdated_end_of_the_stream_does_not_move_the_watermark),

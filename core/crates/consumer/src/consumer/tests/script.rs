@@ -333,7 +333,7 @@ pub(super) fn pulls_never_request_more_than_the_limit() {
 }
 
 #[test]
-fn a_delivery_of_an_earlier_generation_changes_nothing() {
+pub(super) fn a_delivery_of_an_earlier_generation_changes_nothing() {
     let (mut harness, mut upstream) = bound(3);
     harness.turn([served(&mut upstream)]);
     let (old_delivery, heartbeat) = (served(&mut upstream), upstream.heartbeat().expect("a pull waits"));

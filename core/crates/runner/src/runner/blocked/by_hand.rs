@@ -8,12 +8,10 @@ use crate::saga::{CompensationStep, Incoming, Status, keys};
 use cloudlysis_consumer::dead_letters::selection::StepDoneByHand;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters, Subject};
 use cloudlysis_delivery::outbox::{Entry, WorkRef};
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::json;
-use cloudlysis_machine::store::ReadTxn;
+use cloudlysis_machine::{ReadTxn, Result, json};
 
 /// The step that was not carried out, if the first message of a key says so.
-pub(crate) fn step_not_done(key: &DeadLetterKey, txn: &dyn ReadTxn) -> Result<Option<StepDoneByHand>, Halt> {
+pub(crate) fn step_not_done(key: &DeadLetterKey, txn: &dyn ReadTxn) -> Result<Option<StepDoneByHand>> {
     let Some(message) = DeadLetters::messages(txn, key, 0, 1)?.pop() else { return Ok(None) };
 
     // The dead letter is a compensation step itself, or it names a work item that was not carried out.

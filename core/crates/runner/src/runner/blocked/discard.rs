@@ -16,7 +16,8 @@
 //! - INV-SAGA-11: an instance that compensates either finishes, or shows what an operator can do.
 
 use super::given_up::corrupt;
-use super::{Input, Output, Runner, Source};
+use super::{Input, Runner, Source};
+use crate::runner::Cx;
 use crate::runner::route::occurrence::OccurrenceEnded;
 use crate::runner::route::outcomes::{ResultFor, end_from_result};
 use crate::runner::streams::source::Mode;
@@ -25,26 +26,13 @@ use crate::saga::{Incoming, ReactionOutcome, TimerFired, WorkEnded};
 use cloudlysis_consumer::dead_letters::{Cause, DeadLetter, DeadLetterKey, DeadLetters, Subject};
 use cloudlysis_delivery::effect::{Arrival, Ended};
 use cloudlysis_delivery::outbox::{Body, Entry, Origin, WorkRef};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::json;
-use cloudlysis_machine::store::ReadTxn;
-use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::{EffectOutcome, EffectResult, Occurrence, SagaRef, WorkflowEvent};
 use cloudlysis_machine::wire::headers::Headers;
-use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_machine::wire::subject::Route;
+use cloudlysis_machine::{Now, ReadTxn, Result, Wall, json};
 use cloudlysis_manifest::manifest::WorkOutcome;
 use serde_json::{Value, json};
-
-/// A requested effect, as far as the message says.
-struct RequestedEffect {
-    tenant: TenantId,
-    effect: Name,
-    id: CommandId,
-    saga: Option<SagaRef>,
-}
 
 /// The saga that an effect message names, if any. The rest of the message may be impossible to decode.
 fn saga_of(payload: &Value) -> Option<SagaRef> {
@@ -66,7 +54,7 @@ impl Runner {
         key: &DeadLetterKey,
         selected_at: Wall,
         txn: &dyn ReadTxn,
-    ) -> Result<Option<Cause>, Halt> {
+    ) -> Result<Option<Cause>> {
         let is_instance = match key.subject() {
             Some(Subject::Instance { .. }) => true,
             // The saga is in another process, so a result in this outbox is its only way to learn how the effect ended.
@@ -105,8 +93,8 @@ impl Runner {
         now: Now,
         key: &DeadLetterKey,
         reason: &str,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
         let Some(message) = DeadLetters::messages(cx.txn(), key, 0, 1)?.pop() else { return Ok(()) };
         // Injected fault: nobody is told, so the instance keeps waiting.
         if self.config.faults.has(faults::SAGA_FORGET_DROPPED) {
@@ -131,19 +119,19 @@ impl Runner {
                     json::decode_value(&message.payload).map_err(|error| corrupt(key, &error))?;
                 self.discard_entry(now, entry, reason, cx)
             }
-            Some(Subject::Source { .. }) => self.discard_message(now, message, reason, cx),
+            Some(Subject::Source { .. }) => match Source::of_stream(&message.stream) {
+                Some(Source::Results) => self.discard_result(&message.subject, &message.payload, reason, cx),
+                Some(Source::Commands) => self.discard_effect(now, &message, reason, cx),
+                // No work item waits for an event of an aggregate.
+                Some(Source::Events) | None => Ok(()),
+            },
             // The saga never sees the event, and does not wait for it.
             Some(Subject::Events { .. }) | None => Ok(()),
         }
     }
 
     /// Tells the instance at once: the message was the next one for it.
-    fn apply_discarded(
-        &mut self,
-        now: Now,
-        dropped: &Incoming,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+    fn apply_discarded(&mut self, now: Now, dropped: &Incoming, cx: &mut Cx<'_>) -> Result<()> {
         match self.sagas.receive(now, dropped, cx)? {
             ReactionOutcome::Applied(requested) => self.on_requested(now, requested, cx),
             ReactionOutcome::Held => {}
@@ -156,7 +144,7 @@ impl Runner {
     }
 
     /// The message did not reach its instance yet: sends it there, marked as discarded, behind earlier ones.
-    fn send_discarded(incoming: Incoming, reason: &str, cx: &mut Cx<'_, Input, Output>) {
+    fn send_discarded(incoming: Incoming, reason: &str, cx: &mut Cx<'_>) {
         if let Some(dropped) = incoming.dropped(reason) {
             cx.then(Input::SagaReceived(dropped));
         }
@@ -168,8 +156,8 @@ impl Runner {
         now: Now,
         Entry { origin, body }: Entry,
         reason: &str,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
         match (origin, body) {
             (Origin::Occurrence { tenant, id, .. }, _) => {
                 let error = Some("an operator discarded it".to_owned());
@@ -198,82 +186,49 @@ impl Runner {
                     Self::send_discarded(ended, reason, cx);
                 }
             }
-            (
-                Origin::EffectResult { .. } | Origin::Reminder { .. } | Origin::Signal { .. },
-                Body::Message { subject, payload, .. },
-            ) => {
+            // A result, a reminder or a signal.
+            (_, Body::Message { subject, payload, .. }) => {
                 let payload = json::decode(payload.as_bytes()).unwrap_or_default();
                 self.discard_result(&subject, &payload, reason, cx)?;
             }
             // These entries are always messages, never commands.
-            (
-                Origin::EffectCommand(_)
-                | Origin::EffectResult { .. }
-                | Origin::Reminder { .. }
-                | Origin::Signal { .. },
-                Body::Command(_),
-            ) => {}
+            (_, Body::Command(_)) => {}
         }
         Ok(())
-    }
-
-    /// Discards a message of a stream. No work item waits for an event of an aggregate.
-    fn discard_message(
-        &mut self,
-        now: Now,
-        DeadLetter { stream, subject, payload, .. }: DeadLetter,
-        reason: &str,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
-        match Source::ALL.into_iter().find(|source| source.stream().name() == stream) {
-            Some(Source::Results) => self.discard_result(&subject, &payload, reason, cx),
-            Some(Source::Commands) => {
-                let Some(Route::Effect { tenant, effect, command: id }) = Route::parse(&subject) else {
-                    return Ok(());
-                };
-                let requested = RequestedEffect { tenant, effect, id, saga: saga_of(&payload) };
-                self.discard_effect(now, requested, reason, cx)
-            }
-            Some(Source::Events) | None => Ok(()),
-        }
     }
 
     /// Discards a requested effect. Unless it is in the ledger, its result is that it failed.
     fn discard_effect(
         &mut self,
         now: Now,
-        RequestedEffect { tenant, effect, id, saga }: RequestedEffect,
+        message: &DeadLetter,
         reason: &str,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
+        let Some(Route::Effect { tenant, effect, command: id }) = Route::parse(&message.subject) else {
+            return Ok(());
+        };
         if !self.effects.fail_if_unknown(now, &tenant, &id, &effect, reason, cx)? {
             return Ok(());
         }
 
-        let context = Context::generate(id.as_str());
         let result = EffectResult {
+            context: Context::generate(id.as_str()),
             tenant,
             effect,
             command_id: id,
             outcome: EffectOutcome::Failed,
             in_doubt: false,
             payload: json!({ "code": "dropped", "message": reason }),
-            saga,
+            saga: saga_of(&message.payload),
             timestamp: Some(now.wall.rfc3339()),
-            context,
         };
         self.on_effect_ended(now, Ended { result, arrival: Arrival::Delivered }, cx);
         Ok(())
     }
 
     /// Discards an effect result or a reminder.
-    fn discard_result(
-        &self,
-        subject: &str,
-        payload: &Value,
-        reason: &str,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+    fn discard_result(&self, subject: &str, payload: &Value, reason: &str, cx: &mut Cx<'_>) -> Result<()> {
         let headers = Headers::default();
         let body = payload.to_string().into_bytes();
 

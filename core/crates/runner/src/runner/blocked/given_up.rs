@@ -11,17 +11,13 @@
 //! Limit: when there is no capacity for dead letters, the entries stay in the outbox.
 
 use super::{Input, Output, Runner};
+use crate::runner::Cx;
 use cloudlysis_consumer::dead_letters::release::NextMessage;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters, KeyBlocked, NewDeadLetter, Subject};
 use cloudlysis_delivery::outbox::registry::{faults, invariants, marks};
 use cloudlysis_delivery::outbox::{Body, COMMAND_FAILED, Entry};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::invariant;
-use cloudlysis_machine::json;
-use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::headers::Headers;
+use cloudlysis_machine::{Halt, Now, ReadTxn, Result, Table, invariant, json};
 use serde_json::Value;
 
 /// The source of these dead letters.
@@ -36,12 +32,7 @@ impl Runner {
     }
 
     /// Stores one entry that the outbox gave up as a dead letter. At most `remaining` are stored in this turn.
-    pub(crate) fn on_given_up(
-        &mut self,
-        now: Now,
-        remaining: u32,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+    pub(crate) fn on_given_up(&mut self, now: Now, remaining: u32, cx: &mut Cx<'_>) -> Result<()> {
         if !self.can_store_given_up() {
             return Ok(());
         }
@@ -82,12 +73,12 @@ impl Runner {
         now: Now,
         next: &NextMessage,
         lane: &str,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
         let messages = self.dead_letters.release_all(now, next, cx)?;
         let read = |payload: &[u8]| json::decode(payload).map_err(|error| corrupt(&next.key, &error));
         let entries = messages.iter().map(|message| Ok((message.stream_seq, read(&message.payload)?)));
-        let entries = entries.collect::<Result<Vec<_>, Halt>>()?;
+        let entries = entries.collect::<Result<Vec<_>>>()?;
         cx.mark(marks::OUTBOX_LET_GO);
         cx.child(Input::Outbox, Output::Outbox, |cx| self.outbox.release_lane(now, lane, &entries, cx));
         Ok(())
@@ -101,7 +92,7 @@ impl Runner {
     }
 
     /// Checks INV-OUT-8: the outbox and the dead letters agree on the blocked lanes.
-    pub(crate) fn check_lanes(&self, txn: &dyn ReadTxn) -> Result<(), Halt> {
+    pub(crate) fn check_lanes(&self, txn: &dyn ReadTxn) -> Result<()> {
         let lanes = DeadLetters::blocked_lanes(txn)?;
         let agree = self.outbox.blocked_lanes().eq(lanes.iter().map(String::as_str));
         invariant!(
@@ -120,7 +111,7 @@ pub(crate) fn corrects_failed_command(
     position: u64,
     body: &[u8],
     txn: &dyn ReadTxn,
-) -> Result<bool, Halt> {
+) -> Result<bool> {
     let Some(stored) = DeadLetters::messages(txn, key, position, 1)?.pop() else { return Ok(false) };
     let has_failed =
         stored.position == position && stored.cause.is_some_and(|cause| cause.kind == COMMAND_FAILED);

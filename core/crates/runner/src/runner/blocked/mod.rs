@@ -7,21 +7,18 @@ pub(crate) mod discard;
 pub(crate) mod given_up;
 mod redrive;
 
-use super::streams::order::stored_at;
 use super::{Input, Output, Runner, Source};
+use crate::runner::Cx;
 use crate::saga::{self, Incoming};
-use cloudlysis_consumer::consumer::Delivery;
 use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, KeyBlocked, NewDeadLetter};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::ReadTxn;
-use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::headers::Headers;
+use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::wire::stream::PlatformStream;
+use cloudlysis_machine::{Now, ReadTxn, Result};
 
 /// The context of a message for an instance. Only events and signals have their own; the others have that of the instance.
-pub(crate) fn context_of(incoming: &Incoming, txn: &dyn ReadTxn) -> Result<Option<Context>, Halt> {
+pub(crate) fn context_of(incoming: &Incoming, txn: &dyn ReadTxn) -> Result<Option<Context>> {
     if let Incoming::Happened(happened) = incoming {
         return Ok(Some(happened.context.clone()));
     }
@@ -29,7 +26,7 @@ pub(crate) fn context_of(incoming: &Incoming, txn: &dyn ReadTxn) -> Result<Optio
     Ok(saga::queries::row(txn, tenant, saga, correlation)?.map(|instance| instance.context))
 }
 
-fn context_of_stored(message: &NewDeadLetter<'_>, txn: &dyn ReadTxn) -> Result<Option<Context>, Halt> {
+fn context_of_stored(message: &NewDeadLetter<'_>, txn: &dyn ReadTxn) -> Result<Option<Context>> {
     if let Some(context) = message.context() {
         return Ok(Some(context));
     }
@@ -37,7 +34,7 @@ fn context_of_stored(message: &NewDeadLetter<'_>, txn: &dyn ReadTxn) -> Result<O
 }
 
 impl Runner {
-    pub(crate) fn is_blocked(&self, key: Option<&DeadLetterKey>, txn: &dyn ReadTxn) -> Result<bool, Halt> {
+    pub(crate) fn is_blocked(&self, key: Option<&DeadLetterKey>, txn: &dyn ReadTxn) -> Result<bool> {
         key.map_or(Ok(false), |key| self.dead_letters.is_blocked(key, txn))
     }
 
@@ -50,8 +47,8 @@ impl Runner {
         messages: &[NewDeadLetter<'_>],
         position: Option<(PlatformStream, u64)>,
         cause: Option<Cause>,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
         // Only the first message of a key has a cause, so a key is reported once.
         if let Some(cause) = cause.clone() {
             let context =
@@ -61,35 +58,23 @@ impl Runner {
         self.dead_letters.add_all(now, key, messages, cause, cx)
     }
 
-    /// Stores a delivered message as a dead letter. Without a cause, it waits behind earlier messages of its key.
-    pub(crate) fn dead_letter_delivery(
+    /// Stores an event message for one saga.
+    pub(crate) fn dead_letter_for_saga(
         &mut self,
         now: Now,
-        key: &DeadLetterKey,
-        source: Source,
-        delivery: &Delivery,
+        (saga, key): (&Name, &DeadLetterKey),
+        message: &NewDeadLetter<'_>,
         cause: Option<Cause>,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
-        let dead_letter = NewDeadLetter {
-            stream: source.stream().name(),
-            stream_seq: delivery.stream_seq,
-            stored_at: Some(stored_at(now, delivery)),
-            subject: &delivery.subject,
-            headers: &delivery.headers,
-            payload: &delivery.payload,
-            definition: None,
-        };
-        let position = Some((source.stream(), delivery.stream_seq));
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
+        let definition = self.sagas.definitions.hash_of(saga);
+        let dead_letter = NewDeadLetter { definition: definition.as_deref(), ..message.clone() };
+        let position = Some((PlatformStream::AggregateEvents, message.stream_seq));
         self.add_dead_letters(now, key, &[dead_letter], position, cause, cx)
     }
 
     /// The definition that the instance uses, or would start with.
-    pub(crate) fn definition_hash(
-        &self,
-        incoming: &Incoming,
-        txn: &dyn ReadTxn,
-    ) -> Result<Option<String>, Halt> {
+    pub(crate) fn definition_hash(&self, incoming: &Incoming, txn: &dyn ReadTxn) -> Result<Option<String>> {
         let (tenant, saga, correlation) = incoming.subject();
         Ok(match saga::queries::row(txn, tenant, saga, correlation)? {
             Some(instance) => Some(instance.definition),
@@ -103,8 +88,8 @@ impl Runner {
         now: Now,
         incoming: &[Incoming],
         cause: Option<Cause>,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
         let Some(first) = incoming.first() else { return Ok(()) };
         let (tenant, saga, correlation) = first.subject();
         let Some(key) = &DeadLetterKey::instance(tenant, saga, correlation) else { return Ok(()) };

@@ -14,52 +14,49 @@
 
 use super::by_hand::step_not_done;
 use super::given_up::corrects_failed_command;
-use super::{Input, Output, Runner, Source};
+use super::{Input, Runner, Source};
+use crate::runner::Cx;
 use crate::runner::route::correlate::deliver_stored_to_saga;
-use crate::runner::route::delivery::RawMessage;
 use crate::saga::instance::INSTANCES;
 use crate::saga::registry::invariants;
-use crate::saga::{self, CommandResult, Incoming, Instance, ReactionOutcome};
+use crate::saga::{self, Incoming, Instance, ReactionOutcome, cause_of};
 use cloudlysis_consumer::dead_letters::operate::{DeadLetterResult, Operation, Verb};
 use cloudlysis_consumer::dead_letters::release::{Due, NextMessage, ReleaseResult, ReleasedMessage};
 use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, Subject};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::{Broken, Halt};
-use cloudlysis_machine::operator::{Reason, Refusal};
-use cloudlysis_machine::store::ReadTxn;
-use cloudlysis_machine::time::{Now, Wall};
+use cloudlysis_machine::operator::{Operated, Reason, Refusal, conflict, response_of};
+use cloudlysis_machine::{Broken, Now, ReadTxn, Result, Wall};
 
 impl Runner {
-    /// Carries out a request about dead letters. The inner error is the refusal for the operator.
+    /// Carries out a request about dead letters.
     pub(crate) fn on_dead_letters_operation(
         &mut self,
         now: Now,
         operation: &Operation,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<Result<DeadLetterResult, Refusal>, Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Operated<DeadLetterResult> {
         if let Verb::Edit { key, position, payload, .. } = &operation.verb
             && let Some(detail) = why_not_editable(key, *position, payload, cx.txn())?
         {
-            return Ok(Err(Refusal::Conflict { detail }));
+            return conflict(detail);
         }
         // A skip names its message, so the operator has seen it, however late it was stored.
         let selected_at = Wall::from_ms(u64::MAX);
         if let Verb::Skip { key, .. } = &operation.verb
             && let Some(Cause { detail, .. }) = self.why_not_discardable(key, selected_at, cx.txn())?
         {
-            return Ok(Err(Refusal::Conflict { detail }));
+            return conflict(detail);
         }
 
-        let operated = self.dead_letters.operate(now, operation, cx)?;
+        let operated = self.dead_letters.operate(now, operation, cx)??;
         self.erasures.check_again(now);
 
         // A step does not see its own writes, so the skipped message is still the first one of its key.
-        if let (Verb::Skip { reason, .. }, Ok(DeadLetterResult::Key { key, changed: true, .. })) =
+        if let (Verb::Skip { reason, .. }, DeadLetterResult::Key { key, changed: true, .. }) =
             (&operation.verb, &operated)
         {
             self.discard_first(now, key, reason.as_str(), cx)?;
         }
-        if let Ok(DeadLetterResult::Key { key, messages: 0, changed: true }) = &operated {
+        if let DeadLetterResult::Key { key, messages: 0, changed: true } = &operated {
             self.unblock_lane(key);
         }
         Ok(operated)
@@ -67,12 +64,7 @@ impl Runner {
 
     /// Replays or discards the next message.
     /// At most `remaining` messages are handled in this turn, each in a step of its own.
-    pub(crate) fn on_release_due(
-        &mut self,
-        now: Now,
-        remaining: u32,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+    pub(crate) fn on_release_due(&mut self, now: Now, remaining: u32, cx: &mut Cx<'_>) -> Result<()> {
         let Some(next) = self.dead_letters.next_message(cx.txn())? else { return Ok(()) };
         self.erasures.check_again(now);
 
@@ -111,8 +103,8 @@ impl Runner {
         next: &NextMessage,
         reason: &str,
         selected_at: Wall,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
         if let Some(cause) = self.why_not_discardable(&next.key, selected_at, cx.txn())? {
             let result = ReleaseResult::Failed { cause, definition: None };
             self.dead_letters.record_result(now, next, result, cx)?;
@@ -131,12 +123,7 @@ impl Runner {
     }
 
     /// Migrates the instance to the current definition. Returns whether it changed, or why it was refused.
-    fn migrate(
-        &mut self,
-        now: Now,
-        key: &DeadLetterKey,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<Result<bool, Cause>, Halt> {
+    fn migrate(&mut self, now: Now, key: &DeadLetterKey, cx: &mut Cx<'_>) -> Result<Result<bool, Cause>> {
         let Some(Subject::Instance { tenant, saga, correlation }) = key.subject() else {
             return Ok(Ok(false));
         };
@@ -148,22 +135,12 @@ impl Runner {
 
         let reason = Reason::parse("replayed with the current definition").expect("a reason");
         let operation = saga::Operation { tenant, saga, correlation, verb: saga::Verb::Migrate { reason } };
-        Ok(match self.sagas.operate(now, &operation, cx)? {
-            CommandResult::Done { operated, .. } => Ok(operated.changed),
-            CommandResult::Refused(Refusal::Conflict { detail }) => {
-                Err(Cause { kind: "migration_refused".into(), detail })
-            }
-
-            // There is nothing to migrate, for example because the instance has finished. The replay goes on.
-            CommandResult::Refused(
-                Refusal::NotFound { .. }
-                | Refusal::Finished { .. }
-                | Refusal::EffectFinished { .. }
-                | Refusal::CannotStart { .. }
-                | Refusal::Invalid { .. }
-                | Refusal::Draining,
-            ) => Ok(false),
-        })
+        // Other refusals mean that there is nothing to migrate, for example because the instance has finished. The replay goes on.
+        let response = response_of(self.sagas.operate(now, &operation, cx))?;
+        if let Err(Refusal::Conflict { detail }) = response {
+            return Ok(Err(Cause { kind: "migration_refused".into(), detail }));
+        }
+        Ok(Ok(response.is_ok_and(|result| result.operated.changed)))
     }
 
     /// Applies a dead letter again: an event for one saga, a message from inside the runner, or a message of a stream.
@@ -172,32 +149,22 @@ impl Runner {
         now: Now,
         key: &DeadLetterKey,
         message: &ReleasedMessage,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<ReleaseResult, Halt> {
-        let failed = |cause, definition| Ok(ReleaseResult::Failed { cause, definition });
-        if let Some(Subject::Events { saga, .. }) = key.subject() {
-            return match deliver_stored_to_saga(&self.sagas, &saga, message, cx)? {
-                Ok(()) => Ok(ReleaseResult::Applied),
-                Err(cause) => failed(cause, self.sagas.definitions.hash_of(&saga)),
-            };
-        }
-
-        let Some(source) = Source::ALL.into_iter().find(|source| source.stream().name() == message.stream)
-        else {
+        cx: &mut Cx<'_>,
+    ) -> Result<ReleaseResult> {
+        let (applied, definition) = match (key.subject(), Source::of_stream(&message.stream)) {
+            (Some(Subject::Events { saga, .. }), _) => (
+                deliver_stored_to_saga(&self.sagas, &saga, message, cx),
+                self.sagas.definitions.hash_of(&saga),
+            ),
+            (_, Some(source)) => (self.on_message(now, source, &message.as_new(None), cx), None),
             // It names no stream, so it came from inside the runner.
-            return match read(key, &message.payload) {
-                Ok(incoming) => self.replay_to_instance(now, key, &incoming.replayed(), cx),
-                Err(cause) => failed(cause, None),
-            };
+            (_, None) => match read(key, &message.payload) {
+                Ok(incoming) => return self.replay_to_instance(now, key, &incoming.replayed(), cx),
+                Err(cause) => (Err(cause.into()), None),
+            },
         };
-
-        let ReleasedMessage { stream_seq, stored_at, subject, headers, payload, .. } = message;
-        let message =
-            RawMessage { stream_seq: *stream_seq, stored_at: *stored_at, subject, headers, payload };
-        match self.on_message(now, source, message, cx)? {
-            Ok(()) => Ok(ReleaseResult::Applied),
-            Err(cause) => failed(cause, None),
-        }
+        Ok(cause_of(applied)?
+            .map_or(ReleaseResult::Applied, |cause| ReleaseResult::Failed { cause, definition }))
     }
 
     /// Replays a message that came from inside the runner, not from a stream.
@@ -206,8 +173,8 @@ impl Runner {
         now: Now,
         key: &DeadLetterKey,
         incoming: &Incoming,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<ReleaseResult, Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Result<ReleaseResult> {
         let begins_next_run = |finished: &Instance| matches!(incoming, Incoming::Happened(happened) if self.sagas.definitions.of_next_run(finished, happened).is_some());
         let instance = INSTANCES.get(cx.txn(), &incoming.instance_key())?;
         if instance.is_some_and(|instance| instance.status.is_final() && !begins_next_run(&instance)) {
@@ -255,7 +222,7 @@ fn why_not_editable(
     position: u64,
     payload: &[u8],
     txn: &dyn ReadTxn,
-) -> Result<Option<String>, Halt> {
+) -> Result<Option<String>> {
     Ok(match key.subject() {
         // `read` decodes the new payload. It must be a message for the instance of this key.
         Some(Subject::Instance { .. }) => read(key, payload)

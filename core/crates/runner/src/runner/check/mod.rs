@@ -16,15 +16,13 @@ use cloudlysis_consumer::placement::Share;
 use cloudlysis_delivery::effect::{LedgerRow, Phase};
 use cloudlysis_delivery::retention::{self, FinishedKind};
 use cloudlysis_machine::cx::ChangedRows;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::invariant;
-use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::wire::id::TenantId;
+use cloudlysis_machine::{ReadTxn, Result, Table, invariant};
 use std::collections::BTreeSet;
 
 impl Runner {
     /// Checks all instances, and that the index of finished rows has exactly the finished instances and effects.
-    pub(crate) fn check_sagas_and_retention(&self, txn: &dyn ReadTxn) -> Result<(), Halt> {
+    pub(crate) fn check_sagas_and_retention(&self, txn: &dyn ReadTxn) -> Result<()> {
         let mut indexed = BTreeSet::new();
         for index in &Table::Ended.keys(txn, b"", usize::MAX)? {
             if let Some((kind, _, row)) = retention::parse_finished(index) {
@@ -68,7 +66,7 @@ impl Runner {
         &self,
         txn: &dyn ReadTxn,
         changed: &ChangedRows,
-    ) -> Result<(), Halt> {
+    ) -> Result<()> {
         self.sagas
             .instances
             .check_changes(txn, changed, &mut |key, instance| check_instance(key, instance, txn))?;
@@ -83,14 +81,14 @@ impl Runner {
 }
 
 /// The row that an entry of the index of finished rows names is finished.
-pub(crate) fn check_is_finished(txn: &dyn ReadTxn, index: &[u8]) -> Result<(), Halt> {
+pub(crate) fn check_is_finished(txn: &dyn ReadTxn, index: &[u8]) -> Result<()> {
     let Some((kind, _, key)) = retention::parse_finished(index) else { return Ok(()) };
     let finished = is_finished(txn, kind, key)?;
     invariant!(finished, invariants::KEEP_1, "{} is indexed, but not finished", String::from_utf8_lossy(key));
     Ok(())
 }
 
-fn is_finished(txn: &dyn ReadTxn, kind: FinishedKind, key: &[u8]) -> Result<bool, Halt> {
+fn is_finished(txn: &dyn ReadTxn, kind: FinishedKind, key: &[u8]) -> Result<bool> {
     match kind {
         FinishedKind::Instance => {
             Ok(INSTANCES.get(txn, key)?.is_some_and(|instance| instance.status.is_final()))
@@ -99,12 +97,12 @@ fn is_finished(txn: &dyn ReadTxn, kind: FinishedKind, key: &[u8]) -> Result<bool
     }
 }
 
-pub(crate) fn is_settled(ledger_row: &[u8]) -> Result<bool, Halt> {
+pub(crate) fn is_settled(ledger_row: &[u8]) -> Result<bool> {
     Ok(matches!(LedgerRow::decode(ledger_row)?.phase, Phase::Settled { .. }))
 }
 
 /// An open instance must not be left waiting for nothing (INV-SAGA-11). A finished one must be in the index.
-pub(crate) fn check_instance(key: &[u8], instance: &Instance, txn: &dyn ReadTxn) -> Result<(), Halt> {
+pub(crate) fn check_instance(key: &[u8], instance: &Instance, txn: &dyn ReadTxn) -> Result<()> {
     if !instance.status.is_final() {
         return check_compensation(key, instance, txn);
     }
@@ -122,7 +120,7 @@ pub(crate) fn check_instance(key: &[u8], instance: &Instance, txn: &dyn ReadTxn)
 }
 
 /// Checks INV-SAGA-11: an instance that compensates waits for a work item, or has a dead letter.
-fn check_compensation(key: &[u8], instance: &Instance, txn: &dyn ReadTxn) -> Result<(), Halt> {
+fn check_compensation(key: &[u8], instance: &Instance, txn: &dyn ReadTxn) -> Result<()> {
     let waits = instance.has_work_in_flight();
     if waits || instance.paused.is_some() || !matches!(instance.status, Status::Compensating { .. }) {
         return Ok(());

@@ -18,13 +18,13 @@ use cloudlysis_consumer::dead_letters::DeadLetters;
 use cloudlysis_delivery::effect::{self, LedgerRow};
 use cloudlysis_delivery::outbox;
 use cloudlysis_machine::cx::ChangedRows;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{KEY_BYTES_MAX, ReadTxn, Table, WriteBatch};
+use cloudlysis_machine::store::KEY_BYTES_MAX;
+use cloudlysis_machine::{Halt, ReadTxn, Result, Table, WriteBatch};
 
 const PAGE_BYTES_MAX: usize = 4 << 20;
 
 /// Checks one row, given its key and its value.
-pub type CheckRow = fn(&dyn ReadTxn, &[u8], &[u8]) -> Result<(), Halt>;
+pub type CheckRow = fn(&dyn ReadTxn, &[u8], &[u8]) -> Result<()>;
 
 /// The tables in the order in which they are checked. A start reads the definitions, schedules and deferred messages.
 const TABLES: [(Table, CheckRow); 13] = [
@@ -89,7 +89,7 @@ pub struct Page {
 
 impl Page {
     /// Adds the result of a check. Only a failure of the store is an error.
-    fn record(&mut self, table: Table, key: &[u8], result: Result<(), Halt>) -> Result<(), Halt> {
+    fn record(&mut self, table: Table, key: &[u8], result: Result<()>) -> Result<()> {
         match result {
             Ok(()) => {}
             Err(Halt::Store(error)) => return Err(Halt::Store(error)),
@@ -108,7 +108,7 @@ pub fn page(
     further: &[(Table, CheckRow)],
     from: &Cursor,
     rows_max: usize,
-) -> Result<Page, Halt> {
+) -> Result<Page> {
     let tables: Vec<(Table, CheckRow)> = TABLES.into_iter().chain(further.iter().copied()).collect();
     if usize::from(from.table) >= tables.len() {
         return counts(txn);
@@ -136,7 +136,7 @@ pub fn page(
     Ok(page)
 }
 
-fn counts(txn: &dyn ReadTxn) -> Result<Page, Halt> {
+fn counts(txn: &dyn ReadTxn) -> Result<Page> {
     let mut page = Page::default();
     for (table, check) in store_counts::CHECKS {
         page.record(table, b"", check(txn))?;
@@ -144,13 +144,13 @@ fn counts(txn: &dyn ReadTxn) -> Result<Page, Halt> {
     Ok(page)
 }
 
-fn instance(txn: &dyn ReadTxn, key: &[u8], row: &[u8]) -> Result<(), Halt> {
+fn instance(txn: &dyn ReadTxn, key: &[u8], row: &[u8]) -> Result<()> {
     let instance = Instance::decode(row)?.with_list_items(txn, key)?;
     check_instance(key, &instance, txn)?;
     check_rows_of(txn, key, &instance)
 }
 
-fn timer(txn: &dyn ReadTxn, key: &[u8], row: &[u8]) -> Result<(), Halt> {
+fn timer(txn: &dyn ReadTxn, key: &[u8], row: &[u8]) -> Result<()> {
     serde_json::from_slice::<Timer>(row).map_err(|error| Table::TimerDue.corrupt(error))?;
     Timers::check_changes(txn, &one_row(Table::TimerDue, key))
 }

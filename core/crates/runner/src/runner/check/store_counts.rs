@@ -11,13 +11,11 @@ use crate::saga::store::check::check_users;
 use crate::timers::registry::invariants::SCH_1;
 use cloudlysis_consumer::dead_letters::DeadLetters;
 use cloudlysis_delivery::retention::FinishedKind;
-use cloudlysis_machine::faults::InjectedFaults;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::invariant;
-use cloudlysis_machine::store::{ReadTxn, Table, count_prefix};
+use cloudlysis_machine::store::count_prefix;
+use cloudlysis_machine::{InjectedFaults, ReadTxn, Result, Table, invariant};
 use std::collections::BTreeMap;
 
-type CheckCounts = fn(&dyn ReadTxn) -> Result<(), Halt>;
+type CheckCounts = fn(&dyn ReadTxn) -> Result<()>;
 
 /// Each check, with the table that a finding names.
 pub(crate) const CHECKS: [(Table, CheckCounts); 4] = [
@@ -27,7 +25,7 @@ pub(crate) const CHECKS: [(Table, CheckCounts); 4] = [
     (Table::DeadLetterKey, dead_letters),
 ];
 
-fn instances(txn: &dyn ReadTxn) -> Result<(), Halt> {
+fn instances(txn: &dyn ReadTxn) -> Result<()> {
     let mut running = BTreeMap::<String, u64>::new();
     let mut finished = 0;
     for row in INSTANCES.rows(txn, b"") {
@@ -43,7 +41,7 @@ fn instances(txn: &dyn ReadTxn) -> Result<(), Halt> {
     check_indexed(txn, FinishedKind::Instance, finished)
 }
 
-fn effects(txn: &dyn ReadTxn) -> Result<(), Halt> {
+fn effects(txn: &dyn ReadTxn) -> Result<()> {
     let mut settled = 0;
     for row in Table::Effect.rows(txn, b"") {
         settled += u64::from(is_settled(&row?.1)?);
@@ -52,7 +50,7 @@ fn effects(txn: &dyn ReadTxn) -> Result<(), Halt> {
 }
 
 /// INV-KEEP-1: the index of finished rows has one entry for each of them.
-fn check_indexed(txn: &dyn ReadTxn, kind: FinishedKind, finished: u64) -> Result<(), Halt> {
+fn check_indexed(txn: &dyn ReadTxn, kind: FinishedKind, finished: u64) -> Result<()> {
     let indexed = count_prefix(txn, Table::Ended, &[kind.byte()], u64::MAX)?;
     invariant!(
         indexed == finished,
@@ -62,13 +60,13 @@ fn check_indexed(txn: &dyn ReadTxn, kind: FinishedKind, finished: u64) -> Result
     Ok(())
 }
 
-fn timers(txn: &dyn ReadTxn) -> Result<(), Halt> {
+fn timers(txn: &dyn ReadTxn) -> Result<()> {
     let by_id = count_prefix(txn, Table::Timer, b"", u64::MAX)?;
     let by_time = count_prefix(txn, Table::TimerDue, b"", u64::MAX)?;
     invariant!(by_id == by_time, SCH_1, "{by_id} timers are indexed by id, but {by_time} by time");
     Ok(())
 }
 
-fn dead_letters(txn: &dyn ReadTxn) -> Result<(), Halt> {
+fn dead_letters(txn: &dyn ReadTxn) -> Result<()> {
     DeadLetters::recover(u64::MAX, InjectedFaults::NONE, txn)?.check(txn)
 }

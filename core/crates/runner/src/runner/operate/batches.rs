@@ -9,25 +9,20 @@
 //! Batches have ticks of their own. A timer or a deferred message in the same tick could overtake the messages that a resumed
 //! instance releases.
 
-use super::{
-    Input, NO_TICKET, Operation, OperationResult, Output, Responded, Restart, Runner, erased_tenants,
-};
+use super::{Input, NO_TICKET, Operation, OperationResult, Output, Responded, Restart, Runner};
 use crate::batch::registry::faults;
 use crate::batch::{
-    self, Action, Batch, BatchKey, DueItem, EffectVersion, Fingerprint, InstanceVersion, ItemResult, Next,
-    Target,
+    self, Action, BatchKey, DueItem, EffectVersion, Fingerprint, InstanceVersion, ItemResult, Next, Target,
 };
+use crate::runner::{Cx, effect_cx};
 use crate::saga::queries::{Moment, WaitCause};
 use crate::saga::{self, Instance, SignalWithoutEffect};
 use cloudlysis_delivery::effect::{self, LedgerRow, Phase};
 use cloudlysis_delivery::outbox::Entry;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::operator::Refusal;
-use cloudlysis_machine::store::ReadTxn;
-use cloudlysis_machine::time::Now;
+use cloudlysis_machine::operator::{Refusal, response_of};
 use cloudlysis_machine::wire::envelope::{Occurrence, WorkflowEvent};
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name};
+use cloudlysis_machine::{Halt, Now, ReadTxn, Result};
 use serde_json::Value;
 use std::sync::Arc;
 
@@ -56,38 +51,21 @@ fn wrong_kind(due: &DueItem) -> Halt {
 }
 
 /// Reports an operation, so that the log has the same line as for a single request.
-fn log(
-    due: &DueItem,
-    operation: Operation,
-    response: Result<OperationResult, Refusal>,
-    cx: &mut Cx<'_, Input, Output>,
-) {
+fn log(due: &DueItem, operation: Operation, response: Result<OperationResult, Refusal>, cx: &mut Cx<'_>) {
     if !due.dry_run {
         cx.emit(Output::Responded(Box::new(Responded { ticket: NO_TICKET, operation, response })));
     }
 }
 
 impl Runner {
-    pub(crate) fn on_batch_operation(
-        &mut self,
-        now: Now,
-        operation: &batch::operate::Operation,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<Result<Batch, Refusal>, Halt> {
-        if !self.config.tenants.has(&operation.key.tenant) {
-            return Ok(Err(erased_tenants::in_another_partition()));
-        }
-        self.batches.operate(now, operation, cx)
-    }
-
     /// Processes the next item of a batch, and continues with the one after it while `remaining` allows.
     pub(crate) fn on_batch_due(
         &mut self,
         now: Now,
         key: BatchKey,
         remaining: u32,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
         let remaining = match self.batches.next(now, &key, cx.txn())? {
             None => 0,
             Some(Next::Read(request)) => {
@@ -112,12 +90,7 @@ impl Runner {
         Ok(())
     }
 
-    fn apply_to_item(
-        &mut self,
-        now: Now,
-        due: &DueItem,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<Applied, Halt> {
+    fn apply_to_item(&mut self, now: Now, due: &DueItem, cx: &mut Cx<'_>) -> Result<Applied> {
         match &due.target {
             Target::Effect { command_id, version } => {
                 self.apply_to_effect(now, due, command_id, *version, cx).map(Applied::from)
@@ -151,7 +124,7 @@ impl Runner {
         waiting: Option<&Fingerprint>,
         cause: Option<WaitCause>,
         txn: &dyn ReadTxn,
-    ) -> Result<Option<&'static str>, Halt> {
+    ) -> Result<Option<&'static str>> {
         let Selected { due, saga, correlation, instance } = *selected;
         let tenant = &due.batch.tenant;
 
@@ -187,12 +160,7 @@ impl Runner {
             .then_some("it no longer waits for the selected cause"))
     }
 
-    fn apply_to_instance(
-        &mut self,
-        now: Now,
-        selected: &Selected<'_>,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<Applied, Halt> {
+    fn apply_to_instance(&mut self, now: Now, selected: &Selected<'_>, cx: &mut Cx<'_>) -> Result<Applied> {
         let Selected { due, saga, correlation, .. } = *selected;
         let reason = due.reason.clone();
         let verb = match &due.action {
@@ -212,24 +180,28 @@ impl Runner {
         let tenant = due.batch.tenant.clone();
         let operation =
             saga::Operation { tenant, saga: saga.clone(), correlation: correlation.clone(), verb };
-        let response = self.on_saga_operation(now, &operation, due.dry_run, cx)?;
+        let response = response_of(self.on_saga_operation(now, &operation, due.dry_run, cx))?;
 
         let applied = match &response {
-            Ok(after) => {
-                Applied { result: ItemResult::accepted(after.changed, None), released: after.released }
-            }
+            Ok(after) => self.describe(due, after),
             Err(refusal) => ItemResult::of_refusal(refusal).into(),
         };
         log(due, Operation::Saga(operation), response.map(OperationResult::Saga), cx);
         Ok(applied)
     }
 
-    fn restart_selected(
-        &mut self,
-        now: Now,
-        selected: &Selected<'_>,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<ItemResult, Halt> {
+    fn describe(&self, due: &DueItem, after: &saga::InstanceAfterCommand) -> Applied {
+        let is_left_open = (due.action == Action::Kill && !saga::history::is_final(after.status))
+            || (due.action == Action::Cancel && after.status == saga::Status::Running.as_str());
+        let warning = is_left_open
+            .then(|| "it has dropped the held commands of an earlier run; the current run goes on".into());
+
+        // Injected fault: a dry run does not notice that nothing would change.
+        let guesses = due.dry_run && self.config.faults.has(faults::BATCH_DRY_RUN_GUESSES);
+        Applied { result: ItemResult::accepted(after.changed || guesses, warning), released: after.released }
+    }
+
+    fn restart_selected(&mut self, now: Now, selected: &Selected<'_>, cx: &mut Cx<'_>) -> Result<ItemResult> {
         let Selected { due, saga, correlation, instance } = *selected;
         let stream_seq = match instance.first_event() {
             Ok(stream_seq) => stream_seq,
@@ -249,7 +221,7 @@ impl Runner {
             dry_run: due.dry_run,
         };
         let restart = Restart { instance, message, stream_seq };
-        let response = self.on_restart(now, &restart, cx)?;
+        let response = response_of(self.on_restart(now, &restart, cx))?;
 
         let result =
             response.as_ref().map_or_else(ItemResult::of_refusal, |_| ItemResult::accepted(true, None));
@@ -263,7 +235,7 @@ impl Runner {
         selected: &Selected<'_>,
         signal: &Name,
         payload: &Value,
-        cx: &mut Cx<'_, Input, Output>,
+        cx: &mut Cx<'_>,
     ) -> ItemResult {
         let Selected { due, saga, correlation, instance } = *selected;
         let tenant = &due.batch.tenant;
@@ -292,7 +264,7 @@ impl Runner {
                 timestamp: Some(now.wall.rfc3339()),
                 context: instance.context.clone(),
             };
-            cx.then(Input::Enqueued(Box::new(Entry::signal(&event))));
+            cx.then(Input::enqueue(Entry::signal(&event)));
         }
         ItemResult::accepted(true, None)
     }
@@ -303,8 +275,8 @@ impl Runner {
         now: Now,
         operation: &effect::operate::Operation,
         row: &LedgerRow,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<Option<ItemResult>, Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Result<Option<ItemResult>> {
         let effect::operate::Verb::Retry { may_repeat, .. } = operation.verb else { return Ok(None) };
         if let Some(why) = saga::abandoned(cx.txn(), &operation.tenant, &operation.command_id, row)? {
             return Ok(Some(ItemResult::skipped(why)));
@@ -313,7 +285,7 @@ impl Runner {
             return Ok(None);
         }
 
-        let preview = self.on_effect_operation(now, operation, true, cx)?;
+        let preview = response_of(self.on_effect_operation(now, operation, true, cx))?;
         let warning = preview.ok().and_then(|after| after.warning);
         Ok(warning.map(|warning| ItemResult::refused(format!("{warning}; to accept that, use `may_repeat`"))))
     }
@@ -324,8 +296,8 @@ impl Runner {
         due: &DueItem,
         command_id: &CommandId,
         version: Option<EffectVersion>,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<ItemResult, Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Result<ItemResult> {
         let tenant = &due.batch.tenant;
         let row = effect::queries::show(cx.txn(), tenant, command_id)?;
         if let Some(change) = EffectVersion::change(version, row.as_ref().map(EffectVersion::of)) {
@@ -356,11 +328,10 @@ impl Runner {
             return Ok(result);
         }
 
-        let mut response = self.on_effect_operation(now, &operation, due.dry_run, cx)?;
+        let mut response = response_of(self.on_effect_operation(now, &operation, due.dry_run, cx))?;
         if let Some(after) = response.as_mut().ok().filter(|_| is_retry) {
-            after.changed |= cx.child(Input::Effect, Output::Effect, |cx| {
-                self.effects.end_wait(now, tenant, command_id, due.dry_run, cx)
-            })?;
+            after.changed |=
+                effect_cx(cx, |cx| self.effects.end_wait(now, tenant, command_id, due.dry_run, cx))?;
         }
 
         let result = match &response {

@@ -7,28 +7,27 @@
 //! A refusal is a response: nothing has changed. Without a response, the outcome is unknown. Every request can be
 //! repeated; if it was carried out before, it changes nothing. While the node drains, all requests are refused.
 //!
-//! The handlers return two nested results. The inner error is the refusal for the operator. The outer error halts the
-//! partition, and the operator gets no response.
+//! Nothing of a tenant can be changed that was erased, or that a split gave away: its rows may be removed at the same time.
 
 mod batches;
-mod erased_tenants;
+
 mod replay;
 
 use super::route::outcomes::work_outcome;
 use super::{Input, Output, Runner};
+use crate::runner::{Cx, effect_cx};
 use crate::saga::correlate::correlated;
 use crate::saga::{self, CommandResult, InstanceEvent, Verb, WorkEnded};
 use crate::{batch, schedules};
 use cloudlysis_consumer::dead_letters::{self, Cause, DeadLetterKey};
+use cloudlysis_consumer::erasure::TENANT_ERASED;
+use cloudlysis_consumer::placement::Share;
 use cloudlysis_delivery::effect;
 use cloudlysis_delivery::outbox::WorkRef;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::operator::{Reason, Refusal};
-use cloudlysis_machine::store::ReadTxn;
-use cloudlysis_machine::time::Now;
+use cloudlysis_machine::operator::{Operated, Reason, Refusal, conflict, response_of};
 use cloudlysis_machine::wire::envelope::{EffectOutcome, EventMessage};
-use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
+use cloudlysis_machine::wire::id::{Name, TenantId};
+use cloudlysis_machine::{Now, ReadTxn, Result};
 use serde_json::Value;
 
 /// The ticket of a response for which nobody waits: that for an item of a batch.
@@ -47,6 +46,22 @@ pub enum Operation {
     Schedule(schedules::Operation),
     Effect(effect::operate::Operation),
     Batch(batch::operate::Operation),
+}
+
+impl Operation {
+    /// The tenant that the operation is about, if it is about one.
+    #[must_use]
+    pub fn tenant(&self) -> Option<&TenantId> {
+        match self {
+            Self::Saga(operation) => Some(&operation.tenant),
+            Self::Restart(restart) => Some(&restart.instance.tenant),
+            Self::Replay(replay) => Some(&replay.message.tenant),
+            Self::DeadLetters(operation) => operation.tenant.as_ref(),
+            Self::Schedule(operation) => Some(&operation.tenant),
+            Self::Effect(operation) => Some(&operation.tenant),
+            Self::Batch(operation) => Some(&operation.key.tenant),
+        }
+    }
 }
 
 /// Restart an instance from its first event.
@@ -102,35 +117,46 @@ impl Runner {
         now: Now,
         ticket: u64,
         operation: Operation,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
-        let response = match &operation {
-            _ if self.drain.is_stopping() => Err(Refusal::Draining),
-            operation if self.is_of_erased_tenant(operation) => Err(erased_tenants::refusal()),
-            operation if self.is_of_foreign_tenant(operation, cx.txn())? => {
-                Err(erased_tenants::in_another_partition())
-            }
-            Operation::Saga(operation) => {
-                self.on_saga_operation(now, operation, false, cx)?.map(OperationResult::Saga)
-            }
-            Operation::Restart(restart) => self.on_restart(now, restart, cx)?.map(OperationResult::Saga),
-            Operation::Replay(replay) => self.on_replay(now, replay, cx)?.map(OperationResult::Replay),
-            Operation::DeadLetters(operation) => {
-                self.on_dead_letters_operation(now, operation, cx)?.map(OperationResult::DeadLetters)
-            }
-            Operation::Schedule(operation) => {
-                self.on_schedule_operation(now, operation, cx)?.map(OperationResult::Schedule)
-            }
-            Operation::Effect(operation) => {
-                self.on_effect_operation(now, operation, false, cx)?.map(OperationResult::Effect)
-            }
-            Operation::Batch(operation) => {
-                self.on_batch_operation(now, operation, cx)?.map(Box::new).map(OperationResult::Batch)
-            }
-        };
-
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
+        let response = response_of(self.carry_out(now, &operation, cx))?;
         cx.emit(Output::Responded(Box::new(Responded { ticket, operation, response })));
         Ok(())
+    }
+
+    fn carry_out(&mut self, now: Now, operation: &Operation, cx: &mut Cx<'_>) -> Operated<OperationResult> {
+        if self.drain.is_stopping() {
+            return Err(Refusal::Draining.into());
+        }
+        if operation.tenant().is_some_and(|tenant| self.config.erased.has(tenant)) {
+            return conflict(TENANT_ERASED);
+        }
+        // Without rows of other partitions, a request for their tenants finds nothing. Only a batch would be created.
+        let is_foreign = operation.tenant().is_some_and(|tenant| !self.config.tenants.has(tenant));
+        if is_foreign && (matches!(operation, Operation::Batch(_)) || Share::read(cx.txn())?.has_foreign_rows)
+        {
+            return conflict("the tenant is in another partition");
+        }
+
+        Ok(match operation {
+            Operation::Saga(saga) => OperationResult::Saga(self.on_saga_operation(now, saga, false, cx)?),
+            Operation::Restart(restart) => OperationResult::Saga(self.on_restart(now, restart, cx)?),
+            Operation::Replay(replay) => OperationResult::Replay(self.on_replay(now, replay, cx)?),
+            Operation::DeadLetters(keys) => {
+                OperationResult::DeadLetters(self.on_dead_letters_operation(now, keys, cx)?)
+            }
+            Operation::Schedule(schedule) => {
+                let (operated, fired) = self.schedules.operate(now, schedule, cx)?;
+                fired.into_iter().for_each(|occurrence| self.on_occurrence(now, occurrence, cx));
+                OperationResult::Schedule(operated)
+            }
+            Operation::Effect(effect) => {
+                OperationResult::Effect(self.on_effect_operation(now, effect, false, cx)?)
+            }
+            Operation::Batch(batch) => {
+                OperationResult::Batch(Box::new(self.batches.operate(now, batch, cx)?))
+            }
+        })
     }
 
     /// Pauses, resumes, cancels, retries, kills or migrates an instance. Only the last two are allowed while it has dead letters.
@@ -139,8 +165,8 @@ impl Runner {
         now: Now,
         operation: &saga::Operation,
         dry_run: bool,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<Result<saga::InstanceAfterCommand, Refusal>, Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Operated<saga::InstanceAfterCommand> {
         let saga::Operation { tenant, saga, correlation, verb } = operation;
         let is_refused_while_blocked = match verb {
             // An instance has one queue of messages: the held ones or the dead letters, never both. And the compensation
@@ -150,31 +176,25 @@ impl Runner {
             Verb::Kill { .. } | Verb::Migrate { .. } => false,
         };
         if is_refused_while_blocked {
-            let key = DeadLetterKey::instance(tenant, saga, correlation);
-            if let Some(refusal) = self.refuse_if_blocked(key, cx.txn())? {
-                return Ok(Err(refusal));
-            }
+            self.refuse_if_blocked((tenant, saga, correlation), cx.txn())?;
         }
 
         if dry_run {
-            return self.sagas.preview(now, operation, cx.txn());
+            return Ok(self.sagas.preview(now, operation, cx.txn())?.operated);
         }
         let result = self.sagas.operate(now, operation, cx)?;
-        Ok(self.apply_saga_result(now, result, cx))
+        Ok(self.pass_on(now, result, cx))
     }
 
     pub(crate) fn on_restart(
         &mut self,
         now: Now,
         restart: &Restart,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<Result<saga::InstanceAfterCommand, Refusal>, Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Operated<saga::InstanceAfterCommand> {
         let Restart { instance, message, stream_seq } = restart;
         let saga::Restart { tenant, saga, correlation, .. } = instance;
-        let key = DeadLetterKey::instance(tenant, saga, correlation);
-        if let Some(refusal) = self.refuse_if_blocked(key, cx.txn())? {
-            return Ok(Err(refusal));
-        }
+        self.refuse_if_blocked((tenant, saga, correlation), cx.txn())?;
 
         // A message can have several events. The instance restarts with the first one that starts it.
         let starts_instance = |happened: &InstanceEvent| {
@@ -188,65 +208,34 @@ impl Runner {
                 .find(starts_instance)
         });
         let Some(first) = first else {
-            let detail =
-                format!("no instance `{correlation}` of saga `{saga}` starts with message {stream_seq}");
-            return Ok(Err(Refusal::Conflict { detail }));
+            return conflict(format!(
+                "no instance `{correlation}` of saga `{saga}` starts with message {stream_seq}"
+            ));
         };
 
         let result = self.sagas.restart(now, instance, &first, cx)?;
-        Ok(self.apply_saga_result(now, result, cx))
+        Ok(self.pass_on(now, result, cx))
     }
 
-    /// A refusal, if the instance is blocked.
     fn refuse_if_blocked(
         &self,
-        key: Option<DeadLetterKey>,
+        (tenant, saga, id): saga::InstanceKey<'_>,
         txn: &dyn ReadTxn,
-    ) -> Result<Option<Refusal>, Halt> {
-        let Some(key) = key else { return Ok(None) };
-        if !self.dead_letters.is_blocked(&key, txn)? {
-            return Ok(None);
+    ) -> Operated<()> {
+        match DeadLetterKey::instance(tenant, saga, id) {
+            Some(key) if self.dead_letters.is_blocked(&key, txn)? => {
+                conflict(format!("{} is blocked: replay or discard its dead letters first", key.display()))
+            }
+            Some(_) | None => Ok(()),
         }
-
-        let detail = format!("{} is blocked: replay or discard its dead letters first", key.display());
-        Ok(Some(Refusal::Conflict { detail }))
     }
 
     /// Passes on what an operator's command has caused: the requests of the instance, then the messages that its pause
     /// held. Returns the response for the operator.
-    fn apply_saga_result(
-        &mut self,
-        now: Now,
-        result: CommandResult,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<saga::InstanceAfterCommand, Refusal> {
-        match result {
-            CommandResult::Refused(refusal) => Err(refusal),
-            CommandResult::Done { operated, asked, released } => {
-                self.on_requested(now, *asked, cx);
-                for held in released {
-                    cx.then(Input::SagaReceived(held));
-                }
-                Ok(operated)
-            }
-        }
-    }
-
-    fn on_schedule_operation(
-        &mut self,
-        now: Now,
-        operation: &schedules::Operation,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<Result<schedules::ScheduleAfterCommand, Refusal>, Halt> {
-        match self.schedules.operate(now, operation, cx)? {
-            schedules::CommandResult::Refused(refusal) => Ok(Err(refusal)),
-            schedules::CommandResult::Done { operated, fired } => {
-                if let Some(occurrence) = fired {
-                    self.on_occurrence(now, *occurrence, cx);
-                }
-                Ok(Ok(operated))
-            }
-        }
+    fn pass_on(&mut self, now: Now, result: CommandResult, cx: &mut Cx<'_>) -> saga::InstanceAfterCommand {
+        self.on_requested(now, result.asked, cx);
+        result.released.into_iter().for_each(|held| cx.then(Input::SagaReceived(held)));
+        result.operated
     }
 
     /// Carries out an operator's command for one effect. If that ends the effect, its result is passed on.
@@ -255,20 +244,16 @@ impl Runner {
         now: Now,
         operation: &effect::operate::Operation,
         dry_run: bool,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<Result<effect::operate::EffectAfterCommand, Refusal>, Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Operated<effect::operate::EffectAfterCommand> {
         // A result would overtake the events that are not read yet, and these may show that the call is not needed.
         if self.streams.reads_past_events() {
-            let detail = "the runner still reads the past events: try again when it is ready".to_owned();
-            return Ok(Err(Refusal::Conflict { detail }));
+            return conflict("the runner still reads the past events: try again when it is ready");
         }
 
         let effect::operate::Operation { tenant, command_id, verb } = operation;
-        if let effect::operate::Verb::Settle { outcome, payload, .. } = verb
-            && let Some(refusal) =
-                self.refuse_unreadable_result(now, tenant, command_id, *outcome, payload, cx)?
-        {
-            return Ok(Err(refusal));
+        if let effect::operate::Verb::Settle { outcome, payload, .. } = verb {
+            self.refuse_unreadable_result(now, operation, *outcome, payload, cx.txn())?;
         }
 
         // An effect whose saga does not need it any more is still retried, but the operator gets a warning.
@@ -280,7 +265,7 @@ impl Runner {
             None
         };
 
-        let result = cx.child(Input::Effect, Output::Effect, |cx| {
+        let result = effect_cx(cx, |cx| {
             if dry_run {
                 self.effects.preview(now, operation, cx)
             } else {
@@ -288,41 +273,37 @@ impl Runner {
             }
         })?;
         match result {
-            effect::operate::CommandResult::Refused(refusal) => Ok(Err(refusal)),
+            effect::operate::CommandResult::Refused(refusal) => Err(refusal.into()),
             effect::operate::CommandResult::Done { mut operated, ended } => {
                 let warnings: Vec<&str> = operated.warning.as_deref().into_iter().chain(abandoned).collect();
                 operated.warning = (!warnings.is_empty()).then(|| warnings.join("; "));
                 if let Some(ended) = ended {
                     self.on_effect_ended(now, *ended, cx);
                 }
-                Ok(Ok(operated))
+                Ok(operated)
             }
         }
     }
 
-    /// A refusal, if the program of the saga would fail on the result that an operator gives. Such a result would block
-    /// the instance, and could not be corrected: an effect is settled only once.
+    /// Refuses a result on which the program of the saga would fail. It would block the instance, and could not be corrected: an
+    /// effect is settled only once.
     fn refuse_unreadable_result(
         &self,
         now: Now,
-        tenant: &TenantId,
-        command_id: &CommandId,
+        operation: &effect::operate::Operation,
         outcome: EffectOutcome,
         payload: &Value,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<Option<Refusal>, Halt> {
-        let Some(row) = effect::queries::show(cx.txn(), tenant, command_id)? else { return Ok(None) };
-        if matches!(row.phase, effect::Phase::Settled { .. }) {
-            return Ok(None);
-        }
-        let Some(saga) = row.call.and_then(|call| call.saga) else { return Ok(None) };
+        txn: &dyn ReadTxn,
+    ) -> Operated<()> {
+        let effect::operate::Operation { tenant, command_id, .. } = operation;
+        let row = effect::queries::show(txn, tenant, command_id)?;
+        let open = row.filter(|row| !matches!(row.phase, effect::Phase::Settled { .. }));
+        let Some(saga) = open.and_then(|row| row.call?.saga) else { return Ok(()) };
 
         let work = WorkRef { tenant: tenant.clone(), saga, work_id: command_id.clone() };
         let ended = WorkEnded::new(work, work_outcome(outcome), payload.clone());
-        let cause = self.sagas.program_error(now, &ended, cx.txn())?;
-        Ok(cause.map(|Cause { detail, .. }| Refusal::Invalid {
-            field: "payload",
-            detail: format!("the saga cannot process it: {detail}"),
-        }))
+        let Some(Cause { detail, .. }) = self.sagas.program_error(now, &ended, txn)? else { return Ok(()) };
+        Err(Refusal::Invalid { field: "payload", detail: format!("the saga cannot process it: {detail}") }
+            .into())
     }
 }

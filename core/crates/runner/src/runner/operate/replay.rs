@@ -8,27 +8,25 @@
 //! A message after the checkpoint is not replayed here: it will be delivered anyway, at the right time. A blocked
 //! subject or instance stays blocked. Messages of tenants in other partitions are ignored.
 
-use super::{Input, Output, Replay, Runner};
-use crate::runner::Source;
+use super::{Input, Replay, Runner};
 use crate::runner::route::correlate::{HAPPENED_MAX, find_instances};
+use crate::runner::{Cx, Source};
 use crate::saga::registry::{faults, marks};
-use crate::saga::{Incoming, ReplayCounts, ReplayResult};
+use crate::saga::{Incoming, NotApplied, ReplayCounts, ReplayResult};
 use cloudlysis_consumer::consumer::ConsumerStatus;
 use cloudlysis_consumer::dead_letters::DeadLetterKey;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::operator::Refusal;
-use cloudlysis_machine::time::Now;
+use cloudlysis_machine::Now;
+use cloudlysis_machine::operator::{Operated, conflict};
 
 impl Runner {
     /// Replays one message for one saga, and counts the results of its events. `None` if the consumer has not read the
-    /// message yet. The inner error is the refusal for the operator.
+    /// message yet.
     pub(crate) fn on_replay(
         &mut self,
         now: Now,
         replay: &Replay,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<Result<Option<ReplayCounts>, Refusal>, Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Operated<Option<ReplayCounts>> {
         let Replay { saga, message, stream_seq, may_repeat, dry_run, .. } = replay;
         let Some(consumer) = self
             .streams
@@ -36,15 +34,13 @@ impl Runner {
             .get(&Source::Events)
             .filter(|consumer| consumer.status() == ConsumerStatus::Bound)
         else {
-            let detail =
-                "the consumer of the event stream is not bound: `/ready` shows the reason".to_owned();
-            return Ok(Err(Refusal::Conflict { detail }));
+            return conflict("the consumer of the event stream is not bound: `/ready` shows the reason");
         };
         if !consumer.tenants().has(&message.tenant) {
-            return Ok(Ok(Some(ReplayCounts::default())));
+            return Ok(Some(ReplayCounts::default()));
         }
         if *stream_seq > consumer.passed(&message.tenant) {
-            return Ok(Ok(None));
+            return Ok(None);
         }
 
         if !dry_run {
@@ -71,12 +67,12 @@ impl Runner {
 
         let mut replayed = ReplayCounts::default();
         let definitions = Vec::from_iter(self.sagas.definitions.of_saga(saga).cloned());
-        let Ok(found) =
-            find_instances(&self.sagas, message, *stream_seq, &definitions, HAPPENED_MAX, cx.txn())?
-        else {
-            replayed.count(ReplayResult::Unreadable);
-            return Ok(Ok(Some(replayed)));
-        };
+        let found =
+            match find_instances(&self.sagas, message, *stream_seq, &definitions, HAPPENED_MAX, cx.txn()) {
+                Ok(found) => found,
+                Err(NotApplied::Poisoned(_)) => return Ok(Some(ReplayCounts { unreadable: 1, ..replayed })),
+                Err(NotApplied::Halted(halt)) => return Err(halt.into()),
+            };
 
         for happened in found {
             let instance = DeadLetterKey::instance(&happened.tenant, saga, &happened.correlation);
@@ -96,6 +92,6 @@ impl Runner {
                 cx.then(Input::SagaMessageArrived(Incoming::Happened(Box::new(happened))));
             }
         }
-        Ok(Ok(Some(replayed)))
+        Ok(Some(replayed))
     }
 }

@@ -18,19 +18,15 @@
 //!
 //! Limit: [`HAPPENED_MAX`].
 
-use super::delivery::{reason, unreadable};
-use crate::runner::{Input, Output, Runner};
+use super::delivery::reason;
+use crate::runner::{Cx, Input, Runner};
 use crate::saga::correlate::correlated;
-use crate::saga::{HELD_MAX, Incoming, InstanceEvent, Sagas};
+use crate::saga::{HELD_MAX, Incoming, InstanceEvent, NotApplied, Sagas};
 use cloudlysis_consumer::dead_letters::release::ReleasedMessage;
 use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, NewDeadLetter};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::ReadTxn;
-use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_machine::wire::envelope::EventMessage;
 use cloudlysis_machine::wire::id::Name;
-use cloudlysis_machine::wire::stream::PlatformStream;
+use cloudlysis_machine::{Now, ReadTxn, Result, Wall};
 use cloudlysis_manifest::manifest::SagaDef;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,104 +36,77 @@ use std::sync::Arc;
 pub const HAPPENED_MAX: usize = 10_000;
 const _: () = assert!(HELD_MAX <= HAPPENED_MAX);
 
-/// An event that is stored as a dead letter for one saga.
-struct BlockedEvent {
-    key: DeadLetterKey,
-    /// The hash of the definition that could not correlate it.
-    definition: Option<String>,
-    /// Absent if it only waits for an earlier one.
-    cause: Option<Cause>,
-}
-
 impl Runner {
-    /// Delivers the events of a message to their instances, in order. A saga that cannot take them gets its own dead
-    /// letter. The inner error says why the whole message must become a dead letter instead.
+    /// Delivers the events of a message to their instances, in order. A saga that cannot take them gets its own dead letter.
     pub(crate) fn deliver_to_sagas(
         &mut self,
         now: Now,
         message: &EventMessage,
-        raw_message: &NewDeadLetter<'_>,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<Result<(), Cause>, Halt> {
+        raw: &NewDeadLetter<'_>,
+        cx: &mut Cx<'_>,
+    ) -> Result<(), NotApplied> {
         let mut all = Vec::new();
         let mut blocked = Vec::new();
         for (saga, definitions) in readers(&self.sagas, message) {
-            if self.defer_event(&message.tenant, &saga, now, raw_message, cx) {
+            if self.defer_event(&message.tenant, &saga, now, raw, cx) {
                 continue;
             }
 
-            let key = DeadLetterKey::events(&saga, raw_message.subject);
             // Without a cause, the message only waits behind the earlier dead letters of its key.
-            let cause = if self.is_blocked(key.as_ref(), cx.txn())? {
-                None
-            } else {
-                let capacity = HAPPENED_MAX - all.len();
-                match find_instances(
-                    &self.sagas,
-                    message,
-                    raw_message.stream_seq,
-                    &definitions,
-                    capacity,
-                    cx.txn(),
-                )? {
-                    Ok(found) => {
-                        all.extend(found);
-                        continue;
-                    }
-                    Err(cause) => Some(cause),
-                }
-            };
+            let key = DeadLetterKey::events(&saga, raw.subject);
+            if self.is_blocked(key.as_ref(), cx.txn())? {
+                blocked.extend(key.map(|key| (saga, key, None)));
+                continue;
+            }
 
-            // Without a key, the subject is too long for one. No subject of the platform is.
-            let Some(key) = key else { return Ok(cause.map_or(Ok(()), Err)) };
-            blocked.push(BlockedEvent { key, definition: self.sagas.definitions.hash_of(&saga), cause });
+            let capacity = HAPPENED_MAX - all.len();
+            match (
+                find_instances(&self.sagas, message, raw.stream_seq, &definitions, capacity, cx.txn()),
+                key,
+            ) {
+                (Ok(found), _) => all.extend(found),
+                (Err(error), Some(key)) => blocked.push((saga, key, Some(error.into_cause()?))),
+                // The subject is too long for a key. No subject of the platform is.
+                (Err(error), None) => return Err(error),
+            }
         }
 
         // The dead letters are stored only now, so that the early return above stores none.
-        for BlockedEvent { key, definition, cause } in blocked {
-            if let Some(cause) = &cause {
-                self.poison = Some(reason(cause));
-            }
-            let dead_letter = NewDeadLetter { definition: definition.as_deref(), ..raw_message.clone() };
-            let position = Some((PlatformStream::AggregateEvents, raw_message.stream_seq));
-            self.add_dead_letters(now, &key, &[dead_letter], position, cause, cx)?;
+        for (saga, key, cause) in blocked {
+            self.poison = cause.as_ref().map(reason).or(self.poison.take());
+            self.dead_letter_for_saga(now, (&saga, &key), raw, cause, cx)?;
         }
-
-        send_to_instances(all, raw_message.stored_at, cx);
-        Ok(Ok(()))
+        send_to_instances(all, raw.stored_at, cx);
+        Ok(())
     }
 }
 
 /// Sends each event to its instance, in this order.
-fn send_to_instances(all: Vec<InstanceEvent>, stored_at: Option<Wall>, cx: &mut Cx<'_, Input, Output>) {
+fn send_to_instances(all: Vec<InstanceEvent>, stored_at: Option<Wall>, cx: &mut Cx<'_>) {
     for happened in all {
         let happened = InstanceEvent { stored_at, ..happened };
         cx.then(Input::SagaReceived(Incoming::Happened(Box::new(happened))));
     }
 }
 
-/// Delivers a released dead letter or a deferred message to the one saga that it was stored for. The inner error
-/// says why it stays or becomes a dead letter.
+/// Delivers a released dead letter or a deferred message to the one saga that it was stored for.
 pub(crate) fn deliver_stored_to_saga(
     sagas: &Sagas,
     saga: &Name,
     message: &ReleasedMessage,
-    cx: &mut Cx<'_, Input, Output>,
-) -> Result<Result<(), Cause>, Halt> {
+    cx: &mut Cx<'_>,
+) -> Result<(), NotApplied> {
     let ReleasedMessage { stream, stream_seq, subject, headers, payload, .. } = message;
-    let position = format!("{stream}:{stream_seq}");
-    let decoded = match EventMessage::decode(subject, headers, payload, &position) {
-        Ok(decoded) => decoded,
-        Err(error) => return Ok(Err(unreadable(error))),
-    };
+    let decoded = EventMessage::decode(subject, headers, payload, &format!("{stream}:{stream_seq}"))?;
 
     let definitions = Vec::from_iter(sagas.definitions.of_saga(saga).cloned());
     let found = find_instances(sagas, &decoded, *stream_seq, &definitions, HAPPENED_MAX, cx.txn())?;
-    Ok(found.map(|all| send_to_instances(all, message.stored_at, cx)))
+    send_to_instances(found, message.stored_at, cx);
+    Ok(())
 }
 
 /// Finds the instances for the events of a message, by these definitions of a saga, in order; at most `capacity`
-/// events. The inner error says why the message is a dead letter for this saga.
+/// events.
 pub(crate) fn find_instances(
     sagas: &Sagas,
     message: &EventMessage,
@@ -145,7 +114,7 @@ pub(crate) fn find_instances(
     definitions: &[Arc<SagaDef>],
     capacity: usize,
     txn: &dyn ReadTxn,
-) -> Result<Result<Vec<InstanceEvent>, Cause>, Halt> {
+) -> Result<Vec<InstanceEvent>, NotApplied> {
     let mut all = Vec::new();
     for nth in 0..message.events.len() {
         let correlated =
@@ -157,11 +126,7 @@ pub(crate) fn find_instances(
                 (Err(_), Some(current)) => correlated(current),
                 (result, _) => result,
             };
-            let happened = match happened {
-                Ok(Some(happened)) => happened,
-                Ok(None) => continue,
-                Err(cause) => return Ok(Err(cause)),
-            };
+            let Some(happened) = happened? else { continue };
 
             // Several definitions may find the same instance. Only one of them counts, or it would react twice.
             if !sagas.definitions.is_found_by(saga, &message.tenant, &happened.correlation, txn)? {
@@ -170,13 +135,13 @@ pub(crate) fn find_instances(
 
             if all.len() == capacity {
                 let detail = format!("its events would be applied to sagas more than {HAPPENED_MAX} times");
-                return Ok(Err(Cause { kind: "too_many_events".into(), detail }));
+                return Err(Cause { kind: "too_many_events".into(), detail }.into());
             }
             let starts = happened.starts && sagas.definitions.is_current(saga);
             all.push(InstanceEvent { starts, ..happened });
         }
     }
-    Ok(Ok(all))
+    Ok(all)
 }
 
 /// The sagas that read an event of this message, each with its definitions in use.

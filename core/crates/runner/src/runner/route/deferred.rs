@@ -5,24 +5,21 @@
 //! result, signal, timer ──►                      └─ no ──► its instance reacts
 //! ```
 //!
-//! Messages between a parent and its child are always deferred, so that they cannot keep one turn from ending.
+//! Messages between a parent and its child are deferred, so that they cannot keep one turn from ending. Only a rebuilt child
+//! gets them at once, while the past events are read.
 //!
 //! Some messages never wait: the next step of a compensation, occurrences of schedules, released dead letters, and the
 //! events from which sagas are rebuilt after the store was lost. They can overtake deferred messages, as they can
 //! overtake messages that are still in the stream.
 
 use super::correlate::deliver_stored_to_saga;
-use crate::runner::{Input, Output, Runner};
+use crate::runner::{Cx, Input, Runner};
 use crate::saga::Incoming;
 use cloudlysis_consumer::dead_letters::release::ReleasedMessage;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, NewDeadLetter};
 use cloudlysis_consumer::fairness::{Due, Flow, MESSAGES_PER_TURN};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::Table;
-use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::id::{Name, TenantId};
-use cloudlysis_machine::wire::stream::PlatformStream;
+use cloudlysis_machine::{Now, Result, Table};
 
 /// First byte of the row of an event message.
 const EVENT: u8 = b'e';
@@ -41,7 +38,7 @@ impl Runner {
     }
 
     /// Stores a message for later. If the table is too full now, the flow must apply its oldest messages at once.
-    fn defer(&mut self, flow: Flow, kind: u8, message: &[u8], cx: &mut Cx<'_, Input, Output>) {
+    fn defer(&mut self, flow: Flow, kind: u8, message: &[u8], cx: &mut Cx<'_>) {
         let is_table_full = self.fairness.defer(&flow, 0, &[&[kind], message].concat(), cx);
         if is_table_full {
             cx.then(Input::DeferredDue(flow, Due::TableFull));
@@ -56,7 +53,7 @@ impl Runner {
         saga: &Name,
         now: Now,
         message: &NewDeadLetter<'_>,
-        cx: &mut Cx<'_, Input, Output>,
+        cx: &mut Cx<'_>,
     ) -> bool {
         let flow = Flow { tenant: tenant.clone(), name: saga.clone() };
         let must_wait = self.must_wait(&flow);
@@ -73,8 +70,8 @@ impl Runner {
         &mut self,
         now: Now,
         incoming: &Incoming,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
         let flow = flow_of(incoming);
         if self.must_wait(&flow) {
             self.defer(flow, INCOMING, &incoming.encode(), cx);
@@ -84,7 +81,7 @@ impl Runner {
     }
 
     /// Sends a message of an instance to its parent or its child.
-    pub(crate) fn send_to_relative(&mut self, message: Incoming, cx: &mut Cx<'_, Input, Output>) {
+    pub(crate) fn send_to_relative(&mut self, message: Incoming, cx: &mut Cx<'_>) {
         // A rebuilt child must exist before the next event is read, which may show the outcome of its first command.
         if self.streams.reads_past_events() && matches!(message, Incoming::Happened(_)) {
             cx.then(Input::SagaReceived(message));
@@ -94,20 +91,14 @@ impl Runner {
     }
 
     /// The next flow with deferred messages applies them.
-    pub(crate) fn resume_deferred(&mut self, cx: &mut Cx<'_, Input, Output>) {
+    pub(crate) fn resume_deferred(&mut self, cx: &mut Cx<'_>) {
         if let Some(flow) = self.fairness.next_flow(|_| true) {
             cx.then(Input::DeferredDue(flow, Due::TimeSlice(MESSAGES_PER_TURN)));
         }
     }
 
     /// Applies the first deferred message of a flow, and continues with the next one.
-    pub(crate) fn on_deferred_due(
-        &mut self,
-        now: Now,
-        flow: Flow,
-        due: Due,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+    pub(crate) fn on_deferred_due(&mut self, now: Now, flow: Flow, due: Due, cx: &mut Cx<'_>) -> Result<()> {
         if !self.fairness.is_due(&flow, due) {
             return Ok(());
         }
@@ -143,22 +134,17 @@ impl Runner {
         now: Now,
         saga: &Name,
         message: &ReleasedMessage,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
         let Some(key) = DeadLetterKey::events(saga, &message.subject) else { return Ok(()) };
         // Without a cause, the event only waits behind the earlier dead letters of its key.
         let cause = if self.dead_letters.is_blocked(&key, cx.txn())? {
             None
         } else {
-            match deliver_stored_to_saga(&self.sagas, saga, message, cx)? {
-                Ok(()) => return Ok(()),
-                Err(cause) => Some(cause),
-            }
+            let Err(error) = deliver_stored_to_saga(&self.sagas, saga, message, cx) else { return Ok(()) };
+            Some(error.into_cause()?)
         };
 
-        let definition = self.sagas.definitions.hash_of(saga);
-        let dead_letter = message.as_new(definition.as_deref());
-        let position = Some((PlatformStream::AggregateEvents, message.stream_seq));
-        self.add_dead_letters(now, &key, &[dead_letter], position, cause, cx)
+        self.dead_letter_for_saga(now, (saga, &key), &message.as_new(None), cause, cx)
     }
 }

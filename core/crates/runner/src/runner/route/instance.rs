@@ -3,14 +3,12 @@
 use super::deferred::flow_of;
 use super::delivery::reason;
 use crate::runner::blocked::context_of;
-use crate::runner::{Input, Output, Runner};
+use crate::runner::{Cx, Output, Runner};
 use crate::saga::{InboxReaction, Incoming, ReactionOutcome};
 use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, DeadLetters};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
+use cloudlysis_machine::{Now, Result};
 use std::slice;
 
 /// An instance that got a message too early, because too many messages waited.
@@ -23,12 +21,7 @@ pub struct OutOfOrder {
 }
 
 impl Runner {
-    pub(crate) fn on_received(
-        &mut self,
-        now: Now,
-        incoming: &Incoming,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+    pub(crate) fn on_received(&mut self, now: Now, incoming: &Incoming, cx: &mut Cx<'_>) -> Result<()> {
         self.fairness.charge(flow_of(incoming));
         let (tenant, saga, correlation) = incoming.subject();
         let key = || DeadLetterKey::instance(tenant, saga, correlation);
@@ -70,12 +63,7 @@ impl Runner {
 
     /// Applies the next message in the inbox of the instance with this row. It is older than the dead letters of the instance, so
     /// it does not wait for them.
-    pub(crate) fn on_inbox_due(
-        &mut self,
-        now: Now,
-        row: &[u8],
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+    pub(crate) fn on_inbox_due(&mut self, now: Now, row: &[u8], cx: &mut Cx<'_>) -> Result<()> {
         let Some(reaction) = self.sagas.receive_next(now, row, cx)? else { return Ok(()) };
         let InboxReaction { message, outcome, is_out_of_order } = reaction;
         let (tenant, saga, correlation) = message.subject();

@@ -7,14 +7,12 @@
 //!
 //! A cancellation is in the lane of its instance, so it does not overtake the commands of its jobs.
 
-use crate::runner::{Input, Output, Runner};
+use crate::runner::{Cx, Input, Output, Runner, effect_cx};
 use crate::saga::Unwanted;
 use cloudlysis_delivery::effect::job::{JobRefusal, JobRequest, JobResponse};
 use cloudlysis_delivery::outbox::Entry;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::envelope::{EffectCommand, JobCancellation};
+use cloudlysis_machine::{Now, Result};
 
 /// The response to a worker.
 #[derive(Clone, PartialEq, Debug)]
@@ -30,16 +28,15 @@ impl Runner {
         now: Now,
         ticket: u64,
         request: JobRequest,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
-        let response =
-            cx.child(Input::Effect, Output::Effect, |cx| self.effects.on_job_request(now, request, cx))?;
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
+        let response = effect_cx(cx, |cx| self.effects.on_job_request(now, request, cx))?;
         cx.emit(Output::JobResponded(Box::new(JobResponded { ticket, response })));
         Ok(())
     }
 
     /// Cancels the effects that a saga does not want any more, if they are jobs. A call cannot be taken back.
-    pub(crate) fn on_unwanted(&self, now: Now, unwanted: Unwanted, cx: &mut Cx<'_, Input, Output>) {
+    pub(crate) fn on_unwanted(&self, now: Now, unwanted: Unwanted, cx: &mut Cx<'_>) {
         let Unwanted { cancellation, saga, is_handed_over, context } = unwanted;
         let is_job =
             self.config.effects.get(&cancellation.effect).is_some_and(|effect| effect.worker().is_some());
@@ -50,7 +47,7 @@ impl Runner {
         } else if is_job {
             let command =
                 EffectCommand { timestamp: Some(now.wall.rfc3339()), ..cancellation.into_command(context) };
-            cx.then(Input::Enqueued(Box::new(Entry::effect(saga, &command))));
+            cx.then(Input::enqueue(Entry::effect(saga, &command)));
         }
     }
 
@@ -58,9 +55,9 @@ impl Runner {
         &mut self,
         now: Now,
         cancellation: &JobCancellation,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
         let JobCancellation { tenant, ids, .. } = cancellation;
-        cx.child(Input::Effect, Output::Effect, |cx| self.effects.cancel_jobs(now, tenant, ids, cx))
+        effect_cx(cx, |cx| self.effects.cancel_jobs(now, tenant, ids, cx))
     }
 }

@@ -6,19 +6,18 @@
 //! | command | through the outbox | when it is answered |
 //! | effect | through the outbox, or to the ledger in the same commit | when its result arrives |
 
-use crate::runner::{Config, Input, Output, Runner};
+use crate::runner::{Config, Cx, Input, Runner};
 use crate::saga::message::event;
 use crate::saga::registry::marks;
-use crate::saga::{Dispatch, Incoming, InstanceEvent};
+use crate::saga::{Dispatch, Incoming, InstanceEvent, WorkRequest, command_of};
 use crate::schedules::{self, Occurrence};
 use cloudlysis_delivery::outbox::{End, Entry, Origin, Settlement};
-use cloudlysis_machine::CollectTree;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::context::Context;
-use cloudlysis_machine::wire::envelope::{Command, EffectCommand};
+use cloudlysis_machine::wire::envelope::EffectCommand;
 use cloudlysis_machine::wire::id::{CommandId, TenantId};
+use cloudlysis_machine::{CollectTree, Now};
 use cloudlysis_manifest::manifest::{FilledTarget, ScheduleDef, Trigger};
+use cloudlysis_manifest::program::contract::CommandTarget;
 use serde_json::json;
 use std::sync::Arc;
 
@@ -66,7 +65,7 @@ pub(crate) fn ended(settlement: &Settlement) -> Option<OccurrenceEnded> {
 
 impl Runner {
     /// Sends an occurrence that fires to its target: a saga instance, an aggregate or an effect.
-    pub(crate) fn on_occurrence(&self, now: Now, occurrence: Occurrence, cx: &mut Cx<'_, Input, Output>) {
+    pub(crate) fn on_occurrence(&self, now: Now, occurrence: Occurrence, cx: &mut Cx<'_>) {
         let Occurrence { id, schedule, tenant, seen, target } = occurrence;
         let context = Context::generate(id.as_str()).caused_by(id.as_str());
 
@@ -90,21 +89,9 @@ impl Runner {
                 Input::SagaReceived(Incoming::Happened(Box::new(happened)))
             }
             FilledTarget::Command { aggregate, id: aggregate_id, command: name, payload } => {
-                let command_id = id;
-                let command = Command {
-                    tenant,
-                    aggregate,
-                    id: aggregate_id,
-                    name,
-                    payload,
-                    command_id,
-                    context,
-                    record_refusal: true,
-                    precondition: None,
-                    caller: Some(format!("schedule:{schedule}")),
-                    read: None,
-                };
-                Input::Enqueued(Box::new(Entry::occurrence(schedule, command)))
+                let target = CommandTarget { aggregate, id: aggregate_id, name, payload };
+                let command = command_of(&tenant, format!("schedule:{schedule}"), target, id, context);
+                Input::enqueue(Entry::occurrence(schedule, command))
             }
             FilledTarget::Effect { effect, payload } => {
                 let command = EffectCommand {
@@ -119,10 +106,8 @@ impl Runner {
                     context,
                 };
                 match self.config.mode.dispatch() {
-                    Dispatch::Broker => {
-                        Input::Enqueued(Box::new(Entry::occurrence_effect(schedule, &command)))
-                    }
-                    Dispatch::Commit => Input::EffectDispatched(Box::new(command)),
+                    Dispatch::Broker => Input::enqueue(Entry::occurrence_effect(schedule, &command)),
+                    Dispatch::Commit => Input::Work(Box::new(WorkRequest::InCommit(command))),
                 }
             }
         };
@@ -130,12 +115,7 @@ impl Runner {
     }
 
     /// Tells the schedule that the command or effect of its occurrence has ended.
-    pub(crate) fn on_occurrence_ended(
-        &mut self,
-        now: Now,
-        ended: &OccurrenceEnded,
-        cx: &mut Cx<'_, Input, Output>,
-    ) {
+    pub(crate) fn on_occurrence_ended(&mut self, now: Now, ended: &OccurrenceEnded, cx: &mut Cx<'_>) {
         let OccurrenceEnded { tenant, id, error } = ended;
         if !self.schedules.ended(now, tenant, id, error.as_deref(), cx) {
             // A later occurrence has replaced it, or it belongs to no schedule of this runner.

@@ -1,23 +1,21 @@
 //! Stage 7: the outcomes of commands, reads and effects go back to the instance or the schedule that has requested them.
 
 use super::occurrence::{self, OccurrenceEnded};
-use crate::runner::{Input, Output, Runner, consumer_cx};
+use crate::runner::{Cx, Input, Output, Runner, consumer_cx};
 use crate::saga::message::accepted_payload;
 use crate::saga::{Incoming, WorkEnded};
 use cloudlysis_delivery::effect::registry::marks;
 use cloudlysis_delivery::effect::{Arrival, Ended};
 use cloudlysis_delivery::outbox::{End, Entry, Origin, Settlement, WorkRef};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_machine::wire::envelope::{EffectOutcome, EffectResult};
+use cloudlysis_machine::{Now, Result, Wall};
 use cloudlysis_manifest::manifest::WorkOutcome;
 use cloudlysis_manifest::program::contract::Refusal;
 use serde_json::json;
 
 impl Runner {
     /// Handles the result of an effect: it returns on the same way as its command came.
-    pub(crate) fn on_effect_ended(&mut self, now: Now, ended: Ended, cx: &mut Cx<'_, Input, Output>) {
+    pub(crate) fn on_effect_ended(&mut self, now: Now, ended: Ended, cx: &mut Cx<'_>) {
         self.on_effect_settled(now);
         match ended {
             Ended { result, arrival: Arrival::HandedOver } => {
@@ -25,7 +23,7 @@ impl Runner {
                 result_to_saga(result, Some(now.wall), cx);
             }
             Ended { result, arrival: Arrival::Delivered } => {
-                cx.then(Input::Enqueued(Box::new(Entry::result(&result))));
+                cx.then(Input::enqueue(Entry::result(&result)));
             }
         }
     }
@@ -38,12 +36,7 @@ impl Runner {
 
     /// Handles the end of an outbox entry: for the consumer that will read its message, and for the schedule or saga
     /// that requested it.
-    pub(crate) fn on_settled(
-        &mut self,
-        now: Now,
-        settlement: Settlement,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+    pub(crate) fn on_settled(&mut self, now: Now, settlement: Settlement, cx: &mut Cx<'_>) -> Result<()> {
         self.erasures.check_again(now);
         cx.emit(Output::EntryEnded(settlement.waited));
         if let Some(stored) = &settlement.stored
@@ -99,7 +92,7 @@ pub(crate) fn work_ended(settlement: Settlement) -> Option<WorkEnded> {
 }
 
 /// Sends the result of an effect to the saga or the schedule that requested it.
-pub(crate) fn result_to_saga(result: EffectResult, stored_at: Option<Wall>, cx: &mut Cx<'_, Input, Output>) {
+pub(crate) fn result_to_saga(result: EffectResult, stored_at: Option<Wall>, cx: &mut Cx<'_>) {
     cx.then(match end_from_result(result, stored_at) {
         ResultFor::Work(ended) => Input::SagaMessageArrived(Incoming::WorkEnded(ended)),
         ResultFor::Occurrence(ended) => Input::OccurrenceEnded(ended),

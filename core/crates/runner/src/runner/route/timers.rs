@@ -14,7 +14,7 @@
 //! But a deferred event can still become a dead letter without an instance. A timer behind it then returns to the schedule.
 
 use crate::runner::registry::faults;
-use crate::runner::{Input, Output, Runner, Source};
+use crate::runner::{Cx, Input, Runner, Source};
 use crate::saga::recovery::Recovery;
 use crate::saga::{self, Incoming, Instance, Sagas, TimerFired, Work, WorkEnded, WorkState};
 use crate::timers::registry::invariants;
@@ -22,15 +22,10 @@ use crate::timers::{self, Timer, Timers};
 use cloudlysis_consumer::consumer::CheckpointedConsumer;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters, Newest};
 use cloudlysis_delivery::outbox::{Outbox, lane_of_instance};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::faults::InjectedFaults;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::invariant;
-use cloudlysis_machine::store::ReadTxn;
-use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_machine::wire::envelope::SagaRef;
 use cloudlysis_machine::wire::id::{CommandId, Name};
 use cloudlysis_machine::wire::subject::{Filter, Route};
+use cloudlysis_machine::{InjectedFaults, Now, ReadTxn, Result, Wall, invariant};
 use cloudlysis_manifest::manifest::SagaDef;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -52,14 +47,14 @@ struct Obstacles<'r> {
 
 impl Obstacles<'_> {
     /// Whether a timer must wait. `ended` is the work item of its instance that ends in this step, if there is one.
-    fn must_wait(&self, timer: &Timer, ended: Option<&CommandId>) -> Result<bool, Halt> {
+    fn must_wait(&self, timer: &Timer, ended: Option<&CommandId>) -> Result<bool> {
         // Work leaves in order. So the next command of the instance was not sent before this one ended.
         let awaits_command = ended.is_none() && self.awaits_command(timer)?;
         Ok(awaits_command || self.awaits_dead_letter(timer)? || self.awaits_old_input(timer, ended)?)
     }
 
     /// Whether the timer was due before the store was lost, and something else from that time may still cancel it.
-    fn awaits_old_input(&self, timer: &Timer, ended: Option<&CommandId>) -> Result<bool, Halt> {
+    fn awaits_old_input(&self, timer: &Timer, ended: Option<&CommandId>) -> Result<bool> {
         let before = self.events.and_then(CheckpointedConsumer::before);
         if before.is_none_or(|before| timer.due > before.at) {
             return Ok(false);
@@ -73,7 +68,7 @@ impl Obstacles<'_> {
     }
 
     /// Whether a command of the instance of the timer has, or may have, no response yet.
-    fn awaits_command(&self, timer: &Timer) -> Result<bool, Halt> {
+    fn awaits_command(&self, timer: &Timer) -> Result<bool> {
         // Injected fault: the timer does not wait for the response.
         if self.faults.has(faults::TIMER_OVERTAKES_OUTCOME) {
             return Ok(false);
@@ -95,7 +90,7 @@ impl Obstacles<'_> {
     }
 
     /// Whether events that may be for the instance of the timer are dead letters, by any definition of its saga in use.
-    fn awaits_dead_letter(&self, timer: &Timer) -> Result<bool, Halt> {
+    fn awaits_dead_letter(&self, timer: &Timer) -> Result<bool> {
         if self.dead_letters.keys() == 0 || self.faults.has(faults::TIMER_OVERTAKES_DEAD_LETTER) {
             return Ok(false);
         }
@@ -111,12 +106,7 @@ impl Obstacles<'_> {
     }
 
     /// Whether events of this aggregate type are dead letters that may be for the instance of the timer.
-    fn has_blocked_events(
-        &self,
-        timer: &Timer,
-        definition: &SagaDef,
-        aggregate: &Name,
-    ) -> Result<bool, Halt> {
+    fn has_blocked_events(&self, timer: &Timer, definition: &SagaDef, aggregate: &Name) -> Result<bool> {
         if definition.correlates_by_id(aggregate) {
             let route = Route::Aggregate {
                 tenant: timer.tenant.clone(),
@@ -136,7 +126,7 @@ impl Obstacles<'_> {
 
     /// Whether a key with this prefix has an event that was stored after the instance of the timer had started. An older one
     /// would have found no instance.
-    fn has_event_since_start(&self, timer: &Timer, prefix: &DeadLetterKey) -> Result<bool, Halt> {
+    fn has_event_since_start(&self, timer: &Timer, prefix: &DeadLetterKey) -> Result<bool> {
         let mut known = self.newest.borrow_mut();
         if !known.contains_key(prefix) {
             known.insert(prefix.clone(), DeadLetters::newest(self.txn, prefix)?);
@@ -160,8 +150,8 @@ impl Obstacles<'_> {
         &self,
         saga: &Name,
         subject: &str,
-        test: &dyn Fn(&DeadLetterKey) -> Result<bool, Halt>,
-    ) -> Result<bool, Halt> {
+        test: &dyn Fn(&DeadLetterKey) -> Result<bool>,
+    ) -> Result<bool> {
         let of_consumer =
             self.events.and_then(|consumer| DeadLetterKey::source(consumer.name().as_str(), subject));
         for key in DeadLetterKey::events(saga, subject).into_iter().chain(of_consumer) {
@@ -218,7 +208,7 @@ impl Runner {
     }
 
     /// Fires the timers that are due and need not wait.
-    pub(crate) fn fire_timers(&mut self, now: Now, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
+    pub(crate) fn fire_timers(&mut self, now: Now, cx: &mut Cx<'_>) -> Result<()> {
         let until = self.timers_until(now);
         let (schedule, obstacles) = self.timers_and_obstacles(now, cx.txn());
 
@@ -227,12 +217,7 @@ impl Runner {
     }
 
     /// Returns a deferred timer to the schedule, if it must now wait for a dead letter. Returns whether it did.
-    pub(crate) fn put_timer_back(
-        &mut self,
-        now: Now,
-        deferred: &Incoming,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<bool, Halt> {
+    pub(crate) fn put_timer_back(&mut self, now: Now, deferred: &Incoming, cx: &mut Cx<'_>) -> Result<bool> {
         let Incoming::TimerFired(fired) = deferred else { return Ok(false) };
         if self.dead_letters.keys() == 0 || self.config.faults.has(faults::DEFERRED_TIMER_OVERTAKES) {
             return Ok(false);
@@ -256,8 +241,8 @@ impl Runner {
         now: Now,
         ended: WorkEnded,
         stream_seq: Option<u64>,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
         let mut timers = self.take_waiting_timers(now, &ended, cx)?;
         let stored_after = self.stored_after(now, stream_seq);
 
@@ -276,12 +261,7 @@ impl Runner {
     }
 
     /// Removes the timers of an instance that wait for nothing but the end of its work item. The earliest comes first.
-    fn take_waiting_timers(
-        &mut self,
-        now: Now,
-        ended: &WorkEnded,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<Vec<Timer>, Halt> {
+    fn take_waiting_timers(&mut self, now: Now, ended: &WorkEnded, cx: &mut Cx<'_>) -> Result<Vec<Timer>> {
         if !self.timers.has_skipped() || self.drain.is_stopping() {
             return Ok(Vec::new());
         }
@@ -323,7 +303,7 @@ fn timer_of(fired: &TimerFired, instance: Instance) -> Option<Timer> {
 
 /// Sends a timer that fires to its instance. Checks INV-SCH-3 first, independently of the code that decides which timers
 /// are due.
-fn on_timer_due(now: Now, timer: Timer, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
+fn on_timer_due(now: Now, timer: Timer, cx: &mut Cx<'_>) -> Result<()> {
     let Timer { id, tenant, saga, correlation, name, due, .. } = timer;
     invariant!(
         due <= now.wall,

@@ -1,15 +1,14 @@
 //! Stage 5: the requests of an instance. Commands and reads go to the outbox, and effects to the outbox or to the ledger.
 
-use crate::runner::{Input, Output, Runner};
+use crate::runner::{Cx, Input, Output, Runner, effect_cx};
 use crate::saga::{Incoming, NextStep, Requests, TimerChange, WorkRequest};
+use cloudlysis_delivery::effect::Arrival;
 use cloudlysis_delivery::outbox::Entry;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::time::Now;
+use cloudlysis_machine::{Now, Result};
 
 impl Runner {
     /// Handles the requests of a saga: work items go to the outbox or to the effects, timers are set or cancelled.
-    pub(crate) fn on_requested(&mut self, now: Now, requested: Requests, cx: &mut Cx<'_, Input, Output>) {
+    pub(crate) fn on_requested(&mut self, now: Now, requested: Requests, cx: &mut Cx<'_>) {
         let Requests { work, unwanted, to_relatives, timers, next, finished, ignored } = requested;
         if let Some(ignored) = ignored {
             cx.emit(Output::StartIgnored(ignored));
@@ -32,13 +31,10 @@ impl Runner {
         }
 
         for request in work {
-            match request {
-                WorkRequest::ThroughOutbox(entry) => cx.then(Input::Enqueued(Box::new(entry))),
-                WorkRequest::InCommit(command) => cx.then(Input::EffectDispatched(Box::new(command))),
-                WorkRequest::DoubtfulCommand(entry) => cx.then(Input::CommandDoubtful(Box::new(entry))),
-                WorkRequest::Decided(entry) => cx.then(Input::Admitted(Box::new(entry))),
-                WorkRequest::DoubtfulEffect(command) => cx.then(Input::EffectDoubtful(Box::new(command))),
-                WorkRequest::ToRelative(message) => self.send_to_relative(message, cx),
+            if let WorkRequest::ToRelative(message) = request {
+                self.send_to_relative(message, cx);
+            } else {
+                cx.then(Input::Work(Box::new(request)));
             }
         }
         for message in to_relatives {
@@ -59,24 +55,26 @@ impl Runner {
         }
     }
 
-    /// Adds an entry to the outbox, unless a recovery keeps it back.
-    pub(crate) fn on_enqueued(
-        &mut self,
-        now: Now,
-        entry: &Entry,
-        is_doubtful: bool,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
-        let is_admitted = self.recovery.admit(now, &self.sagas, entry, is_doubtful, cx)?;
-        if is_admitted { self.on_admitted(now, entry, cx) } else { Ok(()) }
+    /// Passes a work item on. An entry for the outbox may have to wait for a recovery.
+    pub(crate) fn on_work(&mut self, now: Now, request: WorkRequest, cx: &mut Cx<'_>) -> Result<()> {
+        let is_doubtful = matches!(request, WorkRequest::DoubtfulCommand(_));
+        match request {
+            WorkRequest::ThroughOutbox(entry) | WorkRequest::DoubtfulCommand(entry) => {
+                let is_admitted = self.recovery.admit(now, &self.sagas, &entry, is_doubtful, cx)?;
+                if is_admitted { self.on_admitted(now, &entry, cx) } else { Ok(()) }
+            }
+            WorkRequest::Decided(entry) => self.on_admitted(now, &entry, cx),
+            WorkRequest::InCommit(command) => {
+                effect_cx(cx, |cx| self.effects.on_command(now, &command, Arrival::HandedOver, cx))
+            }
+            WorkRequest::DoubtfulEffect(command) => {
+                self.on_doubtful_effect(now, &command, Arrival::HandedOver, cx)
+            }
+            WorkRequest::ToRelative(message) => self.on_saga_message_arrived(now, &message, cx),
+        }
     }
 
-    pub(crate) fn on_admitted(
-        &mut self,
-        now: Now,
-        entry: &Entry,
-        cx: &mut Cx<'_, Input, Output>,
-    ) -> Result<(), Halt> {
+    pub(crate) fn on_admitted(&mut self, now: Now, entry: &Entry, cx: &mut Cx<'_>) -> Result<()> {
         cx.child(Input::Outbox, Output::Outbox, |cx| self.outbox.enqueue(now, entry, cx))
     }
 }

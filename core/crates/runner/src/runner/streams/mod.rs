@@ -9,13 +9,10 @@ use crate::saga::Sagas;
 use crate::saga::registry::faults;
 use cloudlysis_consumer::consumer::{self, CheckpointedConsumer, ConsumerStatus, PreviousOwner};
 use cloudlysis_consumer::placement::Tenants;
-use cloudlysis_machine::CollectTree;
-use cloudlysis_machine::faults::InjectedFaults;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::wire::stream::ConsumerName;
 use cloudlysis_machine::wire::subject::Filter;
+use cloudlysis_machine::{CollectTree, InjectedFaults, ReadTxn, Result};
 use order::Order;
 use read_types::ReadTypes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,7 +34,7 @@ impl Streams {
         read_types: &ReadTypes,
         incarnation: u64,
         txn: &dyn ReadTxn,
-    ) -> Result<Self, Halt> {
+    ) -> Result<Self> {
         let mut consumers = BTreeMap::new();
         for source in config.mode.sources().iter().copied() {
             let filters = if source == Source::Events

@@ -30,7 +30,7 @@ use super::{Source, Streams};
 use crate::runner::registry::faults;
 use crate::saga::{is_long_ago, place_of};
 use cloudlysis_consumer::consumer::{ConsumerStatus, Delivery};
-use cloudlysis_machine::time::{Mono, Now, Wall};
+use cloudlysis_machine::{Mono, Now, Wall};
 use std::collections::VecDeque;
 
 /// Most held deliveries that are applied in one turn.
@@ -76,12 +76,6 @@ struct Timed {
     delivery: Delivery,
 }
 
-impl Timed {
-    fn new(now: Now, delivery: Delivery) -> Self {
-        Self { at: place_of(stored_at(now, &delivery)), delivery }
-    }
-}
-
 /// When the broker stored a message. Its clock can be ahead, but a message that has arrived is not from the future.
 pub(crate) fn stored_at(now: Now, delivery: &Delivery) -> Wall {
     Wall::from_ms(delivery.stored_at_ns / 1_000_000).min(now.wall)
@@ -98,29 +92,19 @@ struct Arrivals {
 /// What has arrived from both streams. See the module documentation.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Order {
-    events: Arrivals,
-    results: Arrivals,
+    /// By [`Stream`].
+    arrivals: [Arrivals; 2],
     /// A held delivery can be applied.
     is_due: bool,
 }
 
 impl Order {
     const fn of(&self, stream: Stream) -> &Arrivals {
-        match stream {
-            Stream::Events => &self.events,
-            Stream::Results => &self.results,
-        }
+        &self.arrivals[stream as usize]
     }
 
     const fn of_mut(&mut self, stream: Stream) -> &mut Arrivals {
-        match stream {
-            Stream::Events => &mut self.events,
-            Stream::Results => &mut self.results,
-        }
-    }
-
-    fn holds_nothing(&self) -> bool {
-        self.events.held.is_empty() && self.results.held.is_empty()
+        &mut self.arrivals[stream as usize]
     }
 }
 
@@ -135,7 +119,7 @@ impl Streams {
         next_due: Option<Wall>,
     ) -> Option<Delivery> {
         let Some(stream) = Stream::of(source) else { return Some(delivery) };
-        let timed = Timed::new(now, delivery);
+        let timed = Timed { at: place_of(stored_at(now, &delivery)), delivery };
 
         if self.order.of(stream).held.is_empty() && !self.must_hold(now, stream, &timed, next_due) {
             return Some(self.release(stream, timed));
@@ -162,8 +146,7 @@ impl Streams {
 
     /// After each step: requests the audits that held deliveries and overdue timers wait for. Returns whether anything waits.
     pub(crate) fn keep_order(&mut self, now: Now, next_due: Option<Wall>) -> bool {
-        for stream in Stream::ALL {
-            let arrivals = self.order.of_mut(stream);
+        for arrivals in &mut self.order.arrivals {
             let clock_was_put_back = arrivals.applied_at > now.wall;
             if clock_was_put_back {
                 arrivals.applied_at = Wall::default();
@@ -171,7 +154,7 @@ impl Streams {
         }
 
         let overdue = next_due.filter(|due| *due <= now.wall);
-        if overdue.is_none() && self.order.holds_nothing() {
+        if overdue.is_none() && self.order.arrivals.iter().all(|arrivals| arrivals.held.is_empty()) {
             self.order.is_due = false;
             return false;
         }

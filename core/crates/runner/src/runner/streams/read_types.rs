@@ -6,10 +6,8 @@
 //! Durable: one row in `meta` for each type.
 
 use crate::saga::Sagas;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::{ReadTxn, Result, StoreCx, Table};
 use std::collections::BTreeSet;
 
 const PREFIX: &[u8] = b"saga_reads:";
@@ -18,7 +16,7 @@ const PREFIX: &[u8] = b"saga_reads:";
 pub(crate) struct ReadTypes(BTreeSet<Name>);
 
 impl ReadTypes {
-    pub(crate) fn recover(txn: &dyn ReadTxn) -> Result<Self, Halt> {
+    pub(crate) fn recover(txn: &dyn ReadTxn) -> Result<Self> {
         let mut types = BTreeSet::new();
         for key in Table::Meta.keys(txn, PREFIX, usize::MAX)? {
             let name = str::from_utf8(&key[PREFIX.len()..]).ok();
@@ -28,7 +26,7 @@ impl ReadTypes {
     }
 
     /// Records the type of a delivered event, if a saga reads it.
-    pub(crate) fn record<I, O>(&mut self, kind: &Name, sagas: &Sagas, cx: &mut Cx<'_, I, O>) {
+    pub(crate) fn record(&mut self, kind: &Name, sagas: &Sagas, cx: &mut StoreCx<'_>) {
         if !self.0.contains(kind) && sagas.definitions.in_use().any(|saga| saga.aggregates().contains(kind)) {
             cx.put(Table::Meta, &[PREFIX, kind.as_str().as_bytes()].concat(), b"");
             self.0.insert(kind.clone());

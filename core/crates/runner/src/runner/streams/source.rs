@@ -76,6 +76,10 @@ impl Source {
         }
     }
 
+    pub(crate) fn of_stream(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|source| source.stream().name() == name)
+    }
+
     pub(crate) const fn role(self) -> ConsumerRole {
         match self {
             Self::Events => ConsumerRole::SagaEvents,

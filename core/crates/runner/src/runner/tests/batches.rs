@@ -486,3 +486,10 @@ on_event:
         "INV-BATCH-3"
     );
 }
+
+#[test]
+pub(super) fn a_dry_run_says_that_nothing_would_change() {
+    let mut world = World::with_counters();
+    let counts = world.dry_run(Action::Resume, world.all_instances());
+    assert_eq!(counts, Counts { unchanged: ORDERS.len() as u64, ..Counts::default() }, "INV-BATCH-4");
+}

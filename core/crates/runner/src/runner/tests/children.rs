@@ -2,11 +2,15 @@
 
 use super::rebuilt::replaced;
 use super::recovery::retry_all;
-use super::{Config, Dispatch, Mode, Status, World, config, shop_with};
+use super::{Config, Dispatch, Mode, Source, Status, World, config, shop_with, tenant};
 use crate::saga::queries::WaitCause;
+use crate::saga::recovery::holds;
 use crate::saga::{Incoming, Instance, Verb};
 use cloudlysis_machine::store::{Table, count_prefix};
 use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::wire::context::Context;
+use cloudlysis_machine::wire::envelope::{EffectOutcome, EffectResult, SagaRef};
+use serde_json::Value;
 
 const PARENT: &str = "
 saga: parent
@@ -48,6 +52,15 @@ on_event:
   order.order_cancelled: { compensate: true }
   order.order_confirmed: { set: { seen: \"= state.seen + ['confirmed']\" } }
   signal.approve: { set: { seen: \"= state.seen + ['approved']\" }, complete: true }
+";
+
+/// A child that makes one call.
+const PACKS: &str = "
+saga: child
+starts_on: [parent.started]
+on_event:
+  parent.started: { work: [{ name: pack, effect: { name: send_receipt, payload: { order: o-1, cents: 2 } } }] }
+  pack.succeeded: { complete: true }
 ";
 
 fn family(programs: &str) -> Config {
@@ -100,6 +113,80 @@ fn a_child_that_is_rebuilt_late_gets_its_events_and_signals() {
     assert_eq!(world.member("child").state, before.state);
     assert_eq!(world.member("parent").status, Status::Completed);
     assert_eq!(world.kept_messages(), 0);
+}
+
+#[test]
+fn a_child_that_is_rebuilt_late_gets_a_result_that_came_after_the_loss() {
+    let mut first = World::new(family_with(WAITS, PACKS));
+    first.run();
+    first.store_event("o-1", 1, "order_placed");
+    first.live(2_000);
+    let name = |text: &str| text.parse().expect("a name");
+    let result = EffectResult {
+        tenant: tenant("acme"),
+        effect: name("send_receipt"),
+        command_id: first.member("child").works[0].id.clone(),
+        outcome: EffectOutcome::Succeeded,
+        in_doubt: false,
+        payload: Value::Null,
+        saga: Some(SagaRef {
+            saga: name("child"),
+            correlation: "o-1".parse().expect("an id"),
+            work: name("pack"),
+        }),
+        timestamp: None,
+        context: Context::generate("pack"),
+    };
+
+    let mut world = replaced(first, family_with(WAITS, PACKS));
+    world.live(8_000);
+    let headers = result.context.headers(&result.tenant);
+    world.stream(Source::Results).store(result.route().subject().as_str(), headers, result.encode());
+    world.live(1_000);
+
+    assert_eq!(retry_all(&mut world), 1);
+    world.live(8_000);
+    assert_eq!(world.member("parent").status, Status::Completed);
+}
+
+#[test]
+fn the_call_of_a_child_needs_a_decision_while_its_parent_is_rebuilt() {
+    let programs = "
+  pay.succeeded: { work: [{ name: close, command: { aggregate: order, id: o-1, name: cancel } }] }
+  close.accepted: { work: [{ name: ship, saga: { name: child, id: o-1 } }] }
+  ship.succeeded: { complete: true }
+";
+    let mut first = World::new(family_with(programs, PACKS));
+    first.run();
+    first.services.aggregates_are_down = true;
+    first.store_event("o-1", 1, "order_placed");
+    first.live(2_000);
+
+    let mut world = replaced(first, family_with(programs, PACKS));
+    world.services.aggregates_are_down = false;
+    for _ in ["pay", "pack"] {
+        world.live(8_000);
+        assert_eq!(retry_all(&mut world), 1, "INV-SAGA-17");
+    }
+    world.live(8_000);
+    assert_eq!(world.member("parent").status, Status::Completed);
+}
+
+#[test]
+fn a_child_of_a_new_parent_is_not_rebuilt() {
+    let mut first = World::new(family(WAITS));
+    first.run();
+    first.store_event("o-2", 1, "order_confirmed");
+    first.live(2_000);
+
+    // As if a kept message had been dropped.
+    let mut world = replaced(first, family(WAITS));
+    world.live(8_000);
+    world.harness.store.rows.insert((Table::Meta, b"erased-at:children".to_vec()), Vec::new());
+
+    world.store_event("o-1", 1, "order_placed");
+    world.live(2_000);
+    assert!(!world.member("child").is_rebuilt);
 }
 
 #[test]
@@ -175,6 +262,22 @@ pub(super) fn a_second_start_fails_while_the_parent_waits_for_that_child() {
 
     assert_eq!(world.member("child").run(), 1, "INV-SAGA-22");
     assert_eq!(world.member("parent").state["error"], "instance_exists");
+}
+
+#[test]
+fn a_child_whose_id_is_taken_in_a_recovery_is_listed() {
+    let programs = [WAITS, "  ship.failed: { complete: true }"].concat();
+    let mut first = World::with_open_child(&programs);
+    first.store_event("o-2", 1, "order_placed");
+    first.live(2_000);
+    let holds = |world: &World| count_prefix(&world.harness.store, Table::SagaDone, holds::PREFIX, u64::MAX);
+    assert_eq!(holds(&first), Ok(0));
+
+    let mut world = replaced(first, family(&programs));
+    world.live(8_000);
+    assert_eq!(retry_all(&mut world), 2);
+    world.live(8_000);
+    assert_eq!(holds(&world), Ok(1), "INV-SAGA-20");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use super::rebuilt::{config_with, replaced, status};
 use super::redrive::reason;
 use super::{Input, Operation, Source, Status, Verb, World, order_events, tenant};
+use crate::runner::compression::downgrade_obstacle;
 use crate::saga;
 use crate::saga::queries::{self, InstanceFilter, Moment, WaitCause};
 use cloudlysis_machine::wire::envelope::{Event, EventMessage};
@@ -30,7 +31,7 @@ impl World {
         }
     }
 
-    fn operate_on_id(&mut self, saga: &str, id: &str, verb: Verb) {
+    pub(super) fn operate_on_id(&mut self, saga: &str, id: &str, verb: Verb) {
         let (saga, correlation) = (saga.parse().expect("a name"), id.parse().expect("an id"));
         let operation = saga::Operation { tenant: tenant("acme"), saga, correlation, verb };
         let operation = Box::new(Operation::Saga(operation));
@@ -205,4 +206,14 @@ compensation:
         (status(&world), world.services.log_of("acme/o-1")),
         (Status::Compensated, vec!["add", "ship", "cancel"])
     );
+}
+
+#[test]
+fn a_store_with_a_held_command_cannot_be_downgraded() {
+    let mut world = killed_paid_and_lost(SHIPS);
+    let obstacle = downgrade_obstacle(&world.harness.store).expect("reads").expect("an obstacle");
+    assert!(obstacle.contains("`recovery`"), "{obstacle}");
+
+    world.operate_on("timed", Verb::Resume);
+    assert_eq!(downgrade_obstacle(&world.harness.store), Ok(None));
 }

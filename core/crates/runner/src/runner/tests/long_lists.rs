@@ -4,7 +4,7 @@ use super::rebuilt::config_with;
 use super::recovery::retry_all;
 use super::restore::restored;
 use super::{Config, Input, Operation, Status, Table, Verb, World, pause, tenant};
-use crate::runner::compression::{EXPANDED_TABLES, expand_row, long_pause};
+use crate::runner::compression::{EXPANDED_TABLES, downgrade_obstacle, expand_row};
 use crate::saga::{self, Instance, WorkState, history};
 use cloudlysis_machine::operator::Reason;
 use cloudlysis_machine::store::{COMPRESSED, Store, Txn, WriteBatch};
@@ -131,10 +131,11 @@ fn a_paused_instance_holds_the_outcomes_of_a_whole_list() {
     world.operate_list(pause());
     world.finish_list();
     assert_eq!((world.items_in_flight(), world.blocked_keys()), (ITEMS, Vec::new()));
-    assert_eq!(long_pause(&world.harness.store), Ok(Some("saga:acme:timed:o-1".to_owned())));
+    let obstacle = downgrade_obstacle(&world.harness.store).expect("reads");
+    assert!(obstacle.is_some_and(|obstacle| obstacle.starts_with("saga:acme:timed:o-1 holds more messages")));
 
     world.operate_list(Verb::Resume);
-    assert_eq!(long_pause(&world.harness.store), Ok(None));
+    assert_eq!(downgrade_obstacle(&world.harness.store), Ok(None));
     world.assert_each_item_was_applied_once();
 }
 

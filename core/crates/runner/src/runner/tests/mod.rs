@@ -32,7 +32,9 @@ mod signals;
 
 use super::operate::{self, Operation, OperationResult};
 use super::{Config, Input, KeyBlocked, Mode, Output, Runner, Source};
-use crate::batch::registry::faults::{BATCH_CHILD_COMES_FIRST, BATCH_FORGETS_PROGRESS, BATCH_TRUSTS_CAUSE};
+use crate::batch::registry::faults::{
+    BATCH_CHILD_COMES_FIRST, BATCH_DRY_RUN_GUESSES, BATCH_FORGETS_PROGRESS, BATCH_TRUSTS_CAUSE,
+};
 use crate::runner::registry::faults;
 use crate::saga::registry::faults::{
     SAGA_ANY_CHILD_DELAYS_END, SAGA_CHILD_FORGETS_REBUILD, SAGA_COMPRESSION_LOSES_ENTRY, SAGA_COUNTS_TWICE,
@@ -125,6 +127,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (SAGA_STARTS_CHILD_TWICE, children::a_second_start_fails_while_the_parent_waits_for_that_child),
     (SAGA_RUN_TAKES_RESULT, runs::the_result_of_a_run_stays_when_the_next_one_begins),
     (BATCH_CHILD_COMES_FIRST, batches::a_parent_does_not_react_to_the_end_of_a_child_in_the_same_batch),
+    (BATCH_DRY_RUN_GUESSES, batches::a_dry_run_says_that_nothing_would_change),
     (BATCH_TRUSTS_CAUSE, batches::an_instance_whose_cause_has_ended_is_skipped),
     (
         faults::TIMER_WAITS_FOR_OLDER_EVENT,

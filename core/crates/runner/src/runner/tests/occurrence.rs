@@ -1,10 +1,13 @@
 //! Occurrences of schedules: each has its effect once, and its end is recorded.
 
+use super::rebuilt::replaced;
 use super::redrive::reason;
 use super::{
-    Committed, Config, Harness, Input, Mode, OUTBOX_LIMITS, Output, Runner, World, config, effect, shop_with,
+    Committed, Config, Harness, Input, Mode, OUTBOX_LIMITS, Operation, Output, Runner, World, config, effect,
+    shop_with,
 };
-use crate::saga::{Dispatch, Status};
+use crate::saga::queries::WaitCause;
+use crate::saga::{self, Dispatch, Status};
 use crate::schedules::registry::marks;
 use crate::schedules::{FIRED_MAX, Row};
 use cloudlysis_consumer::dead_letters::DeadLetterKey;
@@ -60,6 +63,10 @@ fn world(names: &[&str], dispatch: Dispatch) -> World {
 }
 
 fn not_bound(names: &[&str], dispatch: Dispatch) -> World {
+    World::new(config_of(names, dispatch))
+}
+
+fn config_of(names: &[&str], dispatch: Dispatch) -> Config {
     let files = [
         ("schedules/adds.yaml", ADDS),
         ("schedules/refused.yaml", REFUSED),
@@ -71,7 +78,7 @@ fn not_bound(names: &[&str], dispatch: Dispatch) -> World {
     let app = shop_with(&files);
     let (sagas, mut schedules) = (app.sagas, app.schedules);
     schedules.retain(|name, _| names.contains(&name.as_str()));
-    World::new(Config { sagas, schedules, mode: Mode::Combined(dispatch), ..config() })
+    Config { sagas, schedules, mode: Mode::Combined(dispatch), ..config() }
 }
 
 impl World {
@@ -271,4 +278,32 @@ mod slow {
             (60_usize.div_ceil(FIRED_MAX), 60 * WORK_MAX as u64)
         );
     }
+}
+
+#[test]
+fn a_recovery_lists_the_instances_of_a_schedule_once() {
+    let first = world(&["starts", "adds"], Dispatch::Commit);
+    assert_eq!(first.with_cause(WaitCause::NotRebuilt), [""; 0]);
+
+    let mut world = replaced(first, config_of(&["starts", "adds"], Dispatch::Commit));
+    world.live(1_000);
+    assert_eq!(world.with_cause(WaitCause::NotRebuilt), ["schedule.starts"], "INV-SAGA-20");
+
+    let cancel = saga::Operation {
+        tenant: super::tenant("acme"),
+        saga: "round".parse().expect("a name"),
+        correlation: "schedule.starts".parse().expect("an id"),
+        verb: saga::Verb::Cancel { reason: reason() },
+    };
+    drop(
+        world
+            .harness
+            .turn([Input::OperatorRequest { ticket: 1, operation: Box::new(Operation::Saga(cancel)) }]),
+    );
+    assert_eq!(world.with_cause(WaitCause::NotRebuilt), ["schedule.starts"]);
+
+    world.operate_on_id("round", "schedule.starts", saga::Verb::Kill { reason: reason() });
+    world.restart();
+    world.live(1_000);
+    assert_eq!(world.with_cause(WaitCause::NotRebuilt), [""; 0]);
 }

@@ -2,7 +2,7 @@
 
 use super::rebuilt::config_with;
 use super::recovery::{WHOLE, needs_attention};
-use super::{Config, Dispatch, Mode, Source, Status, World, config, sent};
+use super::{Config, Dispatch, Mode, Source, Status, World, config, sent, shop_with};
 use crate::runner::restore::convert_row;
 use crate::saga::queries::WaitCause;
 use cloudlysis_consumer::fairness::Limits;
@@ -101,6 +101,40 @@ fn deferred_events_of_a_backup_may_have_been_applied_since() {
     (0..5).for_each(|_| world.run());
     let decisions = needs_attention(&world).len() + world.with_cause(WaitCause::Recovery).len();
     assert_eq!((calls_of_services(&world), decisions), (0, 3), "INV-EFF-11");
+}
+
+#[test]
+fn the_deferred_start_of_a_child_in_a_backup_may_have_been_applied_since() {
+    let parent = "
+saga: parent
+correlate: { order.order_placed: event.aggregate_id }
+starts_on: [order.order_placed]
+on_event:
+  order.order_placed: { work: [{ name: first, saga: { name: child } }, { name: second, saga: { name: child } }] }
+";
+    let child = "
+saga: child
+starts_on: [parent.started]
+on_event:
+  parent.started: { work: [{ name: pay, effect: { name: send_receipt, payload: { order: o-1, cents: 1 } } }] }
+";
+    let mut sagas = shop_with(&[("sagas/parent.yaml", parent), ("sagas/child.yaml", child)]).sagas;
+    sagas.retain(|name, _| ["parent", "child"].contains(&name.as_str()));
+    let fairness = Limits { slice_ns: 1, ..Limits::default() };
+    let config = Config { sagas, fairness, mode: Mode::Combined(Dispatch::Commit), ..config() };
+
+    let mut world = World::new(config.clone());
+    world.run();
+    world.store_event("o-1", 1, "order_placed");
+    let message = world.stream(Source::Events).serve().expect("a message");
+    drop(world.harness.turn([sent(Source::Events, Sent::Message(message))]));
+    assert!(world.harness.store.table(Table::Deferred).count() > 0);
+
+    let now = world.harness.now.wall;
+    world.harness = Harness::with(restored(&world.harness.store), config);
+    world.harness.now.wall = now;
+    world.live(2_000);
+    assert_eq!((calls_of_services(&world), needs_attention(&world).len()), (0, 2), "INV-EFF-11");
 }
 
 /// Each month is a run. It is paid in time, or it expires.

@@ -10,23 +10,22 @@
 
 use super::{Decided, Entry, Received, SagaHistory};
 use crate::saga::correlate::correlated;
+use crate::saga::instance::PendingTimer;
 use crate::saga::message::Incoming;
 use crate::saga::{
     ByOperator, CompensationStep, Dispatch, Instance, InstanceEvent, Operation, ReactionOutcome, SagaConfig,
     Sagas, Status, TimerFired, Verb, WorkEnded, WorkState, keys, queries,
 };
 use cloudlysis_delivery::outbox::WorkRef;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::faults::InjectedFaults;
-use cloudlysis_machine::marks::MarkCounts;
-use cloudlysis_machine::operator::Reason;
+use cloudlysis_machine::operator::{Reason, response_of};
+use cloudlysis_machine::store::Store as _;
 use cloudlysis_machine::store::memory::MemoryStore;
-use cloudlysis_machine::store::{Store as _, Table, Txn, Write, WriteBatch};
-use cloudlysis_machine::time::{Mono, Now, Wall};
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::SagaRef;
 use cloudlysis_machine::wire::id::{CommandId, Name};
-use cloudlysis_machine::{CollectTree, Halt};
+use cloudlysis_machine::{
+    CollectTree, InjectedFaults, MarkCounts, Mono, Now, Result, StoreCx, Table, Txn, Wall, Write, WriteBatch,
+};
 use cloudlysis_manifest::manifest::{SagaDef, Trigger, WorkOutcome};
 use cloudlysis_manifest::program::{GAS_MAX_DEFAULT, Natives};
 use serde::{Deserialize, Serialize};
@@ -61,11 +60,7 @@ pub struct Difference {
 ///
 /// # Errors
 /// When the machine breaks one of its invariants.
-pub fn compare(
-    history: &SagaHistory,
-    definition: &Arc<SagaDef>,
-    natives: &Natives,
-) -> Result<Comparison, Halt> {
+pub fn compare(history: &SagaHistory, definition: &Arc<SagaDef>, natives: &Natives) -> Result<Comparison> {
     let config = SagaConfig {
         definitions: [(history.saga.clone(), Arc::clone(definition))].collect_tree(),
         natives: natives.clone(),
@@ -82,9 +77,7 @@ pub fn compare(
         let nth = comparison.compared;
         let mut writes = WriteBatch::default();
         let mut marks = MarkCounts::default();
-        let mut follow_ups = Vec::new();
-        let mut outputs = Vec::new();
-        let cx = &mut Cx::new(&txn, &mut writes, &mut marks, &mut follow_ups, &mut outputs);
+        let cx = &mut StoreCx::new(&txn, &mut writes, &mut marks);
         let now = Now { mono: Mono::ZERO, wall: entry.at };
 
         let reacted = match &entry.received {
@@ -152,7 +145,7 @@ fn continues_compensation(reacted: &ReactionOutcome) -> bool {
 }
 
 /// The entry of the history that a transition has staged, if any.
-fn written_entry(writes: &WriteBatch) -> Result<Option<Entry<'static>>, Halt> {
+fn written_entry(writes: &WriteBatch) -> Result<Option<Entry<'static>>> {
     let row = writes.iter().find_map(|write| match write {
         Write::Put { table: Table::SagaHistory, value, .. } => Some(value),
         Write::Put { .. } | Write::Delete { .. } => None,
@@ -187,17 +180,12 @@ struct Rerun<'a> {
 }
 
 impl Rerun<'_> {
-    fn instance(&self, cx: &Cx<'_, (), ()>) -> Result<Option<Instance>, Halt> {
+    fn instance(&self, cx: &StoreCx<'_>) -> Result<Option<Instance>> {
         queries::show(cx.txn(), &self.history.tenant_id, &self.history.saga, &self.history.correlation)
     }
 
     /// The history has the order of the messages, so none waits in the inbox.
-    fn apply(
-        &mut self,
-        now: Now,
-        incoming: Incoming,
-        cx: &mut Cx<'_, (), ()>,
-    ) -> Result<ReactionOutcome, Halt> {
+    fn apply(&mut self, now: Now, incoming: Incoming, cx: &mut StoreCx<'_>) -> Result<ReactionOutcome> {
         let key = incoming.instance_key();
         let stored = self.sagas.instances.load(&key, cx.txn())?;
         self.sagas.apply(now, &key, stored, &incoming, cx)
@@ -212,8 +200,8 @@ impl Rerun<'_> {
         nth: usize,
         trigger: &Trigger,
         event: &Value,
-        cx: &mut Cx<'_, (), ()>,
-    ) -> Result<Option<ReactionOutcome>, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<Option<ReactionOutcome>> {
         let history = self.history;
 
         let reacted = match trigger {
@@ -231,17 +219,11 @@ impl Rerun<'_> {
             }
             Trigger::Signal { .. } | Trigger::Schedule { .. } | Trigger::Parent { .. } => {
                 let key = (&history.tenant_id, &history.saga, &history.correlation);
-                let happened = InstanceEvent {
-                    at: event["timestamp"].as_str().and_then(Wall::of_rfc3339),
-                    starts: self.definition.is_started_by(trigger),
-                    ..InstanceEvent::new(
-                        key,
-                        format!("entry/{nth}"),
-                        trigger.clone(),
-                        event.clone(),
-                        Context::generate("history"),
-                    )
-                };
+                let context = Context::generate("history");
+                let mut happened =
+                    InstanceEvent::new(key, format!("entry/{nth}"), trigger.clone(), event.clone(), context);
+                happened.at = event["timestamp"].as_str().and_then(Wall::of_rfc3339);
+                happened.starts = self.definition.is_started_by(trigger);
                 self.apply(now, Incoming::Happened(Box::new(happened)), cx)
             }
             Trigger::Work { work, outcome } => return self.end_work(now, work, *outcome, event, cx),
@@ -257,8 +239,8 @@ impl Rerun<'_> {
         name: &Name,
         outcome: WorkOutcome,
         event: &Value,
-        cx: &mut Cx<'_, (), ()>,
-    ) -> Result<Option<ReactionOutcome>, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<Option<ReactionOutcome>> {
         let Some(mut instance) = self.instance(cx)? else { return Ok(None) };
         let awaited =
             instance.works.iter_mut().filter(|work| work.name == *name && work.state == WorkState::InFlight);
@@ -290,51 +272,33 @@ impl Rerun<'_> {
     }
 
     /// Fires the pending timer with this name; `None` if there is none.
-    fn fire_timer(
-        &mut self,
-        now: Now,
-        name: &Name,
-        cx: &mut Cx<'_, (), ()>,
-    ) -> Result<Option<ReactionOutcome>, Halt> {
+    fn fire_timer(&mut self, now: Now, name: &Name, cx: &mut StoreCx<'_>) -> Result<Option<ReactionOutcome>> {
         let Some(instance) = self.instance(cx)? else { return Ok(None) };
         let Some(timer) = instance.timers.into_iter().find(|timer| timer.name == *name) else {
             return Ok(None);
         };
 
-        let fired = TimerFired {
-            tenant: self.history.tenant_id.clone(),
-            saga: self.history.saga.clone(),
-            correlation: self.history.correlation.clone(),
-            timer: timer.name,
-            id: timer.id,
-            due_at: timer.due.rfc3339(),
-            dropped: false,
-        };
+        let SagaHistory { tenant_id, saga, correlation, .. } = self.history;
+        let (tenant, saga, correlation) = (tenant_id.clone(), saga.clone(), correlation.clone());
+        let PendingTimer { id, name, due } = timer;
+        let fired =
+            TimerFired { tenant, saga, correlation, timer: name, id, due_at: due.rfc3339(), dropped: false };
         self.apply(now, Incoming::TimerFired(Box::new(fired)), cx).map(Some)
     }
 
     /// Runs the next compensation step. The instance knows which one that is, so the message needs no position.
-    fn continue_compensation(&mut self, now: Now, cx: &mut Cx<'_, (), ()>) -> Result<ReactionOutcome, Halt> {
+    fn continue_compensation(&mut self, now: Now, cx: &mut StoreCx<'_>) -> Result<ReactionOutcome> {
         let SagaHistory { tenant_id, saga, correlation, .. } = self.history;
-        let step = CompensationStep {
-            tenant: tenant_id.clone(),
-            saga: saga.clone(),
-            correlation: correlation.clone(),
-            nth: 0,
-            work: None,
-            by_operator: None,
-        };
+        let step = CompensationStep::new((tenant_id, saga, correlation), 0, None);
         self.apply(now, Incoming::Undoing(Box::new(step)), cx)
     }
 
     /// Continues the compensation until it requests work, fails or ends. Returns its last decision.
-    fn find_next_compensation(&mut self, now: Now, txn: &mut impl Txn) -> Result<Option<Decided>, Halt> {
+    fn find_next_compensation(&mut self, now: Now, txn: &mut impl Txn) -> Result<Option<Decided>> {
         loop {
             let mut writes = WriteBatch::default();
-            let reacted = self.continue_compensation(
-                now,
-                &mut Cx::new(txn, &mut writes, &mut MarkCounts::default(), &mut Vec::new(), &mut Vec::new()),
-            )?;
+            let mut marks = MarkCounts::default();
+            let reacted = self.continue_compensation(now, &mut StoreCx::new(txn, &mut writes, &mut marks))?;
 
             txn.apply(&writes)?;
             if !continues_compensation(&reacted) {
@@ -344,13 +308,7 @@ impl Rerun<'_> {
     }
 
     /// Repeats the command of an operator. Returns `false` for those that decide nothing, such as a pause.
-    fn operate(
-        &mut self,
-        now: Now,
-        verb: &str,
-        reason: Option<&str>,
-        cx: &mut Cx<'_, (), ()>,
-    ) -> Result<bool, Halt> {
+    fn operate(&mut self, now: Now, verb: &str, reason: Option<&str>, cx: &mut StoreCx<'_>) -> Result<bool> {
         // A cancel of an instance that already compensates only ends its pause.
         let is_compensating = self.instance(cx)?.is_some_and(|instance| instance.status != Status::Running);
         let verb = match (verb, reason.map(Reason::stored)) {
@@ -366,6 +324,6 @@ impl Rerun<'_> {
             correlation: correlation.clone(),
             verb,
         };
-        self.sagas.operate(now, &operation, cx).map(|_| true)
+        response_of(self.sagas.operate(now, &operation, cx)).map(|_| true)
     }
 }

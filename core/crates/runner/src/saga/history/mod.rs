@@ -14,20 +14,16 @@ mod row;
 
 pub use compare::{Comparison, Difference, compare};
 
-use super::instance::{Instance, Status};
+use super::instance::Instance;
 use super::operate::Verb;
 use super::store::compressed::InlineHistory;
 use super::transition::Transition;
-use crate::saga::keys;
+use crate::saga::{StatusKind, keys};
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
-use cloudlysis_machine::CollectTree;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::{Event, EventMessage};
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
+use cloudlysis_machine::{CollectTree, Now, ReadTxn, Result, StoreCx, Table, Wall};
 use cloudlysis_manifest::manifest::Trigger;
 use cloudlysis_manifest::program::contract::WorkItem;
 use newest::Newest;
@@ -78,7 +74,7 @@ pub enum Received<'a> {
     NextCompensation,
     /// The command of an operator.
     Operator { verb: Cow<'a, str>, reason: Option<Cow<'a, str>> },
-    /// An operator discarded a dead letter of the instance.
+    /// An operator discarded a dead letter of the instance, or a command that a recovery held.
     Discard,
 }
 
@@ -123,19 +119,19 @@ struct StoredEntries<'a> {
 }
 
 impl<'a> StoredEntries<'a> {
-    fn of(instance: &'a Instance, key: &'a [u8], txn: &'a dyn ReadTxn) -> Result<Self, Halt> {
+    fn of(instance: &'a Instance, key: &'a [u8], txn: &'a dyn ReadTxn) -> Result<Self> {
         let inline = instance.inline_history.as_ref().map(InlineHistory::rows).transpose()?;
         Ok(Self { txn, key, inline: inline.unwrap_or_default() })
     }
 
     /// An entry in a row of its own is newer than an inline one with the same position.
-    fn get(&self, position: u16) -> Result<Option<Entry<'static>>, Halt> {
+    fn get(&self, position: u16) -> Result<Option<Entry<'static>>> {
         let row = self.txn.get(Table::SagaHistory, &keys::saga_history(self.key, position))?;
         row.or_else(|| self.inline.get(&position).copied()).map(Entry::decode).transpose()
     }
 
     /// The entries up to the first missing one: retention may have begun to remove the instance.
-    fn read(&self, positions: impl Iterator<Item = u16>) -> Result<Vec<Entry<'static>>, Halt> {
+    fn read(&self, positions: impl Iterator<Item = u16>) -> Result<Vec<Entry<'static>>> {
         positions.map_while(|position| self.get(position).transpose()).collect()
     }
 }
@@ -178,19 +174,14 @@ impl fmt::Display for Received<'_> {
             Self::Message { trigger, .. } => trigger.fmt(f),
             Self::NextCompensation => f.write_str("the next step of the compensation"),
             Self::Operator { verb, .. } => write!(f, "`saga {verb}`"),
-            Self::Discard => f.write_str("a discarded dead letter"),
+            Self::Discard => f.write_str("a discarded message"),
         }
     }
 }
 
 impl Instance {
     /// When it last requested a work item with this name, if its history is complete. `key` is that of its row.
-    pub(super) fn requested_at(
-        &self,
-        key: &[u8],
-        work: &Name,
-        txn: &dyn ReadTxn,
-    ) -> Result<Option<Wall>, Halt> {
+    pub(super) fn requested_at(&self, key: &[u8], work: &Name, txn: &dyn ReadTxn) -> Result<Option<Wall>> {
         let Some(extent) = self.history.filter(|extent| !extent.truncated) else { return Ok(None) };
 
         let stored = StoredEntries::of(self, key, txn)?;
@@ -223,23 +214,17 @@ impl Instance {
     }
 
     /// Stages the entry for a transition.
-    pub(super) fn record<I, O>(
+    pub(super) fn record(
         &mut self,
         transition: &Transition<'_>,
         received: Received<'_>,
-        cx: &mut Cx<'_, I, O>,
+        cx: &mut StoreCx<'_>,
     ) {
         self.record_at(transition.now, transition.key, received, cx);
     }
 
     /// Stages an entry. `key` is the key of the instance.
-    pub(super) fn record_at<I, O>(
-        &mut self,
-        now: Now,
-        key: &[u8],
-        received: Received<'_>,
-        cx: &mut Cx<'_, I, O>,
-    ) {
+    pub(super) fn record_at(&mut self, now: Now, key: &[u8], received: Received<'_>, cx: &mut StoreCx<'_>) {
         let work = std::mem::take(&mut self.unrecorded);
         let Some(extent) = self.history.as_mut() else { return };
 
@@ -261,7 +246,7 @@ impl Instance {
 /// Whether an instance has finished, if an entry gives it this status.
 #[must_use]
 pub fn is_final(status: &str) -> bool {
-    [Status::Completed, Status::Compensated, Status::Killed].iter().any(|ending| ending.as_str() == status)
+    StatusKind::parse(status).is_some_and(StatusKind::is_final)
 }
 
 /// The time of the last transition of an instance, if its history has it.
@@ -269,7 +254,7 @@ pub(super) fn last_transition_at(
     txn: &dyn ReadTxn,
     (tenant, saga, correlation): (&TenantId, &Name, &EntityId),
     instance: &Instance,
-) -> Result<Option<Wall>, Halt> {
+) -> Result<Option<Wall>> {
     let Some(extent) = instance.history else { return Ok(None) };
     let last =
         if extent.truncated { extent.newest.positions().last() } else { extent.entries.checked_sub(1) };
@@ -280,14 +265,11 @@ pub(super) fn last_transition_at(
 }
 
 /// Reads the history of an instance.
-///
-/// # Errors
-/// When a table cannot be read.
 pub fn read(
     txn: &dyn ReadTxn,
     (tenant, saga, correlation): (&TenantId, &Name, &EntityId),
     instance: &Instance,
-) -> Result<SagaHistory, Halt> {
+) -> Result<SagaHistory> {
     let key = keys::saga(tenant, saga, correlation);
     let stored = StoredEntries::of(instance, &key, txn)?;
     let extent = instance.history.unwrap_or_default();

@@ -7,8 +7,7 @@
 
 use super::{BYTES_MAX, ENTRIES_MAX};
 use crate::saga::keys;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::store::Table;
+use cloudlysis_machine::{StoreCx, Table};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
@@ -44,7 +43,7 @@ impl Newest {
     }
 
     /// Stages the row of an entry. `key` is the key of the instance.
-    pub(super) fn add<I, O>(&mut self, key: &[u8], row: &[u8], cx: &mut Cx<'_, I, O>) {
+    pub(super) fn add(&mut self, key: &[u8], row: &[u8], cx: &mut StoreCx<'_>) {
         let is_full = self.current == HALF_ENTRIES_MAX || self.current_bytes + row.len() > HALF_BYTES_MAX;
         if is_full && !self.is_empty() {
             for position in self.earlier_half() {

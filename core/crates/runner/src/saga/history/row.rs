@@ -5,9 +5,8 @@
 //! are stored as the JSON object of [`Entry`], which is valid for every entry.
 
 use super::{Decided, Entry, Received};
-use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::json::{self, encode};
-use cloudlysis_machine::store::Table;
+use cloudlysis_machine::{Result, Table};
 use cloudlysis_manifest::manifest::Trigger;
 use serde::Deserialize;
 use serde::de::Error;
@@ -56,9 +55,7 @@ impl Entry<'_> {
             .map_or_else(|| encode(self), |values| encode(&(self.at, values, work, timers, status)))
     }
 
-    /// # Errors
-    /// [`Halt::Corrupt`] when the row is not an entry.
-    pub fn decode(row: &[u8]) -> Result<Self, Halt> {
+    pub fn decode(row: &[u8]) -> Result<Self> {
         let entry = if row.starts_with(b"[") { Self::decode_list(row) } else { json::decode(row) };
         entry.map_err(|error| Table::SagaHistory.corrupt(error))
     }

@@ -9,12 +9,8 @@ use crate::saga::message::Incoming;
 use crate::saga::registry::faults;
 use crate::saga::transition::Transition;
 use crate::saga::{InstanceKey, WORKS_MAX, keys};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::faults::InjectedFaults;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::Table;
-use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::typed::TypedTable;
+use cloudlysis_machine::{InjectedFaults, Result, StoreCx, Table, Wall};
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of messages held for a paused instance. With one more, all of them become dead letters.
@@ -42,7 +38,7 @@ pub struct Paused {
 
 impl Paused {
     /// Stores a message behind the held ones. Returns `false` if there is no room for it.
-    pub(crate) fn hold<I, O>(&mut self, message: &Incoming, cx: &mut Cx<'_, I, O>) -> bool {
+    pub(crate) fn hold(&mut self, message: &Incoming, cx: &mut StoreCx<'_>) -> bool {
         let row = message.encode();
         let bytes = self.bytes + row.len() as u64;
         if self.messages >= HELD_MAX as u64 || bytes > HELD_BYTES_MAX {
@@ -59,12 +55,12 @@ impl Paused {
 
 impl Instance {
     /// Ends its pause. Removes the held messages, and returns them, oldest first.
-    pub(crate) fn end_pause<I, O>(
+    pub(crate) fn end_pause(
         &mut self,
         (tenant, saga, correlation): InstanceKey<'_>,
         faults: InjectedFaults,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Vec<Incoming>, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<Vec<Incoming>> {
         if self.paused.take().is_none() {
             return Ok(Vec::new());
         }
@@ -76,11 +72,11 @@ impl Instance {
 
     /// The same for an instance that finishes, and so waits for nothing (INV-SAGA-7). Returns the held outcomes and the messages
     /// that may be for later runs, and drops the rest.
-    pub(crate) fn end_pause_for_good<I, O>(
+    pub(crate) fn end_pause_for_good(
         &mut self,
         transition: &Transition<'_>,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Vec<Incoming>, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<Vec<Incoming>> {
         let mut released = self.end_pause(transition.subject(), transition.settings.faults, cx)?;
         // Without its outcome, a work item would stay in flight for ever.
         released.retain(|held| transition.definition.has_many_runs || matches!(held, Incoming::WorkEnded(_)));

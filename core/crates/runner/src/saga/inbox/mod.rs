@@ -20,9 +20,8 @@ use super::message::{Incoming, InstanceEvent, WorkEnded};
 use super::{Requests, WorkRequest};
 use crate::saga::registry::faults;
 use cloudlysis_delivery::outbox::Origin;
-use cloudlysis_machine::faults::InjectedFaults;
-use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::CommandId;
+use cloudlysis_machine::{InjectedFaults, Wall};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use order::{GRACE_MS, first_waits_for_timer, place, why_first_waits};

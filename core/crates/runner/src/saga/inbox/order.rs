@@ -13,7 +13,7 @@ use crate::saga::instance::{Instance, PendingTimer, Work};
 use crate::saga::message::Incoming;
 use crate::saga::recovery::Past;
 use crate::saga::registry::faults;
-use cloudlysis_machine::time::{Now, Wall};
+use cloudlysis_machine::{Now, Wall};
 use cloudlysis_manifest::manifest::{SagaDef, Trigger, WorkOutcome};
 use serde::{Deserialize, Serialize};
 

@@ -4,11 +4,9 @@ use super::keys::InstanceKey;
 use super::{Index, TABLE};
 use crate::saga::instance::Instance;
 use crate::saga::registry::invariants;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::invariant;
-use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_machine::wire::keys::parse_position;
+use cloudlysis_machine::{ReadTxn, Result, invariant};
 use std::collections::BTreeMap;
 
 /// The rows that the index must have. The value of an entry counts as 0.
@@ -25,7 +23,7 @@ impl Index {
         row_key: &[u8],
         instance: &Instance,
         expected: &mut ExpectedRows,
-    ) -> Result<(), Halt> {
+    ) -> Result<()> {
         if self.rebuild.has_reached(row_key) {
             let key = InstanceKey::parse(row_key)?;
             let listing = self.listing_of(key, instance);
@@ -42,7 +40,7 @@ impl Index {
         txn: &dyn ReadTxn,
         mut expected: ExpectedRows,
         stays: impl Fn(&TenantId) -> bool,
-    ) -> Result<(), Halt> {
+    ) -> Result<()> {
         if self.rebuild.is_clearing() {
             return Ok(());
         }

@@ -11,10 +11,9 @@
 
 use super::{Group, StatusKind, TABLE};
 use crate::saga::queries::WaitCause;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId, derive_hex};
 use cloudlysis_machine::wire::keys::position;
+use cloudlysis_machine::{Halt, Result, Wall};
 use cloudlysis_manifest::manifest::searchable::comparable;
 
 const SAGA: &[u8] = b"saga";
@@ -94,7 +93,7 @@ pub(super) struct InstanceKey<'k> {
 }
 
 impl<'k> InstanceKey<'k> {
-    pub(super) fn parse(key: &'k [u8]) -> Result<Self, Halt> {
+    pub(super) fn parse(key: &'k [u8]) -> Result<Self> {
         let parts = key.strip_prefix(SAGA).ok_or_else(corrupt)?;
         let last_colon = parts.iter().rposition(|byte| *byte == b':').ok_or_else(corrupt)?;
         let (scope, id) = parts.split_at(last_colon + 1);

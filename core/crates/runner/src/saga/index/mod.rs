@@ -27,14 +27,9 @@ use super::definitions::Definitions;
 use super::instance::{Instance, Status, stuck};
 use super::queries::WaitCause;
 use super::registry::faults;
-use cloudlysis_machine::CollectTree;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::faults::InjectedFaults;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::Table;
-use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::wire::keys::{parse_position, position};
+use cloudlysis_machine::{CollectTree, InjectedFaults, Result, StoreCx, Table, Wall};
 use cloudlysis_manifest::manifest::searchable::search_texts_at;
 use keys::InstanceKey;
 use serde::{Deserialize, Serialize};
@@ -48,32 +43,18 @@ const KNOWN_MAX: usize = 4_096;
 /// The paths of the searchable fields, for each saga that has some.
 pub(super) type Searchable = BTreeMap<Name, Vec<String>>;
 
-/// [`Status`] without its data.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum StatusKind {
-    Running,
-    Compensating,
-    Completed,
-    Compensated,
-    Killed,
+cloudlysis_machine::named_enum! {
+    /// [`Status`] without its data.
+    pub enum StatusKind {
+        Running = "running",
+        Compensating = "compensating",
+        Completed = "completed",
+        Compensated = "compensated",
+        Killed = "killed",
+    }
 }
 
 impl StatusKind {
-    pub const ALL: [Self; 5] =
-        [Self::Running, Self::Compensating, Self::Completed, Self::Compensated, Self::Killed];
-
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Running => "running",
-            Self::Compensating => "compensating",
-            Self::Completed => "completed",
-            Self::Compensated => "compensated",
-            Self::Killed => "killed",
-        }
-    }
-
     #[must_use]
     pub const fn is_final(self) -> bool {
         match self {
@@ -194,17 +175,17 @@ impl Index {
         Self { definitions, faults, ..Self::default() }
     }
 
-    fn add<I, O>(&mut self, key: InstanceKey<'_>, listing: &Listing, cx: &mut Cx<'_, I, O>) {
+    fn add(&mut self, key: InstanceKey<'_>, listing: &Listing, cx: &mut StoreCx<'_>) {
         listing.entries(key).for_each(|entry| cx.put(TABLE, &entry, b""));
         *self.changes.entry(key.total(&listing.group)).or_default() += 1;
     }
 
-    fn remove<I, O>(&mut self, key: InstanceKey<'_>, listing: &Listing, cx: &mut Cx<'_, I, O>) {
+    fn remove(&mut self, key: InstanceKey<'_>, listing: &Listing, cx: &mut StoreCx<'_>) {
         listing.entries(key).for_each(|entry| cx.delete(TABLE, &entry));
         *self.changes.entry(key.total(&listing.group)).or_default() -= 1;
     }
 
-    fn write_totals<I, O>(&mut self, cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
+    fn write_totals(&mut self, cx: &mut StoreCx<'_>) -> Result<()> {
         for (key, change) in std::mem::take(&mut self.changes) {
             if change == 0 {
                 continue;
@@ -225,7 +206,7 @@ impl Index {
     }
 
     /// The listing that the index has for an instance, which leaves the memory. `None` if there is no such instance.
-    fn take_listing<I, O>(&mut self, row_key: &[u8], cx: &Cx<'_, I, O>) -> Result<Option<Listing>, Halt> {
+    fn take_listing(&mut self, row_key: &[u8], cx: &StoreCx<'_>) -> Result<Option<Listing>> {
         if let Some(listing) = self.known.remove(row_key) {
             return Ok(Some(listing));
         }
@@ -236,38 +217,31 @@ impl Index {
         Ok(stored.map(|instance| self.listing_of(key, &instance)))
     }
 
-    /// Indexes an instance that has no row yet.
-    pub(super) fn on_created<I, O>(
+    /// Updates the entries of an instance whose row this step replaces.
+    pub(super) fn on_changed(
         &mut self,
         row_key: &[u8],
         instance: &Instance,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<(), Halt> {
-        if !self.rebuild.has_reached(row_key) {
-            return Ok(());
-        }
-
-        let key = InstanceKey::parse(row_key)?;
-        let listing = self.listing_of(key, instance);
-        self.add(key, &listing, cx);
-        self.known.insert(row_key.to_vec(), listing);
-        Ok(())
+        cx: &mut StoreCx<'_>,
+    ) -> Result<()> {
+        self.on_written(row_key, instance, true, cx)
     }
 
-    /// Updates the entries of an instance whose row this step replaces.
-    pub(super) fn on_changed<I, O>(
+    /// The same for an instance that may have no row yet.
+    pub(super) fn on_written(
         &mut self,
         row_key: &[u8],
         instance: &Instance,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<(), Halt> {
+        has_row: bool,
+        cx: &mut StoreCx<'_>,
+    ) -> Result<()> {
         if !self.rebuild.has_reached(row_key) {
             return Ok(());
         }
 
         let key = InstanceKey::parse(row_key)?;
         let new = self.listing_of(key, instance);
-        let old = self.take_listing(row_key, cx)?;
+        let old = if has_row { self.take_listing(row_key, cx)? } else { None };
 
         if old.as_ref() != Some(&new) {
             // Injected fault: the old entries stay.
@@ -281,7 +255,7 @@ impl Index {
     }
 
     /// Removes the entries of an instance whose row this step deletes.
-    pub(crate) fn on_removed<I, O>(&mut self, row_key: &[u8], cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
+    pub(crate) fn on_removed(&mut self, row_key: &[u8], cx: &mut StoreCx<'_>) -> Result<()> {
         if self.rebuild.has_reached(row_key)
             && let Some(listing) = self.take_listing(row_key, cx)?
         {
@@ -291,7 +265,7 @@ impl Index {
     }
 
     /// The last step of a turn: writes the totals that the turn has changed.
-    pub(crate) fn finish_turn<I, O>(&mut self, cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
+    pub(crate) fn finish_turn(&mut self, cx: &mut StoreCx<'_>) -> Result<()> {
         if self.known.len() > KNOWN_MAX {
             self.known.clear();
         }

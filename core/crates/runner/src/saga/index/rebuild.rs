@@ -14,11 +14,7 @@
 use super::keys::InstanceKey;
 use super::{Index, Searchable, TABLE};
 use crate::saga::instance::Instance;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_machine::time::{Mono, Now};
-use cloudlysis_machine::{CollectTree, json};
+use cloudlysis_machine::{CollectTree, Mono, Now, ReadTxn, Result, StoreCx, Table, json};
 use serde::{Deserialize, Serialize};
 
 /// It has the version of the keys. So a release with other keys finds a gap, and builds its own index.
@@ -51,7 +47,7 @@ enum Progress {
 
 impl Stamp {
     /// A stamp that cannot be read counts as missing: the index is built again.
-    pub(in crate::saga) fn read(txn: &dyn ReadTxn) -> Result<Self, Halt> {
+    pub(in crate::saga) fn read(txn: &dyn ReadTxn) -> Result<Self> {
         let row = txn.get(Table::Meta, STAMP)?;
         Ok(row.and_then(|row| json::decode(row).ok()).unwrap_or_default())
     }
@@ -86,7 +82,7 @@ impl Rebuild {
         self.stamp.progress == Progress::Clearing
     }
 
-    pub(super) fn write_stamp<I, O>(&mut self, cx: &mut Cx<'_, I, O>) {
+    pub(super) fn write_stamp(&mut self, cx: &mut StoreCx<'_>) {
         if std::mem::take(&mut self.has_unwritten_stamp) {
             cx.put(Table::Meta, STAMP, &json::encode(&self.stamp));
         }
@@ -94,7 +90,7 @@ impl Rebuild {
 }
 
 /// Where a new rebuild begins.
-fn first_stage(txn: &dyn ReadTxn) -> Result<Progress, Halt> {
+fn first_stage(txn: &dyn ReadTxn) -> Result<Progress> {
     Ok(if TABLE.has_any(txn, b"")? {
         Progress::Clearing
     } else if Table::Saga.has_any(txn, b"")? {
@@ -105,14 +101,14 @@ fn first_stage(txn: &dyn ReadTxn) -> Result<Progress, Halt> {
 }
 
 /// Deletes the next rows of the index.
-fn clear<I, O>(cx: &mut Cx<'_, I, O>) -> Result<Progress, Halt> {
+fn clear(cx: &mut StoreCx<'_>) -> Result<Progress> {
     let deleted = TABLE.delete_some(b"", CLEARED_MAX, cx)?;
     Ok(if deleted < CLEARED_MAX { Progress::Filling(String::new()) } else { Progress::Clearing })
 }
 
 impl Index {
     /// Turns the index on. It continues where the last incarnation has stopped, or is built again.
-    pub(crate) fn recover(&mut self, incarnation: u64, txn: &dyn ReadTxn) -> Result<(), Halt> {
+    pub(crate) fn recover(&mut self, incarnation: u64, txn: &dyn ReadTxn) -> Result<()> {
         let with_fields = self.definitions.all_current().filter(|saga| !saga.searchable.is_empty());
         let searchable = with_fields.map(|saga| (saga.name.clone(), saga.searchable.clone())).collect_tree();
 
@@ -133,7 +129,7 @@ impl Index {
     }
 
     /// Makes the next step of the rebuild, if one is due. The same step must not change the listing of an instance.
-    pub(crate) fn continue_rebuild<I, O>(&mut self, now: Now, cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
+    pub(crate) fn continue_rebuild(&mut self, now: Now, cx: &mut StoreCx<'_>) -> Result<()> {
         if self.rebuild_deadline().is_none_or(|at| at > now.mono) {
             return Ok(());
         }
@@ -152,7 +148,7 @@ impl Index {
     }
 
     /// Adds the entries of the next instances.
-    fn fill<I, O>(&mut self, from: &[u8], cx: &mut Cx<'_, I, O>) -> Result<Progress, Halt> {
+    fn fill(&mut self, from: &[u8], cx: &mut StoreCx<'_>) -> Result<Progress> {
         let mut bytes = 0;
         for (nth, row) in Table::Saga.rows(cx.txn(), b"").starting_at(from).enumerate() {
             let (row_key, row) = row?;

@@ -17,10 +17,8 @@
 use super::moved_work::{STORED_WORK, WORKS_KEPT};
 use super::{Instance, Work, WorkState};
 use crate::saga::keys;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::wire::id::{CommandId, Name};
+use cloudlysis_machine::{ReadTxn, Result, StoreCx, Table};
 use serde::{Deserialize, Serialize};
 
 /// A list with stored items.
@@ -46,7 +44,7 @@ pub(crate) struct ListItem {
 }
 
 /// Reads `count` items of the list with this prefix.
-fn read_items(txn: &dyn ReadTxn, prefix: &[u8], count: usize) -> Result<Vec<Work>, Halt> {
+fn read_items(txn: &dyn ReadTxn, prefix: &[u8], count: usize) -> Result<Vec<Work>> {
     let items = STORED_WORK.page(txn, prefix, b"", count)?.into_values();
     if items.len() < count {
         return Err(Table::SagaDone.corrupt("an item of a list is missing"));
@@ -55,7 +53,7 @@ fn read_items(txn: &dyn ReadTxn, prefix: &[u8], count: usize) -> Result<Vec<Work
 }
 
 /// The instance with this key, if it has long lists. The rows of nearly all others are not decoded.
-pub(crate) fn with_long_lists(txn: &dyn ReadTxn, key: &[u8]) -> Result<Option<Instance>, Halt> {
+pub(crate) fn with_long_lists(txn: &dyn ReadTxn, key: &[u8]) -> Result<Option<Instance>> {
     if !Table::SagaDone.has_any(txn, &keys::saga_lists(key))? {
         return Ok(None);
     }
@@ -65,7 +63,7 @@ pub(crate) fn with_long_lists(txn: &dyn ReadTxn, key: &[u8]) -> Result<Option<In
 }
 
 /// Makes an instance forget its long lists. Their rows can then be removed in several commits.
-pub(crate) fn detach<I, O>(key: &[u8], cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
+pub(crate) fn detach(key: &[u8], cx: &mut StoreCx<'_>) -> Result<()> {
     if let Some(instance) = with_long_lists(cx.txn(), key)? {
         cx.put(Table::Saga, key, &Instance { long_lists: Vec::new(), ..instance }.encode());
     }
@@ -74,19 +72,13 @@ pub(crate) fn detach<I, O>(key: &[u8], cx: &mut Cx<'_, I, O>) -> Result<(), Halt
 
 impl Instance {
     /// Reads the instance with this key, with all its work items in flight.
-    ///
-    /// # Errors
-    /// When a row cannot be read.
-    pub fn read(txn: &dyn ReadTxn, key: &[u8]) -> Result<Option<Self>, Halt> {
+    pub fn read(txn: &dyn ReadTxn, key: &[u8]) -> Result<Option<Self>> {
         let Some(row) = txn.get(Table::Saga, key)? else { return Ok(None) };
         Self::decode(row)?.with_list_items(txn, key).map(Some)
     }
 
     /// Moves the items of its long lists into [`works`](Self::works). Their rows stay. `key` is that of its row.
-    ///
-    /// # Errors
-    /// When a row cannot be read.
-    pub fn with_list_items(mut self, txn: &dyn ReadTxn, key: &[u8]) -> Result<Self, Halt> {
+    pub fn with_list_items(mut self, txn: &dyn ReadTxn, key: &[u8]) -> Result<Self> {
         for list in std::mem::take(&mut self.long_lists) {
             let prefix = keys::saga_list(key, self.restarts, list.first);
             self.works.extend(read_items(txn, &prefix, list.stored)?);
@@ -101,7 +93,7 @@ impl Instance {
     }
 
     /// Moves the items of new long lists out of the row, before that is written.
-    pub(crate) fn store_long_lists<I, O>(&mut self, key: &[u8], cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
+    pub(crate) fn store_long_lists(&mut self, key: &[u8], cx: &mut StoreCx<'_>) -> Result<()> {
         if self.is_rebuilt || self.works.len() <= WORKS_KEPT {
             return Ok(());
         }
@@ -152,7 +144,7 @@ impl Instance {
         txn: &dyn ReadTxn,
         key: &[u8],
         id: &CommandId,
-    ) -> Result<Option<ListItem>, Halt> {
+    ) -> Result<Option<ListItem>> {
         for (index, list) in self.long_lists.iter().enumerate() {
             let prefix = keys::saga_list(key, self.restarts, list.first);
             let is_successor = list.in_row == *id;

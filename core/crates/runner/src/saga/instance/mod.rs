@@ -15,12 +15,10 @@ use super::operate::dropped::ByOperator;
 use super::recovery::OldTimer;
 use super::store::compressed::{self, InlineHistory};
 use child::{Child, Parent};
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::Table;
-use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::typed::TypedTable;
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
+use cloudlysis_machine::{Result, Table, Wall};
 use cloudlysis_manifest::manifest::{SagaDef, WorkOutcome};
 use ids::Steps;
 use long_lists::LongList;
@@ -186,10 +184,7 @@ impl Status {
     /// Whether the instance is finished.
     #[must_use]
     pub const fn is_final(&self) -> bool {
-        match self {
-            Self::Running | Self::Compensating { .. } => false,
-            Self::Completed | Self::Compensated | Self::Killed => true,
-        }
+        self.kind().is_final()
     }
 }
 
@@ -387,9 +382,7 @@ impl Instance {
         }
     }
 
-    /// # Errors
-    /// [`Halt::Corrupt`] when the row is not an instance.
-    pub fn decode(row: &[u8]) -> Result<Self, Halt> {
+    pub fn decode(row: &[u8]) -> Result<Self> {
         let (uncompressed, inline_history) = compressed::decompress(row)?.unzip();
         let mut instance: Self = cloudlysis_machine::json::decode(uncompressed.as_deref().unwrap_or(row))
             .map_err(|error| Table::Saga.corrupt(error))?;

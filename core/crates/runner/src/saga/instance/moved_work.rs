@@ -17,11 +17,8 @@ use super::{Instance, Status, Work, WorkState};
 use crate::saga::registry::invariants;
 use crate::saga::transition::Transition;
 use crate::saga::{InstanceKey, keys};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::invariant;
-use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::typed::TypedTable;
+use cloudlysis_machine::{ReadTxn, Result, StoreCx, Table, invariant};
 
 /// Maximum number of work items in a row. There are more only while they are in flight.
 pub const WORKS_KEPT: usize = 32;
@@ -30,14 +27,14 @@ pub const WORKS_KEPT: usize = 32;
 pub(crate) const STORED_WORK: TypedTable<Work> = TypedTable::json(Table::SagaDone);
 
 /// The position of the first stored item at or after `from`.
-fn first(txn: &dyn ReadTxn, prefix: &[u8], from: u64) -> Result<Option<u64>, Halt> {
+fn first(txn: &dyn ReadTxn, prefix: &[u8], from: u64) -> Result<Option<u64>> {
     let key = Table::SagaDone.first_key(txn, &[prefix, &keys::position(from)].concat())?;
     Ok(key.and_then(|key| keys::parse_position(key.strip_prefix(prefix)?)))
 }
 
 /// The position of the last stored item before `before`. Tables can only be scanned forwards. So this searches
 /// backwards in steps that double, and then bisects. That needs few reads for any number of items.
-fn last(txn: &dyn ReadTxn, prefix: &[u8], before: u64) -> Result<Option<u64>, Halt> {
+fn last(txn: &dyn ReadTxn, prefix: &[u8], before: u64) -> Result<Option<u64>> {
     let mut end = before;
     let mut step = 1;
     let mut found = loop {
@@ -69,7 +66,7 @@ pub(crate) fn prefix((tenant, saga, correlation): InstanceKey<'_>, instance: &In
 }
 
 /// Moves old items out of the row of an instance before the row is written.
-pub(crate) fn move_out<I, O>(transition: &Transition<'_>, instance: &mut Instance, cx: &mut Cx<'_, I, O>) {
+pub(crate) fn move_out(transition: &Transition<'_>, instance: &mut Instance, cx: &mut StoreCx<'_>) {
     let mut excess = instance.works.len().saturating_sub(WORKS_KEPT);
     if excess == 0 {
         return;
@@ -119,7 +116,7 @@ pub(crate) fn restore_last_work(
     instance: &mut Instance,
     before: u64,
     txn: &dyn ReadTxn,
-) -> Result<Option<Vec<u8>>, Halt> {
+) -> Result<Option<Vec<u8>>> {
     let Some(nth) = instance.last_moved_out.filter(|nth| *nth < before) else { return Ok(None) };
     let prefix = prefix(transition.subject(), instance);
     let key = [&prefix[..], &keys::position(nth)].concat();
@@ -134,7 +131,7 @@ pub(crate) fn restore_last_work(
 }
 
 /// INV-SAGA-3: a running instance finds its stored items.
-pub(crate) fn check_last_stored_work(txn: &dyn ReadTxn, key: &[u8], instance: &Instance) -> Result<(), Halt> {
+pub(crate) fn check_last_stored_work(txn: &dyn ReadTxn, key: &[u8], instance: &Instance) -> Result<()> {
     if instance.status.is_final() {
         return Ok(());
     }
@@ -151,8 +148,9 @@ pub(crate) fn check_last_stored_work(txn: &dyn ReadTxn, key: &[u8], instance: &I
 }
 
 /// INV-SAGA-3: a stored item belongs to an instance.
-pub(crate) fn check_owner_of_stored_work(txn: &dyn ReadTxn, key: &[u8]) -> Result<(), Halt> {
+pub(crate) fn check_owner_of_stored_work(txn: &dyn ReadTxn, key: &[u8]) -> Result<()> {
     let has_owner = txn.get(Table::Saga, &keys::instance_of(key))?.is_some();
-    invariant!(has_owner, invariants::SAGA_3, "{} belongs to no instance", key.escape_ascii());
+    let is_swept = txn.get(Table::Meta, keys::SWEEPING)?.is_some();
+    invariant!(has_owner || is_swept, invariants::SAGA_3, "{} belongs to no instance", key.escape_ascii());
     Ok(())
 }

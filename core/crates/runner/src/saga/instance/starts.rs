@@ -16,10 +16,9 @@
 use super::Instance;
 use super::ids::Steps;
 use crate::saga::message::InstanceEvent;
-use cloudlysis_machine::faults::InjectedFaults;
-use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
+use cloudlysis_machine::{InjectedFaults, Wall};
 use cloudlysis_manifest::manifest::Trigger;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -7,9 +7,8 @@
 use super::{Instance, Status, Work, WorkState};
 use crate::saga::queries::WaitsFor;
 use cloudlysis_delivery::effect;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::wire::id::{Name, TenantId};
+use cloudlysis_machine::{ReadTxn, Result};
 use cloudlysis_manifest::manifest::{SagaDef, Trigger, WorkOutcome};
 
 /// Whether an instance runs, and waits neither for a work item nor for a timer. Only such an instance can be stuck.
@@ -59,7 +58,7 @@ pub(crate) fn reasons(
     tenant: &TenantId,
     definition: &SagaDef,
     instance: &Instance,
-) -> Result<Vec<WaitsFor>, Halt> {
+) -> Result<Vec<WaitsFor>> {
     let reason = |work: &Work| {
         let why = describe(txn, tenant, definition, work)?;
         Ok(WaitsFor::Cancel { name: work.name.clone(), command_id: work.id.clone(), why })
@@ -67,7 +66,7 @@ pub(crate) fn reasons(
     steps(definition, instance).map(|at| reason(&instance.works[at])).collect()
 }
 
-fn describe(txn: &dyn ReadTxn, tenant: &TenantId, definition: &SagaDef, work: &Work) -> Result<String, Halt> {
+fn describe(txn: &dyn ReadTxn, tenant: &TenantId, definition: &SagaDef, work: &Work) -> Result<String> {
     let Work { id, name, by_hand, .. } = work;
     if let Some(why) = by_hand {
         return Ok(format!(

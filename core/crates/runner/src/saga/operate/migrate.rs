@@ -9,20 +9,18 @@
 //! | in flight | a program for its end |
 //! | in flight, done or in doubt, and not compensated | its compensation |
 
-use super::{Change, Changed};
-use crate::saga::InstanceKey;
 use crate::saga::definitions::Definitions;
 use crate::saga::instance::moved_work::{self, STORED_WORK};
 use crate::saga::instance::{Instance, Status, Work, WorkState};
 use crate::saga::registry::marks;
 use crate::saga::transition::Transition;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::operator::Refusal;
-use cloudlysis_machine::store::ReadTxn;
+use crate::saga::{CommandResult, InstanceKey};
+use cloudlysis_machine::operator::{Operated, conflict};
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
+use cloudlysis_machine::{ReadTxn, Result, StoreCx};
 use cloudlysis_manifest::manifest::{SagaDef, Trigger};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// Programs that the instance needs and that the current definition does not have.
 #[derive(Default)]
@@ -35,35 +33,43 @@ struct MissingPrograms {
 
 impl Definitions {
     /// Changes the definition of the instance to the current one.
-    pub(super) fn migrate<I, O>(
+    pub(super) fn migrate(
         &self,
         transition: &Transition<'_>,
         instance: &mut Instance,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Changed, Halt> {
-        let Some(current) = self.current(transition.saga) else {
-            let detail = format!("the application no longer defines saga `{}`", transition.saga);
-            return Ok(Err(Refusal::Conflict { detail }));
-        };
-        if current.hash == instance.definition {
-            return Ok(Ok(Change::default()));
-        }
-        let Transition { tenant, correlation, definition: old, .. } = *transition;
-        if let Some(detail) = migration_obstacle(cx.txn(), tenant, correlation, instance, old, current)? {
-            return Ok(Err(Refusal::Conflict { detail }));
-        }
-
+        cx: &mut StoreCx<'_>,
+    ) -> Operated<CommandResult> {
+        let current = self.migration_target(transition, instance, cx.txn())?;
+        let changed = current.hash != instance.definition;
         self.change_definition(instance, current, cx)?;
-        Ok(Ok(Change { changed: true, ..Change::default() }))
+        Ok(CommandResult::new(changed))
+    }
+
+    /// The current definition of a saga. Without one, the request is refused.
+    pub(super) fn require_current(&self, saga: &Name) -> Operated<&Arc<SagaDef>> {
+        self.current(saga)
+            .map_or_else(|| conflict(format!("the application no longer defines saga `{saga}`")), Ok)
+    }
+
+    /// The current definition, if the instance can be migrated to it.
+    pub(super) fn migration_target(
+        &self,
+        transition: &Transition<'_>,
+        instance: &Instance,
+        txn: &dyn ReadTxn,
+    ) -> Operated<&SagaDef> {
+        let Transition { tenant, saga, correlation, definition: old, .. } = *transition;
+        let current = self.require_current(saga)?;
+        migration_obstacle(txn, tenant, correlation, instance, old, current)?.map_or(Ok(current), conflict)
     }
 
     /// Lets an open instance use another definition from now on.
-    pub(crate) fn change_definition<I, O>(
+    pub(crate) fn change_definition(
         &self,
         instance: &mut Instance,
         current: &SagaDef,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<(), Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<()> {
         if current.hash != instance.definition {
             cx.mark(marks::SAGA_MIGRATED);
             self.unpin(&instance.definition, cx)?;
@@ -76,9 +82,6 @@ impl Definitions {
 
 /// Why an instance that uses the definition `old` cannot be migrated to `current`.
 /// `None` if it can.
-///
-/// # Errors
-/// When a table cannot be read.
 pub fn migration_obstacle(
     txn: &dyn ReadTxn,
     tenant: &TenantId,
@@ -86,7 +89,7 @@ pub fn migration_obstacle(
     instance: &Instance,
     old: &SagaDef,
     current: &SagaDef,
-) -> Result<Option<String>, Halt> {
+) -> Result<Option<String>> {
     Ok(MissingPrograms::find((tenant, &old.name, correlation), instance, old, current, txn)?.describe())
 }
 
@@ -98,7 +101,7 @@ impl MissingPrograms {
         old: &SagaDef,
         current: &SagaDef,
         txn: &dyn ReadTxn,
-    ) -> Result<Self, Halt> {
+    ) -> Result<Self> {
         let loses_compensation =
             |name: &Name| old.compensation.contains_key(name) && !current.compensation.contains_key(name);
 
@@ -151,14 +154,7 @@ impl MissingPrograms {
 
 /// Whether a definition has a program for an end of this work item.
 fn reacts_to(definition: &SagaDef, name: &Name) -> bool {
-    definition.on_event.keys().any(|trigger| match trigger {
-        Trigger::Work { work, .. } => work == name,
-        Trigger::Event { .. }
-        | Trigger::Timer { .. }
-        | Trigger::Signal { .. }
-        | Trigger::Schedule { .. }
-        | Trigger::Parent { .. } => false,
-    })
+    definition.on_event.keys().any(|trigger| matches!(trigger, Trigger::Work { work, .. } if work == name))
 }
 
 /// Whether the instance may still have to compensate this work item.

@@ -22,14 +22,10 @@ use super::transition::Transition;
 use super::{Requests, keys};
 use crate::saga::recovery::holds;
 use cloudlysis_consumer::dead_letters::Cause;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::marks::MarkCounts;
-use cloudlysis_machine::operator::{Reason, Refusal};
-use cloudlysis_machine::store::{ReadTxn, WriteBatch};
-use cloudlysis_machine::time::Now;
+use cloudlysis_machine::operator::{Operated, Reason, Refusal};
 use cloudlysis_machine::wire::envelope::SagaRef;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
+use cloudlysis_machine::{MarkCounts, Now, ReadTxn, Result, StoreCx, WriteBatch};
 use serde_json::{Value, json};
 
 /// The cause of a compensation that an operator started. An instance has at most one.
@@ -102,88 +98,53 @@ pub struct InstanceAfterCommand {
     pub asks: Vec<Name>,
 }
 
-/// The result of a command.
-#[derive(Clone, PartialEq, Debug)]
-pub enum CommandResult {
-    /// The command was carried out, now or earlier.
-    Done {
-        /// The new state of the instance.
-        operated: InstanceAfterCommand,
-        /// What the rest of the partition must do in the same commit.
-        asked: Box<Requests>,
-        /// Held messages that must be applied to the instance now, in this order.
-        released: Vec<Incoming>,
-    },
-    /// The command was refused.
-    Refused(Refusal),
+/// What a command has done, now or earlier.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct CommandResult {
+    /// The new state of the instance.
+    pub operated: InstanceAfterCommand,
+    /// What the rest of the partition must do in the same commit.
+    pub asked: Requests,
+    /// Messages that must be applied to the instance now, in this order.
+    pub released: Vec<Incoming>,
 }
 
-/// What a command changed.
-#[derive(Default)]
-struct Change {
-    changed: bool,
-    requests: Requests,
-    released: Vec<Incoming>,
-    /// The ends of held commands that are not sent.
-    dropped: Vec<Incoming>,
-}
+impl CommandResult {
+    fn new(changed: bool) -> Self {
+        Self {
+            operated: InstanceAfterCommand { changed, ..InstanceAfterCommand::default() },
+            ..Self::default()
+        }
+    }
 
-impl Change {
-    /// Adds what the command means for the work that a recovery has held back. That work is older than all other.
-    fn with(mut self, Decision { is_made, sent, refused, .. }: Decision) -> Self {
-        self.changed |= is_made;
-        self.requests.work.splice(0..0, sent);
-        self.dropped = refused;
+    /// Adds the state of the instance, and what becomes of the work that a recovery has held. That work is older than all other.
+    fn with(mut self, instance: &Instance, Decision { is_made, sent, refused, .. }: Decision) -> Self {
+        self.operated.status = instance.status.as_str();
+        self.operated.paused = instance.paused.is_some();
+        self.operated.changed |= is_made;
+        self.operated.released = self.released.len();
+
+        self.asked.work.splice(0..0, sent);
+        self.released.extend(refused);
         self
     }
-
-    fn into_result(self, status: &'static str, paused: bool) -> CommandResult {
-        let Self { changed, requests, mut released, dropped } = self;
-        let operated =
-            InstanceAfterCommand { status, paused, changed, released: released.len(), asks: Vec::new() };
-        released.extend(dropped);
-        CommandResult::Done { operated, asked: Box::new(requests), released }
-    }
 }
-
-/// A change, or why the command is refused.
-type Changed = Result<Change, Refusal>;
 
 impl Sagas {
     /// Carries out the command of an operator.
-    ///
-    /// # Errors
-    /// When a table cannot be read.
-    pub fn operate<I, O>(
+    pub fn operate(
         &mut self,
         now: Now,
         operation: &Operation,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<CommandResult, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Operated<CommandResult> {
         self.carry_out(now, operation, false, cx)
     }
 
-    /// What [`operate`](Self::operate) would answer. It changes nothing.
-    ///
-    /// # Errors
-    /// When a table cannot be read.
-    pub fn preview(
-        &mut self,
-        now: Now,
-        operation: &Operation,
-        txn: &dyn ReadTxn,
-    ) -> Result<Result<InstanceAfterCommand, Refusal>, Halt> {
-        // All that the command stages is dropped.
+    /// What [`operate`](Self::operate) would respond. All that it stages is dropped.
+    pub fn preview(&mut self, now: Now, operation: &Operation, txn: &dyn ReadTxn) -> Operated<CommandResult> {
         let mut writes = WriteBatch::default();
-        let mut marks = MarkCounts::default();
-        let mut follow_ups = Vec::<()>::new();
-        let mut outputs = Vec::<()>::new();
-        let mut cx = Cx::new(txn, &mut writes, &mut marks, &mut follow_ups, &mut outputs);
-
-        Ok(match self.carry_out(now, operation, true, &mut cx)? {
-            CommandResult::Done { operated, .. } => Ok(operated),
-            CommandResult::Refused(refusal) => Err(refusal),
-        })
+        self.carry_out(now, operation, true, &mut StoreCx::new(txn, &mut writes, &mut MarkCounts::default()))
     }
 
     /// The error of the program that would handle this end of a work item. `None` if it succeeds, or if no instance
@@ -193,7 +154,7 @@ impl Sagas {
         now: Now,
         ended: &WorkEnded,
         txn: &dyn ReadTxn,
-    ) -> Result<Option<Cause>, Halt> {
+    ) -> Result<Option<Cause>> {
         let WorkEnded { tenant, saga: SagaRef { saga, correlation, .. }, work_id, .. } = ended;
         let key = keys::saga(tenant, saga, correlation);
         let is_waiting = |instance: &Instance| {
@@ -215,73 +176,64 @@ impl Sagas {
     }
 
     /// In a dry run, the changed instance is not written, so the cache does not get it either.
-    fn carry_out<I, O>(
+    fn carry_out(
         &mut self,
         now: Now,
         operation: &Operation,
         dry_run: bool,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<CommandResult, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Operated<CommandResult> {
         let Operation { tenant, saga, correlation, verb } = operation;
         let what = || format!("instance `{correlation}` of saga `{saga}`");
         let key = keys::saga(tenant, saga, correlation);
-        let Some(mut instance) = self.instances.load(&key, cx.txn())? else {
-            return Ok(CommandResult::Refused(Refusal::NotFound { what: what() }));
-        };
+        let mut instance =
+            self.instances.load(&key, cx.txn())?.ok_or_else(|| Refusal::NotFound { what: what() })?;
 
         let held = holds::decide(verb, &key, &mut instance, cx)?;
         if instance.status.is_final() || held.is_for_earlier_run {
             if !held.is_made && !is_repeated(verb, &instance) {
-                return Ok(CommandResult::Refused(Refusal::Finished { what: what() }));
+                return Err(Refusal::Finished { what: what() }.into());
             }
-            return Ok(Change::default()
-                .with(held)
-                .into_result(instance.status.as_str(), instance.paused.is_some()));
+            return Ok(CommandResult::new(false).with(&instance, held));
         }
 
         let definition = self.definitions.of(saga, &instance, cx)?;
         let time = (now, Age::Decided);
         let transition =
             Transition::new((tenant, saga, correlation), &key, &definition, BY_OPERATOR, time, self.settings);
-        let change = match verb {
-            Verb::Pause { reason } => Ok(pause(now, reason, &mut instance)),
-            Verb::Resume => Ok(transition.resume(&mut instance, cx)?),
-            Verb::Cancel { reason } => Ok(transition.cancel(reason, &mut instance, cx)?),
-            Verb::Kill { reason } => Ok(transition.kill(reason, &mut instance, cx)?),
+        let result = match verb {
+            Verb::Pause { reason } => pause(now, reason, &mut instance),
+            Verb::Resume => transition.resume(&mut instance, cx)?,
+            Verb::Cancel { reason } => transition.cancel(reason, &mut instance, cx)?,
+            Verb::Kill { reason } => transition.kill(reason, &mut instance, cx)?,
             Verb::Migrate { .. } => self.definitions.migrate(&transition, &mut instance, cx)?,
             Verb::Retry { .. } => transition.retry(&self.definitions, &mut instance, cx)?,
         };
-        let mut change = match change {
-            Ok(change) => change.with(held),
-            Err(refusal) => return Ok(CommandResult::Refused(refusal)),
-        };
 
-        let status = instance.status.as_str();
-        let paused = instance.paused.is_some();
-        if change.changed && !dry_run {
+        let mut result = result.with(&instance, held);
+        if result.operated.changed && !dry_run {
             instance.record(&transition, Received::operator(verb), cx);
-            change.requests =
-                self.write(now, &transition, PriorState::Running, instance, change.requests, cx)?;
+            result.asked = self.write(now, &transition, PriorState::Running, instance, result.asked, cx)?;
         }
-        Ok(change.into_result(status, paused))
+        Ok(result)
     }
 }
 
 impl Transition<'_> {
     /// Ends the pause, if there is one. The held messages are returned, not applied.
-    fn resume<I, O>(&self, instance: &mut Instance, cx: &mut Cx<'_, I, O>) -> Result<Change, Halt> {
+    fn resume(&self, instance: &mut Instance, cx: &mut StoreCx<'_>) -> Result<CommandResult> {
         let changed = instance.paused.is_some();
         let released = instance.end_pause(self.subject(), self.settings.faults, cx)?;
-        Ok(Change { changed, released, ..Change::default() })
+        Ok(CommandResult { released, ..CommandResult::new(changed) })
     }
 
     /// Starts the compensation. A paused instance resumes, and its held messages are applied afterwards.
-    fn cancel<I, O>(
+    fn cancel(
         &self,
         reason: &Reason,
         instance: &mut Instance,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Change, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<CommandResult> {
         // It already compensates, so only its pause is left to end.
         if matches!(instance.status, Status::Compensating { .. }) {
             return self.resume(instance, cx);
@@ -296,19 +248,14 @@ impl Transition<'_> {
         cx.mark(marks::SAGA_CANCELLED);
         intervene(self.now, ForcedEnd::Cancelled, reason, instance);
 
-        let Change { released, .. } = self.resume(instance, cx)?;
-        let requests = Requests { unwanted, to_relatives, timers, ..Requests::from(compensation) };
-        Ok(Change { changed: true, requests, released, dropped: Vec::new() })
+        let CommandResult { released, .. } = self.resume(instance, cx)?;
+        let asked = Requests { unwanted, to_relatives, timers, ..compensation };
+        Ok(CommandResult { asked, released, ..CommandResult::new(true) })
     }
 
     /// Finishes the instance without compensation. Its work items in flight are still carried out, but it ignores their
     /// results.
-    fn kill<I, O>(
-        &self,
-        reason: &Reason,
-        instance: &mut Instance,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Change, Halt> {
+    fn kill(&self, reason: &Reason, instance: &mut Instance, cx: &mut StoreCx<'_>) -> Result<CommandResult> {
         cx.mark(marks::SAGA_KILLED);
 
         let released = instance.end_pause_for_good(self, cx)?;
@@ -321,36 +268,26 @@ impl Transition<'_> {
 
         instance.status = Status::Killed;
         intervene(self.now, ForcedEnd::Killed, reason, instance);
-        let requests = Requests { timers, ..Requests::default() };
-        Ok(Change { changed: true, requests, released, dropped: Vec::new() })
+        let asked = Requests { timers, ..Requests::default() };
+        Ok(CommandResult { asked, released, ..CommandResult::new(true) })
     }
 }
 
 /// Whether the same command already finished the instance: then it is repeated.
 fn is_repeated(verb: &Verb, instance: &Instance) -> bool {
-    match (verb, instance.intervention.as_ref().map(|intervention| intervention.verb)) {
-        (Verb::Cancel { .. }, Some(ForcedEnd::Cancelled)) | (Verb::Kill { .. }, Some(ForcedEnd::Killed)) => {
-            true
-        }
-        (
-            Verb::Pause { .. }
-            | Verb::Resume
-            | Verb::Cancel { .. }
-            | Verb::Kill { .. }
-            | Verb::Migrate { .. }
-            | Verb::Retry { .. },
-            _,
-        ) => false,
-    }
+    instance.intervention.as_ref().is_some_and(|intervention| match intervention.verb {
+        ForcedEnd::Cancelled => matches!(verb, Verb::Cancel { .. }),
+        ForcedEnd::Killed => matches!(verb, Verb::Kill { .. }),
+    })
 }
 
-fn pause(now: Now, reason: &Reason, instance: &mut Instance) -> Change {
+fn pause(now: Now, reason: &Reason, instance: &mut Instance) -> CommandResult {
     let changed = instance.paused.is_none();
     if changed {
         let reason = reason.as_str().to_owned();
         instance.paused = Some(Paused { since: now.wall, reason, messages: 0, bytes: 0 });
     }
-    Change { changed, ..Change::default() }
+    CommandResult::new(changed)
 }
 
 /// Records in the instance that an operator ended it, and why.

@@ -23,8 +23,7 @@ use crate::saga::definitions::Definitions;
 use crate::saga::instance::{INSTANCES, Instance};
 use crate::saga::message::InstanceEvent;
 use crate::saga::registry::faults;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
+use cloudlysis_machine::{ReadTxn, Result, Table};
 use serde::{Deserialize, Serialize};
 
 /// What a replayed event means for its instance.
@@ -44,8 +43,6 @@ pub enum ReplayResult {
     Forgotten,
     /// No instance reacts to it.
     NoInstance,
-    /// The event cannot be read, or its instance cannot be determined.
-    Unreadable,
 }
 
 /// The number of events of a replay with each result. For a dry run, the expected numbers.
@@ -79,7 +76,6 @@ impl ReplayCounts {
             ReplayResult::Blocked => self.held_back += 1,
             ReplayResult::Forgotten => self.forgotten += 1,
             ReplayResult::NoInstance => self.nobody += 1,
-            ReplayResult::Unreadable => self.unreadable += 1,
         }
     }
 
@@ -98,15 +94,12 @@ impl ReplayCounts {
 
 impl Definitions {
     /// What an event means for its instance. `may_repeat` allows a new instance even if one may have existed before.
-    ///
-    /// # Errors
-    /// When a table cannot be read.
     pub fn replay_result(
         &self,
         happened: &InstanceEvent,
         may_repeat: bool,
         txn: &dyn ReadTxn,
-    ) -> Result<ReplayResult, Halt> {
+    ) -> Result<ReplayResult> {
         let InstanceEvent { tenant, saga, correlation, cause, starts, stream_seq, .. } = happened;
         let Some(instance) = INSTANCES.get(txn, &keys::saga(tenant, saga, correlation))? else {
             let forgotten = txn.get(Table::SagaForgotten, &keys::saga_removed_up_to(tenant, saga))?;

@@ -10,22 +10,20 @@
 //!
 //! - INV-SAGA-9: the work items of a restarted instance have other ids than the work items before the restart.
 
-use super::{CommandResult, InstanceAfterCommand, keys};
+use super::{CommandResult, keys};
 use crate::saga::history::Received;
 use crate::saga::instance::Instance;
 use crate::saga::message::InstanceEvent;
 use crate::saga::receive::Sagas;
-use crate::saga::recovery::{Age, holds};
+use crate::saga::recovery::Age;
+use crate::saga::recovery::holds::{self, Decision};
 use crate::saga::registry::{faults, marks};
 use crate::saga::store::PriorState;
 use crate::saga::transition::Transition;
 use cloudlysis_delivery::retention::{self, FinishedKind};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::operator::{Reason, Refusal};
-use cloudlysis_machine::store::Table;
-use cloudlysis_machine::time::{Now, Wall};
+use cloudlysis_machine::operator::{Operated, Reason, Refusal, conflict};
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
+use cloudlysis_machine::{Now, Result, StoreCx, Table, Wall};
 
 /// A command to restart an instance.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -42,29 +40,21 @@ pub struct Restart {
 }
 
 impl Restart {
-    /// The instance, as refusals name it.
-    fn instance_name(&self) -> String {
-        let Self { saga, correlation, .. } = self;
-        format!("instance `{correlation}` of saga `{saga}`")
-    }
-
-    /// Checks that the instance can be restarted with this event. Returns when it finished, or why it cannot be restarted.
-    fn check(&self, instance: &Instance, happened: &InstanceEvent) -> Result<Wall, String> {
-        let name = || self.instance_name();
+    /// Checks that the instance can be restarted with this event. Returns when it finished. `name` is for the refusal.
+    fn check(&self, name: &str, instance: &Instance, happened: &InstanceEvent) -> Operated<Wall> {
         if instance.restarts != self.restarts {
-            return Err(format!("{} was already restarted {} times", name(), instance.restarts));
+            return conflict(format!("{name} was already restarted {} times", instance.restarts));
         }
         if !instance.status.is_final() {
-            return Err(format!("{} has not finished: cancel or kill it first", name()));
+            return conflict(format!("{name} has not finished: cancel or kill it first"));
         }
         let Some(ended_at) = instance.ended_at else {
-            return Err(format!(
-                "{} finished under an earlier release, which did not record the time",
-                name()
+            return conflict(format!(
+                "{name} finished under an earlier release, which did not record the time"
             ));
         };
         if instance.began_with.as_ref().is_none_or(|began| began.cause != happened.cause) {
-            return Err(format!("{} did not start with `{}`", name(), happened.cause));
+            return conflict(format!("{name} did not start with `{}`", happened.cause));
         }
         Ok(ended_at)
     }
@@ -86,104 +76,64 @@ impl Instance {
     }
 }
 
-/// The result of a repeated request: nothing changes.
-fn unchanged(instance: &Instance) -> CommandResult {
-    let status = instance.status.as_str();
-    let operated =
-        InstanceAfterCommand { status, paused: instance.paused.is_some(), ..InstanceAfterCommand::default() };
-    CommandResult::Done { operated, asked: Box::default(), released: Vec::new() }
-}
-
 impl Sagas {
     /// Restarts an instance with this event, if it is the event with which the instance started.
-    ///
-    /// # Errors
-    /// When a table cannot be read.
-    pub fn restart<I, O>(
+    pub fn restart(
         &mut self,
         now: Now,
         restart: &Restart,
         happened: &InstanceEvent,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<CommandResult, Halt> {
-        let Restart { tenant, saga, correlation, restarts, .. } = restart;
-        let conflict = |detail: String| Ok(CommandResult::Refused(Refusal::Conflict { detail }));
+        cx: &mut StoreCx<'_>,
+    ) -> Operated<CommandResult> {
+        let Restart { tenant, saga, correlation, restarts, dry_run, .. } = restart;
+        let what = format!("instance `{correlation}` of saga `{saga}`");
         let key = keys::saga(tenant, saga, correlation);
         let Some(finished) = self.instances.load(&key, cx.txn())? else {
-            return Ok(CommandResult::Refused(Refusal::NotFound { what: restart.instance_name() }));
+            return Err(Refusal::NotFound { what }.into());
         };
 
         // The request is repeated: this restart was already made.
         if finished.restarts == restarts + 1 {
-            return Ok(unchanged(&finished));
+            return Ok(CommandResult::new(false).with(&finished, Decision::default()));
         }
-
-        let ended_at = match restart.check(&finished, happened) {
-            Ok(ended_at) => ended_at,
-            Err(detail) => return conflict(detail),
-        };
+        let ended_at = restart.check(&what, &finished, happened)?;
         if holds::exist(cx.txn(), &key)? {
-            return conflict(format!(
-                "a recovery holds {}: resume or kill it first",
-                restart.instance_name()
-            ));
+            return conflict(format!("a recovery holds {what}: resume or kill it first"));
         }
-        let Some(definition) = self.definitions.current(saga).cloned() else {
-            return conflict(format!("the application no longer defines saga `{saga}`"));
-        };
+        let definition = self.definitions.require_current(saga)?.clone();
 
         // If the store was lost, it may have restarted the instance before. So the instance is still being rebuilt.
-        let mut instance = Instance {
-            restarts: restarts + 1,
-            is_rebuilt: finished.is_rebuilt,
-            ..self.past.begin(&definition, happened)
-        };
+        let mut instance = self.past.begin(&definition, happened);
+        instance.restarts = restarts + 1;
+        instance.is_rebuilt = finished.is_rebuilt;
         instance.inherit(finished.starts.clone(), &happened.cause);
 
+        let InstanceEvent { cause, trigger, event, .. } = happened;
         let time = (now, Age::Decided);
-        let transition = Transition::new(
-            (tenant, saga, correlation),
-            &key,
-            &definition,
-            &happened.cause,
-            time,
-            self.settings,
-        );
-        let requests = match transition.react(&mut instance, &happened.trigger, &happened.event, cx) {
+        let transition =
+            Transition::new((tenant, saga, correlation), &key, &definition, cause, time, self.settings);
+        let requests = match transition.react(&mut instance, trigger, event, cx) {
             Ok(requests) => requests,
-            Err(error) => {
-                let refusal =
-                    Refusal::CannotStart { what: restart.instance_name(), error: error.into_cause()?.detail };
-                return Ok(CommandResult::Refused(refusal));
-            }
+            Err(error) => return Err(Refusal::CannotStart { what, error: error.into_cause()?.detail }.into()),
         };
 
+        let shown = if *dry_run { &finished } else { &instance };
+        let mut result = CommandResult::new(!dry_run).with(shown, Decision::default());
         let works = instance.works.iter().map(|work| work.name.clone());
-        let asks = works.chain(instance.timers.iter().map(|timer| timer.name.clone())).collect();
-        if restart.dry_run {
-            let operated = InstanceAfterCommand {
-                status: finished.status.as_str(),
-                asks,
-                ..InstanceAfterCommand::default()
-            };
-            return Ok(CommandResult::Done { operated, asked: Box::default(), released: Vec::new() });
+        result.operated.asks = works.chain(instance.timers.iter().map(|timer| timer.name.clone())).collect();
+        if *dry_run {
+            return Ok(result);
         }
 
-        cx.mark(marks::SAGA_RESTARTED);
-
-        let status = instance.status.as_str();
-        let operated =
-            InstanceAfterCommand { status, changed: true, asks, ..InstanceAfterCommand::default() };
-
         // The instance leaves the index of finished rows, and is stored like a new one.
-
+        cx.mark(marks::SAGA_RESTARTED);
         cx.delete(Table::Ended, &retention::finished(FinishedKind::Instance, ended_at, &key));
         // Injected fault: the marker of the cause is not stored.
         if !self.settings.faults.has(faults::SAGA_RESTART_OMITS_CAUSE) {
             transition.remember_cause(&instance, cx);
         }
-        instance.record(&transition, Received::message(&happened.trigger, &happened.event), cx);
-        let requests = self.write(now, &transition, PriorState::Missing, instance, requests, cx)?;
-        Ok(CommandResult::Done { operated, asked: Box::new(requests), released: Vec::new() })
+        instance.record(&transition, Received::message(trigger, event), cx);
+        result.asked = self.write(now, &transition, PriorState::Missing, instance, requests, cx)?;
+        Ok(result)
     }
 }

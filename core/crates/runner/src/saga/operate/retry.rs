@@ -7,23 +7,18 @@
 //! The step itself is not requested again, unless the program does that. The failures are read from the history of the instance,
 //! and are applied in one transition. If the current definition does not handle one of them either, the retry is refused and nothing changes.
 
-use super::migrate::migration_obstacle;
-use super::{Change, Changed, Requests};
+use super::Requests;
+use crate::saga::CommandResult;
 use crate::saga::definitions::Definitions;
 use crate::saga::history::{self, Entry, Received, SagaHistory};
 use crate::saga::instance::{Instance, Status, stuck};
 use crate::saga::transition::Transition;
 use crate::saga::transition::react::WorkEnd;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::operator::Refusal;
+use cloudlysis_machine::operator::{Operated, Refusal, conflict};
 use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::{Result, StoreCx};
 use cloudlysis_manifest::manifest::Trigger;
 use serde_json::Value;
-
-const fn conflict(detail: String) -> Refusal {
-    Refusal::Conflict { detail }
-}
 
 /// The unhandled end of a work item, as its program has received it.
 struct Failure {
@@ -113,50 +108,41 @@ impl Requests {
 
 impl Transition<'_> {
     /// Lets the instance react to all its failures, by the current definition.
-    pub(super) fn retry<I, O>(
+    pub(super) fn retry(
         &self,
         definitions: &Definitions,
         instance: &mut Instance,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Changed, Halt> {
-        let Transition { tenant, saga, correlation, definition: old, .. } = *self;
-        let steps: Vec<usize> = stuck::steps(old, instance).collect();
+        cx: &mut StoreCx<'_>,
+    ) -> Operated<CommandResult> {
+        let steps: Vec<usize> = stuck::steps(self.definition, instance).collect();
         if steps.is_empty() {
-            return Ok(Ok(Change::default()));
+            return Ok(CommandResult::new(false));
         }
         if instance.paused.is_some() {
-            return Ok(Err(conflict("the instance is paused: resume it first".to_owned())));
+            return conflict("the instance is paused: resume it first");
         }
 
-        let Some(current) = definitions.current(saga) else {
-            return Ok(Err(conflict(format!("the application no longer defines saga `{saga}`"))));
-        };
-        if let Some(obstacle) = migration_obstacle(cx.txn(), tenant, correlation, instance, old, current)? {
-            return Ok(Err(conflict(obstacle)));
-        }
+        let current = definitions.migration_target(self, instance, cx.txn())?;
 
         let entries = last_entries(history::read(cx.txn(), self.subject(), instance)?);
-        let failures = match failures(instance, &steps, &entries) {
-            Ok(failures) => failures,
-            Err(detail) => return Ok(Err(conflict(detail))),
-        };
+        let failures = failures(instance, &steps, &entries).or_else(conflict)?;
         let change = Transition { definition: current, ..*self }.react_again(instance, &failures, cx)?;
 
         // An instance that finishes now releases the definition that it has pinned.
-        if change.is_ok() && !instance.status.is_final() {
+        if !instance.status.is_final() {
             definitions.change_definition(instance, current, cx)?;
         }
         Ok(change)
     }
 
     /// Reacts to one failure after the other, until the instance completes or compensates.
-    fn react_again<I, O>(
+    fn react_again(
         &self,
         instance: &mut Instance,
         failures: &[Failure],
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Changed, Halt> {
-        let mut change = Change { changed: true, ..Change::default() };
+        cx: &mut StoreCx<'_>,
+    ) -> Operated<CommandResult> {
+        let mut change = CommandResult::new(true);
         for (nth, failure) in failures.iter().enumerate() {
             let Failure { at, trigger, event } = failure;
             let mut event = event.clone();
@@ -166,22 +152,24 @@ impl Transition<'_> {
             let cause = &format!("work/{}", instance.works[*at].id);
             let end = WorkEnd { at: *at, trigger, event: &event };
             match (Transition { cause, ..*self }).react_to_end(instance, end, cx) {
-                Ok(requests) => change.requests.append(requests),
+                Ok(requests) => change.asked.append(requests),
                 Err(error) => {
-                    return Ok(Err(Refusal::Invalid { field: "result", detail: error.into_cause()?.detail }));
+                    return Err(
+                        Refusal::Invalid { field: "result", detail: error.into_cause()?.detail }.into()
+                    );
                 }
             }
 
             if instance.status != Status::Running {
-                return Ok(Ok(change));
+                return Ok(change);
             }
         }
 
-        Ok(match failures.iter().find(|failure| instance.works[failure.at].unhandled) {
-            None => Ok(change),
-            Some(Failure { trigger, .. }) => Err(conflict(format!(
-                "the current manifest does not handle `{trigger}` either: add a program for it"
-            ))),
-        })
+        let Some(Failure { trigger, .. }) =
+            failures.iter().find(|failure| instance.works[failure.at].unhandled)
+        else {
+            return Ok(change);
+        };
+        conflict(format!("the current manifest does not handle `{trigger}` either: add a program for it"))
     }
 }

@@ -12,21 +12,17 @@
 use super::keys;
 use crate::saga::instance::{Instance, Status};
 use cloudlysis_delivery::effect::{Call, LedgerRow};
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::wire::envelope::SagaRef;
 use cloudlysis_machine::wire::id::{CommandId, TenantId};
+use cloudlysis_machine::{ReadTxn, Result, Table};
 
 /// Why an effect is abandoned, as a text for operators; `None` if it is needed.
-///
-/// # Errors
-/// When a row cannot be read.
 pub fn abandoned(
     txn: &dyn ReadTxn,
     tenant: &TenantId,
     id: &CommandId,
     effect: &LedgerRow,
-) -> Result<Option<&'static str>, Halt> {
+) -> Result<Option<&'static str>> {
     let Some(Call { saga: Some(SagaRef { saga, correlation, .. }), can_be_undone, .. }) = &effect.call else {
         return Ok(None);
     };

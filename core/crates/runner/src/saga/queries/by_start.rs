@@ -6,10 +6,9 @@ use super::filter::{InstanceFilter, Order};
 use super::totals::for_each_total;
 use crate::saga::index::{TABLE, keys};
 use crate::saga::instance::Instance;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, count_prefix};
-use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::store::count_prefix;
 use cloudlysis_machine::wire::keys::position;
+use cloudlysis_machine::{ReadTxn, Result, Wall};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
@@ -79,11 +78,7 @@ pub(super) struct Merge<'t> {
 
 impl<'t> Merge<'t> {
     /// Begins after the place `after`, or at the beginning.
-    pub(super) fn new(
-        txn: &'t dyn ReadTxn,
-        which: &InstanceFilter,
-        after: Option<Place>,
-    ) -> Result<Self, Halt> {
+    pub(super) fn new(txn: &'t dyn ReadTxn, which: &InstanceFilter, after: Option<Place>) -> Result<Self> {
         let at = |time: Wall| Place { started_ms: time.as_ms(), key: Vec::new() };
         let mut merge = Self {
             txn,
@@ -106,7 +101,7 @@ impl<'t> Merge<'t> {
         self.heads.is_empty()
     }
 
-    pub(super) fn next_place(&mut self) -> Result<Option<Place>, Halt> {
+    pub(super) fn next_place(&mut self) -> Result<Option<Place>> {
         let head = if self.is_newest_first { self.heads.pop_last() } else { self.heads.pop_first() };
         let Some((place, range)) = head else { return Ok(None) };
 
@@ -126,7 +121,7 @@ impl<'t> Merge<'t> {
         }
     }
 
-    fn read_head(&mut self, range: Range) -> Result<(), Halt> {
+    fn read_head(&mut self, range: Range) -> Result<()> {
         let low = range.first_key_from(&self.low);
         let high = range.first_key_from(&self.high);
         if low >= high {
@@ -150,7 +145,7 @@ impl<'t> Merge<'t> {
 }
 
 /// The range with the fewest entries, as far as their first [`COMPARED_MAX`] show that.
-fn shortest(txn: &dyn ReadTxn, mut ranges: Vec<Vec<u8>>) -> Result<Vec<u8>, Halt> {
+fn shortest(txn: &dyn ReadTxn, mut ranges: Vec<Vec<u8>>) -> Result<Vec<u8>> {
     let mut shortest = ranges.pop().unwrap_or_default();
     for range in ranges {
         let entries = count_prefix(txn, TABLE, &range, COMPARED_MAX)?;
@@ -163,7 +158,7 @@ fn shortest(txn: &dyn ReadTxn, mut ranges: Vec<Vec<u8>>) -> Result<Vec<u8>, Halt
 
 /// The prefixes of the ranges that can have matching instances, each with the prefix of the keys of these.
 /// A field usually selects fewer instances than a status does, so its ranges are used if there is one.
-fn ranges(txn: &dyn ReadTxn, which: &InstanceFilter) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Halt> {
+fn ranges(txn: &dyn ReadTxn, which: &InstanceFilter) -> Result<BTreeMap<Vec<u8>, Vec<u8>>> {
     let terms: Vec<String> = which.fields.iter().map(|(path, text)| keys::term(path, text)).collect();
 
     let mut ranges = BTreeMap::new();

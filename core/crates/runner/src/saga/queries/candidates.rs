@@ -9,8 +9,7 @@ use super::census::instances_with;
 use super::filter::{InstanceFilter, Order, StatusFilter};
 use crate::saga::instance::INSTANCES;
 use crate::saga::keys;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::ReadTxn;
+use cloudlysis_machine::{ReadTxn, Result};
 use std::collections::BTreeSet;
 
 const CANDIDATES_MAX: usize = 4_000;
@@ -20,7 +19,7 @@ pub(super) fn with_cause(
     txn: &dyn ReadTxn,
     which: &InstanceFilter,
     after: Option<&Place>,
-) -> Result<Option<Vec<Place>>, Halt> {
+) -> Result<Option<Vec<Place>>> {
     let (Some(cause), Some(moment)) = (which.cause, &which.moment) else { return Ok(None) };
     let found = instances_with(txn, which.tenant.as_ref(), cause, &moment.delays, CANDIDATES_MAX)?;
     let Some(found) = found else { return Ok(None) };
@@ -41,10 +40,7 @@ pub(super) fn with_cause(
 }
 
 /// The stuck or the paused instances, as their prefixes in `saga_cause`. The index must be complete.
-pub(super) fn with_status(
-    txn: &dyn ReadTxn,
-    which: &InstanceFilter,
-) -> Result<Option<BTreeSet<Vec<u8>>>, Halt> {
+pub(super) fn with_status(txn: &dyn ReadTxn, which: &InstanceFilter) -> Result<Option<BTreeSet<Vec<u8>>>> {
     if !matches!(which.status, Some(StatusFilter::Stuck | StatusFilter::Paused)) {
         return Ok(None);
     }

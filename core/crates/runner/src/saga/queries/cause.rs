@@ -1,88 +1,33 @@
 //! The reasons for which a saga instance can wait. The command line, the console, `doctor` and the metrics all use these.
 
-use serde::{Deserialize, Serialize};
-use std::fmt;
-
-/// Why an instance waits. The most urgent cause comes first. Lists and counts give each instance only its most urgent one.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum WaitCause {
-    DeadLetter,
-    NotRebuilt,
-    Recovery,
-    Paused,
-    Stuck,
-    ParkedEffect,
-    CommandDenied,
-    BrokerUnavailable,
-    CommandFailing,
-    EffectUnauthorized,
-    CircuitOpen,
-    EffectFailing,
-    Throttled,
-    NoWorker,
-    TimerOverdue,
-    InProgress,
-    ChildSaga,
-    Timer,
-    #[default]
-    Message,
+cloudlysis_machine::named_enum! {
+    /// Why an instance waits. The most urgent cause comes first. Lists and counts give each instance only its most urgent one.
+    #[derive(Default)]
+    pub enum WaitCause {
+        DeadLetter = "dead_letter",
+        NotRebuilt = "not_rebuilt",
+        Recovery = "recovery",
+        Paused = "paused",
+        Stuck = "stuck",
+        ParkedEffect = "parked_effect",
+        CommandDenied = "command_denied",
+        BrokerUnavailable = "broker_unavailable",
+        CommandFailing = "command_failing",
+        EffectUnauthorized = "effect_unauthorized",
+        CircuitOpen = "circuit_open",
+        EffectFailing = "effect_failing",
+        Throttled = "throttled",
+        NoWorker = "no_worker",
+        TimerOverdue = "timer_overdue",
+        InProgress = "in_progress",
+        ChildSaga = "child_saga",
+        Timer = "timer",
+        #[default]
+        Message = "message",
+    }
 }
 
 impl WaitCause {
-    pub const ALL: [Self; 19] = [
-        Self::DeadLetter,
-        Self::NotRebuilt,
-        Self::Recovery,
-        Self::Paused,
-        Self::Stuck,
-        Self::ParkedEffect,
-        Self::CommandDenied,
-        Self::BrokerUnavailable,
-        Self::CommandFailing,
-        Self::EffectUnauthorized,
-        Self::CircuitOpen,
-        Self::EffectFailing,
-        Self::Throttled,
-        Self::NoWorker,
-        Self::TimerOverdue,
-        Self::InProgress,
-        Self::ChildSaga,
-        Self::Timer,
-        Self::Message,
-    ];
-
-    /// The name in the API and in metrics.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::DeadLetter => "dead_letter",
-            Self::NotRebuilt => "not_rebuilt",
-            Self::Recovery => "recovery",
-            Self::Stuck => "stuck",
-            Self::ParkedEffect => "parked_effect",
-            Self::CommandDenied => "command_denied",
-            Self::BrokerUnavailable => "broker_unavailable",
-            Self::CommandFailing => "command_failing",
-            Self::EffectUnauthorized => "effect_unauthorized",
-            Self::CircuitOpen => "circuit_open",
-            Self::EffectFailing => "effect_failing",
-            Self::Paused => "paused",
-            Self::TimerOverdue => "timer_overdue",
-            Self::Throttled => "throttled",
-            Self::NoWorker => "no_worker",
-            Self::InProgress => "in_progress",
-            Self::ChildSaga => "child_saga",
-            Self::Timer => "timer",
-            Self::Message => "message",
-        }
-    }
-
-    #[must_use]
-    pub fn parse(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|cause| cause.as_str() == name)
-    }
-
     /// What has happened, as a sentence without a capital and a full stop.
     #[must_use]
     pub const fn description(self) -> &'static str {
@@ -115,7 +60,7 @@ impl WaitCause {
         Some(match self {
             Self::DeadLetter => "Correct the manifest or the message, and replay the dead letter.",
             Self::NotRebuilt => {
-                "It may never have existed. If it was open, do its remaining work by hand. Then kill it."
+                "It may never have existed. If it was open, do its remaining work by hand. Then `saga kill` clears the entry."
             }
             Self::Recovery => {
                 "Compare the instance with its aggregates. Resume it to send the command, or kill it to drop the command."
@@ -150,30 +95,10 @@ impl WaitCause {
         })
     }
 
-    /// Whether the waiting ends only through an operation on the instance, its effect or its dead letter.
+    /// Whether the waiting ends only through an operation on the instance, its effect or its dead letter. These causes come first.
     #[must_use]
-    pub const fn needs_decision(self) -> bool {
-        match self {
-            Self::DeadLetter
-            | Self::NotRebuilt
-            | Self::Recovery
-            | Self::Stuck
-            | Self::ParkedEffect
-            | Self::Paused => true,
-            Self::CommandDenied
-            | Self::BrokerUnavailable
-            | Self::CommandFailing
-            | Self::EffectUnauthorized
-            | Self::CircuitOpen
-            | Self::EffectFailing
-            | Self::TimerOverdue
-            | Self::Throttled
-            | Self::NoWorker
-            | Self::InProgress
-            | Self::ChildSaga
-            | Self::Timer
-            | Self::Message => false,
-        }
+    pub fn needs_decision(self) -> bool {
+        self <= Self::ParkedEffect
     }
 
     /// Whether a finished instance can have it too.
@@ -199,12 +124,6 @@ impl WaitCause {
             | Self::NoWorker
             | Self::InProgress => by_row == Self::InProgress,
         }
-    }
-}
-
-impl fmt::Display for WaitCause {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
     }
 }
 

@@ -16,12 +16,9 @@ use crate::saga::{Instance, keys};
 use cloudlysis_consumer::dead_letters::{BlockedKey, DeadLetterKey, DeadLetters, KeyFilter, Subject};
 use cloudlysis_delivery::effect::{self, job};
 use cloudlysis_delivery::outbox::{self, WorkRef};
-use cloudlysis_machine::CollectTree;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::envelope::SagaRef;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
+use cloudlysis_machine::{CollectTree, ReadTxn, Result, Table, Wall};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -104,10 +101,7 @@ impl WaitingGroup {
 }
 
 /// Counts the waiting instances of one tenant, or of all.
-///
-/// # Errors
-/// When a table cannot be read.
-pub fn census(txn: &dyn ReadTxn, tenant: Option<&TenantId>, delays: &Delays) -> Result<Census, Halt> {
+pub fn census(txn: &dyn ReadTxn, tenant: Option<&TenantId>, delays: &Delays) -> Result<Census> {
     let mut finder = Finder::new(txn, tenant, delays, CENSUS_ROWS_MAX);
     finder.blocked()?;
     finder.held()?;
@@ -133,7 +127,7 @@ pub(super) fn instances_with(
     cause: WaitCause,
     delays: &Delays,
     rows_max: usize,
-) -> Result<Option<BTreeSet<Vec<u8>>>, Halt> {
+) -> Result<Option<BTreeSet<Vec<u8>>>> {
     let mut finder = Finder::new(txn, tenant, delays, rows_max);
     match cause {
         WaitCause::DeadLetter => finder.blocked()?,
@@ -213,7 +207,7 @@ impl<'a> Finder<'a> {
     }
 
     /// This includes instances that could not start, because their first event is a dead letter.
-    fn blocked(&mut self) -> Result<(), Halt> {
+    fn blocked(&mut self) -> Result<()> {
         let which = KeyFilter { tenant: self.tenant.cloned(), ..KeyFilter::default() };
         let mut after = Some(String::new());
         let mut rows = 0;
@@ -239,7 +233,7 @@ impl<'a> Finder<'a> {
         self.add(instance, Some(group), wait);
     }
 
-    fn held(&mut self) -> Result<(), Halt> {
+    fn held(&mut self) -> Result<()> {
         for (rows, row) in holds::HOLDS.rows(self.txn, &self.prefix(holds::PREFIX)).enumerate() {
             let (key, hold) = row?;
             if !self.may_read(rows, self.rows_max) {
@@ -253,17 +247,17 @@ impl<'a> Finder<'a> {
         Ok(())
     }
 
-    fn parked_effects(&mut self) -> Result<(), Halt> {
+    fn parked_effects(&mut self) -> Result<()> {
         self.effects(Table::EffectNeedsAttention, |key, _| Some(key))
     }
 
-    fn open_effects(&mut self) -> Result<(), Halt> {
+    fn open_effects(&mut self) -> Result<()> {
         self.effects(Table::EffectOpen, |_, effect| Some(effect))?;
         // A job can have two entries.
         self.effects(Table::Job, |key, effect| job::is_due_key(key).then_some(effect))
     }
 
-    fn effects(&mut self, index: Table, effect_of: EffectOfEntry) -> Result<(), Halt> {
+    fn effects(&mut self, index: Table, effect_of: EffectOfEntry) -> Result<()> {
         let mut rows = 0;
         for (seen, entry) in index.rows(self.txn, b"").enumerate() {
             let (key, value) = entry?;
@@ -289,7 +283,7 @@ impl<'a> Finder<'a> {
         Ok(())
     }
 
-    fn outbox(&mut self) -> Result<(), Halt> {
+    fn outbox(&mut self) -> Result<()> {
         if self.delays.sends.is_empty() {
             return Ok(());
         }
@@ -308,7 +302,7 @@ impl<'a> Finder<'a> {
     }
 
     /// Adds the instance of a work item, unless that is merely in progress, or its run has finished.
-    fn add_step(&mut self, WorkRef { tenant, saga, work_id }: WorkRef, wait: Wait) -> Result<(), Halt> {
+    fn add_step(&mut self, WorkRef { tenant, saga, work_id }: WorkRef, wait: Wait) -> Result<()> {
         if wait.cause == WaitCause::InProgress {
             return Ok(());
         }
@@ -326,7 +320,7 @@ impl<'a> Finder<'a> {
     }
 
     /// The totals of the paused and the stuck instances. One that was found for another cause keeps only the more urgent one.
-    fn paused_and_stuck(&mut self) -> Result<Vec<(GroupKey, TenantId, u64, Wait)>, Halt> {
+    fn paused_and_stuck(&mut self) -> Result<Vec<(GroupKey, TenantId, u64, Wait)>> {
         let mut totals = Vec::new();
         if Stamp::read(self.txn)?.is_complete() {
             for_each_total(self.txn, self.tenant, |total, count| {

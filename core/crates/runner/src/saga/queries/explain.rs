@@ -9,12 +9,10 @@ use crate::saga::Instance;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters, KeyFilter, Subject};
 use cloudlysis_delivery::effect::queries::Stage;
 use cloudlysis_delivery::effect::{CallDelay, CallDelays};
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::ReadTxn;
-use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::{EntityId, TenantId};
 use cloudlysis_machine::wire::stream::ConsumerRole;
 use cloudlysis_machine::wire::subject::Route;
+use cloudlysis_machine::{ReadTxn, Result, Wall};
 use cloudlysis_manifest::manifest::{SagaDef, Trigger};
 
 /// A timer of a healthy runner fires sooner than this after it is due, in milliseconds.
@@ -22,16 +20,13 @@ pub(super) const OVERDUE_MS: u64 = 1_000;
 const KEYS_MAX: usize = 1_000;
 
 /// What an instance waits for at the time `now`.
-///
-/// # Errors
-/// When the rows cannot be read.
 pub fn explain(
     txn: &dyn ReadTxn,
     (tenant, correlation): (&TenantId, &EntityId),
     definition: &SagaDef,
     instance: &Instance,
     now: Wall,
-) -> Result<Vec<WaitsFor>, Halt> {
+) -> Result<Vec<WaitsFor>> {
     let mut waits = waits_for(txn, (tenant, correlation), definition, instance)?;
     waits.retain(|wait| !begins_next_run(wait, definition));
 
@@ -84,7 +79,7 @@ fn blocked_events(
     txn: &dyn ReadTxn,
     (tenant, correlation): (&TenantId, &EntityId),
     definition: &SagaDef,
-) -> Result<Option<String>, Halt> {
+) -> Result<Option<String>> {
     let of_tenant = KeyFilter { tenant: Some(tenant.clone()), ..KeyFilter::default() };
     let page = DeadLetters::list(txn, &of_tenant, "", KEYS_MAX)?;
 

@@ -4,7 +4,7 @@ use super::by_start::Place;
 use super::{Moment, Wait, WaitCause};
 use crate::saga::index::{Group, StatusKind};
 use crate::saga::instance::Instance;
-use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::Wall;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_manifest::manifest::searchable::{is_found_by, values_at};
 use serde::{Deserialize, Serialize};

@@ -9,8 +9,7 @@ use crate::saga::instance::Instance;
 use crate::saga::message::Incoming;
 use crate::saga::recovery::Past;
 use crate::saga::{InstanceKey, keys};
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::ReadTxn;
+use cloudlysis_machine::{ReadTxn, Result};
 use cloudlysis_manifest::manifest::{SagaDef, Trigger};
 use serde::{Deserialize, Serialize};
 
@@ -46,15 +45,12 @@ impl InboxMessage {
 }
 
 /// The inbox of an instance. `None` if it is empty.
-///
-/// # Errors
-/// When a row cannot be read.
 pub fn inbox(
     txn: &dyn ReadTxn,
     (tenant, saga, correlation): InstanceKey<'_>,
     definition: Option<&SagaDef>,
     instance: &Instance,
-) -> Result<Option<InboxSummary>, Halt> {
+) -> Result<Option<InboxSummary>> {
     let held_count = instance.paused.as_ref().map_or(0, |paused| paused.messages);
     let total = (instance.inbox.current().len() + instance.inbox.for_next_run().count()) as u64 + held_count;
     if total == 0 {

@@ -12,11 +12,8 @@ use crate::saga::instance::{Instance, stuck};
 use crate::saga::{definition_of, keys};
 use cloudlysis_consumer::of_tenant::OfTenant;
 use cloudlysis_delivery::retention::{self, FinishedKind};
-use cloudlysis_machine::CollectTree;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
+use cloudlysis_machine::{CollectTree, ReadTxn, Result, Table, Wall};
 use cloudlysis_manifest::manifest::SagaDef;
 use cloudlysis_manifest::manifest::searchable::search_texts_at;
 use cloudlysis_manifest::program::Natives;
@@ -71,24 +68,18 @@ pub struct Page {
 }
 
 /// Whether a list cannot continue at a cursor, because the index that it has read is being built again.
-///
-/// # Errors
-/// When a table cannot be read.
-pub fn is_interrupted(txn: &dyn ReadTxn, from: &[u8]) -> Result<bool, Halt> {
+pub fn is_interrupted(txn: &dyn ReadTxn, from: &[u8]) -> Result<bool> {
     Ok(Place::of_cursor(from).is_some() && !Stamp::read(txn)?.is_complete())
 }
 
 /// Lists instances. `from` is the cursor; it is empty for the first page.
-///
-/// # Errors
-/// When a table cannot be read.
 pub fn list(
     txn: &dyn ReadTxn,
     natives: &Natives,
     which: &InstanceFilter,
     from: &[u8],
     limit: usize,
-) -> Result<Page, Halt> {
+) -> Result<Page> {
     let mut reader = PageReader {
         txn,
         natives,
@@ -119,7 +110,7 @@ pub fn list(
 }
 
 /// A key up to its last colon, with that.
-fn before_last_part(key: &[u8], table: Table) -> Result<&[u8], Halt> {
+fn before_last_part(key: &[u8], table: Table) -> Result<&[u8]> {
     let last_colon =
         key.iter().rposition(|byte| *byte == b':').ok_or_else(|| table.corrupt("not an instance"))?;
     Ok(&key[..=last_colon])
@@ -157,7 +148,7 @@ impl PageReader<'_> {
     }
 
     /// Adds the instance with this key, if it exists and matches.
-    fn add(&mut self, key: &[u8]) -> Result<(), Halt> {
+    fn add(&mut self, key: &[u8]) -> Result<()> {
         self.scanned += 1;
         let (tenant_id, saga, correlation) =
             keys::parse_saga(key).ok_or_else(|| Table::Saga.corrupt("not an instance"))?;
@@ -210,7 +201,7 @@ impl PageReader<'_> {
     }
 
     /// The definition of an open instance, if the list needs it.
-    fn definition_of(&mut self, instance: &Instance) -> Result<Option<Arc<SagaDef>>, Halt> {
+    fn definition_of(&mut self, instance: &Instance) -> Result<Option<Arc<SagaDef>>> {
         let can_be_stuck = stuck::is_idle(instance) && !instance.works.is_empty();
         if instance.status.is_final() || !(can_be_stuck || self.which.moment.is_some()) {
             return Ok(None);
@@ -225,7 +216,7 @@ impl PageReader<'_> {
     }
 
     /// Adds instances in the order of their starts. The cursor is the place of the last one that was read.
-    fn by_start(&mut self, after: Option<Place>) -> Result<Option<Vec<u8>>, Halt> {
+    fn by_start(&mut self, after: Option<Place>) -> Result<Option<Vec<u8>>> {
         if let Some(places) = candidates::with_cause(self.txn, self.which, after.as_ref())? {
             return self.at_places(&places);
         }
@@ -240,7 +231,7 @@ impl PageReader<'_> {
         Ok(None)
     }
 
-    fn at_places(&mut self, places: &[Place]) -> Result<Option<Vec<u8>>, Halt> {
+    fn at_places(&mut self, places: &[Place]) -> Result<Option<Vec<u8>>> {
         for place in places {
             self.add(&place.key)?;
             if self.is_full() && Some(place) != places.last() {
@@ -251,7 +242,7 @@ impl PageReader<'_> {
     }
 
     /// Adds open instances. The cursor is the prefix of the next one in `saga_cause`.
-    fn open_by_id(&mut self, from: &[u8]) -> Result<Option<Vec<u8>>, Halt> {
+    fn open_by_id(&mut self, from: &[u8]) -> Result<Option<Vec<u8>>> {
         let prefixes =
             if self.stamp.is_complete() { candidates::with_status(self.txn, self.which)? } else { None };
         let Some(mut prefixes) = prefixes else {
@@ -268,7 +259,7 @@ impl PageReader<'_> {
     }
 
     /// Adds the instances whose ids have this beginning, and skips the others of each tenant and saga.
-    fn with_id_prefix(&mut self, id_prefix: &EntityId, from: &[u8]) -> Result<Option<Vec<u8>>, Halt> {
+    fn with_id_prefix(&mut self, id_prefix: &EntityId, from: &[u8]) -> Result<Option<Vec<u8>>> {
         // An id that is only `_` is escaped, but the same character in a longer id is not.
         let tokens = if id_prefix.as_str() == "_" {
             vec![id_prefix.token(), "_".to_owned()]
@@ -298,12 +289,12 @@ impl PageReader<'_> {
     }
 
     /// The first key of the tenant in a table, from this one on.
-    fn first_key(&self, table: Table, from: &[u8]) -> Result<Option<Vec<u8>>, Halt> {
+    fn first_key(&self, table: Table, from: &[u8]) -> Result<Option<Vec<u8>>> {
         table.first_key(&OfTenant(self.txn, self.which.tenant.as_ref()), from)
     }
 
     /// Adds the matching instances in the order of their keys, starting at the key `from`.
-    fn all(&mut self, from: &[u8]) -> Result<Option<Vec<u8>>, Halt> {
+    fn all(&mut self, from: &[u8]) -> Result<Option<Vec<u8>>> {
         let txn = OfTenant(self.txn, self.which.tenant.as_ref());
         for row in Table::Saga.rows(&txn, b"").starting_at(from) {
             let (key, _) = row?;
@@ -322,7 +313,7 @@ impl PageReader<'_> {
         table: Table,
         from: &[u8],
         instance_key: impl Fn(&[u8]) -> Vec<u8>,
-    ) -> Result<Option<Vec<u8>>, Halt> {
+    ) -> Result<Option<Vec<u8>>> {
         let mut from = from.to_vec();
         while let Some(key) = self.first_key(table, &from)? {
             let prefix = before_last_part(&key, table)?;
@@ -341,7 +332,7 @@ impl PageReader<'_> {
     ///
     /// The cursor is `TIME:KEY` of the last row of the page. If the page ends because it has read too many rows, it ends
     /// between two milliseconds, and the key is empty: the last row may be of another tenant.
-    fn finished(&mut self, from: &[u8]) -> Result<Option<Vec<u8>>, Halt> {
+    fn finished(&mut self, from: &[u8]) -> Result<Option<Vec<u8>>> {
         let (at, row) = parse_cursor_by_end(from).unwrap_or((u64::MAX, ""));
         let start = [FinishedKind::Instance.byte()];
         let end = retention::finished(FinishedKind::Instance, Wall::from_ms(at), row.as_bytes());

@@ -15,9 +15,8 @@ use crate::saga::instance::{INSTANCES, Instance, WorkState};
 use cloudlysis_consumer::of_tenant::OfTenant;
 use cloudlysis_delivery::effect;
 use cloudlysis_delivery::effect::audit::Verdict;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
+use cloudlysis_machine::{ReadTxn, Result, Table};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
@@ -66,15 +65,12 @@ pub struct Page {
 
 /// Lists the instances, of one tenant or of all, that are or may be affected by the loss of all events from `from_seq`
 /// on. The page starts at the key `from`.
-///
-/// # Errors
-/// When a row cannot be read.
 pub fn list(
     txn: &dyn ReadTxn,
     (from_seq, tenant): (u64, Option<&TenantId>),
     from: &[u8],
     limit: usize,
-) -> Result<Page, Halt> {
+) -> Result<Page> {
     let mut page = Page::default();
     let txn = &OfTenant(txn, tenant);
     for (scanned, row) in INSTANCES.rows_from(txn, b"", from).enumerate() {
@@ -100,7 +96,7 @@ pub fn list(
 }
 
 /// Describes an instance for the list, with what the ledger knows about each of its effects. `key` is that of its row.
-fn affected(txn: &dyn ReadTxn, key: &[u8], instance: Instance) -> Result<AffectedInstance, Halt> {
+fn affected(txn: &dyn ReadTxn, key: &[u8], instance: Instance) -> Result<AffectedInstance> {
     let corrupt = || Table::Saga.corrupt("a key is not the key of an instance");
     let (tenant_id, saga, correlation) = keys::parse_saga(key).ok_or_else(corrupt)?;
 

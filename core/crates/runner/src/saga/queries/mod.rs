@@ -35,11 +35,8 @@ use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, DeadLetters};
 use cloudlysis_delivery::effect::queries::Stage;
 use cloudlysis_delivery::effect::{self, LedgerRow, Phase};
 use cloudlysis_delivery::outbox::{COMMAND_FAILED, lane_of_instance};
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::json;
-use cloudlysis_machine::store::ReadTxn;
-use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
+use cloudlysis_machine::{ReadTxn, Result, Wall, json};
 use cloudlysis_manifest::manifest::{SagaDef, Trigger};
 use serde::{Deserialize, Serialize};
 
@@ -189,15 +186,12 @@ impl Status {
 }
 
 /// Reads an instance; `None` if there is none.
-///
-/// # Errors
-/// When the row cannot be read.
 pub fn show(
     txn: &dyn ReadTxn,
     tenant: &TenantId,
     saga: &Name,
     correlation: &EntityId,
-) -> Result<Option<Instance>, Halt> {
+) -> Result<Option<Instance>> {
     Instance::read(txn, &keys::saga(tenant, saga, correlation))
 }
 
@@ -207,7 +201,7 @@ pub(crate) fn row(
     tenant: &TenantId,
     saga: &Name,
     correlation: &EntityId,
-) -> Result<Option<Instance>, Halt> {
+) -> Result<Option<Instance>> {
     let key = keys::saga(tenant, saga, correlation);
     INSTANCES.get(txn, &key)?.map(|instance| instance.expanded_if_rebuilt(txn, &key)).transpose()
 }
@@ -227,15 +221,12 @@ pub fn waiting_starts(instance: &Instance) -> Vec<WaitingStart> {
 
 /// What an instance waits for: first operators, then its work items, its timers, and the messages to which its
 /// definition reacts.
-///
-/// # Errors
-/// When the ledger of effects cannot be read.
 pub fn waits_for(
     txn: &dyn ReadTxn,
     (tenant, correlation): (&TenantId, &EntityId),
     definition: &SagaDef,
     instance: &Instance,
-) -> Result<Vec<WaitsFor>, Halt> {
+) -> Result<Vec<WaitsFor>> {
     if instance.status.is_final() {
         return Ok(Vec::new());
     }
@@ -276,10 +267,7 @@ pub fn waits_for(
 }
 
 /// The work items of an instance that are in flight. They are carried out even if the instance is finished.
-///
-/// # Errors
-/// When the ledger of effects cannot be read.
-pub fn in_flight(txn: &dyn ReadTxn, tenant: &TenantId, instance: &Instance) -> Result<Vec<WaitsFor>, Halt> {
+pub fn in_flight(txn: &dyn ReadTxn, tenant: &TenantId, instance: &Instance) -> Result<Vec<WaitsFor>> {
     let describe = |work: &Work| {
         Ok(WaitsFor::Work {
             name: work.name.clone(),
@@ -299,7 +287,7 @@ fn dead_letters(
     saga: &Name,
     correlation: &EntityId,
     instance: &Instance,
-) -> Result<Vec<WaitsFor>, Halt> {
+) -> Result<Vec<WaitsFor>> {
     let instance_key = DeadLetterKey::instance(tenant, saga, correlation);
     let lane = DeadLetterKey::lane(&lane_of_instance(tenant, saga, correlation));
     let mut waits = Vec::new();

@@ -12,11 +12,10 @@ use crate::saga::store::earlier_runs;
 use cloudlysis_consumer::consumer::CheckpointedConsumer;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_consumer::fairness::keys::deferred_prefix;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::wire::envelope::EventMessage;
 use cloudlysis_machine::wire::id::EntityId;
 use cloudlysis_machine::wire::stream::ConsumerRole;
+use cloudlysis_machine::{ReadTxn, Result, Table};
 use cloudlysis_manifest::manifest::SagaDef;
 use cloudlysis_manifest::manifest::step_graph::StepGraph;
 use cloudlysis_manifest::program::GAS_MAX_DEFAULT;
@@ -61,15 +60,12 @@ impl Progress {
 }
 
 /// The id and the progress of the instance that the message at `stream_seq` starts. If it starts several, that of the first.
-///
-/// # Errors
-/// When a row cannot be read.
 pub fn of_command(
     txn: &dyn ReadTxn,
     saga: &SagaDef,
     message: &EventMessage,
     stream_seq: u64,
-) -> Result<(Option<EntityId>, Progress), Halt> {
+) -> Result<(Option<EntityId>, Progress)> {
     for nth in 0..message.events.len() {
         match correlated(saga, message, nth, stream_seq, GAS_MAX_DEFAULT) {
             Ok(Some(happened)) if happened.starts => {
@@ -95,7 +91,7 @@ fn progress_of(
     message: &EventMessage,
     id: &EntityId,
     stream_seq: u64,
-) -> Result<Progress, Halt> {
+) -> Result<Progress> {
     let tenant = &message.tenant;
     let otherwise = |may_be_gone: bool| if may_be_gone { Progress::Expired } else { Progress::NotStarted };
 
@@ -138,7 +134,7 @@ fn unless_on_its_way(
     message: &EventMessage,
     id: Option<&EntityId>,
     stream_seq: u64,
-) -> Result<Progress, Halt> {
+) -> Result<Progress> {
     let tenant = &message.tenant;
     let Some((consumer, applied)) = CheckpointedConsumer::progress_of(ConsumerRole::SagaEvents, tenant, txn)?
     else {

@@ -8,7 +8,7 @@
 
 use crate::saga::instance::{Instance, Status};
 use crate::saga::message::signal_event;
-use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::Wall;
 use cloudlysis_machine::wire::id::{Name, TenantId};
 use cloudlysis_manifest::manifest::{SagaDef, Trigger};
 use cloudlysis_manifest::program::Gas;

@@ -3,10 +3,9 @@
 use super::cause::WaitCause;
 use crate::saga::index::keys::{TOTAL, TotalKey, corrupt};
 use crate::saga::index::{Group, Stamp, TABLE};
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::wire::id::{Name, TenantId};
 use cloudlysis_machine::wire::keys::parse_position;
+use cloudlysis_machine::{ReadTxn, Result};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,7 +57,7 @@ pub(super) fn for_each_total(
     txn: &dyn ReadTxn,
     tenant: Option<&TenantId>,
     mut visit: impl FnMut(TotalKey<'_>, u64),
-) -> Result<(), Halt> {
+) -> Result<()> {
     let of_tenant = tenant.map(|tenant| format!("{}:", tenant.token())).unwrap_or_default();
     let prefix = [TOTAL, b":", of_tenant.as_bytes()].concat();
 
@@ -70,10 +69,7 @@ pub(super) fn for_each_total(
 }
 
 /// The totals of one tenant, or the sums of all.
-///
-/// # Errors
-/// When a table cannot be read.
-pub fn totals(txn: &dyn ReadTxn, tenant: Option<&TenantId>) -> Result<Totals, Halt> {
+pub fn totals(txn: &dyn ReadTxn, tenant: Option<&TenantId>) -> Result<Totals> {
     let stamp = Stamp::read(txn)?;
     let complete = stamp.is_complete();
 

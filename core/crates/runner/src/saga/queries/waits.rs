@@ -13,11 +13,8 @@ use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_delivery::effect::job::JobStatus;
 use cloudlysis_delivery::effect::{self, CallDelay, CallDelays, LedgerRow, Phase};
 use cloudlysis_delivery::outbox::{SendDelays, Target, lane_of_instance};
-use cloudlysis_machine::faults::InjectedFaults;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::ReadTxn;
-use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
+use cloudlysis_machine::{InjectedFaults, ReadTxn, Result, Wall};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -37,7 +34,7 @@ pub struct Moment {
 }
 
 /// One reason for which an instance waits. Times are in milliseconds since 1970.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Wait {
     pub cause: WaitCause,
     /// The work item or the timer.
@@ -59,19 +56,8 @@ pub struct Wait {
 }
 
 impl Wait {
-    pub(super) const fn new(cause: WaitCause) -> Self {
-        Self {
-            cause,
-            step: None,
-            command_id: None,
-            effect: None,
-            upstream: None,
-            dead_letter: None,
-            error: None,
-            since: None,
-            next_attempt_at: None,
-            remedies: Vec::new(),
-        }
+    pub(super) fn new(cause: WaitCause) -> Self {
+        Self { cause, ..Self::default() }
     }
 }
 
@@ -94,16 +80,13 @@ fn command_for(command: &str, (tenant, saga, correlation): InstanceKey<'_>) -> S
 }
 
 /// The causes of what an instance waits for, the most urgent one first. Messages are a cause only if there is no other.
-///
-/// # Errors
-/// When a table cannot be read.
 pub fn waits_of(
     txn: &dyn ReadTxn,
     key: InstanceKey<'_>,
     instance: &Instance,
     waits_for: &[WaitsFor],
     moment: &Moment,
-) -> Result<Vec<Wait>, Halt> {
+) -> Result<Vec<Wait>> {
     let (tenant, saga, correlation) = key;
     let hold = holds::first(txn, &keys::saga(tenant, saga, correlation))?;
     let mut waits = Vec::from_iter(hold.map(|hold| of_hold(key, &hold, hold.is_of_earlier_run(instance))));
@@ -136,7 +119,7 @@ fn wait_of(
     instance: &Instance,
     item: &WaitsFor,
     Moment { now, delays }: &Moment,
-) -> Result<Option<Wait>, Halt> {
+) -> Result<Option<Wait>> {
     Ok(Some(match item {
         WaitsFor::Resume { reason, since, held: _ } => Wait {
             error: Some(reason.clone()),

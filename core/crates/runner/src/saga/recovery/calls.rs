@@ -22,7 +22,7 @@ use crate::saga::instance::{Instance, Work, WorkState};
 use crate::saga::message::{Incoming, WorkEnded};
 use crate::saga::registry::faults;
 use crate::saga::runs::is_for_other_run;
-use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::Wall;
 use cloudlysis_manifest::manifest::{SagaDef, Trigger, WorkOutcome};
 use cloudlysis_manifest::program::contract::Then;
 

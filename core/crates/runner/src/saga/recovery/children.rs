@@ -11,36 +11,33 @@
 //! Durable: the messages, in `saga_held`.
 //!
 //! Limits: messages are kept until the recovery is over, and up to [`KEPT_BYTES_MAX`]. If one is dropped earlier, all rebuilt
-//! children count as incomplete (`erased`).
+//! children count as incomplete (`lost`).
 
-use super::{Past, erased};
+use super::{Past, lost};
 use crate::saga::inbox::held::HELD;
 use crate::saga::instance::starts::aggregate_and_version;
 use crate::saga::keys;
 use crate::saga::message::{Incoming, InstanceEvent};
 use crate::saga::store::erase::Source;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_machine::wire::id::TenantId;
+use cloudlysis_machine::{Now, ReadTxn, Result, StoreCx, Table, Wall};
 
 const KEPT_BYTES_MAX: usize = 64 << 20;
 
-pub(super) fn kept_bytes(txn: &dyn ReadTxn) -> Result<usize, Halt> {
+pub(super) fn kept_bytes(txn: &dyn ReadTxn) -> Result<usize> {
     Table::SagaHeld.rows(txn, keys::KEPT_MESSAGES).map(|row| Ok(row?.1.len())).sum()
 }
 
 impl Past {
     /// Keeps a message for a child saga that has no instance with its id, if that may still be rebuilt.
-    pub(crate) fn keep_for_child<I, O>(&mut self, happened: &InstanceEvent, cx: &mut Cx<'_, I, O>) {
+    pub(crate) fn keep_for_child(&mut self, happened: &InstanceEvent, cx: &mut StoreCx<'_>) {
         if !self.is_recovering {
             return;
         }
 
         let row = Incoming::Happened(Box::new(happened.clone())).encode();
         if self.kept_bytes + row.len() > KEPT_BYTES_MAX {
-            return erased::note_incomplete_children(cx);
+            return lost::note_incomplete_children(cx);
         }
 
         let InstanceEvent { tenant, saga, correlation, cause, .. } = happened;
@@ -49,12 +46,8 @@ impl Past {
     }
 
     /// Removes the messages that were kept for the child of this start. Returns those that it must receive, oldest first.
-    pub(crate) fn take_kept<I, O>(
-        &mut self,
-        start: &InstanceEvent,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Vec<Incoming>, Halt> {
-        let Some(earliest) = start.first_sent_after else { return Ok(Vec::new()) };
+    pub(crate) fn take_kept(&mut self, start: &InstanceEvent, cx: &mut StoreCx<'_>) -> Result<Vec<Incoming>> {
+        let Some(earliest) = self.earliest_start(start) else { return Ok(Vec::new()) };
 
         let mut messages = Vec::new();
         for message in
@@ -75,11 +68,11 @@ impl Past {
 
 /// Removes the kept events for which `is_erased` holds. A child that is rebuilt later lacks them, as it would if they had been
 /// erased before the recovery.
-pub(crate) fn erase_kept_messages<I, O>(
+pub(crate) fn erase_kept_messages(
     now: Now,
     is_erased: impl Fn(&TenantId, &Source) -> bool,
-    cx: &mut Cx<'_, I, O>,
-) -> Result<(), Halt> {
+    cx: &mut StoreCx<'_>,
+) -> Result<()> {
     for row in HELD.rows(cx.txn(), keys::KEPT_MESSAGES) {
         let (key, message) = row?;
         if let Incoming::Happened(happened) = message
@@ -87,7 +80,7 @@ pub(crate) fn erase_kept_messages<I, O>(
         {
             cx.delete(Table::SagaHeld, &key);
             cx.remove_copies(now);
-            erased::note_incomplete_children(cx);
+            lost::note_incomplete_children(cx);
         }
     }
     Ok(())

@@ -12,6 +12,16 @@
 //! Some outcomes have no time: a refusal, and the end of an effect that an operator retried or settled. They may be new, so
 //! their timers run from now. They may also be as old as their request, so the rebuild lasts longer by the difference.
 
+use super::timers::OldTimer;
+use super::{Past, lost};
+use crate::saga::InstanceKey;
+use crate::saga::instance::Instance;
+use crate::saga::message::{CompensationStep, InstanceEvent, WorkEnded};
+use crate::saga::registry::faults;
+use cloudlysis_consumer::consumer::PreviousOwner;
+use cloudlysis_machine::{CollectTree, Now, ReadTxn, Result, Wall};
+use cloudlysis_manifest::manifest::{SagaDef, Trigger};
+
 /// What the lost runner may have known about the input of a transition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Age {
@@ -34,19 +44,6 @@ impl Age {
     }
 }
 
-use super::timers::OldTimer;
-use super::{Past, erased};
-use crate::saga::InstanceKey;
-use crate::saga::instance::Instance;
-use crate::saga::message::{CompensationStep, InstanceEvent, WorkEnded};
-use crate::saga::registry::faults;
-use cloudlysis_consumer::consumer::PreviousOwner;
-use cloudlysis_machine::CollectTree;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::ReadTxn;
-use cloudlysis_machine::time::{Now, Wall};
-use cloudlysis_manifest::manifest::SagaDef;
-
 impl Past {
     /// Creates an instance. It is being rebuilt if the lost store may have read its first event, or if its parent is.
     pub(crate) fn begin(&self, definition: &SagaDef, happened: &InstanceEvent) -> Instance {
@@ -60,7 +57,15 @@ impl Past {
         if let Some((earliest, requested_at)) = happened.first_sent_after.zip(instance.requested_at) {
             instance.rebuild_delay_ms = requested_at.ms_since(earliest);
         }
-        Instance { is_rebuilt: is_old || happened.first_sent_after.is_some(), ..instance }
+        Instance { is_rebuilt: is_old || self.earliest_start(happened).is_some(), ..instance }
+    }
+
+    /// If the lost runner may have sent this start of a child too: the earliest time for that.
+    pub(super) fn earliest_start(&self, start: &InstanceEvent) -> Option<Wall> {
+        // A backup can have a start that was still on its way to the child.
+        let sent_at = || Wall::of_rfc3339(start.event["timestamp"].as_str()?);
+        let in_backup = || self.before.and_then(|before| sent_at().filter(|at| *at <= before.at));
+        (start.trigger == Trigger::PARENT_STARTED).then(|| start.first_sent_after.or_else(in_backup))?
     }
 
     /// When an instance reacts to an event, and how old that is. A new event may end the rebuild.
@@ -70,7 +75,7 @@ impl Past {
         happened: &InstanceEvent,
         instance: &mut Instance,
         txn: &dyn ReadTxn,
-    ) -> Result<(Now, Age), Halt> {
+    ) -> Result<(Now, Age)> {
         let (true, Some(before)) = (instance.is_rebuilt, self.before) else { return Ok((now, Age::New)) };
         let at = happened.at.or_else(|| happened.event["timestamp"].as_str().and_then(Wall::of_rfc3339));
 
@@ -83,14 +88,13 @@ impl Past {
             }
             (None, _) => at > Some(before.at),
         };
-        let age = age_of_message(
-            is_new,
-            before,
-            (&happened.tenant, &happened.saga, &happened.correlation),
-            instance,
-            txn,
-        )?;
-        Ok((instance.reaction_time(now, at), age))
+        let key = (&happened.tenant, &happened.saga, &happened.correlation);
+        let age = age_of_message(is_new, before, key, instance, txn)?;
+        let time = instance.reaction_time(now, at);
+
+        // The calls of a child are as doubtful as those of its parent: the lost runner may have reached them in another way.
+        instance.is_rebuilt |= happened.first_sent_after.is_some();
+        Ok((time, age))
     }
 
     /// The same for the end of a work item. `key` is that of the row of the instance.
@@ -101,10 +105,11 @@ impl Past {
         key: &[u8],
         instance: &mut Instance,
         txn: &dyn ReadTxn,
-    ) -> Result<(Now, Age), Halt> {
+    ) -> Result<(Now, Age)> {
         let (true, Some(before)) = (instance.is_rebuilt, self.before) else { return Ok((now, Age::New)) };
-        let is_new = instance.works.iter().any(|work| work.id == ended.work_id && work.is_new)
-            || ended.caused_event().is_some_and(|seq| seq > before.stored);
+        let is_new_command = ended.caused_event().is_some_and(|seq| seq > before.stored);
+        let is_new =
+            is_new_command || instance.works.iter().any(|work| work.id == ended.work_id && work.is_new);
 
         // A call of a rebuilt instance is made only after a decision. Reads and children have no timestamp.
         let is_new_result =
@@ -117,27 +122,15 @@ impl Past {
         } else {
             Age::Old
         };
-        Ok((self.outcome_time(now, before, ended, key, instance, txn)?, age))
-    }
 
-    fn outcome_time(
-        &self,
-        now: Now,
-        before: PreviousOwner,
-        ended: &WorkEnded,
-        key: &[u8],
-        instance: &mut Instance,
-        txn: &dyn ReadTxn,
-    ) -> Result<Now, Halt> {
-        let is_new_command = ended.caused_event().is_some_and(|seq| seq > before.stored);
         // Injected fault: every outcome counts as new.
         if is_new_command || self.faults.has(faults::SAGA_OLD_OUTCOME_IS_NEW) {
-            return Ok(now);
+            return Ok((now, age));
         }
 
         let stored_at = ended.timestamp.as_deref().and_then(Wall::of_rfc3339).filter(|at| *at <= before.at);
         if stored_at.is_some() {
-            return Ok(instance.reaction_time(now, stored_at));
+            return Ok((instance.reaction_time(now, stored_at), age));
         }
 
         // A command that was accepted before the loss is usually only a moment later than its request. And an old event
@@ -148,7 +141,7 @@ impl Past {
             || self.unconfirmed_command(instance).is_some()
             || self.has_delayed_old_message(instance, ended);
         if is_old {
-            return Ok(instance.reaction_time(now, requested_at));
+            return Ok((instance.reaction_time(now, requested_at), age));
         }
 
         instance.rebuild_delay_ms = match requested_at {
@@ -156,7 +149,7 @@ impl Past {
             // Without a complete history, the request counts as the last thing before the loss.
             None => instance.rebuild_delay_ms.max(now.wall.ms_since(before.at)),
         };
-        Ok(now)
+        Ok((now, age))
     }
 
     /// The same for a timer that was due at `due`.
@@ -167,7 +160,7 @@ impl Past {
         due: Option<Wall>,
         instance: &mut Instance,
         txn: &dyn ReadTxn,
-    ) -> Result<(Now, Age), Halt> {
+    ) -> Result<(Now, Age)> {
         let (true, Some(before)) = (instance.is_rebuilt, self.before) else { return Ok((now, Age::New)) };
         let is_new = due.is_some_and(|due| !instance.may_have_fired(due, before));
         let age = age_of_message(is_new, before, key, instance, txn)?;
@@ -182,8 +175,8 @@ fn age_of_message(
     key: InstanceKey<'_>,
     instance: &mut Instance,
     txn: &dyn ReadTxn,
-) -> Result<Age, Halt> {
-    if !is_new || (!instance.is_reviewed && erased::may_lack_events(key, instance, txn)?) {
+) -> Result<Age> {
+    if !is_new || (!instance.is_reviewed && lost::may_lack_events(key, instance, txn)?) {
         return Ok(Age::Old);
     }
     instance.end_rebuild_if_idle(before);

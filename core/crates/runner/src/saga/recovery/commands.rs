@@ -21,18 +21,15 @@ use crate::saga::{InstanceKey, keys};
 use cloudlysis_consumer::erasure::Erased;
 use cloudlysis_delivery::effect;
 use cloudlysis_delivery::outbox::{Body, Entry, Origin, WorkRef};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_machine::time::Now;
 use cloudlysis_machine::typed::TypedTable;
 use cloudlysis_machine::wire::envelope::{Command, EventMessage};
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId, derive_hex};
+use cloudlysis_machine::{Now, ReadTxn, Result, StoreCx, Table};
 use serde::{Deserialize, Serialize};
 
 /// Prefix of the row of a waiting entry; its position follows.
-pub(super) const QUEUE: &[u8] = b"entry:";
-/// Prefix of the row for a command in the stream.
+pub(crate) const QUEUE: &[u8] = b"entry:";
+/// Prefix of the row for a command in the stream. Its key has only hashes of the receiver.
 pub(super) const STORED: &[u8] = b"stored:";
 
 const WAITING: TypedTable<WaitingEntry> = TypedTable::json(Table::Recovery);
@@ -44,6 +41,11 @@ struct WaitingEntry {
     /// It is a command that old input has requested.
     #[serde(default)]
     is_doubtful: bool,
+}
+
+/// The tenant of a row of the queue.
+pub(crate) fn tenant_of_entry(row: &[u8]) -> Option<TenantId> {
+    Some(WAITING.decode(row).ok()?.origin.work()?.tenant.clone())
 }
 
 fn entry_key(position: u64) -> Vec<u8> {
@@ -62,11 +64,11 @@ fn stored_key(tenant: &TenantId, aggregate: &Name, id: &EntityId, command: &Comm
 }
 
 /// Records that the stream has a command, which an instance may request later.
-pub(super) fn note_stored<I, O>(message: &EventMessage, id: &CommandId, cx: &mut Cx<'_, I, O>) {
+pub(super) fn note_stored(message: &EventMessage, id: &CommandId, cx: &mut StoreCx<'_>) {
     cx.put(Table::Recovery, &stored_key(&message.tenant, &message.aggregate, &message.id, id), b"");
 }
 
-pub(super) fn is_stored(entry: &Entry, txn: &dyn ReadTxn) -> Result<bool, Halt> {
+pub(super) fn is_stored(entry: &Entry, txn: &dyn ReadTxn) -> Result<bool> {
     let Body::Command(Command { tenant, aggregate, id, command_id, .. }) = &entry.body else {
         return Ok(false);
     };
@@ -75,14 +77,14 @@ pub(super) fn is_stored(entry: &Entry, txn: &dyn ReadTxn) -> Result<bool, Halt> 
 
 impl Recovery {
     /// Whether an entry may go to the outbox now. Otherwise it is stored here. While any entry waits, all later ones do.
-    pub(crate) fn admit<I, O>(
+    pub(crate) fn admit(
         &mut self,
         now: Now,
         sagas: &Sagas,
         entry: &Entry,
         is_doubtful: bool,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<bool, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<bool> {
         let Some(work) = entry.origin.work() else { return Ok(true) };
         if !sagas.past.reads_past_events() && self.waiting == 0 {
             return self.send_or_hold(now, sagas, entry, is_doubtful, cx);
@@ -97,13 +99,13 @@ impl Recovery {
     }
 
     /// After the past events are read: takes the first waiting entry. Returns it if it goes to the outbox.
-    pub(crate) fn release_next<I, O>(
+    pub(crate) fn release_next(
         &mut self,
         now: Now,
         sagas: &Sagas,
         erased: &Erased,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Option<Entry>, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<Option<Entry>> {
         let Some((key, waiting)) = WAITING.page(cx.txn(), QUEUE, b"", 1)?.rows.pop() else { return Ok(None) };
         let WaitingEntry { origin, body, is_doubtful } = waiting;
         self.remove_waiting(&key, &origin, cx);
@@ -115,14 +117,14 @@ impl Recovery {
     }
 
     /// The rule of the recovery (INV-SAGA-18). Returns whether the entry is sent.
-    fn send_or_hold<I, O>(
+    fn send_or_hold(
         &mut self,
         now: Now,
         sagas: &Sagas,
         entry: &Entry,
         is_doubtful: bool,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<bool, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<bool> {
         let Some(WorkRef { tenant, saga, .. }) = entry.origin.work() else { return Ok(true) };
         let instance = (tenant, &saga.saga, &saga.correlation);
 
@@ -145,17 +147,17 @@ impl Recovery {
         &self,
         (tenant, saga, correlation): InstanceKey<'_>,
         txn: &dyn ReadTxn,
-    ) -> Result<bool, Halt> {
+    ) -> Result<bool> {
         Ok(self.may_have_holds && holds::exist(txn, &keys::saga(tenant, saga, correlation))?)
     }
 
     /// Removes the waiting entry of a work item, if there is one.
-    pub(super) fn take_waiting<I, O>(
+    pub(super) fn take_waiting(
         &mut self,
         tenant: &TenantId,
         id: &CommandId,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Option<WorkRef>, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<Option<WorkRef>> {
         let position = cx.txn().get(Table::Recovery, &work_key(tenant, id))?.and_then(keys::parse_position);
         let Some(key) = position.map(entry_key) else { return Ok(None) };
         let Some(WaitingEntry { origin, .. }) = WAITING.get(cx.txn(), &key)? else { return Ok(None) };
@@ -164,7 +166,7 @@ impl Recovery {
         Ok(origin.work().cloned())
     }
 
-    fn remove_waiting<I, O>(&mut self, key: &[u8], origin: &Origin, cx: &mut Cx<'_, I, O>) {
+    fn remove_waiting(&mut self, key: &[u8], origin: &Origin, cx: &mut StoreCx<'_>) {
         cx.delete(Table::Recovery, key);
         if let Some(work) = origin.work() {
             cx.delete(Table::Recovery, &work_key(&work.tenant, &work.work_id));

@@ -30,7 +30,7 @@ use crate::saga::instance::{Instance, Status};
 use crate::saga::message::{Incoming, InstanceEvent, WorkEnded};
 use crate::saga::registry::faults;
 use crate::saga::runs::is_for_other_run;
-use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::Wall;
 use cloudlysis_machine::wire::id::{CommandId, Name};
 use cloudlysis_manifest::manifest::{SagaDef, Trigger};
 use cloudlysis_manifest::program::contract::Then;

@@ -7,20 +7,17 @@
 
 use super::finished::FinishedBeforeLoss;
 use super::progress::{ROWS_MAX, Recovery};
-use super::{commands, erased};
+use super::{commands, lost};
 use crate::saga::instance::INSTANCES;
 use crate::saga::message::{Incoming, WorkEnded, accepted_payload};
 use crate::saga::receive::Sagas;
 use crate::saga::{Ending, InstanceKey, keys};
 use cloudlysis_delivery::effect;
 use cloudlysis_delivery::outbox::WorkRef;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::Table;
-use cloudlysis_machine::time::Now;
 use cloudlysis_machine::typed::TypedTable;
 use cloudlysis_machine::wire::envelope::{EventMessage, SagaRef};
 use cloudlysis_machine::wire::id::{CommandId, TenantId};
+use cloudlysis_machine::{Now, Result, StoreCx, Table};
 use cloudlysis_manifest::manifest::WorkOutcome;
 use cloudlysis_manifest::program::contract::CommandAccepted;
 
@@ -69,19 +66,19 @@ pub(crate) enum Learned {
 
 impl Recovery {
     /// Handles a message of the event stream, before the sagas get its events.
-    pub(crate) fn on_event<I, O>(
+    pub(crate) fn on_event(
         &mut self,
         now: Now,
         sagas: &mut Sagas,
         message: &EventMessage,
         stream_seq: u64,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Learned, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<Learned> {
         if !sagas.past.reads_past_events() {
             return Ok(Learned::Nothing);
         }
         if message.is_erasure() {
-            erased::on_past_erasure(now, sagas, message, cx)?;
+            lost::on_past_erasure(now, sagas, message, cx)?;
         }
         let Some(id) = message.command_id.as_ref().filter(|id| CommandId::is_derived(id.as_str())) else {
             return Ok(Learned::Nothing);
@@ -132,7 +129,7 @@ impl Recovery {
     }
 
     /// After an instance has received a message: records the commands that would be evidence about it.
-    pub(crate) fn after_reaction<I, O>(sagas: &Sagas, subject: InstanceKey<'_>, cx: &mut Cx<'_, I, O>) {
+    pub(crate) fn after_reaction(sagas: &Sagas, subject: InstanceKey<'_>, cx: &mut StoreCx<'_>) {
         let past = &sagas.past;
         if !past.reads_past_events() {
             return;
@@ -160,11 +157,7 @@ impl Recovery {
     }
 
     /// The same for some instances from a backup. They may never react again, so this cannot wait for a reaction.
-    pub(super) fn examine_restored<I, O>(
-        &mut self,
-        sagas: &mut Sagas,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<(), Halt> {
+    pub(super) fn examine_restored(&mut self, sagas: &mut Sagas, cx: &mut StoreCx<'_>) -> Result<()> {
         let rows = Table::Recovery.keys(cx.txn(), RESTORED, ROWS_MAX)?;
         self.has_restored = rows.len() == ROWS_MAX;
 
@@ -185,12 +178,12 @@ impl Recovery {
 }
 
 /// Removes the row for some evidence, if it is there, and returns it.
-fn take<I, O>(
+fn take(
     evidence: Evidence,
     tenant: &TenantId,
     id: &CommandId,
-    cx: &mut Cx<'_, I, O>,
-) -> Result<Option<Vec<u8>>, Halt> {
+    cx: &mut StoreCx<'_>,
+) -> Result<Option<Vec<u8>>> {
     let key = evidence.key(tenant, id);
     let row = cx.txn().get(Table::Recovery, &key)?;
     Ok(row.inspect(|_| cx.delete(Table::Recovery, &key)).map(<[u8]>::to_vec))

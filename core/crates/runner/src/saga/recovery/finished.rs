@@ -19,7 +19,7 @@
 use super::clock::Age;
 use super::evidence::Learned;
 use super::progress::Recovery;
-use super::{Past, erased, first_command};
+use super::{Past, first_command, lost};
 use crate::saga::instance::ids::Step;
 use crate::saga::instance::{Instance, Status, WorkState};
 use crate::saga::message::{Incoming, InstanceEvent, event};
@@ -28,11 +28,9 @@ use crate::saga::registry::faults;
 use crate::saga::store::PriorState;
 use crate::saga::transition::Transition;
 use crate::saga::{Child, Ending, InstanceKey, Requests, keys};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_machine::wire::envelope::EventMessage;
 use cloudlysis_machine::wire::id::{CommandId, Name};
+use cloudlysis_machine::{Now, Result, StoreCx, Wall};
 use cloudlysis_manifest::manifest::step_graph::{OpenWork, StepGraph};
 use cloudlysis_manifest::manifest::{SagaDef, Trigger, WorkOutcome};
 use cloudlysis_manifest::program::Gas;
@@ -160,15 +158,15 @@ impl Past {
 impl Recovery {
     /// Finishes the rebuilt instance with this key, because the stream shows the command of `message`. Its waiting commands are
     /// not sent: the stream would show them before that one.
-    pub(super) fn conclude<I, O>(
+    pub(super) fn conclude(
         &mut self,
         now: Now,
         sagas: &mut Sagas,
         key: &[u8],
         ending: Ending,
         message: &EventMessage,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<Learned, Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<Learned> {
         let Some((tenant, saga, correlation)) = &keys::parse_saga(key) else { return Ok(Learned::Nothing) };
         let instance = sagas.instances.load(key, cx.txn())?;
         let Some(mut instance) =
@@ -261,12 +259,8 @@ impl Recovery {
 }
 
 /// An open instance had finished, and may have cancelled its children. So none of them sends a command without an operator.
-fn note_finished_family<I, O>(
-    key: InstanceKey<'_>,
-    instance: &Instance,
-    cx: &mut Cx<'_, I, O>,
-) -> Result<(), Halt> {
-    erased::note_incomplete(key, cx);
+fn note_finished_family(key: InstanceKey<'_>, instance: &Instance, cx: &mut StoreCx<'_>) -> Result<()> {
+    lost::note_incomplete(key, cx);
 
     let (tenant, ..) = key;
     for work in instance.in_flight() {

@@ -20,13 +20,10 @@ use crate::saga::message::{Incoming, WorkEnded};
 use crate::saga::operate::Verb;
 use crate::saga::{InstanceKey, WorkRequest, keys};
 use cloudlysis_delivery::outbox::{Entry, Origin, WorkRef};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_machine::typed::TypedTable;
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::{Now, ReadTxn, Result, StoreCx, Table, Wall};
 use cloudlysis_manifest::manifest::WorkOutcome;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -53,25 +50,25 @@ impl Hold {
 }
 
 /// Whether the instance with this key has holds.
-pub(crate) fn exist(txn: &dyn ReadTxn, key: &[u8]) -> Result<bool, Halt> {
+pub(crate) fn exist(txn: &dyn ReadTxn, key: &[u8]) -> Result<bool> {
     Table::SagaDone.has_any(txn, &keys::holds(key))
 }
 
 /// The first of them, which the others wait for.
-pub(crate) fn first(txn: &dyn ReadTxn, key: &[u8]) -> Result<Option<Hold>, Halt> {
+pub(crate) fn first(txn: &dyn ReadTxn, key: &[u8]) -> Result<Option<Hold>> {
     Ok(HOLDS.page(txn, &keys::holds(key), b"", 1)?.into_values().pop())
 }
 
 /// Adds a hold behind the others of its instance.
-pub(super) fn add<I, O>(
+pub(super) fn add(
     now: Now,
     (tenant, saga, correlation): InstanceKey<'_>,
     entry: Option<&Entry>,
     is_behind: bool,
-    cx: &mut Cx<'_, I, O>,
-) -> Result<(), Halt> {
+    cx: &mut StoreCx<'_>,
+) -> Result<()> {
     let prefix = keys::holds(&keys::saga(tenant, saga, correlation));
-    let last = Table::SagaDone.keys(cx.txn(), &prefix, usize::MAX)?.pop();
+    let last = Table::SagaDone.last_key(cx.txn(), &prefix)?;
     let position =
         last.and_then(|last| keys::parse_position(&last[prefix.len()..])).map_or(0, |last| last + 1);
 
@@ -92,18 +89,19 @@ pub(crate) struct Decision {
 }
 
 /// Applies the command of an operator to the holds of the instance with this key.
-pub(crate) fn decide<I, O>(
+pub(crate) fn decide(
     verb: &Verb,
     key: &[u8],
     instance: &mut Instance,
-    cx: &mut Cx<'_, I, O>,
-) -> Result<Decision, Halt> {
+    cx: &mut StoreCx<'_>,
+) -> Result<Decision> {
     let Some(first) = first(cx.txn(), key)? else { return Ok(Decision::default()) };
     let is_for_earlier_run = first.is_of_earlier_run(&instance.clone().with_list_items(cx.txn(), key)?);
 
     let refusal = match verb {
-        // Whoever ends a pause may not know of the hold.
-        Verb::Resume if first.entry.is_some() && instance.paused.is_none() => None,
+        Verb::Resume | Verb::Cancel { .. } if first.entry.is_none() => return Ok(Decision::default()),
+        // For a paused instance it only ends the pause, because the operator may not have seen the hold.
+        Verb::Resume if instance.paused.is_none() => None,
         Verb::Cancel { reason }
             if is_for_earlier_run || !instance.in_flight().any(|work| work.compensates) =>
         {

@@ -19,7 +19,7 @@
 //! | `commands`, `holds` | whether a command is sent, and what waits for an operator |
 //! | `evidence`, `finished` | what a command in the stream shows, if no instance has requested it yet |
 //! | `timers`, `events`, `calls` | in which order old input comes, so that few instances need an operator |
-//! | `children`, `erased` | what becomes of the messages for absent children, and of instances that lack events |
+//! | `children`, `lost` | what becomes of the messages for absent children, and of instances that lack events |
 //! | `progress` | when the recovery is over |
 //!
 //! Normal work calls it in these places. Without a lost store, each call returns at once.
@@ -27,7 +27,7 @@
 //! | caller | calls |
 //! |---|---|
 //! | `inbox::order` | [`Past::delays_first`], [`Past::delays_new`], and the functions for places and timers |
-//! | `receive` | [`Past::begin`], `Past::time_of_…`, [`Past::after_transition`], [`Past::on_written`], and for children [`Past::keep_for_child`] |
+//! | `receive` | [`Past::begin`], `Past::time_of_…`, [`Past::after_transition`], [`Past::on_written`], and for children [`Past::keep_for_child`] and [`list_refused_child`] |
 //! | `operate` | [`holds::decide`] |
 //! | `transition` | nothing: by the [`Age`] of its input, it marks commands and effects as doubtful |
 //! | the runner | [`Recovery`], in `runner/recovery.rs` and `route/work.rs`. While past events are read, it defers nothing, and old timers wait (`route/timers.rs`) |
@@ -36,18 +36,18 @@
 //!
 //! - INV-SAGA-17: a rebuilt instance calls no effect without a decision that it may have called before, also behind timers.
 //! - INV-SAGA-18: a recovery adds no event without a decision of an operator.
-//! - INV-SAGA-20: an open instance that an event has started survives the loss of its store, or is listed.
+//! - INV-SAGA-20: an open instance survives the loss of its store, or is listed.
 //! - INV-SAGA-24: if the streams show how an instance has finished, its rebuild needs no decision.
 
 mod calls;
 mod children;
 mod clock;
 mod commands;
-mod erased;
 mod events;
 mod evidence;
 mod finished;
 pub(crate) mod holds;
+mod lost;
 mod progress;
 mod timers;
 
@@ -56,11 +56,8 @@ use super::inbox::Waiting;
 use super::instance::Instance;
 use super::message::Incoming;
 use cloudlysis_consumer::consumer::PreviousOwner;
-use cloudlysis_machine::faults::InjectedFaults;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::{InjectedFaults, ReadTxn, Result, Table, Wall};
 use cloudlysis_manifest::manifest::SagaProgram;
 use cloudlysis_manifest::program::Gas;
 use cloudlysis_manifest::program::contract::{self, Reaction, Target};
@@ -70,10 +67,11 @@ use std::sync::Arc;
 
 pub(crate) use children::erase_kept_messages;
 pub(crate) use clock::Age;
-pub(crate) use erased::ERASED_AT;
+pub(crate) use commands::{QUEUE, tenant_of_entry};
 pub(crate) use evidence::{Learned, RESTORED};
 pub(crate) use finished::FinishedBeforeLoss;
-pub(crate) use progress::Recovery;
+pub(crate) use lost::{ERASED_AT, list_lost_occurrences, list_refused_child};
+pub(crate) use progress::{BEHIND, Recovery};
 pub(crate) use timers::OldTimer;
 
 /// What the sagas know about a lost runner. By default there is none.
@@ -102,7 +100,7 @@ impl Past {
         gas_max: u64,
         faults: InjectedFaults,
         txn: &dyn ReadTxn,
-    ) -> Result<Self, Halt> {
+    ) -> Result<Self> {
         let kept_bytes = children::kept_bytes(txn)?;
         let is_recovering = kept_bytes > 0 || Table::Recovery.has_any(txn, b"")?;
         let has_signal_waiters = Table::Recovery.has_any(txn, progress::AWAITS_SIGNALS)?;

@@ -13,15 +13,12 @@
 
 use super::commands::QUEUE;
 use super::evidence::{EVIDENCE, RESTORED};
-use super::{Past, erased, holds};
+use super::{Past, holds, lost};
 use crate::saga::instance::Instance;
 use crate::saga::keys;
 use crate::saga::receive::Sagas;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::id::derive_hex;
+use cloudlysis_machine::{Now, ReadTxn, Result, StoreCx, Table};
 use cloudlysis_manifest::manifest::step_graph::StepGraph;
 use std::collections::BTreeMap;
 
@@ -30,8 +27,8 @@ const RECOVERY_MS_MAX: u64 = 31 * 24 * 60 * 60 * 1_000;
 
 /// Prefix of the row of an instance that waits for the old signals; its key follows.
 pub(super) const AWAITS_SIGNALS: &[u8] = b"signals:";
-/// Prefix of the row of an instance that is behind; a hash of its key follows.
-const BEHIND: &[u8] = b"behind:";
+/// Prefix of the row of an instance that is behind; a hash of its key follows, and the row has the key.
+pub(crate) const BEHIND: &[u8] = b"behind:";
 
 /// The part of a recovery that the runner drives. It is derived from the rows.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -51,7 +48,7 @@ pub(crate) struct Recovery {
 
 impl Past {
     /// Records what an instance waits for, whenever its row is written.
-    pub(crate) fn on_written<I, O>(&mut self, key: &[u8], instance: &Instance, cx: &mut Cx<'_, I, O>) {
+    pub(crate) fn on_written(&mut self, key: &[u8], instance: &Instance, cx: &mut StoreCx<'_>) {
         let Some(before) = self.before else { return };
         let has_waiting = !instance.inbox.current().is_empty();
         if self.awaits_old_signals && instance.is_rebuilt && has_waiting {
@@ -70,7 +67,12 @@ impl Past {
             && (has_waiting || (is_open && (has_old_work || has_old_timer)) || instance.paused.is_some());
 
         let row = [BEHIND, derive_hex(&[&String::from_utf8_lossy(key)]).as_bytes()].concat();
-        if is_behind { cx.put(Table::Recovery, &row, b"") } else { cx.delete(Table::Recovery, &row) }
+        if is_behind { cx.put(Table::Recovery, &row, key) } else { cx.delete(Table::Recovery, &row) }
+    }
+
+    /// Whether a store was lost less than [`RECOVERY_MS_MAX`] ago.
+    pub(super) fn is_recent(&self, now: Now) -> bool {
+        self.before.is_some_and(|before| now.wall.ms_since(before.at) < RECOVERY_MS_MAX)
     }
 
     pub(crate) const fn has_signal_waiters(&self) -> bool {
@@ -84,7 +86,7 @@ impl Past {
 }
 
 impl Recovery {
-    pub(crate) fn recover(txn: &dyn ReadTxn) -> Result<Self, Halt> {
+    pub(crate) fn recover(txn: &dyn ReadTxn) -> Result<Self> {
         let mut recovery = Self {
             has_restored: Table::Recovery.has_any(txn, RESTORED)?,
             may_have_holds: Table::SagaDone.has_any(txn, holds::PREFIX)?,
@@ -119,14 +121,14 @@ impl Recovery {
     }
 
     /// Does what is due. `is_idle` says that no message for an instance is deferred.
-    pub(crate) fn step<I, O>(
+    pub(crate) fn step(
         &mut self,
         now: Now,
         sagas: &mut Sagas,
         is_idle: bool,
         has_dead_letters: bool,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<(), Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<()> {
         self.has_more = false;
         if self.has_restored {
             return self.examine_restored(sagas, cx);
@@ -146,15 +148,15 @@ impl Recovery {
         // The start of a child can be among the deferred messages, or among the dead letters.
         let may_start_child = !is_idle || (has_dead_letters && past.kept_bytes > 0);
         let has_caught_up = !may_start_child && !Table::Recovery.has_any(cx.txn(), BEHIND)?;
-        let is_expired = past.before.is_none_or(|before| now.wall.ms_since(before.at) >= RECOVERY_MS_MAX);
-        if !has_caught_up && !is_expired {
+
+        if !has_caught_up && past.is_recent(now) {
             // These name commands that the stream does not show.
             self.has_more = Table::Recovery.delete_some(EVIDENCE, ROWS_MAX, cx)? == ROWS_MAX;
             return Ok(());
         }
 
         if !has_caught_up && past.kept_bytes > 0 {
-            erased::note_incomplete_children(cx);
+            lost::note_incomplete_children(cx);
         }
         let removed = Table::Recovery.delete_some(b"", ROWS_MAX, cx)?
             + Table::SagaHeld.delete_some(keys::KEPT_MESSAGES, ROWS_MAX, cx)?;
@@ -168,7 +170,7 @@ impl Recovery {
 }
 
 /// The old signals are applied, so some instances may be ready for the messages in their inboxes.
-fn wake_signal_waiters<I, O>(sagas: &mut Sagas, cx: &mut Cx<'_, I, O>) -> Result<(), Halt> {
+fn wake_signal_waiters(sagas: &mut Sagas, cx: &mut StoreCx<'_>) -> Result<()> {
     let rows = Table::Recovery.keys(cx.txn(), AWAITS_SIGNALS, ROWS_MAX)?;
     sagas.past.has_signal_waiters = rows.len() == ROWS_MAX;
 

@@ -13,8 +13,7 @@
 //! [`ROW_BYTES_MAX`].
 
 use crate::saga::instance::Instance;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::ReadTxn;
+use cloudlysis_machine::{ReadTxn, Result};
 use std::collections::BTreeMap;
 
 const GENERATION_MAX: usize = 2_048;
@@ -70,7 +69,7 @@ impl InstanceCache {
 
 impl Instance {
     /// The form in which an instance reacts. One that is restored from a backup needs all items of its long lists.
-    pub(crate) fn expanded_if_rebuilt(self, txn: &dyn ReadTxn, key: &[u8]) -> Result<Self, Halt> {
+    pub(crate) fn expanded_if_rebuilt(self, txn: &dyn ReadTxn, key: &[u8]) -> Result<Self> {
         if self.is_rebuilt { self.with_list_items(txn, key) } else { Ok(self) }
     }
 }

@@ -5,20 +5,18 @@ use crate::saga::definitions;
 use crate::saga::instance::{INSTANCES, Instance, moved_work};
 use crate::saga::registry::invariants;
 use cloudlysis_machine::cx::ChangedRows;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::invariant;
-use cloudlysis_machine::store::{ReadTxn, Table};
+use cloudlysis_machine::{ReadTxn, Result, Table, invariant};
 use std::collections::BTreeMap;
 
 /// Called with the key and the row of each instance.
-type VisitInstance<'v> = &'v mut dyn FnMut(&[u8], &Instance) -> Result<(), Halt>;
+type VisitInstance<'v> = &'v mut dyn FnMut(&[u8], &Instance) -> Result<()>;
 
 impl Instances {
     /// Checks all instances, and calls `visit` for each one.
     ///
     /// # Errors
     /// [`Halt::Broken`] when an invariant does not hold, and the errors of `visit`.
-    pub(crate) fn check(&self, txn: &dyn ReadTxn, visit: VisitInstance<'_>) -> Result<(), Halt> {
+    pub(crate) fn check(&self, txn: &dyn ReadTxn, visit: VisitInstance<'_>) -> Result<()> {
         let mut running = BTreeMap::<String, u64>::new();
         for row in INSTANCES.rows(txn, b"") {
             let (key, instance) = row?;
@@ -40,7 +38,7 @@ impl Instances {
         txn: &dyn ReadTxn,
         changed: &ChangedRows,
         visit: VisitInstance<'_>,
-    ) -> Result<(), Halt> {
+    ) -> Result<()> {
         for key in changed.keys(Table::Saga) {
             if let Some(instance) = INSTANCES.get(txn, key)? {
                 self.check_one(txn, key, instance, visit)?;
@@ -56,7 +54,7 @@ impl Instances {
         key: &[u8],
         instance: Instance,
         visit: VisitInstance<'_>,
-    ) -> Result<(), Halt> {
+    ) -> Result<()> {
         let instance = instance.expanded_if_rebuilt(txn, key)?;
         let cached = self.cache.get(key);
         invariant!(
@@ -72,7 +70,7 @@ impl Instances {
 }
 
 /// An open instance finds its stored work items (INV-SAGA-3) and its definition (INV-SAGA-8).
-pub(crate) fn check_rows_of(txn: &dyn ReadTxn, key: &[u8], instance: &Instance) -> Result<(), Halt> {
+pub(crate) fn check_rows_of(txn: &dyn ReadTxn, key: &[u8], instance: &Instance) -> Result<()> {
     if instance.status.is_final() {
         return Ok(());
     }
@@ -84,7 +82,7 @@ pub(crate) fn check_rows_of(txn: &dyn ReadTxn, key: &[u8], instance: &Instance) 
 }
 
 /// INV-SAGA-8: the stored counts equal `running`, the number of open instances of each definition.
-pub(crate) fn check_users(txn: &dyn ReadTxn, running: &BTreeMap<String, u64>) -> Result<(), Halt> {
+pub(crate) fn check_users(txn: &dyn ReadTxn, running: &BTreeMap<String, u64>) -> Result<()> {
     let mut pinned = BTreeMap::<String, u64>::new();
     for row in Table::SagaPinned.rows(txn, b"") {
         let (hash, count) = row?;

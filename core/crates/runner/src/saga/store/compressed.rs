@@ -18,11 +18,8 @@ use crate::saga::instance::Instance;
 use crate::saga::instance::long_lists::with_long_lists;
 use crate::saga::keys;
 use crate::saga::registry::faults;
-use cloudlysis_machine::CollectTree;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{COMPRESSED, ReadTxn, Table, VALUE_BYTES_MAX, WriteBatch};
-use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::store::{COMPRESSED, VALUE_BYTES_MAX};
+use cloudlysis_machine::{CollectTree, Halt, ReadTxn, Result, StoreCx, Table, Wall, WriteBatch};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -51,7 +48,7 @@ pub(crate) struct InlineHistory(Vec<u8>);
 
 impl InlineHistory {
     /// The rows of the entries by their positions.
-    pub(crate) fn rows(&self) -> Result<BTreeMap<u16, &[u8]>, Halt> {
+    pub(crate) fn rows(&self) -> Result<BTreeMap<u16, &[u8]>> {
         let lines = self.0.split(|byte| *byte == b'\n').skip(1);
         lines
             .map(|line| parse_line(line).ok_or_else(|| corrupt("an entry has no position")))
@@ -87,7 +84,7 @@ pub(crate) fn content_bytes(row: &[u8]) -> Option<usize> {
 }
 
 /// The uncompressed row of the instance, and its history. `None` if the row is not compressed.
-pub(crate) fn decompress(row: &[u8]) -> Result<Option<(Vec<u8>, InlineHistory)>, Halt> {
+pub(crate) fn decompress(row: &[u8]) -> Result<Option<(Vec<u8>, InlineHistory)>> {
     let [COMPRESSED, frame @ ..] = row else { return Ok(None) };
     let bytes = content_bytes(row).ok_or_else(|| corrupt("the compressed row has no valid size"))?;
 
@@ -118,15 +115,7 @@ impl Instances {
 
     /// Moves the history of a finished instance into its row, and compresses it. Returns the size of the rows that it has
     /// read. `row` is its uncompressed row.
-    ///
-    /// # Errors
-    /// When a table cannot be read.
-    pub(crate) fn compress<I, O>(
-        &mut self,
-        key: &[u8],
-        row: &[u8],
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<usize, Halt> {
+    pub(crate) fn compress(&mut self, key: &[u8], row: &[u8], cx: &mut StoreCx<'_>) -> Result<usize> {
         // A cached instance lacks the history that its row has from now on.
         self.cache.remove(key);
 
@@ -163,7 +152,7 @@ impl Instance {
         key: &[u8],
         row: &[u8],
         out: &mut WriteBatch,
-    ) -> Result<(), Halt> {
+    ) -> Result<()> {
         let Some((instance, history)) = decompress(row)? else {
             if let Some(instance) = with_long_lists(txn, key)? {
                 out.put(Table::Saga, key, &instance.with_list_items(txn, key)?.encode());

@@ -11,11 +11,8 @@ use crate::saga::inbox::WAITING_MAX;
 use crate::saga::instance::{Instance, Status};
 use crate::saga::recovery::holds;
 use crate::saga::{InstanceKey, keys};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_machine::time::Now;
 use cloudlysis_machine::typed::TypedTable;
+use cloudlysis_machine::{Now, ReadTxn, Result, StoreCx, Table};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -40,12 +37,12 @@ fn key_of(instance: InstanceKey<'_>, run: u64) -> Vec<u8> {
 }
 
 /// Stages the result of a run that the next one replaces.
-pub(crate) fn keep<I, O>(
+pub(crate) fn keep(
     key: InstanceKey<'_>,
     finished: &Instance,
     definitions: &Definitions,
-    cx: &mut Cx<'_, I, O>,
-) -> Result<(), Halt> {
+    cx: &mut StoreCx<'_>,
+) -> Result<()> {
     let Some(first_event) = finished.first_seq().filter(|_| !finished.has_lost_result()) else {
         return Ok(());
     };
@@ -66,7 +63,7 @@ pub(crate) fn find(
     key: InstanceKey<'_>,
     current: &Instance,
     first_event: u64,
-) -> Result<Option<EarlierRun>, Halt> {
+) -> Result<Option<EarlierRun>> {
     for number in (1..current.run()).rev().take(RUNS_KEPT as usize) {
         let run = RUNS.get(txn, &key_of(key, number))?;
         if let Some(run) = run.filter(|run| run.first_event == first_event) {
@@ -77,12 +74,12 @@ pub(crate) fn find(
 }
 
 /// Removes the results that may have data of erased aggregates. While a recovery holds commands, it returns their aggregates instead.
-pub(crate) fn erase<I, O>(
+pub(crate) fn erase(
     now: Now,
     key: InstanceKey<'_>,
     is_erased: impl Fn(&Source) -> bool,
-    cx: &mut Cx<'_, I, O>,
-) -> Result<BTreeSet<Source>, Halt> {
+    cx: &mut StoreCx<'_>,
+) -> Result<BTreeSet<Source>> {
     let (tenant, saga, correlation) = key;
     let has_holds = holds::exist(cx.txn(), &keys::saga(tenant, saga, correlation))?;
 

@@ -16,12 +16,9 @@ use crate::saga::recovery::holds;
 use crate::saga::registry::faults;
 use crate::saga::{InstanceKey, keys};
 use cloudlysis_delivery::effect::{self, LedgerRow};
-use cloudlysis_machine::CollectTree;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::wire::envelope::is_erasure;
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
+use cloudlysis_machine::{CollectTree, ReadTxn, Result, StoreCx, Table};
 use cloudlysis_manifest::manifest::Trigger;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -65,7 +62,7 @@ pub(crate) fn sources(
     instance: &Instance,
     definitions: &Definitions,
     txn: &dyn ReadTxn,
-) -> Result<BTreeSet<Source>, Halt> {
+) -> Result<BTreeSet<Source>> {
     let (tenant, saga, correlation) = key;
     let mut sources: BTreeSet<Source> = instance.unapplied().filter_map(InstanceEvent::source).collect_tree();
 
@@ -103,11 +100,7 @@ impl Instance {
 impl Instances {
     /// Removes the data of an instance, if it has finished. Returns whether nothing is left: a step in flight still has its
     /// payload.
-    pub(crate) fn erase_data<I, O>(
-        &mut self,
-        key: InstanceKey<'_>,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<bool, Halt> {
+    pub(crate) fn erase_data(&mut self, key: InstanceKey<'_>, cx: &mut StoreCx<'_>) -> Result<bool> {
         let (tenant, saga, correlation) = key;
         let row_key = keys::saga(tenant, saga, correlation);
         let Some(row) = cx.txn().get(Table::Saga, &row_key)? else { return Ok(true) };
@@ -144,11 +137,11 @@ impl Instances {
 }
 
 /// Removes the responses to the settled effects of an instance from the ledger.
-pub(crate) fn remove_responses<I, O>(
+pub(crate) fn remove_responses(
     key: InstanceKey<'_>,
     instance: &Instance,
-    cx: &mut Cx<'_, I, O>,
-) -> Result<(), Halt> {
+    cx: &mut StoreCx<'_>,
+) -> Result<()> {
     let (tenant, ..) = key;
     for id in work_ids(key, instance, cx.txn())? {
         if let Some(erased) = without_responses(tenant, &id, cx.txn())? {
@@ -159,11 +152,7 @@ pub(crate) fn remove_responses<I, O>(
 }
 
 /// The ids of the steps in the row of an instance, and of those whose outcomes are in its history.
-fn work_ids(
-    key: InstanceKey<'_>,
-    instance: &Instance,
-    txn: &dyn ReadTxn,
-) -> Result<BTreeSet<CommandId>, Halt> {
+fn work_ids(key: InstanceKey<'_>, instance: &Instance, txn: &dyn ReadTxn) -> Result<BTreeSet<CommandId>> {
     let history = history::read(txn, key, instance)?;
     let ended = history.entries.iter().chain(&history.newest).filter_map(|entry| {
         let Received::Message { event, .. } = &entry.received else { return None };
@@ -177,7 +166,7 @@ pub(crate) fn without_responses(
     tenant: &TenantId,
     id: &CommandId,
     txn: &dyn ReadTxn,
-) -> Result<Option<Vec<u8>>, Halt> {
+) -> Result<Option<Vec<u8>>> {
     let Some(stored) = txn.get(Table::Effect, &effect::keys::effect(tenant, id))? else { return Ok(None) };
     let row = LedgerRow::decode(stored)?;
 

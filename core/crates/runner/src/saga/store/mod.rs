@@ -20,10 +20,7 @@ use crate::saga::keys;
 use crate::saga::registry::{faults, marks};
 use cache::InstanceCache;
 use cloudlysis_delivery::retention::{self, FinishedKind};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::faults::InjectedFaults;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
+use cloudlysis_machine::{InjectedFaults, ReadTxn, Result, StoreCx, Table};
 use compressed::AtRest;
 use erase::without_responses;
 use std::sync::Arc;
@@ -58,7 +55,7 @@ impl Instances {
     }
 
     /// Takes an instance from the cache, or reads its row. The caller writes it back if it changes it.
-    pub(crate) fn load(&mut self, key: &[u8], txn: &dyn ReadTxn) -> Result<Option<Instance>, Halt> {
+    pub(crate) fn load(&mut self, key: &[u8], txn: &dyn ReadTxn) -> Result<Option<Instance>> {
         if let Some(instance) = self.cache.take(key) {
             return Ok(Some(instance));
         }
@@ -77,13 +74,13 @@ impl Instances {
     }
 
     /// Stages the row of an instance after a transition, and the rows that depend on it.
-    pub(crate) fn write<I, O>(
+    pub(crate) fn write(
         &mut self,
         transition: &Transition<'_>,
         prior: PriorState,
         mut instance: Instance,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<(), Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<()> {
         let Transition { tenant, saga, correlation, key, definition, .. } = *transition;
         instance.store_long_lists(key, cx)?;
         moved_work::move_out(transition, &mut instance, cx);
@@ -95,11 +92,8 @@ impl Instances {
         }
 
         // A restart and a later run replace the row of a finished instance.
-        if prior == PriorState::Missing && instance.restarts == 0 && instance.earlier_runs() == 0 {
-            self.index.on_created(key, &instance, cx)?;
-        } else {
-            self.index.on_changed(key, &instance, cx)?;
-        }
+        let has_row = prior != PriorState::Missing || instance.restarts > 0 || instance.earlier_runs() > 0;
+        self.index.on_written(key, &instance, has_row, cx)?;
 
         // An open instance pins its definition. A finished one is in the index for retention.
         match (prior, instance.status.is_final()) {
@@ -120,14 +114,14 @@ impl Instances {
     }
 
     /// A finished instance does not react. It only records how the work item ended.
-    pub(crate) fn record_after_end<I, O>(
+    pub(crate) fn record_after_end(
         &mut self,
         key: &[u8],
         mut instance: Instance,
         ended: &WorkEnded,
         stored: Option<ListItem>,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<(), Halt> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<()> {
         cx.mark(marks::SAGA_ABSORBED);
         let Some(item) = stored else {
             instance.end_work(ended);

@@ -30,6 +30,7 @@ use crate::shop::shop_with;
 use cloudlysis_delivery::outbox::{Body, Entry, Origin};
 use cloudlysis_machine::cx::{Cx, Machine, Tick};
 use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::operator::{Refusal, response_of};
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::testkit::{Committed, Harness, MutationTests, injected_faults, rows, test_mutations};
 use cloudlysis_machine::time::{Mono, Now, Wall};
@@ -179,12 +180,12 @@ impl TestMachine {
             Input::Fired(fired) => self.0.receive(now, &Incoming::TimerFired(fired), cx)?,
             Input::Undoing(undoing) => self.0.receive(now, &Incoming::Undoing(undoing), cx)?,
             Input::Operation(operation) => {
-                let commanded = self.0.operate(now, &operation, cx)?;
+                let commanded = response_of(self.0.operate(now, &operation, cx))?;
                 emit_result(commanded, cx);
                 return Ok(());
             }
             Input::Restarted(restart, with) => {
-                let commanded = self.0.restart(now, &restart, &with, cx)?;
+                let commanded = response_of(self.0.restart(now, &restart, &with, cx))?;
                 emit_result(commanded, cx);
                 return Ok(());
             }
@@ -207,10 +208,10 @@ impl TestMachine {
 }
 
 /// Emits the result of an operator's command.
-fn emit_result(commanded: CommandResult, cx: &mut Cx<'_, Input, Reported>) {
+fn emit_result(commanded: Result<CommandResult, Refusal>, cx: &mut Cx<'_, Input, Reported>) {
     match commanded {
-        CommandResult::Refused(refusal) => cx.emit(format!("refused: {refusal}")),
-        CommandResult::Done { operated, asked, released } => {
+        Err(refusal) => cx.emit(format!("refused: {refusal}")),
+        Ok(CommandResult { operated, asked, released }) => {
             let mut output = operated.status.to_owned();
             output.push_str(if operated.paused { " paused" } else { "" });
             output.push_str(if operated.changed { " changed" } else { "" });
@@ -221,7 +222,7 @@ fn emit_result(commanded: CommandResult, cx: &mut Cx<'_, Input, Reported>) {
                 output.push_str(&format!(", {} released", operated.released));
             }
             cx.emit(output);
-            emit_requests(*asked, cx);
+            emit_requests(asked, cx);
             for message in released {
                 cx.then(input(message));
             }

@@ -32,9 +32,8 @@ use crate::saga::receive::Applied;
 use crate::saga::registry::{faults, marks};
 use crate::saga::{Requests, TimerChange, WorkRequest};
 use cloudlysis_consumer::dead_letters::Cause;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::store::Table;
 use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::{StoreCx, Table};
 use cloudlysis_manifest::program::Gas;
 use cloudlysis_manifest::program::contract::{self, WorkItem};
 use serde_json::Value;
@@ -50,62 +49,36 @@ pub struct NextStep {
     pub cause: Option<Cause>,
 }
 
-/// The work that a compensation step requests, and the step after it.
-#[derive(Default)]
-pub(crate) struct NextWork {
-    pub(crate) work: Vec<WorkRequest>,
-    pub(crate) next: Option<Box<NextStep>>,
-}
-
-impl NextWork {
-    /// No work now: the compensation goes on in another step of the machine, or becomes a dead letter if there is a cause.
-    fn next(transition: &Transition<'_>, nth: u64, work: Option<Name>, cause: Option<Cause>) -> Self {
-        let undoing = CompensationStep {
-            tenant: transition.tenant.clone(),
-            saga: transition.saga.clone(),
-            correlation: transition.correlation.clone(),
-            nth,
-            work,
-            by_operator: None,
-        };
-        Self { work: Vec::new(), next: Some(Box::new(NextStep { undoing, cause })) }
-    }
-}
-
-impl From<NextWork> for Requests {
-    fn from(NextWork { work, next }: NextWork) -> Self {
-        Self { work, next, ..Self::default() }
-    }
+/// No work now: the compensation goes on in another step of the machine, or becomes a dead letter if there is a cause.
+fn later(transition: &Transition<'_>, nth: u64, work: Option<Name>, cause: Option<Cause>) -> Requests {
+    let undoing = CompensationStep::new(transition.subject(), nth, work);
+    Requests { next: Some(Box::new(NextStep { undoing, cause })), ..Requests::default() }
 }
 
 impl Transition<'_> {
     /// Starts the compensation because of an event.
-    pub(crate) fn start_compensation<I, O>(
+    pub(crate) fn start_compensation(
         &self,
         instance: &mut Instance,
         event: Value,
         timers: &mut Vec<TimerChange>,
-        cx: &mut Cx<'_, I, O>,
-    ) -> NextWork {
+        cx: &mut StoreCx<'_>,
+    ) -> Requests {
         instance.status = Status::Compensating { event, remaining: instance.requested };
         instance.cancel_all_timers(self, timers);
         self.continue_compensation(instance, cx)
     }
 
     /// Requests the compensation of the next step, if no work item is in flight.
-    pub(crate) fn continue_compensation<I, O>(
-        &self,
-        instance: &mut Instance,
-        cx: &mut Cx<'_, I, O>,
-    ) -> NextWork {
-        let Status::Compensating { event, remaining } = &instance.status else { return NextWork::default() };
+    pub(crate) fn continue_compensation(&self, instance: &mut Instance, cx: &mut StoreCx<'_>) -> Requests {
+        let Status::Compensating { event, remaining } = &instance.status else { return Requests::default() };
         let event = event.clone();
         let mut remaining = *remaining;
         let in_flight = instance.has_work_in_flight();
         // Injected fault: the compensation does not wait for work in flight.
         if in_flight && !self.settings.faults.has(faults::SAGA_FORGET_IN_FLIGHT) {
             cx.mark(marks::SAGA_COMPENSATION_WAITED);
-            return NextWork::default();
+            return Requests::default();
         }
 
         for _ in 0..LOOKED_AT_MAX {
@@ -116,12 +89,12 @@ impl Transition<'_> {
             if is_next_moved_out {
                 // A step of its own moves that work item back into the row.
                 instance.status = Status::Compensating { event, remaining };
-                return NextWork::next(self, moved_out.unwrap_or_default(), None, None);
+                return later(self, moved_out.unwrap_or_default(), None, None);
             }
             let Some((at, compensated)) = in_row else {
                 cx.mark(marks::SAGA_COMPENSATED);
                 instance.status = Status::Compensated;
-                return NextWork::default();
+                return Requests::default();
             };
 
             let Work { name, nth, id, .. } = compensated.clone();
@@ -139,19 +112,19 @@ impl Transition<'_> {
                 Ok(work) if work.is_empty() => remaining = at,
                 Ok(work) => {
                     instance.status = Status::Compensating { event, remaining: at };
-                    return NextWork { work, next: None };
+                    return Requests { work, ..Requests::default() };
                 }
                 Err(cause) => {
                     // The work item stays among the remaining ones, so that a replay tries it again.
                     instance.status = Status::Compensating { event, remaining: at + 1 };
-                    return NextWork::next(self, nth, Some(name), Some(cause));
+                    return later(self, nth, Some(name), Some(cause));
                 }
             }
         }
 
         // The limit for one step of the machine is reached. The next step continues.
         instance.status = Status::Compensating { event, remaining };
-        NextWork::next(self, remaining, None, None)
+        later(self, remaining, None, None)
     }
 
     /// The last work item in the row that has to be compensated and comes before the position `before`, with its position.
@@ -219,14 +192,14 @@ impl Transition<'_> {
     /// Retries a refused compensation. Its program runs again and may return something else now. The refused item is
     /// requested again, and so are new items. Items that were requested before and not refused are skipped.
     /// `refused` is the index of the refused item in `instance.works`.
-    pub(crate) fn retry_refused<I, O>(
+    pub(crate) fn retry_refused(
         &self,
         instance: &mut Instance,
         refused: usize,
-        cx: &mut Cx<'_, I, O>,
-    ) -> Result<NextWork, Cause> {
+        cx: &mut StoreCx<'_>,
+    ) -> Result<Requests, Cause> {
         let Status::Compensating { event, remaining } = &instance.status else {
-            return Ok(NextWork::default());
+            return Ok(Requests::default());
         };
 
         // Runs the program of the compensated step again. Work items of earlier releases do not record that step.
@@ -259,15 +232,15 @@ impl Transition<'_> {
         let cause = format!("{}/again", self.cause);
         let transition = Transition { cause: &cause, ..*self };
         let work = transition.request_compensation(instance, step, to_request)?;
-        Ok(NextWork { work, next: None })
+        Ok(Requests { work, ..Requests::default() })
     }
 
     /// Runs the next compensation step, when no work is in flight.
-    pub(crate) fn take_compensation_step<I, O>(
+    pub(crate) fn take_compensation_step(
         &self,
         instance: &mut Instance,
         step: &CompensationStep,
-        cx: &mut Cx<'_, I, O>,
+        cx: &mut StoreCx<'_>,
     ) -> Applied {
         let CompensationStep { nth, work, by_operator, .. } = step;
         let Status::Compensating { remaining, .. } = instance.status else { return Ok(Requests::default()) };
@@ -298,6 +271,6 @@ impl Transition<'_> {
         if let Some(restored_key) = restored_key {
             cx.delete(Table::SagaDone, &restored_key);
         }
-        Ok(requests.into())
+        Ok(requests)
     }
 }

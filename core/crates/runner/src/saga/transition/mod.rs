@@ -12,13 +12,9 @@ use super::recovery::Age;
 use super::{Dispatch, Ending, Finished};
 use crate::saga::{InstanceKey, keys};
 use cloudlysis_consumer::dead_letters::Cause;
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::faults::InjectedFaults;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::Table;
-use cloudlysis_machine::time::Now;
-use cloudlysis_machine::wire::envelope::SagaRef;
+use cloudlysis_machine::wire::envelope::{DecodeError, SagaRef};
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
+use cloudlysis_machine::{Halt, InjectedFaults, Now, Result, StoreCx, Table};
 use cloudlysis_manifest::manifest::SagaDef;
 use cloudlysis_manifest::program::ProgramError;
 
@@ -52,14 +48,23 @@ impl From<Halt> for NotApplied {
 }
 
 impl NotApplied {
-    /// # Errors
-    /// If it is a halt.
-    pub(crate) fn into_cause(self) -> Result<Cause, Halt> {
+    pub(crate) fn into_cause(self) -> Result<Cause> {
         match self {
             Self::Poisoned(cause) => Ok(cause),
             Self::Halted(halt) => Err(halt),
         }
     }
+}
+
+impl From<DecodeError> for NotApplied {
+    fn from(error: DecodeError) -> Self {
+        Self::Poisoned(Cause { kind: "decode".into(), detail: error.to_string() })
+    }
+}
+
+/// Why a message becomes a dead letter, if it does.
+pub(crate) fn cause_of(applied: Result<(), NotApplied>) -> Result<Option<Cause>> {
+    applied.err().map(NotApplied::into_cause).transpose()
 }
 
 /// The instance that a transition changes, and the reason for the transition.
@@ -103,7 +108,7 @@ impl<'s> Transition<'s> {
     }
 
     /// Stages the marker by which an open instance recognises a copy of this message (INV-SAGA-1).
-    pub(crate) fn remember_cause<I, O>(&self, instance: &Instance, cx: &mut Cx<'_, I, O>) {
+    pub(crate) fn remember_cause(&self, instance: &Instance, cx: &mut StoreCx<'_>) {
         if !instance.status.is_final() {
             cx.put(
                 Table::SagaCause,

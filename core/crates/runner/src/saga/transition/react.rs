@@ -13,10 +13,10 @@ use crate::saga::registry::{faults, marks};
 use crate::saga::{Dispatch, Requests, WORKS_MAX, WorkRequest};
 use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_delivery::outbox::Entry;
-use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::StoreCx;
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::{Command, EffectCommand, Read, SagaRef};
-use cloudlysis_machine::wire::id::{CommandId, EntityId, Name};
+use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_manifest::manifest::{ParentEvent, SagaProgram, Trigger};
 use cloudlysis_manifest::program::contract::{
     self, CommandTarget, Reaction, ReadSource, ReadTarget, SagaTarget, Target, Then, WorkItem,
@@ -72,36 +72,29 @@ impl Transition<'_> {
     }
 
     /// Runs the program for a trigger and applies its result to the instance.
-    pub(crate) fn react<I, O>(
+    pub(crate) fn react(
         &self,
         instance: &mut Instance,
         trigger: &Trigger,
         event: &Value,
-        cx: &mut Cx<'_, I, O>,
+        cx: &mut StoreCx<'_>,
     ) -> Result<Requests, NotApplied> {
         if matches!(instance.status, Status::Compensating { .. }) {
             self.update_state(instance, trigger, event)?;
             return Ok(Requests::default());
         }
-        let reaction = match trigger {
-            Trigger::Parent { event: ParentEvent::Cancelled } => Some(cancellation()),
-            Trigger::Parent { event: ParentEvent::Started }
-            | Trigger::Event { .. }
-            | Trigger::Work { .. }
-            | Trigger::Timer { .. }
-            | Trigger::Signal { .. }
-            | Trigger::Schedule { .. } => self.run(instance, trigger, event)?,
-        };
+        let is_cancelled = *trigger == Trigger::PARENT_CANCELLED;
+        let reaction = if is_cancelled { Some(cancellation()) } else { self.run(instance, trigger, event)? };
         self.apply(instance, reaction, event, cx)
     }
 
     /// Like [`react`](Self::react), for the end of a work item in a running instance. It also records
     /// whether a failure was handled, because the definition cannot tell that later.
-    pub(crate) fn react_to_end<I, O>(
+    pub(crate) fn react_to_end(
         &self,
         instance: &mut Instance,
         end: WorkEnd<'_>,
-        cx: &mut Cx<'_, I, O>,
+        cx: &mut StoreCx<'_>,
     ) -> Result<Requests, NotApplied> {
         let WorkEnd { at, trigger, event } = end;
         let reaction = self.run(instance, trigger, event)?;
@@ -121,12 +114,12 @@ impl Transition<'_> {
 
     /// What an open instance requests after one of its work items has ended. The error says why the message becomes a
     /// dead letter.
-    pub(crate) fn decide_after_end<I, O>(
+    pub(crate) fn decide_after_end(
         &self,
         instance: &mut Instance,
         ended: &WorkEnded,
         end: WorkEnd<'_>,
-        cx: &mut Cx<'_, I, O>,
+        cx: &mut StoreCx<'_>,
     ) -> Result<Requests, NotApplied> {
         let WorkEnd { at, trigger, event } = end;
         let Work { compensates, .. } = instance.works[at];
@@ -143,15 +136,15 @@ impl Transition<'_> {
 
         match instance.status {
             Status::Completed | Status::Compensated | Status::Killed => Ok(Requests::default()),
-            Status::Compensating { .. } if is_dropped => Ok(self.continue_compensation(instance, cx).into()),
+            Status::Compensating { .. } if is_dropped => Ok(self.continue_compensation(instance, cx)),
             // A refused compensation becomes a dead letter. It is requested again when an operator replays that.
             Status::Compensating { .. } if compensates && !is_done => match ended.by_operator {
-                Some(_) => Ok(self.retry_refused(instance, at, cx)?.into()),
+                Some(_) => Ok(self.retry_refused(instance, at, cx)?),
                 None => Err(refusal_error(self, ended).into()),
             },
             Status::Compensating { .. } => {
                 self.update_state(instance, trigger, event)?;
-                Ok(self.continue_compensation(instance, cx).into())
+                Ok(self.continue_compensation(instance, cx))
             }
             Status::Running if is_dropped => Ok(Requests::default()),
             Status::Running => self.react_to_end(instance, end, cx),
@@ -159,12 +152,12 @@ impl Transition<'_> {
     }
 
     /// Applies what a program decided: its timers, its work items, and whether the instance completes or compensates.
-    fn apply<I, O>(
+    fn apply(
         &self,
         instance: &mut Instance,
         reaction: Option<Reaction>,
         event: &Value,
-        cx: &mut Cx<'_, I, O>,
+        cx: &mut StoreCx<'_>,
     ) -> Result<Requests, NotApplied> {
         let Some(reaction) = reaction else { return Ok(Requests::default()) };
 
@@ -259,9 +252,13 @@ impl Transition<'_> {
         let saga = self.step(work);
         let context = instance.context.caused_by(self.cause);
 
+        let command = |target, context| {
+            command_of(self.tenant, format!("saga:{}", self.saga), target, id.clone(), context)
+        };
+
         let request = match target {
             Target::Command(target) => {
-                let entry = Entry::command(saga, command_of(self, target, id.clone(), context));
+                let entry = Entry::command(saga, command(target, context));
                 match self.age {
                     Age::Old => WorkRequest::DoubtfulCommand(entry),
                     Age::Decided | Age::New => WorkRequest::ThroughOutbox(entry),
@@ -289,7 +286,7 @@ impl Transition<'_> {
                 };
                 let target =
                     CommandTarget { aggregate, id: read_id, name: read_name(), payload: Value::Null };
-                let command = Command { read: Some(read), ..command_of(self, target, id.clone(), context) };
+                let command = Command { read: Some(read), ..command(target, context) };
                 WorkRequest::ThroughOutbox(Entry::command(saga, command))
             }
             Target::Saga(SagaTarget { name, id: chosen, payload }) => {
@@ -361,16 +358,17 @@ fn read_name() -> Name {
     Name::parse("cloudlysis-read").expect("a name")
 }
 
-/// The command of a work item for an aggregate.
-fn command_of(
-    transition: &Transition<'_>,
+/// The command of a work item or an occurrence for an aggregate.
+pub(crate) fn command_of(
+    tenant: &TenantId,
+    caller: String,
     target: CommandTarget,
     command_id: CommandId,
     context: Context,
 ) -> Command {
     let CommandTarget { aggregate, id, name, payload } = target;
     Command {
-        tenant: transition.tenant.clone(),
+        tenant: tenant.clone(),
         aggregate,
         id,
         name,
@@ -379,7 +377,7 @@ fn command_of(
         context,
         record_refusal: true,
         precondition: None,
-        caller: Some(format!("saga:{}", transition.saga)),
+        caller: Some(caller),
         read: None,
     }
 }

@@ -10,7 +10,7 @@ use crate::saga::instance::{Instance, PendingTimer};
 use crate::saga::{TIMERS_MAX, TimerChange};
 use crate::timers::Timer;
 use cloudlysis_consumer::dead_letters::Cause;
-use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::Wall;
 use cloudlysis_machine::wire::id::{Name, TenantId};
 use cloudlysis_manifest::program::contract::{TimerDue, TimerItem};
 

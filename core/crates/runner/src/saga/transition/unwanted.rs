@@ -6,11 +6,10 @@ use crate::saga::Requests;
 use crate::saga::instance::child::ToChild;
 use crate::saga::instance::{Instance, Work, WorkState};
 use crate::saga::message::Incoming;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::{JobCancellation, SagaRef};
 use cloudlysis_machine::wire::id::{CommandId, Name};
+use cloudlysis_machine::{ReadTxn, Result};
 use cloudlysis_manifest::manifest::ParentEvent;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,11 +26,7 @@ pub struct Unwanted {
 
 impl Instance {
     /// The requests that cancel its work in flight, also that in long lists. Compensations are always wanted.
-    pub(crate) fn cancellations(
-        &self,
-        transition: &Transition<'_>,
-        txn: &dyn ReadTxn,
-    ) -> Result<Requests, Halt> {
+    pub(crate) fn cancellations(&self, transition: &Transition<'_>, txn: &dyn ReadTxn) -> Result<Requests> {
         let with_lists;
         let works = if self.long_lists.is_empty() {
             &self.works

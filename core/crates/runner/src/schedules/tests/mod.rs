@@ -7,7 +7,7 @@ mod operating;
 mod properties;
 mod script;
 
-use super::{CommandResult, Config, Occurrence, Operation, RowKey, Schedules, Verb};
+use super::{Config, Occurrence, Operation, RowKey, Schedules, Verb};
 use crate::saga::keys;
 use crate::schedules::registry::faults;
 use crate::shop::shop_with;
@@ -16,6 +16,7 @@ use cloudlysis_consumer::erasure::Erased;
 use cloudlysis_consumer::placement::Tenants;
 use cloudlysis_machine::cx::{Cx, Machine, Tick};
 use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::operator::response_of;
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::testkit::{Committed, Harness, MutationTests, injected_faults, rows, test_mutations};
 use cloudlysis_machine::time::{Mono, Now, Wall, ns_of_rfc3339};
@@ -165,9 +166,9 @@ impl Machine for TestSchedules {
             Input::Responded(id, error) => {
                 self.0.ended(now, &TenantId::default_tenant(), &id, error, cx);
             }
-            Input::Operate(operation) => match self.0.operate(now, &operation, cx)? {
-                CommandResult::Done { operated, fired } => {
-                    record_fired(now, fired.map(|occurrence| *occurrence), cx);
+            Input::Operate(operation) => match response_of(self.0.operate(now, &operation, cx))? {
+                Ok((operated, fired)) => {
+                    record_fired(now, fired, cx);
                     cx.emit(match operated.changed {
                         true => format!(
                             "{}: due {}, missed {}",
@@ -178,7 +179,7 @@ impl Machine for TestSchedules {
                         false => "as before".to_owned(),
                     });
                 }
-                CommandResult::Refused(refusal) => cx.emit(refusal.to_string()),
+                Err(refusal) => cx.emit(refusal.to_string()),
             },
             Input::Tick(Tick) => {
                 let fired = self.0.tick(now, Wall::MAX, cx)?;

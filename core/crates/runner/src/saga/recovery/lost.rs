@@ -1,4 +1,5 @@
-//! Instances whose events were erased before the store was lost.
+//! Instances that cannot be rebuilt: their events were erased before the store was lost, a schedule had started them, or
+//! their id is taken.
 //!
 //! | a past event `erased`, and a saga that | the recovery |
 //! |---|---|
@@ -9,9 +10,10 @@
 //! The deleted events may have finished an incomplete instance. So all its input counts as old, until an operator has decided.
 //!
 //! Nobody knows whether a missing instance was open, or whether it existed at all. It is stored as killed. If its id cannot be
-//! known, it gets one of the form `erased.TYPE.ID`.
+//! known, it gets one of the form `erased.TYPE.ID`. No stream has the occurrences of a schedule, so `schedule.NAME` stands for all of them.
+//! `child.ID` stands for the child that the step with this id cannot start.
 //!
-//! Durable: a marker among the causes of an instance, or one row in `meta` for a saga and a tenant.
+//! Durable: a marker among the causes of an instance, or one row in `meta` for a saga and a tenant; [`CHILDREN`] and [`SCHEDULES`].
 
 use super::clock::Age;
 use super::holds;
@@ -21,14 +23,12 @@ use crate::saga::receive::Sagas;
 use crate::saga::registry::{faults, marks};
 use crate::saga::store::PriorState;
 use crate::saga::transition::Transition;
-use crate::saga::{InstanceKey, Requests, keys};
-use cloudlysis_machine::cx::Cx;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_machine::time::{Now, Wall};
+use crate::saga::{InstanceKey, Parent, Requests, keys};
+use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::{ERASED, EventMessage};
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId, derive_hex};
-use cloudlysis_manifest::manifest::{SagaDef, Trigger};
+use cloudlysis_machine::{Now, ReadTxn, Result, StoreCx, Table, Wall};
+use cloudlysis_manifest::manifest::Trigger;
 use serde_json::Value;
 use std::sync::Arc;
 
@@ -36,6 +36,9 @@ use std::sync::Arc;
 pub(crate) const ERASED_AT: &[u8] = b"erased-at:";
 /// The row that says that all rebuilt children are incomplete.
 const CHILDREN: &[u8] = b"erased-at:children";
+
+/// The row that says that the instances of schedules are listed.
+const SCHEDULES: &[u8] = b"erased-at:schedules";
 /// The marker of an instance whose aggregate was erased.
 const IS_INCOMPLETE: &str = "erasure/incomplete";
 
@@ -44,12 +47,12 @@ fn erased_at_key(tenant: &TenantId, saga: &Name) -> Vec<u8> {
 }
 
 /// Handles the event `erased` among the past events.
-pub(super) fn on_past_erasure<I, O>(
+pub(super) fn on_past_erasure(
     now: Now,
     sagas: &mut Sagas,
     erasure: &EventMessage,
-    cx: &mut Cx<'_, I, O>,
-) -> Result<(), Halt> {
+    cx: &mut StoreCx<'_>,
+) -> Result<()> {
     let EventMessage { tenant, aggregate, id, timestamp, .. } = erasure;
     let erased_at = timestamp.as_deref().and_then(Wall::of_rfc3339).unwrap_or(now.wall);
 
@@ -70,62 +73,112 @@ pub(super) fn on_past_erasure<I, O>(
             note_incomplete((tenant, saga, id), cx);
         }
 
-        // Injected fault: the instance vanishes.
-        let is_listed = sagas.definitions.is_current(definition)
-            && !sagas.settings.faults.has(faults::SAGA_HIDES_LOST_INSTANCE);
         let start =
             definition.starts_on.iter().find(|(kind, event)| kind == aggregate && event.as_str() != ERASED);
-        if let Some((_, event)) = start.filter(|_| is_listed && instance.is_none()) {
+        if let Some((_, event)) =
+            start.filter(|_| instance.is_none() && sagas.definitions.is_current(definition))
+        {
+            let has_id = is_by_id && !definition.has_many_runs;
+            let own_id =
+                if has_id { id.clone() } else { invented_id(&format!("erased.{aggregate}"), id.as_str()) };
             let trigger = Trigger::Event { aggregate: aggregate.clone(), event: event.clone() };
-            list_as_lost(now, sagas, definition, trigger, erasure, cx)?;
+            let why = format!("the events of {aggregate} `{id}` were erased");
+            list_as_lost(now, sagas, (tenant, saga, &own_id), trigger, &why, cx)?;
         }
     }
     Ok(())
 }
 
-/// Stores an instance in place of one that may have started with an erased event.
-fn list_as_lost<I, O>(
+/// Lists the instances that schedules may have started, once for each lost store.
+pub(crate) fn list_lost_occurrences<'s>(
     now: Now,
     sagas: &mut Sagas,
-    definition: &SagaDef,
-    trigger: Trigger,
-    erasure: &EventMessage,
-    cx: &mut Cx<'_, I, O>,
-) -> Result<(), Halt> {
-    let EventMessage { tenant, aggregate, id, context, .. } = erasure;
-    let invented = |id: &str| EntityId::parse(&format!("erased.{aggregate}.{id}"));
-    let correlation = if definition.correlates_by_id(aggregate) && !definition.has_many_runs {
-        id.clone()
-    } else {
-        invented(id.as_str()).or_else(|_| invented(&derive_hex(&[id.as_str()]))).expect("a short id is valid")
+    schedules: impl Iterator<Item = (&'s TenantId, &'s Name, &'s Name)>,
+    cx: &mut StoreCx<'_>,
+) -> Result<()> {
+    if !sagas.past.is_recent(now) || cx.txn().get(Table::Meta, SCHEDULES)?.is_some() {
+        return Ok(());
+    }
+    cx.put(Table::Meta, SCHEDULES, b"");
+
+    for (tenant, schedule, saga) in schedules {
+        let id = invented_id("schedule", schedule.as_str());
+        let trigger = Trigger::Schedule { schedule: schedule.clone() };
+        let why = format!("no stream has the occurrences of schedule `{schedule}`");
+        list_as_lost(now, sagas, (tenant, saga, &id), trigger, &why, cx)?;
+    }
+    Ok(())
+}
+
+/// A rebuilt parent starts a child, but `other` has its id. Lists that child, because the lost runner may have found the id free.
+pub(crate) fn list_refused_child(
+    now: Now,
+    sagas: &mut Sagas,
+    start: &InstanceEvent,
+    other: &Instance,
+    cx: &mut StoreCx<'_>,
+) -> Result<()> {
+    let is_old_start = sagas.past.earliest_start(start).is_some();
+    let Some(parent) =
+        Parent::of(start).filter(|parent| is_old_start && other.parent.as_deref() != Some(parent))
+    else {
+        return Ok(());
     };
 
-    let subject = (tenant, &definition.name, &correlation);
-    let key = keys::saga(tenant, &definition.name, &correlation);
+    let id = invented_id("child", parent.command_id.as_str());
+    let why = format!(
+        "its id `{}` was taken when {} `{}` started it again",
+        start.correlation, parent.saga, parent.id
+    );
+    list_as_lost(now, sagas, (&start.tenant, &start.saga, &id), Trigger::PARENT_STARTED, &why, cx)
+}
+
+fn invented_id(kind: &str, name: &str) -> EntityId {
+    let id = |name: &str| EntityId::parse(&format!("{kind}.{name}"));
+    id(name).or_else(|_| id(&derive_hex(&[name]))).expect("a short id is valid")
+}
+
+/// Stores an instance in place of one that cannot be rebuilt.
+fn list_as_lost(
+    now: Now,
+    sagas: &mut Sagas,
+    subject: InstanceKey<'_>,
+    trigger: Trigger,
+    why: &str,
+    cx: &mut StoreCx<'_>,
+) -> Result<()> {
+    let (tenant, saga, id) = subject;
+    let key = keys::saga(tenant, saga, id);
+    let Some(definition) = sagas.definitions.current(saga).cloned() else { return Ok(()) };
+    // Injected fault: the instance vanishes.
+    if holds::exist(cx.txn(), &key)? || sagas.settings.faults.has(faults::SAGA_HIDES_LOST_INSTANCE) {
+        return Ok(());
+    }
+
+    cx.mark(marks::SAGA_NOT_REBUILT);
+    holds::add(now, subject, None, false, cx)?;
     if cx.txn().get(Table::Saga, &key)?.is_some() {
         return Ok(());
     }
 
-    let start = InstanceEvent::new(subject, ERASED.to_owned(), trigger, Value::Null, context.clone());
-    let mut instance = Instance::begin(definition, &InstanceEvent { at: Some(now.wall), ..start });
-    let reason = format!("it cannot be rebuilt, because the events of {aggregate} `{id}` were erased");
+    let start = InstanceEvent::new(subject, ERASED.to_owned(), trigger, Value::Null, Context::generate(why));
+    let mut instance = Instance::begin(&definition, &InstanceEvent { at: Some(now.wall), ..start });
+    let reason = format!("it cannot be rebuilt, because {why}");
     instance.status = Status::Killed;
     instance.intervention = Some(Intervention { verb: ForcedEnd::Killed, at: now.wall, reason });
     instance.truncate_history();
 
-    cx.mark(marks::SAGA_NOT_REBUILT);
-    holds::add(now, subject, None, false, cx)?;
-    let transition = Transition::new(subject, &key, definition, ERASED, (now, Age::Old), sagas.settings);
+    let transition = Transition::new(subject, &key, &definition, ERASED, (now, Age::Old), sagas.settings);
     sagas.write(now, &transition, PriorState::Missing, instance, Requests::default(), cx).map(drop)
 }
 
 /// Records that messages for absent children were dropped.
-pub(super) fn note_incomplete_children<I, O>(cx: &mut Cx<'_, I, O>) {
+pub(super) fn note_incomplete_children(cx: &mut StoreCx<'_>) {
     cx.put(Table::Meta, CHILDREN, b"");
 }
 
 /// Records that something may have finished this open instance, which the recovery cannot repeat.
-pub(super) fn note_incomplete<I, O>((tenant, saga, id): InstanceKey<'_>, cx: &mut Cx<'_, I, O>) {
+pub(super) fn note_incomplete((tenant, saga, id): InstanceKey<'_>, cx: &mut StoreCx<'_>) {
     cx.put(Table::SagaCause, &keys::saga_cause(tenant, saga, id, IS_INCOMPLETE), b"");
 }
 
@@ -134,7 +187,7 @@ pub(super) fn may_lack_events(
     (tenant, saga, correlation): InstanceKey<'_>,
     instance: &Instance,
     txn: &dyn ReadTxn,
-) -> Result<bool, Halt> {
+) -> Result<bool> {
     let erased_at = txn.get(Table::Meta, &erased_at_key(tenant, saga))?.and_then(keys::parse_position);
 
     // A child has the time at which its parent has started it again.
