@@ -196,7 +196,8 @@ fn check_effects(
 
     for ((tenant, command), row) in ledger {
         // An operator may discard an unreadable command. Then the ledger records that the effect is never executed.
-        let is_discarded = row.attempts == 0 && row.is_settled_by_hand();
+        // A job can be cancelled in the turn that requests it, and the next run can replace its instance in that turn too.
+        let is_discarded = row.attempts == 0 && matches!(row.phase, Phase::Settled { .. });
         if row.effect.as_str() == COUNT_EFFECT {
             *surplus.entry(tenant.clone()).or_default() += 1;
         } else if !requested.has(&command) && !is_discarded {

@@ -158,8 +158,8 @@ impl World {
         let stream = *rng.pick(&PlatformStream::ALL);
         let Some(message) = self.draw_stored(stream.name(), rng) else { return };
 
-        // Only what a node has published is repeated.
-        if self.oracles.is_injected(stream, message.seq) {
+        // Only what a node has published is repeated. For sagas that were deployed later, the copy would be a new event.
+        if self.oracles.is_injected(stream, message.seq) || self.plan.first_sagas_at_ms.is_some() {
             return;
         }
 
