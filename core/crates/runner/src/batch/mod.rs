@@ -35,6 +35,7 @@ pub use row::{
     Action, ActionName, Batch, BatchId, BatchIdError, BatchKey, BatchState, Counts, ItemKind, Row,
 };
 
+use cloudlysis_consumer::erasure::Erased;
 use cloudlysis_consumer::placement::Tenants;
 use cloudlysis_machine::operator::Reason;
 use cloudlysis_machine::wire::envelope::EventMessage;
@@ -151,12 +152,17 @@ pub struct Batches {
 }
 
 impl Batches {
-    /// Reads the active batches of these tenants. Those of others are about to be deleted.
-    pub fn recover(tenants: &Tenants, faults: InjectedFaults, txn: &dyn ReadTxn) -> Result<Self> {
+    /// Reads the active batches of these tenants. Those of other and of erased tenants are about to be deleted.
+    pub fn recover(
+        tenants: &Tenants,
+        erased: &Erased,
+        faults: InjectedFaults,
+        txn: &dyn ReadTxn,
+    ) -> Result<Self> {
         let rows = queries::rows(txn, &Section::Active.prefix(), b"", usize::MAX)?;
         let active = rows
             .into_iter()
-            .filter(|row| tenants.has(&row.batch.tenant_id))
+            .filter(|row| tenants.has(&row.batch.tenant_id) && !erased.has(&row.batch.tenant_id))
             .map(|row| (row.batch.key(), Active::new(row, Mono::ZERO)));
 
         Ok(Self {

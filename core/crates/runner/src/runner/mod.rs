@@ -365,7 +365,7 @@ impl Machine for Runner {
             schedules: Schedules::recover(occurrence::config(&config), txn)?,
             dead_letters: DeadLetters::recover(config.dead_letters_max, config.faults, txn)?,
             fairness: Fairness::recover(config.fairness, config.faults, txn)?,
-            batches: Batches::recover(&config.tenants, config.faults, txn)?,
+            batches: Batches::recover(&config.tenants, &config.erased, config.faults, txn)?,
             retention: Retention::recover(&config, txn)?,
             compression: compression::Shortcut::default(),
             recovery: Recovery::recover(txn)?,

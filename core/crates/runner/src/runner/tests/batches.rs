@@ -8,10 +8,11 @@ use super::{
 use crate::batch::operate::{self, NewBatch, Verb};
 use crate::batch::select::Selection;
 use crate::batch::{
-    Action, ActionName, Batch, BatchId, BatchKey, BatchState, Counts, EventsRead, ItemKind, ReadEvents, Row,
-    TABLE, Target, queries,
+    Action, ActionName, Batch, BatchId, BatchKey, BatchState, Batches, Counts, EventsRead, ItemKind,
+    ReadEvents, Row, TABLE, Target, queries,
 };
 use crate::saga::queries::{InstanceFilter, StatusFilter, WaitCause};
+use cloudlysis_consumer::erasure::ErasureId;
 use cloudlysis_delivery::effect::CircuitLimits;
 use cloudlysis_delivery::effect::queries::EffectFilter;
 use cloudlysis_machine::operator::{Reason, Refusal};
@@ -343,6 +344,20 @@ fn a_batch_begins_only_with_all_its_items() {
     world.let_pass(1_000);
     world.operate_batch("whole", rest).expect("it is accepted");
     assert_eq!(world.finish_batch("whole"), done(5), "no item was paused before");
+}
+
+#[test]
+fn the_batch_of_an_erased_tenant_does_not_continue() {
+    let mut world = World::bound();
+    world.services.aggregates_are_down = true;
+    ORDERS.iter().for_each(|order| world.place_order("acme", order));
+    world.run();
+    world.start_batch("kill", new_batch(Action::Kill, world.all_instances()));
+
+    let erased = [ErasureId::of(&tenant("acme"))].into_iter().collect();
+    let batches =
+        Batches::recover(&config().tenants, &erased, super::injected_faults(), &world.harness.store);
+    assert_eq!(batches.expect("reads").durable(), []);
 }
 
 #[test]
