@@ -1,8 +1,7 @@
 //! The applications of the simulated worlds. Most worlds have the example shop with short delays, an alarm clock, a bank, and
 //! recurring schedules. Some also run the [club] or the [hotel]. A [generated](crate::generated) application replaces all of these.
 
-use crate::generated::manifests;
-use crate::plan::Plan;
+use crate::generated::{Shape, manifests};
 use crate::{club, hotel};
 use cloudlysis_core::manifest::{AggregateDef, App, ProjectionDef, SagaDef, ScheduleDef, SourceFile};
 use cloudlysis_core::runner::Source;
@@ -128,14 +127,14 @@ impl Editions {
     /// # Panics
     /// If a generated manifest is invalid.
     #[must_use]
-    pub fn of(plan: &Plan) -> Self {
-        if plan.application != Application::Generated {
+    pub fn of(application: Application, shape: &Shape, deploys: bool) -> Self {
+        if application != Application::Generated {
             return SHOP.clone();
         }
 
-        let load = |edition| Arc::new(parse(&manifests::files(&plan.shape, edition)));
+        let load = |edition| Arc::new(parse(&manifests::files(shape, edition)));
         let first = load(1);
-        let next = if plan.deploys { load(2) } else { Arc::clone(&first) };
+        let next = if deploys { load(2) } else { Arc::clone(&first) };
         Self { first, next_views: Arc::clone(&next), next }
     }
 

@@ -66,6 +66,9 @@ pub fn run_mutant(mutant: &Mutant, first_seed: u64) -> MutantResult {
 /// Faults that only few worlds show, each with a seed that caught it. It is tried first, to save time. When the machines
 /// change, worlds change too: then the search goes on, and `sim mutants` prints the new seed.
 const CAUGHT_BY_SEED: &[(InjectedFault, u64)] = &[
+    (faults::CONSUMER_TRUST_STREAM_END, 184_455_985_533_052),
+    (faults::SAGA_TIMER_KEEPS_GRACE, 19_462),
+    (faults::SAGA_IGNORES_NEXT_RUN, 13_925),
     (faults::JOB_ACCEPT_LOST_LEASE, 70),
     (faults::JOB_IGNORE_CANCEL, 32),
     (faults::SAGA_SIGNAL_ID_SHARED, 18),

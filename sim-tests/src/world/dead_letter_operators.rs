@@ -69,7 +69,16 @@ fn is_lane(blocked: &BlockedKey) -> bool {
 }
 
 fn is_instance(blocked: &BlockedKey) -> bool {
-    matches!(DeadLetterKey::parse(&blocked.key).and_then(|key| key.subject()), Some(Subject::Instance { .. }))
+    blocked_instance(blocked).is_some()
+}
+
+/// The key of the instance that has these dead letters itself.
+fn blocked_instance(blocked: &BlockedKey) -> Option<Vec<u8>> {
+    let Subject::Instance { tenant, saga, correlation } = DeadLetterKey::parse(&blocked.key)?.subject()?
+    else {
+        return None;
+    };
+    Some(keys::saga(&tenant, &saga, &correlation))
 }
 
 /// The key of the instance whose lane is blocked.
@@ -313,7 +322,7 @@ impl World {
                 .keys
                 .iter()
                 .filter(|blocked| blocked.selection.is_some())
-                .filter_map(instance_of_lane)
+                .filter_map(|blocked| instance_of_lane(blocked).or_else(|| blocked_instance(blocked)))
             {
                 self.oracles.operations.meet("replay", &self.nodes.runner.store.committed(), &instance);
             }

@@ -315,7 +315,7 @@ impl World {
         let checks = if plan.application == Application::Generated { plan.checks } else { Checks::EveryTurn };
         let broker =
             SimulatedServer::start_with(0, 0, checks).map_err(|halt| Violation::of_broker(&halt, 0))?;
-        let editions = Editions::of(&plan);
+        let editions = Editions::of(plan.application, &plan.shape, plan.deploys);
         let mut world = Self {
             faults: plan.faults,
             now_ns: 0,

@@ -164,10 +164,8 @@ fn the_call_of_a_child_needs_a_decision_while_its_parent_is_rebuilt() {
 
     let mut world = replaced(first, family_with(programs, PACKS));
     world.services.aggregates_are_down = false;
-    for _ in ["pay", "pack"] {
-        world.live(8_000);
-        assert_eq!(retry_all(&mut world), 1, "INV-SAGA-17");
-    }
+    world.live(8_000);
+    assert_eq!(retry_all(&mut world), 2, "INV-SAGA-17");
     world.live(8_000);
     assert_eq!(world.member("parent").status, Status::Completed);
 }

@@ -79,21 +79,22 @@ impl Past {
         let (true, Some(before)) = (instance.is_rebuilt, self.before) else { return Ok((now, Age::New)) };
         let at = happened.at.or_else(|| happened.event["timestamp"].as_str().and_then(Wall::of_rfc3339));
 
+        // Injected fault: the message of a parent is as new as the reaction that sends it again.
+        let sent_after =
+            happened.first_sent_after.filter(|_| !self.faults.has(faults::SAGA_CHILD_FORGETS_REBUILD));
+
         // Only events have a sequence. Any other message without a time counts as old.
-        let is_new = match (happened.stream_seq, happened.first_sent_after) {
+        let is_new = match (happened.stream_seq, sent_after) {
             (Some(seq), _) => seq > before.seen,
-            // Injected fault: the message of a parent is as new as the reaction that sends it again.
-            (None, Some(earliest)) if !self.faults.has(faults::SAGA_CHILD_FORGETS_REBUILD) => {
-                earliest > before.at
-            }
-            (None, _) => at > Some(before.at),
+            (None, Some(earliest)) => earliest > before.at,
+            (None, None) => at > Some(before.at),
         };
         let key = (&happened.tenant, &happened.saga, &happened.correlation);
         let age = age_of_message(is_new, before, key, instance, txn)?;
         let time = instance.reaction_time(now, at);
 
         // The calls of a child are as doubtful as those of its parent: the lost runner may have reached them in another way.
-        instance.is_rebuilt |= happened.first_sent_after.is_some();
+        instance.is_rebuilt |= sent_after.is_some();
         Ok((time, age))
     }
 
