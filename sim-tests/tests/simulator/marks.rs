@@ -42,6 +42,7 @@ const FIRST: &[(Application, u64, Scenario)] = &[
     (Application::Generated, 16, Scenario::Services),
     (Application::Generated, 23, Scenario::Crashes),
     (Application::Generated, 20, Scenario::Disaster),
+    (Application::Generated, 70, Scenario::Services),
 ];
 
 /// The marks that no world hit.
