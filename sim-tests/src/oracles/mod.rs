@@ -280,6 +280,10 @@ impl Oracles {
 
         if turn.node.is_runner() {
             if let Some(histories) = &mut self.histories {
+                // A run recognises the copy of an old event by its time too, because a new stream repeats versions.
+                if !self.order.has_true_times() {
+                    histories.forget_applied();
+                }
                 histories.on_changes(changes, &self.logs)?;
             }
             self.operations.on_changes(turn, changes)?;
@@ -591,6 +595,12 @@ impl Oracles {
     #[must_use]
     pub fn last_seq(&self, stream: PlatformStream, kind: Option<&str>) -> u64 {
         self.logs.last_seq(stream, kind)
+    }
+
+    /// Whether the aggregate with this subject is erased.
+    #[must_use]
+    pub fn is_erased(&self, subject: &str) -> bool {
+        self.logs.timeline(subject).is_some_and(|timeline| timeline.is_erased)
     }
 
     /// The sequence of the last event up to `seq` that is of one of these aggregate types, or 0.

@@ -163,6 +163,11 @@ impl World {
             return;
         }
 
+        // A real stream no longer has the events of an erased aggregate.
+        if self.oracles.is_erased(&message.subject.to_string()) {
+            return;
+        }
+
         let ids = message.headers.text(NATS_MSG_ID).map(str::to_owned).into_iter().collect();
         let ids_lost = Fault::MessageIdsLost { stream: stream.name().to_owned(), ids };
         self.send_as_operator(Input::Faulted(ids_lost));
