@@ -164,7 +164,7 @@ impl World {
         }
 
         // A real stream no longer has the events of an erased aggregate.
-        if self.oracles.is_erased(&message.subject.to_string()) {
+        if self.oracles.is_erased(message.subject.as_ref()) {
             return;
         }
 

@@ -1,6 +1,6 @@
 //! Coverage marks: rare branches, and counters of how often a run took each one.
 //!
-//! A machine lists its marks in its module `registry`, and calls [`Cx::mark`](crate::Cx::mark); the driver counts. The
+//! A machine lists its marks in its module `registry`, and calls [`mark`](crate::StoreCx::mark); the driver counts. The
 //! simulator fails if its seeds never hit a mark. Nodes export the counts as metrics: a mark that is hit in production but
 //! not in the simulator shows a gap in the tests.
 
