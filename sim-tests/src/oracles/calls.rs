@@ -5,7 +5,7 @@
 
 use super::Violation;
 use crate::app::Editions;
-use cloudlysis_core::effect::{NotSent, Output, Responded, keys};
+use cloudlysis_core::effect::{LedgerRow, NotSent, Output, Phase, Responded, keys};
 use cloudlysis_core::manifest::{App, EffectDef};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
@@ -82,7 +82,11 @@ impl Calls {
     pub(super) fn on_changes(&mut self, now_ns: u64, changes: &[Change]) {
         for change in changes.iter().filter(|change| change.table == Table::Effect) {
             self.requested_ns.entry(change.key.clone()).or_insert(now_ns);
-            if let Some(last) = self.last.get_mut(&change.key) {
+
+            // The row of the next attempt does not show that the response to the last one was stored.
+            let row = change.after.as_ref().and_then(|row| LedgerRow::decode(row).ok());
+            let is_next_attempt = row.is_some_and(|row| matches!(row.phase, Phase::Started { .. }));
+            if let Some(last) = self.last.get_mut(&change.key).filter(|_| !is_next_attempt) {
                 last.is_stored = last.retry_at_ns > 0;
             }
         }

@@ -37,8 +37,9 @@ fn number(row: &Value, field: &str) -> u64 {
 /// Checks INV-DEAD-1 and INV-DEAD-4: dead letters leave their key from the front, and their selection counts them.
 pub(super) fn on_changes(turn: &Turn<'_>, changes: &[Change]) -> Result<(), Violation> {
     let mut by_selection = check_removals(turn, changes)?;
+    let has_deliveries = changes.iter().any(|change| change.table == Table::Checkpoint);
     for change in changes.iter().filter(|change| change.table == Table::Redrive) {
-        check_selection(change, &mut by_selection)?;
+        check_selection(change, has_deliveries, &mut by_selection)?;
     }
 
     // What is left belongs to selections whose rows have not changed.
@@ -198,7 +199,11 @@ fn check_no_dead_letters(turn: &Turn<'_>, key: &[u8]) -> Result<(), Violation> {
 }
 
 /// Checks INV-DEAD-4: the keys and the messages of a selection are counted correctly.
-fn check_selection(change: &Change, by_selection: &mut BTreeMap<String, u64>) -> Result<(), Violation> {
+fn check_selection(
+    change: &Change,
+    has_deliveries: bool,
+    by_selection: &mut BTreeMap<String, u64>,
+) -> Result<(), Violation> {
     let before = read(change.before.as_ref());
     let after = read(change.after.as_ref());
 
@@ -216,7 +221,10 @@ fn check_selection(change: &Change, by_selection: &mut BTreeMap<String, u64>) ->
     let removed = by_selection.remove(&id).unwrap_or_default();
     let keys = number(&after, "left") + sum(&after, &FINISHED);
     let is_frozen = before.is_null() || before["keys"] == after["keys"];
-    if newly_counted == removed && keys == number(&after, "keys") && is_frozen {
+
+    // A message that becomes a dead letter and leaves in one turn is in no change.
+    let is_counted = newly_counted == removed || (has_deliveries && newly_counted > removed);
+    if is_counted && keys == number(&after, "keys") && is_frozen {
         return Ok(());
     }
     let detail = format!("{removed} messages left by it: {before} became {after}");
