@@ -37,21 +37,7 @@ pub(super) fn print_why(
     as_json: bool,
 ) -> Result<(), RequestError> {
     if as_json {
-        let fields = [
-            "status",
-            "paused",
-            "intervention",
-            "waits_for",
-            "causes",
-            "still_open",
-            "quarantined",
-            "run",
-            "waiting_starts",
-            "inbox",
-            "ignored_starts",
-        ];
-        let fields = fields.map(|field| (field, shown.json()[field].clone()));
-        print(&Value::from_iter(fields).to_string());
+        print_json(shown);
         return Ok(());
     }
 
@@ -114,6 +100,25 @@ pub(super) fn print_why(
         print(&format!("  --json has {} more cause(s)", causes.len() - CAUSES_SHOWN_MAX));
     }
     Ok(())
+}
+
+/// Prints the fields of an instance that say why it waits.
+fn print_json(shown: &NodeResponse<ShownInstance>) {
+    let fields = [
+        "status",
+        "paused",
+        "intervention",
+        "waits_for",
+        "causes",
+        "still_open",
+        "quarantined",
+        "run",
+        "waiting_starts",
+        "inbox",
+        "ignored_starts",
+    ];
+    let fields = fields.map(|field| (field, shown.json()[field].clone()));
+    print(&Value::from_iter(fields).to_string());
 }
 
 fn print_inbox(InboxSummary { waits_for, total, messages }: &InboxSummary) {

@@ -177,7 +177,8 @@ impl Position {
     pub(crate) fn add(&mut self, entry: &Entry, last: Link) -> Result<(), DecodeError> {
         // Nothing changes if the writes cannot be read.
         let mut last_row = None;
-        let (mut erases_aggregate, mut erases_tenant) = (false, false);
+        let mut erases_aggregate = false;
+        let mut erases_tenant = false;
         let mut has_unfinished_split = self.has_unfinished_split;
         for write in encoding::decode(&entry.writes) {
             match write? {

@@ -165,11 +165,10 @@ impl InstanceEvent {
         event: Value,
         context: Context,
     ) -> Self {
-        let (tenant, saga, correlation) = (tenant.clone(), saga.clone(), correlation.clone());
         Self {
-            tenant,
-            saga,
-            correlation,
+            tenant: tenant.clone(),
+            saga: saga.clone(),
+            correlation: correlation.clone(),
             cause,
             at: None,
             stream_seq: None,
@@ -185,8 +184,14 @@ impl InstanceEvent {
 
 impl CompensationStep {
     pub(crate) fn new((tenant, saga, id): InstanceKey<'_>, nth: u64, work: Option<Name>) -> Self {
-        let (tenant, saga, correlation) = (tenant.clone(), saga.clone(), id.clone());
-        Self { tenant, saga, correlation, nth, work, by_operator: None }
+        Self {
+            tenant: tenant.clone(),
+            saga: saga.clone(),
+            correlation: id.clone(),
+            nth,
+            work,
+            by_operator: None,
+        }
     }
 }
 

@@ -411,7 +411,7 @@ pub(super) fn a_row_is_incomplete_while_an_event_for_it_is_a_dead_letter() {
     node.settle();
     assert_eq!(incomplete_rows(&node), [true, true, false], "INV-PRJ-8");
 
-    // Nobody knows the row of this one.
+    // The row of this event is unknown.
     node.add("mug", json!({ "n": 1 }));
     node.settle();
     assert_eq!(incomplete_rows(&node), [true; 3]);

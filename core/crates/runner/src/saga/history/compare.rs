@@ -279,7 +279,10 @@ impl Rerun<'_> {
         };
 
         let SagaHistory { tenant_id, saga, correlation, .. } = self.history;
-        let (tenant, saga, correlation) = (tenant_id.clone(), saga.clone(), correlation.clone());
+        let tenant = tenant_id.clone();
+        let saga = saga.clone();
+        let correlation = correlation.clone();
+
         let PendingTimer { id, name, due } = timer;
         let fired =
             TimerFired { tenant, saga, correlation, timer: name, id, due_at: due.rfc3339(), dropped: false };

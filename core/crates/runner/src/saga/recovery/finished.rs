@@ -1,6 +1,6 @@
 //! Commands in the event stream that show that an instance had finished before its store was lost.
 //!
-//! A rebuilt instance stops at its first effect, because nobody knows how the effect ended. But the commands that the
+//! A rebuilt instance stops at its first effect, because the result of that effect is unknown. But the commands that the
 //! instance sent later are in the stream, under ids that name their steps. If its last command was carried out, the
 //! instance had finished. Then no operator has to decide about its effects.
 //!

@@ -9,7 +9,7 @@
 //!
 //! The deleted events may have finished an incomplete instance. So all its input counts as old, until an operator has decided.
 //!
-//! Nobody knows whether a missing instance was open, or whether it existed at all. It is stored as killed. If its id cannot be
+//! A missing instance may have finished, or may never have existed. It is stored as killed. If its id cannot be
 //! known, it gets one of the form `erased.TYPE.ID`. No stream has the occurrences of a schedule, so `schedule.NAME` stands for all of them.
 //! `child.ID` stands for the child that the step with this id cannot start.
 //!
