@@ -217,12 +217,13 @@ async fn run_on_cluster(world: &mut World) -> Vec<Seen> {
 
     let cluster = world.cluster();
     cluster.wait_until_replicated(&any_server).await;
-    let leader = cluster.leader(&any_server, EVENTS).await;
-    let [follower, survivor] = [1, 2].map(|offset| (leader + offset) % SERVERS);
+    let followers_of = |leader| [1, 2].map(|offset| (leader + offset) % SERVERS);
+    let mut leader = cluster.leader(&any_server, EVENTS).await;
 
     let mut broker = cluster.connect_to(leader).await;
     let mut seen = Vec::new();
     for step in SCRIPT {
+        let [follower, survivor] = followers_of(leader);
         match step {
             Step::Publish(messages) => {
                 seen.extend(join_all(messages.iter().map(|message| publish(&broker, *message))).await)
@@ -233,6 +234,9 @@ async fn run_on_cluster(world: &mut World) -> Vec<Seen> {
             Step::Quorum => {
                 [follower, survivor].into_iter().for_each(|at| cluster.signal(at, Signal::CONT));
                 cluster.wait_until_replicated(&broker).await;
+
+                // A follower that was stopped can start an election when it continues.
+                leader = cluster.leader(&broker, EVENTS).await;
             }
             Step::NoLeader => {
                 [leader, follower].into_iter().for_each(|at| cluster.kill(at));
