@@ -57,7 +57,8 @@ fn check_history(turn: &Turn<'_>, changes: &[Change], key: &[u8]) -> Result<(), 
     let problem = match (read(&Before { after: &turn.rows, changes }), read(&turn.rows)) {
         (Err(halt), _) | (_, Err(halt)) => halt.to_string(),
         (Ok(Some((old, before))), Ok(Some((new, after))))
-            if old.ended_at == new.ended_at
+            if (old.ended_at, &old.began_with, &old.parent)
+                == (new.ended_at, &new.began_with, &new.parent)
                 && (old.state != new.state || !after.entries.starts_with(&before.entries)) =>
         {
             format!("it had {} entries, and has {}", before.entries.len(), after.entries.len())

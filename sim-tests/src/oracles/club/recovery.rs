@@ -126,7 +126,7 @@ impl Recovery {
 
     /// Checks INV-SAGA-24 before an operator decides about an effect of this instance.
     pub(in crate::oracles) fn check_decision(&self, key: &[u8]) -> Result<(), Violation> {
-        if !self.shown.contains(key) {
+        if !self.shown.contains(key) || self.decided.contains(key) {
             return Ok(());
         }
         Err(Violation::new(
