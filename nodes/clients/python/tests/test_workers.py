@@ -1,5 +1,6 @@
 """Workers, from the request of a saga to the outcome that it records."""
 
+import asyncio
 import json
 import re
 import signal
@@ -8,6 +9,7 @@ import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from decimal import Decimal
 from queue import SimpleQueue
 from threading import Barrier, Event
 from typing import Any, Literal
@@ -17,6 +19,7 @@ import pytest
 import cloudlysis
 from app import Client, OutcomesRow
 from cloudlysis import Job, JobCancelledError, LeaseLostError, PermanentError, ProblemError
+from cloudlysis._json import encode
 from conftest import GATEWAY, TOKEN, outcome_of
 from proxy import BAD_GATEWAY, Proxy
 
@@ -193,3 +196,22 @@ def test_a_worker_reports_a_wrong_token_or_effect(tenant: str) -> None:
         client = cloudlysis.Client(GATEWAY, tenant=tenant, token=token)
         with client, pytest.raises(ProblemError, match=statuses):
             client.work(effect, lambda _job: RESULT, concurrency=2)
+
+
+@pytest.mark.parametrize("error", [asyncio.CancelledError(), SystemExit(1)])
+def test_a_worker_survives_any_exception_of_its_handler(client: Client, error: BaseException) -> None:
+    def render(job: Job[Any]) -> object:
+        if job.attempt == 1:
+            raise error
+        return RESULT
+
+    with working(client, "render", render):
+        assert print_note(client, "n") == SUCCEEDED
+
+
+def test_a_decimal_is_sent_with_all_its_digits_and_no_key_is_lost() -> None:
+    assert encode({"a": [Decimal("1.50"), Decimal("1E+3")]}) == b'{"a":["1.50","1000"]}'
+
+    for value in [Decimal("NaN"), {1: "a", "1": "b"}]:
+        with pytest.raises(ValueError):
+            encode(value)

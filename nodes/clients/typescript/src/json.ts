@@ -33,15 +33,45 @@ export function parse(text: string): unknown {
 
 export function stringify(value: unknown): string {
   let marker: string | undefined;
-  const text = JSON.stringify(value, (_key, item: unknown) => {
-    if (typeof item === "number") checkNumber(item);
+  let lost: string | undefined;
+  const text = JSON.stringify(value, function (this: Record<string, unknown>, key, item: unknown) {
+    const kind = lostKind(item, this[key], this);
+    if (kind !== undefined) {
+      lost ??= `JSON has no ${kind}${key === "" ? "" : ` (at "${key}")`}; convert it, or await it`;
+      // Nobody awaits it now, and an unhandled rejection would end the process. So the search goes on.
+      if (item instanceof Promise) item.catch(() => undefined);
+      return null;
+    }
+
+    if (typeof item === "number" || item instanceof Number) checkNumber(Number(item));
     if (typeof item !== "bigint") return item;
 
     marker ??= randomId();
     return `${marker}${item}`;
   });
 
+  if (lost !== undefined) throw new TypeError(lost);
   return marker === undefined ? text : text.replace(new RegExp(`"${marker}(-?\\d+)"`, "g"), "$1");
+}
+
+/** What `JSON.stringify` would drop the content of. `item` is the result of `toJSON`, if `original` has that. */
+function lostKind(item: unknown, original: unknown, holder: object): string | undefined {
+  if (original instanceof Date && Number.isNaN(original.getTime())) return "invalid Date";
+
+  // An instance of a class can have its methods as fields.
+  if (typeof item === "symbol" || (typeof item === "function" && isData(holder))) return typeof item;
+  if (typeof item !== "object" || item === null || isData(item)) return undefined;
+  if (item instanceof String || item instanceof Number || item instanceof Boolean) return undefined;
+
+  // Without fields, the content is in getters or private fields.
+  const hidesContent = item instanceof Map || item instanceof Set || item instanceof Error || "then" in item;
+  return hidesContent || Object.keys(item).length === 0 ? item.constructor.name : undefined;
+}
+
+/** Whether it is a list or an object without a class, also from another realm. */
+function isData(value: object): boolean {
+  const prototype: unknown = Object.getPrototypeOf(value);
+  return Array.isArray(value) || prototype === null || Object.getPrototypeOf(prototype) === null;
 }
 
 function checkNumber(value: number): void {

@@ -154,7 +154,16 @@ export class Lease {
 
 function explain(error: unknown): string {
   const fields = error instanceof ProblemError ? error.errors : [];
-  return [String(error), ...fields.map(({ field, message }) => `${field}: ${message}`)].join("; ");
+  return [describe(error), ...fields.map(({ field, message }) => `${field}: ${message}`)].join("; ");
+}
+
+/** A handler can throw any value, also one that has no string. */
+function describe(error: unknown): string {
+  try {
+    return String(error);
+  } catch {
+    return "the handler has thrown a value that cannot be printed";
+  }
 }
 
 /** Cuts the text at the limit of the gateway, between two characters. */

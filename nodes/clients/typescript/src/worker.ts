@@ -20,7 +20,15 @@ export class Worker {
     this.#transport = transport;
     this.#handler = handler;
     this.#options = options;
-    this.#onError = options.onError ?? ((error) => console.error(`worker for ${effect}:`, error));
+    const log = (error: unknown): void => console.error(`worker for ${effect}:`, error);
+    this.#onError = (error) => {
+      // An error of the callback must not keep a job from being reported.
+      try {
+        (options.onError ?? log)(error);
+      } catch (failure) {
+        log(failure);
+      }
+    };
     this.#take = {
       path: `/v1/jobs/${encodeURIComponent(effect)}/take`,
       body: stringify({ wait_ms: WAIT_MS, worker: options.name }),

@@ -194,3 +194,18 @@ test("a worker reports a wrong token or effect", async (context) => {
   await assert.rejects(connect({ token: "wrong" }).work("render", handler, { concurrency: 2 }), { status: 401 });
   await assert.rejects(client.work("missing" as "render", handler), { name: "ProblemError" });
 });
+
+test("a worker survives any thrown value, and a result that JSON would empty is no success", async (context) => {
+  const { client, proxy } = await setup(context);
+
+  await render(client, async ({ attempt }) => {
+    if (attempt === 1) throw Object.create(null);
+    if (attempt > 2) return RESULT;
+    return { ...RESULT, lines: new Map([["a", 1]]), late: Promise.reject(new Error("nobody awaits it")) };
+  });
+
+  const [thrown, emptied] = failures(proxy);
+  assert.match(thrown?.error ?? "", /cannot be printed/);
+  assert.match(emptied?.error ?? "", /JSON has no Map/);
+  assert.equal(proxy.seen("/complete").length, 1);
+});

@@ -60,6 +60,9 @@ class LeaseLostError(CloudlysisError):
 class PermanentError(CloudlysisError):
     """A handler raises this to fail its job without another attempt. `details` is any JSON, for the saga."""
 
+    # A subclass may have a constructor of its own.
+    details: object = None
+
     def __init__(self, message: str, *, details: object = None) -> None:
         super().__init__(message)
         self.details = details

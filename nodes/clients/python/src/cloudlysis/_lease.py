@@ -104,12 +104,12 @@ class Lease:
     def complete(self, result: object) -> None:
         self._finish("complete", {"result": result})
 
-    def fail(self, error: Exception) -> None:
+    def fail(self, error: BaseException) -> None:
         if not isinstance(error, PermanentError):
-            self._finish("fail", {"error": _shorten(f"{type(error).__name__}: {error}"), "retry": True})
+            self._finish("fail", {"error": _shorten(f"{type(error).__name__}: {_describe(error)}"), "retry": True})
             return
 
-        failure = {"error": _shorten(str(error)), "retry": False}
+        failure = {"error": _shorten(_describe(error)), "retry": False}
         details = {} if error.details is None else {"details": error.details}
         try:
             self._finish("fail", failure | details)
@@ -139,7 +139,7 @@ class Lease:
 
         try:
             request = self._request(verb, fields)
-        except (TypeError, ValueError, RecursionError) as error:
+        except Exception as error:
             raise InvalidReportError(f"the result of the job is invalid: {error}") from error
 
         while True:
@@ -165,6 +165,13 @@ class Lease:
 def _explain(error: ProblemError) -> str:
     fields = [f"{wrong['field']}: {wrong['message']}" for wrong in error.errors]
     return "; ".join([str(error), *fields])
+
+
+def _describe(error: BaseException) -> str:
+    try:
+        return str(error)
+    except Exception:
+        return "its message cannot be printed"
 
 
 def _shorten(text: str) -> str:

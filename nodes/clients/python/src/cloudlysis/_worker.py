@@ -94,7 +94,8 @@ class Worker:
         """Runs the handler, and reports its outcome."""
         try:
             result = self._handler(lease.job)
-        except Exception as error:
+        except BaseException as error:
+            # Also `asyncio.CancelledError` and `SystemExit`. Ctrl-C reaches only the main thread.
             _fail(lease, error)
             return
 
@@ -110,7 +111,7 @@ def _start(function: Callable[[], None]) -> Thread:
     return thread
 
 
-def _fail(lease: Lease, error: Exception) -> None:
+def _fail(lease: Lease, error: BaseException) -> None:
     if not isinstance(error, JobCancelledError):
         log.error("attempt %d of the job %s failed", lease.job.attempt, lease.job.id, exc_info=error)
     lease.fail(error)
