@@ -184,13 +184,12 @@ impl JetStream {
     ) -> Result<(), Halt> {
         let txn = cx.txn();
         let mut send_response = |response| cx.emit(Output::Reply { to: reply.to_owned(), response });
-        let Some(stream) =
-            self.streams.get(name).filter(|stream| stream.config.allow_direct && !stream.is_closed)
-        else {
+        let Some(stream) = self.direct_responder(name) else {
             send_response(Response::NoResponders { subject: format!("$JS.API.DIRECT.GET.{name}") });
             return Ok(());
         };
 
+        let name = stream.config.name.as_str();
         let is_batch = get.batch > 0 || !get.multi_last.is_empty();
         let found = if get.multi_last.is_empty() {
             self.find(txn, name, stream, get)
@@ -228,6 +227,16 @@ impl JetStream {
             cx.emit(Output::Reply { to: reply.to_owned(), response: Response::DirectStatus(status) });
         }
         Ok(())
+    }
+
+    /// The stream with this name, or else a mirror of it with `mirror_direct`.
+    fn direct_responder(&self, name: &str) -> Option<&Stream> {
+        let own = self.streams.get(name).filter(|stream| stream.config.allow_direct && !stream.is_closed);
+        let responds_for_origin = |stream: &&Stream| {
+            let has_origin = stream.config.mirror.as_ref().is_some_and(|origin| origin.name == name);
+            has_origin && stream.config.mirror_direct && !stream.is_closed
+        };
+        own.or_else(|| self.streams.values().find(responds_for_origin))
     }
 
     /// Finds one message, or a batch that starts with it.

@@ -11,8 +11,8 @@ use std::sync::Arc;
 const NAMES_PER_PAGE: u64 = 1024;
 /// Maximum number of descriptions in one response.
 const INFOS_PER_PAGE: u64 = 256;
-/// The API level that is fully supported. Level 2 also has counters that add up the counters of other streams.
-pub const API_LEVEL: u8 = 1;
+/// The API level that the server announces. Clients use fast batches only from level 4 on.
+pub const API_LEVEL: u8 = 4;
 
 /// One page of items. An offset after the end gives an empty page.
 pub(super) fn page<T>(all: impl Iterator<Item = T>, offset: u64, limit: u64) -> Page<T> {

@@ -9,6 +9,7 @@ use crate::jetstream::api::{ApiError, MessageGet, StreamConfig, err_code};
 use crate::jetstream::{self, MessageBy, Request};
 use crate::nats::Publish;
 use cloudlysis_machine::CollectTree;
+use cloudlysis_machine::wire::header_block::HeaderBlock;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -35,7 +36,9 @@ pub(super) fn decode(call: &str, reply: Option<String>, publish: &Publish) -> Ca
     let tokens: Vec<&str> = call.split('.').collect();
     let api_call = |api, request: Result<Request, ApiError>| {
         let reply = reply.clone().unwrap_or_default();
-        let request = request.map(|request| jetstream::Input::Requested { reply, request });
+        let request = check_api_level(publish)
+            .and(request)
+            .map(|request| jetstream::Input::Requested { reply, request });
         Call::Api { api, request }
     };
 
@@ -75,6 +78,19 @@ pub(super) fn decode(call: &str, reply: Option<String>, publish: &Publish) -> Ca
             consumers::decode(rest, body).map_or(Call::Ignored, |(api, request)| api_call(api, request))
         }
         _ => Call::Ignored,
+    }
+}
+
+/// A client names a level if an older server would ignore a part of its request.
+fn check_api_level(publish: &Publish) -> Result<(), ApiError> {
+    let headers = HeaderBlock::from_wire(publish.headers.clone());
+    let is_supported =
+        |level: &str| level.parse().is_ok_and(|level: i64| level <= jetstream::API_LEVEL.into());
+
+    if headers.text("Nats-Required-Api-Level").is_none_or(is_supported) {
+        Ok(())
+    } else {
+        Err(error(412, 10_185, "JetStream minimum api level required"))
     }
 }
 

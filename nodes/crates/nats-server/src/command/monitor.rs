@@ -5,6 +5,7 @@
 //! state of the broker at the time of the request.
 
 mod process;
+mod subsz;
 mod varz;
 
 use crate::server::options::{Store, SyncPolicy};
@@ -18,7 +19,7 @@ use axum::{Json, Router};
 use cloudlysis_machine::Wall;
 use cloudlysis_nats_core::jetstream::API_LEVEL;
 use cloudlysis_nats_core::nats::auth::GLOBAL_ACCOUNT;
-use cloudlysis_nats_core::nats::queries::{Client, Traffic};
+use cloudlysis_nats_core::nats::queries::{Client, SubscriptionInfo, Traffic};
 use jiff::{SignedDuration, Timestamp};
 use process::{Load, Sample};
 use serde::Deserialize;
@@ -72,7 +73,7 @@ impl Monitor {
             .route("/healthz", get(healthz))
             .route("/varz", get(varz::varz))
             .route("/connz", get(connz))
-            .route("/subsz", get(subsz))
+            .route("/subsz", get(subsz::subsz))
             .route("/jsz", get(jsz))
             .route("/accountz", get(accountz))
             .route("/accstatz", get(accstatz))
@@ -182,6 +183,8 @@ struct QueryOptions {
     consumer: Option<String>,
     user: Option<String>,
     filter_subject: Option<String>,
+    test: Option<String>,
+    sort: Option<String>,
 }
 
 /// Returns whether a parameter is true.
@@ -202,8 +205,12 @@ async fn connz(
         return Err((StatusCode::BAD_REQUEST, error).into_response());
     }
 
+    if query.sort.as_deref().is_some_and(|order| !["", "cid", "start"].contains(&order)) {
+        return Err(
+            (StatusCode::BAD_REQUEST, "this server sorts connections only by cid or start").into_response()
+        );
+    }
     let statistics = monitor.statistics(false).await?;
-
     // Closed connections are not stored.
     let only_closed = query.state.as_deref() == Some("closed");
     let matching: Vec<&Client> = statistics
@@ -243,14 +250,8 @@ fn connection(client: &Client, statistics: &Statistics, query: &QueryOptions) ->
     });
 
     if query.subs.as_deref() == Some("detail") {
-        let subscriptions = client.subscriptions.iter().map(|sub| {
-            let mut details =
-                json!({ "subject": sub.subject, "sid": sub.sid, "msgs": sub.messages, "cid": client.connection.0 });
-            if let Some(queue) = &sub.queue {
-                details["qgroup"] = queue.as_str().into();
-            }
-            details
-        });
+        let subscriptions =
+            client.subscriptions.iter().map(|subscription| subscription_details(client, subscription));
         out["subscriptions_list_detail"] = subscriptions.collect();
     } else if is_on(query.subs.as_ref()) {
         out["subscriptions_list"] =
@@ -264,10 +265,13 @@ fn connection(client: &Client, statistics: &Statistics, query: &QueryOptions) ->
     out
 }
 
-async fn subsz(State(monitor): State<Monitor>) -> Result<Json<Value>, Response> {
-    let statistics = monitor.statistics(false).await?;
-    let id = &monitor.shared.server_id;
-    Ok(Json(json!({ "server_id": id, "now": now(), "num_subscriptions": statistics.subscriptions })))
+fn subscription_details(client: &Client, subscription: &SubscriptionInfo) -> Value {
+    let SubscriptionInfo { subject, queue, sid, messages } = subscription;
+    let mut details = json!({ "subject": subject, "sid": sid, "msgs": messages, "cid": client.connection.0 });
+    if let Some(queue) = queue {
+        details["qgroup"] = queue.as_str().into();
+    }
+    details
 }
 
 /// Answers `/jsz`: the totals of JetStream and, if the query asks for them, the details of each account.
@@ -331,6 +335,12 @@ fn stream_details(account: &AccountStatistics, query: &QueryOptions) -> Value {
     let mut streams = Vec::new();
     for (info, consumers) in &account.streams {
         let mut stream = json!({ "name": info.config.name, "created": info.created, "state": info.state });
+        if let Some(mirror) = &info.mirror {
+            stream["mirror"] = json!(mirror);
+        }
+        if !info.sources.is_empty() {
+            stream["sources"] = json!(info.sources);
+        }
         if has_config {
             stream["config"] = json!(info.config);
         }

@@ -51,7 +51,7 @@ use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 
 /// The version of `nats-server` with the same features: clients decide by it which features to use.
-pub const PROTOCOL_VERSION: &str = "2.12.0";
+pub const PROTOCOL_VERSION: &str = "2.14.0";
 
 /// The limits of JetStream that the options do not contain.
 const JETSTREAM_LIMITS: jetstream::Limits = jetstream::Limits {

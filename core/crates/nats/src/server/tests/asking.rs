@@ -135,3 +135,15 @@ fn a_batch_gets_one_ack() {
     let expected = format!("MSG ack 9 0\r\n\r\nMSG ack 9 {}\r\n{ack}\r\n", ack.len());
     assert!(received.ends_with(&expected), "{received}");
 }
+
+#[test]
+fn a_request_that_needs_a_higher_api_level_is_refused() {
+    let mut harness = Harness::new();
+    for (level, is_refused) in [("4", false), ("5", true), ("x", true)] {
+        let headers = format!("NATS/1.0\r\nNats-Required-Api-Level: {level}\r\n\r\n");
+        let length = headers.len();
+        let response =
+            harness.send(1, &format!("HPUB $JS.API.INFO _INBOX.1.a {length} {length}\r\n{headers}\r\n"));
+        assert_eq!(response.contains("10185"), is_refused, "{response}");
+    }
+}

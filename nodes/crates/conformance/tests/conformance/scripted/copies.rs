@@ -64,6 +64,14 @@ pub(crate) async fn mirrors(s: &mut Script<impl Broker>) {
     s.delete_message("QUEUE", 2).await;
     s.stream("EMPTY", mirror(source("QUEUE"))).await;
     s.until_last("EMPTY", 2).await;
+
+    // A mirror answers the direct gets of an origin that is gone.
+    s.stream("GONE", |c| c.allow_direct = true).await;
+    s.publish("gone.a").await;
+    s.stream("HEIR", mirror(source("GONE"))).await;
+    s.until_copied("HEIR", 1).await;
+    s.delete_stream("GONE").await;
+    s.get_directly("GONE", MessageBy::Seq(1)).await;
 }
 
 pub(crate) async fn sources(s: &mut Script<impl Broker>) {
