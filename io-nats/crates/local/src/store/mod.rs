@@ -364,7 +364,7 @@ impl HeedStore {
     /// For reading beside the writer.
     #[must_use]
     pub fn snapshots(&self) -> Snapshots {
-        Snapshots { current: Arc::clone(&self.current), totals: Arc::clone(&self.totals) }
+        Snapshots { current: Arc::clone(&self.current), totals: Arc::clone(&self.totals), has_waited: false }
     }
 
     /// Doubles the map after [`StoreError::Full`]; `false` if it has its largest size.

@@ -13,6 +13,8 @@ use std::sync::{Arc, PoisonError, RwLockReadGuard};
 pub struct Snapshots {
     pub(super) current: Current,
     pub(super) totals: Arc<Totals>,
+    /// Whether [`Self::up_to_date`] has waited for the checkpoint.
+    pub(super) has_waited: bool,
 }
 
 /// A consistent state of the committed rows.
@@ -36,6 +38,14 @@ impl Snapshots {
         !self.totals.visible.has_all_turns()
     }
 
+    /// Waits for everything that was committed before this call. The result reads that without waiting again.
+    ///
+    /// Requests of clients use it: each wait in [`Self::read`] takes a thread, and each thread takes megabytes.
+    pub async fn up_to_date(&self) -> Self {
+        self.totals.visible.wait_as_task().await;
+        Self { has_waited: true, ..self.clone() }
+    }
+
     /// Like [`Self::read`], for a reader that is likely to come again. The next turn is committed to LMDB at once, so that
     /// frequent readers do not wait for checkpoints.
     ///
@@ -53,7 +63,9 @@ impl Snapshots {
     /// If LMDB refuses the read transaction.
     pub fn read<R>(&self, read: impl FnOnce(&dyn ReadTxn) -> R) -> Result<R, StoreError> {
         // Turns that are only in the journal must reach LMDB first.
-        self.totals.visible.wait();
+        if !self.has_waited {
+            self.totals.visible.wait();
+        }
         self.read_last_checkpoint(read)
     }
 

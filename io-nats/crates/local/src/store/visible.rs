@@ -14,6 +14,8 @@ pub(super) struct Visible {
     durable: AtomicU64,
     readable: Mutex<u64>,
     advanced: Condvar,
+    /// The same for tasks.
+    advanced_for_tasks: Notify,
     requested: AtomicBool,
     was_queried: AtomicBool,
     wake: Notify,
@@ -30,6 +32,7 @@ impl Visible {
         self.requested.store(false, Ordering::Relaxed);
         *self.readable.lock().unwrap_or_else(PoisonError::into_inner) = self.durable.load(Ordering::Acquire);
         self.advanced.notify_all();
+        self.advanced_for_tasks.notify_waiters();
     }
 
     pub(super) fn queried(&self) {
@@ -60,14 +63,36 @@ impl Visible {
         self.wait_at_most(WAIT_MAX);
     }
 
+    /// Like [`Self::wait`], but it needs no thread.
+    pub(super) async fn wait_as_task(&self) {
+        let wanted = self.durable.load(Ordering::Acquire);
+        let is_visible = || *self.readable.lock().unwrap_or_else(PoisonError::into_inner) >= wanted;
+
+        let wait = async {
+            loop {
+                let advanced = self.advanced_for_tasks.notified();
+                if is_visible() {
+                    return;
+                }
+                self.request();
+                advanced.await;
+            }
+        };
+        let _ = tokio::time::timeout(WAIT_MAX, wait).await;
+    }
+
+    fn request(&self) {
+        self.requested.store(true, Ordering::Relaxed);
+        self.wake.notify_one();
+    }
+
     fn wait_at_most(&self, timeout: Duration) {
         let wanted = self.durable.load(Ordering::Acquire);
         let readable = self.readable.lock().unwrap_or_else(PoisonError::into_inner);
         if *readable >= wanted {
             return;
         }
-        self.requested.store(true, Ordering::Relaxed);
-        self.wake.notify_one();
+        self.request();
         block(|| drop(self.advanced.wait_timeout_while(readable, timeout, |readable| *readable < wanted)));
     }
 }
@@ -109,5 +134,21 @@ mod tests {
         });
 
         assert_eq!(reader.await.expect("no panic"), 1);
+    }
+
+    #[tokio::test]
+    async fn tasks_wait_without_a_thread() {
+        let visible = Visible::default();
+        visible.journaled();
+
+        let reader = async || {
+            visible.wait_as_task().await;
+            visible.has_all_turns()
+        };
+        let writer = async {
+            visible.requested().await;
+            visible.committed();
+        };
+        assert_eq!(tokio::join!(reader(), reader(), writer), (true, true, ()));
     }
 }
