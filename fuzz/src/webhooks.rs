@@ -8,9 +8,11 @@ use cloudlysis_gateway::gateway::hooks::offline;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-const KEY: &str = "whsec_YSBrZXkgdGhhdCBubyBzZWVkIGhhcw==";
+const KEY: &str = "a key that no seed has";
 
-const SCHEMES: [&str; 5] = [
+const SCHEMES: [&str; 7] = [
+    "microsoft_graph",
+    "hmac, header: x-sig, prefix: h1=, timestamp_header: x-sig, timestamp_prefix: ts=",
     "standard_webhooks",
     "stripe",
     "github",
@@ -40,7 +42,7 @@ pub fn run(data: &[u8]) {
     let [signature, time, body] = crate::parts(data);
     for webhook in APP.webhooks.values() {
         let headers = [
-            (webhook.verify.scheme.signature_header(), signature),
+            (webhook.verify.scheme.signature_header().unwrap_or("x-none"), signature),
             ("webhook-id", b"m-1"),
             ("webhook-timestamp", time),
             ("x-time", time),

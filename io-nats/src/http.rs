@@ -1,7 +1,7 @@
 //! Calls services over HTTP for effects.
 //!
-//! Calls go only to targets in the application's egress list. Redirects are not followed, and proxies from the environment
-//! are not used. The outcome depends on what is certain:
+//! Calls go only to targets in the application's egress list. Redirects are not followed. A [`Proxy`] is used only if the
+//! settings name it. The outcome depends on what is certain:
 //!
 //! | what happened | outcome |
 //! |---|---|
@@ -13,7 +13,7 @@
 //! Services close idle connections. If a call is sent at that moment, nobody knows whether the service read it. Therefore an
 //! at-most-once effect uses a new connection, and other effects reuse connections only for a short time.
 //!
-//! After status 401 for a cached token, the call is repeated once with a new one. In a response that is no success, the
+//! After status 401 or 403 for a cached token, the call is repeated once with a new one. In a response that is no success, the
 //! secrets of the call are replaced by `***`, because some services repeat a key that they refuse.
 //!
 //! Limits: at most [`RESPONSE_BYTES_MAX`] of a body are read. Only gzip and deflate are decoded, and only once. For a longer body
@@ -26,14 +26,16 @@ mod errors;
 mod exchange;
 mod oauth;
 mod other_requests;
+mod proxy;
 mod signature;
 
 pub use connector::Stream;
 pub use errors::{SetupError, causes, with_causes};
 pub use other_requests::client;
+pub use proxy::Proxy;
 
 use crate::response::{self, TooLong};
-use crate::secrets::{CredentialError, SecretReader, Secrets};
+use crate::secrets::{CredentialError, KeyEncoding, SecretReader, Secrets};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use body::BodyError;
@@ -115,7 +117,7 @@ pub(crate) const fn unreachable(detail: String) -> NotSent {
 }
 
 const fn no_credentials(detail: String) -> NotSent {
-    NotSent { detail, obstacle: Obstacle::Credentials }
+    NotSent { detail, obstacle: Obstacle::Credentials { retry_after_ms: 0 } }
 }
 
 impl From<CredentialError> for NotSent {
@@ -159,9 +161,9 @@ impl HttpProvider {
     ///
     /// # Errors
     /// [`SetupError`] if TLS cannot be set up.
-    pub fn new(egress: Egress, secrets: Secrets) -> Result<Self, SetupError> {
+    pub fn new(egress: Egress, secrets: Secrets, proxy: Option<Proxy>) -> Result<Self, SetupError> {
         Ok(Self {
-            clients: Clients::new(connector::system_lookup)?,
+            clients: Clients::new(connector::system_lookup, proxy)?,
             tokens: Tokens::default(),
             egress,
             secrets,
@@ -245,17 +247,22 @@ impl HttpProvider {
         let started = Instant::now();
         let remaining = || Attempt { timeout: attempt.timeout.saturating_sub(started.elapsed()), ..attempt };
 
-        let token = self.tokens.get(request, None, attempt.timeout / 2).await.map_err(no_credentials)?;
+        let token = self.tokens.get(request, None, attempt.timeout / 2).await?;
         secrets.remember(&token.value);
         let result = prepared.with_token(&token.value)?.send(remaining()).await;
-        if !matches!(result.outcome, Outcome::Done(Responded { status: 401, .. }))
-            || token.requested_at >= started
-        {
+
+        // Some services refuse an expired token with 403. With `Retry-After`, that is a rate limit.
+        let is_refused = match result.outcome {
+            Outcome::Done(Responded { status, retry_after_ms, .. }) => {
+                (status == 401 || (status == 403 && retry_after_ms.is_none())) && !attempt.is_success(status)
+            }
+            Outcome::Refused(_) | Outcome::Unknown => false,
+        };
+        if !is_refused || token.requested_at >= started {
             return Ok(result);
         }
 
-        let token =
-            self.tokens.get(request, Some(&token), remaining().timeout / 2).await.map_err(no_credentials)?;
+        let token = self.tokens.get(request, Some(&token), remaining().timeout / 2).await?;
         secrets.remember(&token.value);
         Ok(prepared.with_token(&token.value)?.send(remaining()).await)
     }
@@ -319,19 +326,16 @@ fn headers(
         add_secret_header(&mut headers, AUTHORIZATION.as_str(), &authorization)?;
     }
     if let Some(keys) = &options.signing_keys {
-        let values = signature::headers(
-            &secrets.line(keys)?,
-            idempotency_key,
-            SystemTime::now(),
-            body.unwrap_or_default(),
-        );
-        for (name, value) in SIGNATURE_HEADERS.iter().zip(values.map_err(no_credentials)?) {
+        let keys = secrets.keys(keys, KeyEncoding::Base64)?;
+        let values = signature::headers(&keys, idempotency_key, SystemTime::now(), body.unwrap_or_default());
+        for (name, value) in SIGNATURE_HEADERS.iter().zip(values) {
             add_secret_header(&mut headers, name, &value)?;
         }
     }
 
-    let (name, key) =
-        parse_header(options.idempotency_header.as_deref().unwrap_or("idempotency-key"), idempotency_key)?;
+    let uuid = options.sends_key_as_uuid.then(|| uuid_of(idempotency_key));
+    let name = options.idempotency_header.as_deref().unwrap_or("idempotency-key");
+    let (name, key) = parse_header(name, uuid.as_deref().unwrap_or(idempotency_key))?;
     headers.insert(name, key);
 
     if body.is_some() {
@@ -342,6 +346,13 @@ fn headers(
         headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
     }
     Ok(headers)
+}
+
+/// A UUID that depends only on the key. It has the form of version 4, which some services require.
+fn uuid_of(idempotency_key: &str) -> String {
+    let hash = ring::digest::digest(&ring::digest::SHA256, idempotency_key.as_bytes());
+    let bytes = hash.as_ref().first_chunk().expect("a hash is longer");
+    uuid::Builder::from_random_bytes(*bytes).into_uuid().to_string()
 }
 
 /// The value of the header `Authorization` for basic authentication.

@@ -11,7 +11,7 @@
 //! | longer than an event can carry | `null`: the status is enough to decide, and a retry would not get a shorter body |
 
 use cloudlysis_core::json::check_payload_depth;
-use cloudlysis_core::source::exact;
+use cloudlysis_core::source::{exact, repair};
 use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
 use serde_json::Value;
 
@@ -66,36 +66,7 @@ fn json_of(bytes: &[u8]) -> Option<Value> {
     {
         return Some(value);
     }
-    serde_json::from_str(&replace_incomplete_pairs(&exact::quote_inexact_numbers(text))).ok()
-}
-
-/// Replaces incomplete surrogate pairs in escapes by U+FFFD.
-fn replace_incomplete_pairs(json: &str) -> String {
-    let unit = |text: &str| u16::from_str_radix(text.strip_prefix("\\u")?.get(..4)?, 16).ok();
-    let is_low_surrogate = |text: &str| matches!(unit(text), Some(0xDC00..=0xDFFF));
-
-    let mut whole = String::with_capacity(json.len());
-    let mut rest = json;
-    while let Some(at) = rest.find('\\') {
-        whole.push_str(&rest[..at]);
-        rest = &rest[at..];
-
-        // An escape `\uXXXX` has 6 bytes, and a complete pair 12.
-        let length = match unit(rest) {
-            Some(0xD800..=0xDBFF) if rest.get(6..).is_some_and(is_low_surrogate) => 12,
-            Some(0xD800..=0xDFFF) => {
-                whole.push('\u{fffd}');
-                rest = &rest[6..];
-                continue;
-            }
-            Some(_) => 6,
-            // Any other escape is copied whole, so that the second half of `\\` does not begin a new one.
-            None => 1 + rest[1..].chars().next().map_or(0, char::len_utf8),
-        };
-        whole.push_str(&rest[..length]);
-        rest = &rest[length..];
-    }
-    whole + rest
+    serde_json::from_str(&repair::replace_incomplete_pairs(&exact::quote_inexact_numbers(text))).ok()
 }
 
 #[cfg(test)]
@@ -161,7 +132,7 @@ mod tests {
 
         #[test]
         fn no_escape_sequence_causes_a_panic(text in "(\\\\|u|d83d|de00|[{}:\"a1é]){0,20}") {
-            drop(replace_incomplete_pairs(&text));
+            drop(repair::replace_incomplete_pairs(&text));
         }
 
         #[test]

@@ -10,6 +10,10 @@
 //!
 //! Invariant: a tenant never gets the secret of another tenant, or a shared one instead of its own.
 
+mod keys;
+
+pub use keys::{KeyEncoding, KeyError};
+
 use cloudlysis_core::manifest::{Credential, EffectDef, SecretHeader, SecretName, SecretPart};
 use cloudlysis_core::wire::id::TenantId;
 use std::collections::BTreeMap;
@@ -63,8 +67,12 @@ pub enum SecretError {
     Unfit(SecretName),
     #[error("secret `{0}` must be one line of 1 to 16384 bytes")]
     NoLine(SecretName),
+    #[error("secret `{0}` must have one key on each line, and at most 16384 bytes")]
+    NoKeys(SecretName),
     #[error("secret `{0}` must be PEM of at most 1 MiB")]
     NoPem(SecretName),
+    #[error(transparent)]
+    Key(#[from] KeyError),
 }
 
 /// A secret that cannot be used, and the header or field that has it.
@@ -81,6 +89,8 @@ enum Shape {
     Header,
     /// It is encoded before it is sent, so it need not be ASCII.
     Line,
+    /// One or more lines.
+    Keys,
     Pem,
 }
 
@@ -112,6 +122,9 @@ impl Secrets {
         }
 
         let Some(options) = effect.http_options() else { return Ok(()) };
+        if let Some(keys) = options.signing_keys.as_ref().filter(|keys| !keys.is_per_tenant()) {
+            reader.keys(keys, KeyEncoding::Base64)?;
+        }
         for credential in options.line_credentials() {
             reader.line(credential)?;
         }
@@ -128,6 +141,19 @@ impl Secrets {
     /// When one of its secrets is missing, or is not one line.
     pub fn line(&self, tenant: &TenantId, credential: &Credential) -> Result<String, CredentialError> {
         self.of_tenant(tenant).line(credential)
+    }
+
+    /// The keys of signatures in a credential, for a tenant.
+    ///
+    /// # Errors
+    /// When one of its secrets is missing, or a key is invalid.
+    pub fn keys(
+        &self,
+        tenant: &TenantId,
+        credential: &Credential,
+        encoding: KeyEncoding,
+    ) -> Result<Vec<Vec<u8>>, CredentialError> {
+        self.of_tenant(tenant).keys(credential, encoding)
     }
 
     pub(crate) const fn of_tenant<'a>(&'a self, tenant: &'a TenantId) -> SecretReader<'a> {
@@ -213,6 +239,18 @@ impl SecretReader<'_> {
         self.credential(credential, Shape::Line)
     }
 
+    pub(crate) fn keys(
+        &mut self,
+        credential: &Credential,
+        encoding: KeyEncoding,
+    ) -> Result<Vec<Vec<u8>>, CredentialError> {
+        let text = self.credential(credential, Shape::Keys)?;
+        text.lines().for_each(|line| self.remember(line.trim()));
+
+        let place = format!("`{}`", credential.field);
+        keys::parse(&text, encoding).map_err(|error| CredentialError { place, source: error.into() })
+    }
+
     pub(crate) fn pem(&mut self, credential: &Credential) -> Result<String, CredentialError> {
         self.credential(credential, Shape::Pem)
     }
@@ -273,6 +311,8 @@ fn check_shape(value: &str, shape: Shape, name: &SecretName) -> Result<(), Secre
         Shape::Header => Err(SecretError::Unfit(name.clone())),
         Shape::Line if is_line => Ok(()),
         Shape::Line => Err(SecretError::NoLine(name.clone())),
+        Shape::Keys if value.len() <= SECRET_BYTES_MAX => Ok(()),
+        Shape::Keys => Err(SecretError::NoKeys(name.clone())),
         Shape::Pem if value.len() <= PEM_BYTES_MAX && value.contains("-----BEGIN ") => Ok(()),
         Shape::Pem => Err(SecretError::NoPem(name.clone())),
     }

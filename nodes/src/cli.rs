@@ -337,7 +337,7 @@ pub enum Saga {
         instance: SagaInstance,
         /// Name of the signal: `hurry` for `signal.hurry` in the manifest.
         signal: String,
-        /// Payload of the signal, as JSON.
+        /// Payload of the signal: JSON, `@FILE` for the content of a file, or `-` for standard input.
         #[arg(long)]
         payload: Option<String>,
         /// Id of the signal: signals with the same id are applied once.

@@ -202,6 +202,9 @@ pub fn shop_folder() -> PathBuf {
 /// If a manifest cannot be read or is invalid.
 fn load(folder: &Path, added: &[&str], edition: u8) -> App {
     let mut files = vec![read(&folder.join("app.yaml"), "app.yaml".into())];
+    // The worlds also need values without types.
+    files[0].text = files[0].text.replace("types: strict\n", "");
+
     files.extend(read_manifests(folder, &["aggregates", "projections", "sagas", "effects"]));
     files.extend(read_manifests(
         &Path::new(env!("CARGO_MANIFEST_DIR")).join("club"),
@@ -283,14 +286,14 @@ fn upgrade(file: &mut SourceFile, edition: u8) {
 /// order was cancelled.
 fn with_edition(manifest: &str, edition: u8) -> String {
     let on_begin = "      order: = event.aggregate_id\n";
-    let on_charge = "    set: { charge: = event.payload.id }\n";
+    let on_charge = "    set: { charge: = string(event.payload.id) }\n";
     let on_cancel = "  order.order_cancelled: { compensate: true }\n";
     let all = [on_begin, on_charge, on_cancel].iter().all(|line| manifest.contains(line));
     assert!(all, "the checkout has changed");
     let changed = manifest.replacen(on_begin, &format!("{on_begin}      edition: {edition}\n"), 1);
     let changed = changed.replacen(
         on_charge,
-        &format!("    set: {{ charge: = event.payload.id, edition: {edition} }}\n"),
+        &format!("    set: {{ charge: = string(event.payload.id), edition: {edition} }}\n"),
         1,
     );
     let with_flag = "  order.order_cancelled: { set: { cancelled: true }, compensate: true }\n";

@@ -1,1 +1,2 @@
 app: approval
+types: strict

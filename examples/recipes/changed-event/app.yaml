@@ -1,1 +1,2 @@
 app: changed_event
+types: strict

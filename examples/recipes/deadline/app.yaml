@@ -1,1 +1,2 @@
 app: deadline
+types: strict

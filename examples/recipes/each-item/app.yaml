@@ -1,1 +1,2 @@
 app: each_item
+types: strict

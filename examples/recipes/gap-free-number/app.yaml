@@ -1,1 +1,2 @@
 app: gap_free_number
+types: strict

@@ -1,1 +1,2 @@
 app: personal_data
+types: strict

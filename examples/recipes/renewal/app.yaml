@@ -1,1 +1,2 @@
 app: renewal
+types: strict

@@ -1,1 +1,2 @@
 app: trips
+types: strict

@@ -1,1 +1,2 @@
 app: unique_value
+types: strict

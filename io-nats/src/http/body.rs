@@ -1,7 +1,7 @@
 //! Reads the body of a response, and decompresses it. The result is the whole body or an error, never a part.
 
 use super::errors::with_causes;
-use flate2::bufread::{GzDecoder, ZlibDecoder};
+use flate2::bufread::{DeflateDecoder, GzDecoder, ZlibDecoder};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_ENCODING, CONTENT_LENGTH, HeaderMap, TRANSFER_ENCODING};
@@ -42,7 +42,7 @@ pub(super) fn decompress(
     let decode = match encodings.as_str() {
         "" => return Ok(body),
         "gzip" | "x-gzip" => read_gzip,
-        "deflate" => read_zlib,
+        "deflate" => read_deflate,
         _ if body.is_empty() => return Ok(body),
         _ => return Err(BodyError::UnsupportedEncoding(encodings)),
     };
@@ -87,8 +87,20 @@ fn read_gzip(mut rest: &[u8], limit: usize) -> io::Result<Vec<u8>> {
     }
 }
 
-fn read_zlib(compressed: &[u8], limit: usize) -> io::Result<Vec<u8>> {
-    let mut plain = Vec::new();
-    ZlibDecoder::new(compressed).take(limit as u64).read_to_end(&mut plain)?;
-    Ok(plain)
+/// Some servers leave out the header of zlib.
+fn read_deflate(compressed: &[u8], limit: usize) -> io::Result<Vec<u8>> {
+    let read = |decoder: &mut dyn Read| {
+        let mut plain = Vec::new();
+        decoder.take(limit as u64).read_to_end(&mut plain).map(|_| plain)
+    };
+
+    // RFC 1950: the method is 8, and the first two bytes are a multiple of 31.
+    let has_header = compressed
+        .first_chunk()
+        .is_some_and(|header| header[0] & 0x0f == 8 && u16::from_be_bytes(*header) % 31 == 0);
+    if has_header {
+        read(&mut ZlibDecoder::new(compressed))
+    } else {
+        read(&mut DeflateDecoder::new(compressed))
+    }
 }

@@ -2,6 +2,7 @@
 //!
 //! Limit: at most [`CLIENTS_MAX`] clients are kept.
 
+use super::Proxy;
 use super::connector::{Connector, Lookup, tls_config};
 use super::errors::SetupError;
 use super::exchange::Client;
@@ -27,6 +28,7 @@ pub(super) struct Profile {
 #[derive(Clone)]
 pub(super) struct Clients {
     lookup: Lookup,
+    proxy: Option<Proxy>,
     by_profile: Arc<Mutex<BTreeMap<Profile, Arc<Client>>>>,
 }
 
@@ -39,11 +41,11 @@ impl fmt::Debug for Clients {
 
 impl Clients {
     /// Creates the usual client at once, so that a node does not start if that fails.
-    pub(super) fn new(lookup: Lookup) -> Result<Self, SetupError> {
+    pub(super) fn new(lookup: Lookup, proxy: Option<Proxy>) -> Result<Self, SetupError> {
         let usual =
             Profile { reuses_connections: true, allowed: Allowed::Listed, certificate: None, ca: None };
-        let client = build(&usual, lookup)?;
-        Ok(Self { lookup, by_profile: Arc::new(Mutex::new([(usual, client)].collect_tree())) })
+        let client = build(&usual, lookup, proxy.clone())?;
+        Ok(Self { lookup, proxy, by_profile: Arc::new(Mutex::new([(usual, client)].collect_tree())) })
     }
 
     /// The error says why the certificates cannot be used, without their content.
@@ -54,7 +56,7 @@ impl Clients {
         }
 
         // The message of a PEM parser can contain a line of the key.
-        let client = build(profile, self.lookup).map_err(|_| {
+        let client = build(profile, self.lookup, self.proxy.clone()).map_err(|_| {
             "`tls` cannot be used: `certificate` needs certificates and their unencrypted private key, and `ca` needs certificates"
         })?;
 
@@ -67,8 +69,8 @@ impl Clients {
     }
 }
 
-fn build(profile: &Profile, lookup: Lookup) -> Result<Arc<Client>, SetupError> {
+fn build(profile: &Profile, lookup: Lookup, proxy: Option<Proxy>) -> Result<Arc<Client>, SetupError> {
     let tls = tls_config(profile.certificate.as_deref(), profile.ca.as_deref()).map_err(SetupError)?;
-    let connector = Connector { lookup, allowed: profile.allowed, tls: Arc::new(tls) };
+    let connector = Connector { lookup, allowed: profile.allowed, tls: Arc::new(tls), proxy };
     Ok(Arc::new(Client::new(connector, profile.reuses_connections)))
 }

@@ -2,16 +2,19 @@
 //!
 //! A call that `egress` allows only to public addresses uses a resolver that drops all others. So the rule applies to the address
 //! that is connected, whatever the name resolved to before. A URL with an IP address is not resolved: `Egress` checks it.
+//! A proxy gets such an address instead of the name.
 
 use super::errors::with_causes;
-use super::{forbidden, unreachable};
+use super::{Proxy, forbidden, unreachable};
 use cloudlysis_core::effect::NotSent;
 use cloudlysis_core::manifest::{Allowed, is_public};
 use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 use hyper::Uri;
 use hyper_util::client::legacy::connect::dns::Name;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
+use hyper_util::client::proxy::matcher::Intercept;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -82,6 +85,7 @@ pub(super) struct Connector {
     pub(super) lookup: Lookup,
     pub(super) allowed: Allowed,
     pub(super) tls: Arc<ClientConfig>,
+    pub(super) proxy: Option<Proxy>,
 }
 
 impl Service<Uri> for Connector {
@@ -115,8 +119,11 @@ pub(super) fn no_connection_within(timeout: Duration) -> String {
 }
 
 impl Connector {
-    fn connect_tcp(&self, address: Uri) -> BoxFuture<'static, Result<TcpStream, AnyError>> {
-        let Self { lookup, allowed, .. } = *self;
+    fn connect_tcp(
+        lookup: Lookup,
+        allowed: Allowed,
+        address: Uri,
+    ) -> BoxFuture<'static, Result<TokioIo<TcpStream>, AnyError>> {
         let resolver = service_fn(move |name: Name| resolve(lookup, allowed, name.as_str().to_owned()));
         let mut connector = HttpConnector::new_with_resolver(resolver);
         connector.enforce_http(false);
@@ -129,11 +136,40 @@ impl Connector {
         #[cfg(target_os = "linux")]
         connector.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX));
 
-        Box::pin(connector.call(address).map_ok(TokioIo::into_inner).err_into())
+        Box::pin(connector.call(address).err_into())
+    }
+
+    async fn open_tunnel(&self, proxy: &Intercept, origin: &Uri) -> Result<TokioIo<TcpStream>, AnyError> {
+        let lookup = self.lookup;
+        let to_proxy = service_fn(move |address| Self::connect_tcp(lookup, Allowed::Listed, address));
+        let mut tunnel = Tunnel::new(proxy.uri().clone(), to_proxy);
+        if let Some(credentials) = proxy.basic_auth() {
+            tunnel = tunnel.with_auth(credentials.clone());
+        }
+
+        let stream = tunnel.call(self.end_of_tunnel(origin).await?).await;
+        stream.map_err(|error| format!("the proxy has opened no tunnel: {}", with_causes(&error)).into())
+    }
+
+    /// The host and the port to which the proxy connects.
+    async fn end_of_tunnel(&self, origin: &Uri) -> Result<Uri, AnyError> {
+        let host = origin.host().unwrap_or_default();
+        let port = origin.port_u16().unwrap_or(if origin.scheme_str() == Some("http") { 80 } else { 443 });
+        if self.allowed == Allowed::Listed {
+            return Ok(format!("{host}:{port}").parse()?);
+        }
+
+        let name = host.trim_matches(['[', ']']).to_owned();
+        let addresses = resolve(self.lookup, self.allowed, name).await?;
+        let address = addresses.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| NotPublic(host.to_owned()))?;
+        Ok(SocketAddr::new(address.ip(), port).to_string().parse()?)
     }
 
     async fn open(&self, origin: Uri) -> Result<Box<dyn Stream>, AnyError> {
-        let stream = self.connect_tcp(origin.clone()).await?;
+        let stream = match self.proxy.as_ref().and_then(|proxy| proxy.for_origin(&origin)) {
+            Some(proxy) => self.open_tunnel(&proxy, &origin).await?.into_inner(),
+            None => Self::connect_tcp(self.lookup, self.allowed, origin.clone()).await?.into_inner(),
+        };
         if origin.scheme_str() == Some("http") {
             return Ok(Box::new(stream));
         }

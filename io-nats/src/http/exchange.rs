@@ -30,6 +30,8 @@ const AGENT: HeaderValue = HeaderValue::from_static(concat!("cloudlysis/", env!(
 /// How long an idle connection may be reused. Most servers close idle connections after five seconds or more.
 const IDLE_MAX: Duration = Duration::from_secs(3);
 
+const HEADERS_MAX: usize = 256;
+
 #[derive(Clone)]
 pub(super) struct Request {
     pub(super) method: Method,
@@ -76,6 +78,10 @@ impl Client {
     pub(super) fn new(connector: Connector, reuses_connections: bool) -> Self {
         let mut builder = legacy::Client::builder(TokioExecutor::new());
         builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_MAX);
+        // The service has decided, so its response is read even if it is unusual.
+        builder.http1_allow_obsolete_multiline_headers_in_responses(true);
+        builder.http1_allow_spaces_after_header_name_in_responses(true);
+        builder.http1_max_headers(HEADERS_MAX);
         if !reuses_connections {
             builder.pool_max_idle_per_host(0);
         }

@@ -1,9 +1,11 @@
 //! Tests of HTTP calls against servers on real sockets, which send exact bytes.
 
 mod connections;
+mod proxy;
 
 use super::*;
 use crate::response::BODY_BYTES_MAX;
+use cloudlysis_core::manifest::{Credential, HttpOptions, OAuth2, SecretPart};
 use serde_json::json;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -34,7 +36,7 @@ fn attempt(timeout: Duration) -> Attempt<'static> {
 
 fn provider(egress: &str) -> HttpProvider {
     crate::install_tls_provider();
-    HttpProvider::new(Egress::to([egress.to_owned()]), Secrets::new(None)).expect("a client")
+    HttpProvider::new(Egress::to([egress.to_owned()]), Secrets::new(None), None).expect("a client")
 }
 
 /// Reads a request and returns its head in lower case.
@@ -260,7 +262,7 @@ async fn the_rule_for_public_addresses_reaches_no_local_server() {
     let (address, requests) = keeping_connections_open(false);
     let port = address.rsplit(':').next().expect("a port");
     let listed = provider(&address);
-    let clients = Clients::new(stub_lookup).expect("a client");
+    let clients = Clients::new(stub_lookup, None).expect("a client");
     let public = HttpProvider { clients, egress: Egress::default().and_public("http"), ..listed.clone() };
 
     for host in [
@@ -294,8 +296,6 @@ async fn the_rule_for_public_addresses_reaches_no_local_server() {
 
 #[test]
 fn a_user_with_a_colon_is_not_sent() {
-    use cloudlysis_core::manifest::{Credential, HttpOptions, SecretPart};
-
     let user = Credential { field: "auth.basic.user", parts: vec![SecretPart::Text("a:b".to_owned())] };
     let options = HttpOptions { auth: Some(Auth::Basic { user, password: None }), ..HttpOptions::default() };
     let request = HttpRequest { options: options.into(), ..request("http://127.0.0.1/") };
@@ -303,4 +303,46 @@ fn a_user_with_a_colon_is_not_sent() {
     let (secrets, tenant) = (Secrets::new(None), TenantId::default_tenant());
     let not_sent = headers(&request, None, "k-1", &mut secrets.of_tenant(&tenant)).expect_err("refused");
     assert!(not_sent.detail.contains("colon"), "{not_sent:?}");
+}
+
+#[tokio::test]
+async fn no_token_is_requested_until_the_time_of_retry_after_has_passed() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = listener.local_addr().expect("an address").to_string();
+    std::thread::spawn(move || {
+        let mut stream = BufReader::new(listener.accept().expect("a caller").0);
+        read_request(&mut stream).expect("a request");
+        drop(
+            stream.get_mut().write_all(
+                b"HTTP/1.1 429 Too Many Requests\r\nretry-after: 600\r\ncontent-length: 0\r\n\r\n",
+            ),
+        );
+    });
+
+    let credential = |field| Credential { field, parts: vec![SecretPart::Text("shop".to_owned())] };
+    let grant = OAuth2 {
+        token_url: format!("http://{address}/token"),
+        client_id: credential("client_id"),
+        client_secret: credential("client_secret"),
+        has_credentials_in_form: false,
+        parameters: Vec::new(),
+    };
+    let options = HttpOptions { auth: Some(Auth::OAuth2(grant)), ..HttpOptions::default() };
+    let request = HttpRequest { options: options.into(), ..request(&format!("http://{address}/x")) };
+
+    // The server responds only once, so a second request would have another error.
+    let provider = provider(&address);
+    for _ in 0..2 {
+        let outcome =
+            provider.execute(&request, Delivery::AtLeastOnce, attempt(Duration::from_secs(10))).await.outcome;
+        let Outcome::Refused(NotSent { detail, obstacle: Obstacle::Credentials { retry_after_ms } }) =
+            outcome
+        else {
+            panic!("{outcome:?}")
+        };
+        assert!(
+            detail.contains("429") && (1..=600_000).contains(&retry_after_ms),
+            "{detail}, {retry_after_ms} ms"
+        );
+    }
 }

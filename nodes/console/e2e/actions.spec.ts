@@ -12,7 +12,7 @@ correlate: { stock.stock_added: event.aggregate_id }
 starts_on: [stock.stock_added]
 on_event:
   stock.stock_added: { state: { qty: = event.payload.qty } }
-  signal.approve: { set: { by: = event.payload.by }, complete: true }
+  signal.approve: { set: { by: = string(event.payload.by) }, complete: true }
 `;
 const YEARLY = `
 schedule: yearly
@@ -178,7 +178,7 @@ test("the form fills in a schema, and missing events are accepted", async ({ pag
   await expect(payload).toHaveValue('{\n  "amount": ""\n}');
   await payload.fill('{"amount": "2.00"}');
   await page.getByRole("combobox", { name: "Command" }).selectOption("account.open");
-  await expect(payload).toHaveValue("{}");
+  await expect(payload).toHaveValue('{\n  "owner": ""\n}');
   await page.getByRole("combobox", { name: "Command" }).selectOption("account.deposit");
   await page.getByRole("button", { name: "Send" }).click();
   await expect(page.getByRole("heading", { name: "What message 3 caused" })).toBeVisible();

@@ -126,11 +126,11 @@ test("an order is followed, a payment fails and is repaired, and dead letters ar
     await link(why, "dead letter").click();
     await expect(page.getByRole("heading", { name: "1 message" })).toBeVisible();
     const failed = page.getByRole("figure", { name: "The line that failed" });
-    await expect(failed).toContainText(/sagas\/checkout.yaml, line \d+.*set: { charge: = event.payload.id }/);
+    await expect(failed).toContainText(/sagas\/checkout.yaml, line \d+.*set: { charge: = string\(event.payload.id\) }/);
     expect(system.shell("cloudlysis dlq show deadletter:saga:acme:checkout:o-3").output).toMatch(
-      /sagas\/checkout.yaml:\d+ \| set: { charge: = event.payload.id }/,
+      /sagas\/checkout.yaml:\d+ \| set: { charge: = string\(event.payload.id\) }/,
     );
-    expect(system.shell("cloudlysis dlq groups").output).toMatch(/checkout.yaml:\d+: `event.payload.id`/);
+    expect(system.shell("cloudlysis dlq groups").output).toMatch(/checkout.yaml:\d+: `string\(event.payload.id\)`/);
     await look(page, "key");
     await act(page, page, "dlq replay", "has started");
     await expect(page.getByText("Failed again, and still blocked: 1 key")).toBeVisible();
@@ -150,7 +150,11 @@ test("an order is followed, a payment fails and is repaired, and dead letters ar
     await system.until("acme", "admin/runner/sagas/checkout/o-5", '"kind":"operator"');
     await expect(page.getByText("Selected: 2 keys. Nothing has changed yet.")).toBeVisible();
     await look(page, "selection");
-    system.edit("sagas/checkout.yaml", "charge: = event.payload.id", "charge: = event.payload.charge_id");
+    system.edit(
+      "sagas/checkout.yaml",
+      "charge: = string(event.payload.id)",
+      "charge: = string(event.payload.charge_id)",
+    );
     await expect
       .poll(() => system.shell("cloudlysis saga migrate checkout o-3 --tenant acme --dry-run").output)
       .toContain("can be migrated");

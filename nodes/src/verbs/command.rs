@@ -82,7 +82,7 @@ fn report_saga(
 }
 
 /// Reads the text of `--payload`: JSON, `@FILE` or `-`.
-fn read_payload(name: &str) -> Result<String, VerbError> {
+pub(super) fn read_payload(name: &str) -> Result<String, VerbError> {
     let mut text = String::new();
     // One byte more than allowed is enough to know that the payload is too large.
     let bytes_max = PAYLOAD_BYTES_MAX as u64 + 1;

@@ -199,7 +199,7 @@ async fn retry_of_tenant(
     id: &CommandId,
     body: &OperationBody,
 ) -> Result<ChangedEffect, RequestError> {
-    call(&node.of_tenant(tenant.as_str()), Operation::EffectRetry, &[id.as_str()], body).await?.read()
+    call(&node.of_tenant(tenant.in_requests()), Operation::EffectRetry, &[id.as_str()], body).await?.read()
 }
 
 /// The results of `effect retry --parked`.

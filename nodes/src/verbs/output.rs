@@ -95,7 +95,7 @@ pub(super) fn cell(id: &str) -> Cow<'_, str> {
 
 /// The id of a tenant as one cell of a table. The default tenant is `_`.
 pub(super) fn tenant(id: &TenantId) -> &str {
-    if id.as_str().is_empty() { "_" } else { id.as_str() }
+    if id.as_str().is_empty() { "_" } else { id.in_requests() }
 }
 
 /// Whether a terminal reacts to the character instead of showing it.

@@ -86,7 +86,8 @@ async fn send_signal(
     payload: Option<&str>,
     id: Option<&str>,
 ) -> Result<(), VerbError> {
-    let payload = payload.map(request::payload).transpose()?;
+    let text = payload.map(super::command::read_payload).transpose()?;
+    let payload = text.as_deref().map(request::payload).transpose()?;
     let payload = payload.as_ref().map(serde_json::value::to_raw_value).transpose();
     let body = SignalBody { payload: payload.map_err(RequestError::Payload)? };
 

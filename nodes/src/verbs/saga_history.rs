@@ -65,7 +65,7 @@ pub(super) async fn export(
 
         for listed in page.instances.into_iter().map(|item| item.listed) {
             let instance = SagaInstance { saga: saga.clone(), correlation: listed.correlation.to_string() };
-            match export_one(&node.of_tenant(listed.tenant_id.as_str()), &instance).await {
+            match export_one(&node.of_tenant(listed.tenant_id.in_requests()), &instance).await {
                 Ok(()) => count += 1,
                 // Retention has removed it since it was listed.
                 Err(RequestError::Refused { code, .. }) if code == "instance_not_found" => {}

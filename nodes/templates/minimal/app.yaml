@@ -1,1 +1,2 @@
 app: minimal
+types: strict

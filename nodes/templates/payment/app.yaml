@@ -1,1 +1,2 @@
 app: payment
+types: strict

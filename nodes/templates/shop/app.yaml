@@ -1,1 +1,2 @@
 app: shop
+types: strict

@@ -164,7 +164,7 @@ async fn an_operator_releases_the_messages(world: &World, node: &Node) {
     let [instance] = &keys[..] else { panic!("{keys:?}") };
     assert_eq!(
         instance["cause"]["detail"],
-        "saga checkout: expression failed: there is no field `card`; `has(x.card)` asks for it \
+        "saga checkout: expression failed: there is no field `card`; test for it with `has(x.card)` \
          (sagas/checkout.yaml:18: `event.payload.card`)"
     );
     let instance = instance["key"].as_str().expect("a key");

@@ -5,6 +5,8 @@ use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::process::{Process, Signal};
 use serde_json::{Value, json};
 use std::fs;
+use std::io::{self, Write};
+use std::net::TcpStream;
 
 const ACCOUNT: &str = "
 aggregate: account
@@ -183,13 +185,26 @@ async fn an_export_has_no_formulas_and_can_be_imported() {
         json!({ "id": "=a", "amount": "-1.50", "note": "=cmd|\"x\",y;@z\n-1", "payee": { "city": "-5" } });
     bank.import(&bank.write("hostile.jsonl", &row.to_string()), &[]).await;
     bank.wait_for_entries(1).await;
-    let cells = "-1.5,\"'=cmd|\"\"x\"\",y;'@z\n'-1\",'-5\r\n";
+    let cells = "-1.50,\"'=cmd|\"\"x\"\",y;'@z\n'-1\",'-5\r\n";
     let export = bank.export().await;
     assert_eq!(export, format!("{HEADER}'=a/1,{cells}"));
 
     bank.import(&bank.write("export.csv", &export), &[]).await;
     bank.wait_for_entries(2).await;
     assert_eq!(bank.export().await, format!("{export}'=a/1/1,{cells}"));
+
+    // Without chunks, only the length shows that a body is complete.
+    let mut link = TcpStream::connect(bank.node.url().trim_start_matches("http://")).expect("connected");
+    link.write_all(b"GET /v1/query/entries HTTP/1.0\r\nhost: 127.0.0.1\r\naccept: text/csv\r\n\r\n")
+        .expect("sent");
+    let response = io::read_to_string(link).expect("a response");
+    let (head, body) = response.split_once("\r\n\r\n").expect("a body");
+    assert_eq!(body, bank.export().await);
+    assert!(head.contains(&format!("content-length: {}", body.len())), "{head}");
+
+    let again = bank.write("again.csv", "id,amount\n=a,-1.5\n");
+    bank.import(&bank.write("first.csv", "id,amount\n=a,-1.50\n"), &[]).await;
+    assert_eq!(counts(&bank.import(&again, &[]).await.1), [0, 1, 0], "zeros make no new row");
 
     let mut unknown = bank.start_verb(&["query", "nothing", "--format", "csv"]);
     assert_eq!((unknown.exit().await.code(), unknown.out().as_str()), (Some(3), ""));

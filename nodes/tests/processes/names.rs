@@ -87,7 +87,8 @@ pub(crate) async fn dead_letters_are_logged_with_their_context_and_a_tenant_is_r
     let read = |file: &str| std::fs::read_to_string(format!("{SHOP}/{file}")).expect("a manifest");
     let view = read("projections/stock_level.yaml")
         .replace("reserved: 0,", "reserved: = 0 / (event.payload.qty - 7),");
-    let saga = read("sagas/checkout.yaml").replace("= event.payload.id", "= event.payload.missing");
+    let saga =
+        read("sagas/checkout.yaml").replace("= string(event.payload.id)", "= string(event.payload.missing)");
     let application =
         world.application_with(&[("projections/stock_level.yaml", &view), ("sagas/checkout.yaml", &saga)]);
     let node = world.dev_of(&application, "data").await;

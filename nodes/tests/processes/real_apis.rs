@@ -25,7 +25,8 @@ struct Call {
 #[derive(Debug, Default)]
 struct Provider {
     tokens: usize,
-    is_token_revoked: bool,
+    /// The status with which it refuses its newest token.
+    revoked_with: Option<StatusCode>,
     accepted: Vec<Call>,
 }
 
@@ -58,7 +59,7 @@ async fn respond(State(api): State<Api>, uri: Uri, headers: HeaderMap, body: Str
         assert_eq!(authorization, "Basic c2hvcDp0cjB1YjRkb3IlMkI=");
         assert_eq!(body, "grant_type=client_credentials&scope=pay%20read");
         provider.tokens += 1;
-        provider.is_token_revoked = false;
+        provider.revoked_with = None;
         return Json(
             json!({ "access_token": format!("{SECRET}-{}", provider.tokens), "expires_in": "3600" }),
         )
@@ -66,9 +67,12 @@ async fn respond(State(api): State<Api>, uri: Uri, headers: HeaderMap, body: Str
     }
 
     let has_token =
-        !provider.is_token_revoked && authorization == format!("Bearer {SECRET}-{}", provider.tokens);
+        provider.revoked_with.is_none() && authorization == format!("Bearer {SECRET}-{}", provider.tokens);
     if !has_token && !authorization.ends_with("-valid") {
-        return (StatusCode::UNAUTHORIZED, Json(json!({ "error": format!("invalid: {authorization}") })))
+        return (
+            provider.revoked_with.unwrap_or(StatusCode::UNAUTHORIZED),
+            Json(json!({ "error": format!("invalid: {authorization}") })),
+        )
             .into_response();
     }
     provider.accepted.push(Call { uri: uri.to_string(), headers, body });
@@ -105,7 +109,7 @@ async fn assert_no_secret(mut node: Node, world: &World) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn calls_share_a_token_and_replace_it_once_after_401() {
+async fn calls_share_a_token_and_replace_it_once_after_401_or_403() {
     let (api, host) = Api::start().await;
     let secrets = tempfile::tempdir().expect("a directory");
     write_secret(secrets.path(), "client", &format!("{SECRET}+"));
@@ -120,13 +124,14 @@ retry: { attempts_max: 1 }";
     let mut world = World::without_broker();
     let node = start_shop(&mut world, &host, fields, secrets.path()).await;
     let shop = node.shop();
-    for round in 1..=2 {
+    for (round, status) in (1..).zip([StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN, StatusCode::FORBIDDEN])
+    {
         let orders = Vec::from_iter((0..20).map(|nth| format!("o-{round}-{nth}")));
         join_all(orders.iter().map(|order| order_ends_as(&shop, "acme", order, "shipped"))).await;
 
         let mut provider = api.state();
         assert_eq!((provider.tokens, provider.accepted.len()), (round, round * 20));
-        provider.is_token_revoked = true;
+        provider.revoked_with = Some(status);
     }
     assert_no_secret(node, &world).await;
 }
@@ -135,7 +140,7 @@ retry: { attempts_max: 1 }";
 async fn each_tenant_sends_a_signed_form_with_its_own_key_as_soon_as_it_has_one() {
     let (api, host) = Api::start().await;
     let secrets = tempfile::tempdir().expect("a directory");
-    write_secret(secrets.path(), "hook", "whsec_Zmlyc3Qga2V5");
+    write_secret(secrets.path(), "hook", "whsec_YSBrZXkgdGhhdCBubyBzZWVkIGhhcw==");
     write_secret(secrets.path(), "tenants/acme/key", &format!("{SECRET}-acme-valid"));
     let fields = "
 http:

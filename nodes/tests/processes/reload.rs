@@ -125,7 +125,8 @@ pub(crate) async fn a_running_instance_is_migrated_on_request(world: World) {
         })
         .await;
     }
-    let (from, to) = ("charge: = event.payload.id", "charge: = event.payload.id, edition: two");
+    let (from, to) =
+        ("charge: = string(event.payload.id)", "charge: = string(event.payload.id), edition: two");
     replace(&folder.join("sagas/checkout.yaml"), from, to);
     replace(
         &folder.join("sagas/checkout.yaml"),

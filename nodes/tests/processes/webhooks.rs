@@ -57,7 +57,11 @@ async fn version_of_tea(shop: &Shop, tenant: &str) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_signed_delivery_counts_once_and_any_other_changes_nothing() {
     let secrets = tempfile::tempdir().expect("a directory");
-    write_secret(secrets.path(), "tenants/acme/supplier_key", &format!("an-older-key {ACME_KEY}\n"));
+    write_secret(
+        secrets.path(),
+        "tenants/acme/supplier_key",
+        &format!("the older key of acme\n{ACME_KEY}\n"),
+    );
     write_secret(secrets.path(), "tenants/globex/supplier_key", "key-of-globex");
     write_secret(secrets.path(), "market_key", "key-of-the-market");
 
@@ -74,6 +78,7 @@ async fn a_signed_delivery_counts_once_and_any_other_changes_nothing() {
         json!({ "id": "evt_1", "type": "delivered", "sku": "tea", "qty": 5, "account": "globex" });
     for (path, key, age_s) in [
         ("supplier/acme", "a-wrong-key", 0),
+        ("supplier/acme", "older", 0),
         ("supplier/acme", ACME_KEY, 600),
         ("supplier/globex", ACME_KEY, 0),
         ("supplier/wayne", "", 0),
@@ -106,6 +111,18 @@ async fn a_signed_delivery_counts_once_and_any_other_changes_nothing() {
         outcome(&shop, json!({ "type": "delivered", "sku": "tea", "qty": 1 })).await,
         "422 program_failed"
     );
+
+    assert_eq!(
+        outcome(&shop, json!({ "id": "evt_6", "note": "x".repeat(1 << 20) })).await,
+        "413 payload_too_large"
+    );
+
+    let (_, ready) = shop.get("/ready").await.expect("a response");
+    assert!(
+        ready["warnings"].to_string().contains("2 deliveries have failed with `program_failed`"),
+        "{ready}"
+    );
+    assert!(ready["warnings"].to_string().contains("`payload_too_large`"), "{ready}");
 
     signals_wait_for_their_instance(&shop).await;
     node.terminate();

@@ -217,7 +217,13 @@ impl Responses {
 
         let is_explained = match reply {
             Reply::Accepted { reply: state, .. } => points.any(|point| Some(&point.state) == state.as_ref()),
-            Reply::Refused(refusal) => refusal.code == NOT_FOUND && known == 0,
+            Reply::Refused(refusal) => {
+                let has_only_refusals = timeline.is_none_or(|timeline| {
+                    let mut known = timeline.points.iter().take(known).filter(|point| point.seq > 0);
+                    known.all(|point| timeline.refused.values().any(|seq| *seq == point.seq))
+                });
+                refusal.code == NOT_FOUND && has_only_refusals
+            }
             Reply::Invalid(_) | Reply::Unreadable { .. } | Reply::PreconditionFailed { .. } => false,
             Reply::Busy { .. } | Reply::Unknown => return Ok(()),
         };

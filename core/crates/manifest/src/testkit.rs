@@ -30,11 +30,12 @@ macro_rules! shop_fixture {
             /// The applications that were loaded, by their changed files. Loading takes longer than most tests.
             static LOADED: Mutex<BTreeMap<String, App>> = Mutex::new(BTreeMap::new());
 
-            /// The files of the example application.
+            /// The files of the example application, without `types: strict`: most added manifests have no schemas.
             pub(crate) fn shop_files() -> Vec<SourceFile> {
                 vec![$(SourceFile {
                     path: $path.to_owned(),
-                    text: include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../examples/shop/", $path)).to_owned(),
+                    text: include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../examples/shop/", $path))
+                        .replace("types: strict\n", ""),
                 }),+]
             }
 

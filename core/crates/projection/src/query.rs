@@ -33,7 +33,7 @@ pub use search::{Query, Search};
 use crate::projection::keys::{self, ViewMeta};
 use crate::projection::{self, VersionRecord, ViewRow};
 use cloudlysis_machine::faults::InjectedFaults;
-use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::halt::{Halt, StoreError};
 use cloudlysis_machine::json;
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::Wall;
@@ -60,6 +60,12 @@ pub enum QueryError {
     IndexRemoved,
     #[error(transparent)]
     Store(#[from] Halt),
+}
+
+impl From<StoreError> for QueryError {
+    fn from(error: StoreError) -> Self {
+        Self::Store(error.into())
+    }
 }
 
 impl QueryError {

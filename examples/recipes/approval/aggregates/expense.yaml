@@ -1,5 +1,8 @@
 aggregate: expense
 initial_state: { status: new }
+schemas:
+  commands:
+    close: { type: object, required: [status], properties: { status: { type: string } } }
 commands:
   submit:
     - when: state.status == 'new'

@@ -1,5 +1,8 @@
 aggregate: seat
 initial_state: { party: null }
+schemas:
+  commands:
+    take: { type: object, required: [party], properties: { party: { type: string } } }
 commands:
   take:
     - when: state.party != null

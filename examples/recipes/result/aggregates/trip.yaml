@@ -1,5 +1,8 @@
 aggregate: trip
 initial_state: { status: new }
+schemas:
+  commands:
+    book: { type: object, required: [hotel], properties: { hotel: { type: string } } }
 commands:
   book:
     - when: state.status == 'new'

@@ -295,7 +295,7 @@ impl CommandService for Commands {
         log_call("Submit", request.metadata().as_ref());
 
         // This is an error and no refusal, because a saga must not compensate for a wrong setting.
-        if let Ok(tenant) = TenantId::parse(&request.get_ref().tenant_id) {
+        if let Ok(tenant) = TenantId::of_name(&request.get_ref().tenant_id) {
             self.tenancy.check(&tenant).map_err(|error| Status::invalid_argument(error.to_string()))?;
         }
         Ok(Response::new(self.respond(request.into_inner()).await))
@@ -409,13 +409,18 @@ fn parse(request: SubmitRequest) -> Result<Command, Refusal> {
     };
 
     let precondition = request.precondition.map(precondition).transpose()?;
+
+    let command_id = CommandId::parse(&request.command_id).map_err(|error| invalid("command_id", &error))?;
+    // The gateway allows these two only to runners and webhooks.
+    let is_from_client = !request.record_refusal && !request.read_state;
+
     Ok(Command {
-        tenant: TenantId::parse(&request.tenant_id).map_err(|error| invalid("tenant_id", &error))?,
+        tenant: TenantId::of_name(&request.tenant_id).map_err(|error| invalid("tenant_id", &error))?,
         aggregate: Name::parse(&request.aggregate_type).map_err(|error| invalid("aggregate_type", &error))?,
         id: EntityId::parse(&request.aggregate_id).map_err(|error| invalid("aggregate_id", &error))?,
         name: Name::parse(&request.command).map_err(|error| invalid("command", &error))?,
         payload,
-        command_id: CommandId::parse(&request.command_id).map_err(|error| invalid("command_id", &error))?,
+        command_id: if is_from_client { command_id.of_client() } else { command_id },
         context: read_context(&request.context.unwrap_or_default(), &request.command_id),
         record_refusal: request.record_refusal,
         precondition,

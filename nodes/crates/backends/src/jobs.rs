@@ -157,7 +157,7 @@ impl Jobs {
         tenant_id: &str,
         if_erased: impl FnOnce() -> AdminError,
     ) -> Result<TenantId, Status> {
-        let tenant = TenantId::parse(tenant_id).map_err(|error| AdminError::invalid("tenant_id", error))?;
+        let tenant = TenantId::of_name(tenant_id).map_err(|error| AdminError::invalid("tenant_id", error))?;
         if self.erased.borrow().has(&tenant) {
             return Err(if_erased().into());
         }

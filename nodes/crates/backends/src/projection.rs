@@ -19,7 +19,7 @@ mod waiting;
 pub use live::POLL_TIME;
 pub use observer::RowObserver;
 pub use queries::Queries;
-pub use waiting::wait_time;
+pub use waiting::{WAIT_MS_MAX, wait_time};
 
 use changes::ChangeLogs;
 use cloudlysis_core::Now;

@@ -23,7 +23,7 @@ use cloudlysis_core::{Now, Outcome, Token};
 use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient, MessageSelector};
 use cloudlysis_io_nats::connect::Connection;
 use cloudlysis_io_nats::consumer::{ConsumerAdapter, Report as ConsumerReport, ReportSink};
-use cloudlysis_io_nats::http::{Attempt, CallResult, HttpProvider, SetupError};
+use cloudlysis_io_nats::http::{Attempt, CallResult, HttpProvider, Proxy, SetupError};
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::service::ServiceProvider;
 use cloudlysis_io_nats::store::Usage;
@@ -102,8 +102,13 @@ impl Application {
     ///
     /// # Errors
     /// If the HTTP client cannot be created.
-    pub fn new(app: Arc<App>, connection: &Connection, secrets: &Secrets) -> Result<Self, SetupError> {
-        let http = HttpProvider::new(app.egress.clone(), secrets.clone())?;
+    pub fn new(
+        app: Arc<App>,
+        connection: &Connection,
+        secrets: &Secrets,
+        proxy: Option<Proxy>,
+    ) -> Result<Self, SetupError> {
+        let http = HttpProvider::new(app.egress.clone(), secrets.clone(), proxy)?;
         let services = ServiceProvider::new(connection.clone(), app.egress.clone(), secrets.clone());
         Ok(Self { fingerprint: app.fingerprint.clone(), app, http, services })
     }

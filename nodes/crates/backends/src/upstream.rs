@@ -130,7 +130,7 @@ impl Upstream {
     /// The partition of a runner that has this tenant.
     #[must_use]
     pub fn of_tenant(self, tenant: &TenantId) -> Self {
-        self.with_header(TENANT_HEADER, tenant.as_str())
+        self.with_header(TENANT_HEADER, tenant.in_requests())
     }
 
     /// The partition of a runner whose store has this name.

@@ -1,6 +1,7 @@
 //! Converts decimals, times and integers to their canonical form.
 //!
-//! An aggregate recognises a repeated command only if its payload is the same. So `1.50` must be sent as `1.5`, and a time in UTC.
+//! An aggregate recognises a repeated command only if its payload is the same. So `12.0` must be sent as `12`, and a time in UTC.
+//! A decimal keeps its zeros: the aggregate ignores them when it compares the rows of imports.
 
 use crate::options::{DecimalMark, Kind};
 use crate::schema::Part;
@@ -35,7 +36,7 @@ pub(crate) fn apply(value: &mut Value, schema: &Part<'_>) {
 fn string(text: &str, kind: Kind) -> Option<String> {
     match kind {
         Kind::Decimal if numbers::is_plain(text) => {
-            numbers::parse(text, DecimalMark::Point).map(|number| number.shortest().to_owned())
+            numbers::parse(text, DecimalMark::Point).map(|number| number.plain)
         }
         Kind::DateTime => dates::with_offset(text),
         Kind::Decimal

@@ -11,6 +11,13 @@ const SEPARATORS: [char; 4] = [';', '\t', '\r', '\n'];
 /// Some spreadsheets also accept the full-width forms.
 const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
 
+/// Characters that have no width, such as the soft hyphen, marks of direction and the byte order mark.
+const fn has_no_width(c: char) -> bool {
+    let is_single = matches!(c, '\u{ad}' | '\u{34f}' | '\u{61c}' | '\u{180e}' | '\u{feff}');
+    let is_mark = matches!(c, '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}');
+    is_single || is_mark || matches!(c, '\u{fe00}'..='\u{fe0f}')
+}
+
 /// Appends a row, with its line break.
 pub fn append_row(out: &mut String, cells: impl IntoIterator<Item = impl AsRef<str>>, delimiter: char) {
     for (index, cell) in cells.into_iter().enumerate() {
@@ -52,7 +59,9 @@ pub fn unprotected(text: &str) -> Cow<'_, str> {
 
 /// The parts of a string, and whether each looks like a formula. Apostrophes at its start do not change that.
 fn parts(text: &str) -> impl Iterator<Item = (&str, bool)> {
-    let is_padding = |c: char| matches!(c, '\'' | '"') || (c.is_whitespace() && !SEPARATORS.contains(&c));
+    // A spreadsheet can drop control characters and invisible ones before it looks for a formula.
+    let is_invisible = |c: char| c.is_whitespace() || c.is_control() || has_no_width(c);
+    let is_padding = move |c: char| matches!(c, '\'' | '"') || (is_invisible(c) && !SEPARATORS.contains(&c));
     text.split_inclusive(SEPARATORS).enumerate().map(move |(index, part)| {
         let start = part.trim_start_matches(is_padding);
         (part, start.starts_with(FORMULA_STARTS) || (index == 0 && start.starts_with(['\t', '\r'])))

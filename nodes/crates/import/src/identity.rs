@@ -11,7 +11,7 @@
 //! Changing this derivation would double the rows of an import that continues after an upgrade.
 
 use crate::options::Options;
-use crate::row::Row;
+use crate::row::{Reading, Row};
 use crate::{canonical, dates, numbers};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -22,53 +22,127 @@ use std::os::unix::fs::FileExt;
 /// A slot has a hash of 16 bytes, and a count of 8. The count of a free slot is 0.
 const SLOT_BYTES: usize = 24;
 
-/// Counts equal rows in a hash table with linear probing. It is in a temporary file, so that memory does not grow.
+/// The start of the key of a row that was rejected only for its position.
+const UNSENT: &str = "unsent-";
+
+/// Gives rows their command ids.
 pub(crate) struct Identities {
     command: String,
     import_id: String,
-    table: File,
-    slots: u64,
+    /// The rows so far.
+    counts: Counts,
+    /// All rows.
+    in_file: Counts,
 }
 
 impl Identities {
     /// It must not get more than this many rows.
     pub(crate) fn new(options: &Options, rows: u64) -> io::Result<Self> {
-        let slots = 2 * rows + 1;
-        let table = tempfile::tempfile()?;
-        table.set_len(slots * SLOT_BYTES as u64)?;
-        Ok(Self { command: options.command.clone(), import_id: options.import_id.clone(), table, slots })
+        Ok(Self {
+            command: options.command.clone(),
+            import_id: options.import_id.clone(),
+            counts: Counts::new(rows)?,
+            in_file: Counts::new(rows)?,
+        })
     }
 
-    /// The command id of the next row. `row.key` is still the key that the file has for it.
-    pub(crate) fn next(&mut self, row: &Row) -> io::Result<String> {
+    /// Gives the next row its command id, and its other readings theirs. `row.key` is still the key that the file has for it.
+    ///
+    /// A reading that is another row of this file is left out: the import itself has sent that.
+    pub(crate) fn assign(&mut self, row: &mut Row) -> io::Result<()> {
+        if let Some(key) = self.reserved_key(row) {
+            row.key = key;
+            return Ok(());
+        }
+
+        let identity = self.of_row(row);
+        let count = self.counts.add(identity)?;
+
+        let mut readings = Vec::new();
+        for Reading { command, .. } in std::mem::take(&mut row.other_readings) {
+            let other = self.of_content(&row.key, hash([command.id.as_str(), &content(&command.payload)]));
+            if self.in_file.find(other)?.1 < count {
+                readings.push(Reading { key: key(other, count), command });
+            }
+        }
+
+        row.other_readings = readings;
+        row.key = key(identity, count);
+
+        if row.may_be_total && row.command.is_ok() {
+            row.key.insert_str(0, UNSENT);
+            row.command = Err("it has the sums of the rows above it, so it may be a total: remove the row, or add --as-written".to_owned());
+        }
+        Ok(())
+    }
+
+    /// The id of an unchanged row that was rejected as a possible total. In another order, the first file would send it with that.
+    fn reserved_key(&self, row: &Row) -> Option<String> {
+        let key = row.key.strip_prefix(UNSENT)?;
+        let command = row.command.as_ref().ok()?;
+        let identity = self.of_content("", hash([command.id.as_str(), &content(&command.payload)]));
+        key.starts_with(&format!("import-{identity:032x}-")).then(|| key.to_owned())
+    }
+
+    /// Notes a row before the import begins. That is needed only if rows have other readings.
+    pub(crate) fn note(&mut self, row: &Row) -> io::Result<()> {
+        self.in_file.add(self.of_row(row)).map(drop)
+    }
+
+    fn of_row(&self, row: &Row) -> u128 {
         let content = match &row.command {
             Ok(command) => hash([command.id.as_str(), &content(&command.payload)]),
             Err(_) => hash(["", "rejected"].into_iter().chain(row.cells.iter().map(String::as_str))),
         };
-        let identity = hash([self.import_id.as_str(), &self.command, &row.key, &format!("{content:032x}")]);
-
-        let count = self.count(identity)?;
-        Ok(format!("import-{identity:032x}-{count}"))
+        self.of_content(&row.key, content)
     }
 
-    /// Counts a row, and returns how many there are now.
-    fn count(&mut self, identity: u128) -> io::Result<u64> {
+    fn of_content(&self, key_in_file: &str, content: u128) -> u128 {
+        hash([self.import_id.as_str(), &self.command, key_in_file, &format!("{content:032x}")])
+    }
+}
+
+fn key(identity: u128, count: u64) -> String {
+    format!("import-{identity:032x}-{count}")
+}
+
+/// Counts equal rows in a hash table with linear probing. It is in a temporary file, so that memory does not grow.
+struct Counts {
+    table: File,
+    slots: u64,
+}
+
+impl Counts {
+    fn new(rows: u64) -> io::Result<Self> {
+        let slots = 2 * rows + 1;
+        let table = tempfile::tempfile()?;
+        table.set_len(slots * SLOT_BYTES as u64)?;
+        Ok(Self { table, slots })
+    }
+
+    /// The offset of the slot for an identity, and its count.
+    fn find(&self, identity: u128) -> io::Result<(u64, u64)> {
         let mut slot = identity as u64 % self.slots;
         loop {
             let offset = slot * SLOT_BYTES as u64;
             let mut bytes = [0; SLOT_BYTES];
             self.table.read_exact_at(&mut bytes, offset)?;
 
-            let (stored, count) = bytes.split_at_mut(16);
-            let before = u64::from_le_bytes((&*count).try_into().expect("8 bytes"));
-            if before == 0 || *stored == identity.to_le_bytes() {
-                stored.copy_from_slice(&identity.to_le_bytes());
-                count.copy_from_slice(&(before + 1).to_le_bytes());
-                self.table.write_all_at(&bytes, offset)?;
-                return Ok(before + 1);
+            let (stored, count) = bytes.split_at(16);
+            let count = u64::from_le_bytes(count.try_into().expect("8 bytes"));
+            if count == 0 || *stored == identity.to_le_bytes() {
+                return Ok((offset, count));
             }
             slot = (slot + 1) % self.slots;
         }
+    }
+
+    /// Counts a row, and returns how many there are now.
+    fn add(&mut self, identity: u128) -> io::Result<u64> {
+        let (offset, before) = self.find(identity)?;
+        self.table
+            .write_all_at(&[&identity.to_le_bytes()[..], &(before + 1).to_le_bytes()].concat(), offset)?;
+        Ok(before + 1)
     }
 }
 

@@ -35,6 +35,6 @@ mod values;
 pub use error::FileError;
 pub use options::{DateOrder, DecimalMark, Format, Kind, Options};
 pub use rejects::Rejects;
-pub use row::{Command, Row};
+pub use row::{Command, Reading, Row};
 pub use rows::Import;
 pub use schema::Schema;

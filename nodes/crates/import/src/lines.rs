@@ -61,7 +61,14 @@ impl Lines {
         });
 
         let command = fields.and_then(|fields| self.command(fields, &json));
-        Ok(Some(Row { line, key, command, cells: vec![json] }))
+        Ok(Some(Row {
+            other_readings: Vec::new(),
+            may_be_total: false,
+            line,
+            key,
+            command,
+            cells: vec![json],
+        }))
     }
 
     fn command(&self, mut fields: Map<String, Value>, json: &str) -> Result<Command, String> {

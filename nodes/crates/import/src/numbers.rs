@@ -24,11 +24,6 @@ impl Number {
         let (whole, fraction) = self.plain.split_once('.').unwrap_or((&self.plain, ""));
         fraction.bytes().all(|digit| digit == b'0').then_some(whole)
     }
-
-    /// The text without zeros at the end of its fraction.
-    pub(crate) fn shortest(&self) -> &str {
-        self.integer().unwrap_or_else(|| self.plain.trim_end_matches('0'))
-    }
 }
 
 /// `None` if the text is no number with this decimal mark.
@@ -98,7 +93,9 @@ fn with_point(digits: &str, point: isize) -> String {
 pub(crate) fn looks_shortened(text: &str) -> bool {
     let Some((mantissa, exponent)) = text.split_once("E+") else { return false };
     let (whole, fraction) = mantissa.split_once(['.', ',']).unwrap_or((mantissa, ""));
-    whole.len() == 1 && exponent.len() == 2 && [whole, fraction, exponent].into_iter().all(is_digits)
+    whole.len() == 1
+        && (2..=3).contains(&exponent.len())
+        && [whole, fraction, exponent].into_iter().all(is_digits)
 }
 
 /// Whether a string is an integer with groups, or with zeros as its fraction.

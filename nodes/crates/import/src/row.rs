@@ -16,6 +16,13 @@ pub struct Command {
     pub payload: Value,
 }
 
+/// A command, and the id that it gets.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Reading {
+    pub key: String,
+    pub command: Command,
+}
+
 #[derive(Clone, PartialEq, Debug)]
 pub struct Row {
     /// The line on which it begins.
@@ -24,6 +31,10 @@ pub struct Row {
     pub key: String,
     /// The error is the reason for which the row is rejected.
     pub command: Result<Command, String>,
+    /// What an earlier import may have sent for the same cells, if it has concluded another notation from other rows.
+    pub other_readings: Vec<Reading>,
+    /// Whether it has the sums of other rows. It gets its id like any other, and is then rejected.
+    pub(crate) may_be_total: bool,
     /// The cells as they are written; for JSON Lines, the line.
     pub(crate) cells: Vec<String>,
 }

@@ -31,7 +31,7 @@ impl<R: Read + Seek> Import<R> {
     /// If the file cannot be read as a whole, or has an ambiguous value.
     pub fn open(file: R, schema: &Schema, options: &Options) -> Result<Self, FileError> {
         let mut text = Text::open(file, options.encoding.as_deref())?;
-        let (reader, survey) = match format(&mut text, options.format)? {
+        let (mut reader, survey) = match format(&mut text, options.format)? {
             Format::Csv => {
                 let (table, survey) = Table::open(&mut text, schema, options)?;
                 (Reader::Table(Box::new(table)), survey)
@@ -42,7 +42,16 @@ impl<R: Read + Seek> Import<R> {
             }
         };
 
-        let identities = Identities::new(options, survey.rows)?;
+        let mut identities = Identities::new(options, survey.rows)?;
+        if let Reader::Table(table) = &mut reader
+            && table.has_conclusions()
+        {
+            for _ in 0..survey.rows {
+                identities.note(&table.next(&mut text)?.ok_or(FileError::Changed)?)?;
+            }
+            table.rewind(&mut text)?;
+        }
+
         Ok(Self { text, reader, survey, identities, rows_read: 0 })
     }
 
@@ -77,9 +86,10 @@ impl<R: Read + Seek> Import<R> {
             return Err(FileError::Changed);
         }
 
-        let Some(row) = row else { return Ok(None) };
+        let Some(mut row) = row else { return Ok(None) };
         self.rows_read += 1;
-        Ok(Some(Row { key: self.identities.next(&row)?, ..row }))
+        self.identities.assign(&mut row)?;
+        Ok(Some(row))
     }
 }
 

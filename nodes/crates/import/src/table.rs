@@ -10,27 +10,31 @@ use crate::evidence::{self, Findings, Group};
 use crate::header::{self, Header, OtherHeaders};
 use crate::options::{Kind, Options};
 use crate::records::{Record, Records};
-use crate::row::{Command, Row};
+use crate::row::{Command, Reading, Row};
 use crate::schema::Schema;
 use crate::text::Text;
-use crate::totals::Sums;
+use crate::totals::{Doubt, Totals};
 use crate::values::{CellError, Converter, Notation};
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Seek};
 
 /// A note names this many skipped rows.
 const NOTED_LINES_MAX: usize = 10;
+
+type Notations = BTreeMap<(usize, Group), Notation>;
 
 pub(crate) struct Table {
     pub(crate) header: Header,
     pub(crate) columns: Columns,
     records: Records,
     /// The notations that values have shown, by the index of the field and the group.
-    concluded: BTreeMap<(usize, Group), Notation>,
+    concluded: Notations,
     /// The last row, if it is skipped because it has the sums of the others.
     totals: Option<Record>,
+    /// The lines of rows that are rejected, because they may be totals.
+    suspect_lines: BTreeSet<u64>,
     schema: Schema,
     options: Options,
     zone: Option<TimeZone>,
@@ -59,6 +63,7 @@ impl Table {
             records: Records::new(header.delimiter),
             concluded: BTreeMap::new(),
             totals: None,
+            suspect_lines: BTreeSet::new(),
             schema: schema.clone(),
             header,
             columns,
@@ -84,7 +89,7 @@ impl Table {
     }
 
     /// Moves to the first row below the header.
-    fn rewind(&mut self, text: &mut Text<impl Read + Seek>) -> Result<(), FileError> {
+    pub(crate) fn rewind(&mut self, text: &mut Text<impl Read + Seek>) -> Result<(), FileError> {
         text.rewind()?;
         self.records = Records::new(self.header.delimiter);
         for _ in 0..self.header.rows_above {
@@ -103,7 +108,7 @@ impl Table {
     ) -> Result<BTreeMap<(usize, Group), Findings>, FileError> {
         let other_headers = OtherHeaders::new(&self.columns, &self.schema, &self.options);
         let mut findings = BTreeMap::new();
-        let mut sums = Sums::new(&self.columns);
+        let mut sums = Totals::new(&self.columns);
         let mut totals = None;
         let mut skipped = 0;
 
@@ -123,7 +128,9 @@ impl Table {
             // The cells of a row that is rejected anyway may be in other columns, or be units.
             if self.id(&record).is_ok() {
                 self.examine(&record, &mut findings);
-                sums.add(&self.columns, &record.cells);
+                sums.add(&self.columns, &record);
+            } else {
+                sums.end_section(&self.columns);
             }
         }
 
@@ -133,7 +140,21 @@ impl Table {
         if let Some(totals) = totals {
             self.skip_totals(totals, survey);
         }
+        if !self.options.is_as_written {
+            self.suspect(sums, survey);
+        }
         Ok(findings)
+    }
+
+    fn suspect(&mut self, Totals { suspect_lines, last_doubt, .. }: Totals, survey: &mut Survey) {
+        self.suspect_lines = suspect_lines;
+        match last_doubt {
+            Some((line, Doubt::Slight)) => {
+                survey.notes.push(format!("line {line} is the sum of two lines above it; it is imported"))
+            }
+            Some((line, Doubt::IfLast | Doubt::Strong)) => drop(self.suspect_lines.insert(line)),
+            None => {}
+        }
     }
 
     fn skip_totals(&mut self, totals: Record, survey: &mut Survey) {
@@ -152,7 +173,9 @@ impl Table {
             let cell = &record.cells[field.position];
             let found = findings.entry((index, evidence::group(cell, field.kind))).or_default();
             found.add(Notation::shown_by(cell, field.kind), record.line);
-            if found.ambiguous.is_none() && matches!(self.value(index, cell), Err(CellError::Ambiguous(_))) {
+            if found.ambiguous.is_none()
+                && matches!(self.value(index, cell, &self.concluded), Err(CellError::Ambiguous(_)))
+            {
                 found.ambiguous = Some((record.line, cell.clone()));
             }
         }
@@ -174,7 +197,7 @@ impl Table {
             note = Some(format!("column `{column}` has {text}"));
         }
 
-        match self.value(index, &value) {
+        match self.value(index, &value, &self.concluded) {
             Err(CellError::Ambiguous(question)) => {
                 Err(FileError::Ambiguous { line, column, value: format!("{value:.60}"), question })
             }
@@ -187,15 +210,48 @@ impl Table {
         while let Some(record) = self.records.next(text)? {
             if !self.repeats_header(&record) && self.totals.as_ref() != Some(&record) {
                 let key = self.columns.key.and_then(|at| record.cells.get(at)).cloned().unwrap_or_default();
+                let command = self.command(&record, &self.concluded);
+                let other_readings =
+                    command.as_ref().map(|command| self.other_readings(&record, command)).unwrap_or_default();
                 return Ok(Some(Row {
                     line: record.line,
                     key,
-                    command: self.command(&record),
+                    command,
+                    other_readings,
+                    may_be_total: self.suspect_lines.contains(&record.line),
                     cells: record.cells,
                 }));
             }
         }
         Ok(None)
+    }
+
+    /// Whether it has concluded a notation.
+    pub(crate) fn has_conclusions(&self) -> bool {
+        !self.concluded.is_empty()
+    }
+
+    /// What a row would mean if a concluded notation were the opposite one, or if all were. The keys are still empty.
+    fn other_readings(&self, record: &Record, own: &Command) -> Vec<Reading> {
+        let singly = self.concluded.keys().map(Some);
+        let mut readings: Vec<Reading> = Vec::new();
+
+        for changed in singly.chain((self.concluded.len() > 1).then_some(None)) {
+            let mut notations = self.concluded.clone();
+            for (_, notation) in
+                notations.iter_mut().filter(|(group, _)| changed.is_none_or(|changed| changed == *group))
+            {
+                *notation = notation.opposite();
+            }
+
+            if let Ok(command) = self.command(record, &notations)
+                && command != *own
+                && readings.iter().all(|reading| reading.command != command)
+            {
+                readings.push(Reading { key: String::new(), command });
+            }
+        }
+        readings
     }
 
     fn repeats_header(&self, Record { cells, .. }: &Record) -> bool {
@@ -224,14 +280,14 @@ impl Table {
         converter.id(&cells[*id]).map_err(|error| reason(&names[*id], &cells[*id], error))
     }
 
-    fn command(&self, record: &Record) -> Result<Command, String> {
+    fn command(&self, record: &Record, notations: &Notations) -> Result<Command, String> {
         let id = self.id(record)?;
 
         let mut payload = json!({});
         let mut reasons = Vec::new();
         for (index, Field { position, path, .. }) in self.columns.fields.iter().enumerate() {
             let cell = &record.cells[*position];
-            match self.value(index, cell) {
+            match self.value(index, cell, notations) {
                 Ok(Some(value)) => *path.iter().fold(&mut payload, |object, name| &mut object[name]) = value,
                 Ok(None) => {}
                 Err(error) => reasons.push(reason(&self.columns.names[*position], cell, error)),
@@ -257,13 +313,12 @@ impl Table {
     }
 
     /// The value for the field with this index; `None` if the cell is empty.
-    fn value(&self, index: usize, cell: &str) -> Result<Option<Value>, CellError> {
+    fn value(&self, index: usize, cell: &str, notations: &Notations) -> Result<Option<Value>, CellError> {
         if cell.is_empty() {
             return Ok(None);
         }
         let field = &self.columns.fields[index];
-        let shown =
-            self.concluded.get(&(index, evidence::group(cell, field.kind))).copied().unwrap_or_default();
+        let shown = notations.get(&(index, evidence::group(cell, field.kind))).copied().unwrap_or_default();
         let notation = Notation {
             mark: self.options.decimal_mark.or(shown.mark),
             order: self.options.date_order.or(shown.order),

@@ -1,10 +1,13 @@
-//! Recognises rows of totals. A label such as `Total` only raises a doubt, because it can be an id. The sums are the proof.
+//! Recognises rows of totals. A label such as `Total` only raises a doubt, because it can be an id. So do sums alone, because
+//! 10, 20 and 30 can be three bookings. Both together are the proof.
 
 use crate::columns::Columns;
 use crate::numbers::{self, MARKS};
 use crate::options::Kind;
+use crate::records::Record;
+use std::collections::BTreeSet;
 
-const LABELS: [&str; 17] = [
+const LABELS: [&str; 26] = [
     "total",
     "totals",
     "subtotal",
@@ -14,6 +17,15 @@ const LABELS: [&str; 17] = [
     "sum",
     "summe",
     "gesamt",
+    "insgesamt",
+    "gesamtbetrag",
+    "endsumme",
+    "somme",
+    "suma",
+    "razem",
+    "celkem",
+    "summa",
+    "toplam",
     "gesamtsumme",
     "gesamtergebnis",
     "zwischensumme",
@@ -32,11 +44,67 @@ pub(crate) fn has_label(text: &str) -> bool {
     words.map(|word| word.trim_end_matches('.').to_lowercase()).any(|word| LABELS.contains(&word.as_str()))
 }
 
+/// What it means that a row without a label has the sums of the rows above it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Doubt {
+    /// One value is the sum of two.
+    Slight,
+    /// The numbers are small, or there are texts too. So only the last row is suspect.
+    IfLast,
+    Strong,
+}
+
+/// Finds the rows of totals while a file is read. A subtotal has the sums since the one before it.
+pub(crate) struct Totals {
+    all: Sums,
+    of_section: Sums,
+    /// The lines of rows that have no label, and are probably totals.
+    pub(crate) suspect_lines: BTreeSet<u64>,
+    /// The last row that has cells in its columns, if it has sums but no label.
+    pub(crate) last_doubt: Option<(u64, Doubt)>,
+}
+
+impl Totals {
+    pub(crate) fn new(columns: &Columns) -> Self {
+        Self {
+            all: Sums::new(columns),
+            of_section: Sums::new(columns),
+            suspect_lines: BTreeSet::new(),
+            last_doubt: None,
+        }
+    }
+
+    /// Whether a row has a label, and the sums of all rows above it.
+    pub(crate) fn are_in(&self, columns: &Columns, cells: &[String]) -> bool {
+        self.all.are_in(columns, cells)
+    }
+
+    /// Adds a row that has a valid id.
+    pub(crate) fn add(&mut self, columns: &Columns, Record { line, cells, .. }: &Record) {
+        let doubt =
+            [&self.all, &self.of_section].map(|sums| sums.doubt(columns, cells)).into_iter().max().flatten();
+        self.last_doubt = doubt.map(|doubt| (*line, doubt));
+
+        if doubt == Some(Doubt::Strong) {
+            self.suspect_lines.insert(*line);
+            self.end_section(columns);
+        } else {
+            self.all.add(columns, cells);
+            self.of_section.add(columns, cells);
+        }
+    }
+
+    pub(crate) fn end_section(&mut self, columns: &Columns) {
+        self.of_section = Sums::new(columns);
+    }
+}
+
 /// The sum of the column of each field.
-pub(crate) struct Sums(Vec<Sum>);
+struct Sums(Vec<Sum>);
 
 #[derive(Clone)]
 struct Sum {
+    is_numeric: bool,
     /// With each decimal mark, which is not known yet. `None` if a value is no number with it.
     values: [Option<i128>; 2],
     /// The number of values that are not zero. A row that equals only one other row proves nothing.
@@ -44,16 +112,16 @@ struct Sum {
 }
 
 impl Sums {
-    pub(crate) fn new(columns: &Columns) -> Self {
+    fn new(columns: &Columns) -> Self {
         let sum = |kind| {
             let is_numeric = matches!(kind, Some(Kind::Integer | Kind::Number | Kind::Decimal));
-            Sum { values: [is_numeric.then_some(0); 2], terms: 0 }
+            Sum { is_numeric, values: [is_numeric.then_some(0); 2], terms: 0 }
         };
         Self(columns.fields.iter().map(|field| sum(field.kind)).collect())
     }
 
     /// The row must have a cell for each field.
-    pub(crate) fn add(&mut self, columns: &Columns, cells: &[String]) {
+    fn add(&mut self, columns: &Columns, cells: &[String]) {
         for (field, sum) in columns.fields.iter().zip(&mut self.0) {
             let cell = &cells[field.position];
             if cell.is_empty() || sum.values == [None; 2] {
@@ -66,7 +134,7 @@ impl Sums {
     }
 
     /// Whether a row has a label, and its other values are the sums. The label is in place of the id, or there is no id.
-    pub(crate) fn are_in(&self, columns: &Columns, cells: &[String]) -> bool {
+    fn are_in(&self, columns: &Columns, cells: &[String]) -> bool {
         let label = match cells.get(columns.id) {
             Some(id) if id.is_empty() => cells.iter().position(|cell| has_label(cell)),
             Some(id) => has_label(id).then_some(columns.id),
@@ -74,10 +142,42 @@ impl Sums {
         };
         let Some(label) = label.filter(|_| cells.len() <= columns.names.len()) else { return false };
 
+        let values = self.values(columns, cells, label);
+        values.iter().any(|(_, sum)| sum.terms >= 2) && values.iter().all(|(cell, sum)| sum.is(cell))
+    }
+
+    /// The cells of a row that are not empty, with the sums of their columns. The `label` is left out.
+    fn values<'c>(&self, columns: &Columns, cells: &'c [String], label: usize) -> Vec<(&'c String, &Sum)> {
         let others = columns.fields.iter().zip(&self.0).filter(|(field, _)| field.position != label);
         let values = others.filter_map(|(field, sum)| Some((cells.get(field.position)?, sum)));
-        let values = Vec::from_iter(values.filter(|(cell, _)| !cell.is_empty()));
-        values.iter().any(|(_, sum)| sum.terms >= 2) && values.iter().all(|(cell, sum)| sum.is(cell))
+        values.filter(|(cell, _)| !cell.is_empty()).collect()
+    }
+
+    /// How unlikely it is that a row has the sums by chance; `None` unless all its numbers are sums.
+    fn doubt(&self, columns: &Columns, cells: &[String]) -> Option<Doubt> {
+        let values = self.values(columns, cells, columns.id);
+        let (numbers, texts): (Vec<_>, Vec<_>) = values.into_iter().partition(|(_, sum)| sum.is_numeric);
+        let sums = Vec::from_iter(
+            numbers.iter().filter(|(_, sum)| sum.terms >= 2 && !sum.values.contains(&Some(0))),
+        );
+        if sums.is_empty() || !numbers.iter().all(|(cell, sum)| sum.is(cell)) {
+            return None;
+        }
+
+        let is_simple = sums.len() == 1 && sums[0].1.terms == 2;
+        let has_many_digits = sums.iter().any(|(cell, _)| cell.matches(char::is_numeric).count() >= 3);
+        // `Total SE` is a company.
+        let is_label = |cell: &String| has_label(cell) && !cell.contains(' ');
+
+        Some(if cells.iter().any(is_label) {
+            Doubt::Strong
+        } else if is_simple {
+            Doubt::Slight
+        } else if has_many_digits && texts.is_empty() {
+            Doubt::Strong
+        } else {
+            Doubt::IfLast
+        })
     }
 }
 

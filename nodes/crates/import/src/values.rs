@@ -15,11 +15,13 @@ const ORDERS: [DateOrder; 2] = [DateOrder::DayFirst, DateOrder::MonthFirst];
 
 const TRUE: [&str; 11] = ["true", "yes", "y", "1", "wahr", "ja", "vrai", "oui", "verdadero", "vero", "waar"];
 const FALSE: [&str; 10] = ["false", "no", "n", "0", "falsch", "nein", "faux", "non", "falso", "onwaar"];
-/// What a spreadsheet writes for a formula that has failed.
-const ERRORS: [&str; 14] = [
-    "#N/A", "#REF!", "#VALUE!", "#DIV/0!", "#NAME?", "#NUM!", "#NULL!", "#SPILL!", "#CALC!", "#ERROR!",
-    "#NV", "#WERT!", "#BEZUG!", "#ZAHL!",
-];
+
+/// "Not available", where it has neither `/` nor a sign at its end.
+const NOT_AVAILABLE: [&str; 9] =
+    ["#NV", "#ND", "#NA", "#YOK", "#HIÁNYZIK", "#NENÍ_K_DISPOZICI", "#SAKNAS", "#GETTING_DATA", "#PUUTTUU"];
+
+/// What LibreOffice writes before the number of an error.
+const ERROR_WORDS: &str = "Err Error Errore Erreur Erro Fehler Fout Fel Feil Fejl Virhe Błąd Chyba Hiba Hata Ошибка エラー 错误 錯誤 오류";
 
 /// Why a cell has no value.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -42,6 +44,13 @@ pub(crate) struct Notation {
 }
 
 impl Notation {
+    /// The other way to read the same cells.
+    pub(crate) fn opposite(self) -> Self {
+        let mark = self.mark.and_then(|own| MARKS.into_iter().find(|mark| *mark != own));
+        let order = self.order.and_then(|own| ORDERS.into_iter().find(|order| *order != own));
+        Self { mark, order }
+    }
+
     /// What a cell proves: `12,5` has a decimal comma, and `31/01/2024` begins with the day.
     pub(crate) fn shown_by(cell: &str, kind: Option<Kind>) -> Self {
         match kind {
@@ -99,7 +108,7 @@ impl Converter<'_> {
             Some(Kind::String) => self.string(cell).map(Value::String),
             Some(Kind::Integer) => self.integer(cell),
             Some(Kind::Number) => self.double(cell),
-            Some(Kind::Decimal) => Ok(self.exact(cell)?.shortest().into()),
+            Some(Kind::Decimal) => Ok(self.exact(cell)?.plain.into()),
             Some(Kind::Boolean) => boolean(cell),
             Some(Kind::Date) => self.date(cell),
             Some(Kind::DateTime) => self.date_time(cell),
@@ -120,8 +129,8 @@ impl Converter<'_> {
     }
 
     fn string(&self, cell: &str) -> Result<String, CellError> {
-        if ERRORS.contains(&cell) {
-            return Err(invalid("is the error of a formula"));
+        if !self.options.is_as_written && is_formula_error(cell) {
+            return Err(invalid("is the error of a formula: correct it, or add --as-written"));
         }
         if !self.options.is_as_written && numbers::looks_shortened(cell) {
             return Err(shortened());
@@ -230,6 +239,25 @@ impl Converter<'_> {
         time.map(Value::String)
             .ok_or_else(|| invalid("is skipped or repeated when the clocks change: write it with its offset"))
     }
+}
+
+/// Whether a cell is what a spreadsheet writes for a formula that has failed: `#VALUE!`, `#NOM?`, `#N/D` or
+/// `Err:502`. A column that is too narrow has `###`.
+fn is_formula_error(cell: &str) -> bool {
+    if let Some((word, code)) = cell.split_once(':') {
+        let is_code =
+            code.len() == 3 && code.starts_with('5') && code.bytes().all(|digit| digit.is_ascii_digit());
+        return is_code && ERROR_WORDS.split(' ').any(|known| known == word);
+    }
+
+    let Some(name) = cell.strip_prefix('#') else { return false };
+    let has_form = name.chars().any(char::is_uppercase) && !name.chars().any(char::is_lowercase);
+    let is_not_available = NOT_AVAILABLE.contains(&cell)
+        || (name.chars().count() == 3
+            && name.chars().nth(1) == Some('/')
+            && !name.contains(char::is_numeric));
+    let is_too_narrow = cell.len() >= 3 && cell.bytes().all(|sign| sign == b'#');
+    (has_form && (name.ends_with(['!', '?']) || is_not_available)) || is_too_narrow
 }
 
 /// JSON for a number with a fraction, or for one that is too large for an integer.

@@ -69,7 +69,16 @@ fn a_number_is_one_command_in_each_notation() {
         "id;amount;qty;parts\nx;1,50;10,00;[\"10.00\",\"-0.0\"]",
         r#"{"id": "x", "amount": "01.500", "qty": 10.0, "parts": ["10.0", "0"]}"#,
     ];
-    assert_one_command(&files, &json!({ "amount": "1.5", "qty": 10, "parts": ["10", "0"] }));
+
+    for (file, amount) in files.into_iter().zip(["1.5", "1.50", "1.500"]) {
+        let payload = first_payload(file, &Options::default());
+        assert_eq!(
+            (&payload["amount"], &payload["qty"]),
+            (&json!(amount), &json!(10)),
+            "a decimal keeps its zeros"
+        );
+        assert_eq!(first_key(file), first_key(files[0]), "{file}");
+    }
 }
 
 #[test]
@@ -169,4 +178,53 @@ fn a_change_of_one_value_does_not_change_the_meaning_of_another() {
     }
     assert!(error("id,day\na,01/02/2024\nb,13/02/2024").contains("--date-order"));
     assert_eq!(first_payload("id;amount\na;1.234\nb;12,5\nc;7,5", &Options::default())["amount"], "1234");
+}
+
+#[test]
+fn a_row_with_the_sums_and_an_unknown_label_is_rejected() {
+    for (file, at) in [
+        ("id,amount\na,10.50\nb,20.25\nc,1.00\nYhteensä,31.75", 3),
+        ("id,amount,qty\na,105,1\nb,202,2\n合計,307,3\nc,5,1", 2),
+        ("id,amount,note\na,10.50,EUR\nb,20.25,EUR\nc,1.00,EUR\nKokku,31.75,EUR", 3),
+        ("id,note,amount\n1,tea,10.50\n2,mug,20.25\n3,Total,30.75\n4,pot,1.00", 2),
+    ] {
+        let rejected = Vec::from_iter(commands(file).iter().map(Result::is_err));
+        assert_eq!(rejected, Vec::from_iter((0..4).map(|row| row == at)), "{file}");
+        assert!(rows(file, &as_written())[at].command.is_ok(), "{file}");
+    }
+
+    for file in ["id,amount\na,10\nb,20\nc,30", "id,amount\na,50\nb,-20\nc,-30\nd,0.00"] {
+        assert!(commands(file).iter().all(Result::is_ok), "{file}");
+    }
+}
+
+#[test]
+fn a_possible_total_has_one_id_in_the_file_of_rejected_rows_and_in_another_position() {
+    let rejected = rows("id,qty\na,1\nb,2\nc,3\nd,6", &Options::default()).remove(3);
+    assert!(rejected.command.is_err());
+
+    let confirmed = first_key(&format!("id,qty,import_reason,import_key\nd,6,,{}", rejected.key));
+    assert_eq!(confirmed, first_key("id,qty\nd,6\na,1\nb,2\nc,3"));
+}
+
+#[test]
+fn a_cell_that_a_spreadsheet_has_damaged_is_rejected_in_any_language() {
+    for cell in
+        ["#VALUE!", "#NOM?", "#N/D", "#ЗНАЧ!", "#¡DIV/0!", "Err:502", "Fehler:511", "####", "1.2E+101"]
+    {
+        assert!(commands(&format!("id,note\na,{cell}"))[0].is_err(), "{cell}");
+    }
+    for cell in ["#1", "#FF0000", "#hashtag!", "Room:502", "#1/2"] {
+        assert!(commands(&format!("id,note\na,{cell}"))[0].is_ok(), "{cell}");
+    }
+}
+
+#[test]
+fn a_row_knows_the_id_that_it_had_with_the_other_notation() {
+    let with_commas = rows("id;amount\na;1.234\nb;12,5\nc;7,5", &Options::default());
+    let with_points = rows("id;amount\na;1.234\nb;12.5\nc;7.5", &Options::default());
+
+    assert_ne!(with_commas[0].key, with_points[0].key);
+    assert_eq!(with_points[0].other_readings[0].key, with_commas[0].key);
+    assert!(with_points[1].other_readings.is_empty());
 }

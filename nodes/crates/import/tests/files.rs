@@ -62,7 +62,7 @@ fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
 
 #[test]
 fn the_forms_of_one_table_give_the_same_commands() {
-    let expected = json!([["a", { "name": "Müller, A", "price": "1234.5" }], ["b", { "price": "0.99" }]]);
+    let expected = json!([["a", { "name": "Müller, A", "price": "1234.50" }], ["b", { "price": "0.99" }]]);
     let plain = "id,name,price\na,\"Müller, A\",1234.50\nb,,0.99\n";
     for file in [
         plain,
@@ -247,7 +247,7 @@ proptest! {
         }
         let file = if is_utf16 { utf16(&file, u16::to_le_bytes) } else { file.into_bytes() };
 
-        let price = |cents| money(cents, '.', "").trim_end_matches('0').trim_end_matches('.').to_owned();
+        let price = |cents| money(cents, '.', "");
         let expected = table.iter().map(|(id, name, cents)| json!([id, { "name": name, "price": price(*cents) }]));
         prop_assert_eq!(read(&file), expected.collect::<Value>());
     }

@@ -70,7 +70,7 @@ pub fn tenant(headers: &HeaderMap) -> Result<Option<TenantId>, Problem> {
     let tenant = if values.any(|other| other != first) {
         Err("it has several values".to_owned())
     } else if let Ok(text) = first.to_str() {
-        TenantId::parse(text).map_err(|error| error.to_string())
+        TenantId::of_name(text).map_err(|error| error.to_string())
     } else {
         Err("not ASCII text".to_owned())
     };

@@ -8,7 +8,7 @@
 //! | [`placement`], [`erasure`] | follow the tenants of a partition |
 //! | [`operator`], [`admin_error`] | requests of operators to a machine, and the errors of the admin API |
 //! | [`server`], [`body`], [`problem`] | the listener of a node, request bodies, and error responses |
-//! | [`context`], [`limits`] | the tenant and the ids of a request; how many requests may run |
+//! | [`context`], [`limits`], [`memory`] | the tenant and the ids of a request; how many requests may run, and in how much memory |
 //! | [`token`], [`loopback`] | access control of the nodes behind a gateway, and of a gateway without rules |
 //! | [`tls`], [`client_names`], [`watched`] | certificates; files that are loaded again when they change |
 //! | [`probes`], [`introspection`] | `/health`, `/ready`, `/metrics`, `/info`; gRPC health checks and reflection |
@@ -26,6 +26,7 @@ pub mod host;
 pub mod introspection;
 pub mod limits;
 pub mod loopback;
+pub mod memory;
 pub mod operator;
 pub mod partition;
 pub mod placement;

@@ -30,6 +30,7 @@ use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::stream::{ConsumerName, PlatformStream};
 use cloudlysis_core::{aggregate, projection, runner};
 use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::http::Proxy;
 use cloudlysis_io_nats::names::Names;
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::store::{Commits, HeedStore};
@@ -447,7 +448,8 @@ pub fn runner_with(
     let (sender, receiver) = mpsc::channel(INPUTS_MAX);
     time_limit::set_limit_ms(common.settings.number(Key::NativeTimeoutMs));
     let connection = common.broker.connection();
-    let initial = Application::new(Arc::clone(&common.app), connection, &common.secrets)?;
+    let proxy = Proxy::parse(common.settings.text(Key::ProxyUrl), common.settings.text(Key::ProxyBypass))?;
+    let initial = Application::new(Arc::clone(&common.app), connection, &common.secrets, proxy.clone())?;
     let (current, application) = watch::channel(initial);
     let command_deadline = common.settings.time(Key::CommandDeadlineMs);
     let targets = Targets {
@@ -489,6 +491,7 @@ pub fn runner_with(
         current,
         connection: connection.clone(),
         secrets: common.secrets.clone(),
+        proxy,
         partition: running.reloads.clone(),
         snapshots,
         peers: common.peers.clone(),

@@ -4,21 +4,20 @@
 //! unless the URL has `sslmode=disable`.
 
 use crate::error::{AccessError, WriteError};
-use crate::tls::Tls;
+use crate::{tls, url};
 use cloudlysis_process::settings::{Key, Settings};
 use std::fmt;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::task::JoinSet;
-use tokio_postgres::config::{Host, SslMode};
-use tokio_postgres::{Client, Config};
+use tokio_postgres::config::SslMode;
+use tokio_postgres::{Client, Config, SimpleQueryMessage};
+use tokio_postgres_rustls::MakeRustlsConnect;
 
 /// For a connection, and for each statement whose work does not depend on the size of a table.
 const RESPOND_WITHIN: Duration = Duration::from_secs(30);
-/// For one of the hosts in the URL.
-const CONNECT_WITHIN: Duration = Duration::from_secs(5);
-const KEEPALIVE: Duration = Duration::from_secs(10);
+
+const SECOND_CONNECTION_WITHIN: Duration = Duration::from_secs(3);
 
 /// - A statement that waits for a lock makes readers wait behind it, so it gives up soon.
 /// - The server ends the session of a lost machine after 40 seconds, which frees its advisory lock.
@@ -66,7 +65,7 @@ impl Database {
         Ok(database)
     }
 
-    fn load(&self) -> Result<(Config, Tls), AccessError> {
+    fn load(&self) -> Result<(Config, MakeRustlsConnect), AccessError> {
         let (url, key) = match &self.url {
             Url::Text(text) => (text.clone(), Key::PostgresUrl),
             Url::File(path) => {
@@ -74,26 +73,64 @@ impl Database {
             }
         };
 
-        let config = parse(url.trim(), self.ca_file.is_some()).ok_or(AccessError::Url(key.name()))?;
+        let (config, certificates) =
+            url::parse(url.trim_start_matches('\u{feff}').trim(), self.ca_file.as_deref(), key.name())?;
         let is_encrypted = config.get_ssl_mode() != SslMode::Disable;
-        let tls = if is_encrypted { Tls::trusting(self.ca_file.as_deref())? } else { Tls::unused()? };
-        Ok((config, tls))
+        Ok((config, tls::connector(is_encrypted.then_some(&certificates))?))
     }
 
-    pub(crate) async fn connect(&self) -> Result<Connection, WriteError> {
+    async fn open(&self) -> Result<Connection, WriteError> {
         let (config, tls) = self.load()?;
         let (client, connection) = in_time(config.connect(tls)).await?;
 
         // When the connection fails, the next statement fails too.
         let mut task = JoinSet::new();
         task.spawn(async { drop(connection.await) });
+        Ok(Connection { client, _task: task })
+    }
 
+    /// Whether a pooler gives the session of this connection to others. Then a second connection gets the same session, or
+    /// this one gets another while the second holds its own.
+    async fn shares_session(&self, own: &Connection) -> Result<bool, WriteError> {
+        let first = own.session("").await?;
+
+        // A pool or a limit of one connection cannot be tested.
+        let hold = async {
+            let other = self.open().await?;
+            Ok::<_, WriteError>((other.session("BEGIN; ").await?, other))
+        };
+        let Ok(Ok((of_other, other))) = tokio::time::timeout(SECOND_CONNECTION_WITHIN, hold).await else {
+            return Ok(false);
+        };
+
+        let is_shared = of_other == first || own.session("").await? != first;
+        in_time(other.client.batch_execute("ROLLBACK")).await?;
+        Ok(is_shared)
+    }
+
+    pub(crate) async fn connect(&self) -> Result<Connection, WriteError> {
+        let connection = self.open().await?;
+        if self.shares_session(&connection).await? {
+            return Err(WriteError::Pooler);
+        }
+
+        let client = &connection.client;
         in_time(client.batch_execute(SESSION)).await?;
         let encoding: String = in_time(client.query_one("SHOW server_encoding", &[])).await?.try_get(0)?;
         if encoding != "UTF8" {
             return Err(WriteError::Encoding(encoding));
         }
-        Ok(Connection { client, _task: task })
+        Ok(connection)
+    }
+}
+
+impl Connection {
+    /// The process that serves it, after the statements `before`. It prepares nothing, so it works through every pooler.
+    async fn session(&self, before: &str) -> Result<Option<String>, WriteError> {
+        let messages = in_time(self.client.simple_query(&format!("{before}SELECT pg_backend_pid()"))).await?;
+        Ok(messages.iter().find_map(|message| {
+            if let SimpleQueryMessage::Row(row) = message { row.get(0).map(str::to_owned) } else { None }
+        }))
     }
 }
 
@@ -102,67 +139,4 @@ pub(crate) async fn in_time<T>(
     request: impl Future<Output = Result<T, tokio_postgres::Error>>,
 ) -> Result<T, WriteError> {
     Ok(tokio::time::timeout(RESPOND_WITHIN, request).await.map_err(|_| WriteError::NoResponse)??)
-}
-
-/// The error of the parser is dropped, because it can quote a part of the password.
-fn parse(url: &str, has_ca_file: bool) -> Option<Config> {
-    // The client does not know this mode. Its `require` does the same here, because certificates are always verified.
-    let mut config: Config = url.replace("sslmode=verify-full", "sslmode=require").parse().ok()?;
-    if config.get_hosts().is_empty() {
-        return None;
-    }
-
-    if config.get_ssl_mode() == SslMode::Prefer {
-        let is_local =
-            config.get_hosts().iter().all(is_local) && config.get_hostaddrs().iter().all(IpAddr::is_loopback);
-        config.ssl_mode(if is_local && !has_ca_file { SslMode::Disable } else { SslMode::Require });
-    }
-    if config.get_application_name().is_none() {
-        config.application_name("cloudlysis-sink");
-    }
-    if config.get_connect_timeout().is_none() {
-        config.connect_timeout(CONNECT_WITHIN);
-    }
-
-    config.keepalives_idle(KEEPALIVE).keepalives_interval(KEEPALIVE).keepalives_retries(3);
-    Some(config)
-}
-
-fn is_local(host: &Host) -> bool {
-    match host {
-        Host::Tcp(name) => {
-            name == "localhost" || name.parse().is_ok_and(|address: IpAddr| address.is_loopback())
-        }
-        Host::Unix(_) => true,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn another_machine_needs_tls_unless_it_is_turned_off() {
-        for (url, has_ca_file, expected) in [
-            ("postgres://u@db.example/d", false, SslMode::Require),
-            ("postgres://u@db.example/d?sslmode=prefer", false, SslMode::Require),
-            ("postgres://u@localhost,db.example/d", false, SslMode::Require),
-            ("postgres://u@db.example/d?sslmode=disable", false, SslMode::Disable),
-            ("postgres://u@127.0.0.1/d", false, SslMode::Disable),
-            ("postgres://u@127.0.0.1/d", true, SslMode::Require),
-            ("postgres://u@localhost/d?sslmode=verify-full", false, SslMode::Require),
-            ("postgres://u@%2Frun%2Fpostgresql/d", false, SslMode::Disable),
-        ] {
-            assert_eq!(parse(url, has_ca_file).expect("a URL").get_ssl_mode(), expected, "{url}");
-        }
-    }
-
-    #[test]
-    fn an_invalid_url_is_not_quoted() {
-        for url in ["postgres://u:p@h/d?secret=1", "postgres://u:secret", "secret", "mysql://u:secret@h/d"] {
-            let database = Database { url: Url::Text(url.to_owned()), ca_file: None };
-            let error = database.load().map(drop).expect_err("an error").to_string();
-            assert!(error.contains("`postgres.url`") && !error.contains("secret"), "{error}");
-        }
-    }
 }

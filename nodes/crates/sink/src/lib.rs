@@ -31,6 +31,7 @@ mod snapshot;
 mod sql;
 mod table;
 mod tls;
+mod url;
 mod writer;
 
 pub use options::{Options, OptionsError};

@@ -15,6 +15,12 @@ const SAME_KEY: &str = "present.tenant = wanted.tenant AND present.id = wanted.i
 pub(crate) const COLUMNS: &str = "SELECT attname::text, format_type(atttypid, atttypmod) FROM pg_attribute \
     WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped";
 
+/// The number of the columns of a table, the nullable ones, and whether a foreign key refers to others than those of the
+/// primary key. That is null without any foreign key.
+pub(crate) const USER_CONSTRAINTS: &str = "SELECT count(*), array_agg(attname::text) FILTER (WHERE NOT attnotnull), \
+     (SELECT bool_or(NOT indisprimary) FROM pg_constraint JOIN pg_index ON indexrelid = conindid WHERE confrelid = to_regclass($1)) \
+     FROM pg_attribute WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped";
+
 #[derive(Debug)]
 pub(crate) struct Sql {
     /// Both with their schema, and quoted.
@@ -140,14 +146,33 @@ impl Sql {
             "DELETE FROM {table} AS present WHERE NOT EXISTS (SELECT FROM {STAGE} AS wanted WHERE {SAME_KEY})"
         );
 
-        let values =
-            |row: &str| list(layout.value_columns().map(|(name, _)| format!("{row}.{}", quoted(name))));
-        let is_equal = format!("ROW({})::text = ROW({})::text", values("present"), values("wanted"));
         let different = format!(
-            "SELECT * FROM {STAGE} AS wanted \
-             WHERE NOT EXISTS (SELECT FROM {table} AS present WHERE {SAME_KEY} AND {is_equal})"
+            "SELECT * FROM {STAGE} AS wanted WHERE NOT EXISTS (SELECT FROM {table} AS present WHERE {SAME_KEY} AND {})",
+            is_equal(layout)
         );
         [delete, self.upsert_from(layout, &different)]
+    }
+
+    /// Removes the old values of the rows that differ from the stage. PostgreSQL checks a unique index for each row, so a value
+    /// could not move from one row to another.
+    ///
+    /// With `nullable`, the rows stay, and the sink's own columns among these become null where they differ.
+    pub(crate) fn release_values(&self, layout: &Layout, nullable: Option<&[String]>) -> String {
+        let table = &self.table;
+        let differing = format!("{STAGE} AS wanted WHERE {SAME_KEY} AND NOT {}", is_equal(layout));
+        let Some(nullable) = nullable else {
+            return format!("DELETE FROM {table} AS present USING {differing}");
+        };
+
+        let cleared = layout.value_columns().filter(|(name, _)| nullable.iter().any(|column| column == name));
+        let assignments = cleared.map(|(name, _)| {
+            format!("{0} = CASE WHEN present.{0}::text = wanted.{0}::text THEN present.{0} END", quoted(name))
+        });
+        // The list must not be empty.
+        format!(
+            "UPDATE {table} AS present SET {} FROM {differing}",
+            list(assignments.chain(["id = present.id".to_owned()]))
+        )
     }
 
     fn upsert_from(&self, layout: &Layout, rows: &str) -> String {
@@ -175,6 +200,11 @@ pub(crate) fn fill_stage(layout: &Layout) -> String {
 /// The planner needs the size of the stage, and nothing analyses a temporary table by itself.
 pub(crate) fn analyze_stage() -> String {
     format!("ANALYZE {STAGE} (tenant, id)")
+}
+
+fn is_equal(layout: &Layout) -> String {
+    let values = |row: &str| list(layout.value_columns().map(|(name, _)| format!("{row}.{}", quoted(name))));
+    format!("(ROW({})::text = ROW({})::text)", values("present"), values("wanted"))
 }
 
 /// Makes typed rows of one array of texts for each column.

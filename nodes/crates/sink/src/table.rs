@@ -187,11 +187,7 @@ impl Table {
             None => in_time(transaction.batch_execute(&sql.create_table(layout))).await?,
         }
 
-        // These statements take as long as the size of the table requires.
-        let mut changed_rows = 0;
-        for statement in sql.merge_stage(layout) {
-            changed_rows += transaction.execute(&statement, &[]).await?;
-        }
+        let changed_rows = merge(&transaction, sql, layout).await?;
 
         let revision = i64::from_be_bytes(random());
         let [stream, seq] = numbers_of(position);
@@ -265,6 +261,44 @@ async fn alter(
         transaction.batch_execute(&statement).await?;
     }
     Ok(())
+}
+
+/// Makes the table equal to the stage, and returns the number of changed rows. That takes as long as its size requires.
+async fn merge(transaction: &Transaction<'_>, sql: &Sql, layout: &Layout) -> Result<u64, WriteError> {
+    let write = async || {
+        let mut changed_rows = 0;
+        for statement in sql.merge_stage(layout) {
+            changed_rows += transaction.execute(&statement, &[]).await?;
+        }
+        Ok(changed_rows)
+    };
+
+    in_time(transaction.batch_execute("SAVEPOINT before_merge")).await?;
+    let conflict = match write().await {
+        Err(error) if WriteError::is_conflict(&error) => error,
+        result => return result,
+    };
+
+    in_time(transaction.batch_execute("ROLLBACK TO before_merge")).await?;
+    let Some(release) = release_statement(transaction, sql, layout).await? else { return Err(conflict) };
+    transaction.batch_execute(&release).await?;
+    write().await
+}
+
+/// What lets values move between the rows of a table with a unique index. `None` if that could change data of a user.
+async fn release_statement(
+    transaction: &Transaction<'_>,
+    sql: &Sql,
+    layout: &Layout,
+) -> Result<Option<String>, WriteError> {
+    let found = in_time(transaction.query_one(sql::USER_CONSTRAINTS, &[&sql.table])).await?;
+    let has_user_columns = found.try_get::<_, i64>(0)? > layout.columns().count() as i64;
+    let nullable = found.try_get::<_, Option<Vec<String>>>(1)?.unwrap_or_default();
+    let has_referenced_values: Option<bool> = found.try_get(2)?;
+
+    let must_keep_rows = has_user_columns || has_referenced_values.is_some();
+    let statement = sql.release_values(layout, must_keep_rows.then_some(&nullable));
+    Ok((has_referenced_values != Some(true)).then_some(statement))
 }
 
 async fn delete_rows(transaction: &Transaction<'_>, sql: &Sql, update: &Update) -> Result<(), WriteError> {

@@ -80,7 +80,7 @@ impl Writer {
         self.report_unfit(Unfit::default());
 
         while let Ok(Err(error)) = AssertUnwindSafe(self.session()).catch_unwind().await {
-            if error.suggests_other_columns() {
+            if error.needs_comparison() {
                 self.written = None;
             }
             self.set_state(State::Failed(error.to_string()));

@@ -53,7 +53,7 @@ async fn claim(
     kind: &str,
     id: &EntityId,
 ) -> Result<bool, VerbError> {
-    let of_tenant = node.of_tenant(tenant.as_str());
+    let of_tenant = node.of_tenant(tenant.in_requests());
     let claimed: NodeResponse<Claimed> =
         call(&of_tenant, Operation::AggregateClaim, &[kind, id.as_str()], &json!({})).await?;
     let Some(problem) = claimed.read()?.problem else { return Ok(true) };

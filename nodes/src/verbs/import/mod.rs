@@ -51,6 +51,11 @@ pub enum ImportError {
     Schema(String),
     #[error("line {line}: {source}; the import has stopped, and the same command continues it")]
     Stopped { line: u64, source: RequestError },
+    #[error(
+        "line {line}: an earlier import has booked the same cells with another meaning, so the import has stopped: name the \
+notation of that import with --decimal-mark or --date-order, or remove the row; with the other notation, it is a new row"
+    )]
+    OtherReading { line: u64 },
     #[error("the import was interrupted; the same command continues it")]
     Interrupted,
     #[error("{rejected} of {rows} rows are rejected{hint}")]
@@ -61,7 +66,7 @@ impl ImportError {
     pub(super) const fn exit_code(&self) -> u8 {
         match self {
             Self::File { .. } | Self::NotAFile(_) | Self::RejectsExist(_) => exit::INVALID,
-            Self::Rejects { .. } | Self::Schema(_) => exit::FAILED,
+            Self::Rejects { .. } | Self::Schema(_) | Self::OtherReading { .. } => exit::FAILED,
             Self::Description(source) | Self::Stopped { source, .. } => source.exit_code(),
             Self::UnknownCommand(_) => exit::NOT_FOUND,
             Self::Interrupted => exit::UNAVAILABLE,

@@ -77,7 +77,7 @@ impl Report {
                 row.key.clear();
                 self.reject(
                     &row,
-                    "command_id_reused: this row was sent before, by another caller or in another notation, such as 007 for 7; \
+                    "command_id_reused: this row was sent before in another notation, such as 007 for 7; \
                      remove it, or import it with a new --id if it is a new row",
                 )?;
             }

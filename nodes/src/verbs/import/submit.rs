@@ -28,7 +28,7 @@ pub(super) enum Outcome {
     /// In a dry run: the row matches the schema.
     Valid,
     Rejected(String),
-    /// An earlier import has sent the row as another caller, or in another notation. It may have been accepted or refused.
+    /// An earlier import has sent the row in another notation. It may have been accepted or refused.
     SentInOtherForm,
 }
 
@@ -55,18 +55,52 @@ impl<'a> Target<'a> {
     ) -> impl Future<Output = Result<Outcome, ImportError>> + use<'t, 'a> {
         let line = row.line;
         let id = command.id.clone();
-        let body =
-            json!({ "command": self.command, "payload": command.payload, "command_id": row.key }).to_string();
-        async move { self.repeat(&id, &body).await.map_err(|source| ImportError::Stopped { line, source }) }
+        let body_of = |command: &Command, key: &str| {
+            json!({ "command": self.command, "payload": command.payload, "command_id": key }).to_string()
+        };
+        let body = body_of(command, &row.key);
+        let others =
+            Vec::from_iter(row.other_readings.iter().map(|other| body_of(&other.command, &other.key)));
+
+        async move {
+            let stopped = |source| ImportError::Stopped { line, source };
+            for other in others {
+                if self.was_accepted(&id, &other).await.map_err(stopped)? {
+                    return Err(ImportError::OtherReading { line });
+                }
+            }
+
+            let (response, is_repeated) = self.repeat(&id, &body, &[]).await.map_err(stopped)?;
+            outcome(&response, is_repeated).map_err(stopped)
+        }
     }
 
-    async fn repeat(&self, id: &str, body: &str) -> Result<Outcome, RequestError> {
+    /// Asks whether a command was accepted before. Its conditions exclude each other, so it is not carried out now.
+    async fn was_accepted(&self, id: &str, body: &str) -> Result<bool, RequestError> {
+        let (response, _) = self.repeat(id, body, &[("if-match", "*"), ("if-none-match", "*")]).await?;
+        match response.status.as_u16() {
+            200 => Ok(response.body["duplicate"] == true),
+            400 | 403 | 412 | 413 | 422 => Ok(false),
+            _ => Err(response.refusal()),
+        }
+    }
+
+    /// Returns the last response, and whether an earlier attempt may have been carried out.
+    async fn repeat(
+        &self,
+        id: &str,
+        body: &str,
+        headers: &[(&str, &str)],
+    ) -> Result<(Response, bool), RequestError> {
         let path = ["v1", "commands", self.aggregate, id];
         let mut started = Instant::now();
         let mut is_repeated = false;
         loop {
-            let with_body =
-                |request: reqwest::RequestBuilder| request.timeout(RESPONSE_WITHIN).body(body.to_owned());
+            let with_body = |request: reqwest::RequestBuilder| {
+                let request =
+                    headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+                request.timeout(RESPONSE_WITHIN).body(body.to_owned())
+            };
             let result = exchange(self.node, Method::POST, &path, with_body).await;
 
             let pause = match &result {
@@ -82,7 +116,7 @@ impl<'a> Target<'a> {
 
             match pause {
                 Some(pause) if started.elapsed() + pause <= REPEAT_WITHIN => tokio::time::sleep(pause).await,
-                Some(_) | None => return outcome(&result?, is_repeated),
+                Some(_) | None => return Ok((result?, is_repeated)),
             }
             is_repeated |= !result.is_ok_and(|response| matches!(response.status.as_u16(), 429 | 503));
         }

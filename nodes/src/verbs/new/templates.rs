@@ -29,7 +29,7 @@ const PAYMENT: Files = files!(
 const SHOP: Files = files!(
     "shop": "README.md", "aggregates/order.yaml", "aggregates/stock.yaml", "app.yaml", "definitions.yaml",
     "effects/charge_card.yaml", "projections/articles.yaml", "projections/orders.yaml", "sagas/checkout.yaml",
-    "schemas/order.yaml", "simulation/orders.yaml", "tests/checkout.yaml",
+    "schemas/order.yaml", "schemas/reservation.yaml", "simulation/orders.yaml", "tests/checkout.yaml",
 );
 
 /// The name of a template, and its files.

@@ -52,7 +52,7 @@ fn request(node: &NodeArguments, method: Method, path: &[&str]) -> Result<Reques
 
     let mut request = client.request(method, url);
     if let Some(tenant) = &node.tenant {
-        // Tables print the default tenant as `_`.
+        // A node of an earlier release would take `_` for another tenant.
         request = request.header("x-tenant-id", if tenant == "_" { "" } else { tenant });
     }
     if let Some(target) = &node.target {

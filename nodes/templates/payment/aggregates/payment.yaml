@@ -10,6 +10,7 @@ schemas:
       properties:
         amount: { type: string, pattern: '^[0-9]{1,9}\.[0-9]{2}$' }
         card: { type: string }
+    fail: { type: object, required: [reason], properties: { reason: { type: string } } }
 
 commands:
   request:

@@ -14,7 +14,7 @@ on_event:
           name: authorise_card
           payload: { payment: = event.aggregate_id, amount: = event.payload.amount, card: = event.payload.card }
   authorisation.succeeded:
-    set: { authorisation: = event.payload.id }
+    set: { authorisation: = string(event.payload.id) }
     work: [{ name: authorise, command: { aggregate: payment, id: = state.payment, name: authorise } }]
     timers: [{ name: hold, after: = hold_time }]
   authorisation.failed:

@@ -3,7 +3,9 @@ aggregate: order
 initial_state: { status: none }
 
 schemas:
-  commands: { place: schemas/order.yaml }
+  commands:
+    place: schemas/order.yaml
+    cancel: { type: object, required: [reason], properties: { reason: { type: string } } }
 
 commands:
   place:

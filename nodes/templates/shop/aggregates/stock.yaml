@@ -8,6 +8,8 @@ schemas:
       type: object
       required: [qty]
       properties: { qty: { type: integer, minimum: 1 } }
+    reserve: schemas/reservation.yaml
+    release: schemas/reservation.yaml
 
 commands:
   add:

@@ -8,7 +8,7 @@ const TICKET: &str = "
 aggregate: ticket
 initial_state: { owner: nobody }
 commands:
-  open: { events: [{ type: opened }], reply: { owner: = command.caller } }
+  open: { when: state.owner == 'nobody', events: [{ type: opened }], reply: { owner: = command.caller } }
   close:
     - when: command.caller != state.owner
       refusal: { code: not_yours, message: only the owner may close it }
@@ -72,7 +72,8 @@ async fn a_caller_waits_for_its_own_sagas_only() {
     // Whoever knows the id of a command does not get its reply.
     let repeated = json!({ "command": "open", "command_id": format!("open-{}", anna.credential) });
     let request = ben.request("POST", "/v1/commands/ticket/t-1").header("x-tenant-id", "acme");
-    assert_eq!(send(request.json(&repeated)).await.problem(), "command_id_reused");
+    let of_ben = send(request.json(&repeated)).await;
+    assert_eq!((of_ben.status, &of_ben.body["reply"]), (422, &Value::Null), "{of_ben:?}");
     assert_eq!(command(&anna, "open", "").await.body["reply"], opened.body["reply"]);
 
     assert_eq!(get(&anna, "acme", url).await.status, 202);

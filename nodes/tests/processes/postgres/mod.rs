@@ -172,7 +172,13 @@ async fn an_outage_with_more_changes_than_fit_into_memory_loses_nothing() {
 
     setup.postgres.start(&[]).await;
     setup.table_equals_view(4_001).await;
-    assert_eq!(comparisons(&sink), 2);
+
+    // The sink writes its log after the commit.
+    eventually(
+        "the second comparison",
+        async || if comparisons(&sink) == 2 { Ok(()) } else { Err(sink.log()) },
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -332,4 +338,58 @@ async fn the_certificate_of_the_database_is_verified() {
     setup.put("acme", "a", json!({})).await;
     setup.table_equals_view(1).await;
     assert_eq!(setup.postgres.value("SELECT count(*) FROM pg_stat_ssl WHERE ssl").await, "1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn values_move_between_the_rows_of_a_unique_index() {
+    let (mut sink, setup) = with_two_items().await;
+    setup.postgres.execute("CREATE UNIQUE INDEX ON items (qty)").await;
+
+    setup.put("acme", "a", json!({ "qty": 7 })).await;
+    until_ready_says(&sink, 503, "duplicate key").await;
+
+    setup.put("globex", "a", json!({ "qty": 3 })).await;
+    setup.table_equals_view(2).await;
+
+    // A comparison must not pass a null on to the rows of a user.
+    setup.postgres.execute("CREATE TABLE notes (qty bigint REFERENCES items (qty) ON UPDATE CASCADE); INSERT INTO notes VALUES (7)").await;
+    sink.kill();
+    setup.put("acme", "a", json!({ "qty": 7, "name": "mug" })).await;
+    sink.restart().await;
+    setup.table_equals_view(2).await;
+    assert_eq!(setup.postgres.value("SELECT qty FROM notes").await, "7");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL and openssl"]
+async fn a_self_signed_certificate_is_trusted_if_the_url_names_it() {
+    let mut setup = Setup::start().await;
+    for name in ["server", "other"] {
+        openssl(
+            &setup.world,
+            &format!("req -x509 -newkey rsa:2048 -nodes -subj /CN=db -keyout {name}.key -out {name}.pem"),
+        );
+    }
+    for name in ["server.key", "server.pem"] {
+        setup.postgres.write(name, &std::fs::read(setup.world.data(name)).expect("a file"));
+    }
+    setup.postgres.crash();
+    setup.postgres.start(&["ssl=on", "ssl_cert_file=../server.pem", "ssl_key_file=../server.key"]).await;
+
+    let trusting = |name: &str| {
+        let file = setup.world.data(name);
+        format!(
+            "{}?sslmode=verify-ca&channel_binding=require&sslrootcert={}",
+            setup.postgres.url(),
+            file.display()
+        )
+    };
+    setup.set_url(&trusting("other.pem"));
+    let sink = setup.sink("sink", &[]).await;
+    until_ready_says(&sink, 503, "`sslrootcert`").await;
+
+    setup.set_url(&trusting("server.pem"));
+    setup.put("acme", "a", json!({})).await;
+    setup.table_equals_view(1).await;
 }

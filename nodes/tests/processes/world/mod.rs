@@ -181,6 +181,13 @@ impl World {
         let folder = self.data("application");
         std::fs::create_dir_all(&folder).expect("created");
         copy_folder(Path::new(SHOP), &folder);
+
+        // Most added manifests have no schemas.
+        if !manifests.is_empty() {
+            let app = std::fs::read_to_string(folder.join("app.yaml")).expect("a manifest");
+            std::fs::write(folder.join("app.yaml"), app.replace("types: strict\n", "")).expect("written");
+        }
+
         for (name, text) in manifests {
             let path = folder.join(name);
             std::fs::create_dir_all(path.parent().expect("a folder")).expect("created");

@@ -3,8 +3,9 @@
 
 use super::command::{invalid, program_failed};
 use super::load::subject;
-use super::record::{CommandRow, EvolveError, Record, RecordedRefusal};
+use super::record::{EvolveError, Record};
 use super::registry::{faults, invariants, marks};
+use super::responses::{CommandRow, RecordedRefusal, fingerprint, second_key};
 use super::{
     Aggregate, AggregateKey, CONFLICTS_PER_ATTEMPT, Input, Output, Reply, Response, SentAppend, Stage, keys,
 };
@@ -18,13 +19,13 @@ use cloudlysis_machine::outcome::{Outcome, Token};
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::envelope::{Command, Event, EventMessage, MESSAGE_BYTES_MAX};
-use cloudlysis_machine::wire::fingerprint::Fingerprint;
 use cloudlysis_machine::wire::headers::{self, Headers};
 use cloudlysis_machine::wire::keys::event_message_id;
 use cloudlysis_machine::wire::response::{PublishRefused, Published};
 use cloudlysis_machine::wire::stream::PlatformStream;
 use cloudlysis_manifest::manifest::AggregateDef;
 use cloudlysis_manifest::program::contract::Refusal;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The content of the message that a command appends.
@@ -98,7 +99,8 @@ impl Aggregate {
             return self.on_obstacle(now, key, definition, before, obstacle, cx);
         }
 
-        let headers = append_headers(key, command, &message, expected_last_seq, self.config.faults);
+        let headers =
+            append_headers(key, definition, command, &message, expected_last_seq, self.config.faults);
         let give_up_at = now.mono.plus_ms(self.config.limits.response_timeout_ms);
         let token = self.attempts.start(key.clone(), give_up_at);
         let subject = subject(key);
@@ -277,8 +279,8 @@ impl Aggregate {
         }
 
         // A repeated command gets the same response from this row.
-        let Command { name, payload, caller, .. } = &current.pending.command;
-        let fingerprint = Some(Fingerprint::of(name, payload));
+        let command @ Command { caller, .. } = &current.pending.command;
+        let fingerprint = Some(fingerprint(command, self.config.definitions.get(&key.kind)));
         let reply = match response {
             Response::Refused(refusal) => {
                 let recorded = RecordedRefusal::event(&refusal).payload;
@@ -286,10 +288,10 @@ impl Aggregate {
                 Reply::Refused(refusal)
             }
             Response::Accepted { reply } => {
-                let row = CommandRow { seq, version, fingerprint, reply, caller: caller.clone() };
-                let command_key = keys::command(&key.tenant, &key.kind, &key.id, &command_id);
-                cx.put(Table::Command, &command_key, &row.encode());
-                Reply::Accepted { command_id, seq, version, duplicate: false, reply: row.reply }
+                let row =
+                    CommandRow { seq, version, fingerprint, reply: reply.clone(), caller: caller.clone() };
+                row.stage(key, &command_id, &BTreeMap::new(), cx)?;
+                Reply::Accepted { command_id, seq, version, duplicate: false, reply }
             }
         };
 
@@ -351,13 +353,16 @@ fn event_message(
 /// The headers of an append. With them, the broker drops a duplicate and refuses the message after another writer's.
 fn append_headers(
     key: &AggregateKey,
+    definition: &Arc<AggregateDef>,
     command: &Command,
     message: &EventMessage,
     expected_last_seq: u64,
     faults: InjectedFaults,
 ) -> Headers {
-    let message_id = event_message_id(&key.tenant, &key.kind, &key.id, message.command_id.as_ref());
-    let fingerprint = Fingerprint::of(&command.name, &command.payload);
+    let id = &command.command_id;
+    let fingerprint = fingerprint(command, Some(definition));
+    let of_caller = second_key(id, command.caller.as_deref(), Some(fingerprint));
+    let message_id = event_message_id(&key.tenant, &key.kind, &key.id, of_caller.as_ref().or(Some(id)));
 
     let mut all = message.context.headers(&key.tenant);
     all.append(headers::NATS_MSG_ID, &message_id);

@@ -1,8 +1,11 @@
 //! The life of a command: it is accepted into a queue, decided, and answered.
 
 use super::append::NewEvents;
-use super::record::{CommandRow, Record, RecordedRefusal, Refusals, Refused};
+use super::record::Record;
 use super::registry::{faults, marks};
+use super::responses::{
+    CommandRow, RecordedRefusal, Refusals, Refused, fingerprint, is_of_import, is_reused_id,
+};
 use super::unique::KnownClaims;
 use super::{
     Aggregate, AggregateKey, CurrentCommand, Input, Output, PendingCommand, Reply, Requester, Response,
@@ -14,7 +17,6 @@ use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::envelope::Command;
-use cloudlysis_machine::wire::fingerprint::Fingerprint;
 use cloudlysis_machine::wire::id::CommandId;
 use cloudlysis_manifest::manifest::{AggregateDef, CLAIMS};
 use cloudlysis_manifest::program::Gas;
@@ -167,8 +169,8 @@ impl Aggregate {
             (Task::Read | Task::Claim, None) if !has_read_tail => {
                 self.load(now, key, record.last_seq + 1, cx)
             }
-            (Task::Read, None) => self.respond_with_state(key, record, cx),
-            (Task::Claim, None) => self.claim_present_values(key, &definition, record, cx),
+            (Task::Read, None) => self.respond_with_state(key, &definition, record, cx)?,
+            (Task::Claim, None) => self.claim_present_values(key, &definition, record, cx)?,
             (Task::ExpireClaim { after }, None) => {
                 self.expire_claim(now, key, &definition, record, after, cx)?
             }
@@ -190,9 +192,11 @@ impl Aggregate {
         let has_read_tail = current.has_read_tail;
 
         // The row may be behind the stream, so a precondition fails only after the tail was read.
-        if !precondition_holds(&current.pending.command, record.version) {
+        if let Some(precondition) = &current.pending.command.precondition
+            && let Some(version) = record.fails(precondition, key, definition, cx.txn())?
+        {
             if has_read_tail {
-                self.finish(key, Reply::PreconditionFailed { version: record.version }, cx);
+                self.finish(key, Reply::PreconditionFailed { version }, cx);
             } else {
                 self.load(now, key, record.last_seq + 1, cx);
             }
@@ -280,15 +284,20 @@ impl Aggregate {
             || (current.appended && self.config.faults.has(faults::AGGREGATE_REPEAT_IS_NEW));
 
         let ignores_rows = current.appended && self.config.faults.has(faults::AGGREGATE_CONFLICT_IS_FOREIGN);
-        let accepted = CommandRow::read(key, command_id, cx.txn())?;
+        let definition = self.config.definitions.get(&key.kind);
+        let accepted = CommandRow::repeated_by(key, command, definition, cx.txn())?;
         if let Some(CommandRow { seq, version, fingerprint, reply, caller }) = accepted
             && !ignores_rows
         {
             // A reply can contain what only its caller may know.
             let is_foreign_reply = reply.is_some() && caller != command.caller && !command.record_refusal;
-            if is_reused_id(command, fingerprint) || is_foreign_reply {
+            if is_reused_id(command, definition, fingerprint)
+                || (is_foreign_reply && !is_of_import(command_id))
+            {
                 return Ok(Some(reused_id_reply(command_id)));
             }
+            let reply = reply.filter(|_| !is_foreign_reply);
+
             cx.mark(if is_own { marks::AGGREGATE_FOUND_OWN } else { marks::AGGREGATE_DUPLICATE });
             let command_id = command_id.clone();
             return Ok(Some(Reply::Accepted { command_id, seq, version, duplicate: !is_own, reply }));
@@ -296,10 +305,10 @@ impl Aggregate {
 
         let refused = match RecordedRefusal::read(key, command_id, cx.txn())? {
             Some(refused) => Some(refused),
-            None => Refusals::read(key, cx.txn())?.find(command_id).cloned(),
+            None => Refusals::read(key, cx.txn())?.find(command).cloned(),
         };
-        let Some(Refused { refusal, fingerprint }) = refused else { return Ok(None) };
-        if is_reused_id(command, fingerprint) {
+        let Some(Refused { refusal, fingerprint, .. }) = refused else { return Ok(None) };
+        if is_reused_id(command, definition, fingerprint) {
             return Ok(Some(reused_id_reply(command_id)));
         }
         cx.mark(if is_own { marks::AGGREGATE_FOUND_OWN } else { marks::AGGREGATE_SAME_REFUSAL });
@@ -323,7 +332,13 @@ impl Aggregate {
             return Err(invalid_payload(definition, errors));
         }
 
-        let input = command.program_input(now.wall);
+        let mut input = command.program_input(now.wall);
+        if let Some(payload) =
+            schemas.commands.get(&command.name).and_then(|schema| schema.with_integers(&command.payload))
+        {
+            input["payload"] = payload;
+        }
+
         let failed = |detail: String| program_failed(command, Some(program), &detail);
         let decision = contract::decide(program, &record.state, &input, &mut Gas::new(self.config.gas_max))
             .map_err(|error| failed(error.describe(definition.hides_values)))?;
@@ -355,8 +370,9 @@ impl Aggregate {
         };
 
         let mut refusals = Refusals::read(key, cx.txn())?;
-        let Command { command_id, name, payload, .. } = &current.pending.command;
-        let refused = Refused { refusal: refusal.clone(), fingerprint: Some(Fingerprint::of(name, payload)) };
+        let command @ Command { command_id, caller, .. } = &current.pending.command;
+        let fingerprint = Some(fingerprint(command, self.config.definitions.get(&key.kind)));
+        let refused = Refused { refusal: refusal.clone(), fingerprint, caller: caller.clone() };
         refusals.add(command_id.clone(), refused, self.config.limits.refusals_max);
         cx.put(Table::Refusal, &keys::aggregate(&key.tenant, &key.kind, &key.id), &refusals.encode());
 
@@ -437,17 +453,4 @@ fn reused_id_reply(command_id: &CommandId) -> Reply {
 
 pub(super) fn invalid(code: &str, message: String) -> Reply {
     Reply::Invalid(Refusal::new(code, message))
-}
-
-fn precondition_holds(command: &Command, version: u64) -> bool {
-    command.precondition.as_ref().is_none_or(|precondition| precondition.holds(version))
-}
-
-/// Whether the id of this command was used for another command before.
-///
-/// Sagas are exempt. They derive ids from steps or causes, so a repeated step has the same id. A changed manifest
-/// may give it another payload, but the step is already done.
-fn is_reused_id(command: &Command, earlier: Option<Fingerprint>) -> bool {
-    let Command { name, payload, record_refusal, .. } = command;
-    !record_refusal && earlier.is_some_and(|earlier| earlier != Fingerprint::of(name, payload))
 }

@@ -15,8 +15,9 @@
 
 use super::append::NewEvents;
 use super::command::invalid;
-use super::record::{CommandRow, Record};
+use super::record::Record;
 use super::registry::faults;
+use super::responses::CommandRow;
 use super::{Aggregate, AggregateKey, Input, Output, Reply, Response, Task, keys};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
@@ -53,7 +54,7 @@ impl Aggregate {
             record.behind.as_ref().map_or_else(|| record.clone(), |after_gaps| after_gaps.record.clone());
         let has_read_tail = self.queues.current(key).is_some_and(|current| current.has_read_tail);
 
-        if record.version > 0 {
+        if record.last_seq > 0 {
             let erased = NewEvents {
                 events: vec![Event::erasure(Some(reason.as_str()))],
                 response: Response::Accepted { reply: None },
@@ -89,7 +90,10 @@ impl Aggregate {
                 }
             }
             Task::Decide | Task::Read | Task::AcceptGaps(_) | Task::Claim | Task::ExpireClaim { .. } => {
-                Reply::Refused(Refusal::new(AGGREGATE_ERASED, "the aggregate was erased"))
+                Reply::Refused(Refusal::new(
+                    AGGREGATE_ERASED,
+                    "the aggregate was erased, and with it the outcomes of its earlier commands",
+                ))
             }
         };
         self.finish(key, reply, cx);

@@ -14,7 +14,7 @@ use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::envelope::{EventMessage, GapsAccepted};
 use cloudlysis_machine::wire::id::CommandId;
 use cloudlysis_manifest::manifest::AggregateDef;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 /// The last event of an earlier state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,7 +42,7 @@ pub struct Inspection<'d> {
     definition: &'d AggregateDef,
     gas_max: u64,
     /// The commands of the messages that were applied.
-    commands: BTreeSet<CommandId>,
+    commands: BTreeMap<CommandId, u64>,
     /// Whether the event log is read from its first event, without the row.
     reloaded: bool,
     until: Option<Until>,
@@ -70,7 +70,7 @@ impl<'d> Inspection<'d> {
             key: key.clone(),
             definition,
             gas_max,
-            commands: BTreeSet::new(),
+            commands: BTreeMap::new(),
             reloaded: false,
             until: None,
             is_past_end: false,
@@ -148,7 +148,7 @@ impl<'d> Inspection<'d> {
         self.record
             .apply(self.definition, *seq, &message, self.gas_max, InjectedFaults::NONE)
             .map_err(|error| error.to_string())?;
-        self.commands.extend(message.command_id.clone());
+        self.commands.extend(message.command_id.clone().map(|id| (id, *seq)));
         Ok(GapsAccepted::of(&message).map(|accepted| self.record.accept(&accepted)))
     }
 }

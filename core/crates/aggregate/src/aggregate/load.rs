@@ -1,7 +1,8 @@
 //! Loading: reads the tail of an aggregate's event log from the stream's leader, and applies it to the row.
 
-use super::record::{AcceptedGaps, CommandRow, Position, Record, RecordedRefusal};
+use super::record::{AcceptedGaps, Position, Record};
 use super::registry::{faults, marks};
+use super::responses::{CommandRow, RecordedRefusal};
 use super::{Aggregate, AggregateKey, CurrentCommand, Input, Output, Reply, Stage, StoredEvents, Tail, keys};
 use cloudlysis_consumer::consumer::MessageFingerprint;
 use cloudlysis_machine::backoff::full_jitter_ms;
@@ -17,7 +18,7 @@ use cloudlysis_machine::wire::id::CommandId;
 use cloudlysis_machine::wire::stream::PlatformStream;
 use cloudlysis_machine::wire::subject::Route;
 use cloudlysis_manifest::manifest::AggregateDef;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::mem;
 
 impl Aggregate {
@@ -98,7 +99,7 @@ impl Aggregate {
         let mut record = Record::read(key, &definition, self.config.faults, cx.txn())?;
         let read_before = record.last_read_seq();
 
-        let mut applied_commands = BTreeSet::new();
+        let mut applied_commands = BTreeMap::new();
         for message in &tail.messages {
             match self.apply(key, &definition, &mut record, message, &mut applied_commands, cx)? {
                 Ok(()) => {}
@@ -176,14 +177,14 @@ impl Aggregate {
 
     /// Applies one message of the event log to the record in memory, and stages the row of its command.
     /// The inner error is about this event log only; the outer one halts the node.
-    /// `applied_commands` collects the commands of this load: a step cannot read the rows that it has staged.
+    /// `applied_commands` collects the commands of this load, with their first sequences: a step cannot read the rows that it has staged.
     fn apply(
         &mut self,
         key: &AggregateKey,
         definition: &AggregateDef,
         record: &mut Record,
         message: &StoredEvents,
-        applied_commands: &mut BTreeSet<CommandId>,
+        applied_commands: &mut BTreeMap<CommandId, u64>,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<Result<(), FoldError>, Halt> {
         let position = format!("{}:{}", PlatformStream::AggregateEvents, message.seq);
@@ -230,11 +231,10 @@ impl Aggregate {
                     reply: decoded.reply.clone(),
                     caller: decoded.caller.clone(),
                 };
-                let command_key = keys::command(&key.tenant, &key.kind, &key.id, &command_id);
-                cx.put(Table::Command, &command_key, &row.encode());
+                row.stage(key, &command_id, applied_commands, cx)?;
             }
             self.recognise_own_append(key, &command_id, message);
-            applied_commands.insert(command_id);
+            applied_commands.entry(command_id).or_insert(message.seq);
         }
 
         if let Some(accepted) = GapsAccepted::of(&decoded) {
@@ -318,11 +318,12 @@ enum FoldError {
 pub(super) fn is_applied(
     key: &AggregateKey,
     message: &EventMessage,
-    recent: &BTreeSet<CommandId>,
+    recent: &BTreeMap<CommandId, u64>,
     txn: &dyn ReadTxn,
 ) -> Result<bool, Halt> {
-    let Some(id) = &message.command_id else { return Ok(false) };
-    Ok(recent.contains(id)
+    // Without a command, only the version identifies a message, as in views and sagas.
+    let Some(id) = &message.command_id else { return Ok(true) };
+    Ok(recent.contains_key(id)
         || CommandRow::read(key, id, txn)?.is_some()
         || RecordedRefusal::read(key, id, txn)?.is_some())
 }

@@ -73,6 +73,7 @@ mod read;
 mod record;
 pub mod registry;
 mod reply;
+mod responses;
 mod scheduler;
 mod tail;
 #[cfg(test)]
@@ -83,7 +84,8 @@ pub use erase::erasures_applied;
 pub use event_types::known_events;
 pub use inspect::{Inspection, Until};
 pub use limits::{CONFLICTS_PER_ATTEMPT, Config, Limits};
-pub use record::{AfterGaps, CommandRow, EvolveError, Record};
+pub use record::{AfterGaps, EvolveError, Record};
+pub use responses::CommandRow;
 pub use tail::TailReader;
 
 use bind::Binding;

@@ -1,17 +1,15 @@
-//! The stored rows of an aggregate: its state, its commands and its refusals.
+//! The stored state of an aggregate.
 
 use super::limits::Config;
 use super::registry::faults;
 use super::{AggregateKey, keys};
-use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::wire::envelope::{COMMAND_REFUSED, Event, EventMessage, GAPS_MAX, Gap, GapsAccepted};
-use cloudlysis_machine::wire::fingerprint::Fingerprint;
-use cloudlysis_machine::wire::id::{CommandId, Name};
+use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::wire::precondition::Precondition;
 use cloudlysis_manifest::manifest::AggregateDef;
-use cloudlysis_manifest::program::contract::Refusal;
 use cloudlysis_manifest::program::dag::SizeBound;
 use cloudlysis_manifest::program::{Gas, ProgramError};
 use serde::{Deserialize, Serialize};
@@ -81,20 +79,6 @@ pub(super) enum AcceptedGaps {
     NotAll,
 }
 
-/// The position of a command's events, and its reply. The row has two or three numbers, or JSON if there is a reply.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct CommandRow {
-    /// The sequence of their message.
-    pub seq: u64,
-    /// The version after them.
-    pub version: u64,
-    /// Identifies the content of the command. Events stored by release 0.1.0 have none.
-    pub fingerprint: Option<Fingerprint>,
-    pub reply: Option<Value>,
-    /// Who may read the reply again. It is stored only with a reply.
-    pub caller: Option<String>,
-}
-
 /// Why an event cannot be applied.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum EvolveError {
@@ -128,6 +112,45 @@ impl Record {
         }
     }
 
+    /// Whether it exists for reads and preconditions. Recorded refusals do not count: nothing has happened to the aggregate.
+    pub(super) fn exists(
+        &self,
+        key: &AggregateKey,
+        definition: &AggregateDef,
+        txn: &dyn ReadTxn,
+    ) -> Result<bool, Halt> {
+        if self.version == 0 {
+            return Ok(self.last_seq > 0);
+        }
+
+        let commands = keys::commands_of(key);
+        if self.state != definition.initial_state || Table::Command.has_any(txn, &commands)? {
+            return Ok(true);
+        }
+
+        // An event of another producer can lack a command id, and then has no row.
+        let refusals =
+            Table::Refusal.rows(txn, &commands).try_fold(0, |count, row| row.map(|_| count + 1))?;
+        Ok(refusals < self.version)
+    }
+
+    /// The version for the response, if a precondition does not hold.
+    pub(super) fn fails(
+        &self,
+        precondition: &Precondition,
+        key: &AggregateKey,
+        definition: &AggregateDef,
+        txn: &dyn ReadTxn,
+    ) -> Result<Option<u64>, Halt> {
+        let (tested, shown) = match (self.exists(key, definition, txn)?, self.version) {
+            (false, _) => (0, 0),
+            // It has only events without a version, so no version matches.
+            (true, 0) => (u64::MAX, 0),
+            (true, version) => (version, version),
+        };
+        Ok((!precondition.holds(tested)).then_some(shown))
+    }
+
     /// The sequence up to which the event log was read.
     pub(super) fn last_read_seq(&self) -> u64 {
         self.behind.as_ref().map_or(self.last_seq, |after_gaps| after_gaps.record.last_seq)
@@ -143,6 +166,11 @@ impl Record {
 
     /// Where a message whose first event has this version belongs.
     pub(super) fn position_of(&mut self, version: u64) -> Position {
+        // Like views, an aggregate applies the events of a producer that counts no versions.
+        if version == 0 {
+            return Position::Next;
+        }
+
         let last = self.tip().version;
         match version.cmp(&(last + 1)) {
             Ordering::Equal => Position::Next,
@@ -255,8 +283,12 @@ impl Record {
         }
 
         let tip = self.tip();
+        let version_before = tip.version;
         for event in &message.events {
             tip.evolve_with(definition, message, event, gas_max, faults)?;
+        }
+        if message.version == 0 {
+            tip.version = version_before;
         }
         tip.last_seq = seq;
         Ok(())
@@ -288,7 +320,8 @@ impl Record {
         let mut gas = Gas::new(gas_max);
         let failed = |error| EvolveError::of(definition, event, error);
 
-        let mut input = message.program_input(kind, &event.payload, version);
+        let mut input =
+            message.program_input(kind, &event.payload, if message.version == 0 { 0 } else { version });
         if let Some(upcast) = definition.upcasts.get(kind)
             && !faults.has(faults::AGGREGATE_SKIP_UPCAST)
         {
@@ -312,128 +345,5 @@ impl fmt::Display for AfterGaps {
             to + 1,
             from - 1
         )
-    }
-}
-
-impl CommandRow {
-    pub(super) fn read(
-        key: &AggregateKey,
-        command: &CommandId,
-        txn: &dyn ReadTxn,
-    ) -> Result<Option<Self>, Halt> {
-        let row = txn.get(Table::Command, &keys::command(&key.tenant, &key.kind, &key.id, command))?;
-        row.map(Self::decode).transpose()
-    }
-
-    /// Decodes a row.
-    ///
-    /// # Errors
-    /// [`Halt::Corrupt`] when the row is invalid.
-    pub fn decode(row: &[u8]) -> Result<Self, Halt> {
-        // No sequence is so large that its first byte is this one.
-        if row.starts_with(b"{") {
-            return cloudlysis_machine::json::decode(row).map_err(|error| Table::Command.corrupt(error));
-        }
-
-        let corrupt = || Table::Command.corrupt("expected two or three numbers");
-        let (seq, rest) = row.split_first_chunk::<8>().ok_or_else(corrupt)?;
-        let (version, rest) = rest.split_first_chunk::<8>().ok_or_else(corrupt)?;
-        let fingerprint = match rest {
-            [] => None,
-            bytes => Some(Fingerprint::from_bytes(bytes.try_into().map_err(|_| corrupt())?)),
-        };
-        Ok(Self {
-            seq: u64::from_be_bytes(*seq),
-            version: u64::from_be_bytes(*version),
-            fingerprint,
-            reply: None,
-            caller: None,
-        })
-    }
-
-    pub(super) fn encode(&self) -> Vec<u8> {
-        if self.reply.is_some() {
-            return cloudlysis_machine::json::encode(self);
-        }
-
-        let mut row = [self.seq.to_be_bytes(), self.version.to_be_bytes()].concat();
-        row.extend(self.fingerprint.map(Fingerprint::to_bytes).into_iter().flatten());
-        row
-    }
-}
-
-/// A refusal as it is stored.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub(super) struct Refused {
-    #[serde(flatten)]
-    pub(super) refusal: Refusal,
-    /// Identifies the content of the command. Refusals stored by release 0.1.0 have none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) fingerprint: Option<Fingerprint>,
-}
-
-/// A refusal that is recorded in the event log of the aggregate.
-pub(super) struct RecordedRefusal;
-
-impl RecordedRefusal {
-    /// The event that records it.
-    pub(super) fn event(refusal: &Refusal) -> Event {
-        let kind = Name::parse(COMMAND_REFUSED).expect("a name");
-        Event { kind, payload: serde_json::to_value(refusal).expect("a refusal serialises") }
-    }
-
-    pub(super) fn read(
-        key: &AggregateKey,
-        command: &CommandId,
-        txn: &dyn ReadTxn,
-    ) -> Result<Option<Refused>, Halt> {
-        let row = txn.get(Table::Refusal, &keys::command(&key.tenant, &key.kind, &key.id, command))?;
-        let refused = row.map(cloudlysis_machine::json::decode).transpose();
-        refused.map_err(|error| Table::Refusal.corrupt(error))
-    }
-
-    /// Stages the row for the payload of such an event.
-    pub(super) fn stage_row<I, O>(
-        key: &AggregateKey,
-        command: &CommandId,
-        payload: &Value,
-        fingerprint: Option<Fingerprint>,
-        cx: &mut Cx<'_, I, O>,
-    ) {
-        // A message from another program may lack the code. It still counts as a refusal.
-        let text = |field: &str| payload[field].as_str().unwrap_or_default().to_owned();
-        let refusal = Refusal::new(text("code"), text("message"));
-        let row = serde_json::to_vec(&Refused { refusal, fingerprint }).expect("a refusal serialises");
-        cx.put(Table::Refusal, &keys::command(&key.tenant, &key.kind, &key.id, command), &row);
-    }
-}
-
-/// The most recent refusals of an aggregate that are not recorded in its event log, oldest first.
-#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Refusals(Vec<(CommandId, Refused)>);
-
-impl Refusals {
-    pub(super) fn read(key: &AggregateKey, txn: &dyn ReadTxn) -> Result<Self, Halt> {
-        let row = txn.get(Table::Refusal, &keys::aggregate(&key.tenant, &key.kind, &key.id))?;
-        row.map_or(Ok(Self::default()), |row| {
-            cloudlysis_machine::json::decode(row).map_err(|error| Table::Refusal.corrupt(error))
-        })
-    }
-
-    pub(super) fn encode(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("refusals serialise")
-    }
-
-    pub(super) fn find(&self, command: &CommandId) -> Option<&Refused> {
-        let Self(refusals) = self;
-        refusals.iter().find(|(id, _)| id == command).map(|(_, refused)| refused)
-    }
-
-    /// Adds a refusal, and drops the oldest ones so that at most `max` are left.
-    pub(super) fn add(&mut self, command: CommandId, refused: Refused, max: usize) {
-        let Self(refusals) = self;
-        refusals.push((command, refused));
-        let surplus = refusals.len().saturating_sub(max);
-        refusals.drain(..surplus);
     }
 }

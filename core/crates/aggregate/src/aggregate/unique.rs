@@ -319,11 +319,11 @@ impl Aggregate {
         definition: &AggregateDef,
         record: Record,
         cx: &mut Cx<'_, Input, Output>,
-    ) {
+    ) -> Result<(), Halt> {
         let Some(PendingCommand { command, claims, .. }) =
             self.queues.current(key).map(|current| &current.pending)
         else {
-            return;
+            return Ok(());
         };
         let obstacle = match self.unique_values(definition, command, &record.state) {
             // No append follows, so a claim for an earlier sequence is as good.
@@ -332,11 +332,12 @@ impl Aggregate {
         };
 
         match obstacle {
-            None => self.respond_with_state(key, record, cx),
+            None => self.respond_with_state(key, definition, record, cx)?,
             Some(Obstacle::Unclaimed(values)) => self.start_claim(key, record.last_seq, values, cx),
             Some(Obstacle::Taken(refusal)) => self.finish(key, Reply::Refused(refusal), cx),
             Some(Obstacle::Failed(failure)) => self.finish(key, Reply::Invalid(failure), cx),
         }
+        Ok(())
     }
 
     /// Records a refusal in the event log of a holder, unless that has a message after the sequence of its claim.

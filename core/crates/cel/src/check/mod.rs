@@ -51,11 +51,23 @@ pub struct Checker<'c> {
     /// The paths for which a condition asks. It is no mistake to read them, even if no program of today writes them.
     pub asked: BTreeSet<Vec<String>>,
     pub findings: Vec<Finding>,
+    /// The operands of comparisons and calculations whose type is unknown.
+    pub untyped: Vec<Range<usize>>,
+    /// The [spellings](Type::spellings) of the values that become a part of a string.
+    pub joined: Vec<(String, String)>,
 }
 
 impl<'c> Checker<'c> {
     pub const fn new(variables: &'c Variables, zones: &'c Zones) -> Self {
-        Self { variables, zones, locals: Vec::new(), asked: BTreeSet::new(), findings: Vec::new() }
+        Self {
+            variables,
+            zones,
+            locals: Vec::new(),
+            asked: BTreeSet::new(),
+            findings: Vec::new(),
+            untyped: Vec::new(),
+            joined: Vec::new(),
+        }
     }
 
     /// The same for the body of a function whose arguments are unknown.
@@ -167,9 +179,13 @@ impl<'c> Checker<'c> {
             operand.path().map_or_else(|| "the object".to_owned(), |path| format!("`{}`", path.join(".")));
         let allowed: &[Kind] = if is_optional { &[Kind::Map, Kind::Null] } else { &[Kind::Map] };
         if !may_be(&container, allowed) {
-            let help = container
-                .has(Kind::List)
-                .then(|| format!("`list.map(item, item.{field})` reads it from each item"));
+            let help = if ["length", "size", "len", "count"].contains(&field) {
+                Some("`size(x)` is the length of a list or a string".to_owned())
+            } else {
+                container
+                    .has(Kind::List)
+                    .then(|| format!("`list.map(item, item.{field})` reads it from each item"))
+            };
             return self.report(node, format!("{parent} has no field `{field}`: it is {container}"), help);
         }
 
@@ -235,6 +251,8 @@ impl<'c> Checker<'c> {
         if !Parameter::StringOr(&[Kind::Int, Kind::UInt, Kind::Bool]).admits(key) {
             let help = "`string(x)` makes a string of a value".to_owned();
             self.report(node, format!("a key must be a string, an integer or a bool, not {key}"), Some(help));
+        } else if let Some((message, help)) = key.spellings() {
+            self.report(node, message, Some(help));
         }
     }
 
@@ -309,6 +327,7 @@ impl<'c> Checker<'c> {
         match function.name {
             "int" => self.check_cents_of_double(&arguments[0], &types[0]),
             "strftime" => self.check_time_format(&arguments[1]),
+            "join" => self.joined.extend(types[0].item().spellings()),
             _ => {}
         }
         function.returns.of(&types)
@@ -326,7 +345,11 @@ impl<'c> Checker<'c> {
 
         for (position, value) in values.iter().enumerate() {
             let parameter = parameters.get(position).filter(|_| !value.is_unwrapped);
-            self.argument("format", parameter.copied().unwrap_or(Parameter::Any), &value.node);
+            let parameter = parameter.copied().unwrap_or(Parameter::Any);
+            let found = self.argument("format", parameter, &value.node);
+            if parameter == Parameter::Any {
+                self.joined.extend(found.spellings());
+            }
         }
     }
 

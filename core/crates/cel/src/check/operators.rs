@@ -124,6 +124,8 @@ impl Checker<'_> {
 
         for term in terms {
             let operand = self.check(&term.operand);
+            self.note_operands(first, term, [&result, &operand]);
+
             let earlier = self.findings.len();
             result = self.term(&result, term, &operand);
 
@@ -131,6 +133,24 @@ impl Checker<'_> {
             self.findings[earlier..].iter_mut().for_each(|finding| finding.span.start = first.span.start);
         }
         result
+    }
+
+    /// Notes the operands of unknown type, unless they are joined with a word, and the values whose spelling is joined.
+    fn note_operands(&mut self, first: &Node, term: &Term, [left, right]: [&Type; 2]) {
+        let is_string = |of: &Type| of.has(Kind::String) && of.spellings().is_none();
+
+        for (span, own, other) in [(&first.span, left, right), (&term.operand.span, right, left)] {
+            let is_joined = term.operator == Operator::Add && is_string(other);
+            if is_joined && !other.is_dynamic() {
+                self.joined.extend(own.spellings());
+            }
+
+            let may_be_sum =
+                other.strings().is_some_and(|texts| texts.iter().any(|text| Decimal::is_usual(text)));
+            if own.is_dynamic() && (!term.joins || may_be_sum) {
+                self.untyped.push(span.clone());
+            }
+        }
     }
 
     fn term(&mut self, left: &Type, term: &Term, right: &Type) -> Type {
@@ -240,6 +260,8 @@ impl Checker<'_> {
     pub(super) fn compare(&mut self, node: &Node, relation: Relation, [left, right]: &[Node; 2]) -> Type {
         let first = self.check(left);
         let second = self.check(right);
+        self.note_untyped(relation, [left, right], [&first, &second]);
+
         match relation {
             Relation::Equal | Relation::NotEqual => {
                 self.check_equality(node, &first, &second);
@@ -251,6 +273,32 @@ impl Checker<'_> {
             }
         }
         Kind::Bool.into()
+    }
+
+    /// Notes the operands whose type decides the result, and is unknown. Beside null, a bool or a word, every type has one reading.
+    fn note_untyped(&mut self, relation: Relation, nodes: [&Node; 2], [left, right]: [&Type; 2]) {
+        let is_word = |text: &String| !text.starts_with(|c: char| c.is_ascii_digit() || "+-.".contains(c));
+        let is_plain = |of: &Type| {
+            let has_only_words =
+                !of.has(Kind::String) || of.strings().is_some_and(|texts| texts.iter().all(is_word));
+            has_only_words && of.kinds().all(|kind| matches!(kind, Kind::Null | Kind::Bool | Kind::String))
+        };
+
+        let item = right.item();
+        let types = match relation {
+            Relation::In if !right.has(Kind::List) && !right.is_dynamic() => return,
+            Relation::In => [left, &item],
+            Relation::Equal
+            | Relation::NotEqual
+            | Relation::Less
+            | Relation::LessOrEqual
+            | Relation::Greater
+            | Relation::GreaterOrEqual => [left, right],
+        };
+        if !types.iter().any(|of| is_plain(of)) {
+            let untyped = nodes.into_iter().zip(types).filter(|(_, of)| of.content().is_dynamic());
+            self.untyped.extend(untyped.map(|(node, _)| node.span.clone()));
+        }
     }
 
     fn check_order(&mut self, node: &Node, relation: Relation, left: &Type, right: &Type) {
@@ -306,6 +354,13 @@ impl Checker<'_> {
             unknown_string(&left, &right).or_else(|| unknown_string(&right, &left))
         {
             self.report(node, message, Some(help));
+        } else if [&left, &right]
+            .iter()
+            .all(|side| side.has(Kind::StoredDecimal) && side.has(Kind::String) && side.strings().is_none())
+        {
+            let message =
+                "these values can be decimals or any strings, so \"1.10\" would equal \"1.1\"".to_owned();
+            self.report(node, message, Some("write `decimal(x)`, or `string(x)`".to_owned()));
         }
     }
 

@@ -131,7 +131,7 @@ impl<'a> Evaluator<'a> {
             )));
         }
 
-        let missing = || format!("there is no field `{name}`; `has(x.{name})` asks for it");
+        let missing = || format!("there is no field `{name}`; test for it with `has(x.{name})`");
         self.field(Some(operand), name)?.ok_or_else(|| Fault::of_value(missing()))
     }
 

@@ -10,7 +10,7 @@ use crate::values::fault::{Fault, Outcome};
 use crate::values::meter::Meter;
 use crate::values::operators::Operator;
 use crate::values::types::Kind;
-use crate::values::value::{List, Value, key_order};
+use crate::values::value::{List, Origin, Text, Value, key_order};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
@@ -193,7 +193,9 @@ pub(super) fn merge<'a>(call: &mut Call<'a, '_>) -> Outcome<Value<'a>> {
     let has_string_keys = base.first().is_some_and(|(key, _)| key.as_text().is_some());
     if has_string_keys && changes.first().is_some_and(|(key, _)| key.as_text().is_none()) {
         for (key, _) in &mut changes {
-            *key = call.new_string(&key.key_text().unwrap_or_default())?;
+            let name = key.key_text().unwrap_or_default();
+            call.meter.create(name.len())?;
+            *key = Value::String(Text::Shared(name.into(), Origin::Key));
         }
         crate::values::value::sort_by_key(&mut changes, call.meter)?;
         changes.dedup_by(|(later, _), (earlier, _)| key_order(later, earlier).is_eq());

@@ -198,9 +198,36 @@ fn scientific(value: &Value<'_>, precision: usize, meter: &mut Meter) -> Outcome
         return Ok(special);
     }
 
+    if let Some(exact) = exact(value).filter(|_| double != 0.0) {
+        return Ok(exact_scientific(&exact.to_string(), precision));
+    }
+
     let text = format!("{double:.precision$e}");
     let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
     Ok(format!("{mantissa}e{:+03}", exponent.parse::<i32>().unwrap_or(0)))
+}
+
+/// The same for the digits of a decimal or an integer that is not zero. A half goes away from zero.
+fn exact_scientific(number: &str, precision: usize) -> String {
+    let (sign, unsigned) = number.split_at(usize::from(number.starts_with('-')));
+    let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
+    let all = [whole, fraction].concat();
+    let significant = all.trim_start_matches('0');
+    let mut exponent = significant.len() as isize - fraction.len() as isize - 1;
+
+    let mut digits = format!("{significant:0<width$}", width = precision + 2).into_bytes();
+    let rounds_up = digits[precision + 1] >= b'5';
+    digits.truncate(precision + 1);
+    if rounds_up {
+        let last_below_nine = digits.iter().rposition(|digit| *digit != b'9');
+        digits[last_below_nine.map_or(0, |at| at + 1)..].fill(b'0');
+        digits[last_below_nine.unwrap_or(0)] += 1;
+        exponent += isize::from(last_below_nine.is_none());
+    }
+
+    let digits = String::from_utf8_lossy(&digits);
+    let point = if precision > 0 { "." } else { "" };
+    format!("{sign}{}{point}{}e{exponent:+03}", &digits[..1], &digits[1..])
 }
 
 fn integer(value: &Value<'_>, digits: fn(u128) -> String) -> Outcome<String> {

@@ -171,8 +171,13 @@ impl Returns {
 
 /// The type of the keys of an object. Only an object with computed keys can have others than strings.
 pub(crate) fn keys_of(object: &Type) -> Type {
-    let has_other_keys = object.is_dynamic() || object.as_object().is_some_and(|object| object.is_open);
-    if has_other_keys { Type::dynamic() } else { Kind::String.into() }
+    if object.is_dynamic() {
+        return Type::dynamic();
+    }
+
+    let has_other_keys = object.as_object().is_some_and(|object| object.is_open);
+    let others = [Kind::Int, Kind::Bool].into_iter().filter(|_| has_other_keys);
+    Type::union(others.chain([Kind::String]).map(Type::from))
 }
 
 fn numbers_in(of: &Type) -> Type {

@@ -25,7 +25,7 @@ fn expressions_read_json_values() {
             ("state.big", "18446744073709551615"),
             ("has(state.no) && !has(state.no.x.y) && !has(state.missing.x)", "true"),
             ("has(state.a.x)", "!an integer has no field `x`"),
-            ("state.o.c", "!there is no field `c`; `has(x.c)` asks for it"),
+            ("state.o.c", "!there is no field `c`; test for it with `has(x.c)`"),
             ("state.no.c", "!the field `c` is read from null"),
             ("state.no + 1", "!`+` cannot be used with null and an integer"),
             (
@@ -361,6 +361,32 @@ fn classes_and_groups_of_patterns_are_those_of_re2() {
             (r"'a'.matches(r'^\p{^Greek}$') && 'a1'.matches('^(?P<x>[[:alpha:]])(?i:[^]a])$')", "true"),
             ("'a'.matches('[a' + '')", "!invalid regular expression"),
             ("'aaaa'.padEnd(5000, 'a').matches('^(((((a?)?)?)?)?){1000}b')", "!out of gas"),
+        ],
+    );
+}
+
+#[test]
+fn a_stored_key_equals_the_integer_that_it_was() {
+    let state = json!({ "taken": { "7": "anna", "10": "ben", "007": "cleo" } });
+    untyped(
+        &state,
+        &[
+            ("7 in state.taken.keys() && '7' in state.taken.keys() && !(8 in state.taken.keys())", "true"),
+            ("state.taken.map(seat, seat + seat)", "!may be a sum"),
+            ("state.taken.filter(seat, seat == 7)", r#"["7"]"#),
+            ("state.taken.merge({8: 'dora'}).exists(seat, seat == 8)", "true"),
+        ],
+    );
+}
+
+#[test]
+fn a_decimal_is_formatted_with_its_own_digits() {
+    untyped(
+        &json!({}),
+        &[
+            ("'%.20e'.format([decimal('0.1')])", r#""1.00000000000000000000e-01""#),
+            ("'%.1e'.format([decimal('-99.5')])", r#""-1.0e+02""#),
+            ("'%.0e'.format([1250])", r#""1e+03""#),
         ],
     );
 }

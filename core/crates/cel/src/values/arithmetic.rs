@@ -85,7 +85,8 @@ fn meaning_beside<'a>(
     meter: &mut Meter,
 ) -> Outcome<Option<Value<'a>>> {
     if let Value::Decimal(_) = other {
-        let is_amount = !joins && (text.may_be_amount() || text.origin() == Origin::Expression);
+        let is_amount =
+            !joins && (text.may_be_amount() || matches!(text.origin(), Origin::Expression | Origin::Key));
         return if is_amount { text.parsed(Kind::Decimal, meter) } else { Ok(None) };
     }
     if !matches!(other, Value::Timestamp(_) | Value::Duration(_)) {
@@ -127,7 +128,11 @@ fn may_be_sum(left: &Text<'_>, right: &Text<'_>) -> bool {
         let is_beside_decimal = is_untyped && amount.origin() == Origin::Decimal;
         Decimal::is_usual(other) || is_beside_decimal || (is_input && is_mistyped_amount(other))
     };
-    (left.may_be_amount() && is_addend(left, right)) || (right.may_be_amount() && is_addend(right, left))
+    // A key may have been an integer before it was stored.
+    let are_keys = [left, right].iter().all(|text| text.origin() == Origin::Key && Decimal::is_usual(text));
+    are_keys
+        || (left.may_be_amount() && is_addend(left, right))
+        || (right.may_be_amount() && is_addend(right, left))
 }
 
 /// Such as `1,50` or `1.50 `.

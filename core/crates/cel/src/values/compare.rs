@@ -3,6 +3,8 @@
 //! Numbers of all kinds are compared by value. So is a string with a decimal, a timestamp or a duration, and an optional with
 //! its content. Other values of different kinds are not equal, and have no order.
 //!
+//! A stored object has the key `7` as `"7"`, so that key equals both.
+//!
 //! An input of unknown type can have two readings. If they give different results, the comparison fails:
 //!
 //! | comparison | as strings | by value |
@@ -72,7 +74,12 @@ fn strings_equal(left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outcom
         return Ok(true);
     }
     if left.origin() != Origin::Untyped || right.origin() != Origin::Untyped {
-        return Ok(order_of_stored(left, right, meter)? == Some(Ordering::Equal));
+        let is_equal = order_of_stored(left, right, meter)? == Some(Ordering::Equal);
+        return if is_equal && (is_code(left) || is_code(right)) {
+            Err(equal_only_as_numbers(left, right))
+        } else {
+            Ok(is_equal)
+        };
     }
 
     if let Some(order) = order_as_times(left, right, meter)? {
@@ -81,13 +88,22 @@ fn strings_equal(left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outcom
     let has_point = |text: &Text<'_>| Decimal::is_usual(text) && text.contains('.');
     let may_be_equal = left.len() != right.len() && (has_point(left) || has_point(right));
     if may_be_equal && order_as_amounts(left, right, meter)? == Some(Ordering::Equal) {
-        return Err(Fault::of_type(format!(
-            "{} and {} are equal as numbers, but not as strings: write `decimal(x)`, or `string(x)`",
-            quoted(left),
-            quoted(right)
-        )));
+        return Err(equal_only_as_numbers(left, right));
     }
     Ok(false)
+}
+
+/// Whether a string such as `007` is probably no amount, even in a field that can have one.
+fn is_code(text: &Text<'_>) -> bool {
+    text.len() > 1 && text.starts_with('0') && text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+fn equal_only_as_numbers(left: &Text<'_>, right: &Text<'_>) -> Fault {
+    Fault::of_type(format!(
+        "{} and {} are equal as numbers, but not as strings: write `decimal(x)`, or `string(x)`",
+        quoted(left),
+        quoted(right)
+    ))
 }
 
 /// Compares a string with a value that is no string.
@@ -97,6 +113,9 @@ fn string_equals(text: &Text<'_>, other: &Value<'_>, meter: &mut Meter) -> Outco
     }
     if text.origin() == Origin::Expression {
         return Ok(false);
+    }
+    if text.origin() == Origin::Key {
+        return Ok(other.key_text().is_some_and(|key| key == **text));
     }
 
     let is_equal_by_value = if let Value::Bool(value) = other {
@@ -342,7 +361,8 @@ fn is_unusual_number_beside(input: &Text<'_>, usual: &Text<'_>) -> bool {
 }
 
 fn order_as_amounts(left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outcome<Option<Ordering>> {
-    let may_be_amounts = (left.may_be_amount() || right.may_be_amount())
+    let are_keys = left.origin() == Origin::Key && right.origin() == Origin::Key;
+    let may_be_amounts = (left.may_be_amount() || right.may_be_amount() || are_keys)
         && [left, right].iter().all(|text| Decimal::is_usual(text));
     if !may_be_amounts {
         return Ok(None);

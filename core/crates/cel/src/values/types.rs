@@ -494,6 +494,41 @@ impl Type {
         Self { kinds, item, object, ..self.clone() }.measured()
     }
 
+    /// The message and the help if equal values of this type can be different strings. Then it is no good id or key.
+    #[must_use]
+    pub fn spellings(&self) -> Option<(String, String)> {
+        let (kind, examples, conversion) = if self.has(Kind::StoredDecimal) {
+            ("decimal", "10 and 10.00", "'%.2f'.format([x])")
+        } else if self.has(Kind::DateTime) {
+            ("timestamp", "10:00:00Z and 11:00:00+01:00", "string(timestamp(x))")
+        } else if self.has(Kind::StoredDuration) {
+            ("duration", "1h and 60m", "string(duration(x))")
+        } else {
+            return None;
+        };
+
+        let message =
+            format!("a {kind} is used as it is written, so {examples} would be different ids or keys");
+        Some((message, format!("write `{conversion}` for one form, or `string(x)` to keep the spelling")))
+    }
+
+    /// The path to a part whose type is unknown, such as `.lines[].price`. Fields that no schema names do not count.
+    #[must_use]
+    pub fn untyped_path(&self) -> Option<String> {
+        if self.is_dynamic() {
+            return Some(String::new());
+        }
+
+        let in_items = || self.as_list()?.untyped_path().map(|path| format!("[]{path}"));
+        let object = self.as_object();
+        let in_fields = || {
+            object?.fields.iter().find_map(|(name, field)| Some(format!(".{name}{}", field.untyped_path()?)))
+        };
+        let in_others =
+            || object.filter(|object| object.is_open)?.others.untyped_path().map(|path| format!(".*{path}"));
+        in_items().or_else(in_fields).or_else(in_others)
+    }
+
     /// What the evaluator must know of an input with this type.
     #[must_use]
     pub fn shape(&self) -> Shape {

@@ -56,6 +56,8 @@ pub enum Text<'a> {
 pub enum Origin {
     /// A literal, or the result of a function.
     Expression,
+    /// The key of a stored object. JSON has only strings there, so `7` may have been an integer.
+    Key,
     /// An input of unknown type. It may be an amount or a time.
     Untyped,
     /// An input that is known to be a string.
@@ -117,6 +119,10 @@ impl<'a> Value<'a> {
             Literal::Bytes(bytes) => Self::Bytes(bytes.as_slice().into()),
             Literal::Type(name) => Self::Type(name),
         }
+    }
+
+    fn key_of_json(name: &'a str) -> Self {
+        Self::String(Text::Borrowed(name, Origin::of_key(name)))
     }
 
     /// A new string. Takes the gas for it.
@@ -276,6 +282,14 @@ impl<'a> Value<'a> {
     }
 }
 
+impl Origin {
+    /// The origin of a key in JSON. Most keys can only be strings.
+    pub(crate) fn of_key(name: &str) -> Self {
+        let is_integer = name.parse::<i128>().is_ok() && Decimal::is_usual(name);
+        if is_integer || name.parse::<bool>().is_ok() { Self::Key } else { Self::Expression }
+    }
+}
+
 impl Text<'_> {
     pub(crate) const fn origin(&self) -> Origin {
         let (Self::Borrowed(_, origin) | Self::Shared(_, origin)) = self;
@@ -291,13 +305,13 @@ impl Text<'_> {
 
     /// Whether it is known to be a decimal, a timestamp or a duration.
     pub(crate) const fn is_typed(&self) -> bool {
-        !matches!(self.origin(), Origin::Expression | Origin::Untyped | Origin::String)
+        !matches!(self.origin(), Origin::Expression | Origin::Key | Origin::Untyped | Origin::String)
     }
 
     /// The decimal, timestamp or duration that it is known to be. `None` also if it is invalid, such as an empty initial value.
     pub(crate) fn stored<'v>(&self, meter: &mut Meter) -> Outcome<Option<Value<'v>>> {
         match self.origin() {
-            Origin::Expression | Origin::Untyped | Origin::String => Ok(None),
+            Origin::Expression | Origin::Key | Origin::Untyped | Origin::String => Ok(None),
             Origin::Decimal => self.parsed(Kind::Decimal, meter),
             Origin::Timestamp | Origin::DateTime => self.parsed(Kind::Timestamp, meter),
             Origin::Duration => self.parsed(Kind::Duration, meter),
@@ -347,7 +361,7 @@ impl Text<'_> {
     /// Whether it is an input that may be meant as a number. A known string is one only if it has a decimal point.
     pub(crate) fn may_be_amount(&self) -> bool {
         match self.origin() {
-            Origin::Expression => false,
+            Origin::Expression | Origin::Key => false,
             Origin::Untyped | Origin::Decimal => Decimal::is_usual(self),
             Origin::String | Origin::Timestamp | Origin::DateTime | Origin::Duration => {
                 Decimal::is_usual(self) && self.contains('.')
@@ -440,7 +454,7 @@ impl<'a> Map<'a> {
 
         let of_input = input.into_iter().flat_map(|(fields, shape)| {
             fields.iter().map(move |(name, value)| {
-                let key = Value::String(Text::Borrowed(name, Origin::Expression));
+                let key = Value::key_of_json(name);
                 (key, Value::of_json(value, shape.field(name)))
             })
         });

@@ -175,7 +175,10 @@ pub enum Obstacle {
     /// The service cannot be reached now.
     Unreachable,
     /// A secret or a token is not available now. That says nothing about the service.
-    Credentials,
+    Credentials {
+        /// How long the token server has asked to wait, or 0.
+        retry_after_ms: u64,
+    },
 }
 
 /// How a command reached the ledger. The result returns the same way.

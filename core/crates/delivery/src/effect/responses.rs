@@ -65,7 +65,9 @@ fn describe_failure(
 fn kind_of_failure(outcome: &Outcome<Responded, NotSent>) -> String {
     match outcome {
         Outcome::Done(Responded { status, .. }) => format!("status {status}"),
-        Outcome::Refused(NotSent { obstacle: Obstacle::Credentials, .. }) => "no credentials".to_owned(),
+        Outcome::Refused(NotSent { obstacle: Obstacle::Credentials { .. }, .. }) => {
+            "no credentials".to_owned()
+        }
         Outcome::Refused(NotSent { obstacle: Obstacle::Unreachable | Obstacle::Forbidden, .. }) => {
             "no connection".to_owned()
         }
@@ -123,7 +125,7 @@ impl Finding {
             Outcome::Refused(NotSent { obstacle, .. }) => match obstacle {
                 Obstacle::Forbidden => Self::Nothing,
                 Obstacle::Unreachable => Self::Failing,
-                Obstacle::Credentials => Self::NoCredentials,
+                Obstacle::Credentials { .. } => Self::NoCredentials,
             },
             Outcome::Unknown => Self::Failing,
         }
@@ -175,12 +177,12 @@ impl Effects {
                 self.on_refused(now, entry, json!({ "error": detail }), cx)
             }
             Outcome::Refused(NotSent {
-                obstacle: obstacle @ (Obstacle::Unreachable | Obstacle::Credentials),
+                obstacle: obstacle @ (Obstacle::Unreachable | Obstacle::Credentials { .. }),
                 ..
             }) => {
                 // Waiting for a secret or a token uses no attempt. The time limit continues.
-                entry.row.attempts -= u32::from(obstacle == Obstacle::Credentials);
-                self.retry_or_give_up(now, position, entry, &definition, 0, cx);
+                entry.row.attempts -= u32::from(obstacle != Obstacle::Unreachable);
+                self.retry_or_give_up(now, position, entry, &definition, retry_after_ms, cx);
                 None
             }
             Outcome::Unknown => {
@@ -215,6 +217,9 @@ impl Effects {
         match outcome {
             Outcome::Done(responded) if !self.config.faults.has(faults::EFFECT_IGNORE_RETRY_AFTER) => {
                 responded.retry_after_ms.unwrap_or(0).min(RETRY_AFTER_MS_MAX)
+            }
+            Outcome::Refused(NotSent { obstacle: Obstacle::Credentials { retry_after_ms }, .. }) => {
+                (*retry_after_ms).min(RETRY_AFTER_MS_MAX)
             }
             Outcome::Done(_) | Outcome::Refused(_) | Outcome::Unknown => 0,
         }

@@ -5,9 +5,9 @@
 //! sets both correlation headers, `traceparent`, and the `trace-id` taken from it.
 
 use super::headers::{self, Headers};
-use super::id::Parsed;
-use super::id::derive_hex;
+use super::id::{Parsed, derive_hex};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::Value;
 use std::fmt;
 use std::sync::Arc;
 use thiserror::Error;
@@ -122,7 +122,41 @@ fn printable(raw: &str, bytes_max: usize) -> Option<String> {
     legal.then(|| raw.to_owned())
 }
 
+/// The context as other producers write it into a body. A value that is no string is ignored.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct BodyContext {
+    #[serde(default, skip_serializing)]
+    correlation_id: Value,
+    #[serde(default, skip_serializing)]
+    traceparent: Value,
+    #[serde(default, skip_serializing)]
+    trace_id: Value,
+}
+
+impl BodyContext {
+    pub(super) fn texts(&self) -> [Option<&str>; 3] {
+        [&self.correlation_id, &self.traceparent, &self.trace_id].map(Value::as_str)
+    }
+}
+
 impl Context {
+    /// Reads the context of a message. Where its headers have no correlation id or no trace, those of the body count.
+    pub(super) fn of_message(
+        headers: &Headers,
+        [correlation_id, traceparent, trace_id]: [Option<&str>; 3],
+        position: &str,
+    ) -> Self {
+        let has_trace =
+            headers.get(headers::TRACEPARENT).or_else(|| headers.get(headers::TRACE_ID)).is_some();
+        let in_body = |name: &str| match name {
+            headers::CORRELATION_ID => correlation_id,
+            headers::TRACEPARENT if !has_trace => traceparent,
+            headers::TRACE_ID if !has_trace => trace_id,
+            _ => None,
+        };
+        Self::extract(|name| headers.get(name).or_else(|| in_body(name)), position)
+    }
+
     /// A new context, for a message that came without one. The same `position` gives the same context.
     #[must_use]
     pub fn generate(position: &str) -> Self {

@@ -285,6 +285,21 @@ impl TenantId {
     pub fn default_tenant() -> Self {
         Self("".into())
     }
+
+    /// The tenant that a user names. `_` is the default tenant, like the empty string. Earlier releases could create a tenant
+    /// whose id is `_`; its name is its token, `=5F`.
+    ///
+    /// # Errors
+    /// [`IdError`] if no tenant can have this name.
+    pub fn of_name(name: &str) -> Result<Self, IdError> {
+        Self::from_token(name).map_or_else(|| Self::parse(name), Ok)
+    }
+
+    /// A name for [`of_name`](Self::of_name). Earlier releases read it in the same way, or refuse it.
+    #[must_use]
+    pub fn in_requests(&self) -> &str {
+        if self.as_str() == "_" { "=5F" } else { self.as_str() }
+    }
 }
 
 /// Derives a 128-bit id from `parts`: the same parts always give the same id.
@@ -321,6 +336,23 @@ impl CommandId {
         let length = Length::Bytes { bytes_max: IDEMPOTENCY_KEY_BYTES_MAX, escaped_bytes_max: usize::MAX };
         Rules { length, ..Self::RULES }.check(key)?;
         Ok(Self::parse(key).unwrap_or_else(|_| Self(format!("k-{}", derive_hex(&[key])).into())))
+    }
+
+    /// The id for one that a client has chosen. One with the form of a derived id is replaced by its hash, so a client never
+    /// has the id of a saga, a schedule or a webhook.
+    #[must_use]
+    pub fn of_client(self) -> Self {
+        if Self::is_derived(self.as_str()) {
+            Self(format!("k-{}", derive_hex(&[self.as_str()])).into())
+        } else {
+            self
+        }
+    }
+
+    /// An id that is different for each caller. It is used only in keys and message ids, where no client can choose it.
+    #[must_use]
+    pub fn for_caller(&self, caller: &str) -> Self {
+        Self::derive(&["caller", caller, self.as_str()])
     }
 
     /// The id of a work item that was caused by `parts`. The same causes give the same id, also after a restart.

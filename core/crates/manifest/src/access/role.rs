@@ -66,6 +66,8 @@ pub(crate) struct Targets<'a> {
     pub(crate) views: BTreeMap<&'a str, (&'a KnownFields, Type)>,
     /// The effects with `worker`.
     pub(crate) jobs: Vec<&'a str>,
+    /// The sagas that no event starts.
+    pub(crate) without_results: Vec<&'a str>,
 }
 
 pub(crate) fn read_all(
@@ -109,6 +111,11 @@ pub(crate) fn read_all(
         for item in fields.optional("results").map(|sagas| reader.items(sagas)).unwrap_or_default() {
             if let Some(saga) = reader.one_of(item, "saga", targets.signals.keys().copied()) {
                 role.results.insert(saga.to_owned(), reader.line_of(item.span).into());
+                if targets.without_results.contains(&saga) {
+                    let message =
+                        format!("no command starts the saga `{saga}`, so no caller can wait for its result");
+                    reader.warning(item.span, message, Some("for a child, name its parent".to_owned()));
+                }
             }
         }
 

@@ -5,6 +5,7 @@
 //! ```yaml
 //! app: shop
 //! renamed_from: store                           # the previous name, if it was renamed
+//! types: strict                                 # all that is stored or compared needs a type
 //! vars: { services: "http://127.0.0.1:7070" }   # for ${var:NAME}; can be overridden when a node is started
 //! egress: ["127.0.0.1:7070"]                    # the targets that effects may call
 //! dev:
@@ -32,7 +33,7 @@ use crate::program::reader::{Fields, Reader};
 use crate::program::shared_definitions::{self, SharedDefinitions};
 use crate::source::diagnostic::Diagnostic;
 use crate::source::yaml::{self, Node, Span, first_of};
-use crate::source::{SourceFile, SourceLines};
+use crate::source::{SourceFile, SourceLines, bare_keys};
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::Name;
 use serde_json::Value;
@@ -164,9 +165,13 @@ impl App {
         let (mut warnings, errors): (Vec<_>, Vec<_>) = errors.into_iter().partition(|entry| entry.is_warning);
         let Some(name) = header.name.filter(|_| errors.is_empty()) else { return Err(errors) };
 
-        let types = parts.link(overrides, &schema_files, &mut warnings);
+        let types = parts.link(overrides, &schema_files, header.requires_types, &mut warnings);
         warnings.sort_by(|a, b| (&a.file, a.span.start).cmp(&(&b.file, b.span.start)));
         warnings.dedup();
+        let (warnings, untyped): (Vec<_>, Vec<_>) = warnings.into_iter().partition(|entry| entry.is_warning);
+        if !untyped.is_empty() {
+            return Err(untyped);
+        }
 
         let app = Self {
             name,
@@ -220,6 +225,8 @@ struct Header {
     renamed_from: Option<Name>,
     /// The position of the variables.
     vars: Span,
+    /// `types: strict`.
+    requires_types: bool,
     egress: Egress,
     dev_services: Vec<DevService>,
 }
@@ -230,6 +237,9 @@ impl Header {
         let name = fields.required("app", reader).and_then(|name| reader.name(name));
         let renamed_from = fields.optional("renamed_from").and_then(|name| reader.name(name));
         let vars = fields.optional("vars").map_or_else(|| first_of(node), |vars| vars.span);
+        let types = fields
+            .optional("types")
+            .and_then(|node| reader.one_of(node, "value of `types`", ["strict", "inferred"].into_iter()));
         let egress_node = fields.optional("egress");
         let dev_node = fields.optional("dev");
         fields.finish(reader);
@@ -245,7 +255,7 @@ impl Header {
             }
         }
 
-        Self { name, renamed_from, vars, egress, dev_services }
+        Self { name, renamed_from, vars, requires_types: types == Some("strict"), egress, dev_services }
     }
 }
 
@@ -296,6 +306,8 @@ impl<'f> Manifests<'f> {
                     continue;
                 }
             };
+
+            bare_keys::check(file, &node, errors);
 
             let mut reader = Reader::new(&file.path, errors)
                 .with_text(&file.text)

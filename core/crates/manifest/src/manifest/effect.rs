@@ -304,6 +304,11 @@ impl EffectDef {
         self.provider.worker()
     }
 
+    /// Whether a value of the payload can choose the host of a call.
+    pub(super) fn has_computed_host(&self) -> bool {
+        self.provider.has_computed_host()
+    }
+
     /// The URL, unless an expression computes it.
     pub(super) fn literal_url(&self) -> Option<&str> {
         self.provider.literal_url()
@@ -322,8 +327,7 @@ impl EffectDef {
             (400..500).contains(&status) && status != 408 && !NOT_NOW_STATUSES.contains(&status);
         let is_failure = is_final_client_error || NOT_HERE.contains(&status);
 
-        // After a write, 303 says that it was done, and where the result is.
-        let is_success = (200..300).contains(&status) || (status == 303 && self.provider.is_write_request());
+        let is_success = (200..300).contains(&status) || (status == 303 && self.provider.succeeds_with_303());
 
         if matches(&self.succeeded, is_success) {
             Meaning::Succeeded
@@ -367,6 +371,12 @@ fn read_upstream(
 fn read_timeout_ms(node: &Node, reader: &mut Reader<'_>) -> Option<u64> {
     /// A number up to this one is probably meant as seconds.
     const SECONDS_MAX: u64 = 60;
+
+    if node.to_json().as_u64().is_some_and(|ms| ms > TIMEOUT_MS_MAX) {
+        let help = "for longer work, use `worker`".to_owned();
+        reader.error(node.span, format!("expected an integer from 1 to {TIMEOUT_MS_MAX}"), Some(help));
+        return None;
+    }
 
     let timeout_ms = reader.integer(node, 1, TIMEOUT_MS_MAX)?;
     if timeout_ms <= SECONDS_MAX {

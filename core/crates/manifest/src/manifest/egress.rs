@@ -128,6 +128,11 @@ impl Egress {
         may_be_public.then_some(Allowed::IfPublic).ok_or_else(|| format!("{host} is not a public address"))
     }
 
+    /// Whether it allows all public addresses.
+    pub(super) fn has_public(&self) -> bool {
+        !self.public_schemes.is_empty()
+    }
+
     /// Whether requests to this subject are allowed.
     #[must_use]
     pub fn allows_subject(&self, subject: &str) -> bool {

@@ -12,13 +12,15 @@ pub struct HttpOptions {
     pub format: BodyFormat,
     /// The name of the header with the idempotency key, in lower case, if it is not the usual one.
     pub idempotency_header: Option<String>,
+    /// Whether that header has a UUID that is derived from the key.
+    pub sends_key_as_uuid: bool,
     /// A bearer token is not here, because it is an ordinary header with a secret.
     pub auth: Option<Auth>,
     /// The chain of the client's certificate and its private key, as PEM.
     pub certificate: Option<Credential>,
     /// The certificates that are trusted instead of those of the system, as PEM.
     pub ca: Option<Credential>,
-    /// The keys for signatures as Standard Webhooks defines them, separated by spaces.
+    /// The keys for signatures as Standard Webhooks defines them.
     pub signing_keys: Option<Credential>,
     /// The headers of a successful response that the saga gets beside its body, in lower case.
     pub response_headers: Vec<String>,
@@ -50,11 +52,11 @@ impl HttpOptions {
             Some(Auth::Basic { user, password }) => [Some(user), password.as_ref()],
             Some(Auth::OAuth2(grant)) => [Some(&grant.client_id), Some(&grant.client_secret)],
         };
-        of_auth.into_iter().flatten().chain(&self.signing_keys)
+        of_auth.into_iter().flatten()
     }
 
     pub fn credentials(&self) -> impl Iterator<Item = &Credential> {
-        self.line_credentials().chain(&self.certificate).chain(&self.ca)
+        self.line_credentials().chain(&self.signing_keys).chain(&self.certificate).chain(&self.ca)
     }
 
     #[must_use]

@@ -60,6 +60,10 @@ impl HttpParts {
         if let Some(node) = fields.optional("idempotency_header") {
             options.idempotency_header = read_idempotency_header(node, http, reader);
         }
+        if let Some(node) = fields.optional("idempotency_format") {
+            options.sends_key_as_uuid =
+                reader.one_of(node, "format", ["text", "uuid"].into_iter()) == Some("uuid");
+        }
         if let Some(node) = fields.optional("response_headers") {
             let names = reader.items(node).iter();
             options.response_headers = names.filter_map(|name| read_header_name(name, reader)).collect();
@@ -264,7 +268,7 @@ fn read_oauth2(node: &Node, reader: &mut Reader<'_>) -> Option<OAuth2> {
         .and_then(|node| reader.one_of(node, "way to authenticate", ["basic", "form"].into_iter()));
 
     let mut parameters = Vec::new();
-    for name in ["scope", "audience"] {
+    for name in ["scope", "audience", "resource"] {
         parameters
             .extend(fields.optional(name).and_then(|node| read_plain(node, reader)).map(|text| (name, text)));
     }

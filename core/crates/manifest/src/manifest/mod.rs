@@ -32,6 +32,7 @@ mod http_parts;
 pub mod json_schema;
 mod known_fields;
 mod limits;
+mod mistakes;
 mod native;
 mod occurrence;
 mod outline;

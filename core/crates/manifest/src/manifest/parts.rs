@@ -16,8 +16,7 @@ use super::trigger::{Trigger, WorkKind, WorkOutcome};
 use super::types::{self, Subject, Types};
 use super::variables::Overrides;
 use super::webhook::{MessageKind, WebhookCase, WebhookDef};
-use super::{CLAIMS, children};
-use super::{personal, retention, unhandled};
+use super::{CLAIMS, children, mistakes, personal, retention, unhandled};
 use crate::program::contract::ReadSource;
 use crate::program::reader::Reader;
 use crate::source::SourceFile;
@@ -169,9 +168,11 @@ impl Parts {
         &mut self,
         overrides: &Overrides,
         schema_files: &Arc<BTreeMap<String, Value>>,
+        requires_types: bool,
         warnings: &mut Vec<Diagnostic>,
     ) -> Types {
-        let types = types::infer(self, &overrides.zones, warnings);
+        let types = types::infer(self, &overrides.zones, requires_types, warnings);
+        mistakes::check(self, &types, warnings);
         personal::check(self, &types, warnings);
 
         let has_personal_fields = self.aggregates.defs().any(|def| !def.personal.is_empty());
@@ -197,6 +198,14 @@ impl Parts {
             def.names = names.clone();
         }
         types
+    }
+
+    /// The names that its sagas, schedules and webhooks have as callers.
+    pub(super) fn callers(&self) -> BTreeSet<String> {
+        let sagas = self.sagas.defs().map(|def| format!("saga:{}", def.name));
+        let schedules = self.schedules.defs().map(|def| format!("schedule:{}", def.name));
+        let webhooks = self.webhooks.defs().map(|def| format!("webhook:{}", def.name));
+        sagas.chain(schedules).chain(webhooks).collect_tree()
     }
 
     /// Notes a file that could not be parsed.
@@ -298,6 +307,7 @@ impl Parts {
                 );
             }
 
+            mistakes::check_shared_secrets(def, egress, target_span(node), &mut Reader::new(file, errors));
             let Some(target) = def.target() else { continue };
             let allowed = match target.strip_prefix(egress::NATS) {
                 Some(subject) => egress.allows_subject(subject),

@@ -335,7 +335,7 @@ fn read_source(
 
     // The id selects the row, so it cannot use the first input, `view`.
     let view_id =
-        view_id.and_then(|node| Expression::compile(node, &inputs[1..], Expected::OptionalName, reader));
+        view_id.and_then(|node| Expression::compile(node, &inputs[1..], Expected::OptionalId, reader));
     let mut project = DagProgram::compile(project?, Contract { inputs, ..PROJECT }, reader);
     project.schemas.value = schema.cloned();
     Some(ProjectionSource { for_each, view_id: view_id?, project })

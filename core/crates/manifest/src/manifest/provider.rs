@@ -187,10 +187,10 @@ impl Provider {
         }
     }
 
-    /// Whether the request changes something. Then status 303 means that it was done, and where the result is. For a `GET`,
-    /// 303 is only a redirect.
-    pub(super) fn is_write_request(&self) -> bool {
-        matches!(self, Self::Http { method, .. } if *method != "GET")
+    /// Whether status 303 means that the request was carried out, and where its result is. For a `GET`, it is only a
+    /// redirect. A signed webhook is delivered only with 2xx, as Standard Webhooks says.
+    pub(super) fn succeeds_with_303(&self) -> bool {
+        matches!(self, Self::Http { method, parts, .. } if *method != "GET" && parts.options.signing_keys.is_none())
     }
 
     /// The headers that contain secrets.
@@ -206,6 +206,14 @@ impl Provider {
             Self::Http { parts, .. } => Some(&parts.options),
             Self::Nats { .. } | Self::Builtin { .. } | Self::Worker(_) => None,
         }
+    }
+
+    /// Whether the URL is computed, and does not begin with a written scheme, host and `/`.
+    pub(super) fn has_computed_host(&self) -> bool {
+        let Self::Http { url, .. } = self else { return false };
+        let Some(source) = url.location() else { return false };
+        let written = source.split(['\'', '"']).nth(1).and_then(|start| start.split_once("://"));
+        !written.is_some_and(|(_, rest)| rest.contains(['/', '?']))
     }
 
     /// The URL, unless an expression computes it.

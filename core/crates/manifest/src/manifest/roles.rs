@@ -17,6 +17,12 @@ pub(super) fn targets(app: &App) -> Targets<'_> {
         signals: signals(app),
         views: views.collect_tree(),
         jobs: app.jobs().map(|effect| effect.name.as_str()).collect(),
+        without_results: app
+            .sagas
+            .values()
+            .filter(|saga| saga.starts_on.is_empty())
+            .map(|saga| saga.name.as_str())
+            .collect(),
     }
 }
 

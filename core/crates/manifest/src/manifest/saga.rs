@@ -332,8 +332,18 @@ fn read_trigger(key: &Key, known: &Known<'_>, reader: &mut Reader<'_>) -> Option
         report_unknown_work(&Key { text: first.to_string(), span: key.span }, works, reader);
         return None;
     }
+    if timers.contains_key(&first) && !is_event {
+        let help = format!("did you mean `{first}.{FIRED}`?");
+        reader.error(key.span, format!("timer `{first}` has no outcome `{second}`"), Some(help));
+        return Some(Trigger::Timer { timer: first });
+    }
     if !is_event {
-        let help = "add it to `correlate`, with an expression that returns the correlation id".to_owned();
+        let events =
+            correlate.keys().filter(|(aggregate, _)| *aggregate == first).map(|(_, event)| event.as_str());
+        let help = match crate::source::suggest::closest(second.as_str(), events) {
+            Some(close) => format!("did you mean `{first}.{close}`? Otherwise add it to `correlate`"),
+            None => "add it to `correlate`, with an expression that returns the correlation id".to_owned(),
+        };
         reader.error(key.span, format!("`{}` is missing from `correlate`", key.text), Some(help));
         return None;
     }
@@ -343,7 +353,7 @@ fn read_trigger(key: &Key, known: &Known<'_>, reader: &mut Reader<'_>) -> Option
 fn read_correlate(section: Option<&Node>, reader: &mut Reader<'_>) -> BTreeMap<(Name, Name), Expression> {
     let mut correlate = BTreeMap::new();
     for (key, source) in section.map(|node| reader.entries(node)).unwrap_or_default() {
-        let expression = Expression::compile(source, &["event"], Expected::OptionalName, reader);
+        let expression = Expression::compile(source, &["event"], Expected::OptionalId, reader);
         let Some(event) = event_key(&key.text) else {
             let message = format!("`{}` does not have the form `aggregate.event`", key.text);
             reader.error(key.span, message, None);

@@ -307,7 +307,7 @@ fn read_tenants(node: &Node, reader: &mut Reader<'_>) -> Option<Vec<TenantId>> {
 
     let mut tenants: Vec<TenantId> = Vec::with_capacity(items.len());
     for item in items {
-        match TenantId::parse(&reader.text(item)?) {
+        match TenantId::of_name(&reader.text(item)?) {
             Ok(tenant) if tenants.contains(&tenant) => {
                 reader.error(item.span, format!("tenant `{tenant}` is listed twice"), None);
             }

@@ -135,6 +135,12 @@ impl Credential {
         Some(Self { field, parts: SecretPart::read_all(&text, node.span, reader)? })
     }
 
+    /// Whether each tenant has its own value.
+    #[must_use]
+    pub fn is_per_tenant(&self) -> bool {
+        self.parts.iter().any(|part| matches!(part, SecretPart::TenantSecret(_)))
+    }
+
     /// Reads a value that must not stand in the manifest.
     pub(super) fn read_secret(field: &'static str, node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
         let credential = Self::read(field, node, reader)?;

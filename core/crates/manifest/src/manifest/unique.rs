@@ -49,7 +49,7 @@ pub(super) fn read(section: Option<&Node>, reader: &mut Reader<'_>) -> BTreeMap<
     let mut values = BTreeMap::new();
     for (key, source) in entries {
         let name = reader.key_name(key);
-        let expression = Expression::compile(source, &["state"], Expected::OptionalName, reader);
+        let expression = Expression::compile(source, &["state"], Expected::OptionalId, reader);
         values.extend(name.zip(expression));
     }
     values

@@ -7,13 +7,16 @@
 
 use super::request::is_valid_header_name;
 use super::schedule::read_duration;
-use super::secret::{Credential, SecretPart};
+use super::secret::Credential;
 use crate::program::reader::{Fields, Reader};
 use crate::source::yaml::Node;
 
-pub(super) const SCHEMES: [&str; 4] = ["standard_webhooks", "stripe", "github", "hmac"];
+pub(super) const SCHEMES: [&str; 7] =
+    ["standard_webhooks", "svix", "stripe", "github", "slack", "microsoft_graph", "hmac"];
 pub(super) const ALGORITHMS: [&str; 3] = ["sha1", "sha256", "sha512"];
 pub(super) const ENCODINGS: [&str; 2] = ["hex", "base64"];
+
+const SLACK_HEADER: &str = "x-slack-signature";
 
 const TOLERANCE_MS: u64 = 300_000;
 const TOLERANCE_MS_MAX: u64 = 7 * 86_400_000;
@@ -24,7 +27,7 @@ const TIMESTAMP: &str = "{timestamp}";
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Verify {
     pub scheme: Scheme,
-    /// The valid keys, separated by spaces.
+    /// The valid keys.
     pub secret: Credential,
     /// How far a signed time may be from ours, in milliseconds.
     pub tolerance_ms: u64,
@@ -35,6 +38,8 @@ pub enum Scheme {
     StandardWebhooks,
     Stripe,
     GitHub,
+    /// It signs nothing. Each notification in the body has the key as `clientState`.
+    MicrosoftGraph,
     Hmac(HmacScheme),
 }
 
@@ -49,6 +54,8 @@ pub struct HmacScheme {
     pub encoding: SignatureEncoding,
     /// The header with the signed time, in lower case.
     pub timestamp_header: Option<String>,
+    /// The text before the time, if its header has other values too.
+    pub timestamp_prefix: String,
     /// The text that is signed before the body. It contains `{timestamp}` if there is such a header.
     before_body: String,
 }
@@ -75,9 +82,11 @@ impl Verify {
         let secret = secret.and_then(|node| Credential::read_secret("verify.secret", node, reader));
         let tolerance = fields.optional("tolerance");
         let scheme = match name? {
-            "standard_webhooks" => Some(Scheme::StandardWebhooks),
+            "standard_webhooks" | "svix" => Some(Scheme::StandardWebhooks),
             "stripe" => Some(Scheme::Stripe),
             "github" => Some(Scheme::GitHub),
+            "slack" => Some(Scheme::Hmac(HmacScheme::slack())),
+            "microsoft_graph" => Some(Scheme::MicrosoftGraph),
             _ => HmacScheme::read(node, &mut fields, reader).map(Scheme::Hmac),
         };
         fields.finish(reader);
@@ -98,7 +107,7 @@ impl Verify {
     /// Whether each tenant has its own key. Then the signature also proves the tenant in the path.
     #[must_use]
     pub fn is_per_tenant(&self) -> bool {
-        self.secret.parts.iter().any(|part| matches!(part, SecretPart::TenantSecret(_)))
+        self.secret.is_per_tenant()
     }
 }
 
@@ -106,24 +115,43 @@ impl Scheme {
     const fn signs_time(&self) -> bool {
         match self {
             Self::StandardWebhooks | Self::Stripe => true,
-            Self::GitHub => false,
+            Self::GitHub | Self::MicrosoftGraph => false,
             Self::Hmac(scheme) => scheme.timestamp_header.is_some(),
         }
     }
 
     /// The header that has the signature, in lower case.
     #[must_use]
-    pub fn signature_header(&self) -> &str {
+    pub fn signature_header(&self) -> Option<&str> {
         match self {
-            Self::StandardWebhooks => "webhook-signature",
-            Self::Stripe => "stripe-signature",
-            Self::GitHub => "x-hub-signature-256",
-            Self::Hmac(scheme) => &scheme.header,
+            Self::StandardWebhooks => Some("webhook-signature"),
+            Self::Stripe => Some("stripe-signature"),
+            Self::GitHub => Some("x-hub-signature-256"),
+            Self::MicrosoftGraph => None,
+            Self::Hmac(scheme) => Some(&scheme.header),
         }
+    }
+
+    /// Whether the sender is Slack, also if the manifest describes it with `hmac`.
+    #[must_use]
+    pub fn is_slack(&self) -> bool {
+        self.signature_header() == Some(SLACK_HEADER)
     }
 }
 
 impl HmacScheme {
+    fn slack() -> Self {
+        Self {
+            header: SLACK_HEADER.to_owned(),
+            prefix: "v0=".to_owned(),
+            algorithm: HmacAlgorithm::Sha256,
+            encoding: SignatureEncoding::Hex,
+            timestamp_header: Some("x-slack-request-timestamp".to_owned()),
+            timestamp_prefix: String::new(),
+            before_body: format!("v0:{TIMESTAMP}:"),
+        }
+    }
+
     fn read(node: &Node, fields: &mut Fields<'_>, reader: &mut Reader<'_>) -> Option<Self> {
         let header = fields.optional("header");
         if header.is_none() {
@@ -149,12 +177,26 @@ impl HmacScheme {
 
         let timestamp = fields.optional("timestamp_header");
         let timestamp_header = timestamp.and_then(|node| read_header_name(node, reader));
+        let timestamp_prefix = fields.optional("timestamp_prefix");
+        if let Some(node) = timestamp_prefix.filter(|_| timestamp.is_none()) {
+            reader.error(node.span, "`timestamp_prefix` needs `timestamp_header`".to_owned(), None);
+        }
+        let timestamp_prefix = timestamp_prefix.and_then(|node| reader.text(node)).unwrap_or_default();
+
         let before_body = match fields.optional("signed") {
             Some(node) => read_signed(node, timestamp.is_some(), reader)?,
             None if timestamp.is_some() => format!("{TIMESTAMP}."),
             None => String::new(),
         };
-        Some(Self { header: header?, prefix, algorithm, encoding, timestamp_header, before_body })
+        Some(Self {
+            header: header?,
+            prefix,
+            algorithm,
+            encoding,
+            timestamp_header,
+            timestamp_prefix,
+            before_body,
+        })
     }
 
     /// The text that is signed before the body.

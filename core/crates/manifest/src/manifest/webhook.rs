@@ -106,8 +106,8 @@ impl WebhookDef {
             let message = "with a key for each tenant, the path names the tenant".to_owned();
             reader.error(tenant.span, message, Some("remove `tenant`, or use `${secret:NAME}`".to_owned()));
         }
-        if id.is_none() && matches!(verify.scheme, Scheme::Hmac(_)) {
-            let message = "a webhook with the scheme `hmac` needs `id`".to_owned();
+        if id.is_none() && matches!(verify.scheme, Scheme::Hmac(_) | Scheme::MicrosoftGraph) {
+            let message = "a webhook with this scheme needs `id`".to_owned();
             let help =
                 "name what is the same when the sender repeats a delivery, such as `id: = body.event_id`";
             reader.error(
@@ -164,6 +164,20 @@ impl WebhookDef {
         }))
     }
 
+    /// The tenant of a delivery and the id that the sender has given to it, if that can be found.
+    #[must_use]
+    pub fn id_of(
+        &self,
+        tenant: &TenantId,
+        delivery: WebhookDelivery<'_>,
+        gas: &mut Gas,
+    ) -> Option<(TenantId, String)> {
+        let tenant = self.tenant_of(tenant, delivery, gas).unwrap_or_else(|_| tenant.clone());
+        let inputs =
+            &[("body", delivery.body), ("headers", delivery.headers), ("tenant_id", &tenant.as_str().into())];
+        Some((tenant, self.delivery_id(delivery, inputs, gas).ok()?))
+    }
+
     fn first_case(&self, inputs: &Inputs<'_>, gas: &mut Gas) -> Result<Option<&WebhookCase>, ProgramError> {
         for case in &self.cases {
             let Some(when) = &case.when else { return Ok(Some(case)) };
@@ -186,7 +200,7 @@ impl WebhookDef {
     ) -> Result<TenantId, ProgramError> {
         let Some(template) = &self.tenant else { return Ok(default.clone()) };
         let tenant = run_id("`tenant`", template, &[("body", delivery.body)], gas)?;
-        TenantId::parse(&tenant).map_err(|error| invalid(format!("`tenant`: {error}"), template))
+        TenantId::of_name(&tenant).map_err(|error| invalid(format!("`tenant`: {error}"), template))
     }
 
     fn delivery_id(
@@ -214,7 +228,7 @@ impl Scheme {
         match self {
             Self::StandardWebhooks => Some("webhook-id"),
             Self::GitHub => Some("x-github-delivery"),
-            Self::Stripe | Self::Hmac(_) => None,
+            Self::Stripe | Self::MicrosoftGraph | Self::Hmac(_) => None,
         }
     }
 }

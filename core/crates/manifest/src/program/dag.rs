@@ -53,9 +53,9 @@ const TYPED_FIELDS: [(&str, &[&str], Expected); 8] = [
     ("refusal", &["message"], Expected::Message),
     ("timers", &["after"], Expected::Duration),
     ("timers", &["at"], Expected::Time),
-    ("work", &["command", "id"], Expected::Name),
-    ("work", &["read", "id"], Expected::Name),
-    ("work", &["saga", "id"], Expected::Name),
+    ("work", &["command", "id"], Expected::Id),
+    ("work", &["read", "id"], Expected::Id),
+    ("work", &["saga", "id"], Expected::Id),
 ];
 
 /// The inputs and the output sections of a kind of program.
@@ -158,10 +158,11 @@ impl DagProgram {
 
         // In the shortest form, the program is its only case. Only such a case may contain `steps`.
         let is_whole_program = cases.len() == 1 && std::ptr::eq(cases[0], node);
-        let cases: Vec<Case> = cases
-            .into_iter()
-            .map(|case| compile_case(case, is_whole_program, contract, &steps, reader))
-            .collect();
+        let nodes = cases;
+        let cases: Vec<Case> =
+            nodes.iter().map(|case| compile_case(case, is_whole_program, contract, &steps, reader)).collect();
+
+        warn_of_unreachable(&nodes, &cases, reader);
 
         let reads = reads_of(&steps, &cases);
         Self {
@@ -279,6 +280,28 @@ impl DagProgram {
     pub fn always_has_one_of(&self, sections: &[&str]) -> bool {
         self.cases.iter().any(|case| case.when.is_none())
             && self.cases.iter().all(|case| sections.iter().any(|section| case.has_section(section)))
+    }
+}
+
+/// Warns of each case that an earlier one always precedes.
+fn warn_of_unreachable(nodes: &[&Node], cases: &[Case], reader: &mut Reader<'_>) {
+    for (position, case) in cases.iter().enumerate() {
+        // A `when` with an error is missing in its case, but not in its node.
+        let reason = nodes.iter().zip(&cases[..position]).find_map(|(node, earlier)| match &earlier.when {
+            None if node.field("when").is_none() => Some("has no `when`"),
+            Some(when) if when.is_true() => Some("always applies"),
+            Some(when) if Some(when) == case.when.as_ref() => Some("has the same `when`"),
+            Some(_) | None => None,
+        });
+
+        if let Some(reason) = reason {
+            let help = "only the first case that applies is used: move this one up".to_owned();
+            reader.warning(
+                first_of(nodes[position]),
+                format!("this case is never reached: a case before it {reason}"),
+                Some(help),
+            );
+        }
     }
 }
 

@@ -19,10 +19,12 @@ pub enum Expected {
     Flag,
     /// A string for people.
     Message,
-    /// An id, an address or a header.
+    /// An address or a header.
     Name,
+    /// The id of an aggregate, a row or an instance.
+    Id,
     /// The same, or null for none.
-    OptionalName,
+    OptionalId,
     /// A string or a number that tells calls apart. Its user checks it.
     Key,
     /// The `after` of a timer.
@@ -38,7 +40,7 @@ impl Expected {
         match self {
             Self::Value | Self::Intermediate | Self::Key => "a value",
             Self::Condition | Self::Flag => "a condition",
-            Self::Message | Self::Name | Self::OptionalName => "a string",
+            Self::Message | Self::Name | Self::Id | Self::OptionalId => "a string",
             Self::Duration => "a duration such as `15m`",
             Self::Time => "a timestamp such as 2026-11-21T05:00:00Z",
             Self::List => "a list",
@@ -47,7 +49,11 @@ impl Expected {
 
     /// Whether the result names something. Then a timestamp in it has no trailing zeros.
     pub(super) const fn is_name(self) -> bool {
-        matches!(self, Self::Name | Self::OptionalName | Self::Key)
+        matches!(self, Self::Name | Self::Id | Self::OptionalId | Self::Key)
+    }
+
+    pub(super) const fn is_id(self) -> bool {
+        matches!(self, Self::Id | Self::OptionalId)
     }
 
     /// Checks a string that it has become in JSON.
@@ -65,8 +71,8 @@ impl Expected {
             Self::Value | Self::Intermediate | Self::Key => true,
             Self::Condition => value.is_boolean(),
             Self::Flag => value.is_boolean() || value.is_null(),
-            Self::Message | Self::Name | Self::Duration | Self::Time => value.is_string(),
-            Self::OptionalName => value.is_string() || value.is_null(),
+            Self::Message | Self::Name | Self::Id | Self::Duration | Self::Time => value.is_string(),
+            Self::OptionalId => value.is_string() || value.is_null(),
             Self::List => value.is_array() || value.is_null(),
         };
         if !fits {
@@ -93,7 +99,7 @@ impl Expected {
             Self::Intermediate => true,
             Self::Value | Self::Key => !matches!(kind, Kind::Bytes | Kind::Type),
             Self::Condition | Self::Flag => kind == Kind::Bool,
-            Self::Message | Self::Name | Self::OptionalName => kind.is_string(),
+            Self::Message | Self::Name | Self::Id | Self::OptionalId => kind.is_string(),
             Self::Duration => matches!(kind, Kind::String | Kind::StoredDuration),
             Self::Time => kind == Kind::String || kind.restored() == Kind::Timestamp,
             Self::List => kind == Kind::List,
@@ -117,7 +123,9 @@ impl Expected {
                 Some("a duration has a unit, as in `duration('30m')` or `duration('1d') * days`")
             }
             Self::Time if has(Kind::Duration) => Some("use `after` for a duration"),
-            Self::Message | Self::Name | Self::OptionalName => Some("`string(x)` makes a string of a value"),
+            Self::Message | Self::Name | Self::Id | Self::OptionalId => {
+                Some("`string(x)` makes a string of a value")
+            }
             Self::Condition if has(Kind::Optional) => Some("write `x.?field == true`, or `has(x.field)`"),
             Self::Value
             | Self::Intermediate

@@ -2,6 +2,7 @@
 //!
 //! Every finding of the type checker and every failure at run time names that place.
 
+mod callers;
 mod pieces;
 
 pub(crate) use pieces::Piece;
@@ -9,7 +10,7 @@ pub(crate) use pieces::Piece;
 use super::ProgramError;
 use super::expected::Expected;
 use super::gas::Gas;
-use super::reader::Reader;
+use super::reader::{Reader, part_of};
 use crate::cel::{
     self, Checker, Definitions, Evaluator, Fault, Form, Kind, Parsed, Shapes, Type, Value, Variables,
 };
@@ -190,6 +191,16 @@ impl Expr {
         {
             reader.type_warning(self.compiled.span, message, help);
         }
+        if self.expected.is_id()
+            && let Some((message, help)) = found.stored().spellings().or(checker.joined.pop())
+        {
+            reader.type_warning(self.compiled.span, message, Some(help));
+        }
+        for span in checker.untyped {
+            reader.untyped(part_of(self.compiled.span, span.start, span.len()), "this operand");
+        }
+
+        callers::check(self.root(), self.compiled.span, reader);
         for finding in checker.findings {
             reader.finding(self.compiled.span, finding);
         }

@@ -37,6 +37,8 @@ const PLATFORM_FIELDS: [&str; 21] = [
 
 /// Adds a warning if a text looks like an expression with the variables in `known`.
 pub(super) fn check(node: &Node, text: &str, known: &[&str], reader: &mut Reader<'_>) {
+    check_placeholder(node, text, known, reader);
+
     let reads = |variable: &&str| {
         // The application chooses the fields of `state` and `view`, so any key in the same file counts as one.
         let is_app_data = matches!(*variable, "state" | "view");
@@ -60,6 +62,20 @@ pub(super) fn check(node: &Node, text: &str, known: &[&str], reader: &mut Reader
     let quoted = text.replace('\\', "\\\\").replace('\'', "\\'");
     let help = format!("write `= {text}` for an expression, or `= '{quoted}'` for exactly this string");
     reader.warning(node.span, format!("`{text}` is a string, not an expression: `=` is missing"), Some(help));
+}
+
+/// Adds a warning for a placeholder of a template language, such as `{{command.payload.id}}`.
+fn check_placeholder(node: &Node, text: &str, known: &[&str], reader: &mut Reader<'_>) {
+    let in_braces =
+        text.split('{').skip(1).filter_map(|rest| rest.split_once('}')).map(|(inner, _)| inner.trim());
+    let mut paths = in_braces.filter(|inner| {
+        inner.split_once('.').is_some_and(|(variable, rest)| known.contains(&variable) && !rest.contains(' '))
+    });
+
+    if let Some(path) = paths.next() {
+        let help = format!("begin the value with `=`, and join its parts, as in `= 'before' + {path}`");
+        reader.warning(node.span, format!("`{path}` in braces is not replaced by its value"), Some(help));
+    }
 }
 
 /// Whether a text contains `variable.field`, with a field for which `field_exists` is true.

@@ -5,6 +5,7 @@
 //! (`schemas/address.json`); nothing is loaded from elsewhere.
 
 mod exact;
+mod integers;
 pub(crate) mod keywords;
 mod types;
 

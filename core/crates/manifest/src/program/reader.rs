@@ -29,6 +29,10 @@ pub struct Reader<'f> {
     schema_files: Arc<BTreeMap<String, Value>>,
     /// The paths for which the program that is being checked asks, with `has` or `.?`.
     pub(super) asked: BTreeSet<Vec<String>>,
+    /// Whether a value of unknown type is an error where it is stored or compared.
+    pub(crate) requires_types: bool,
+    /// The names that sagas, schedules and webhooks have as callers, if they are known.
+    pub(crate) callers: Option<Arc<BTreeSet<String>>>,
 }
 
 impl<'f> Reader<'f> {
@@ -45,6 +49,8 @@ impl<'f> Reader<'f> {
             line_ends: None,
             schema_files: Arc::default(),
             asked: BTreeSet::new(),
+            requires_types: false,
+            callers: None,
         }
     }
 
@@ -181,6 +187,18 @@ impl<'f> Reader<'f> {
         self.add_finding(span, finding.message, finding.help, finding.certainty);
     }
 
+    /// Adds an error for a value of unknown type, if the application requires types. `what` names the value.
+    pub(crate) fn untyped(&mut self, span: Span, what: &str) {
+        if self.requires_types && !self.is_stored {
+            let help = "give the payload or the response that it comes from a schema, or convert it, as in `string(x)`, `int(x)` or `decimal(x)`";
+            self.error(
+                span,
+                format!("the type of {what} is unknown, and app.yaml has `types: strict`"),
+                Some(help.to_owned()),
+            );
+        }
+    }
+
     fn add_finding(&mut self, span: Span, message: String, help: Option<String>, certainty: Certainty) {
         if !self.is_stored {
             let error = Diagnostic::new(self.file, span, message);
@@ -296,7 +314,7 @@ impl<'f> Reader<'f> {
 }
 
 /// So many bytes from a position inside a span, and never beyond its end.
-fn part_of(whole: Span, at: usize, len: usize) -> Span {
+pub(super) fn part_of(whole: Span, at: usize, len: usize) -> Span {
     let start = (whole.start + at).min(whole.end);
     Span { start, end: (start + len).min(whole.end) }
 }

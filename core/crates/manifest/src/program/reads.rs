@@ -140,6 +140,14 @@ impl Reads {
         self.required.iter().chain(&self.asked).any(|read| read.starts_with(&path))
     }
 
+    /// The fields of a variable that it reads, unless it tests the variable or any of its fields.
+    pub(crate) fn unguarded_fields(&self, variable: &str) -> impl Iterator<Item = &str> {
+        let is_guarded =
+            self.asked.iter().any(|path| path[0] == variable) || self.required.contains(&owned(&[variable]));
+        let inside = self.required.iter().filter(move |path| !is_guarded && path[0] == variable);
+        inside.filter_map(|path| path.get(1).map(String::as_str))
+    }
+
     /// Derives the shapes from the types of the inputs.
     pub(super) fn set_types(&mut self, inputs: &Variables) {
         self.shapes.clear();

@@ -46,19 +46,10 @@ fn is_expression(node: &Node) -> bool {
 fn check_refusal(node: &Node, reader: &mut Reader<'_>) {
     let mut node = node.clone();
 
-    // In `{ message: sorry, sold out }`, YAML reads `sold out` as a further key without a value.
+    // In `{ message: sorry, sold out }`, YAML reads `sold out` as a further key without a value. `bare_keys` warns of it.
+    // It is no error: the refusal works, and applications with such a text are in use.
     if let Yaml::Map(entries) = &mut node.value {
-        entries.retain(|(key, value)| {
-            let is_cut_off_text = value.value == Yaml::Null && !REFUSAL.contains(&key.text.as_str());
-            if is_cut_off_text {
-                // This is only a warning: the refusal itself works, and applications that contain such a text are in use.
-                let message =
-                    format!("`{}` was separated from the string before it, and is ignored", key.text);
-                let help = "a comma ends a string inside braces: put the string in quotes".to_owned();
-                reader.warning(key.span, message, Some(help));
-            }
-            !is_cut_off_text
-        });
+        entries.retain(|(key, value)| value.value != Yaml::Null || REFUSAL.contains(&key.text.as_str()));
     }
 
     let mut fields = Fields::of(&node, "refusal", reader);

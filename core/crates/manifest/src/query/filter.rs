@@ -5,6 +5,7 @@
 //!
 //! A path through a list, such as `lines.sku`, has a value for each item. A test holds if it holds for any of them.
 
+use super::ambiguity;
 use super::field::{Field, Function, RowRef};
 use super::key::{self, COLLECTION, MISSING, NULL};
 use crate::cel::Shape;
@@ -23,7 +24,7 @@ impl Comparison {
     pub const EQUAL: Self = Self { order: Ordering::Equal, or_equal: true };
 
     /// Compares two keys; `None` for unknown. The first byte of a key is its type.
-    fn holds(self, left: &[u8], right: &[u8]) -> Option<bool> {
+    pub(super) fn holds(self, left: &[u8], right: &[u8]) -> Option<bool> {
         let order = left.cmp(right);
         // Every value can be compared with null. The key of a list or an object does not have its content.
         let left_type = left[0];
@@ -112,9 +113,19 @@ impl Condition {
                 // A bound such as "2026-06" is no timestamp, and can only be meant as a string.
                 let typed = typed_key(key);
                 let is_year = typed[0] == key::NUMBER && key[0] == key::TEXT && field.is_time_in(row);
-                let is_string = typed[0] == key::TEXT || is_year;
-                if (!is_string || *comparison == Comparison::EQUAL) && field.apply_shape(row) {
+                let is_no_decimal = field.shape_in(row) == Some(&Shape::Decimal)
+                    && key::as_text(key).is_some_and(|text| key::number(&text, &mut Vec::new()).is_none());
+                let is_string = typed[0] == key::TEXT || is_year || is_no_decimal;
+                if (!is_string || *comparison == Comparison::EQUAL)
+                    && field.apply_shape(row)
+                    && !is_no_decimal
+                {
                     *key = typed;
+                }
+
+                // The planner does not look into `||`.
+                if ambiguity::needs_all_rows(field, *comparison, key, row) {
+                    *self = Self::Any(vec![self.clone()]);
                 }
             }
             Self::CompareFields(left, _, right) => {
@@ -168,6 +179,13 @@ impl Condition {
         if field.is_time_in(row) {
             return (!is_time()).then_some((field, "a timestamp"));
         }
+        if *shape == Shape::String && bound[0] == key::NUMBER {
+            return Some((field, "a string"));
+        }
+        if *shape == Shape::Integer && bound[0] == key::TEXT {
+            return Some((field, "an integer"));
+        }
+
         let expected = if *shape == Shape::Decimal { "a decimal" } else { "a duration" };
         (shape.is_typed_string() && bound[0] != key::NUMBER).then_some((field, expected))
     }
@@ -258,7 +276,7 @@ fn is_one_of(key: &Vec<u8>, keys: &[Vec<u8>]) -> Option<bool> {
 fn has_item(field: &Field, value: &Value, wanted: &[u8]) -> Option<bool> {
     match value.as_array() {
         Some(items) => Some(items.iter().any(|item| field.key_of(Some(item)) == wanted)),
-        None => Some(value.as_object()?.contains_key(&key::as_text(wanted)?)),
+        None => Some(value.as_object()?.contains_key(&key::as_name(wanted)?)),
     }
 }
 
@@ -273,7 +291,7 @@ fn completed_time(bound: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// The key of a constant beside a typed field.
-fn typed_key(key: &[u8]) -> Vec<u8> {
+pub(super) fn typed_key(key: &[u8]) -> Vec<u8> {
     let mut typed = Vec::new();
     let encoded = key::as_text(key).and_then(|text| Function::Typed.encode(&text.into(), &mut typed));
     if encoded.is_some() { typed } else { key.to_vec() }

@@ -54,6 +54,59 @@ pub fn as_text(key: &[u8]) -> Option<String> {
     String::from_utf8(bytes.iter().map(|byte| byte - 2).collect()).ok()
 }
 
+/// The name that a string, a number or a bool has as a key of an object.
+pub(super) fn as_name(key: &[u8]) -> Option<String> {
+    if let [BOOL, value] = key {
+        Some((*value == 1).to_string())
+    } else {
+        as_text(key).or_else(|| plain_number(key))
+    }
+}
+
+/// The starts of the keys of the first and the last texts that can be numbers.
+pub const NUMBERS_AS_TEXT: [[u8; 2]; 2] = [[TEXT, b'-' + 2], [TEXT, b'9' + 2]];
+
+pub(super) fn starts_like_number(key: &[u8]) -> bool {
+    let [first, last] = NUMBERS_AS_TEXT;
+    key.first_chunk().is_some_and(|start| (first..=last).contains(start))
+}
+
+/// The starts of the keys that other spellings of this number have: the number itself, and strings with and without more zeros.
+#[must_use]
+pub fn other_spellings(key: &[u8]) -> Vec<Vec<u8>> {
+    let mut as_number = Vec::new();
+    match as_text(key) {
+        Some(text) => drop(number(&text, &mut as_number)),
+        None => as_number.extend(key),
+    }
+    let Some(plain) = plain_number(&as_number) else { return Vec::new() };
+
+    let [mut shortest, mut longer] = [Vec::new(), Vec::new()];
+    text(&plain, &mut shortest);
+    text(&format!("{plain}{}", if plain.contains('.') { '0' } else { '.' }), &mut longer);
+    longer.pop();
+
+    [as_number, shortest, longer].into_iter().filter(|start| start != key).collect()
+}
+
+/// The shortest text of a number without an exponent; `None` for another type, or if that would be long.
+fn plain_number(key: &[u8]) -> Option<String> {
+    let [NUMBER, first, rest @ ..] = key else { return None };
+    let (sign, mask) = if *first < ZERO { ("-", 0xFF) } else { ("", 0) };
+    let rest = Vec::from_iter(rest.iter().map(|byte| byte ^ mask));
+    let [high, low, digits @ .., END] = &rest[..] else { return Some("0".to_owned()) };
+
+    let digits = str::from_utf8(digits).ok()?;
+    let before_point = i64::from(u16::from_be_bytes([*high, *low])) - MAGNITUDE_BIAS;
+    let width = usize::try_from(before_point.abs()).ok().filter(|width| *width <= DIGITS_MAX)?;
+
+    Some(match digits.split_at_checked(width) {
+        _ if before_point <= 0 => format!("{sign}0.{}{digits}", "0".repeat(width)),
+        Some((whole, fraction)) if !fraction.is_empty() => format!("{sign}{whole}.{fraction}"),
+        Some(_) | None => format!("{sign}{digits:0<width$}"),
+    })
+}
+
 /// Encodes a text such as `-12.50` or `1e21`. Writes nothing if it is not a number.
 pub fn number(text: &str, out: &mut Vec<u8>) -> Option<()> {
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);

@@ -1,5 +1,6 @@
 //! The syntax of queries, which manifests use too: fields, filters, sort orders and indexes.
 
+mod ambiguity;
 pub mod field;
 pub mod filter;
 pub mod index;

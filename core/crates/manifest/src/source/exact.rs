@@ -53,11 +53,10 @@ pub fn check(text: &str) -> Result<(), Inexact> {
     let is_rounded = if float.abs() >= WHOLE_MAX {
         // The number is kept if the shortest text of the float has the digits that were written.
         digits(text) != digits(&format!("{float:e}"))
-    } else if float.abs() >= WHOLE_MAX / 2.0 && !text.contains(['e', 'E']) {
-        // The fraction is rounded away, which can change the whole part. A text with an exponent is not checked, because
-        // its digits before the point need not be its whole part, as in `4.6e15`.
-        let whole = text.trim_start_matches('-').split('.').next();
-        whole != Some(&format!("{:.0}", float.abs()))
+    } else if float.abs() >= WHOLE_MAX / 2.0 {
+        // The fraction is rounded away, which can change the whole part. That has 16 digits here.
+        let (written, _) = digits(text);
+        format!("{written:0<16.16}") != format!("{:.0}", float.abs())
     } else {
         false
     };
@@ -204,7 +203,7 @@ fn end_of_number(bytes: &[u8], at: usize) -> usize {
 }
 
 /// The position of the closing quote of the text that begins at `at`.
-fn end_of_text(bytes: &[u8], mut at: usize) -> usize {
+pub(super) fn end_of_text(bytes: &[u8], mut at: usize) -> usize {
     while let Some(byte) = bytes.get(at) {
         match byte {
             b'"' => return at,

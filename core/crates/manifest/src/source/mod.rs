@@ -1,8 +1,10 @@
 //! The files of an application as text: YAML with positions, exact numbers, and diagnostics that point into a file.
 
+pub(crate) mod bare_keys;
 pub mod diagnostic;
 pub mod exact;
 mod lines;
+pub mod repair;
 pub mod yaml;
 
 pub use cloudlysis_cel::{Certainty, suggest};

@@ -75,7 +75,7 @@ impl Search<'_> {
         id: &EntityId,
         earlier: &[Option<&[u8]>],
         since: Wall,
-    ) -> Result<Option<Change>, Halt> {
+    ) -> Result<Option<Change>, QueryError> {
         let seen_at = |now, stored: Option<&[u8]>| {
             stored.map_or(Ok(None), |stored| Search { now, ..*self }.show(id.clone(), stored, false, &mut 0))
         };

@@ -6,12 +6,10 @@
 
 use super::plan::Plan;
 use super::{QueryError, Row, Search, SortField, sorted};
-use crate::projection::keys;
-use crate::projection::keys::id_in_token;
+use crate::projection::keys::{self, id_in_token};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{KEY_BYTES_MAX, Table, TryVisit};
+use cloudlysis_machine::store::{KEY_BYTES_MAX, Table};
 use cloudlysis_machine::wire::id::{EntityId, Name};
 use cloudlysis_manifest::query::index::Index;
 use std::ops::ControlFlow;
@@ -30,6 +28,9 @@ pub const CURSOR_BYTES_MAX: usize = 2_400;
 pub const PAGE_BYTES_MAX: usize = 3 << 20;
 /// The limit for the bytes that one query examines, plus the gas of its row rules.
 const COST_MAX: u64 = 16 << 20;
+/// The rows that are tested although an index leaves them out.
+const OTHER_SPELLINGS_TESTED_MAX: usize = 32;
+
 /// A scan looks at the clock once for this many keys.
 const KEYS_PER_TIME_CHECK: usize = 32;
 
@@ -51,6 +52,9 @@ pub struct Count {
     /// Otherwise there may be more.
     pub is_exact: bool,
 }
+
+/// Gets a key and its value.
+type VisitKey<'v> = dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, QueryError> + 'v;
 
 /// Gets a key without the prefix of the plan, and what the caller sees of its row.
 pub(super) type Visit<'v> = dyn FnMut(&[u8], Option<Row>) -> ControlFlow<()> + 'v;
@@ -74,8 +78,28 @@ impl Search<'_> {
                 let fields = line.split_once(' ').map_or("", |(_, fields)| fields).to_owned();
                 Err(QueryError::IndexHidden { fields })
             }
-            plans => read(&plans?),
+            plans => {
+                let plans = plans?;
+                self.check_other_spellings(&plans[0])?;
+                read(&plans)
+            }
         }
+    }
+
+    /// An index leaves out the rows that have a number in another form. Some of those are tested, so that the
+    /// query fails as it does without the index.
+    fn check_other_spellings(&self, plan: &Plan<'_>) -> Result<(), QueryError> {
+        let Some(others) = plan.of_other_spellings() else { return Ok(()) };
+        let mut tested = 0;
+        self.scan_rows(&others, None, &mut |_, _| {
+            tested += 1;
+            if tested < OTHER_SPELLINGS_TESTED_MAX {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        })
+        .map(drop)
     }
 
     /// Reads at most `limit` rows after a cursor, which is empty for the first page.
@@ -213,7 +237,7 @@ impl Search<'_> {
         plan: &Plan<'_>,
         after: Option<&[u8]>,
         visit: &mut Visit<'_>,
-    ) -> Result<bool, Halt> {
+    ) -> Result<bool, QueryError> {
         let mut row_key = keys::view_prefix(&self.view.tenant, &self.view.version.name);
         let prefix_len = row_key.len();
         let mut examined = 0;
@@ -247,14 +271,14 @@ impl Search<'_> {
         &self,
         plan: &Plan<'_>,
         after: Option<&[u8]>,
-        visit: &mut TryVisit<'_>,
-    ) -> Result<bool, Halt> {
+        visit: &mut VisitKey<'_>,
+    ) -> Result<bool, QueryError> {
         let table = if plan.index.is_some() { Table::ViewIndex } else { Table::View };
         // A page that reads only its own rows is never cut short by a busy machine.
         let untimed = if plan.is_exact && self.sees_all() { LIMIT_MAX + 1 } else { 0 };
 
         let mut ranges = plan.ranges.clone();
-        let mut result = Ok(true);
+        let mut result: Result<bool, QueryError> = Ok(true);
         let mut visited = 0_usize;
         if plan.is_backwards {
             ranges.reverse();

@@ -26,6 +26,8 @@ pub(super) struct Plan<'i> {
     pub(super) ranges: Vec<Range>,
     pub(super) is_backwards: bool,
     pub(super) is_exact: bool,
+    /// Where the index has the rows in which a wanted number has another type or spelling.
+    other_spellings: Vec<Range>,
     /// A higher one promises fewer rows.
     score: usize,
 }
@@ -114,6 +116,12 @@ impl<'i> Plan<'i> {
         format!("by_{:.60}: {fields}", words.join("_"))
     }
 
+    /// The plan for the rows that have a string such as `"12.50"` where this one reads a number, or the reverse.
+    pub(super) fn of_other_spellings(&self) -> Option<Self> {
+        let ranges = Some(self.other_spellings.clone()).filter(|ranges| !ranges.is_empty())?;
+        Some(Self { prefix: Vec::new(), ranges, is_exact: false, other_spellings: Vec::new(), ..*self })
+    }
+
     /// Names the order of the keys. It is the same for all versions and replicas.
     pub(super) fn order(&self) -> String {
         let fields = self.index.map_or(&[][..], |index| &index.fields);
@@ -157,6 +165,7 @@ impl<'i> Plan<'i> {
             ranges,
             is_backwards: reads_backwards(&[], sort, parts)?,
             is_exact: parts.is_empty(),
+            other_spellings: Vec::new(),
             score,
         })
     }
@@ -171,8 +180,11 @@ impl<'i> Plan<'i> {
         // `exact` counts the conditions that need no test on the rows.
         let mut equalities = 0;
         let mut exact = 0;
+        let mut other_spellings = Vec::new();
         for (field, key) in index.fields.iter().map_while(|one| Some((one, fixed_value(&one.field, parts)?)))
         {
+            other_spellings.extend(ranges_of_other_spellings(parts, field, &prefix));
+
             let mut stored = key.to_vec();
             key::shorten(&mut stored, bytes_max);
             field.append(&stored, &mut prefix);
@@ -196,8 +208,41 @@ impl<'i> Plan<'i> {
 
         ranges.sort_by(|one, other| one.start.cmp(&other.start));
         ranges.dedup();
-        Some(Self { index: Some(index), prefix, ranges, is_backwards, is_exact: exact == parts.len(), score })
+        other_spellings
+            .extend(next.into_iter().flat_map(|field| ranges_of_other_spellings(parts, field, &prefix)));
+        Some(Self {
+            index: Some(index),
+            prefix,
+            ranges,
+            is_backwards,
+            is_exact: exact == parts.len(),
+            other_spellings,
+            score,
+        })
     }
+}
+
+/// The keys of the values that equal a wanted number. For `<` and `>`, those of all strings that begin like numbers.
+fn ranges_of_other_spellings(parts: &[&Condition], field: &SortField, prefix: &[u8]) -> Vec<Range> {
+    let starting_with = |start: &[u8]| {
+        let mut key = prefix.to_vec();
+        field.append(start, &mut key);
+        keys_under(key)
+    };
+
+    let mut ranges = Vec::new();
+    for part in parts.iter().filter(|part| field.field.function.is_none() && part.fields() == [&field.field])
+    {
+        if let Some((_, keys)) = part.allowed_keys() {
+            ranges.extend(
+                keys.iter().flat_map(|key| key::other_spellings(key)).map(|start| starting_with(&start)),
+            );
+        } else if matches!(part, Condition::Compare(.., key) if key[0] == key::NUMBER) {
+            let [one, other] = key::NUMBERS_AS_TEXT.map(|start| starting_with(&start));
+            ranges.push(one.start.min(other.start)..one.end.max(other.end));
+        }
+    }
+    ranges
 }
 
 /// The keys that are in a range of both lists.

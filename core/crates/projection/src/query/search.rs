@@ -188,7 +188,7 @@ impl Search<'_> {
         stored: &[u8],
         matches: bool,
         cost: &mut u64,
-    ) -> Result<Option<Row>, Halt> {
+    ) -> Result<Option<Row>, QueryError> {
         let (seq, json) = ViewRow::split(stored)?;
         let fields = &self.query.fields;
         if matches && self.sees_whole_rows() {
@@ -205,7 +205,7 @@ impl Search<'_> {
             let Some(visible) = rules.apply(id.as_str(), value, cost) else { return Ok(None) };
             value = visible;
         }
-        if !matches && self.query.filter.test(RowRef { id: id.as_str(), seq, value: &value }) != Some(true) {
+        if !matches && !self.matches(RowRef { id: id.as_str(), seq, value: &value })? {
             return Ok(None);
         }
 
@@ -215,6 +215,21 @@ impl Search<'_> {
         }
         let json = serde_json::to_vec(&value).expect("JSON values serialise");
         Ok(Some(Row { id, seq, json }))
+    }
+
+    /// Whether the filter is true for a row. It is an error if that depends on a guess.
+    fn matches(&self, row: RowRef<'_>) -> Result<bool, QueryError> {
+        let Query { filter, catalog, .. } = self.query;
+        let Some(field) = catalog.as_ref().and_then(|catalog| filter.ambiguous_field(row, &catalog.shape))
+        else {
+            return Ok(filter.test(row) == Some(true));
+        };
+
+        let detail = format!(
+            "a row has a value in `{field}` for which the comparison has another result by value than as it is written: write \
+`decimal({field})` or `timestamp({field})`, or give the field a type with a schema"
+        );
+        Err(QueryError::invalid("filter", detail))
     }
 
     /// Reads one row.
@@ -228,7 +243,7 @@ impl Search<'_> {
 
         let Some(stored) = self.view.stored(self.txn, id)? else { return Ok(None) };
         let has_no_filter = self.query.fingerprint.is_none();
-        Ok(self.show(id.clone(), stored, has_no_filter, &mut 0)?)
+        self.show(id.clone(), stored, has_no_filter, &mut 0)
     }
 }
 

@@ -10,6 +10,7 @@ use cloudlysis_machine::testkit::MemoryStore;
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_manifest::access::RowRules;
+use cloudlysis_manifest::cel::Shape;
 use cloudlysis_manifest::query::field::RowRef;
 use cloudlysis_manifest::query::parse;
 use proptest::prelude::*;
@@ -231,14 +232,14 @@ fn row_rules_fill_a_page_and_a_long_search_ends_early() {
 
 #[test]
 fn filters_are_true_false_or_unknown() {
-    let value = &json!({ "id": 7, "total": "9.50", "at": "2026-12-24T19:00:00+01:00", "tags": ["a", 2], "who": { "e-mail": "Anna@😀" }, "ok": true, "no": null });
+    let value = &json!({ "id": 7, "total": "9.50", "at": "2026-12-24T19:00:00+01:00", "tags": ["a", 2], "who": { "e-mail": "Anna@😀", "70": 1 }, "ok": true, "no": null });
     let test = |filter: &str| parse::filter(filter).expect(filter).test(RowRef { id: "o-1", seq: 3, value });
     for filter in [
         "id == 'o-1' && row.id == 7.0 && seq < row.id && 8 > row['id']",
         "decimal(total) == 9.5 && total < decimal('10') && total > '10'",
         "at == timestamp('2026-12-24T18:00:00Z') && at > timestamp('2026-12-24')",
         "decimal(total) == total && at == timestamp(at)",
-        "2 in tags && 'e-mail' in who && size(tags) == 2 && total.size() == 4",
+        "2 in tags && 'e-mail' in who && 70 in who && !(7 in who) && size(tags) == 2 && total.size() == 4",
         r#"who["e-mail"].lowerAscii().contains("\x61nn\141@\ud83d\ude00")"#,
         "ok && !!ok && no == null && ok != null && has(no) && !has(other.deep)",
         "other == 1 || false && false || true",
@@ -321,6 +322,21 @@ fn the_longest_entry_of_an_index_fits_into_a_key() {
 
 proptest! {
     #[test]
+    fn the_other_spellings_of_a_number_have_its_strings(cents in -1_000_000..1_000_000_i64, scale in 0..8_usize) {
+        let key_of = |value: Value| {
+            let mut out = Vec::new();
+            cloudlysis_manifest::query::key::value(&value, &mut out);
+            out
+        };
+        let number = cents as f64 / 10_f64.powi(scale as i32);
+        let starts = cloudlysis_manifest::query::key::other_spellings(&key_of(json!(number)));
+
+        for text in [format!("{number}"), format!("{number:.9}")] {
+            prop_assert!(starts.iter().any(|start| key_of(json!(text)).starts_with(start)), "{}", text);
+        }
+    }
+
+    #[test]
     fn keys_have_the_order_of_their_numbers(whole: [i64; 2], fractions: [f64; 2]) {
         let key = |value: Value| parse::field("a").expect("a field").key(RowRef { id: "", seq: 0, value: &json!({ "a": value }) });
         prop_assert_eq!(key(whole[0].into()).cmp(&key(whole[1].into())), whole[0].cmp(&whole[1]));
@@ -331,5 +347,25 @@ proptest! {
     fn a_field_is_read_back_from_its_text(names in prop::collection::vec("id|row|size|true|has|.{0,3}", 1..3)) {
         let field = Field { place: cloudlysis_manifest::query::field::Place::Path(names), function: None };
         prop_assert_eq!(parse::field(&field.to_string()), Ok(field));
+    }
+}
+
+#[test]
+fn a_comparison_with_two_readings_is_found() {
+    let value = &json!({ "total": "9.00", "zip": "01067", "qty": 3, "name": "tea", "seats": ["7"] });
+    let is_ambiguous = |filter: &str| {
+        let condition = parse::filter(filter).expect(filter);
+        condition.ambiguous_field(RowRef { id: "o-1", seq: 3, value }, &Shape::Unknown).is_some()
+    };
+
+    for filter in
+        ["total > '50.00'", "total < 50", "total == '9.0'", "total in [9]", "!(qty == '3')", "!(7 in seats)"]
+    {
+        assert!(is_ambiguous(filter), "{filter}");
+    }
+    for filter in
+        ["decimal(total) > 50", "total == '9.00'", "zip == '1067'", "name > 'a'", "qty > 5 && total > 50"]
+    {
+        assert!(!is_ambiguous(filter), "{filter}");
     }
 }

@@ -63,7 +63,7 @@ impl Aggregates {
         // A gap in the events and an error of reading are shown as one text, together with the state that could be read.
         let problems = record.behind.map(|after_gaps| after_gaps.to_string()).into_iter().chain(error);
         let problem = problems.reduce(|gap, error| format!("{gap}; {error}"));
-        if record.version == 0 && problem.is_none() {
+        if record.last_seq == 0 && problem.is_none() {
             let detail = format!("{kind} `{id}` has no events {}", tenant_hint(&tenant));
             return Err(AdminError::new(Kind::NotFound, "aggregate_not_found", detail));
         }

@@ -22,9 +22,9 @@ pub(super) fn name(field: &str, text: &str) -> Result<Name, AdminError> {
     parsed(field, Name::parse(text))
 }
 
-/// An empty text means the default tenant.
+/// `_` or an empty text means the default tenant.
 pub(super) fn tenant(text: &str) -> Result<TenantId, AdminError> {
-    parsed("tenant_id", TenantId::parse(text))
+    parsed("tenant_id", TenantId::of_name(text))
 }
 
 /// The reason is stored, so it gets the name of the operator.

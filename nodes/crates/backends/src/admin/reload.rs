@@ -26,6 +26,7 @@ use cloudlysis_core::saga::queries::{self, InstanceFilter};
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::{CollectTree, Fence, Halt, ReadTxn, Table, effect};
 use cloudlysis_io_nats::connect::Connection;
+use cloudlysis_io_nats::http::Proxy;
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::store::Snapshots;
 use cloudlysis_io_nats::task;
@@ -62,6 +63,7 @@ pub struct ReloadContext {
     pub connection: Connection,
     /// The secrets of effects.
     pub secrets: Secrets,
+    pub proxy: Option<Proxy>,
     /// Sends the reload to the partition.
     pub partition: mpsc::Sender<Reload>,
     pub snapshots: Snapshots,
@@ -357,7 +359,7 @@ impl ReloadContext {
             })?;
         }
 
-        let next = Application::new(Arc::new(new), &self.connection, &self.secrets)
+        let next = Application::new(Arc::new(new), &self.connection, &self.secrets, self.proxy.clone())
             .map_err(AdminError::unreadable)?;
         Ok(Plan { next, changed, elsewhere })
     }

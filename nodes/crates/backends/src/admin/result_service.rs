@@ -48,7 +48,7 @@ impl Sagas {
 
         let mut pause = FIRST_PAUSE;
         loop {
-            let (id, progress) = rows::read(&self.snapshots, |txn| {
+            let (id, progress) = rows::read(&self.snapshots.up_to_date().await, |txn| {
                 result::of_command(txn, &definition, &message, request.stream_seq)
             })?;
             if progress.is_final() || Instant::now() >= deadline {

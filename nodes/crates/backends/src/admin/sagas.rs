@@ -108,10 +108,18 @@ impl Sagas {
     /// An instance, and the definition by which it reacts. The definition can be `None` for a finished instance, because the
     /// store does not keep old definitions that are not in use.
     pub(super) fn find(&self, key: &Key) -> Result<(Instance, Option<Arc<SagaDef>>), AdminError> {
+        self.find_in(&self.snapshots, key)
+    }
+
+    pub(super) fn find_in(
+        &self,
+        snapshots: &Snapshots,
+        key: &Key,
+    ) -> Result<(Instance, Option<Arc<SagaDef>>), AdminError> {
         let Key { tenant, saga, correlation } = key;
         let current_definition = self.current_definition(saga);
         let natives = self.application.borrow().app.natives.clone();
-        let found = rows::read(&self.snapshots, |txn| {
+        let found = rows::read(snapshots, |txn| {
             let Some(instance) = queries::show(txn, tenant, saga, correlation)? else { return Ok(None) };
             let definition = saga::definition_of(txn, &instance, current_definition.as_ref(), &natives)?;
             Ok(Some((instance, definition)))
@@ -122,7 +130,7 @@ impl Sagas {
         }
 
         // There is no instance. The error says so if its first event is a dead letter.
-        let blocked = rows::read(&self.snapshots, |txn| find_blocked_key(txn, tenant, saga, correlation))?;
+        let blocked = rows::read(snapshots, |txn| find_blocked_key(txn, tenant, saga, correlation))?;
         let detail = match blocked {
             Some(BlockedKey { key, .. }) => format!(
                 "saga `{saga}` could not start instance `{correlation}`: its first event is a dead letter, see `dlq show {key}`"

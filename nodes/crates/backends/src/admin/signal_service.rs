@@ -38,7 +38,7 @@ fn invalid(field: &str, error: impl Display) -> AdminError {
 impl Signals {
     /// Parses the tenant of a request, and checks that this partition has it.
     pub(super) fn own_tenant(&self, id: &str) -> Result<TenantId, Status> {
-        let tenant = TenantId::parse(id).map_err(|error| invalid("tenant_id", error))?;
+        let tenant = TenantId::of_name(id).map_err(|error| invalid("tenant_id", error))?;
         self.tenancy.check(&tenant).map_err(|error| invalid("tenant_id", error))?;
         if self.erased.borrow().has(&tenant) {
             return Err(AdminError::new(Kind::NotFound, "tenant_erased", TENANT_ERASED).into());
@@ -55,11 +55,12 @@ impl Signals {
         &self,
         key: Key,
         request: &SendRequest,
+        caller: Option<String>,
         context: Context,
     ) -> Result<SendResponse, AdminError> {
         let SendRequest { signal, payload, signal_id, .. } = request;
         let id = CommandId::parse(signal_id).map_err(|error| invalid("signal_id", error))?;
-        let sent = Signal { name: signal, payload, id: Some(id), context };
+        let sent = Signal { name: signal, payload, id: Some(id), caller, context };
         let StoredSignal { stream_seq, duplicate, .. } = self.sagas.signal(key, sent).await?;
         Ok(SendResponse { stream_seq: stream_seq.unwrap_or_default(), duplicate })
     }
@@ -70,10 +71,12 @@ impl SignalService for Signals {
     async fn send(&self, request: Request<SendRequest>) -> Result<Response<SendResponse>, Status> {
         cloudlysis_process::context::log_call("Send", request.metadata().as_ref());
         let context = context::read(request.metadata().as_ref());
+        let caller =
+            context::header_text(request.metadata().as_ref(), context::CALLER_HEADER).map(str::to_owned);
         let request = request.into_inner();
 
         let tenant = self.own_tenant(&request.tenant_id)?;
         let key = Key::parse(tenant, &request.saga, &request.correlation)?;
-        Ok(Response::new(self.store(key, &request, context).await?))
+        Ok(Response::new(self.store(key, &request, caller, context).await?))
     }
 }

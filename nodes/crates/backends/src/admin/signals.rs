@@ -9,7 +9,7 @@
 //!
 //! The caller chooses the id of a signal, and can send the signal again with the same id. The id belongs to one instance, as the
 //! id of a command belongs to one aggregate. In the stream, ids are unique only within a saga. So the id in the stream is
-//! derived from the instance and from the id that the caller has chosen.
+//! derived from the instance, the caller and the id that it has chosen.
 
 use super::fields;
 use super::sagas::{Key, Sagas};
@@ -42,6 +42,8 @@ pub struct Signal<'a> {
     pub payload: &'a [u8],
     /// The id of the signal: a second signal with the same id has no effect. If it is absent, the signal gets a new id.
     pub id: Option<CommandId>,
+    /// Who sends it, if a gateway has authenticated that.
+    pub caller: Option<String>,
     pub context: Context,
 }
 
@@ -63,7 +65,7 @@ impl Sagas {
     /// belongs to another signal, or the broker does not store it. If the same signal was stored before, the result is not
     /// an error, even if the instance has finished since.
     pub async fn signal(&self, key: Key, signal: Signal<'_>) -> Result<StoredSignal, AdminError> {
-        let Signal { name, payload, id, context } = signal;
+        let Signal { name, payload, id, caller, context } = signal;
         let signal = fields::name("signal", name)?;
         let payload = read_payload(payload)?;
         // Only an id that the caller has chosen can belong to an earlier attempt.
@@ -78,7 +80,8 @@ impl Sagas {
         // A refusal is returned only below, because the search for an earlier attempt needs the event.
         let checked = self.check_signal(&key, &signal, &payload, now).await;
 
-        let id = id_in_stream(&key, &signal_id);
+        let id = id_in_stream(&key, &signal_id, caller.as_deref());
+        let id_without_caller = id_in_stream(&key, &signal_id, None);
         let Key { tenant, saga, correlation } = key;
         let event = WorkflowEvent {
             id,
@@ -89,6 +92,15 @@ impl Sagas {
             timestamp: Some(now.rfc3339()),
             context,
         };
+
+        // Earlier releases, and gateways without access rules, store a signal without its caller.
+        let has_own_id = caller.as_deref().is_some_and(|caller| !is_webhook(caller));
+        if is_repeatable && has_own_id {
+            let without_caller = WorkflowEvent { id: id_without_caller, ..event.clone() };
+            if let Some((true, seq)) = self.stored_signal(&without_caller, &signal_id).await? {
+                return Ok(StoredSignal { signal_id, stream_seq: Some(seq), duplicate: true });
+            }
+        }
 
         if let Err(refusal) = checked {
             // This may be a retry: the first attempt got no response, but its signal was stored and has finished the instance.
@@ -133,16 +145,16 @@ impl Sagas {
         payload: &Value,
         now: Wall,
     ) -> Result<(), AdminError> {
-        let check = || -> Result<_, AdminError> {
-            let (instance, definition) = self.find(key)?;
+        let check = |snapshots| -> Result<_, AdminError> {
+            let (instance, definition) = self.find_in(&snapshots, key)?;
             let definition = definition.as_deref();
             Ok(saga::check_signal(&key.tenant, &instance, definition, signal, payload, now, GAS_MAX_DEFAULT))
         };
 
-        let mut refusal = check();
+        let mut refusal = check(self.snapshots.up_to_date().await);
         if refusal.as_ref().map_or(true, |reason| reason.as_ref().is_some_and(depends_on_events)) {
             self.catch_up(key).await?;
-            refusal = check();
+            refusal = check(self.snapshots.up_to_date().await);
         }
         refusal?.map_or(Ok(()), |reason| Err(signal_refusal(key, &reason)))
     }
@@ -153,23 +165,33 @@ impl Sagas {
         event: &WorkflowEvent,
         signal_id: &CommandId,
     ) -> Result<Option<StoredSignal>, AdminError> {
-        let subject = event.route().subject().to_string();
-        let which = MessageSelector::LastOn(&subject);
-        // Without a response of the broker, an earlier attempt may have been stored.
-        let stored = self.message(PlatformStream::WorkflowEvents, which).await;
-        let Some(stored) = stored.map_err(|_| outcome_unknown(signal_id))? else { return Ok(None) };
-
-        let earlier = WorkflowEvent::decode(&stored.subject, &stored.headers, &stored.payload, "");
-        if earlier.is_ok_and(|earlier| earlier.what == event.what) {
+        let Some((is_same, seq)) = self.stored_signal(event, signal_id).await? else { return Ok(None) };
+        if is_same {
             return Ok(Some(StoredSignal {
                 signal_id: signal_id.clone(),
-                stream_seq: Some(stored.seq),
+                stream_seq: Some(seq),
                 duplicate: true,
             }));
         }
+
         let detail =
             format!("`{signal_id}` is already the id of another signal, with another name or payload");
         Err(AdminError::new(Kind::Refused, "signal_id_reused", detail))
+    }
+
+    /// The message with the id of this event: whether it is the same signal, and its sequence.
+    async fn stored_signal(
+        &self,
+        event: &WorkflowEvent,
+        signal_id: &CommandId,
+    ) -> Result<Option<(bool, u64)>, AdminError> {
+        let subject = event.route().subject().to_string();
+        let stored = self.message(PlatformStream::WorkflowEvents, MessageSelector::LastOn(&subject)).await;
+
+        // Without a response of the broker, an earlier attempt may have been stored.
+        let Some(stored) = stored.map_err(|_| outcome_unknown(signal_id))? else { return Ok(None) };
+        let earlier = WorkflowEvent::decode(&stored.subject, &stored.headers, &stored.payload, "");
+        Ok(Some((earlier.is_ok_and(|earlier| earlier.what == event.what), stored.seq)))
     }
 
     /// Publishes a signal. Returns its sequence, or `None` if an earlier request has stored a signal with this id.
@@ -203,8 +225,18 @@ impl Sagas {
 }
 
 /// The id of a signal in the stream.
-fn id_in_stream(key: &Key, signal_id: &CommandId) -> CommandId {
-    WorkflowEvent::signal_id(&key.correlation, signal_id, InjectedFaults::NONE)
+fn id_in_stream(key: &Key, signal_id: &CommandId, caller: Option<&str>) -> CommandId {
+    let own = match caller {
+        Some(caller) if is_webhook(caller) => signal_id.clone(),
+        Some(caller) => signal_id.for_caller(caller),
+        None => signal_id.clone().of_client(),
+    };
+    WorkflowEvent::signal_id(&key.correlation, &own, InjectedFaults::NONE)
+}
+
+/// No issuer can have this name.
+fn is_webhook(caller: &str) -> bool {
+    caller.starts_with("webhook:")
 }
 
 /// Checks the size, the depth and the numbers of a signal's payload, and parses it. An empty payload is `null`.
@@ -261,7 +293,7 @@ mod tests {
     fn the_id_of_a_signal_belongs_to_one_instance() {
         let id = |correlation: &str, signal_id: &str| {
             let key = Key::parse(TenantId::default_tenant(), "checkout", correlation).expect("a key");
-            id_in_stream(&key, &CommandId::parse(signal_id).expect("an id"))
+            id_in_stream(&key, &CommandId::parse(signal_id).expect("an id"), None)
         };
         assert_eq!(id("o-1", "paid"), id("o-1", "paid"));
         assert_ne!(id("o-1", "paid"), id("o-2", "paid"));

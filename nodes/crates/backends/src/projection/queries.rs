@@ -15,6 +15,7 @@ use cloudlysis_core::query::{
 };
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::store::Snapshots;
 use cloudlysis_io_nats::task;
 use cloudlysis_process::context::log_call;
 use cloudlysis_process::limits::Limits;
@@ -62,6 +63,7 @@ pub(super) struct Service {
 /// A query for an existing view and a tenant of this partition.
 #[derive(Debug)]
 pub(super) struct ParsedQuery {
+    snapshots: Snapshots,
     pub(super) tenant: TenantId,
     pub(super) view: Name,
     query: Query,
@@ -84,7 +86,7 @@ impl Service {
         [filter, sort, fields]: [&str; 3],
         rules: Option<wire::RowRules>,
     ) -> Result<ParsedQuery, Status> {
-        let tenant = TenantId::parse(tenant).map_err(|error| invalid("tenant_id", error))?;
+        let tenant = TenantId::of_name(tenant).map_err(|error| invalid("tenant_id", error))?;
         self.tenancy.check(&tenant).map_err(|error| invalid("tenant_id", error))?;
         let view = Name::parse(view).map_err(|error| invalid("view", error))?;
 
@@ -99,7 +101,8 @@ impl Service {
             return Err(Status::failed_precondition("the tenant is not in this partition"));
         }
 
-        Ok(ParsedQuery { tenant, view, query: Query::parse(filter, sort, fields).map_err(of_query)?, rules })
+        let query = Query::parse(filter, sort, fields).map_err(of_query)?;
+        Ok(ParsedQuery { tenant, view, query, rules, snapshots: self.shared.snapshots.clone() })
     }
 
     /// Reads the serving version from a new snapshot.
@@ -119,8 +122,7 @@ impl Service {
             return Err(incomplete());
         }
 
-        let result = self
-            .shared
+        let result = request
             .snapshots
             .read_for_query(|txn| View::open(txn, tenant, view)?.map(|view| read(txn, &view)).transpose());
 
@@ -283,12 +285,15 @@ impl Queries {
             routing,
             is_complete,
         } = request;
-        let parsed = self.0.parse(tenant_id, view, ["", "", fields], row_rules.clone())?;
+        let mut parsed = self.0.parse(tenant_id, view, ["", "", fields], row_rules.clone())?;
         let id = EntityId::parse(id).map_err(|error| invalid("id", error))?;
 
         let freshness =
             Freshness { at_least, wait_ms: *wait_ms, stale_ok: *stale_ok, routing: routing.as_ref() };
         let stale = self.0.wait_until_fresh(&parsed, freshness).await?;
+        if !self.0.is_being_built(&parsed) {
+            parsed.snapshots = parsed.snapshots.up_to_date().await;
+        }
 
         let definition = self.0.app.borrow().projections.get(&parsed.view).filter(|_| *is_complete).cloned();
         self.0.search(&parsed, |search| {

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Status;
 
 const WAIT_MS_DEFAULT: u32 = 2_000;
-const WAIT_MS_MAX: u32 = 30_000;
+pub const WAIT_MS_MAX: u32 = 30_000;
 /// How long the last replica tries to reach what the gateway has returned before.
 const CATCH_UP_WITHIN: Duration = Duration::from_millis(200);
 /// A replica with more lag declines, unless `ready.lag_ms_max` says otherwise.

@@ -51,7 +51,7 @@ pub(super) async fn submit(
 
 async fn send(client: &Upstream, command: &Command, call: Call<'_>) -> Result<Reply, SendError> {
     let request = SubmitRequest {
-        tenant_id: command.tenant.to_string(),
+        tenant_id: command.tenant.in_requests().to_owned(),
         aggregate_type: command.aggregate.to_string(),
         aggregate_id: command.id.to_string(),
         command: command.name.to_string(),
@@ -103,7 +103,7 @@ async fn read_row(
     call: Call<'_>,
 ) -> Result<GetResponse, Status> {
     let request = GetRequest {
-        tenant_id: command.tenant.to_string(),
+        tenant_id: command.tenant.in_requests().to_owned(),
         view: command.aggregate.to_string(),
         id: command.id.to_string(),
         at_least: known.map(|position| position.to_string()).unwrap_or_default(),

@@ -61,7 +61,7 @@ pub(super) async fn locate(
     let Some(candidates) = candidates(nodes, kind) else { return Ok(nodes.aggregate.clone()) };
     let chosen_name = headers.get(NODE_HEADER);
 
-    let request = &DescribeRequest { tenant_id: tenant.map(TenantId::to_string) };
+    let request = &DescribeRequest { tenant_id: tenant.map(|tenant| tenant.in_requests().to_owned()) };
 
     // The deadline of a verb is long, and a silent node must not use it up.
     let call = Call { deadline: permit.call.deadline.min(Instant::now() + DESCRIBE_WITHIN), ..permit.call };
@@ -262,7 +262,7 @@ pub(super) async fn forward(
         incoming.permit(requested.clone(), Action::Admin(right), Ids { id: Some(&id), command_id: None })?;
     let node = locate(&permit, kind, permit.tenant.as_ref().or(requested.as_ref()), &request.headers).await?;
 
-    let message = operate_request(&request, permit.tenant.as_ref(), body.into());
+    let message = operate_request(&request, permit.tenant.as_ref(), body.to_vec());
     let retry = if message.changes { Retry::IfNotSent } else { Retry::Idempotent };
     let response = node.call("/node.admin.v1.NodeAdmin/Operate", &message, retry, permit.call).await;
     let mut response: OperateResponse = response.map_err(|status| no_response(&status))?;
@@ -301,7 +301,7 @@ fn audit_id(uri: &Uri) -> String {
 
 /// The node gets only two headers: the tenant of the permit, and the idempotency key.
 fn operate_request(request: &Parts, tenant: Option<&TenantId>, body: Vec<u8>) -> OperateRequest {
-    let tenant = tenant.map(|tenant| (TENANT_HEADER.to_owned(), tenant.as_str().as_bytes().to_vec()));
+    let tenant = tenant.map(|tenant| (TENANT_HEADER.to_owned(), tenant.in_requests().as_bytes().to_vec()));
     let key = request.headers.get(IDEMPOTENCY_KEY);
     let key = key.map(|key| (IDEMPOTENCY_KEY.to_owned(), key.as_bytes().to_vec()));
 

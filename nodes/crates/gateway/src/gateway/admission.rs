@@ -22,6 +22,7 @@ pub(super) use webhook::SignatureError;
 
 use super::audit::{Audit, AuditStream, Decision, Record};
 use super::description::CurrentDescription;
+use super::hooks::FailedDeliveries;
 use super::jobs::Queues;
 use super::partitions::PartitionNodes;
 use super::replicas::Replicas;
@@ -84,6 +85,7 @@ pub struct Gateway {
     access: Access,
     /// The keys of webhooks.
     secrets: Secrets,
+    failed_deliveries: FailedDeliveries,
     tenancy: Tenancy,
     limits: Limits,
     audit: Audit,
@@ -145,6 +147,7 @@ impl Gateway {
             app,
             access,
             secrets,
+            failed_deliveries: FailedDeliveries::default(),
             tenancy: settings.tenancy(),
             limits: Limits::of(settings),
             audit: Audit(stream),
@@ -183,11 +186,7 @@ impl Gateway {
             }
         }
 
-        for webhook in (self.app)().webhooks.values().filter(|webhook| !webhook.verify.is_per_tenant()) {
-            if let Err(error) = self.secrets.line(&TenantId::default_tenant(), &webhook.verify.secret) {
-                findings.warnings.push(format!("webhook `{}` refuses all deliveries: {error}", webhook.name));
-            }
-        }
+        findings.warnings.extend(self.webhook_warnings());
         findings
     }
 
@@ -297,6 +296,11 @@ impl Incoming {
         }
     }
 
+    /// Whether the grants of the caller select a tenant.
+    fn has_one_tenant(&self) -> bool {
+        matches!(&self.identity, Identity::Known(rights) if rights.only_tenant().is_some())
+    }
+
     /// Whether the rules can refuse this request. For operators they always can.
     fn is_enforced(&self) -> bool {
         self.route.is_for_operators || matches!(self.gateway.access, Access::Rules { is_enforced: true, .. })
@@ -382,6 +386,10 @@ impl Incoming {
         action: Action<'_>,
         ids: Ids<'_>,
     ) -> Result<Permit<'_>, Problem> {
+        let has_only_default = self.gateway.tenancy == Tenancy::Single && action.scope() == Scope::Tenant;
+        let requested =
+            requested.or_else(|| (has_only_default && !self.has_one_tenant()).then(TenantId::default_tenant));
+
         let Authorization { tenant, rule, rows, is_reported } =
             self.authorize(requested.as_ref(), &action, ids)?;
         let Treatment { class, deadline, is_audited } = self.treatment(&action);

@@ -28,7 +28,7 @@ use cloudlysis_core::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_core::wire::precondition::Versions;
 use cloudlysis_process::problem::Problem;
 use cloudlysis_process::telemetry::traces;
-use cloudlysis_process::{body, context};
+use cloudlysis_process::{body, context, memory};
 use cloudlysis_proto::command::submit_response::Outcome;
 use cloudlysis_proto::command::{self as wire, SubmitRequest, SubmitResponse};
 use serde::{Deserialize, Serialize};
@@ -49,13 +49,16 @@ struct Body {
 
 pub(super) async fn submit(incoming: &Incoming, request: Request) -> Result<Response, Problem> {
     let (mut request, body) = request.into_parts();
-    let body = input::body(body, input::BODY_BYTES_MAX, PAYLOAD_BYTES_MAX).await?;
+    let received = input::body(body, input::BODY_BYTES_MAX, PAYLOAD_BYTES_MAX).await?;
     let tenant = context::tenant(&request.headers)?;
     let (kind, id): (String, String) = input::path(&mut request).await?;
     let headers = &request.headers;
 
     let body: Body =
-        body::object(&body, " with `command`").map_err(|error| bad_request("invalid_body", error))?;
+        body::object(&received, " with `command`").map_err(|error| bad_request("invalid_body", error))?;
+    // A wait for a saga must not keep the body.
+    drop(received);
+
     let kind = Name::parse(&kind).map_err(|error| bad_request("invalid_aggregate_type", error))?;
     let id = EntityId::parse(&id).map_err(|error| bad_request("invalid_aggregate_id", error))?;
     let name = Name::parse(&body.command)
@@ -63,6 +66,7 @@ pub(super) async fn submit(incoming: &Incoming, request: Request) -> Result<Resp
     let command_id = input::id("command_id", body.command_id, headers)?;
     let precondition = precondition::read(headers)?;
     let payload = input::payload(body.payload.as_deref())?;
+    drop(body.payload);
     let wait = Wait::of_command(incoming, tenant.clone(), &kind, &request.uri)?;
 
     let context = &incoming.request.context;
@@ -131,8 +135,10 @@ pub(super) async fn forward(
         Ids { id: Some(id), command_id: Some(command_id) },
     )?;
 
+    let _memory = memory::REQUESTS.reserve_parsed(payload)?;
+
     let command_id = command_id.clone();
-    message.tenant_id = permit.one_tenant().to_string();
+    message.tenant_id = permit.one_tenant().in_requests().to_owned();
     // A runner names its saga or schedule. Everyone else is who the gateway has authenticated.
     if !is_from_runner {
         message.caller = incoming.caller().unwrap_or_default().to_owned();

@@ -70,7 +70,7 @@ fn incoming<M>(request: &mut Request<M>) -> Incoming {
 }
 
 fn tenant(id: &str) -> Result<Option<TenantId>, Problem> {
-    TenantId::parse(id)
+    TenantId::of_name(id)
         .map(Some)
         .map_err(|error| bad_request("invalid_tenant_id", format!("`tenant_id`: {error}")))
 }

@@ -1,6 +1,6 @@
 //! The parts of a request that several routes have in common: the path, the body, the payload and the idempotency key.
 
-use axum::body::{Body, Bytes};
+use axum::body::Body;
 use axum::extract::{FromRequestParts, Path};
 use axum::http::header::ACCEPT;
 use axum::http::request::Parts;
@@ -10,11 +10,13 @@ use cloudlysis_core::source::exact;
 use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
 use cloudlysis_core::wire::id::CommandId;
 use cloudlysis_process::context;
+use cloudlysis_process::memory::{self, Budget, Reservation};
 use cloudlysis_process::problem::Problem;
-use http_body_util::{BodyExt, LengthLimitError, Limited};
+use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use std::fmt::Display;
+use std::ops::Deref;
 
 pub(super) const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
@@ -30,16 +32,51 @@ pub(super) async fn path<T: DeserializeOwned + Send>(request: &mut Parts) -> Res
     path.map(|Path(path)| path).map_err(|error| bad_request("invalid_path", error.body_text()))
 }
 
-/// Reads a body of at most `bytes_max`. `payload_bytes_max` appears only in the error message.
-pub(super) async fn body(body: Body, bytes_max: usize, payload_bytes_max: usize) -> Result<Bytes, Problem> {
-    match Limited::new(body, bytes_max).collect().await {
-        Ok(body) => Ok(body.to_bytes()),
-        Err(error) if error.is::<LengthLimitError>() => {
-            let detail = format!("the body is too large; a payload may have {payload_bytes_max} bytes");
-            Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "payload_too_large", detail))
-        }
-        Err(error) => Err(bad_request("unreadable_body", format!("the body cannot be read: {error}"))),
+/// A whole body. Its memory is reserved until it is dropped.
+pub(super) struct Received {
+    bytes: Vec<u8>,
+    reservation: Reservation<'static>,
+}
+
+impl Deref for Received {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.bytes
     }
+}
+
+/// Reads a body of at most `bytes_max`. `payload_bytes_max` appears only in the error message.
+pub(super) async fn body(
+    body: Body,
+    bytes_max: usize,
+    payload_bytes_max: usize,
+) -> Result<Received, Problem> {
+    body_within(&memory::REQUESTS, body, bytes_max, payload_bytes_max).await
+}
+
+/// Only the bytes that have arrived count, so a sender cannot use up the budget by sending nothing.
+pub(super) async fn body_within(
+    budget: &'static Budget,
+    mut body: Body,
+    bytes_max: usize,
+    payload_bytes_max: usize,
+) -> Result<Received, Problem> {
+    let mut received = Received { bytes: Vec::new(), reservation: budget.reservation() };
+
+    while let Some(frame) = body.frame().await {
+        let frame = frame
+            .map_err(|error| bad_request("unreadable_body", format!("the body cannot be read: {error}")))?;
+        let Some(chunk) = frame.data_ref() else { continue };
+        if received.len() + chunk.len() > bytes_max {
+            let detail = format!("the body is too large; a payload may have {payload_bytes_max} bytes");
+            return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "payload_too_large", detail));
+        }
+
+        received.bytes.extend_from_slice(chunk);
+        received.reservation.grow_to(received.bytes.capacity())?;
+    }
+    Ok(received)
 }
 
 /// Checks the payload and returns it as the client wrote it; empty if there is none.

@@ -130,7 +130,7 @@ pub(super) async fn get(
         Action::Query { view: &message.view },
         Ids { id: Some(&message.id), command_id: None },
     )?;
-    message.tenant_id = permit.one_tenant().to_string();
+    message.tenant_id = permit.one_tenant().in_requests().to_owned();
 
     // A whole row is checked here. With `fields` the node must check it, because the rules may read other fields.
     let is_whole_row = message.fields.is_empty();
@@ -180,7 +180,7 @@ pub(super) fn permit<'i>(
     message: &mut ListRequest,
 ) -> Result<Permit<'i>, Problem> {
     let permit = incoming.permit(tenant, Action::Query { view: &message.view }, Ids::default())?;
-    message.tenant_id = permit.one_tenant().to_string();
+    message.tenant_id = permit.one_tenant().in_requests().to_owned();
     message.row_rules = row_rules(&permit);
     Ok(permit)
 }

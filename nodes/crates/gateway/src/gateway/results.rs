@@ -161,7 +161,7 @@ impl<'i> Wait<'i> {
         let wait = time_left.min(Duration::from_millis(result_service::WAIT_MS_MAX.into()));
         let permit = &self.permit;
         let request = GetResultRequest {
-            tenant_id: permit.one_tenant().to_string(),
+            tenant_id: permit.one_tenant().in_requests().to_owned(),
             saga: self.saga.to_string(),
             stream_seq,
             caller: permit.call.caller.filter(|_| permit.is_enforced()).map(str::to_owned),

@@ -22,7 +22,7 @@ use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_process::problem::Problem;
 use cloudlysis_process::telemetry::traces;
-use cloudlysis_process::{body, context};
+use cloudlysis_process::{body, context, memory};
 use cloudlysis_proto::signal::{SendRequest, SendResponse};
 use serde::Deserialize;
 use serde_json::json;
@@ -89,7 +89,8 @@ pub(super) async fn forward(
         action(Message { receiver, name, id, payload }),
         Ids { id: Some(id), command_id: Some(signal_id) },
     )?;
-    message.tenant_id = permit.one_tenant().to_string();
+    let _memory = memory::REQUESTS.reserve_parsed(payload)?;
+    message.tenant_id = permit.one_tenant().in_requests().to_owned();
 
     let path = "/runner.gateway.v1.SignalService/Send";
     let response = permit.nodes().runners.call(permit.one_tenant(), path, &message, permit.call).await;

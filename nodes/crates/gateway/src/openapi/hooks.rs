@@ -9,7 +9,8 @@ use serde_json::json;
 pub(super) fn add(app: &App, document: &mut Document<'_>) {
     for webhook in app.webhooks.values() {
         let required = |name, place| json!({ "name": name, "in": place, "required": true, "schema": { "type": "string" } });
-        let mut parameters = vec![required(webhook.verify.scheme.signature_header(), "header")];
+        let mut parameters =
+            Vec::from_iter(webhook.verify.scheme.signature_header().map(|name| required(name, "header")));
         if webhook.verify.is_per_tenant() {
             parameters.push(required("tenant", "path"));
         }

@@ -24,7 +24,13 @@ pub(super) fn add<'a>(app: &'a App, document: &mut Document<'a>) {
         let operations = [
             ("take", take(&payload)),
             ("heartbeat", heartbeat()),
-            ("complete", complete(&result)),
+            (
+                "complete",
+                complete(
+                    &result,
+                    effect.response.as_ref().is_some_and(|schema| !schema.errors(&Value::Null).is_empty()),
+                ),
+            ),
             ("fail", fail()),
         ];
         for (step, mut post) in operations {
@@ -93,8 +99,14 @@ fn heartbeat() -> Value {
     report("Extend the lease of a job.", properties, &[], "cancelled")
 }
 
-fn complete(result: &Value) -> Value {
-    report("Complete a job.", json!({ "result": result }), &[], "duplicate")
+/// A missing result is null, so it is required if its schema refuses null.
+fn complete(result: &Value, is_required: bool) -> Value {
+    report(
+        "Complete a job.",
+        json!({ "result": result }),
+        if is_required { &["result"] } else { &[] },
+        "duplicate",
+    )
 }
 
 fn fail() -> Value {

@@ -1,7 +1,9 @@
 //! The parameters, answers and errors that several operations share.
 
 use super::names::component;
+use cloudlysis_backends::projection::WAIT_MS_MAX;
 use cloudlysis_core::CollectTree;
+use cloudlysis_core::query::COUNT_MAX;
 use cloudlysis_process::context::TENANT_HEADER;
 use serde_json::{Map, Value, json};
 
@@ -91,15 +93,20 @@ pub(super) fn parameters() -> Value {
         let schema = json!({ "type": kind });
         json!({ "name": name, "in": "query", "description": description, "schema": schema })
     };
+    let number = |name: &str, maximum: u64, description: &str| {
+        let mut parameter = query(name, "integer", description);
+        parameter["schema"] = json!({ "type": "integer", "minimum": 0, "maximum": maximum });
+        parameter
+    };
 
     json!({
         "Filter": query("filter", "string", "A condition, such as `status == 'paid' && cents > 1000`."),
         "Sort": query("sort", "string", "The order, such as `status,-cents`. It needs an index."),
         "Fields": query("fields", "string", "Return only these fields, such as `status,cents`."),
-        "Count": query("count", "integer", "Count the rows of all pages, up to this number."),
+        "Count": number("count", COUNT_MAX as u64, "Count the rows of all pages, up to this number."),
         "Explain": query("explain", "boolean", "Show the index, and how many rows were read."),
         "AtLeast": query("at_least", "string", "Wait until the view has this `position` of a command."),
-        "WaitMs": query("wait_ms", "integer", "How long to wait for `at_least`."),
+        "WaitMs": number("wait_ms", WAIT_MS_MAX.into(),  "How long to wait for `at_least`."),
         "Stale": {
             "name": "stale",
             "in": "query",

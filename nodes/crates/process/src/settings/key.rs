@@ -221,6 +221,8 @@ keys! {
     BalanceAfterMs = "balance_after_ms", RUNNER, number((1_000, 86_400_000)), "30000", "Runners hand partitions over to each other when none of them has come or gone for this time.";
     // Docker Swarm and Docker Compose store secrets there.
     SecretsDir = "secrets_dir", CALLERS, Kind::Text, "/run/secrets", "The directory with one file for each secret. A secret without a file is read from the variable `CLOUDLYSIS_SECRETS__NAME`.";
+    ProxyUrl = "proxy.url", RUNNER, Kind::Secret, "", "The HTTP proxy for the calls of effects: `http://user:password@host:port`.";
+    ProxyBypass = "proxy.bypass", RUNNER, Kind::List, "", "The hosts, domains and address ranges that effects call without the proxy.";
     // Longer than all attempts of an aggregate node together, so that the caller gets its response and not a timeout.
     CommandDeadlineMs = "command_deadline_ms", CALLERS, number(WAIT_MS), "30000", "The deadline of a command that the node submits.";
     QueryDeadlineMs = "query_deadline_ms", GATEWAY, number((100, 600_000)), "5000", "The deadline of a query.";

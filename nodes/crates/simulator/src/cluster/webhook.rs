@@ -20,6 +20,9 @@ pub(crate) fn message(
         Map::from_iter(def.verify.scheme.id_header().map(|name| (name.to_owned(), delivery_id.into())));
     for (name, value) in headers.as_object().into_iter().flatten() {
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        if name.eq_ignore_ascii_case("svix-id") {
+            received.insert("webhook-id".to_owned(), text.as_str().into());
+        }
         received.insert(name.to_ascii_lowercase(), text.into());
     }
 

@@ -166,7 +166,7 @@ pub(crate) fn of_id<D>(
 
 pub(crate) fn tenant(node: &Node, reader: &mut Reader<'_>) -> Option<TenantId> {
     let text = reader.text(node)?;
-    parsed(TenantId::parse(&text), node, reader)
+    parsed(TenantId::of_name(&text), node, reader)
 }
 
 /// Reads the name of a value of an enum.

@@ -3,9 +3,11 @@
 use super::script::{only, response_to};
 use super::{
     Aggregate, Config, EventLog, Harness, Input, LIMITS, Limits, Output, RequestId, Style, add, bind,
-    commanded, config, reserve, words,
+    commanded, config, harness, reserve, submit, words,
 };
 use cloudlysis_machine::operator::Reason;
+use cloudlysis_machine::wire::envelope::Command;
+use cloudlysis_machine::wire::precondition::{Precondition, Versions};
 use serde_json::json;
 
 const WAITS_MS: u64 = 1_000;
@@ -58,4 +60,37 @@ fn a_reload_from_the_first_event_is_not_interrupted() {
         }
     }
     assert!(reply_texts[0].ends_with("refused gap_accepted"), "{reply_texts:?}");
+}
+
+#[test]
+fn events_without_a_version_are_applied_and_not_counted() {
+    let mut log = EventLog::new(Style::Single);
+    let mut node = harness(&mut log);
+    let body = json!({
+        "tenant_id": "acme", "aggregate_type": "stock", "aggregate_id": "tea", "event_type": "stock_added", "payload": { "qty": 2 },
+    });
+    let publish = |log: &mut EventLog| {
+        log.store_message(&super::subject(&add("tea", "c-0", 1)), Default::default(), body.to_string())
+    };
+
+    publish(&mut log);
+    let precondition = Some(Precondition { if_match: Some(Versions::OneOf(vec![1])), if_none_match: None });
+    let at_version_1 = Command { precondition, ..add("tea", "c-0", 1) };
+    assert_eq!(submit(&mut node, &mut log, 0, at_version_1), ["0: precondition failed at v0"]);
+
+    assert_eq!(submit(&mut node, &mut log, 1, reserve("tea", "c-1", 2)), ["1: accepted 2 v1"]);
+    publish(&mut log);
+    assert_eq!(submit(&mut node, &mut log, 2, reserve("tea", "c-2", 2)), ["2: accepted 4 v2"]);
+}
+
+#[test]
+fn a_repeated_version_without_a_command_is_dropped() {
+    let mut log = EventLog::new(Style::Single);
+    let mut node = harness(&mut log);
+    for _ in 0..2 {
+        let body = json!({ "event_type": "stock_added", "payload": { "qty": 1 }, "version": 1 }).to_string();
+        log.store_message(&super::subject(&add("tea", "c-0", 1)), Default::default(), body);
+    }
+
+    assert_eq!(submit(&mut node, &mut log, 1, reserve("tea", "c-1", 2)), ["1: refused out_of_stock"]);
 }

@@ -1,5 +1,6 @@
 //! Test setup for aggregates: an aggregate node, a simulated event stream, and a model of the shop's stock.
 
+mod callers;
 mod definitions;
 mod erased;
 mod erasing;

@@ -5,7 +5,7 @@ use super::{
     AggregateKey, Committed, EventLog, Harness, Input, LIMITS, Output, PublishRefused, Reply, Stock, Style,
     add, commanded, harness, is_idle, key_of, refused, reserve, show, subject, token, unknown,
 };
-use crate::aggregate::record::{Refusals, Refused};
+use crate::aggregate::responses::{Refusals, Refused};
 use crate::aggregate::{Aggregate, CommandRow, Record, keys};
 use cloudlysis_machine::outcome::Token;
 use cloudlysis_machine::store::Table;
@@ -226,7 +226,7 @@ impl World {
     fn check_refusals(&mut self) {
         for (id, command) in &self.commands {
             let refusals = Refusals::read(&key_of(command), &self.harness.store).expect("reads");
-            let Some(Refused { refusal, .. }) = refusals.find(&command.command_id) else { continue };
+            let Some(Refused { refusal, .. }) = refusals.find(command) else { continue };
             let outcome = format!("refused {}", refusal.code);
             if self.outcomes.get(id) == Some(&outcome) {
                 continue;

@@ -7,6 +7,8 @@ use super::{
 };
 use crate::aggregate::registry::marks;
 use crate::aggregate::{Aggregate, Input};
+use cloudlysis_machine::wire::envelope::Read;
+use cloudlysis_machine::wire::precondition::{Precondition, Versions};
 
 /// A reservation by a saga, which compensates if it is refused.
 fn reserve_for_saga(command_id: &str, qty: u64) -> Command {
@@ -104,4 +106,31 @@ fn the_stream_is_read_after_a_duplicate_refusal() {
     let outputs = harness.turn([Input::Appended { token, outcome }]);
     assert_eq!(words(&outputs), ["load 2.."]);
     assert_eq!(run_until_idle(&mut harness, &mut log, outputs), ["2: refused out_of_stock"]);
+}
+
+#[test]
+fn a_recorded_refusal_does_not_make_an_aggregate_exist() {
+    let with = |if_match, if_none_match, id| Command {
+        precondition: Some(Precondition { if_match, if_none_match }),
+        ..add("tea", id, 1)
+    };
+    let mut log = EventLog::new(Style::Single);
+    let mut first = harness(&mut log);
+    submit(&mut first, &mut log, 1, reserve_for_saga("w-1", 4));
+
+    let mut second = harness(&mut log);
+    for node in [&mut first, &mut second] {
+        let read = Command { read: Some(Read::State), ..add("tea", "w-2", 1) };
+        assert_eq!(submit(node, &mut log, 2, read), ["2: refused not_found"]);
+        assert_eq!(
+            submit(node, &mut log, 3, with(Some(Versions::Any), None, "c-1")),
+            ["3: precondition failed at v0"]
+        );
+    }
+
+    assert_eq!(submit(&mut first, &mut log, 4, with(None, Some(Versions::Any), "c-2")), ["4: accepted 2 v2"]);
+    assert_eq!(
+        submit(&mut first, &mut log, 5, with(None, Some(Versions::Any), "c-3")),
+        ["5: precondition failed at v2"]
+    );
 }

@@ -74,7 +74,8 @@ fn beyond_the_limit_wrong_credentials_do_not_stop_the_service() {
 fn a_missing_secret_stops_only_the_calls_of_its_tenant() {
     let mut harness = harness();
     let call = only(harness.turn([charge_of("acme", "w-1")]));
-    let missing = NotSent { detail: "no secret".into(), obstacle: Obstacle::Credentials };
+    let missing =
+        NotSent { detail: "no secret".into(), obstacle: Obstacle::Credentials { retry_after_ms: 0 } };
     harness.turn([super::returned(&call, Outcome::Refused(missing))]);
 
     let calls = harness.turn([charge_of("acme", "w-2"), charge_of("globex", "w-3")]);

@@ -38,8 +38,12 @@ fn the_last_attempt_ends_in_a_failure_that_says_whether_it_is_in_doubt() {
 
 #[test]
 fn waiting_for_a_secret_uses_no_attempts_and_ends_with_the_time_limit() {
-    let missing =
-        || Outcome::Refused(NotSent { detail: "no secret".into(), obstacle: Obstacle::Credentials });
+    let missing = || {
+        Outcome::Refused(NotSent {
+            detail: "no secret".into(),
+            obstacle: Obstacle::Credentials { retry_after_ms: 0 },
+        })
+    };
     let mut harness = harness();
     let mut calls = harness.turn([received(command("notify", "w-1"))]);
     while let Some(call) = calls.pop() {

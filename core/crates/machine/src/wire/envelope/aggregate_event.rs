@@ -4,7 +4,7 @@
 //! are in `further_events`. Versions count events: the first event has `version`, the next `version + 1`, and so on.
 
 use super::{DecodeError, agree};
-use crate::wire::context::{Context, TraceParent};
+use crate::wire::context::Context;
 use crate::wire::headers::Headers;
 use crate::wire::id::{CommandId, EntityId, Name, TenantId};
 use crate::wire::subject::Route;
@@ -30,7 +30,7 @@ pub struct EventMessage {
     pub tenant: TenantId,
     pub aggregate: Name,
     pub id: EntityId,
-    /// The version of the first event; zero if the producer does not count versions.
+    /// The version of the first event; zero if the producer does not count versions. Such events change no version.
     pub version: u64,
     /// At least one event.
     pub events: Vec<Event>,
@@ -69,6 +69,9 @@ struct Wire<'a> {
     correlation_id: Option<Text<'a>>,
     #[serde(default, skip_serializing_if = "Option::is_none", borrow)]
     traceparent: Option<Text<'a>>,
+    /// Only other producers write it.
+    #[serde(default, skip_serializing)]
+    trace_id: Value,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     caller: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -169,6 +172,7 @@ impl EventMessage {
             timestamp: self.timestamp.clone(),
             correlation_id: Some(Text(self.context.correlation_id.as_str().into())),
             traceparent: self.context.traceparent.as_ref().map(|parent| Text(parent.as_str().into())),
+            trace_id: Value::Null,
             caller: self.caller.clone(),
             reply: self.reply.clone(),
         };
@@ -186,17 +190,9 @@ impl EventMessage {
         position: &str,
     ) -> Result<Self, DecodeError> {
         Self::decode_with(subject, body, |wire| {
-            let mut context = Context::extract(|name| headers.get(name), position);
-
-            // The body has a copy of the context. It counts only for a message without any headers.
-            if headers.is_empty() {
-                if let Some(Text(correlation)) = wire.correlation_id.as_ref().filter(|id| !id.0.is_empty()) {
-                    context.correlation_id = correlation.to_string();
-                }
-                context.traceparent =
-                    wire.traceparent.as_ref().and_then(|raw| TraceParent::parse(&raw.0).ok());
-            }
-            context
+            let [correlation_id, traceparent] =
+                [&wire.correlation_id, &wire.traceparent].map(|text| text.as_ref().map(|text| &*text.0));
+            Context::of_message(headers, [correlation_id, traceparent, wire.trace_id.as_str()], position)
         })
     }
 
@@ -299,6 +295,24 @@ mod tests {
         assert_eq!(decoded.version, 0);
         assert_eq!(decoded.events.len(), 1);
         assert_eq!(decoded.context, Context::generate("S:1"));
+    }
+
+    #[test]
+    fn the_context_in_the_body_counts_where_the_headers_have_none() {
+        let trace = "4bf92f3577b34da6a3ce929d0e0e4736";
+        let body =
+            json!({ "event_type": "placed", "correlation_id": "of-body", "trace_id": trace }).to_string();
+        let context = |header: &str| {
+            let mut headers = Headers::default();
+            headers.append(header, "of-header");
+            EventMessage::decode("tenant.acme.aggregate.order.o-1", &headers, body.as_bytes(), "S:1")
+                .expect("readable")
+                .context
+        };
+
+        assert_eq!(context("Nats-Msg-Id").correlation_id, "of-body");
+        assert_eq!(context("x-correlation-id").correlation_id, "of-header");
+        assert_eq!(context("x-correlation-id").traceparent.expect("a trace").trace_id(), trace);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! the same reference, so it can be routed to the instance without a lookup table.
 
 use super::{DecodeError, agree};
-use crate::wire::context::Context;
+use crate::wire::context::{BodyContext, Context};
 use crate::wire::headers::Headers;
 use crate::wire::id::{CommandId, EntityId, Name, TenantId};
 use crate::wire::subject::Route;
@@ -76,6 +76,8 @@ struct Metadata {
     can_be_undone: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     maybe_called: bool,
+    #[serde(flatten)]
+    context: BodyContext,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -134,6 +136,7 @@ impl EffectCommand {
                 saga: self.saga.clone(),
                 can_be_undone: self.can_be_undone,
                 maybe_called: self.maybe_called,
+                context: BodyContext::default(),
             },
             timestamp: self.timestamp.clone(),
         };
@@ -171,7 +174,7 @@ impl EffectCommand {
             maybe_called: wire.metadata.maybe_called,
             saga: wire.metadata.saga,
             timestamp: wire.timestamp,
-            context: Context::extract(|name| headers.get(name), position),
+            context: Context::of_message(headers, wire.metadata.context.texts(), position),
         })
     }
 }
@@ -232,7 +235,7 @@ impl EffectResult {
             payload: wire.payload,
             saga: wire.metadata.saga,
             timestamp: wire.timestamp,
-            context: Context::extract(|name| headers.get(name), position),
+            context: Context::of_message(headers, wire.metadata.context.texts(), position),
         })
     }
 }

@@ -43,6 +43,12 @@ pub(super) fn app() -> Value {
         vec![
             field("app", "required", "the name. Streams and data directories belong to it", name()),
             field("renamed_from", "none", renamed, name()),
+            field(
+                "types",
+                "`inferred`",
+                "with `strict`, each value that is stored or compared needs a known type",
+                choice(&["strict", "inferred"]),
+            ),
             field("vars", "none", values, vars),
             field("egress", "nothing", targets, list(egress)),
             field("dev", "none", "settings for `cloudlysis dev`", dev),

@@ -97,7 +97,7 @@ fn message() -> [Field; 2] {
     ]
 }
 
-fn encoding() -> [Field; 6] {
+fn encoding() -> [Field; 7] {
     let lists = "`indexed` sends a list as `a[0]=x&a[1]=y`, and `repeated` as `a=x&a=y`";
     [
         field("form", "none", "instead of `body`: fields that are sent as a form", object_or_expression()),
@@ -105,6 +105,12 @@ fn encoding() -> [Field; 6] {
         field("query", "none", "parameters that are encoded, and added to the URL", object_or_expression()),
         field("lists", "indexed in a form, repeated in a query", lists, choice(&["indexed", "repeated"])),
         field("idempotency_header", "Idempotency-Key", "the header with the idempotency key", text()),
+        field(
+            "idempotency_format",
+            "`text`",
+            "`uuid` sends a UUID that is derived from the key, for services that limit its length",
+            choice(&["text", "uuid"]),
+        ),
         field(
             "response_headers",
             "none",
@@ -132,6 +138,7 @@ fn credentials() -> [Field; 3] {
         ),
         field("scope", "none", "the scopes, separated by spaces", text()),
         field("audience", "none", "the API for which the token is requested", text()),
+        field("resource", "none", "the same as a URI, for servers that follow RFC 8707", text()),
     ];
     let auth = vec![
         field("bearer", "", "a secret that is sent as a bearer token", secret()),
@@ -156,7 +163,7 @@ fn credentials() -> [Field; 3] {
     ];
     let sign = vec![
         field("scheme", "required", "`standard_webhooks`", choice(&["standard_webhooks"])),
-        field("secret", "required", "a secret with one or more keys, separated by spaces", secret()),
+        field("secret", "required", "a secret with one key on each line", secret()),
     ];
     [
         field("auth", "none", "one of `bearer`, `basic` and `oauth2`", auth),

@@ -6,7 +6,7 @@ use crate::manifest::verify::{ALGORITHMS, ENCODINGS, SCHEMES};
 use serde_json::{Value, json};
 
 pub(super) fn webhook() -> Value {
-    let id = "what is the same when a delivery is repeated. `hmac` requires it";
+    let id = "what is the same when a delivery is repeated. `hmac`, `slack` and `microsoft_graph` require it";
     let tenant = "the tenant, if all tenants have the same key. It can read only `body`";
     object(
         "webhook",
@@ -30,10 +30,10 @@ fn verify() -> Value {
             field(
                 "scheme",
                 "required",
-                "`standard_webhooks`, `stripe`, `github` or `hmac`",
+                "`standard_webhooks`, `svix`, `stripe`, `github`, `slack`, `microsoft_graph` or `hmac`",
                 choice(&SCHEMES),
             ),
-            field("secret", "required", "a secret with the valid keys, separated by spaces", secret),
+            field("secret", "required", "a secret with one valid key on each line", secret),
             field("tolerance", "`5m`", "how far a signed time may be from that of the gateway", text()),
             field("header", "", "`hmac`: the header with the signature. It is required", text()),
             field("prefix", "none", "`hmac`: the text before the signature, such as `sha256=`", text()),
@@ -42,9 +42,10 @@ fn verify() -> Value {
             field(
                 "timestamp_header",
                 "none",
-                "`hmac`: the header with the signed time, in seconds since 1970",
+                "`hmac`: the header with the signed time: seconds or milliseconds since 1970, or RFC 3339",
                 text(),
             ),
+            field("timestamp_prefix", "none", "`hmac`: the text before the time, such as `t=`", text()),
             field("signed", "the body", signed, text()),
         ],
     )

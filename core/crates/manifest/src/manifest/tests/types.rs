@@ -81,8 +81,12 @@ views: { totals: { rows: row.sum > 0 } }
 
 /// Loads the application after one replacement.
 fn load_with(written: &str, instead: &str) -> App {
+    try_load("app: billing", written, instead).unwrap_or_else(|errors| panic!("{instead}: {errors:#?}"))
+}
+
+fn try_load(app: &str, written: &str, instead: &str) -> Result<App, Vec<Diagnostic>> {
     let files = [
-        ("app.yaml", "app: billing"),
+        ("app.yaml", app),
         ("aggregates/account.yaml", ACCOUNT),
         ("sagas/collect.yaml", COLLECT),
         ("effects/pay.yaml", PAY),
@@ -92,7 +96,7 @@ fn load_with(written: &str, instead: &str) -> App {
     assert!(files.iter().any(|(_, text)| text.contains(written)), "{written}");
 
     let files = files.map(|(path, text)| file(path, &text.replacen(written, instead, 1)));
-    App::load(&files, &BTreeMap::new()).unwrap_or_else(|errors| panic!("{instead}: {errors:#?}"))
+    App::load(&files, &BTreeMap::new())
 }
 
 fn load() -> App {
@@ -413,5 +417,62 @@ proptest! {
             prop_assert_eq!(outcome.is_ok(), expected.is_ok(), "{}", EVOLVE[at]);
             prop_assert!(state == expected.unwrap_or(before), "{}", EVOLVE[at]);
         }
+    }
+}
+
+#[test]
+fn strict_types_refuse_what_is_stored_or_compared_without_one() {
+    let strict =
+        |written, instead| try_load("app: billing\ntypes: strict", written, instead).map(|app| app.warnings);
+    assert_eq!(strict("", ""), Ok(Vec::new()));
+
+    let failed = "payment.failed: { complete: true }";
+    for (instead, part) in [
+        ("payment.failed: { set: { why: [= event.payload.body] } }", "`state.why[]`"),
+        ("payment.failed: { when: event.payload.body > state.open, complete: true }", "this operand"),
+        ("payment.failed: { set: { fee: = decimal(event.payload.body + '0.50') } }", "this operand"),
+    ] {
+        let errors = strict(failed, instead).expect_err(instead);
+        assert!(errors[0].message.contains(part), "{errors:#?}");
+    }
+
+    let converted =
+        "payment.failed: { when: event.payload.body == 'late', set: { why: = string(event.payload.body) } }";
+    assert_eq!(strict(failed, converted), Ok(Vec::new()));
+
+    let keys = "payment.failed: { set: { keys: '= {event.tenant_id: 1}.keys().filter(key, key != event.tenant_id)' } }";
+    assert_eq!(strict(failed, keys), Ok(Vec::new()));
+}
+
+#[test]
+fn what_can_never_work_gets_a_warning() {
+    let fired = "late.fired: { complete: true }";
+    for (written, instead, part) in [
+        (
+            fired,
+            "late.fired: [{ complete: true }, { when: state.open > 0, compensate: true }]",
+            "never reached",
+        ),
+        (fired, "late.fired: { when: event.name == 'fierd', complete: true }", "fierd"),
+        (fired, "late.fired: { set: {status:late} }", "`status:late` is a field without a value"),
+        (fired, "late.fired: { set: { note: 'of {{ state.open }}' } }", "in braces"),
+        (fired, "late.fired: { state: { late: true } }", "removes `open`"),
+        (
+            "  charge:\n    events:",
+            "  charge:\n    when: command.caller == 'saga:colect'\n    events:",
+            "no caller",
+        ),
+        ("view_id: event.aggregate_id", "view_id: event.payload.amount", "10 and 10.00"),
+        (
+            "view_id: event.aggregate_id",
+            "view_id: event.aggregate_id + '/' + event.payload.amount",
+            "10 and 10.00",
+        ),
+        ("view_id: event.aggregate_id", "view_id: \"'%s!'.format([event.payload.amount])\"", "10 and 10.00"),
+        ("payload.amount < 100", "tenant != '_'", "the empty string"),
+        ("view.?sum.orValue(0)", "view.sum", "first event of a row"),
+    ] {
+        let findings = load_with(written, instead).warnings;
+        assert!(findings.iter().any(|finding| finding.message.contains(part)), "{instead}: {findings:#?}");
     }
 }

@@ -3,8 +3,8 @@
 //! Limit: [`ROUNDS_MAX`] rounds. A value needs one for each program that passes it back to an earlier one. After that, the types
 //! that still grow become `dyn`.
 
-use super::conformity::{self, Misfit};
 use super::inputs::{self, variables};
+use super::sent::Sent;
 use super::writers::Writers;
 use super::{Subject, Types};
 use crate::cel::{Kind, Object, Type};
@@ -24,19 +24,29 @@ use cloudlysis_machine::calendar::Zones;
 use cloudlysis_machine::wire::envelope::ERASED;
 use cloudlysis_machine::wire::id::Name;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 const ROUNDS_MAX: usize = 48;
 
 /// Infers all types. The references between the definitions must be valid.
-pub(in crate::manifest) fn infer(parts: &mut Parts, zones: &Zones, findings: &mut Vec<Diagnostic>) -> Types {
-    let mut inference = Inference::run(declared_types(parts), parts, zones, findings);
+pub(in crate::manifest) fn infer(
+    parts: &mut Parts,
+    zones: &Zones,
+    requires_types: bool,
+    findings: &mut Vec<Diagnostic>,
+) -> Types {
+    let mut inference = Inference::run(declared_types(parts), parts, zones, requires_types, findings);
     for sent in &inference.sent {
         let mut reader = Reader::new(&sent.file, findings);
         for (message, help) in sent.misfits(&inference.types, parts) {
             reader.type_warning(sent.span, message, help);
         }
-    }
 
+        reader.requires_types = requires_types;
+        if let Some(path) = sent.untyped_path(&inference.types) {
+            reader.untyped(sent.span, &format!("`{}{path}`", sent.name()));
+        }
+    }
     inference.check_with_sent_payloads(parts, zones, findings);
     inference.types
 }
@@ -114,71 +124,23 @@ fn readers_of<'p>(subject: &Subject, parts: &'p Parts) -> Option<Vec<&'p Reads>>
     Some(programs.into_iter().map(|program| &program.reads).collect())
 }
 
-/// A value that a program writes.
-struct Sent {
-    subject: Subject,
-    value: Type,
-    /// It replaces the whole value, and not only some fields.
-    is_whole: bool,
-    file: String,
-    span: Span,
-}
-
-impl Sent {
-    fn misfits(&self, types: &Types, parts: &Parts) -> Vec<Misfit> {
-        if let Some(declared) = types.declared.get(&self.subject) {
-            return conformity::misfits(self.name(), &self.value, declared, self.is_whole);
-        }
-
-        let (receiver, readers, reads_all): (String, Vec<&Reads>, bool) =
-            if let Subject::Command(aggregate, command) = &self.subject
-                && let Some(program) =
-                    parts.aggregates.get(aggregate).and_then(|def| def.commands.get(command))
-            {
-                (
-                    format!("the command `{aggregate}.{command}`"),
-                    vec![&program.reads],
-                    program.cases_with("events") == 1,
-                )
-            } else if let Subject::Call(effect) = &self.subject
-                && let Some(def) = parts.effects.get(effect)
-            {
-                (format!("the effect `{effect}`"), def.reads(), true)
-            } else {
-                return Vec::new();
-            };
-        conformity::missing_fields(&receiver, &self.value, &readers, reads_all)
-    }
-
-    /// The name of the value in expressions.
-    const fn name(&self) -> &'static str {
-        match self.subject {
-            Subject::State(_) | Subject::Instance(_) => "state",
-            Subject::Row(_) => "view",
-            Subject::Item(..) => "item",
-            Subject::Command(..)
-            | Subject::Event(..)
-            | Subject::Signal(..)
-            | Subject::Call(_)
-            | Subject::Response(_)
-            | Subject::Occurrence(_)
-            | Subject::Start(_) => "payload",
-            Subject::Reply(..) => "reply",
-            Subject::Result(_) => "result",
-        }
-    }
-}
-
 struct Inference {
     types: Types,
     /// What the programs have written in the last round, if that one reports findings.
     sent: Vec<Sent>,
+    requires_types: bool,
 }
 
 impl Inference {
     /// Infers all types that are not declared, and reports the findings of the programs.
-    fn run(types: Types, parts: &mut Parts, zones: &Zones, findings: &mut Vec<Diagnostic>) -> Self {
-        let mut inference = Self { types, sent: Vec::new() };
+    fn run(
+        types: Types,
+        parts: &mut Parts,
+        zones: &Zones,
+        requires_types: bool,
+        findings: &mut Vec<Diagnostic>,
+    ) -> Self {
+        let mut inference = Self { types, sent: Vec::new(), requires_types };
         inference.grow(parts, zones);
 
         // What no program writes may still exist: an event that is no longer made, for example.
@@ -204,7 +166,14 @@ impl Inference {
                 .extend(sent.value.as_object().map(|object| (sent, object)));
         }
 
-        for (subject, sections) in by_subject {
+        for (subject, mut sections) in by_subject {
+            // The initial state comes first. Elsewhere, the first program that writes a whole value usually creates it.
+            let has_initial = matches!(subject, Subject::State(_));
+            sections
+                .get_mut(usize::from(has_initial)..)
+                .unwrap_or_default()
+                .sort_by_key(|(sent, _)| (!sent.is_whole, sent.span.start));
+
             let (Some((first, of_first)), Some(readers)) = (sections.first(), readers_of(subject, parts))
             else {
                 continue;
@@ -212,11 +181,12 @@ impl Inference {
             let writers = Writers {
                 variable: first.name(),
                 sections: sections.iter().map(|(_, object)| *object).collect(),
-                initial: matches!(subject, Subject::State(_)).then_some(of_first),
+                initial: has_initial.then_some(of_first),
                 readers,
             };
             for (sent, section) in &sections {
-                for (message, help) in writers.misfits(section) {
+                let dropped = sent.drops_others.then(|| writers.dropped(section)).flatten();
+                for (message, help) in writers.misfits(section).into_iter().chain(dropped) {
                     Reader::new(&sent.file, findings).type_warning(sent.span, message, help);
                 }
             }
@@ -236,7 +206,7 @@ impl Inference {
         }
 
         let mut further = Vec::new();
-        Self::run(narrowed, parts, zones, &mut further);
+        Self::run(narrowed, parts, zones, false, &mut further);
         further.retain(|new| findings.iter().all(|old| old.file != new.file || old.span != new.span));
         findings.extend(further.into_iter().map(|finding| Diagnostic {
             message: format!(
@@ -270,12 +240,15 @@ impl Inference {
 
     /// Checks every program once.
     fn round(&mut self, parts: &mut Parts, zones: &Zones, mut findings: Option<&mut Vec<Diagnostic>>) {
+        let callers = findings.is_some().then(|| Arc::new(parts.callers()));
         let mut in_file = |file: &str, check: &mut dyn FnMut(&mut Self, &mut Reader<'_>)| {
             let mut unwanted = Vec::new();
-            let reader = match findings.as_deref_mut() {
+            let mut reader = match findings.as_deref_mut() {
                 Some(findings) => Reader::new(file, findings),
                 None => Reader::new(file, &mut unwanted).for_stored_definition(),
             };
+            reader.requires_types = self.requires_types;
+            reader.callers.clone_from(&callers);
             check(self, &mut reader.with_zones(zones));
         };
 
@@ -305,18 +278,36 @@ impl Inference {
     fn write(&mut self, subject: Subject, value: Type, (span, is_whole): (Span, bool), reader: &Reader<'_>) {
         self.types.add(subject.clone(), &value);
         if reader.reports_findings() {
-            self.sent.push(Sent { subject, value, is_whole, file: reader.file().to_owned(), span });
+            self.sent.push(Sent {
+                subject,
+                value,
+                is_whole,
+                drops_others: false,
+                file: reader.file().to_owned(),
+                span,
+            });
         }
     }
 
-    /// Records the sections that change a state or a row.
-    fn write_value(&mut self, subject: &Subject, written: &[Written], reader: &Reader<'_>) {
+    /// Records the sections that change a state or a row. `creates_nothing`: the program neither starts nor erases it.
+    fn write_value(
+        &mut self,
+        subject: &Subject,
+        written: &[Written],
+        creates_nothing: bool,
+        reader: &Reader<'_>,
+    ) {
         // With `set` in the same program, `state` may be only the base.
         let has_set = written.iter().any(|written| written.section == "set");
+        let may_end = written.iter().any(|written| matches!(written.section, "complete" | "compensate"));
+
         for Written { value, span, .. } in
             written.iter().filter(|written| matches!(written.section, "state" | "view" | "set"))
         {
             self.write(subject.clone(), value.clone(), (*span, !has_set), reader);
+            if let Some(sent) = self.sent.last_mut().filter(|_| reader.reports_findings()) {
+                sent.drops_others = !has_set && !may_end && creates_nothing;
+            }
         }
     }
 
@@ -328,7 +319,11 @@ impl Inference {
     }
 
     fn event(&self, aggregate: &Name, event: &Name) -> Type {
-        inputs::event(self.types.of(&Subject::Event(aggregate.clone(), event.clone())))
+        let input = inputs::event(self.types.of(&Subject::Event(aggregate.clone(), event.clone())));
+        inputs::with_known(
+            &input,
+            &[("aggregate_type", aggregate.as_str()), ("name", event.as_str()), ("type", event.as_str())],
+        )
     }
 
     /// `initial` is the position of its initial state.
@@ -341,6 +336,7 @@ impl Inference {
 
         for (name, program) in &mut def.commands {
             let command = inputs::command(self.types.of(&Subject::Command(def.name.clone(), name.clone())));
+            let command = inputs::with_known(&command, &[("name", name.as_str())]);
             let written =
                 program.infer(&variables([("state", current(&self.types)), ("command", command)]), reader);
 
@@ -363,9 +359,8 @@ impl Inference {
             let event = self.event(&def.name, name);
             let written =
                 program.infer(&variables([("state", current(&self.types)), ("event", event)]), reader);
-            self.write_value(&state, &written, reader);
+            self.write_value(&state, &written, true, reader);
         }
-
         for value in def.unique.values_mut() {
             value.infer(&variables([("state", current(&self.types))]), reader);
         }
@@ -383,20 +378,28 @@ impl Inference {
 
             inputs.insert("view".to_owned(), before_first_write(&self.types.of(&row)));
             let written = source.project.infer(&inputs, reader);
-            self.write_value(&row, &written, reader);
+            self.write_value(&row, &written, event.as_str() != ERASED, reader);
         }
     }
 
     fn saga(&mut self, def: &mut SagaDef, reader: &mut Reader<'_>) {
         for ((aggregate, event), correlation) in &mut def.correlate {
-            correlation.infer(&variables([("event", self.event(aggregate, event))]), reader);
+            let event = inputs::with_known(
+                &self.event(aggregate, event),
+                &[("type", &format!("{aggregate}.{event}"))],
+            );
+            correlation.infer(&variables([("event", event)]), reader);
         }
 
+        let starts = Vec::from_iter(def.on_event.keys().map(|trigger| def.is_started_by(trigger)));
         let SagaDef { name, on_event, compensation, works, .. } = def;
         let saga = Saga { name, works };
-        for (trigger, program) in on_event {
-            let event = self.trigger(saga, trigger);
-            self.saga_program(saga, program, event, reader);
+        for ((trigger, program), is_start) in on_event.iter_mut().zip(starts) {
+            let full_name = trigger.to_string();
+            let (_, name) = full_name.split_once('.').unwrap_or_default();
+            let event =
+                inputs::with_known(&self.trigger(saga, trigger), &[("type", &full_name), ("name", name)]);
+            self.saga_program(saga, program, event, is_start, reader);
         }
         for (work, program) in compensation {
             // A step is also undone if it has failed in doubt, or has not ended.
@@ -404,7 +407,7 @@ impl Inference {
                 .get(work)
                 .map(|(kind, _)| Trigger::Work { work: work.clone(), outcome: kind.outcomes().0 });
             let event = done.map(|done| self.trigger(saga, &done)).unwrap_or_default().or(&Type::dynamic());
-            self.saga_program(saga, program, event, reader);
+            self.saga_program(saga, program, event, false, reader);
         }
     }
 
@@ -441,6 +444,7 @@ impl Inference {
         saga: Saga<'_>,
         program: &mut SagaProgram,
         event: Type,
+        is_start: bool,
         reader: &mut Reader<'_>,
     ) {
         let state = Subject::Instance(saga.name.clone());
@@ -453,7 +457,7 @@ impl Inference {
                 .map(|section| Written { section, value: Type::dynamic(), span: Span::default() })
                 .into(),
         };
-        self.write_value(&state, &written, reader);
+        self.write_value(&state, &written, !is_start, reader);
         self.add_section(Subject::Result(saga.name.clone()), "result", &written);
 
         for Written { value, span, .. } in written.into_iter().filter(|written| written.section == "work") {

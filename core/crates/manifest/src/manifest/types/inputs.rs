@@ -58,6 +58,15 @@ pub(in crate::manifest) fn event(payload: Type) -> Type {
     )
 }
 
+/// The same input, with the strings that some of its fields are known to be.
+pub(super) fn with_known(input: &Type, known: &[(&str, &str)]) -> Type {
+    let Some(mut object) = input.as_object().cloned() else { return input.clone() };
+    for (name, value) in known {
+        object.fields.insert((*name).to_owned(), Type::string(value));
+    }
+    Type::object(object)
+}
+
 /// What a saga reacts to.
 fn message<const N: usize>(
     strings: &[&'static str],

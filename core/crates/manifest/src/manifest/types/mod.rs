@@ -13,6 +13,7 @@
 mod conformity;
 mod inference;
 pub(super) mod inputs;
+mod sent;
 pub(super) mod stored;
 mod writers;
 

@@ -30,6 +30,20 @@ impl Writers<'_> {
             .collect()
     }
 
+    /// A field of the first section that this one drops, although it is needed. Clients read all fields of a row.
+    pub(super) fn dropped(&self, section: &Object) -> Option<Misfit> {
+        let first = self.sections.first().filter(|_| !section.fields.is_empty() && !section.is_open)?;
+        let is_needed = |field: &&String| self.variable == "view" || self.is_read(field);
+        let field =
+            first.fields.keys().filter(|field| !section.fields.contains_key(*field)).find(is_needed)?;
+
+        let message = format!("`{0}` replaces the whole {0}, and so removes `{field}`", self.variable);
+        Some((
+            message.replace("whole view", "row"),
+            Some(format!("`set` changes only some fields; to clear this one, add `{field}: null`")),
+        ))
+    }
+
     fn values_of(&self, field: &str) -> impl Iterator<Item = &Type> {
         self.sections.iter().filter_map(move |section| section.fields.get(field))
     }

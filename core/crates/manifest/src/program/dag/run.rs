@@ -9,9 +9,19 @@ use serde_json::{Map, Value};
 impl Program for DagProgram {
     fn run(&self, inputs: &Inputs<'_>, gas: &mut Gas) -> Result<Value, ProgramError> {
         self.check_payload(inputs)?;
-        self.evaluate(inputs, gas, |evaluator| match self.enter(evaluator)? {
-            Some(case) => case.fill(evaluator).map(Value::Object),
-            None => Ok(Value::Object(Map::new())),
+
+        let event = self.event_with_integers(inputs);
+        let converted: Option<Vec<_>> = event.as_ref().map(|event| {
+            inputs
+                .iter()
+                .map(|(name, input)| (*name, if *name == "event" { event } else { *input }))
+                .collect()
+        });
+        self.evaluate(converted.as_deref().unwrap_or(inputs), gas, |evaluator| {
+            match self.enter(evaluator)? {
+                Some(case) => case.fill(evaluator).map(Value::Object),
+                None => Ok(Value::Object(Map::new())),
+            }
         })
     }
 
@@ -29,6 +39,17 @@ impl DagProgram {
     #[must_use]
     pub fn case_for(&self, inputs: &Inputs<'_>, gas: &mut Gas) -> Option<usize> {
         self.evaluate(inputs, gas, |evaluator| self.select(evaluator)).ok()?
+    }
+
+    /// The event, if the schema of its payload makes an integer of a double.
+    fn event_with_integers(&self, inputs: &Inputs<'_>) -> Option<Value> {
+        let schema = self.schemas.payload.as_ref()?;
+        let (_, event) = inputs.iter().find(|(name, _)| *name == "event")?;
+        let payload = schema.with_integers(&event["payload"])?;
+
+        let mut event = (*event).clone();
+        event["payload"] = payload;
+        Some(event)
     }
 
     /// Checks the payload of a signal or a response against its schema.

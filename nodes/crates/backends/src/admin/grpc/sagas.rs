@@ -245,7 +245,13 @@ pub(super) async fn signal(
 ) -> Result<wire::SignalSagaResponse, AdminError> {
     let wire::SignalSagaRequest { key: saga_key, signal, payload, idempotency_key } = request;
     let id = idempotency_key.as_deref().map(fields::idempotency_key).transpose()?;
-    let signal = Signal { name: &signal, payload: &payload, id, context };
+    let signal = Signal {
+        name: &signal,
+        payload: &payload,
+        id,
+        caller: cloudlysis_process::operator::caller(),
+        context,
+    };
     let StoredSignal { signal_id, stream_seq, duplicate } = sagas.signal(key(saga_key)?, signal).await?;
     Ok(wire::SignalSagaResponse { signal_id: signal_id.to_string(), stream_seq, duplicate })
 }

@@ -169,6 +169,7 @@ pub(super) async fn signal(
         name,
         payload: payload.as_deref().map(|raw| raw.get().as_bytes()).unwrap_or_default(),
         id: idempotency_key.as_deref().map(fields::idempotency_key).transpose()?,
+        caller: cloudlysis_process::operator::caller(),
         context: context::read(request.headers()),
     };
     Ok((StatusCode::ACCEPTED, Json(sagas.signal(key, signal).await?)))

@@ -7,14 +7,16 @@
 //! - Each page takes the way of any other query, so row rules and hidden fields apply.
 //! - An export holds at most three pages. The next one is read when the connection has taken the one before the last.
 //! - Only a complete export ends its body. After a failure the body is aborted, and the reason is logged.
+//! - HTTP/1.0 cannot abort a body. There the export is [collected](spool) first, and sent with its length.
 
 mod columns;
+mod spool;
 
 use super::admission::Incoming;
 use super::{input, queries, query_arguments};
 use axum::body::Body;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, Version, header};
 use axum::response::{IntoResponse, Response};
 use cloudlysis_core::query::LIMIT_MAX;
 use cloudlysis_core::wire::id::TenantId;
@@ -63,6 +65,7 @@ pub(super) async fn serve(
     incoming.request.timeout = None;
 
     let file = HeaderValue::try_from(format!("attachment; filename=\"{}.csv\"", query.view));
+    let has_chunks = request.version >= Version::HTTP_11;
     let (sender, mut chunks) = mpsc::channel(1);
     task::spawn(async move {
         tokio::select! {
@@ -78,7 +81,12 @@ pub(super) async fn serve(
         (header::CACHE_CONTROL, "no-store"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     ];
-    let mut response = (headers, body(first, chunks)).into_response();
+    let mut response = if has_chunks {
+        (headers, body(first, chunks)).into_response()
+    } else {
+        let (length, body) = spool::collect(first, chunks).await?;
+        (headers, [(header::CONTENT_LENGTH, length)], body).into_response()
+    };
     response.headers_mut().extend(file.map(|file| (header::CONTENT_DISPOSITION, file)));
     Ok(response)
 }

@@ -4,11 +4,10 @@
 //! new operation needs none. A method that is missing here is not served, and a test fails. Answers are passed on as bytes.
 
 use super::incoming;
-use crate::gateway::admin;
 use crate::gateway::admission::Ids;
 use crate::gateway::input::bad_request;
 use crate::gateway::partitions::problem_code;
-use crate::gateway::redact;
+use crate::gateway::{admin, redact};
 use axum::Router;
 use axum::routing::post;
 use bytes::Bytes;
@@ -16,7 +15,6 @@ use cloudlysis_backends::admin::grpc::REQUEST_BYTES_MAX;
 use cloudlysis_backends::admin::verbs::{AtGateway, NodeKind, Operation};
 use cloudlysis_backends::upstream::Retry;
 use cloudlysis_core::access::{Action, AdminVerb};
-use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_process::server;
 use cloudlysis_proto::admin as wire;
 use prost::{DecodeError, Message};
@@ -176,7 +174,7 @@ impl Method {
         let permit = incoming.permit(requested, Action::Admin(self.right), ids)?;
         let node = admin::locate(&permit, self.node, permit.tenant.as_ref(), metadata.as_ref()).await?;
 
-        let message = encode(permit.tenant.as_ref().map(TenantId::to_string));
+        let message = encode(permit.tenant.as_ref().map(|tenant| tenant.in_requests().to_owned()));
         let retry = if self.right.only_reads() { Retry::Idempotent } else { Retry::IfNotSent };
         match node.call_encoded(self.path, &message, retry, permit.call).await {
             // An error with a code is the node's answer, and is passed on. Any other means that the call has failed.

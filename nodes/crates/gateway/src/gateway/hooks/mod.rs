@@ -2,42 +2,55 @@
 //!
 //! ```text
 //! raw body ─► signature ─► JSON or form ─► first case ─► command or signal ─► 200 {"outcome": "accepted"}
-//!               └ 401        └ 400           └ none: 200   └ not stored: 4xx or 5xx, and the sender retries
+//!               └ 401        └ 400           └ none: 200   └ not stored: 4xx or 5xx, and the sender must repeat it
 //! ```
 //!
 //! The signature replaces the credentials and the access rules. The sender gets 200 only if a retry cannot change the
 //! outcome: the message is stored, its refusal is stored, its saga has finished, or no case applies.
+//!
+//! Slack and Microsoft Graph verify an address with a challenge, and get it back as text.
+//!
+//! A parsed body can take 80 times its size. So it is dropped before the message is sent.
 
+mod body;
+mod failures;
 pub mod offline;
-mod raw_body;
 mod signature;
+
+pub(super) use failures::FailedDeliveries;
 
 use super::admission::Incoming;
 use super::input::{self, bad_request};
 use super::{commands, signals};
 use axum::Json;
-use axum::extract::Request;
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::extract::{Query, Request};
+use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use cloudlysis_backends::aggregate::context_message;
-use cloudlysis_core::json::check_payload_depth;
-use cloudlysis_core::manifest::{MessageKind, WebhookDef, WebhookDelivery, WebhookMessage};
+use cloudlysis_core::json::PAYLOAD_DEPTH_MAX;
+use cloudlysis_core::manifest::{MessageKind, Scheme, WebhookDef, WebhookDelivery, WebhookMessage};
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
-use cloudlysis_core::source::exact;
-use cloudlysis_core::wire::id::{Name, TenantId};
+use cloudlysis_core::wire::id::{Name, TenantId, derive_hex};
 use cloudlysis_process::problem::Problem;
 use cloudlysis_process::telemetry::gateway as metrics;
+use cloudlysis_process::{context, memory};
 use cloudlysis_proto::command::SubmitRequest;
 use cloudlysis_proto::command::submit_response::Outcome;
 use cloudlysis_proto::signal::SendRequest;
-use percent_encoding::percent_decode_str;
+use failures::DeliveryKey;
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, Instant, SystemTime};
+
+const BODY_BYTES_MAX: usize = 1 << 20;
+
+/// The sender is not known before its body has arrived, so it may not take long.
+const BODY_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Expressions do not get these headers.
-const CREDENTIALS: [&str; 3] = ["authorization", "cookie", "proxy-authorization"];
+const CREDENTIALS: [&str; 4] = ["authorization", "cookie", "proxy-authorization", "svix-signature"];
 
 /// The refusals of a signal that no retry changes.
 const FINAL_REFUSALS: [&str; 1] = ["already_finished"];
@@ -73,40 +86,131 @@ impl Ending {
     }
 }
 
+/// What a signed delivery asks for.
+#[derive(PartialEq)]
+enum Content {
+    /// The text that the sender wants back.
+    Challenge(String),
+    /// A message, and its payload as JSON. The parsed payload is removed.
+    Message(WebhookMessage, Vec<u8>),
+    /// No case applies.
+    Nothing,
+}
+
 pub(super) async fn receive(incoming: &Incoming, request: Request) -> Result<Response, Problem> {
     let (mut request, body) = request.into_parts();
     let (webhook, tenant) = find(incoming, input::path(&mut request).await?)?;
-    let name = webhook.name.as_str();
+    if let Some(token) = validation_token(&webhook.verify.scheme, &request.uri) {
+        return Ok(challenge_response(token));
+    }
 
-    let raw = raw_body::read(body).await?;
-    let body = &raw.bytes;
+    let body = input::body_within(&memory::UNVERIFIED, body, BODY_BYTES_MAX, BODY_BYTES_MAX);
+    let body = tokio::time::timeout(BODY_TIME_MAX, body).await;
+    let body =
+        body.unwrap_or_else(|_| Err(bad_request("unreadable_body", "the body did not arrive in time")));
+    let body = body.inspect_err(|problem| report_unread(incoming, &webhook, &request.headers, problem))?;
 
-    let verify =
-        |keys: &str| signature::verify(&webhook.verify, keys, &request.headers, body, SystemTime::now());
+    signature::rename_svix_headers(&webhook.verify.scheme, &mut request.headers);
+    let verify = |keys: &[Vec<u8>]| {
+        signature::verify(&webhook.verify, keys, &request.headers, &body, SystemTime::now())
+    };
     let sender = incoming.as_webhook(&webhook, &tenant, verify);
-    let sender = sender.inspect_err(|_| metrics::webhook(name, "unauthenticated"))?;
+    let sender = sender.inspect_err(|_| metrics::webhook(webhook.name.as_str(), "unauthenticated"))?;
 
-    let ending = deliver(&sender, &webhook, &tenant, &request.headers, body).await;
-    metrics::webhook(name, ending.as_ref().map_or("failed", Ending::as_str));
+    let (delivery_id, content) = read_whole(&sender, &webhook, &tenant, &request.headers, &body);
+    let ending = match content {
+        Ok(Content::Challenge(challenge)) => return Ok(challenge_response(challenge)),
+        Ok(Content::Message(message, payload)) => match message.kind {
+            MessageKind::Command => send_command(&sender, message, payload).await,
+            MessageKind::Signal => send_signal(&sender, message, payload).await,
+        },
+        Ok(Content::Nothing) => Ok(Ending::Ignored),
+        Err(problem) => Err(problem),
+    };
 
-    let request_id = incoming.request.id.as_str();
-    let ending = ending.inspect_err(|problem| {
-        let error = problem.detail();
-        tracing::warn!(
-            request_id,
-            webhook = name,
-            code = problem.code(),
-            error,
-            "a webhook was not accepted"
-        );
-    })?;
+    // A corrected manifest can find an id that the failed attempt did not have.
+    let key = |parts: &[&str]| (webhook.name.clone(), derive_hex(parts));
+    let by_body = key(&[tenant.as_str(), &String::from_utf8_lossy(&body)]);
+    let by_id = delivery_id.as_ref().map(|(tenant, id)| key(&[tenant.as_str(), id]));
+    if ending.is_ok() {
+        incoming.failed_deliveries().remove(&by_body);
+    }
+    report(
+        incoming,
+        by_id.unwrap_or(by_body),
+        delivery_id.as_ref().map(|(_, id)| id.as_str()),
+        ending.as_ref(),
+    );
 
+    let ending = ending?;
     let mut response = json!({ "outcome": ending.as_str() });
     if let Ending::Refused(code) = ending {
-        tracing::warn!(request_id, webhook = name, code, "the message of a webhook was refused");
         response["code"] = code.into();
     }
     Ok(Json(response).into_response())
+}
+
+/// Tells operators how a delivery has ended.
+fn report(
+    incoming: &Incoming,
+    key: DeliveryKey,
+    delivery_id: Option<&str>,
+    ending: Result<&Ending, &Problem>,
+) {
+    let webhook = key.0.to_string();
+    let request_id = incoming.request.id.as_str();
+    let delivery_id = delivery_id.map(|id| format!("{id:.200}"));
+    metrics::webhook(&webhook, ending.map_or("failed", Ending::as_str));
+
+    match ending {
+        Ok(ending) => {
+            incoming.failed_deliveries().remove(&key);
+            if let Ending::Refused(code) = ending {
+                tracing::warn!(
+                    request_id,
+                    webhook,
+                    delivery_id,
+                    code,
+                    "the message of a webhook was refused"
+                );
+            }
+        }
+        Err(problem) => {
+            let code = problem.code();
+            incoming.failed_deliveries().add(key, code, Instant::now());
+            tracing::warn!(
+                request_id,
+                webhook,
+                delivery_id,
+                code,
+                error = problem.detail(),
+                "a webhook was not accepted"
+            );
+        }
+    }
+}
+
+/// The sender of a body that was not read is unknown. So all these count as one failure, and cannot displace others.
+fn report_unread(incoming: &Incoming, webhook: &WebhookDef, headers: &HeaderMap, problem: &Problem) {
+    let delivery_id = webhook.verify.scheme.id_header().and_then(|name| context::header_text(headers, name));
+    report(incoming, (webhook.name.clone(), problem.code().to_owned()), delivery_id, Err(problem));
+}
+
+/// The challenge of Microsoft Graph. It comes before the subscription exists, so it has no key.
+fn validation_token(scheme: &Scheme, uri: &Uri) -> Option<String> {
+    if *scheme != Scheme::MicrosoftGraph {
+        return None;
+    }
+    Query::<BTreeMap<String, String>>::try_from_uri(uri).ok()?.remove("validationToken")
+}
+
+/// Anyone can choose the text, so a browser must not take it for a page.
+fn challenge_response(challenge: String) -> Response {
+    (
+        [(header::CONTENT_TYPE, "text/plain; charset=utf-8"), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")],
+        challenge,
+    )
+        .into_response()
 }
 
 /// The webhook of a path, and the tenant whose key applies.
@@ -119,21 +223,83 @@ fn find(incoming: &Incoming, path: Path) -> Result<(Arc<WebhookDef>, TenantId), 
         Some(_) if !webhook.verify.is_per_tenant() => {
             return Err(unknown(format!("all tenants have the same key, so the path is {}", webhook.path())));
         }
-        Some("_") | None => TenantId::default_tenant(),
-        Some(tenant) => TenantId::parse(tenant).map_err(|error| bad_request("invalid_tenant_id", error))?,
+        None => TenantId::default_tenant(),
+        Some(tenant) => TenantId::of_name(tenant).map_err(|error| bad_request("invalid_tenant_id", error))?,
     };
     Ok((webhook, tenant))
 }
 
-async fn deliver(
+/// The tenant and the id that the sender has given to a delivery, and what the delivery asks for.
+type Reading = (Option<(TenantId, String)>, Result<Content, Problem>);
+
+/// Reads a delivery. It is refused if its result depends on a damaged part of the body.
+fn read_whole(
     sender: &Incoming,
     webhook: &WebhookDef,
     tenant: &TenantId,
     headers: &HeaderMap,
     body: &[u8],
-) -> Result<Ending, Problem> {
-    let body = parse_body(headers, body).map_err(|error| bad_request("invalid_body", error))?;
-    let delivery = WebhookDelivery { body: &body, headers: &header_object(webhook, headers) };
+) -> Reading {
+    let [first, second] = body::UNREADABLE;
+    let parsed = body::parse(headers, body, first);
+    let may_be_damaged = parsed.as_ref().is_ok_and(body::may_be_damaged);
+
+    let (id, content) = read(sender, webhook, tenant, headers, parsed);
+    if may_be_damaged
+        && let Ok(content) = &content
+        && read(sender, webhook, tenant, headers, body::parse(headers, body, second)).1.ok().as_ref()
+            != Some(content)
+    {
+        let detail = format!(
+            "the id or the payload needs a part of the body that is not UTF-8, or has more than {PAYLOAD_DEPTH_MAX} levels"
+        );
+        return (id, Err(bad_request("invalid_body", detail)));
+    }
+    (id, content)
+}
+
+fn read(
+    sender: &Incoming,
+    webhook: &WebhookDef,
+    tenant: &TenantId,
+    headers: &HeaderMap,
+    mut body: Result<Value, String>,
+) -> Reading {
+    if let Ok(body) = &mut body
+        && webhook.verify.scheme == Scheme::MicrosoftGraph
+    {
+        remove_client_states(body);
+    }
+
+    let headers = header_object(webhook, headers);
+    let delivery = WebhookDelivery { body: body.as_ref().unwrap_or(&Value::Null), headers: &headers };
+    let id = webhook.id_of(tenant, delivery, &mut Gas::new(GAS_MAX_DEFAULT));
+
+    let content = match &body {
+        Err(error) => Err(bad_request("invalid_body", error)),
+        Ok(_) => content_of(sender, webhook, tenant, delivery),
+    };
+    (id, content)
+}
+
+/// They are the key, so expressions do not get them.
+fn remove_client_states(body: &mut Value) {
+    let notifications = body.get_mut("value").and_then(Value::as_array_mut);
+    for notification in notifications.into_iter().flatten().filter_map(Value::as_object_mut) {
+        notification.remove("clientState");
+    }
+}
+
+fn content_of(
+    sender: &Incoming,
+    webhook: &WebhookDef,
+    tenant: &TenantId,
+    delivery: WebhookDelivery<'_>,
+) -> Result<Content, Problem> {
+    let is_challenge = webhook.verify.scheme.is_slack() && delivery.body["type"] == "url_verification";
+    if let Some(challenge) = delivery.body["challenge"].as_str().filter(|_| is_challenge) {
+        return Ok(Content::Challenge(challenge.to_owned()));
+    }
 
     let message = webhook.message(tenant, delivery, &mut Gas::new(GAS_MAX_DEFAULT)).map_err(|error| {
         Problem::new(
@@ -142,63 +308,16 @@ async fn deliver(
             error.describe(sender.hides_values()),
         )
     })?;
-    let Some(message) = message else { return Ok(Ending::Ignored) };
+    let Some(mut message) = message else { return Ok(Content::Nothing) };
 
-    let payload = serde_json::value::to_raw_value(&message.payload).expect("JSON values serialise");
-    let payload = input::payload(Some(&payload))?;
-    match message.kind {
-        MessageKind::Command => send_command(sender, message, payload).await,
-        MessageKind::Signal => send_signal(sender, message, payload).await,
-    }
-}
+    let payload = serde_json::value::to_raw_value(&message.payload.take()).expect("JSON values serialise");
 
-/// Reads JSON or a form. An integer that cannot be stored exactly becomes a string, as in the response to an effect.
-fn parse_body(headers: &HeaderMap, body: &[u8]) -> Result<Value, String> {
-    let text = str::from_utf8(body).map_err(|_| "the body is not UTF-8")?.trim_start_matches('\u{feff}');
-    let content_type =
-        headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-
-    // Programs such as curl call everything a form.
-    let is_form = content_type.to_ascii_lowercase().starts_with("application/x-www-form-urlencoded");
-    if is_form && !text.trim_start().starts_with(['{', '[']) {
-        return parse_form(text);
-    }
-    parse_json(text)
-}
-
-fn parse_json(text: &str) -> Result<Value, String> {
-    check_payload_depth(text.as_bytes()).map_err(|error| format!("the body: {error}"))?;
-    serde_json::from_str(&exact::quote_inexact_numbers(text))
-        .map_err(|error| format!("the body is neither JSON nor a form: {error}"))
-}
-
-/// An object of strings. A name that is repeated has a list. GitHub and Slack send JSON as the only field, `payload`.
-fn parse_form(text: &str) -> Result<Value, String> {
-    let decode = |text: &str| percent_decode_str(&text.replace('+', " ")).decode_utf8().map(String::from);
-
-    let mut fields = Map::new();
-    for pair in text.split('&').filter(|pair| !pair.is_empty()) {
-        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let not_utf8 = |_| format!("the field `{name:.100}` of the form is not UTF-8");
-        let value = decode(value).map_err(not_utf8)?;
-        let name = decode(name).map_err(not_utf8)?;
-
-        match fields.get_mut(&name) {
-            None => drop(fields.insert(name, value.into())),
-            Some(Value::Array(values)) => values.push(value.into()),
-            Some(first) => *first = json!([first.take(), value]),
-        }
-    }
-
-    match fields.get("payload").and_then(Value::as_str) {
-        Some(json) if fields.len() == 1 && json.starts_with('{') => parse_json(json),
-        Some(_) | None => Ok(fields.into()),
-    }
+    Ok(Content::Message(message, input::payload(Some(&payload))?))
 }
 
 fn header_object(webhook: &WebhookDef, headers: &HeaderMap) -> Value {
     let is_hidden =
-        |name: &str| CREDENTIALS.contains(&name) || name == webhook.verify.scheme.signature_header();
+        |name: &str| CREDENTIALS.contains(&name) || Some(name) == webhook.verify.scheme.signature_header();
     let names = headers.keys().filter(|name| !is_hidden(name.as_str()));
 
     // Of a repeated header, this is the first value, as for the signature.
@@ -252,6 +371,8 @@ async fn send_signal(
 
     match signals::forward(sender, Some(message.tenant), request).await {
         Ok(response) => Ok(Ending::of_stored(response.duplicate)),
+        // The body of a repetition can differ, for example in the number of the attempt.
+        Err(problem) if problem.code() == "signal_id_reused" => Ok(Ending::Duplicate),
         Err(problem) if FINAL_REFUSALS.contains(&problem.code()) => {
             Ok(Ending::Refused(problem.code().to_owned()))
         }
@@ -260,38 +381,5 @@ async fn send_signal(
             Err(Problem::new(StatusCode::CONFLICT, problem.code(), problem.detail()).retryable(5_000))
         }
         Err(problem) => Err(problem),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_body_is_json_or_a_form_and_no_number_changes() {
-        let form = "application/x-www-form-urlencoded; charset=utf-8";
-        let parse = |content_type: &str, body: &str| {
-            let headers =
-                HeaderMap::from_iter([(header::CONTENT_TYPE, content_type.parse().expect("valid"))]);
-            parse_body(&headers, body.as_bytes())
-        };
-
-        assert_eq!(
-            parse(form, "a=x+y%26&b=1&b=2&b=3&c=#ä"),
-            Ok(json!({ "a": "x y&", "b": ["1", "2", "3"], "c": "#ä" }))
-        );
-        assert_eq!(parse(form, "a=%EF%BF%BD"), Ok(json!({ "a": "\u{fffd}" })));
-        for not_utf8 in ["%FF=1", "a=%EF%BF%BD&b=%FF"] {
-            assert!(parse(form, not_utf8).is_err_and(|error| error.ends_with("is not UTF-8")), "{not_utf8}");
-        }
-        assert_eq!(parse(form, r#"{"a": 1}"#), Ok(json!({ "a": 1 })));
-        assert_eq!(
-            parse("application/json", "\u{feff}{\"id\": 123456789012345678901234567890}"),
-            Ok(json!({ "id": "123456789012345678901234567890" }))
-        );
-        assert_eq!(parse(form, "payload=%7B%22a%22%3A+1%7D"), Ok(json!({ "a": 1 })));
-        assert!(parse(form, "a=caf%E9").expect_err("refused").contains("not UTF-8"));
-        assert!(parse("text/xml", "<a/>").expect_err("refused").contains("neither JSON nor a form"));
-        assert!(parse("application/json", &"[".repeat(100_000)).is_err());
     }
 }

@@ -14,8 +14,8 @@ fn header_map(headers: &[(&str, &[u8])]) -> HeaderMap {
 }
 
 #[must_use]
-pub fn is_signed(verify: &Verify, keys: &str, headers: &[(&str, &[u8])], body: &[u8]) -> bool {
-    super::signature::verify(verify, keys, &header_map(headers), body, SystemTime::now()).is_ok()
+pub fn is_signed(verify: &Verify, key: &str, headers: &[(&str, &[u8])], body: &[u8]) -> bool {
+    super::signature::verify(verify, &[key.into()], &header_map(headers), body, SystemTime::now()).is_ok()
 }
 
 /// The value of `body` in expressions.
@@ -23,5 +23,9 @@ pub fn is_signed(verify: &Verify, keys: &str, headers: &[(&str, &[u8])], body: &
 /// # Errors
 /// Why the body is refused.
 pub fn body(content_type: &str, body: &[u8]) -> Result<Value, String> {
-    super::parse_body(&header_map(&[("content-type", content_type.as_bytes())]), body)
+    super::body::parse(
+        &header_map(&[("content-type", content_type.as_bytes())]),
+        body,
+        super::body::UNREADABLE[0],
+    )
 }

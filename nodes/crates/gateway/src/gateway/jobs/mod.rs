@@ -25,12 +25,13 @@ use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use cloudlysis_backends::upstream::{Retry, was_not_sent};
 use cloudlysis_core::access::{Action, JobStep};
+use cloudlysis_core::source::repair;
 use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
 use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_process::problem::Problem;
 use cloudlysis_process::server::ClientEnd;
 use cloudlysis_process::shutdown::stopped;
-use cloudlysis_process::{body, context};
+use cloudlysis_process::{body, context, memory};
 use cloudlysis_proto::job::report_request::{Failure, Report};
 use cloudlysis_proto::job::{Job, ReportRequest, ReportResponse, TakeRequest, TakeResponse};
 use futures_util::future::OptionFuture;
@@ -143,7 +144,9 @@ async fn read_parts<B: DeserializeOwned>(request: &mut Parts, body: Body) -> Res
     let tenant = context::tenant(&request.headers)?;
     let effect = input::path(request).await?;
 
-    let body = if body.is_empty() { &b"{}"[..] } else { &body };
+    // Half of a surrogate pair must not make a job run again.
+    let repaired = str::from_utf8(&body).ok().map(repair::replace_incomplete_pairs);
+    let body = if body.is_empty() { b"{}" } else { repaired.as_ref().map_or(&*body, String::as_bytes) };
     let body = body::object(body, "").map_err(|error| bad_request("invalid_body", error))?;
     Ok((Target { effect, tenant }, body))
 }
@@ -159,7 +162,7 @@ pub(super) async fn take(
     let worker = body.worker(incoming)?;
 
     let (permit, effect) = target.permit(incoming, JobStep::Take, None)?;
-    let tenant_id = permit.tenant.as_ref().map(TenantId::to_string);
+    let tenant_id = permit.tenant.as_ref().map(|tenant| tenant.in_requests().to_owned());
     let message = TakeRequest { effect: effect.to_string(), tenant_id, worker };
     let client = request.extensions.get::<ClientEnd>();
 
@@ -235,7 +238,7 @@ fn job_body(effect: &Name, job: Job) -> Value {
     let parse = |json: &[u8]| serde_json::from_slice::<Value>(json).unwrap_or_default();
     json!({
         "id": job.id,
-        "tenant_id": job.tenant_id,
+        "tenant_id": TenantId::parse(&job.tenant_id).as_ref().map_or("", TenantId::in_requests),
         "effect": effect,
         "lease": job.lease,
         "attempt": job.attempt,
@@ -281,16 +284,18 @@ async fn report(
     report: Report,
 ) -> Result<ReportResponse, Problem> {
     CommandId::parse(&id).map_err(|error| bad_request("invalid_id", format!("id: {error}")))?;
-    let step = match report {
-        Report::Heartbeat(_) => JobStep::Heartbeat,
-        Report::Complete(_) | Report::Fail(_) => JobStep::End,
+    let (step, json) = match &report {
+        Report::Heartbeat(progress) => (JobStep::Heartbeat, progress),
+        Report::Complete(json) | Report::Fail(Failure { details: json, .. }) => (JobStep::End, json),
     };
     let (permit, effect) = target.permit(incoming, step, Some(&id))?;
+
+    let _memory = memory::REQUESTS.reserve_parsed(json)?;
 
     let tenant = permit.one_tenant();
     let message = ReportRequest {
         effect: effect.to_string(),
-        tenant_id: tenant.to_string(),
+        tenant_id: tenant.in_requests().to_owned(),
         id,
         lease,
         report: Some(report),

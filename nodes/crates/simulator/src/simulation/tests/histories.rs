@@ -45,7 +45,7 @@ fn a_changed_saga_decides_differently() {
     let changes = [
         shop().planted("forget-refund"),
         shop().with(SAGA, "cents: = state.cents, card", "cents: = state.cents + 1, card"),
-        shop().with(SAGA, "charge: = event.payload.id", "charge: = event.payload.reference"),
+        shop().with(SAGA, "charge: = string(event.payload.id)", "charge: = string(event.payload.reference)"),
         shop().with(SAGA, "order.order_cancelled: event.aggregate_id", "order.order_cancelled: 'null'"),
     ];
     let first_differences = changes.map(|changed| {
@@ -113,7 +113,11 @@ fn the_ids_of_a_restarted_instance_are_no_difference() {
 #[test]
 fn a_history_says_why_its_instance_is_blocked() {
     let histories = recorded(
-        &Example::named("shop").with(SAGA, "charge: = event.payload.id", "charge: = event.payload.reference"),
+        &Example::named("shop").with(
+            SAGA,
+            "charge: = string(event.payload.id)",
+            "charge: = string(event.payload.reference)",
+        ),
         3,
     );
     assert!(

@@ -183,7 +183,8 @@ impl World<'_> {
         self.tell(Some(&tenant), || format!("{sender} sends {of} {id}{}", payload_text(&payload)));
         self.commands.count += 1;
         let now = self.cluster.now().wall;
-        let command_id = CommandId::derive_at(Some(now), &["client", &self.commands.count.to_string()]);
+        let command_id =
+            CommandId::derive_at(Some(now), &["client", &self.commands.count.to_string()]).of_client();
         let context = Context::generate(command_id.as_str());
 
         match of.kind {

@@ -68,8 +68,16 @@ fn check(
 ) -> Result<(), SignatureError> {
     let parse =
         |(name, value): &(&str, &str)| (name.parse().expect("a name"), value.parse().expect("a value"));
-    let headers = HeaderMap::from_iter(headers.iter().map(parse));
-    verify(&verification(fields), keys, &headers, body.as_bytes(), UNIX_EPOCH + Duration::from_secs(now_s))
+    let mut headers = HeaderMap::from_iter(headers.iter().map(parse));
+    let verification = verification(fields);
+    rename_svix_headers(&verification.scheme, &mut headers);
+    let bytes_of = |key: &str| match verification.scheme {
+        Scheme::StandardWebhooks => base64(key.trim_start_matches("whsec_")).expect("Base64"),
+        Scheme::Stripe | Scheme::GitHub | Scheme::MicrosoftGraph | Scheme::Hmac(_) => key.into(),
+    };
+
+    let keys = Vec::from_iter(keys.split_whitespace().map(bytes_of));
+    verify(&verification, &keys, &headers, body.as_bytes(), UNIX_EPOCH + Duration::from_secs(now_s))
 }
 
 #[test]
@@ -118,5 +126,65 @@ fn a_signed_time_must_be_within_the_tolerance_on_both_sides() {
             );
             assert_eq!(check(&format!("{fields}, tolerance: 6m"), KEY, headers, BODY, now_s), Ok(()));
         }
+    }
+}
+
+fn signature_of(text: &str) -> String {
+    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, KEY.as_bytes()), text.as_bytes());
+    data_encoding::HEXLOWER.encode(tag.as_ref())
+}
+
+#[test]
+fn every_prefix_can_match() {
+    let signature = signature_of(BODY);
+    for prefix in ["", "v1,", "sha256=", "HMAC-SHA256 ", "a, b;c=", "signature=\"", "0", "§"] {
+        let fields = format!("scheme: hmac, header: X-Sig, prefix: '{prefix}'");
+        for header in [format!("{prefix}{signature}"), format!("{prefix}00ff, {prefix}{signature}")] {
+            assert_eq!(check(&fields, KEY, &[("x-sig", &header)], BODY, 0), Ok(()), "{header}");
+        }
+    }
+}
+
+#[test]
+fn a_signed_time_can_have_each_usual_form() {
+    let fields = "scheme: hmac, header: X-Sig, prefix: h1=, timestamp_header: X-Sig, timestamp_prefix: ts=";
+    let at = |time: &str, now_s| {
+        let header = format!("ts={time};h1={}", signature_of(&format!("{time}.{BODY}")));
+        check(fields, KEY, &[("x-sig", &header)], BODY, now_s)
+    };
+
+    for time in ["1800000000", "1800000000.25", "1800000000123", "2027-01-15T09:00:00.5+01:00"] {
+        assert_eq!(at(time, SIGNED_AT_S), Ok(()), "{time}");
+        assert_eq!(
+            at(time, SIGNED_AT_S + 301),
+            Err(SignatureError::OutOfTime { tolerance_s: 300 }),
+            "{time}"
+        );
+    }
+    assert_eq!(at("NaN", SIGNED_AT_S), Err(SignatureError::UnreadableTime));
+}
+
+#[test]
+fn the_headers_of_svix_replace_all_standard_ones() {
+    let (_, standard) = DELIVERIES[0];
+    let mut headers = Vec::from_iter(SVIX_HEADERS.into_iter().zip(standard.iter().map(|(_, value)| *value)));
+    headers.push(("webhook-id", "not-signed"));
+    assert_eq!(check("scheme: svix", KEY, &headers, BODY, SIGNED_AT_S), Ok(()));
+
+    headers[0] = ("webhook-id", "msg_1");
+    let missing = SignatureError::MissingHeader("webhook-id".to_owned());
+    assert_eq!(check("scheme: svix", KEY, &headers, BODY, SIGNED_AT_S), Err(missing));
+}
+
+#[test]
+fn each_notification_of_microsoft_graph_needs_a_key() {
+    let with = |states: &[Option<&str>]| {
+        let value = Vec::from_iter(states.iter().map(|state| serde_json::json!({ "clientState": state })));
+        check("scheme: microsoft_graph", KEY, &[], &serde_json::json!({ "value": value }).to_string(), 0)
+    };
+
+    assert_eq!(with(&[Some(KEY), Some(KEY)]), Ok(()));
+    for states in [&[][..], &[Some("")], &[Some(KEY), Some(OTHER_KEY)], &[Some(KEY), None]] {
+        assert_eq!(with(states), Err(SignatureError::Mismatch), "{states:?}");
     }
 }

@@ -1,0 +1,106 @@
+//! Comparisons that an expression refuses, because they have two readings. A filter refuses them too.
+//!
+//! | row | filter | as written | by value |
+//! |---|---|---|---|
+//! | `"9.00"` | `total > "50.00"` | true | false |
+//! | `"100.00"` | `total > 50` | unknown | true |
+//! | `"9.50"` | `total == "9.5"` | false | true |
+//!
+//! Only a row shows that, so a query fails when it meets one. A field with a type or a function has one reading.
+
+use super::field::{Field, RowRef};
+use super::filter::{Comparison, Condition, keys_in, typed_key};
+use super::key;
+use crate::cel::Shape;
+
+impl Condition {
+    /// The field that makes the result ambiguous for this row. `shape` is that of the rows.
+    #[must_use]
+    pub fn ambiguous_field(&self, row: RowRef<'_>, shape: &Shape) -> Option<&Field> {
+        match self {
+            Self::All(parts) => ambiguous_part(parts, false, row, shape),
+            Self::Any(parts) => ambiguous_part(parts, true, row, shape),
+            Self::Not(inner) => inner.ambiguous_field(row, shape),
+            Self::Compare(field, comparison, bound) => {
+                is_ambiguous(field, *comparison, bound, row, shape).then_some(field)
+            }
+            Self::OneOf(field, keys) => keys
+                .iter()
+                .any(|key| is_ambiguous(field, Comparison::EQUAL, key, row, shape))
+                .then_some(field),
+            Self::CompareFields(left, comparison, right) => {
+                let bounds = if right.function.is_none() { keys_in(right, row) } else { Vec::new() };
+                bounds.iter().any(|bound| is_ambiguous(left, *comparison, bound, row, shape)).then_some(left)
+            }
+            Self::HasItem(field, wanted) => {
+                let list =
+                    field.find(row).filter(|_| field.function.is_none() && self.test(row) != Some(true))?;
+                let differs =
+                    |item| has_two_readings(&field.key_of(Some(item)), Comparison::EQUAL, wanted, false);
+                list.as_array()?.iter().any(differs).then_some(field)
+            }
+            Self::Has(_) | Self::Text(..) => None,
+        }
+    }
+}
+
+/// A part that is `decisive` in both readings settles the whole.
+fn ambiguous_part<'c>(
+    parts: &'c [Condition],
+    decisive: bool,
+    row: RowRef<'_>,
+    shape: &Shape,
+) -> Option<&'c Field> {
+    let field = parts.iter().find_map(|part| part.ambiguous_field(row, shape))?;
+    let settles =
+        |part: &Condition| part.test(row) == Some(decisive) && part.ambiguous_field(row, shape).is_none();
+    (!parts.iter().any(settles)).then_some(field)
+}
+
+fn is_ambiguous(field: &Field, comparison: Comparison, bound: &[u8], row: RowRef<'_>, shape: &Shape) -> bool {
+    if field.function.is_some() || field.path().is_none() || !may_be_number_or_time(bound) {
+        return false;
+    }
+
+    let is_untyped = field.shape_in(shape) == Some(&Shape::Unknown);
+    keys_in(field, row).iter().any(|value| has_two_readings(value, comparison, bound, is_untyped))
+}
+
+fn has_two_readings(value: &[u8], comparison: Comparison, bound: &[u8], is_untyped: bool) -> bool {
+    let has_same_type = value[0] == bound[0];
+    if (has_same_type && value[0] != key::TEXT) || is_date(value) || is_date(bound) {
+        return false;
+    }
+
+    // Strings of digits are codes, unless nothing is known of them and they are ordered.
+    let is_ordered_untyped = comparison != Comparison::EQUAL && is_untyped;
+    let may_be_meant_by_value = !has_same_type || is_ordered_untyped || has_point(value) || has_point(bound);
+
+    let [typed_value, typed_bound] = [value, bound].map(typed_key);
+    let Some(by_value) = comparison.holds(&typed_value, &typed_bound) else { return false };
+    let as_written = comparison.holds(value, bound).or((comparison == Comparison::EQUAL).then_some(false));
+    may_be_meant_by_value && typed_value[0] != key::TEXT && as_written != Some(by_value)
+}
+
+fn may_be_number_or_time(key: &[u8]) -> bool {
+    key[0] == key::NUMBER || key::starts_like_number(key)
+}
+
+fn has_point(key: &[u8]) -> bool {
+    key::as_text(key).is_some_and(|text| text.contains('.'))
+}
+
+/// A date beside a timestamp is the start of that string.
+fn is_date(key: &[u8]) -> bool {
+    typed_key(key)[0] == key::TIME && key::as_text(key).is_some_and(|text| !text.contains('T'))
+}
+
+/// Whether an index would hide rows that are ambiguous for this bound. They can be anywhere among the strings.
+pub(super) fn needs_all_rows(field: &Field, comparison: Comparison, bound: &[u8], shape: &Shape) -> bool {
+    let is_untyped = field.function.is_none()
+        && field.shape_in(shape).is_some_and(|shape| *shape == Shape::Unknown || has_point(bound));
+    is_untyped
+        && comparison != Comparison::EQUAL
+        && bound[0] == key::TEXT
+        && typed_key(bound)[0] == key::NUMBER
+}
