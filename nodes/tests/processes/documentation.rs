@@ -11,6 +11,8 @@
 //! views and sagas need a moment. Addresses on port 8080 are replaced by those of the test.
 
 use crate::world::{Node, World};
+use cloudlysis_core::wire::envelope::{EffectCommand, EffectResult, EventMessage, WorkflowEvent};
+use cloudlysis_core::wire::headers::Headers;
 use cloudlysis_testkit::{eventually, needs, note};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -264,4 +266,20 @@ fn the_recipes_are_valid_and_pass_their_tests_and_simulations() {
 fn the_picture_of_the_overview_is_what_the_program_draws() {
     let picture = printed(&["graph"], &Path::new(EXAMPLES).join("checkout"));
     assert!(include_str!("../../../docs/concepts/overview.md").contains(&picture), "{picture}");
+}
+
+#[test]
+fn the_messages_on_the_page_of_the_wire_format_can_be_read() {
+    let page = include_str!("../../../docs/reference/wire-format.md");
+    let blocks =
+        page.split("```text\n").skip(1).filter_map(|block| block.split_once("```")?.0.split_once('\n'));
+    let headers = Headers::default();
+
+    let read = blocks.map(|(subject, body)| match subject.split('.').nth(2) {
+        Some("aggregate") => EventMessage::decode(subject, &headers, body.as_bytes(), "").map(drop),
+        Some("effect") => EffectCommand::decode(subject, &headers, body.as_bytes(), "").map(drop),
+        Some("effect_result") => EffectResult::decode(subject, &headers, body.as_bytes(), "").map(drop),
+        _ => WorkflowEvent::decode(subject, &headers, body.as_bytes(), "").map(drop),
+    });
+    assert_eq!(Vec::from_iter(read), [Ok(()), Ok(()), Ok(()), Ok(())]);
 }
