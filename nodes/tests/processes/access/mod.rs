@@ -8,6 +8,7 @@ mod live;
 mod operators;
 mod protection;
 mod results;
+mod signals;
 mod table;
 mod tls;
 pub(crate) mod tokens;
