@@ -4,10 +4,9 @@
 //! accepted command with an id has its row under that id. Those of other callers have [keys of their
 //! own](second_key).
 //!
-//! Two kinds of accepted commands count for all callers:
+//! An accepted command without a known caller counts for all callers. It was sent without access rules, or to an earlier release.
 //!
-//! - one whose caller is not known, because there were no access rules, or because an earlier release has stored its row;
-//! - a row of an import, if it has the same name and payload. Otherwise an import with another key would book it twice.
+//! So does a row of an import with the same name and payload. Otherwise an import with another API key would book it twice.
 
 use super::{AggregateKey, keys};
 use cloudlysis_machine::cx::Cx;

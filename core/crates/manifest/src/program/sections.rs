@@ -47,7 +47,7 @@ fn check_refusal(node: &Node, reader: &mut Reader<'_>) {
     let mut node = node.clone();
 
     // In `{ message: sorry, sold out }`, YAML reads `sold out` as a further key without a value. `bare_keys` warns of it.
-    // It is no error: the refusal works, and applications with such a text are in use.
+    // An error would stop applications that earlier releases have accepted.
     if let Yaml::Map(entries) = &mut node.value {
         entries.retain(|(key, value)| value.value != Yaml::Null || REFUSAL.contains(&key.text.as_str()));
     }

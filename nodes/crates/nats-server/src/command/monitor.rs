@@ -210,7 +210,9 @@ async fn connz(
             (StatusCode::BAD_REQUEST, "this server sorts connections only by cid or start").into_response()
         );
     }
+
     let statistics = monitor.statistics(false).await?;
+
     // Closed connections are not stored.
     let only_closed = query.state.as_deref() == Some("closed");
     let matching: Vec<&Client> = statistics

@@ -47,6 +47,7 @@ pub(in crate::manifest) fn infer(
             reader.untyped(sent.span, &format!("`{}{path}`", sent.name()));
         }
     }
+
     inference.check_with_sent_payloads(parts, zones, findings);
     inference.types
 }
@@ -361,6 +362,7 @@ impl Inference {
                 program.infer(&variables([("state", current(&self.types)), ("event", event)]), reader);
             self.write_value(&state, &written, true, reader);
         }
+
         for value in def.unique.values_mut() {
             value.infer(&variables([("state", current(&self.types))]), reader);
         }
