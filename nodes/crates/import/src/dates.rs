@@ -76,7 +76,7 @@ fn month_of_name(name: &str) -> Option<i8> {
     months.find(|(_, month)| name.len() >= 3 && month.starts_with(&name)).map(|(number, _)| number)
 }
 
-fn time(text: &str) -> Option<Time> {
+pub(crate) fn time(text: &str) -> Option<Time> {
     let text = text.to_ascii_lowercase();
     let clock = text.strip_suffix("am").or_else(|| text.strip_suffix("pm")).unwrap_or(&text);
     let (hour, rest) = clock.trim_end().split_once(':')?;

@@ -4,17 +4,21 @@
 //! | the id depends on | so that |
 //! |---|---|
 //! | the command, the aggregate and the payload, but not the line or the file | an edited or sorted file repeats no row |
+//! | the [`plain`] form of its strings | a file that a spreadsheet has saved again repeats no row |
 //! | the number of equal rows before it | two equal rows are two commands |
 //! | the key of a row in a file of rejected rows | it is not taken for an accepted row that is equal, and a refusal is decided again |
 //! | the id of the import | the user can send the same rows again |
 //!
-//! Changing this derivation would double the rows of an import that continues after an upgrade.
+//! Changing this derivation would double the rows of an import that continues after an upgrade. Earlier releases derived it
+//! from the strings as they are written. So plain rows keep their numbers, and the others also know their earlier ids.
 
 use crate::options::Options;
-use crate::row::{Reading, Row};
+use crate::plain::{self, Locale};
+use crate::row::{Command, Reading, Row};
 use crate::{canonical, dates, numbers};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -41,34 +45,41 @@ impl Identities {
         Ok(Self {
             command: options.command.clone(),
             import_id: options.import_id.clone(),
-            counts: Counts::new(rows)?,
+            counts: Counts::new(2 * rows)?,
             in_file: Counts::new(rows)?,
         })
     }
 
     /// Gives the next row its command id, and its other readings theirs. `row.key` is still the key that the file has for it.
-    ///
-    /// A reading that is another row of this file is left out: the import itself has sent that.
     pub(crate) fn assign(&mut self, row: &mut Row) -> io::Result<()> {
+        let readings = std::mem::take(&mut row.other_readings);
         if let Some(key) = self.reserved_key(row) {
             row.key = key;
             return Ok(());
         }
 
-        let identity = self.of_row(row);
-        let count = self.counts.add(identity)?;
+        let Forms { written, plain } = self.of_row(row);
+        let mut count = self.counts.add(written)?;
+        if written != plain {
+            row.other_keys.push(key(written, count));
+            count = self.in_file.get(plain)? + self.counts.add(not_plain(plain))?;
+        }
 
-        let mut readings = Vec::new();
-        for Reading { command, .. } in std::mem::take(&mut row.other_readings) {
-            let other = self.of_content(&row.key, hash([command.id.as_str(), &content(&command.payload)]));
-            if self.in_file.find(other)?.1 < count {
-                readings.push(Reading { key: key(other, count), command });
+        if let Some(command) = row.command.as_ref().ok().filter(|_| written != plain) {
+            for other in BTreeSet::from(Locale::OTHERS.map(|locale| self.of_plain(&row.key, command, locale)))
+            {
+                row.other_keys.extend(self.unused_key(other, count)?);
             }
         }
 
-        row.other_readings = readings;
-        row.key = key(identity, count);
+        for Reading { command, .. } in readings {
+            for other in self.of_command(&row.key, &command).distinct() {
+                let key = self.unused_key(other, count)?;
+                row.other_readings.extend(key.map(|key| Reading { key, command: command.clone() }));
+            }
+        }
 
+        row.key = key(plain, count);
         if row.may_be_total && row.command.is_ok() {
             row.key.insert_str(0, UNSENT);
             row.command = Err("it has the sums of the rows above it, so it may be a total: remove the row, or add --as-written".to_owned());
@@ -80,26 +91,69 @@ impl Identities {
     fn reserved_key(&self, row: &Row) -> Option<String> {
         let key = row.key.strip_prefix(UNSENT)?;
         let command = row.command.as_ref().ok()?;
-        let identity = self.of_content("", hash([command.id.as_str(), &content(&command.payload)]));
-        key.starts_with(&format!("import-{identity:032x}-")).then(|| key.to_owned())
+        let mut identities = self.of_command("", command).distinct().into_iter();
+        identities
+            .any(|identity| key.starts_with(&format!("import-{identity:032x}-")))
+            .then(|| key.to_owned())
     }
 
-    /// Notes a row before the import begins. That is needed only if rows have other readings.
+    /// `None` if a row of this file has this id: then the import itself sends it.
+    fn unused_key(&self, identity: u128, count: u64) -> io::Result<Option<String>> {
+        let used = self.in_file.get(identity)? + self.in_file.get(not_plain(identity))?;
+        Ok((used < count).then(|| key(identity, count)))
+    }
+
+    /// Notes a row before the import begins.
     pub(crate) fn note(&mut self, row: &Row) -> io::Result<()> {
-        self.in_file.add(self.of_row(row)).map(drop)
+        let Forms { written, plain } = self.of_row(row);
+        self.in_file.add(if written == plain { plain } else { not_plain(plain) }).map(drop)
     }
 
-    fn of_row(&self, row: &Row) -> u128 {
-        let content = match &row.command {
-            Ok(command) => hash([command.id.as_str(), &content(&command.payload)]),
-            Err(_) => hash(["", "rejected"].into_iter().chain(row.cells.iter().map(String::as_str))),
-        };
-        self.of_content(&row.key, content)
+    fn of_row(&self, row: &Row) -> Forms {
+        if let Ok(command) = &row.command {
+            return self.of_command(&row.key, command);
+        }
+
+        let cells = hash(["", "rejected"].into_iter().chain(row.cells.iter().map(String::as_str)));
+        let written = self.of_content(&row.key, cells);
+        Forms { written, plain: written }
+    }
+
+    fn of_command(&self, key_in_file: &str, command: &Command) -> Forms {
+        Forms {
+            written: self
+                .of_content(key_in_file, hash([command.id.as_str(), &content(command.payload.clone())])),
+            plain: self.of_plain(key_in_file, command, Locale::FIRST),
+        }
+    }
+
+    fn of_plain(&self, key_in_file: &str, command: &Command, locale: Locale) -> u128 {
+        self.of_content(
+            key_in_file,
+            hash([command.id.as_str(), &content(plain::of(&command.payload, locale))]),
+        )
     }
 
     fn of_content(&self, key_in_file: &str, content: u128) -> u128 {
         hash([self.import_id.as_str(), &self.command, key_in_file, &format!("{content:032x}")])
     }
+}
+
+/// The identity of a row with its strings as they are written, and in their plain form.
+struct Forms {
+    written: u128,
+    plain: u128,
+}
+
+impl Forms {
+    fn distinct(self) -> BTreeSet<u128> {
+        BTreeSet::from([self.written, self.plain])
+    }
+}
+
+/// Under this, the rows are counted that have an identity only in their plain form.
+const fn not_plain(identity: u128) -> u128 {
+    !identity
 }
 
 fn key(identity: u128, count: u64) -> String {
@@ -137,6 +191,10 @@ impl Counts {
         }
     }
 
+    fn get(&self, identity: u128) -> io::Result<u64> {
+        Ok(self.find(identity)?.1)
+    }
+
     /// Counts a row, and returns how many there are now.
     fn add(&mut self, identity: u128) -> io::Result<u64> {
         let (offset, before) = self.find(identity)?;
@@ -159,8 +217,7 @@ fn hash<'p>(parts: impl IntoIterator<Item = &'p str>) -> u128 {
 ///
 /// So a row whose string `007` a spreadsheet has saved as `7` has the id of its original. The aggregate refuses it, because
 /// the payload differs. It is not carried out twice.
-fn content(payload: &Value) -> String {
-    let mut payload = payload.clone();
+fn content(mut payload: Value) -> String {
     payload.sort_all_objects();
     remove_notation(&mut payload);
     payload.to_string()
@@ -169,12 +226,7 @@ fn content(payload: &Value) -> String {
 fn remove_notation(value: &mut Value) {
     match value {
         Value::String(text) if numbers::is_plain(text) => {
-            let short = if text.contains('.') {
-                text.trim_end_matches('0').trim_end_matches('.')
-            } else {
-                text.as_str()
-            };
-            *text = short.trim_start_matches('0').to_owned();
+            *text = numbers::without_last_zeros(text).trim_start_matches('0').to_owned();
         }
         Value::String(text) => {
             if let Some(time) = dates::with_offset(text) {

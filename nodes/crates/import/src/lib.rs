@@ -6,7 +6,7 @@
 //!                └─► lines ──────────────────────────────────┘
 //! ```
 //!
-//! - [`Import::open`] reads the whole file once. So a fault of the file, or an ambiguous value, is an error before the first row.
+//! - [`Import::open`] reads the whole file. So a fault of the file, or an ambiguous value, is an error before the first row.
 //! - A fault of one row rejects only that row.
 //! - A value is never guessed: the schema, an option or other values of its column must settle how it is read.
 //! - Memory does not grow with the file.
@@ -22,6 +22,7 @@ mod identity;
 mod lines;
 mod numbers;
 mod options;
+mod plain;
 mod records;
 mod rejects;
 mod row;

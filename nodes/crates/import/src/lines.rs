@@ -63,6 +63,7 @@ impl Lines {
         let command = fields.and_then(|fields| self.command(fields, &json));
         Ok(Some(Row {
             other_readings: Vec::new(),
+            other_keys: Vec::new(),
             may_be_total: false,
             line,
             key,

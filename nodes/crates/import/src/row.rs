@@ -33,6 +33,8 @@ pub struct Row {
     pub command: Result<Command, String>,
     /// What an earlier import may have sent for the same cells, if it has concluded another notation from other rows.
     pub other_readings: Vec<Reading>,
+    /// Other ids under which an earlier import may have sent it, because one of its strings has several notations.
+    pub other_keys: Vec<String>,
     /// Whether it has the sums of other rows. It gets its id like any other, and is then rejected.
     pub(crate) may_be_total: bool,
     /// The cells as they are written; for JSON Lines, the line.

@@ -16,6 +16,23 @@ enum Reader {
     Lines(Box<Lines>),
 }
 
+impl Reader {
+    fn next(&mut self, text: &mut Text<impl Read + Seek>) -> Result<Option<Row>, FileError> {
+        match self {
+            Self::Table(table) => table.next(text),
+            Self::Lines(lines) => lines.next(text),
+        }
+    }
+
+    fn rewind(&mut self, text: &mut Text<impl Read + Seek>) -> Result<(), FileError> {
+        match self {
+            Self::Table(table) => table.rewind(text)?,
+            Self::Lines(_) => text.rewind()?,
+        }
+        Ok(())
+    }
+}
+
 pub struct Import<R> {
     text: Text<R>,
     reader: Reader,
@@ -25,7 +42,7 @@ pub struct Import<R> {
 }
 
 impl<R: Read + Seek> Import<R> {
-    /// Reads the whole file once.
+    /// Reads the whole file.
     ///
     /// # Errors
     /// If the file cannot be read as a whole, or has an ambiguous value.
@@ -43,14 +60,10 @@ impl<R: Read + Seek> Import<R> {
         };
 
         let mut identities = Identities::new(options, survey.rows)?;
-        if let Reader::Table(table) = &mut reader
-            && table.has_conclusions()
-        {
-            for _ in 0..survey.rows {
-                identities.note(&table.next(&mut text)?.ok_or(FileError::Changed)?)?;
-            }
-            table.rewind(&mut text)?;
+        for _ in 0..survey.rows {
+            identities.note(&reader.next(&mut text)?.ok_or(FileError::Changed)?)?;
         }
+        reader.rewind(&mut text)?;
 
         Ok(Self { text, reader, survey, identities, rows_read: 0 })
     }
@@ -78,10 +91,7 @@ impl<R: Read + Seek> Import<R> {
     /// # Errors
     /// If the file cannot be read, or has changed since it was opened.
     pub fn next_row(&mut self) -> Result<Option<Row>, FileError> {
-        let row = match &mut self.reader {
-            Reader::Table(table) => table.next(&mut self.text)?,
-            Reader::Lines(lines) => lines.next(&mut self.text)?,
-        };
+        let row = self.reader.next(&mut self.text)?;
         if row.is_some() != (self.rows_read < self.survey.rows) {
             return Err(FileError::Changed);
         }

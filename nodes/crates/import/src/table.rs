@@ -218,17 +218,13 @@ impl Table {
                     key,
                     command,
                     other_readings,
+                    other_keys: Vec::new(),
                     may_be_total: self.suspect_lines.contains(&record.line),
                     cells: record.cells,
                 }));
             }
         }
         Ok(None)
-    }
-
-    /// Whether it has concluded a notation.
-    pub(crate) fn has_conclusions(&self) -> bool {
-        !self.concluded.is_empty()
     }
 
     /// What a row would mean if a concluded notation were the opposite one, or if all were. The keys are still empty.

@@ -11,7 +11,7 @@ use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
 use serde_json::Value;
 
-const ORDERS: [DateOrder; 2] = [DateOrder::DayFirst, DateOrder::MonthFirst];
+pub(crate) const ORDERS: [DateOrder; 2] = [DateOrder::DayFirst, DateOrder::MonthFirst];
 
 const TRUE: [&str; 11] = ["true", "yes", "y", "1", "wahr", "ja", "vrai", "oui", "verdadero", "vero", "waar"];
 const FALSE: [&str; 10] = ["false", "no", "n", "0", "falsch", "nein", "faux", "non", "falso", "onwaar"];
@@ -273,7 +273,7 @@ fn integer_of(digits: &str) -> Option<Value> {
     digits.parse::<i64>().map(Value::from).or_else(|_| digits.parse::<u64>().map(Value::from)).ok()
 }
 
-fn boolean(cell: &str) -> Result<Value, CellError> {
+pub(crate) fn boolean(cell: &str) -> Result<Value, CellError> {
     let is_among = |words: &[&str]| words.iter().any(|word| word.eq_ignore_ascii_case(cell));
     match (is_among(&TRUE), is_among(&FALSE)) {
         (false, false) => Err(invalid("is neither true nor false")),

@@ -228,3 +228,36 @@ fn a_row_knows_the_id_that_it_had_with_the_other_notation() {
     assert_eq!(with_points[0].other_readings[0].key, with_commas[0].key);
     assert!(with_points[1].other_readings.is_empty());
 }
+
+#[test]
+fn a_string_that_a_spreadsheet_has_saved_again_knows_the_id_of_its_original() {
+    for (original, saved) in [
+        ("-007", "-7"),
+        ("+4930123", "4930123"),
+        ("True", "TRUE"),
+        ("false", "FALSCH"),
+        ("1,50", "1,5"),
+        ("1234", "1,234"),
+        ("5%", "5.00%"),
+        ("9:05", "09:05:00 AM"),
+        ("2024-01-02", "02.01.2024"),
+        ("2024-01-02", "1/2/2024"),
+        ("2024-01-31 14:05", "01/31/24 2:05 PM"),
+    ] {
+        let row = |note| rows(&format!("id;note\nx;{note}"), &Options::default()).remove(0);
+        let Row { key, other_keys, command, .. } = row(saved);
+
+        assert!(key == row(original).key || other_keys.contains(&row(original).key), "{saved}");
+        assert_eq!(command.expect("a command").payload["note"], saved);
+    }
+}
+
+#[test]
+fn rows_that_differ_only_in_their_notation_are_all_sent() {
+    let mixed = rows("id;note\nx;TRUE\nx;true\nx;true\nx;1/2/2024\nx;2/1/2024", &Options::default());
+    let ids = Vec::from_iter(mixed.iter().flat_map(|row| row.other_keys.iter().chain([&row.key])));
+    assert_eq!(std::collections::BTreeSet::from_iter(&ids).len(), ids.len());
+
+    assert_eq!(mixed[1].key, first_key("id;note\nx;true"), "a plain row keeps its number");
+    assert!(mixed[1].other_keys.is_empty());
+}

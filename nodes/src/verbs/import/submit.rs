@@ -61,12 +61,19 @@ impl<'a> Target<'a> {
         let body = body_of(command, &row.key);
         let others =
             Vec::from_iter(row.other_readings.iter().map(|other| body_of(&other.command, &other.key)));
+        let with_other_keys = Vec::from_iter(row.other_keys.iter().map(|key| body_of(command, key)));
 
         async move {
             let stopped = |source| ImportError::Stopped { line, source };
             for other in others {
-                if self.was_accepted(&id, &other).await.map_err(stopped)? {
+                if self.earlier_outcome(&id, &other).await.map_err(stopped)? == Some(Outcome::AcceptedBefore)
+                {
                     return Err(ImportError::OtherReading { line });
+                }
+            }
+            for other in with_other_keys {
+                if let Some(outcome) = self.earlier_outcome(&id, &other).await.map_err(stopped)? {
+                    return Ok(outcome);
                 }
             }
 
@@ -75,12 +82,13 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// Asks whether a command was accepted before. Its conditions exclude each other, so it is not carried out now.
-    async fn was_accepted(&self, id: &str, body: &str) -> Result<bool, RequestError> {
+    /// Asks whether the id of a command was used before. Its conditions exclude each other, so it is not carried out now.
+    async fn earlier_outcome(&self, id: &str, body: &str) -> Result<Option<Outcome>, RequestError> {
         let (response, _) = self.repeat(id, body, &[("if-match", "*"), ("if-none-match", "*")]).await?;
         match response.status.as_u16() {
-            200 => Ok(response.body["duplicate"] == true),
-            400 | 403 | 412 | 413 | 422 => Ok(false),
+            200 => Ok((response.body["duplicate"] == true).then_some(Outcome::AcceptedBefore)),
+            422 if response.body["code"] == "command_id_reused" => Ok(Some(Outcome::SentInOtherForm)),
+            400 | 403 | 412 | 413 | 422 => Ok(None),
             _ => Err(response.refusal()),
         }
     }
