@@ -4,13 +4,19 @@
 //! that much for each payload that it forwards.
 //!
 //! A need below 16 KiB is not counted: the number of requests limits those. So large requests cannot keep
-//! the usual ones from being served.
+//! the usual ones from being served. No caller gets all that is free, so others can still send large ones.
 
 use crate::problem::Problem;
 use axum::http::StatusCode;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 const BUDGET_BYTES: usize = 256 << 20;
+
+const EXPORTS_BYTES: usize = 2 << 30;
+
+/// A caller may have this many times as much as stays free.
+const SHARE_FACTOR: usize = 3;
 
 const COUNTED_FROM_BYTES: usize = 16 << 10;
 
@@ -29,33 +35,47 @@ pub static REQUESTS: Budget = Budget::new(BUDGET_BYTES);
 /// For the bodies of webhooks. Their sender is not known while they arrive.
 pub static UNVERIFIED: Budget = Budget::new(BUDGET_BYTES);
 
-#[derive(Debug)]
-pub struct Budget(Semaphore);
+/// For the temporary files of exports.
+pub static EXPORTS: Budget = Budget::new(EXPORTS_BYTES);
 
-/// Memory that is in use until this is dropped.
+#[derive(Debug)]
+pub struct Budget(Mutex<Shares>);
+
+#[derive(Debug)]
+struct Shares {
+    free: usize,
+    by_caller: BTreeMap<String, usize>,
+}
+
+/// Bytes that are in use until this is dropped.
 #[derive(Debug)]
 pub struct Reservation<'b> {
     budget: &'b Budget,
-    permit: Option<SemaphorePermit<'b>>,
+    caller: String,
+    bytes: usize,
 }
 
 impl Budget {
     const fn new(bytes: usize) -> Self {
-        Self(Semaphore::const_new(bytes))
+        Self(Mutex::new(Shares { free: bytes, by_caller: BTreeMap::new() }))
     }
 
-    /// A reservation without any memory yet.
+    fn shares(&self) -> MutexGuard<'_, Shares> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A reservation without any memory yet. All callers without a name count as one.
     #[must_use]
-    pub const fn reservation(&self) -> Reservation<'_> {
-        Reservation { budget: self, permit: None }
+    pub fn reservation(&self, caller: Option<&str>) -> Reservation<'_> {
+        Reservation { budget: self, caller: caller.unwrap_or_default().to_owned(), bytes: 0 }
     }
 
     /// Reserves the memory for a payload that a node will parse.
     ///
     /// # Errors
     /// If it is not free.
-    pub fn reserve_parsed(&self, json: &[u8]) -> Result<Reservation<'_>, Problem> {
-        let mut reservation = self.reservation();
+    pub fn reserve_parsed(&self, caller: Option<&str>, json: &[u8]) -> Result<Reservation<'_>, Problem> {
+        let mut reservation = self.reservation(caller);
         // A payload beyond its limit is refused for that later. It must not look like a temporary overload.
         reservation.grow_to(parsed_bytes(json).min(BUDGET_BYTES / 4))?;
         Ok(reservation)
@@ -64,25 +84,39 @@ impl Budget {
 
 impl Reservation<'_> {
     /// # Errors
-    /// If the further memory is not free.
+    /// If the further memory is not free, or is more than the share of the caller.
     pub fn grow_to(&mut self, bytes: usize) -> Result<(), Problem> {
-        if bytes < COUNTED_FROM_BYTES {
+        if bytes < COUNTED_FROM_BYTES || bytes <= self.bytes {
             return Ok(());
         }
 
-        let further = bytes.saturating_sub(self.permit.as_ref().map_or(0, SemaphorePermit::num_permits));
-        let further =
-            u32::try_from(further).ok().and_then(|bytes| self.budget.0.try_acquire_many(bytes).ok());
-        let further = further.ok_or_else(|| {
+        let mut shares = self.budget.shares();
+        let further = bytes - self.bytes;
+        let share = shares.by_caller.get(&self.caller).unwrap_or(&0) + further;
+        if share.div_ceil(SHARE_FACTOR) > shares.free.saturating_sub(further) {
             let detail = "the gateway has too many large requests in flight; nothing was done";
-            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", detail).retryable(1_000)
-        })?;
-
-        match &mut self.permit {
-            Some(permit) => permit.merge(further),
-            None => self.permit = Some(further),
+            return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", detail).retryable(1_000));
         }
+
+        shares.free -= further;
+        shares.by_caller.insert(self.caller.clone(), share);
+        self.bytes = bytes;
         Ok(())
+    }
+}
+
+impl Drop for Reservation<'_> {
+    fn drop(&mut self) {
+        if self.bytes == 0 {
+            return;
+        }
+
+        let mut shares = self.budget.shares();
+        shares.free += self.bytes;
+        match shares.by_caller.get_mut(&self.caller) {
+            Some(share) if *share > self.bytes => *share -= self.bytes,
+            Some(_) | None => drop(shares.by_caller.remove(&self.caller)),
+        }
     }
 }
 
@@ -105,15 +139,27 @@ mod tests {
         let budget = Budget::new(1 << 20);
         let objects = format!("[{}]", [r#"{"n":0}"#; 1_000].join(","));
 
-        let first = budget.reserve_parsed(objects.as_bytes()).expect("it fits");
-        let refused = budget.reserve_parsed(objects.as_bytes()).expect_err("8 kB take 700 kB");
+        let first = budget.reserve_parsed(None, objects.as_bytes()).expect("it fits");
+        let refused = budget.reserve_parsed(None, objects.as_bytes()).expect_err("8 kB take 700 kB");
         assert_eq!(refused.code(), "overloaded");
-
-        let mut rest = budget.reservation();
-        rest.grow_to(budget.0.available_permits()).expect("the rest is free");
-        assert!(budget.reserve_parsed(br#"{"qty": 1}"#).is_ok());
+        assert!(Budget::new(0).reserve_parsed(None, br#"{"qty": 1}"#).is_ok());
 
         drop(first);
-        assert!(budget.reserve_parsed(objects.as_bytes()).is_ok());
+        assert!(budget.reserve_parsed(None, objects.as_bytes()).is_ok());
+    }
+
+    #[test]
+    fn one_caller_leaves_room_for_the_next() {
+        let budget = Budget::new(64 << 20);
+        let take_all = |caller| {
+            let take_one = || {
+                let mut reservation = budget.reservation(Some(caller));
+                reservation.grow_to(1 << 20).ok().map(|()| reservation)
+            };
+            Vec::from_iter(std::iter::from_fn(take_one))
+        };
+
+        assert_eq!(["anna", "ben", "cleo"].map(take_all).map(|taken| taken.len()), [48, 12, 3]);
+        assert!(budget.shares().by_caller.is_empty());
     }
 }

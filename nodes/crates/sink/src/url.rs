@@ -65,9 +65,8 @@ type Parameters = Vec<(String, String)>;
 
 /// Reads `user:password@host:port,host:port/dbname?name=value&…`. Each part is optional.
 fn of_url(url: &str) -> Option<Parameters> {
-    // A password can contain `?` or `/`. After both, an `@` is in a parameter.
-    let is_user = |text: &str| !text.split_once('/').is_some_and(|(_, rest)| rest.contains('?'));
-    let (credentials, rest) = url.split_once('@').filter(|(before, _)| is_user(before)).unwrap_or(("", url));
+    let (credentials, rest) =
+        url.split_once('@').filter(|(before, _)| !ends_in_parameter(before)).unwrap_or(("", url));
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (servers, dbname) = rest.split_once('/').unwrap_or((rest, ""));
     let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
@@ -81,6 +80,13 @@ fn of_url(url: &str) -> Option<Parameters> {
     let all = parts.into_iter().filter(|(_, value)| !value.is_empty()).map(Some).chain(named);
     let decode = |text| percent_decode_str(text).decode_utf8().ok().map(String::from);
     all.map(|pair| Some((decode(pair?.0)?, decode(pair?.1)?))).collect()
+}
+
+/// Whether the text before an `@` has the form `host:port/dbname?name=`. Otherwise it has a password, which can contain `/` and `?`.
+fn ends_in_parameter(text: &str) -> bool {
+    let Some((servers, rest)) = text.split_once('/') else { return false };
+    let is_server = |server| host_and_port(server).1.bytes().all(|digit| digit.is_ascii_digit());
+    servers.split(',').all(is_server) && rest.split_once('?').is_some_and(|(_, query)| query.contains('='))
 }
 
 fn host_and_port(server: &str) -> (&str, &str) {
@@ -223,6 +229,7 @@ mod tests {
         ] {
             assert_eq!(config(url), expected, "{url}");
         }
+        assert_eq!(config("postgres://u:a/b?c=d@h/d"), config("host=h user=u password=a/b?c=d dbname=d"));
         assert_eq!(config("hostaddr=127.0.0.1").get_ssl_mode(), SslMode::Disable);
     }
 

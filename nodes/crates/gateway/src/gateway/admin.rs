@@ -254,7 +254,7 @@ pub(super) async fn forward(
     request: Request,
 ) -> Result<Response, Problem> {
     let (request, body) = request.into_parts();
-    let body = input::body(body, BODY_BYTES_MAX, EDITED_BYTES_MAX).await?;
+    let body = input::body(incoming.caller(), body, BODY_BYTES_MAX, EDITED_BYTES_MAX).await?;
 
     let requested = context::tenant(&request.headers)?;
     let id = audit_id(&request.uri);

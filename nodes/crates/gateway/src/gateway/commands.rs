@@ -49,7 +49,7 @@ struct Body {
 
 pub(super) async fn submit(incoming: &Incoming, request: Request) -> Result<Response, Problem> {
     let (mut request, body) = request.into_parts();
-    let received = input::body(body, input::BODY_BYTES_MAX, PAYLOAD_BYTES_MAX).await?;
+    let received = input::body(incoming.caller(), body, input::BODY_BYTES_MAX, PAYLOAD_BYTES_MAX).await?;
     let tenant = context::tenant(&request.headers)?;
     let (kind, id): (String, String) = input::path(&mut request).await?;
     let headers = &request.headers;
@@ -135,7 +135,7 @@ pub(super) async fn forward(
         Ids { id: Some(id), command_id: Some(command_id) },
     )?;
 
-    let _memory = memory::REQUESTS.reserve_parsed(payload)?;
+    let _memory = memory::REQUESTS.reserve_parsed(incoming.caller(), payload)?;
 
     let command_id = command_id.clone();
     message.tenant_id = permit.one_tenant().in_requests().to_owned();

@@ -10,7 +10,7 @@ use cloudlysis_core::source::exact;
 use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
 use cloudlysis_core::wire::id::CommandId;
 use cloudlysis_process::context;
-use cloudlysis_process::memory::{self, Budget, Reservation};
+use cloudlysis_process::memory::{self, Reservation};
 use cloudlysis_process::problem::Problem;
 use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
@@ -48,21 +48,22 @@ impl Deref for Received {
 
 /// Reads a body of at most `bytes_max`. `payload_bytes_max` appears only in the error message.
 pub(super) async fn body(
+    caller: Option<&str>,
     body: Body,
     bytes_max: usize,
     payload_bytes_max: usize,
 ) -> Result<Received, Problem> {
-    body_within(&memory::REQUESTS, body, bytes_max, payload_bytes_max).await
+    body_within(memory::REQUESTS.reservation(caller), body, bytes_max, payload_bytes_max).await
 }
 
 /// Only the bytes that have arrived count, so a sender cannot use up the budget by sending nothing.
 pub(super) async fn body_within(
-    budget: &'static Budget,
+    reservation: Reservation<'static>,
     mut body: Body,
     bytes_max: usize,
     payload_bytes_max: usize,
 ) -> Result<Received, Problem> {
-    let mut received = Received { bytes: Vec::new(), reservation: budget.reservation() };
+    let mut received = Received { bytes: Vec::new(), reservation };
 
     while let Some(frame) = body.frame().await {
         let frame = frame

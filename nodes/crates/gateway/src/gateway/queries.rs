@@ -244,7 +244,7 @@ pub(super) async fn list(
     let (mut request, body) = request.into_parts();
     let view =
         input::path(&mut request).await.map_err(|problem| query_arguments::invalid(problem.detail()))?;
-    let message = ListRequest { view, ..query_arguments::of_page(&request, body).await? };
+    let message = ListRequest { view, ..query_arguments::of_page(incoming.caller(), &request, body).await? };
     let tenant = context::tenant(&request.headers)?;
 
     if live::is_requested(&request.headers) {

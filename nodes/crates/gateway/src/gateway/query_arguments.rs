@@ -32,10 +32,14 @@ pub(super) fn of_row(uri: &Uri) -> Result<ListRequest, Problem> {
 }
 
 /// The arguments of a query for a page. Those in a body are converted to the text that they would have in an address.
-pub(super) async fn of_page(request: &Parts, body: Body) -> Result<ListRequest, Problem> {
+pub(super) async fn of_page(
+    caller: Option<&str>,
+    request: &Parts,
+    body: Body,
+) -> Result<ListRequest, Problem> {
     let mut pairs = in_address(&request.uri)?;
     if request.method == Method::POST {
-        let body = input::body(body, BODY_BYTES_MAX, BODY_BYTES_MAX).await?;
+        let body = input::body(caller, body, BODY_BYTES_MAX, BODY_BYTES_MAX).await?;
         let fields: Map<String, Value> =
             if body.is_empty() { Map::new() } else { body::object(&body, "").map_err(invalid)? };
         for (name, value) in fields {

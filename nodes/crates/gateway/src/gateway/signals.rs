@@ -41,7 +41,7 @@ struct Body {
 
 pub(super) async fn send(incoming: &Incoming, request: Request) -> Result<Response, Problem> {
     let (mut request, body) = request.into_parts();
-    let body = input::body(body, input::BODY_BYTES_MAX, PAYLOAD_BYTES_MAX).await?;
+    let body = input::body(incoming.caller(), body, input::BODY_BYTES_MAX, PAYLOAD_BYTES_MAX).await?;
     let tenant = context::tenant(&request.headers)?;
     let (saga, id, name): (String, String, String) = input::path(&mut request).await?;
     let headers = &request.headers;
@@ -89,7 +89,7 @@ pub(super) async fn forward(
         action(Message { receiver, name, id, payload }),
         Ids { id: Some(id), command_id: Some(signal_id) },
     )?;
-    let _memory = memory::REQUESTS.reserve_parsed(payload)?;
+    let _memory = memory::REQUESTS.reserve_parsed(incoming.caller(), payload)?;
     message.tenant_id = permit.one_tenant().in_requests().to_owned();
 
     let path = "/runner.gateway.v1.SignalService/Send";

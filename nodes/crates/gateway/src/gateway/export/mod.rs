@@ -21,6 +21,7 @@ use axum::response::{IntoResponse, Response};
 use cloudlysis_core::query::LIMIT_MAX;
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_io_nats::task;
+use cloudlysis_process::memory;
 use cloudlysis_process::problem::Problem;
 use cloudlysis_proto::query::{ListRequest, ListResponse};
 use columns::Columns;
@@ -66,6 +67,7 @@ pub(super) async fn serve(
 
     let file = HeaderValue::try_from(format!("attachment; filename=\"{}.csv\"", query.view));
     let has_chunks = request.version >= Version::HTTP_11;
+    let space = memory::EXPORTS.reservation(incoming.caller());
     let (sender, mut chunks) = mpsc::channel(1);
     task::spawn(async move {
         tokio::select! {
@@ -84,7 +86,7 @@ pub(super) async fn serve(
     let mut response = if has_chunks {
         (headers, body(first, chunks)).into_response()
     } else {
-        let (length, body) = spool::collect(first, chunks).await?;
+        let (length, body) = spool::collect(space, first, chunks).await?;
         (headers, [(header::CONTENT_LENGTH, length)], body).into_response()
     };
     response.headers_mut().extend(file.map(|file| (header::CONTENT_DISPOSITION, file)));

@@ -3,11 +3,12 @@
 //! Without chunks, a body ends when its connection does, so a part would look like the whole. nginx before 1.29.7 speaks
 //! HTTP/1.0 to its upstreams by default. The file has no name, and disappears with the response.
 //!
-//! Limit: [`BYTES_MAX`] for one export.
+//! Limits: [`BYTES_MAX`] for one export, and a budget for all together.
 
 use super::{Chunk, incomplete};
 use axum::body::Body;
 use cloudlysis_io_nats::task;
+use cloudlysis_process::memory::Reservation;
 use cloudlysis_process::problem::Problem;
 use futures_util::stream;
 use std::fs::File;
@@ -22,6 +23,7 @@ const ADVICE: &str = "with HTTP/1.1 it needs no file: for nginx, set `proxy_http
 
 /// Returns the length of the whole export, and its body.
 pub(super) async fn collect(
+    mut space: Reservation<'static>,
     first: Chunk,
     mut chunks: mpsc::Receiver<Result<Chunk, Problem>>,
 ) -> Result<(u64, Body), Problem> {
@@ -37,6 +39,7 @@ pub(super) async fn collect(
         if length > BYTES_MAX {
             return Err(incomplete(format!("the export has more than {BYTES_MAX} bytes; {ADVICE}")));
         }
+        space.grow_to(length as usize)?;
 
         file = blocking(move || file.write_all(text.as_bytes()).map(|()| file)).await.map_err(failed)?;
         if is_last {
@@ -46,14 +49,23 @@ pub(super) async fn collect(
     }
 
     file.rewind().map_err(failed)?;
-    Ok((length, Body::from_stream(stream::try_unfold(file, |file| blocking(move || next_part(file))))))
+    let parts =
+        stream::try_unfold(Spool { file, _space: space }, |spool| blocking(move || spool.next_part()));
+    Ok((length, Body::from_stream(parts)))
 }
 
-/// `None` at the end.
-fn next_part(file: File) -> io::Result<Option<(Vec<u8>, File)>> {
-    let mut part = Vec::new();
-    (&file).take(READ_BYTES).read_to_end(&mut part)?;
-    Ok((!part.is_empty()).then_some((part, file)))
+struct Spool {
+    file: File,
+    _space: Reservation<'static>,
+}
+
+impl Spool {
+    /// `None` at the end.
+    fn next_part(self) -> io::Result<Option<(Vec<u8>, Self)>> {
+        let mut part = Vec::new();
+        (&self.file).take(READ_BYTES).read_to_end(&mut part)?;
+        Ok((!part.is_empty()).then_some((part, self)))
+    }
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {

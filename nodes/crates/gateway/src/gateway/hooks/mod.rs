@@ -104,7 +104,8 @@ pub(super) async fn receive(incoming: &Incoming, request: Request) -> Result<Res
         return Ok(challenge_response(token));
     }
 
-    let body = input::body_within(&memory::UNVERIFIED, body, BODY_BYTES_MAX, BODY_BYTES_MAX);
+    let reservation = memory::UNVERIFIED.reservation(Some(webhook.name.as_str()));
+    let body = input::body_within(reservation, body, BODY_BYTES_MAX, BODY_BYTES_MAX);
     let body = tokio::time::timeout(BODY_TIME_MAX, body).await;
     let body =
         body.unwrap_or_else(|_| Err(bad_request("unreadable_body", "the body did not arrive in time")));

@@ -134,13 +134,17 @@ impl Target {
     }
 }
 
-async fn read<B: DeserializeOwned>(request: Request) -> Result<(Target, B), Problem> {
+async fn read<B: DeserializeOwned>(incoming: &Incoming, request: Request) -> Result<(Target, B), Problem> {
     let (mut request, body) = request.into_parts();
-    read_parts(&mut request, body).await
+    read_parts(incoming, &mut request, body).await
 }
 
-async fn read_parts<B: DeserializeOwned>(request: &mut Parts, body: Body) -> Result<(Target, B), Problem> {
-    let body = input::body(body, input::BODY_BYTES_MAX, PAYLOAD_BYTES_MAX).await?;
+async fn read_parts<B: DeserializeOwned>(
+    incoming: &Incoming,
+    request: &mut Parts,
+    body: Body,
+) -> Result<(Target, B), Problem> {
+    let body = input::body(incoming.caller(), body, input::BODY_BYTES_MAX, PAYLOAD_BYTES_MAX).await?;
     let tenant = context::tenant(&request.headers)?;
     let effect = input::path(request).await?;
 
@@ -157,7 +161,7 @@ pub(super) async fn take(
     mut stopping: watch::Receiver<bool>,
 ) -> Result<Response, Problem> {
     let (mut request, body) = request.into_parts();
-    let (target, body): (_, TakeBody) = read_parts(&mut request, body).await?;
+    let (target, body): (_, TakeBody) = read_parts(incoming, &mut request, body).await?;
     let until = Instant::now() + body.wait()?;
     let worker = body.worker(incoming)?;
 
@@ -252,7 +256,7 @@ fn job_body(effect: &Name, job: Job) -> Value {
 }
 
 pub(super) async fn heartbeat(incoming: &Incoming, request: Request) -> Result<Response, Problem> {
-    let (target, HeartbeatBody { id, lease, progress }) = read(request).await?;
+    let (target, HeartbeatBody { id, lease, progress }) = read(incoming, request).await?;
     let progress = input::json_field("progress", progress.as_deref())?;
 
     let response = report(incoming, &target, id, lease, Report::Heartbeat(progress)).await?;
@@ -260,7 +264,7 @@ pub(super) async fn heartbeat(incoming: &Incoming, request: Request) -> Result<R
 }
 
 pub(super) async fn complete(incoming: &Incoming, request: Request) -> Result<Response, Problem> {
-    let (target, CompleteBody { id, lease, result }) = read(request).await?;
+    let (target, CompleteBody { id, lease, result }) = read(incoming, request).await?;
     let result = input::json_field("result", result.as_deref())?;
 
     let response = report(incoming, &target, id, lease, Report::Complete(result)).await?;
@@ -268,7 +272,7 @@ pub(super) async fn complete(incoming: &Incoming, request: Request) -> Result<Re
 }
 
 pub(super) async fn fail(incoming: &Incoming, request: Request) -> Result<Response, Problem> {
-    let (target, FailBody { id, lease, error, retry, details }) = read(request).await?;
+    let (target, FailBody { id, lease, error, retry, details }) = read(incoming, request).await?;
     let details = input::json_field("details", details.as_deref())?;
     let failure = Failure { error, details, retry: retry.unwrap_or(true) };
 
@@ -290,7 +294,7 @@ async fn report(
     };
     let (permit, effect) = target.permit(incoming, step, Some(&id))?;
 
-    let _memory = memory::REQUESTS.reserve_parsed(json)?;
+    let _memory = memory::REQUESTS.reserve_parsed(incoming.caller(), json)?;
 
     let tenant = permit.one_tenant();
     let message = ReportRequest {
