@@ -19,6 +19,7 @@ mod search;
 mod sorted;
 #[cfg(test)]
 mod tests;
+mod untyped_order;
 
 pub use cloudlysis_manifest::query::field::{Field, SortField};
 pub use cloudlysis_manifest::query::index::{Index, Stage};

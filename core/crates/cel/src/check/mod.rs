@@ -327,6 +327,8 @@ impl<'c> Checker<'c> {
         match function.name {
             "int" => self.check_cents_of_double(&arguments[0], &types[0]),
             "strftime" => self.check_time_format(&arguments[1]),
+            // `decimal(x)` looks as if it gave one form, but keeps the zeros.
+            "string" if types[0].has(Kind::Decimal) => self.joined.extend(types[0].stored().spellings()),
             "join" => self.joined.extend(types[0].item().spellings()),
             _ => {}
         }

@@ -1,4 +1,4 @@
-//! Comparisons that an expression refuses, because they have two readings. A filter refuses them too.
+//! Comparisons that an expression refuses, because they have two readings. Filters and sort orders refuse them too.
 //!
 //! | row | filter | as written | by value |
 //! |---|---|---|---|
@@ -8,10 +8,11 @@
 //!
 //! Only a row shows that, so a query fails when it meets one. A field with a type or a function has one reading.
 
-use super::field::{Field, RowRef};
+use super::field::{Field, RowRef, SortField};
 use super::filter::{Comparison, Condition, keys_in, typed_key};
 use super::key;
 use crate::cel::Shape;
+use std::cmp::Ordering;
 
 impl Condition {
     /// The field that makes the result ambiguous for this row. `shape` is that of the rows.
@@ -41,6 +42,27 @@ impl Condition {
             }
             Self::Has(_) | Self::Text(..) => None,
         }
+    }
+}
+
+impl SortField {
+    /// Whether it has neither a type nor a function in rows of this shape.
+    #[must_use]
+    pub fn is_untyped(&self, shape: &Shape) -> bool {
+        self.field.function.is_none() && self.field.shape_in(shape) == Some(&Shape::Unknown)
+    }
+
+    /// Whether this is the key of a string that may belong elsewhere by its value: a number, or a time with an offset.
+    #[must_use]
+    pub fn may_misplace(key: &[u8]) -> bool {
+        key::as_text(key).is_some_and(|text| !text.ends_with('Z')) && typed_key(key) != key && !is_date(key)
+    }
+
+    /// Whether two keys of an untyped field have the opposite order by their values.
+    #[must_use]
+    pub fn misplaces(one: &[u8], other: &[u8]) -> bool {
+        let greater = Comparison { order: Ordering::Greater, or_equal: false };
+        greater.holds(&typed_key(one.min(other)), &typed_key(one.max(other))) == Some(true)
     }
 }
 

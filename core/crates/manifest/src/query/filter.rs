@@ -290,8 +290,9 @@ fn completed_time(bound: &[u8]) -> Option<Vec<u8>> {
     Some(complete)
 }
 
-/// The key of a constant beside a typed field.
-pub(super) fn typed_key(key: &[u8]) -> Vec<u8> {
+/// The key of a constant beside a typed field. It is the same for all spellings of a decimal or a time.
+#[must_use]
+pub fn typed_key(key: &[u8]) -> Vec<u8> {
     let mut typed = Vec::new();
     let encoded = key::as_text(key).and_then(|text| Function::Typed.encode(&text.into(), &mut typed));
     if encoded.is_some() { typed } else { key.to_vec() }

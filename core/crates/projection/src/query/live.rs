@@ -12,7 +12,7 @@ use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::EntityId;
 use cloudlysis_manifest::query::field::{Field, SortField};
-use cloudlysis_manifest::query::filter::{Comparison, Condition, keys_in};
+use cloudlysis_manifest::query::filter::{Comparison, Condition, keys_in, typed_key};
 use cloudlysis_manifest::query::index::Index;
 use cloudlysis_manifest::query::key;
 use std::cmp::Ordering;
@@ -25,6 +25,8 @@ pub enum Change {
 }
 
 /// Narrows the rows that a reader can see: each has one of these keys in this field. Other changes do not concern the reader.
+///
+/// All spellings of a number have one key, so that the reader gets the same error for such a row as a page does.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Interest {
     pub field: Field,
@@ -41,7 +43,7 @@ impl RowChanged {
         for stored in self.before.iter().chain(&self.after) {
             keys.extend(keys_in(field, ViewRow::decode(stored)?.with_id(&self.id)));
         }
-        Ok(keys)
+        Ok(keys.iter().map(|key| typed_key(key)).collect())
     }
 }
 
@@ -60,7 +62,7 @@ impl Search<'_> {
 
         // An id selects the fewest rows. Among the others, the rule comes first: it usually names the caller.
         let (field, keys) = candidates.min_by_key(|(field, _)| **field != Field::ID)?;
-        Some(Interest { field: field.clone(), keys: keys.to_vec() })
+        Some(Interest { field: field.clone(), keys: keys.iter().map(|key| typed_key(key)).collect() })
     }
 
     /// What the reader must be told about a row; `None` if it sees no difference.

@@ -164,6 +164,7 @@ impl Search<'_> {
                 key.clone_into(&mut last);
                 ControlFlow::Continue(())
             })?;
+            self.check_indexed_order(plan, start.as_deref(), &page.rows)?;
             let next = if skipped.is_empty() { &last } else { &skipped };
 
             let cursor = |key: &[u8]| match &self.query.fingerprint {

@@ -28,7 +28,7 @@ pub struct Query {
     /// Ties a cursor to the filter and the order. `None` if there are none: then a cursor is an id.
     pub(super) fingerprint: Option<String>,
     /// The catalog of the view, if [`Self::typed`] has read it.
-    catalog: Option<Catalog>,
+    pub(super) catalog: Option<Catalog>,
 }
 
 impl Query {

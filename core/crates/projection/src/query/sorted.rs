@@ -9,7 +9,6 @@
 use super::page::{LIMIT_MAX, PAGE_BYTES_MAX, Page};
 use super::plan::Plan;
 use super::{QueryError, Row, Search};
-use crate::projection::ViewRow;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use cloudlysis_machine::halt::Halt;
@@ -63,6 +62,7 @@ impl Search<'_> {
         for row in matching {
             sorted.insert(self.sort_key(&row)?, row);
         }
+        self.check_order(sorted.values())?;
 
         let mut bytes = 0;
         for (key, row) in sorted.into_iter().filter(|(key, _)| *key > start) {
@@ -78,20 +78,17 @@ impl Search<'_> {
         Ok(Some(page))
     }
 
-    /// The key of a row in the order of the query. It is made from the stored row, because `fields` can leave its values out.
+    /// The key of a row in the order of the query.
     fn sort_key(&self, row: &Row) -> Result<Vec<u8>, Halt> {
-        let stored = self.view.stored(self.txn, &row.id)?.map(ViewRow::decode).transpose()?;
         let id = [row.id.token().as_bytes(), &[0]].concat();
         let count = self.query.sort.iter().filter(|one| one.field != Field::ID).count();
 
         let mut sort_key = Vec::new();
-        for one in &self.query.sort {
+        for (one, mut key) in self.query.sort.iter().zip(self.sort_values(row)?) {
             if one.field == Field::ID {
                 one.append(&id, &mut sort_key);
                 return Ok(sort_key);
             }
-            let mut key =
-                stored.as_ref().map(|stored| one.field.key(stored.with_id(&row.id))).unwrap_or_default();
             key::shorten(&mut key, index::bytes_per_field(count));
             one.append(&key, &mut sort_key);
         }

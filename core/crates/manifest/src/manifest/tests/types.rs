@@ -469,6 +469,7 @@ fn what_can_never_work_gets_a_warning() {
             "10 and 10.00",
         ),
         ("view_id: event.aggregate_id", "view_id: \"'%s!'.format([event.payload.amount])\"", "10 and 10.00"),
+        ("view_id: event.aggregate_id", "view_id: string(decimal(event.payload.amount))", "10 and 10.00"),
         ("payload.amount < 100", "tenant != '_'", "the empty string"),
         ("view.?sum.orValue(0)", "view.sum", "first event of a row"),
     ] {

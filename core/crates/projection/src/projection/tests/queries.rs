@@ -89,6 +89,35 @@ fn decimals_are_filtered_and_sorted_by_value() {
 }
 
 #[test]
+fn untyped_strings_are_sorted_only_while_both_readings_agree() {
+    let times = ["2026-06-01T09:00:00+02:00", "2026-06-01T10:00:00+02:00", "2026-06-01T09:30:00+00:00"];
+    for (values, by_value) in [(["10.00", "20.00", "100.00"], "decimal(v)"), (times, "timestamp(v)")] {
+        for indexes in ["", "by_v: [v]"] {
+            let mut node = Node::new(copying(indexes));
+            node.add("a", json!({ "v": values[0] }));
+            node.add("b", json!({ "v": values[1] }));
+            node.settle();
+            assert_eq!(node.ids("", "-v", 1).expect("one order"), ["b", "a"]);
+
+            node.add("c", json!({ "v": values[2] }));
+            node.settle();
+            let largest = node.search("", "-v", |search| search.page("", 1));
+            assert!(matches!(largest, Err(QueryError::Invalid { argument: "sort", .. })), "{largest:?}");
+            assert_eq!(node.ids("", by_value, 1).expect("sorted"), ["a", "b", "c"]);
+        }
+    }
+}
+
+#[test]
+fn a_live_query_watches_all_spellings_of_its_value() {
+    let mut node = Node::new(copying(""));
+    node.settle();
+
+    let interest = |filter| node.search(filter, "", |search| search.interest().expect("it fixes a field"));
+    assert_eq!(interest("total == '9.50'"), interest("total == 9.5"));
+}
+
+#[test]
 fn lists_of_decimals_and_times_are_compared_by_value() {
     let row = "{ view: { sums: '= [decimal(event.payload)]', at: \"= timestamp('2026-06-01T10:00:00Z')\" } }";
     let mut node = Node::new(view("", row));
