@@ -10,11 +10,12 @@
 //! | the id of the import | the user can send the same rows again |
 //!
 //! Changing this derivation would double the rows of an import that continues after an upgrade. Earlier releases derived it
-//! from the strings as they are written. So plain rows keep their numbers, and the others also know their earlier ids.
+//! from the strings as they are written. So a row that is not plain also knows its earlier id.
 
 use crate::options::Options;
 use crate::plain::{self, Locale};
 use crate::row::{Command, Reading, Row};
+use crate::schema::Schema;
 use crate::{canonical, dates, numbers};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -31,6 +32,7 @@ const UNSENT: &str = "unsent-";
 
 /// Gives rows their command ids.
 pub(crate) struct Identities {
+    schema: Schema,
     command: String,
     import_id: String,
     /// The rows so far.
@@ -41,8 +43,9 @@ pub(crate) struct Identities {
 
 impl Identities {
     /// It must not get more than this many rows.
-    pub(crate) fn new(options: &Options, rows: u64) -> io::Result<Self> {
+    pub(crate) fn new(schema: &Schema, options: &Options, rows: u64) -> io::Result<Self> {
         Ok(Self {
+            schema: schema.clone(),
             command: options.command.clone(),
             import_id: options.import_id.clone(),
             counts: Counts::new(2 * rows)?,
@@ -62,11 +65,12 @@ impl Identities {
         let mut count = self.counts.add(written)?;
         if written != plain {
             row.other_keys.push(key(written, count));
-            count = self.in_file.get(plain)? + self.counts.add(not_plain(plain))?;
+            count = self.counts.add(plain)?;
         }
 
-        if let Some(command) = row.command.as_ref().ok().filter(|_| written != plain) {
-            for other in BTreeSet::from(Locale::OTHERS.map(|locale| self.of_plain(&row.key, command, locale)))
+        if let Some(command) = row.command.as_ref().ok().filter(|command| plain::may_vary(&command.payload)) {
+            for other in
+                BTreeSet::from_iter(Locale::all().map(|locale| self.of_plain(&row.key, command, locale)))
             {
                 row.other_keys.extend(self.unused_key(other, count)?);
             }
@@ -80,6 +84,7 @@ impl Identities {
         }
 
         row.key = key(plain, count);
+        row.equals = (self.in_file.get(plain)? > 1).then_some(plain);
         if row.may_be_total && row.command.is_ok() {
             row.key.insert_str(0, UNSENT);
             row.command = Err("it has the sums of the rows above it, so it may be a total: remove the row, or add --as-written".to_owned());
@@ -99,14 +104,12 @@ impl Identities {
 
     /// `None` if a row of this file has this id: then the import itself sends it.
     fn unused_key(&self, identity: u128, count: u64) -> io::Result<Option<String>> {
-        let used = self.in_file.get(identity)? + self.in_file.get(not_plain(identity))?;
-        Ok((used < count).then(|| key(identity, count)))
+        Ok((self.in_file.get(identity)? < count).then(|| key(identity, count)))
     }
 
     /// Notes a row before the import begins.
     pub(crate) fn note(&mut self, row: &Row) -> io::Result<()> {
-        let Forms { written, plain } = self.of_row(row);
-        self.in_file.add(if written == plain { plain } else { not_plain(plain) }).map(drop)
+        self.in_file.add(self.of_row(row).plain).map(drop)
     }
 
     fn of_row(&self, row: &Row) -> Forms {
@@ -130,7 +133,10 @@ impl Identities {
     fn of_plain(&self, key_in_file: &str, command: &Command, locale: Locale) -> u128 {
         self.of_content(
             key_in_file,
-            hash([command.id.as_str(), &content(plain::of(&command.payload, locale))]),
+            hash([
+                command.id.as_str(),
+                &content(plain::of(&command.payload, &self.schema.payload(), locale)),
+            ]),
         )
     }
 
@@ -149,11 +155,6 @@ impl Forms {
     fn distinct(self) -> BTreeSet<u128> {
         BTreeSet::from([self.written, self.plain])
     }
-}
-
-/// Under this, the rows are counted that have an identity only in their plain form.
-const fn not_plain(identity: u128) -> u128 {
-    !identity
 }
 
 fn key(identity: u128, count: u64) -> String {

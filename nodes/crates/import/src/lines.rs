@@ -64,6 +64,7 @@ impl Lines {
         Ok(Some(Row {
             other_readings: Vec::new(),
             other_keys: Vec::new(),
+            equals: None,
             may_be_total: false,
             line,
             key,

@@ -3,39 +3,69 @@
 //! `1,50` and `1.5` have one plain form, and so have `TRUE` and `true`, or `1/31/24` and `2024-01-31`. It is only used for the id of a
 //! row: the payload keeps the string. Values of other types are plain already.
 
-use crate::options::{DateOrder, DecimalMark};
+use crate::options::{DateOrder, DecimalMark, Kind};
+use crate::schema::Part;
 use crate::{dates, numbers, values};
-use jiff::civil::Time;
+use jiff::civil::{DateTime, Time};
 use serde_json::Value;
 
 /// How a string such as `1,234` or `01/02/2024` is read.
 #[derive(Clone, Copy)]
-pub(crate) struct Locale(DecimalMark, DateOrder);
+pub(crate) struct Locale(DecimalMark, Dates);
+
+/// `01/02/2024` can be two days, so it has a plain form of its own.
+#[derive(Clone, Copy)]
+enum Dates {
+    Kept,
+    /// It was a certain date before the file was saved again.
+    WereCertain(DateOrder),
+    /// A certain date was written in this way before.
+    WereAmbiguous(DateOrder),
+}
 
 impl Locale {
     /// The id of a row derives from this one.
-    pub(crate) const FIRST: Self = Self(DecimalMark::Point, DateOrder::DayFirst);
+    pub(crate) const FIRST: Self = Self(DecimalMark::Point, Dates::Kept);
 
-    pub(crate) const OTHERS: [Self; 3] = [
-        Self(DecimalMark::Point, DateOrder::MonthFirst),
-        Self(DecimalMark::Comma, DateOrder::DayFirst),
-        Self(DecimalMark::Comma, DateOrder::MonthFirst),
-    ];
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
+        let changed = values::ORDERS
+            .into_iter()
+            .flat_map(|order| [Dates::WereCertain(order), Dates::WereAmbiguous(order)]);
+        changed.chain([Dates::Kept]).flat_map(|dates| numbers::MARKS.map(|mark| Self(mark, dates)))
+    }
 }
 
-pub(crate) fn of(value: &Value, locale: Locale) -> Value {
+pub(crate) fn of(value: &Value, schema: &Part<'_>, locale: Locale) -> Value {
     match value {
-        Value::String(text) => of_string(text, locale).map_or_else(|| value.clone(), Value::String),
-        Value::Array(items) => items.iter().map(|item| of(item, locale)).collect(),
-        Value::Object(fields) => {
-            fields.iter().map(|(name, field)| (name.clone(), of(field, locale))).collect()
+        Value::String(text) => {
+            let plain =
+                of_string(text, locale).filter(|plain| plain != text && schema.kind() != Some(Kind::Date));
+            plain.map_or_else(|| value.clone(), Value::String)
         }
+        Value::Array(items) => items.iter().map(|item| of(item, &schema.items(), locale)).collect(),
+        Value::Object(fields) => fields
+            .iter()
+            .map(|(name, field)| (name.clone(), of(field, &schema.field(name), locale)))
+            .collect(),
         Value::Null | Value::Bool(_) | Value::Number(_) => value.clone(),
     }
 }
 
+/// Whether its plain form may depend on the locale.
+pub(crate) fn may_vary(value: &Value) -> bool {
+    match value {
+        Value::String(text) => {
+            date(text, Dates::Kept).is_some()
+                || number(text, DecimalMark::Point) != number(text, DecimalMark::Comma)
+        }
+        Value::Array(items) => items.iter().any(may_vary),
+        Value::Object(fields) => fields.values().any(may_vary),
+        Value::Null | Value::Bool(_) | Value::Number(_) => false,
+    }
+}
+
 /// `None` if a spreadsheet would leave it as it is.
-fn of_string(text: &str, Locale(mark, order): Locale) -> Option<String> {
+fn of_string(text: &str, Locale(mark, reading): Locale) -> Option<String> {
     if let Some(share) = text.strip_suffix('%') {
         return Some(format!("{}%", number(share.trim_end(), mark)?));
     }
@@ -44,7 +74,7 @@ fn of_string(text: &str, Locale(mark, order): Locale) -> Option<String> {
     let boolean = || Some(values::boolean(text).ok().filter(|_| text.len() > 3)?.to_string());
     number(text, mark)
         .or_else(boolean)
-        .or_else(|| date(text, order))
+        .or_else(|| date(text, reading))
         .or_else(|| Some(dates::time(text)?.to_string()))
 }
 
@@ -56,12 +86,31 @@ fn number(text: &str, preferred: DecimalMark) -> Option<String> {
     Some(numbers::without_last_zeros(&plain).to_owned())
 }
 
-fn date(text: &str, preferred: DateOrder) -> Option<String> {
-    let parse = |text: &str| {
-        [preferred].into_iter().chain(values::ORDERS).find_map(|order| dates::parse(text, order))
+fn date(text: &str, reading: Dates) -> Option<String> {
+    let parse = |order| dates::parse(text, order).or_else(|| dates::parse(&with_century(text)?, order));
+    let month_first = parse(DateOrder::MonthFirst).filter(|_| dates::separator(text) != '.');
+    let time = parse(DateOrder::DayFirst).or(month_first)?;
+    let is_ambiguous = month_first.is_some_and(|other| other != time);
+    let can_be_swapped = time.day() <= 12 && time.day() != time.month();
+
+    Some(match reading {
+        Dates::WereCertain(order) if is_ambiguous => certain(parse(order)?),
+        Dates::Kept | Dates::WereAmbiguous(_) if is_ambiguous => with_slashes(time, DateOrder::DayFirst),
+        Dates::WereAmbiguous(order) if can_be_swapped => with_slashes(time, order),
+        Dates::Kept | Dates::WereCertain(_) | Dates::WereAmbiguous(_) => certain(time),
+    })
+}
+
+fn certain(time: DateTime) -> String {
+    if time.time() == Time::midnight() { time.date().to_string() } else { time.to_string() }
+}
+
+fn with_slashes(time: DateTime, order: DateOrder) -> String {
+    let format = match order {
+        DateOrder::DayFirst => "%d/%m/%Y %T%.f",
+        DateOrder::MonthFirst => "%m/%d/%Y %T%.f",
     };
-    let time = parse(text).or_else(|| parse(&with_century(text)?))?;
-    Some(if time.time() == Time::midnight() { time.date().to_string() } else { time.to_string() })
+    time.strftime(format).to_string()
 }
 
 /// `1/31/2024 9:00` for `1/31/24 9:00`. As in spreadsheets, the years are 1930 to 2029.

@@ -35,6 +35,8 @@ pub struct Row {
     pub other_readings: Vec<Reading>,
     /// Other ids under which an earlier import may have sent it, because one of its strings has several notations.
     pub other_keys: Vec<String>,
+    /// Names its group, if other rows of the file are equal to it, or differ only in their notation.
+    pub equals: Option<u128>,
     /// Whether it has the sums of other rows. It gets its id like any other, and is then rejected.
     pub(crate) may_be_total: bool,
     /// The cells as they are written; for JSON Lines, the line.

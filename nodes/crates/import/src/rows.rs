@@ -59,7 +59,7 @@ impl<R: Read + Seek> Import<R> {
             }
         };
 
-        let mut identities = Identities::new(options, survey.rows)?;
+        let mut identities = Identities::new(schema, options, survey.rows)?;
         for _ in 0..survey.rows {
             identities.note(&reader.next(&mut text)?.ok_or(FileError::Changed)?)?;
         }

@@ -219,6 +219,7 @@ impl Table {
                     command,
                     other_readings,
                     other_keys: Vec::new(),
+                    equals: None,
                     may_be_total: self.suspect_lines.contains(&record.line),
                     cells: record.cells,
                 }));

@@ -242,6 +242,8 @@ fn a_string_that_a_spreadsheet_has_saved_again_knows_the_id_of_its_original() {
         ("9:05", "09:05:00 AM"),
         ("2024-01-02", "02.01.2024"),
         ("2024-01-02", "1/2/2024"),
+        ("1/2/2024", "2024-01-02"),
+        ("1/2/2024", "01/02/24"),
         ("2024-01-31 14:05", "01/31/24 2:05 PM"),
     ] {
         let row = |note| rows(&format!("id;note\nx;{note}"), &Options::default()).remove(0);
@@ -255,9 +257,20 @@ fn a_string_that_a_spreadsheet_has_saved_again_knows_the_id_of_its_original() {
 #[test]
 fn rows_that_differ_only_in_their_notation_are_all_sent() {
     let mixed = rows("id;note\nx;TRUE\nx;true\nx;true\nx;1/2/2024\nx;2/1/2024", &Options::default());
-    let ids = Vec::from_iter(mixed.iter().flat_map(|row| row.other_keys.iter().chain([&row.key])));
-    assert_eq!(std::collections::BTreeSet::from_iter(&ids).len(), ids.len());
+    let ids = std::collections::BTreeSet::from_iter(mixed.iter().map(|row| &row.key));
+    assert_eq!(ids.len(), mixed.len());
+    assert!(mixed.iter().flat_map(|row| &row.other_keys).all(|other| !ids.contains(other)));
 
-    assert_eq!(mixed[1].key, first_key("id;note\nx;true"), "a plain row keeps its number");
-    assert!(mixed[1].other_keys.is_empty());
+    assert_eq!(mixed[0].key, first_key("id;note\nx;TRUE"), "later rows do not change its id");
+}
+
+#[test]
+fn a_date_with_day_and_month_swapped_is_another_row() {
+    for (one, other) in
+        [("03/04/2024", "04/03/2024"), ("03.04.2024", "04.03.2024"), ("2024-03-04", "2024-04-03")]
+    {
+        let [one, other] =
+            [one, other].map(|note| rows(&format!("id;note\nx;{note}"), &Options::default()).remove(0));
+        assert!(one.key != other.key && !other.other_keys.contains(&one.key));
+    }
 }

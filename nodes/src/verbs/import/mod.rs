@@ -128,7 +128,8 @@ pub(super) async fn run(arguments: CommandArguments) -> Result<(), VerbError> {
     let result = if arguments.dry_run {
         check_rows(&mut source, schema, &mut report)
     } else {
-        let target = Target { node: &node, aggregate: &aggregate, command: &command };
+        let target =
+            Target { node: &node, aggregate: &aggregate, command: &command, renumbered: Default::default() };
         tokio::select! {
             result = send_rows(&mut source, &target, arguments.concurrency.into(), &mut report) => result,
             Ok(()) = tokio::signal::ctrl_c() => Err(ImportError::Interrupted),

@@ -11,6 +11,8 @@ use cloudlysis_import::{Command, Row};
 use reqwest::Method;
 use serde::Deserialize;
 use serde_json::json;
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// A command is not sent again after this time, unless the gateway only limits the rate.
@@ -44,6 +46,8 @@ pub(super) struct Target<'a> {
     pub(super) node: &'a NodeArguments,
     pub(super) aggregate: &'a str,
     pub(super) command: &'a str,
+    /// Groups of equal rows that an earlier import has numbered differently. A new id may repeat one of their rows.
+    pub(super) renumbered: Mutex<BTreeSet<u128>>,
 }
 
 impl<'a> Target<'a> {
@@ -53,7 +57,7 @@ impl<'a> Target<'a> {
         row: &Row,
         command: &Command,
     ) -> impl Future<Output = Result<Outcome, ImportError>> + use<'t, 'a> {
-        let line = row.line;
+        let Row { line, equals, .. } = *row;
         let id = command.id.clone();
         let body_of = |command: &Command, key: &str| {
             json!({ "command": self.command, "payload": command.payload, "command_id": key }).to_string()
@@ -71,15 +75,43 @@ impl<'a> Target<'a> {
                     return Err(ImportError::OtherReading { line });
                 }
             }
-            for other in with_other_keys {
-                if let Some(outcome) = self.earlier_outcome(&id, &other).await.map_err(stopped)? {
-                    return Ok(outcome);
-                }
-            }
-
-            let (response, is_repeated) = self.repeat(&id, &body, &[]).await.map_err(stopped)?;
-            outcome(&response, is_repeated).map_err(stopped)
+            self.send_once(&id, &body, &with_other_keys, equals).await.map_err(stopped)
         }
+    }
+
+    /// Sends a command, unless an earlier import may have sent it with another id.
+    async fn send_once(
+        &self,
+        id: &str,
+        body: &str,
+        with_other_keys: &[String],
+        group: Option<u128>,
+    ) -> Result<Outcome, RequestError> {
+        let is_renumbered = group.is_some_and(|group| self.renumbered().contains(&group));
+        let mut earlier = is_renumbered.then_some(Outcome::SentInOtherForm);
+        for other in with_other_keys {
+            if let Some(outcome) = self.earlier_outcome(id, other).await? {
+                earlier = Some(outcome);
+                break;
+            }
+        }
+
+        if let Some(earlier) = earlier {
+            self.renumbered().extend(group);
+            let own = self.earlier_outcome(id, body).await?;
+            return Ok(own.filter(|own| *own == Outcome::AcceptedBefore).unwrap_or(earlier));
+        }
+
+        let (response, is_repeated) = self.repeat(id, body, &[]).await?;
+        let outcome = outcome(&response, is_repeated)?;
+        if outcome == Outcome::SentInOtherForm {
+            self.renumbered().extend(group);
+        }
+        Ok(outcome)
+    }
+
+    fn renumbered(&self) -> MutexGuard<'_, BTreeSet<u128>> {
+        self.renumbered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Asks whether the id of a command was used before. Its conditions exclude each other, so it is not carried out now.
