@@ -45,6 +45,19 @@ impl Condition {
     }
 }
 
+/// What a value without a type may stand for in a sort order.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Reading {
+    Number,
+    /// A string that is a number or a code.
+    Digits,
+    /// A string that has a place by its value too.
+    AmountOrTime,
+    /// Any other string that is not empty.
+    Text,
+    Nothing,
+}
+
 impl SortField {
     /// Whether it has neither a type nor a function in rows of this shape.
     #[must_use]
@@ -52,10 +65,20 @@ impl SortField {
         self.field.function.is_none() && self.field.shape_in(shape) == Some(&Shape::Unknown)
     }
 
-    /// Whether this is the key of a string that may belong elsewhere by its value: a number, or a time with an offset.
+    /// What a key of an untyped field may stand for.
     #[must_use]
-    pub fn may_misplace(key: &[u8]) -> bool {
-        key::as_text(key).is_some_and(|text| !text.ends_with('Z')) && typed_key(key) != key && !is_date(key)
+    pub fn reading_of(key: &[u8]) -> Reading {
+        let Some(text) = key::as_text(key).filter(|text| !text.is_empty()) else {
+            return if key[0] == key::NUMBER { Reading::Number } else { Reading::Nothing };
+        };
+
+        if typed_key(key) == key || is_date(key) {
+            Reading::Text
+        } else if text.bytes().all(|byte| byte.is_ascii_digit()) {
+            Reading::Digits
+        } else {
+            Reading::AmountOrTime
+        }
     }
 
     /// Whether two keys of an untyped field have the opposite order by their values.

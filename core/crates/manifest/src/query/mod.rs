@@ -7,4 +7,5 @@ pub mod index;
 pub mod key;
 pub mod parse;
 
+pub use ambiguity::Reading;
 pub use field::{Field, SortField};

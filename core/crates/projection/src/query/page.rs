@@ -86,20 +86,21 @@ impl Search<'_> {
         }
     }
 
-    /// An index leaves out the rows that have a number in another form. Some of those are tested, so that the
+    /// An index leaves out the rows that have a number or a time in another form. Some of those are tested, so that the
     /// query fails as it does without the index.
     fn check_other_spellings(&self, plan: &Plan<'_>) -> Result<(), QueryError> {
-        let Some(others) = plan.of_other_spellings() else { return Ok(()) };
-        let mut tested = 0;
-        self.scan_rows(&others, None, &mut |_, _| {
-            tested += 1;
-            if tested < OTHER_SPELLINGS_TESTED_MAX {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(())
-            }
-        })
-        .map(drop)
+        for others in plan.of_other_spellings() {
+            let mut tested = 0;
+            self.scan_rows(&others, None, &mut |_, _| {
+                tested += 1;
+                if tested < OTHER_SPELLINGS_TESTED_MAX {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
+                }
+            })?;
+        }
+        Ok(())
     }
 
     /// Reads at most `limit` rows after a cursor, which is empty for the first page.

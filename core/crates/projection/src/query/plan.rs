@@ -28,6 +28,8 @@ pub(super) struct Plan<'i> {
     pub(super) is_exact: bool,
     /// Where the index has the rows in which a wanted number has another type or spelling.
     other_spellings: Vec<Range>,
+    /// Its range ends at a time that is compared as a string. Rows beside it may belong to it by their offsets.
+    ends_at_time: bool,
     /// A higher one promises fewer rows.
     score: usize,
 }
@@ -116,10 +118,26 @@ impl<'i> Plan<'i> {
         format!("by_{:.60}: {fields}", words.join("_"))
     }
 
-    /// The plan for the rows that have a string such as `"12.50"` where this one reads a number, or the reverse.
-    pub(super) fn of_other_spellings(&self) -> Option<Self> {
-        let ranges = Some(self.other_spellings.clone()).filter(|ranges| !ranges.is_empty())?;
-        Some(Self { prefix: Vec::new(), ranges, is_exact: false, other_spellings: Vec::new(), ..*self })
+    /// The plans for rows that this one may miss: those with a string such as `"12.50"` where it reads a number, or the
+    /// reverse, and the nearest times before and after its range.
+    pub(super) fn of_other_spellings(&self) -> Vec<Self> {
+        let plan = |ranges, is_backwards| Self {
+            prefix: Vec::new(),
+            ranges,
+            is_backwards,
+            is_exact: false,
+            other_spellings: Vec::new(),
+            ..*self
+        };
+
+        let mut plans = vec![plan(self.other_spellings.clone(), self.is_backwards)];
+        if let (true, [range]) = (self.ends_at_time, &self.ranges[..]) {
+            let all = keys_under(self.prefix.clone());
+            plans.push(plan(vec![all.start..range.start.clone()], true));
+            plans.push(plan(vec![range.end.clone()..all.end], false));
+        }
+        plans.retain(|plan| !plan.ranges.is_empty());
+        plans
     }
 
     /// Names the order of the keys. It is the same for all versions and replicas.
@@ -166,6 +184,7 @@ impl<'i> Plan<'i> {
             is_backwards: reads_backwards(&[], sort, parts)?,
             is_exact: parts.is_empty(),
             other_spellings: Vec::new(),
+            ends_at_time: false,
             score,
         })
     }
@@ -217,9 +236,17 @@ impl<'i> Plan<'i> {
             is_backwards,
             is_exact: exact == parts.len(),
             other_spellings,
+            ends_at_time: next
+                .is_some_and(|next| parts.iter().any(|part| compares_time_as_string(part, next))),
             score,
         })
     }
+}
+
+fn compares_time_as_string(condition: &Condition, sorted: &SortField) -> bool {
+    let Condition::Compare(field, _, bound) = condition else { return false };
+    let is_time = key::as_text(bound).is_some_and(|text| key::time(&text, &mut Vec::new()).is_some());
+    is_time && *field == sorted.field && field.function.is_none()
 }
 
 /// The keys of the values that equal a wanted number. For `<` and `>`, those of all strings that begin like numbers.

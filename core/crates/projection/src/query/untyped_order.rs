@@ -1,14 +1,14 @@
 //! Refuses a sort order that has two readings: by their characters, the untyped amounts `"100.00"` and `"9.00"` are in order.
 //!
-//! Only rows show that. A sort in memory compares all of them.
+//! Only rows show that. A sort in memory compares all of them. Digits beside words are codes or titles, and have one order.
 //!
-//! Limit: with an index, a page is checked if its first or its last row has such a string. Then [`SAMPLE_ROWS`] rows are compared.
+//! Limit: with an index, a page is checked if it has such a string. Then [`SAMPLE_ROWS`] rows are compared.
 
 use super::plan::Plan;
 use super::{LIMIT_MAX, QueryError, Row, Search, SortField};
 use crate::projection::ViewRow;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_manifest::query::key;
+use cloudlysis_manifest::query::{Reading, key};
 use std::ops::ControlFlow;
 
 /// More than a page has, so that the samples of two pages overlap.
@@ -22,16 +22,7 @@ impl Search<'_> {
         start: Option<&[u8]>,
         page: &[Row],
     ) -> Result<(), QueryError> {
-        if !self.has_untyped_order() {
-            return Ok(());
-        }
-
-        let mut is_suspect = false;
-        for row in page.first().into_iter().chain(page.last()) {
-            let mut fields = self.query.sort.iter().zip(self.sort_values(row)?);
-            is_suspect |= fields.any(|(field, key)| self.is_untyped(field) && SortField::may_misplace(&key));
-        }
-        if !is_suspect {
+        if !self.has_untyped_order() || !self.has_two_readings(page)? {
             return Ok(());
         }
 
@@ -43,25 +34,32 @@ impl Search<'_> {
         self.check_order(sample.iter())
     }
 
-    /// Compares each of these sorted rows with the one before it.
+    /// Whether one of these rows has a string that may belong elsewhere by its value.
+    fn has_two_readings(&self, rows: &[Row]) -> Result<bool, Halt> {
+        for row in rows {
+            for (field, key) in self.query.sort.iter().zip(self.sort_values(row)?) {
+                if self.is_untyped(field)
+                    && matches!(SortField::reading_of(&key), Reading::Digits | Reading::AmountOrTime)
+                {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Checks these sorted rows.
     pub(super) fn check_order<'r>(&self, rows: impl Iterator<Item = &'r Row>) -> Result<(), QueryError> {
         if !self.has_untyped_order() {
             return Ok(());
         }
 
-        let mut previous: Vec<Vec<u8>> = Vec::new();
-        for row in rows {
-            let values = self.sort_values(row)?;
-            let mut fields = self.query.sort.iter().zip(previous.iter().zip(&values));
-            if let Some((deciding, (one, other))) = fields.find(|(_, (one, other))| one != other)
-                && self.is_untyped(deciding)
-                && SortField::misplaces(one, other)
-            {
-                return Err(two_orders(deciding));
-            }
-            previous = values;
+        let rows = rows.map(|row| self.sort_values(row)).collect::<Result<Vec<_>, _>>()?;
+        let mut fields = self.query.sort.iter().enumerate();
+        match fields.find(|(position, field)| self.is_untyped(field) && has_two_orders(&rows, *position)) {
+            Some((_, field)) => Err(two_orders(field)),
+            None => Ok(()),
         }
-        Ok(())
     }
 
     fn has_untyped_order(&self) -> bool {
@@ -83,10 +81,26 @@ impl Search<'_> {
     }
 }
 
+/// Whether the field at this position of the sort order would put these rows in another order by value.
+fn has_two_orders(rows: &[Vec<Vec<u8>>], position: usize) -> bool {
+    let readings = Vec::from_iter(rows.iter().map(|row| SortField::reading_of(&row[position])));
+    if readings.contains(&Reading::Text) && !readings.contains(&Reading::AmountOrTime) {
+        return false;
+    }
+
+    let with_value = rows
+        .iter()
+        .zip(&readings)
+        .filter(|(_, reading)| !matches!(reading, Reading::Text | Reading::Nothing));
+    with_value.clone().zip(with_value.skip(1)).any(|((one, _), (next, _))| {
+        one[..position] == next[..position] && SortField::misplaces(&one[position], &next[position])
+    })
+}
+
 fn two_orders(SortField { field, .. }: &SortField) -> QueryError {
     let detail = format!(
         "the strings in `{field}` have another order by value than by their characters: write `decimal({field})` or \
-         `timestamp({field})`, or give the field a type with a schema"
+         `timestamp({field})` for the first, `{field}.lowerAscii()` for the second, or give the field a type with a schema"
     );
     QueryError::invalid("sort", detail)
 }

@@ -109,6 +109,35 @@ fn untyped_strings_are_sorted_only_while_both_readings_agree() {
 }
 
 #[test]
+fn other_values_do_not_hide_a_second_order_and_codes_have_only_one() {
+    for (values, is_refused) in [
+        (json!([null, "9.00", "100.00", "n/a"]), true),
+        (json!(["100.00", "12,50", "9.00"]), true),
+        (json!(["2026-06-01T09:00:00Z", "2026-06-01T09:00:00.500Z"]), true),
+        (json!(["10115", "8001", "SW1A"]), false),
+    ] {
+        for indexes in ["", "by_v: [v]"] {
+            let mut node = Node::new(copying(indexes));
+            for (id, value) in values.as_array().expect("a list").iter().enumerate() {
+                node.add(&id.to_string(), json!({ "v": value }));
+            }
+            node.settle();
+            assert_eq!(node.ids("", "v", 10).is_err(), is_refused, "{values} {indexes}");
+        }
+    }
+}
+
+#[test]
+fn an_index_does_not_hide_an_untyped_time_whose_offset_matters() {
+    let mut node = Node::new(copying("by_v: [v]"));
+    node.add("a", json!({ "v": "2026-06-01T08:00:00-05:00" }));
+    node.settle();
+
+    assert!(node.ids("v > '2026-06-01T10:00:00Z'", "", 10).is_err());
+    assert_eq!(node.ids("v > '2026-06-01T14:00:00Z'", "", 10).expect("one reading"), [""; 0]);
+}
+
+#[test]
 fn a_live_query_watches_all_spellings_of_its_value() {
     let mut node = Node::new(copying(""));
     node.settle();
