@@ -160,7 +160,7 @@ const CAUGHT_BY_SEED: &[(InjectedFault, u64)] = &[
     (faults::EFFECT_FORGETS_WAIT, 27),
     (faults::SAGA_SENDS_UNKNOWN_COMMAND, 20),
     (faults::SAGA_CHILD_FORGETS_REBUILD, 120),
-    (faults::SAGA_COUNTS_TWICE, 23),
+    (faults::SAGA_COUNTS_TWICE, 62),
     (faults::BATCH_CHILD_COMES_FIRST, 141),
     (faults::BATCH_TRUSTS_CAUSE, 48),
     (faults::PROJECTION_READ_PASSES_DEAD_LETTER, 22),
@@ -179,7 +179,10 @@ const CAUGHT_BY_SEED: &[(InjectedFault, u64)] = &[
     (faults::SWEEP_LEAVES_HISTORIES, 28),
     (faults::OUTBOX_LOOKS_AT_LAST, 28),
     (faults::SAGA_RUN_TAKES_COPY, 3),
-    (faults::AGGREGATE_TAKES_OPEN_CLAIM, 366),
+    (faults::AGGREGATE_TAKES_OPEN_CLAIM, 909),
+    (faults::AGGREGATE_SHARES_IDS, 5),
+    (faults::RUNNER_FORGETS_ERASURE, 18),
+    (faults::PROJECTION_FORGETS_ERASURE, 18),
 ];
 
 const fn mutant(
@@ -416,5 +419,8 @@ pub const MUTANTS: &[Mutant] = &[
     of_generated(faults::SAGA_ANY_CHILD_DELAYS_END, Scenario::Disaster, &[invariants::SAGA_24]),
     of_generated(faults::SAGA_STARTS_CHILD_TWICE, Scenario::Calm, &[invariants::SAGA_22]),
     of_generated(faults::BATCH_DRY_RUN_GUESSES, Scenario::Calm, &[invariants::BATCH_4]),
+    of_generated(faults::AGGREGATE_SHARES_IDS, Scenario::Calm, &[invariants::AGG_14]),
+    of_generated(faults::RUNNER_FORGETS_ERASURE, Scenario::Calm, &[invariants::ERS_3]),
+    of_generated(faults::PROJECTION_FORGETS_ERASURE, Scenario::Calm, &[invariants::PRJ_1, invariants::PRJ_2]),
     of_generated(faults::SWEEP_LEAVES_HISTORIES, Scenario::Calm, &[invariants::ERS_1]),
 ];

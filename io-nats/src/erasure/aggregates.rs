@@ -11,6 +11,8 @@
 //! record of the stream, so nodes accept exactly these missing messages. It lists its aggregates, and each step can be
 //! repeated.
 //!
+//! If another producer has published after `erased`, a copy of that event is appended first. So its messages are deleted too.
+//!
 //! Limits: [`AT_ONCE_MAX`] aggregates in one plan. An announcement is kept for [`ANNOUNCED_FOR`].
 
 use super::streams::{consumers, overwrite, purge, replicas, stream_info};
@@ -21,6 +23,7 @@ use crate::client::{JetStreamClient, MessageSelector, StoredMessage};
 use crate::clock::Clock;
 use cloudlysis_core::erasure::losses::Purge;
 use cloudlysis_core::wire::envelope::EventMessage;
+use cloudlysis_core::wire::headers::{self, Headers};
 use cloudlysis_core::wire::id::derive_hex;
 use cloudlysis_core::wire::jetstream::{ConsumerInfo, err_code};
 use cloudlysis_core::wire::stream::{OWNER_METADATA, PlatformStream};
@@ -33,6 +36,8 @@ pub const AT_ONCE_MAX: usize = 256;
 pub const ANNOUNCED_FOR: Duration = Duration::from_hours(30 * 24);
 /// A request without its event is removed after this time. No append is on its way for so long.
 const REQUESTED_FOR: Duration = Duration::from_hours(1);
+/// `erased` is repeated only after this pause of the other producer. Otherwise its next message would overtake the copy too.
+const PRODUCER_PAUSE: Duration = Duration::from_secs(1);
 /// A follower answers the heartbeat of its leader every second.
 const SILENT_MAX: Duration = Duration::from_secs(3);
 
@@ -63,15 +68,47 @@ fn is_behind(consumer: &ConsumerInfo, seq: u64) -> bool {
     consumer.config.metadata.contains_key(OWNER_METADATA) && has_unread && consumer.ack_floor.stream_seq < seq
 }
 
-impl ErasedAggregate {
-    /// `None` if the last event on this subject is another one.
-    async fn find(broker: &JetStreamClient, subject: String) -> Result<Option<Self>, ErasureError> {
-        let response = broker.message(broker.stream(EVENTS), MessageSelector::LastOn(&subject)).await;
-        let last = result_of("to read a message", response)?;
-        let erasure = last.filter(|last| EventMessage::decode_erasure(&subject, &last.payload).is_some());
-        Ok(erasure.map(|erasure| Self { subject, seq: erasure.seq }))
+async fn event(
+    broker: &JetStreamClient,
+    which: MessageSelector<'_>,
+) -> Result<Option<StoredMessage>, ErasureError> {
+    result_of("to read a message", broker.message(broker.stream(EVENTS), which).await)
+}
+
+fn is_erasure(message: &StoredMessage) -> bool {
+    EventMessage::decode_erasure(&message.subject, &message.payload).is_some()
+}
+
+/// Appends a copy of `erased`, if another producer has published after it. Returns whether that may be so.
+async fn repeat_erasure(broker: &JetStreamClient, last: &StoredMessage) -> Result<bool, ErasureError> {
+    // Our own nodes append nothing after an erasure.
+    if last.headers.get(headers::COMMAND_FINGERPRINT).is_some() {
+        return Ok(false);
+    }
+    if !is_older_than(last, PRODUCER_PAUSE) {
+        return Ok(true);
     }
 
+    let mut from_seq = 1;
+    let erasure = loop {
+        match event(broker, MessageSelector::NextOn(&last.subject, from_seq)).await? {
+            Some(message) if is_erasure(&message) => break message,
+            Some(message) => from_seq = message.seq + 1,
+            None => return Ok(false),
+        }
+    };
+
+    // Without the fingerprint of a command, sagas do not get it a second time.
+    let is_kept = |name: &str| !name.starts_with("Nats-") && name != headers::COMMAND_FINGERPRINT;
+    let mut copied: Headers = erasure.headers.iter().filter(|(name, _)| is_kept(name)).collect();
+    copied.append(headers::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, &last.seq.to_string());
+
+    // The next round sees whether it was stored.
+    drop(broker.publish(erasure.subject, &copied, erasure.payload).await);
+    Ok(true)
+}
+
+impl ErasedAggregate {
     /// The number of messages before `erased` that the stream still has.
     ///
     /// # Errors
@@ -229,11 +266,15 @@ impl AggregateErasures {
         let mut aggregates = Vec::new();
         let mut next = Some(first);
         while let Some(request) = next.filter(|_| aggregates.len() < AT_ONCE_MAX) {
-            match ErasedAggregate::find(broker, read(&request)?).await? {
-                Some(erased) if must_wait(erased.seq) => break,
-                Some(erased) => aggregates.push(erased),
-                None if is_older_than(&request, REQUESTED_FOR) => self.remove(&request).await?,
-                None => {}
+            let subject: String = read(&request)?;
+            match event(broker, MessageSelector::LastOn(&subject)).await? {
+                Some(last) if is_erasure(&last) && must_wait(last.seq) => break,
+                Some(last) if is_erasure(&last) => {
+                    aggregates.push(ErasedAggregate { subject, seq: last.seq })
+                }
+                Some(last) if repeat_erasure(broker, &last).await? => {}
+                Some(_) | None if is_older_than(&request, REQUESTED_FOR) => self.remove(&request).await?,
+                Some(_) | None => {}
             }
             next = self.request_after(request.seq).await?;
         }

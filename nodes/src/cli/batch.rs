@@ -37,7 +37,7 @@ pub enum Batch {
     ///
     /// An open circuit breaker lets a call through at once.
     Retry {
-        /// Also retry effects with `delivery: at_most_once` that may already have been carried out.
+        /// Also retry effects with `delivery: at_most_once` that may already have been carried out, and those after a read in a recovery.
         #[arg(long)]
         may_repeat: bool,
         #[command(flatten)]

@@ -43,7 +43,7 @@ pub enum Effect {
         node: NodeArguments,
         #[command(flatten)]
         which: RetriedEffects,
-        /// Also retry effects with `delivery: at_most_once` that may already have been carried out.
+        /// Also retry effects with `delivery: at_most_once` that may already have been carried out, and those after a read in a recovery.
         #[arg(long)]
         may_repeat: bool,
         #[command(flatten)]

@@ -253,3 +253,32 @@ pub(crate) async fn an_aggregate_node_leaves_the_plan_of_a_tenant_alone_and_a_fa
     assert_eq!(tenant_erase.exit().await.code(), Some(0), "{}", tenant_erase.log());
     assert_eq!(erase(&world, &node, &[]).await.1["messages_left"], 0);
 }
+
+pub(crate) async fn what_another_producer_publishes_after_an_erasure_is_ignored_and_deleted(world: World) {
+    let mut node = world.dev_of(Path::new(APP), "data").await;
+    node.shop().accepted(&register("anna", ADDRESS)).await;
+    assert_eq!(erase(&world, &node, &[]).await.0, Some(0));
+
+    let broker = world.broker().await;
+    for id in ["anna", "ben"] {
+        let event = json!({ "event_type": "registered", "payload": { "email": id, "city": "Graz" } });
+        broker
+            .publish(
+                format!("tenant.acme.aggregate.customer.{id}"),
+                &Headers::default(),
+                event.to_string().into(),
+            )
+            .await;
+    }
+    row_becomes(&node.shop(), "customers", "ben", Some(json!({ "email": "ben" }))).await;
+    assert_eq!(node.shop().row("acme", "customers", "anna").await, Ok(None));
+
+    let (code, result) = erase(&world, &node, &[]).await;
+    assert_eq!((code, &result["messages_left"]), (Some(0), &json!(0)), "{result}");
+
+    // The nodes accept the missing messages.
+    stop(&mut node).await;
+    node.restart().await;
+    node.ready().await;
+    node.shop().accepted(&register("cleo", "cleo@example.com")).await;
+}

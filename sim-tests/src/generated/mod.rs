@@ -58,10 +58,14 @@ pub enum Feature {
     Erasures,
     /// A fixed saga, whose only child is in a case that it seldom takes.
     SpareChild,
+    /// Two callers send commands with the same ids.
+    Callers,
+    /// Another producer publishes start events without a version, also after an erasure.
+    OtherProducer,
 }
 
 impl Feature {
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 25] = [
         Self::Branches,
         Self::Effects,
         Self::SingleCalls,
@@ -85,6 +89,8 @@ impl Feature {
         Self::ViewErrors,
         Self::Erasures,
         Self::SpareChild,
+        Self::Callers,
+        Self::OtherProducer,
     ];
 
     /// The keyword in scripts.
@@ -114,6 +120,8 @@ impl Feature {
             Self::ViewErrors => "view-errors",
             Self::Erasures => "erasures",
             Self::SpareChild => "spare-child",
+            Self::Callers => "callers",
+            Self::OtherProducer => "other-producer",
         }
     }
 }
@@ -138,7 +146,11 @@ impl Shape {
         let on_in_four = rng.within(1, 3);
 
         let mut features = BTreeSet::new();
-        features.extend(Feature::ALL.into_iter().filter(|_| rng.below(4) < on_in_four));
+        let (first, later) = Feature::ALL.split_at(Feature::Callers as usize);
+        features.extend(first.iter().filter(|_| rng.below(4) < on_in_four));
+
+        // These have numbers of their own, so that the seed of a script keeps its sagas.
+        features.extend(later.iter().filter(|feature| Rng::new(seed).fork(feature.name()).one_in(4)));
         if features.contains(&Feature::ViewErrors) {
             features.insert(Feature::RowReads);
         }

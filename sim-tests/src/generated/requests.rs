@@ -37,6 +37,10 @@ pub enum Message {
     },
     /// A delivery of the webhook.
     Delivery,
+    /// The command `touch` from this caller.
+    FromCaller(&'static str),
+    /// The event `opened` with this payload, from another producer.
+    Event(Value),
 }
 
 /// All requests of a world with this many tenants.
@@ -70,14 +74,45 @@ pub fn draw(shape: &Shape, tenants: u64) -> Vec<Request> {
             let message = Message::Command { name: FORGET, payload: Value::Null };
             requests.push(Request {
                 at_ms: at_ms + rng.within(0, latest_ms),
-                tenant,
-                entity,
+                tenant: tenant.clone(),
+                entity: entity.clone(),
                 key: FORGET.to_owned(),
                 message,
             });
         }
+
+        for (at_ms, message) in draw_other_senders(shape, (&tenant, &entity), at_ms) {
+            let key = "shared".to_owned();
+            requests.push(Request { at_ms, tenant: tenant.clone(), entity: entity.clone(), key, message });
+        }
     }
     requests
+}
+
+/// The messages of named callers and of another producer, with their times. The last round of the entity begins at `last_ms`.
+fn draw_other_senders(
+    shape: &Shape,
+    (tenant, id): (&TenantId, &EntityId),
+    last_ms: u64,
+) -> Vec<(u64, Message)> {
+    let rng = &mut shape.rng_of(&format!("senders of {tenant} {id}"));
+    let start = start_of((tenant, id), "other", rng);
+    let all = [
+        (Feature::OtherProducer, Message::Event(start)),
+        (Feature::Callers, Message::FromCaller("key:anna")),
+        (Feature::Callers, Message::FromCaller("key:ben")),
+        (Feature::Callers, Message::FromCaller("key:ben")),
+    ];
+
+    let latest_ms = *rng.pick(&[10, last_ms + 4_000]);
+    let timed =
+        all.map(|(feature, message)| shape.has(feature).then_some((rng.within(0, latest_ms), message)));
+    timed.into_iter().flatten().collect()
+}
+
+/// The payload of a start event.
+fn start_of((tenant, id): (&TenantId, &EntityId), round: &str, rng: &mut Rng) -> Value {
+    json!({ "id": id, "path": format!("{id}.{round}"), "luck": rng.below(5), "email": email_of(tenant, id) })
 }
 
 /// A start of the sagas, and the messages that follow it: each with its time and its kind.
@@ -88,7 +123,7 @@ fn draw_round(
     round: u64,
     at_ms: u64,
 ) -> Vec<(u64, &'static str, Message)> {
-    let start = json!({ "id": id, "path": format!("{id}.{round}"), "luck": rng.below(5), "email": email_of(tenant, id) });
+    let start = start_of((tenant, id), &round.to_string(), rng);
     let signal = |saga: &str| Message::Signal { saga: saga.to_owned(), name: SIGNAL };
     let mut messages = vec![(at_ms, "open", Message::Command { name: "open", payload: start })];
 

@@ -217,10 +217,6 @@ impl Histories {
         self.children.clear();
         self.known.clear();
         self.promised.clear();
-        self.forget_applied();
-    }
-
-    pub(super) fn forget_applied(&mut self) {
         self.applied.clear();
     }
 

@@ -184,8 +184,7 @@ impl Logs {
         }
     }
 
-    /// Adds a message to the timeline of its aggregate. Its version must be the next one (INV-AGG-1), and its command must
-    /// have no outcome yet (INV-AGG-2).
+    /// Adds a message to the timeline of its aggregate. If it has a version, that must be the next one (INV-AGG-1).
     fn on_events(&mut self, message: &StoredMessage, subject: &str) -> Result<(), Violation> {
         let decoded =
             EventMessage::decode(subject, &message.headers.to_headers(), &message.payload, "oracle")
@@ -207,8 +206,13 @@ impl Logs {
             is_erased: false,
         });
 
+        let has_version = decoded.version > 0;
+        if timeline.is_erased && !has_version {
+            return Ok(());
+        }
+
         let mut point = last_point(timeline).clone();
-        if decoded.version != point.version + 1 {
+        if has_version && decoded.version != point.version + 1 {
             let detail = format!(
                 "{subject}: version {} was stored at {} after version {}",
                 decoded.version, message.seq, point.version
@@ -224,7 +228,7 @@ impl Logs {
         }
 
         for event in &decoded.events {
-            point.version += 1;
+            point.version += u64::from(has_version);
             if event.is_erasure() {
                 timeline.is_erased = true;
                 point.state = Value::Null;
@@ -245,25 +249,39 @@ impl Logs {
         }
 
         point.seq = message.seq;
-        let stored_at = (message.seq, point.version);
         timeline.points.push(point);
-        let key = timeline.key.clone();
-        let Some(command_id) = decoded.command_id.clone() else { return Ok(()) };
+        let key = &timeline.key;
         self.aggregate_rows.insert(keys::aggregate(&key.tenant, &key.kind, &key.id), subject.to_owned());
+        self.record_outcome(subject, &decoded, message.seq)
+    }
 
-        let accepted_at = timeline.commands.get(&command_id).map(|(seq, _)| *seq);
-        if let Some(earlier) = accepted_at.or_else(|| timeline.refused.get(&command_id).copied()) {
-            let detail =
-                format!("{subject}: command {command_id} has outcomes at {earlier} and at {}", message.seq);
-            return Err(broken(invariants::AGG_2, detail));
+    /// Records how the command of a message has ended. It must have no outcome yet (INV-AGG-2).
+    fn record_outcome(&mut self, subject: &str, message: &EventMessage, seq: u64) -> Result<(), Violation> {
+        let Some((timeline, id)) = self.timelines.get_mut(subject).zip(message.command_id.as_ref()) else {
+            return Ok(());
+        };
+        let own_id = id_of_caller(id, message.caller.as_deref());
+
+        let accepted_at = timeline.commands.get(&own_id).map(|(seq, _)| *seq);
+        if let Some(earlier) = accepted_at.or_else(|| timeline.refused.get(&own_id).copied()) {
+            return Err(broken(
+                invariants::AGG_2,
+                format!("{subject}: command {id} has outcomes at {earlier} and at {seq}"),
+            ));
         }
 
-        if decoded.refusal().is_some() {
-            timeline.refused.insert(command_id, message.seq);
+        if message.refusal().is_some() {
+            timeline.refused.insert(own_id, seq);
             return Ok(());
         }
-        timeline.commands.insert(command_id.clone(), stored_at);
-        self.command_rows.insert(keys::command(&key.tenant, &key.kind, &key.id, &command_id), stored_at);
+
+        // The first caller has its row under the id itself.
+        let stored_at = (seq, message.last_version());
+        for id in [id, &own_id] {
+            let key = keys::command(&message.tenant, &message.aggregate, &message.id, id);
+            self.command_rows.entry(key).or_insert(stored_at);
+        }
+        timeline.commands.insert(own_id, stored_at);
         Ok(())
     }
 
@@ -405,6 +423,13 @@ impl Logs {
             .filter(|((other, subject), _)| *other == stream && is_delivered(subject));
         subjects.map(|(_, seq)| *seq).max().unwrap_or(0)
     }
+}
+
+/// What identifies a command in a timeline. Two clients may choose the same id.
+pub(super) fn id_of_caller(id: &CommandId, caller: Option<&str>) -> CommandId {
+    caller
+        .filter(|caller| caller.starts_with("key:"))
+        .map_or_else(|| id.clone(), |client| id.for_caller(client))
 }
 
 fn last_point(timeline: &Timeline) -> &Point {

@@ -1,7 +1,7 @@
 //! Checks answers to commands: they are correct, and repeated answers are equal.
 
 use super::Violation;
-use super::logs::{Logs, subject_of};
+use super::logs::{Logs, id_of_caller, subject_of};
 use crate::plan::Plan;
 use cloudlysis_core::Invariant;
 use cloudlysis_core::aggregate::{AggregateKey, Reply};
@@ -10,6 +10,7 @@ use cloudlysis_core::program::contract::{self, Decision, Refusal};
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::envelope::{AGGREGATE_ERASED, Command, NOT_FOUND};
+use cloudlysis_core::wire::id::CommandId;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,8 +66,12 @@ fn aggregate_of(command: &Command) -> AggregateKey {
     AggregateKey { tenant: command.tenant.clone(), kind: command.aggregate.clone(), id: command.id.clone() }
 }
 
+fn id_of(command: &Command) -> CommandId {
+    id_of_caller(&command.command_id, command.caller.as_deref())
+}
+
 fn name_of(command: &Command) -> String {
-    format!("{}#{}", subject_of(&aggregate_of(command)), command.command_id)
+    format!("{}#{}", subject_of(&aggregate_of(command)), id_of(command))
 }
 
 /// Whether the refusal names a unique field that another aggregate has had.
@@ -110,7 +115,7 @@ impl Responses {
         *self.sent.entry(name.clone()).or_default() += 1;
 
         // A command that was "not done" may be stored from now on, but it must not be stored already.
-        let stored = timeline.is_some_and(|timeline| timeline.commands.contains_key(&command.command_id));
+        let stored = timeline.is_some_and(|timeline| timeline.commands.contains_key(&id_of(command)));
         if self.not_done.remove(&name) && stored {
             self.done_anyway.insert(name.clone());
         }
@@ -139,7 +144,7 @@ impl Responses {
 
         let name = name_of(command);
         let timeline = logs.timeline(&subject_of(&aggregate_of(command)));
-        let stored = timeline.and_then(|timeline| timeline.commands.get(&command.command_id).copied());
+        let stored = timeline.and_then(|timeline| timeline.commands.get(&id_of(command)).copied());
 
         match of_definite(reply) {
             None if matches!(reply, Reply::Unreadable { .. }) => {
@@ -157,7 +162,9 @@ impl Responses {
                 if stored != Some((seq, version)) {
                     let detail =
                         format!("accepted at {seq} as version {version}, but the log has {stored:?}");
-                    return Err(broken(invariants::AGG_2, command, &detail));
+                    let shares_id = id_of(command) != command.command_id;
+                    let invariant = if shares_id { invariants::AGG_14 } else { invariants::AGG_2 };
+                    return Err(broken(invariant, command, &detail));
                 }
                 if let Some(refusal) = self.refused.get(&name) {
                     let detail = format!("accepted at {seq} after it was refused: {refusal:?}");
@@ -190,7 +197,7 @@ impl Responses {
                 }
 
                 let recorded =
-                    timeline.is_some_and(|timeline| timeline.refused.contains_key(&command.command_id));
+                    timeline.is_some_and(|timeline| timeline.refused.contains_key(&id_of(command)));
                 if command.record_refusal && is_refused_by_program && !recorded {
                     let detail = format!("refused ({}), and that is not recorded", refusal.code);
                     return Err(broken(invariants::AGG_2, command, &detail));

@@ -53,6 +53,8 @@ struct Fold {
     deferred: BTreeMap<u64, StoredMessage>,
     /// Sources with a gap that an operator has accepted.
     accepted: BTreeSet<String>,
+    /// Sources whose aggregates are erased.
+    erased: BTreeSet<String>,
     /// Rows that cannot be checked, because it is unknown which messages operators discarded.
     unknown: BTreeSet<Vec<u8>>,
 }
@@ -118,6 +120,7 @@ impl Fold {
             blocked: BTreeMap::new(),
             deferred: BTreeMap::new(),
             accepted: BTreeSet::new(),
+            erased: BTreeSet::new(),
             unknown: BTreeSet::new(),
         }
     }
@@ -346,9 +349,12 @@ impl Fold {
         let state = self.sources.entry(subject.clone()).or_default();
         let source_before = *state;
 
-        // A repeated message changes nothing.
-        if decoded.last_version() <= state.version {
+        let is_repeated = decoded.version > 0 && decoded.last_version() <= state.version;
+        if is_repeated || self.erased.contains(&subject) {
             return Ok(true);
+        }
+        if decoded.is_erasure() {
+            self.erased.insert(subject.clone());
         }
 
         // Events from other programs have no version.

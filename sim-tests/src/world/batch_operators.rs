@@ -53,14 +53,10 @@ impl World {
             && *action != Action::Resume
             && self.random.operators.one_in(2);
         let is_for_paused = !is_free && matches!(action, Action::Resume | Action::Cancel | Action::Kill);
-        let listed = self.list_instances(InstanceFilter {
-            tenant: Some(tenant.clone()),
-            open: true,
-            ..InstanceFilter::default()
-        });
-        let causes = Vec::from_iter(listed.into_iter().flatten().map(|instance| instance.cause));
-        let is_by_cause =
-            is_free && !causes.is_empty() && (*action == Action::Pause || self.random.operators.one_in(2));
+        let open = InstanceFilter { tenant: Some(tenant.clone()), open: true, ..InstanceFilter::default() };
+        let listed = if is_free { self.list_instances(open).unwrap_or_default() } else { Vec::new() };
+        let causes = Vec::from_iter(listed.into_iter().map(|instance| instance.cause));
+        let is_by_cause = !causes.is_empty() && (*action == Action::Pause || self.random.operators.one_in(2));
         let cause = if is_by_cause { *self.random.operators.pick(&causes) } else { None };
 
         let filter = InstanceFilter {

@@ -11,6 +11,8 @@ use cloudlysis_core::saga::keys;
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::{Command, Occurrence, WorkflowEvent};
 use cloudlysis_core::wire::id::{CommandId, EntityId, Name, TenantId};
+use cloudlysis_core::wire::subject::Route;
+use cloudlysis_nats_core::jetstream::{Input, Publish};
 use serde_json::{Value, json};
 
 fn name(text: &str) -> Name {
@@ -25,7 +27,7 @@ impl World {
         }
     }
 
-    /// Sends a request if it is a signal. For the others, returns the command to send.
+    /// Sends a request if it is a signal or an event. For the others, returns the command to send.
     pub(super) fn begin_request(&mut self, number: usize) -> Result<Option<Box<Command>>, Violation> {
         let request = self.clients.requests[number].clone();
         let Request { tenant, entity, key, message, at_ms: _ } = &request;
@@ -36,6 +38,15 @@ impl World {
                     self.meet_erasure(tenant, entity);
                 }
                 Ok(Some(command(tenant, ITEM, entity.as_str(), name, key, payload.clone())))
+            }
+            Message::FromCaller(caller) => {
+                let mut command = command(tenant, ITEM, entity.as_str(), "touch", key, Value::Null);
+                command.caller = Some((*caller).to_owned());
+                Ok(Some(command))
+            }
+            Message::Event(payload) => {
+                self.publish_as_other_producer(&request, payload)?;
+                Ok(None)
             }
             Message::Delivery => Ok(Some(self.command_of_delivery(&request))),
             Message::Signal { saga, name: signal } => {
@@ -53,6 +64,18 @@ impl World {
                 Ok(None)
             }
         }
+    }
+
+    /// The event has only the required fields. It is lost if the broker is down.
+    fn publish_as_other_producer(&mut self, request: &Request, payload: &Value) -> Result<(), Violation> {
+        let Request { tenant, entity, key, .. } = request;
+        let route = Route::Aggregate { tenant: tenant.clone(), kind: name(ITEM), id: entity.clone() };
+        self.broker_turn(Input::Published(Publish {
+            subject: route.subject().to_string(),
+            reply: None,
+            headers: Context::generate(key).headers(tenant).into(),
+            payload: json!({ "event_type": "opened", "payload": payload }).to_string().into(),
+        }))
     }
 
     fn meet_erasure(&mut self, tenant: &TenantId, entity: &EntityId) {

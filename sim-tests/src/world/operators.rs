@@ -19,6 +19,7 @@ use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::operate::{Operation, OperationResult, Replay, Responded, Restart};
 use cloudlysis_core::runner::{Input, Runner};
 use cloudlysis_core::saga::{self, Instance, Verb, keys};
+use cloudlysis_core::store::COMPRESSED;
 use cloudlysis_core::wire::envelope::EventMessage;
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
@@ -107,7 +108,9 @@ impl World {
         let mut open = Vec::new();
         let rows = self.nodes.runner.store.committed();
         let scanned = rows.scan(Table::Saga, b"", &mut |key, row| {
-            if let Ok(instance) = Instance::decode(row)
+            // Only finished instances are compressed.
+            if row.first() != Some(&COMPRESSED)
+                && let Ok(instance) = Instance::decode(row)
                 && !instance.status.is_final()
             {
                 let is_irreversible =
@@ -326,7 +329,10 @@ impl World {
         let rows = self.nodes.runner.store.committed();
         let row = rows.get(Table::Saga, &key).ok().flatten().and_then(|row| Instance::decode(row).ok());
         let paused = row.as_ref().map(|instance| instance.paused.is_some());
-        if paused == Some(done.paused) {
+        // A recovery can finish the instance in the same commit, which ends its pause.
+        let is_concluded =
+            self.plan.club.loss.is_some() && row.as_ref().is_some_and(|row| row.status.is_final());
+        if paused == Some(done.paused) || is_concluded {
             return Ok(());
         }
         let detail = format!("an operator is answered {done:?}, the row says {row:?}");

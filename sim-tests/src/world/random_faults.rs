@@ -11,6 +11,7 @@ use crate::workload::OrderPlan;
 use cloudlysis_core::aggregate;
 use cloudlysis_core::outbox::{Body, Destination, Row};
 use cloudlysis_core::saga::{Instance, Status, keys};
+use cloudlysis_core::wire::envelope::EventMessage;
 use cloudlysis_core::wire::headers::{Headers, NATS_MSG_ID};
 use cloudlysis_core::wire::id::CommandId;
 use cloudlysis_core::wire::stream::PlatformStream;
@@ -165,6 +166,13 @@ impl World {
 
         // A real stream no longer has the events of an erased aggregate.
         if self.oracles.is_erased(message.subject.as_ref()) {
+            return;
+        }
+
+        // The copy of an event without a version is a new event.
+        if EventMessage::decode_without_context(&message.subject, &message.payload)
+            .is_ok_and(|event| event.version == 0)
+        {
             return;
         }
 

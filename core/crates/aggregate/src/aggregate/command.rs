@@ -278,14 +278,17 @@ impl Aggregate {
     ) -> Result<Option<Reply>, Halt> {
         let command = &current.pending.command;
         let command_id = &command.command_id;
-        // `is_own`: this very request appended the events, so the response is no duplicate. The two faults are injected by
-        // tests.
+        // `is_own`: this very request appended the events, so the response is no duplicate. Tests inject the faults.
         let is_own = current.found_own
             || (current.appended && self.config.faults.has(faults::AGGREGATE_REPEAT_IS_NEW));
 
         let ignores_rows = current.appended && self.config.faults.has(faults::AGGREGATE_CONFLICT_IS_FOREIGN);
         let definition = self.config.definitions.get(&key.kind);
-        let accepted = CommandRow::repeated_by(key, command, definition, cx.txn())?;
+        let accepted = if self.config.faults.has(faults::AGGREGATE_SHARES_IDS) {
+            CommandRow::read(key, command_id, cx.txn())?
+        } else {
+            CommandRow::repeated_by(key, command, definition, cx.txn())?
+        };
         if let Some(CommandRow { seq, version, fingerprint, reply, caller }) = accepted
             && !ignores_rows
         {

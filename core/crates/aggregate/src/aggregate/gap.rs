@@ -11,6 +11,8 @@
 //! an empty data directory. A node may have applied events before they were lost. When it reads that event, it reads
 //! the whole event log again. Then all nodes have the same state, the one in the stream.
 //!
+//! A message with the version of another one counts as missing too: no node can apply it.
+//!
 //! Limit: if an event log has more than [`GAPS_MAX`](cloudlysis_machine::wire::envelope::GAPS_MAX) gaps, the last ones are merged into
 //! one.
 

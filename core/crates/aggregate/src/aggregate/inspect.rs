@@ -4,7 +4,7 @@
 //!
 //! It stores nothing, and no command is decided on it.
 
-use super::load::{is_applied, subject};
+use super::load::{command_of, is_applied, subject};
 use super::record::{AcceptedGaps, Position, Record};
 use super::{AggregateKey, StoredEvents, Tail};
 use cloudlysis_machine::faults::InjectedFaults;
@@ -98,6 +98,10 @@ impl<'d> Inspection<'d> {
     /// Applies the messages from [`next_seq`](Self::next_seq) on. Returns whether the inspection has ended.
     pub fn apply(&mut self, tail: &Tail, txn: &dyn ReadTxn) -> bool {
         for message in &tail.messages {
+            if self.record.is_erased {
+                return true;
+            }
+
             match self.apply_message(message, txn) {
                 // The row contains events that the stream has lost. The next command is decided without them.
                 Ok(Some(AcceptedGaps::More)) if !self.reloaded => {
@@ -132,15 +136,13 @@ impl<'d> Inspection<'d> {
             return Ok(None);
         }
 
-        match self.record.position_of(message.version) {
+        match self.record.position_of(&message) {
             Position::Next => {}
             Position::AfterGap(gap) => self.record.add_gap(gap, *seq),
-            Position::Earlier { last } => {
-                if !is_applied(&self.key, &message, &self.commands, txn).map_err(|halt| halt.to_string())? {
-                    return Err(format!("version {} follows version {last}", message.version));
-                }
-                // The message was stored twice.
-                self.record.tip().last_seq = *seq;
+            Position::Earlier => {
+                let is_copy =
+                    is_applied(&self.key, &message, &self.commands, txn).map_err(|halt| halt.to_string())?;
+                self.record.skip(*seq, &message, is_copy);
                 return Ok(None);
             }
         }
@@ -148,7 +150,7 @@ impl<'d> Inspection<'d> {
         self.record
             .apply(self.definition, *seq, &message, self.gas_max, InjectedFaults::NONE)
             .map_err(|error| error.to_string())?;
-        self.commands.extend(message.command_id.clone().map(|id| (id, *seq)));
+        self.commands.extend(command_of(&message).map(|id| (id, *seq)));
         Ok(GapsAccepted::of(&message).map(|accepted| self.record.accept(&accepted)))
     }
 }

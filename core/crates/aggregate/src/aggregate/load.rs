@@ -18,6 +18,7 @@ use cloudlysis_machine::wire::id::CommandId;
 use cloudlysis_machine::wire::stream::PlatformStream;
 use cloudlysis_machine::wire::subject::Route;
 use cloudlysis_manifest::manifest::AggregateDef;
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::mem;
 
@@ -101,6 +102,11 @@ impl Aggregate {
 
         let mut applied_commands = BTreeMap::new();
         for message in &tail.messages {
+            // Only another producer can publish after an erasure.
+            if record.is_erased {
+                break;
+            }
+
             match self.apply(key, &definition, &mut record, message, &mut applied_commands, cx)? {
                 Ok(()) => {}
                 Err(FoldError::Unreadable(detail)) => {
@@ -132,7 +138,7 @@ impl Aggregate {
             }
         }
 
-        if tail.complete {
+        if tail.complete || record.is_erased {
             self.on_tail_complete(key, &record, read_before, cx);
             return Ok(());
         }
@@ -195,19 +201,14 @@ impl Aggregate {
         };
         self.record_event_types(key, &decoded.events, message.seq - 1, cx);
 
-        match record.position_of(decoded.version) {
+        match record.position_of(&decoded) {
             Position::Next => {}
             Position::AfterGap(gap) if self.config.faults.has(faults::AGGREGATE_SKIPS_GAP) => {
                 record.version = gap.to;
             }
             Position::AfterGap(gap) => record.add_gap(gap, message.seq),
-            Position::Earlier { last } => {
-                if !is_applied(key, &decoded, applied_commands, cx.txn())? {
-                    let detail = format!("version {} follows version {last}", decoded.version);
-                    return Ok(Err(FoldError::Unreadable(detail)));
-                }
-                // The same events were stored again under another sequence. They are already applied.
-                record.tip().last_seq = message.seq;
+            Position::Earlier => {
+                record.skip(message.seq, &decoded, is_applied(key, &decoded, applied_commands, cx.txn())?);
                 return Ok(Ok(()));
             }
         }
@@ -219,7 +220,7 @@ impl Aggregate {
         }
 
         let version = record.tip().version;
-        if let Some(command_id) = decoded.command_id.clone() {
+        if let Some(command_id) = command_of(&decoded) {
             let fingerprint = message.headers.get(COMMAND_FINGERPRINT).and_then(Fingerprint::parse);
             if let Some(event) = decoded.refusal() {
                 RecordedRefusal::stage_row(key, &command_id, &event.payload, fingerprint, cx);
@@ -314,6 +315,12 @@ enum FoldError {
     RowHasLostEvents,
 }
 
+/// The id by which a copy of this message is recognised. Another producer may name no command: then its versions and events count.
+pub(super) fn command_of(message: &EventMessage) -> Option<CommandId> {
+    let of_events = || CommandId::derive(&["events", &json!([message.version, message.events]).to_string()]);
+    message.command_id.clone().or_else(|| (message.version > 0).then(of_events))
+}
+
 /// Whether the command of a message has a row, or is among `recent`: the commands that have none yet.
 pub(super) fn is_applied(
     key: &AggregateKey,
@@ -321,8 +328,7 @@ pub(super) fn is_applied(
     recent: &BTreeMap<CommandId, u64>,
     txn: &dyn ReadTxn,
 ) -> Result<bool, Halt> {
-    // Without a command, only the version identifies a message, as in views and sagas.
-    let Some(id) = &message.command_id else { return Ok(true) };
+    let Some(id) = &command_of(message) else { return Ok(false) };
     Ok(recent.contains_key(id)
         || CommandRow::read(key, id, txn)?.is_some()
         || RecordedRefusal::read(key, id, txn)?.is_some())

@@ -53,6 +53,7 @@
 //! - INV-AGG-11: a failed program or an invalid command is no refusal: it is not recorded, and no saga reacts to it.
 //! - INV-AGG-12: the rows of an aggregate's commands are removed only after its own row (`eviction`).
 //! - INV-AGG-13: no two aggregates of a type and a tenant get the same unique value (`unique`).
+//! - INV-AGG-14: the id of a command belongs to its caller: no caller gets the response to another one (`responses`).
 //!
 //! Not here: who may send a command, and what it means. Which command starts next: `scheduler`. Erased aggregates: `erase`.
 //! Requests that only read: `read`.

@@ -53,6 +53,9 @@ pub struct AfterGaps {
     pub gaps: Vec<Gap>,
     /// The sequence of the first message after the first gap.
     pub seq: u64,
+    /// That message has the version of another one.
+    #[serde(default)]
+    is_conflict: bool,
     /// The new row if the gaps are accepted.
     pub record: Record,
 }
@@ -62,10 +65,8 @@ pub struct AfterGaps {
 pub(super) enum Position {
     Next,
     AfterGap(Gap),
-    /// The record already has this version, and all up to `last`.
-    Earlier {
-        last: u64,
-    },
+    /// The record already has this version.
+    Earlier,
 }
 
 /// How accepted gaps compare with the gaps of a record.
@@ -164,36 +165,45 @@ impl Record {
         }
     }
 
-    /// Where a message whose first event has this version belongs.
-    pub(super) fn position_of(&mut self, version: u64) -> Position {
+    /// Where a message belongs.
+    pub(super) fn position_of(&mut self, message: &EventMessage) -> Position {
         // Like views, an aggregate applies the events of a producer that counts no versions.
-        if version == 0 {
+        if message.version == 0 || message.is_erasure() {
             return Position::Next;
         }
 
-        let last = self.tip().version;
-        match version.cmp(&(last + 1)) {
+        let next = self.tip().version + 1;
+        match message.version.cmp(&next) {
             Ordering::Equal => Position::Next,
-            Ordering::Greater => Position::AfterGap(Gap { from: last + 1, to: version - 1 }),
-            Ordering::Less => Position::Earlier { last },
+            Ordering::Greater => Position::AfterGap(Gap { from: next, to: message.version - 1 }),
+            Ordering::Less => Position::Earlier,
         }
     }
 
-    /// Adds a gap: these versions are missing before the message with this sequence.
+    /// Adds a gap that the message with this sequence shows.
     pub(super) fn add_gap(&mut self, gap: Gap, seq: u64) {
         if self.behind.is_none() {
             let record = self.clone();
-            self.behind = Some(Box::new(AfterGaps { gaps: Vec::new(), seq, record }));
+            let is_conflict = gap.from <= self.version;
+            self.behind = Some(Box::new(AfterGaps { gaps: Vec::new(), seq, is_conflict, record }));
         }
         let Some(after_gaps) = &mut self.behind else { return };
 
         // At the limit, the last gap grows to include the new one.
         let is_full = after_gaps.gaps.len() >= GAPS_MAX;
         match after_gaps.gaps.last_mut() {
-            Some(last) if is_full => last.to = gap.to,
+            Some(last) if is_full => *last = Gap { from: last.from.min(gap.from), to: last.to.max(gap.to) },
             Some(_) | None => after_gaps.gaps.push(gap),
         }
-        after_gaps.record.version = gap.to;
+        after_gaps.record.version = after_gaps.record.version.max(gap.to);
+    }
+
+    /// Passes a message whose version is taken. Unless it is a copy, its events are lost, like those of a gap.
+    pub(super) fn skip(&mut self, seq: u64, message: &EventMessage, is_copy: bool) {
+        if !is_copy {
+            self.add_gap(Gap { from: message.version, to: message.last_version() }, seq);
+        }
+        self.tip().last_seq = seq;
     }
 
     /// An operator accepts gaps. If these are all gaps of the record, it continues after them.
@@ -337,6 +347,15 @@ impl Record {
 impl fmt::Display for AfterGaps {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(Gap { from, to }) = self.gaps.first() else { return Ok(()) };
+        if self.is_conflict {
+            return write!(
+                f,
+                "sequence {}: other events already have version {from}. Drop this message with \
+                 `cloudlysis aggregate accept-gap`, and send its events again",
+                self.seq
+            );
+        }
+
         write!(
             f,
             "sequence {}: version {} follows version {}: events are missing. Restore the stream, or accept \

@@ -9,7 +9,7 @@ use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::json;
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::Wall;
-use cloudlysis_machine::wire::id::TenantId;
+use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -106,6 +106,17 @@ impl DeadLetters {
     /// When the row cannot be read.
     pub fn find(txn: &dyn ReadTxn, key: &DeadLetterKey) -> Result<Option<BlockedKey>, Halt> {
         Ok(Self::key_row(txn, key)?.map(|row| blocked_key(&key.0, row)))
+    }
+
+    /// Finds the key of a saga instance, if it is blocked.
+    ///
+    /// # Errors
+    /// When the row cannot be read.
+    pub fn of_instance(
+        txn: &dyn ReadTxn,
+        (tenant, saga, id): (&TenantId, &Name, &EntityId),
+    ) -> Result<Option<BlockedKey>, Halt> {
+        DeadLetterKey::instance(tenant, saga, id).map_or(Ok(None), |key| Self::find(txn, &key))
     }
 
     /// The blocked keys after `after`, at most `max` of them.

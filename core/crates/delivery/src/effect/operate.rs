@@ -32,7 +32,8 @@ use serde_json::Value;
 pub enum Verb {
     /// Call the service again. The attempts and the time limit start again.
     Retry {
-        /// Allows a repetition, although the manifest says at most once and the effect may have been carried out.
+        /// Allows a repetition, although the manifest says at most once and the effect may have been carried out. Also
+        /// allows a call that a recovery has requested after it repeated a read.
         may_repeat: bool,
         reason: Reason,
     },

@@ -1,6 +1,6 @@
 //! Attempts: sending lane heads, and handling the responses.
 
-use super::entry::{Body, Entry, Row, corrupt, message_headers};
+use super::entry::{Body, Entry, Origin, Row, corrupt, message_headers};
 use super::given_up::Failure;
 use super::registry::{faults, marks};
 use super::{
@@ -99,6 +99,7 @@ impl Outbox {
     ) -> Result<Option<Settlement>, Halt> {
         self.leave_flight(position);
         let Row { entry, enqueued_at } = self.tracked_row(position, cx)?;
+        let response = response.for_origin(&entry.origin);
         let failure = match &response {
             Response::NotDone => Failure::NotNow,
             Response::Unavailable(detail) => Failure::Unavailable(detail.clone()),
@@ -468,7 +469,20 @@ enum Response {
     Looked(Outcome<Found, Infallible>),
 }
 
+const TOO_LARGE: &str = "too_large";
+
 impl Response {
+    /// No saga is told if a result or a signal is refused. So one that is too large for the broker becomes a dead letter.
+    fn for_origin(self, origin: &Origin) -> Self {
+        if let (Self::End(End::Refused(refusal)), Origin::EffectResult { .. } | Origin::Signal { .. }) =
+            (&self, origin)
+            && refusal.code == TOO_LARGE
+        {
+            return Self::Failed(refusal.clone());
+        }
+        self
+    }
+
     fn of_command(outcome: Outcome<CommandAccepted, CommandRefused>) -> Self {
         match outcome {
             Outcome::Done(accepted) => Self::End(End::Accepted(accepted)),
@@ -486,7 +500,7 @@ impl Response {
             Outcome::Refused(PublishRefused::Conflict) => Self::Conflict,
             Outcome::Refused(PublishRefused::Full | PublishRefused::Misconfigured { .. }) => Self::NotDone,
             Outcome::Refused(PublishRefused::TooLarge) => {
-                let refusal = Refusal::new("too_large", "the message is larger than the broker allows");
+                let refusal = Refusal::new(TOO_LARGE, "the message is larger than the broker allows");
                 Self::End(End::Refused(refusal))
             }
             Outcome::Unknown => Self::Unknown(None),

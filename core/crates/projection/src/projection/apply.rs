@@ -1,6 +1,7 @@
 //! Applies one event message to a view, or makes it a dead letter.
 //!
-//! The event that erases an aggregate waits for nothing: it replaces the dead letters of its source, and may follow a gap.
+//! The event that erases an aggregate waits for nothing: it replaces the dead letters of its source, and may follow a gap. What
+//! another producer publishes after it is left out.
 
 use super::registry::{faults, marks};
 use super::rows::{Failed, RowUpdate, Run};
@@ -234,17 +235,27 @@ impl Projection {
     ) -> Result<Result<(), Cause>, Halt> {
         let source_key = keys::view_source(&message.tenant, view, &message.aggregate, &message.id);
         let mut source = Self::source(&source_key, cx.txn())?;
+        // Injected fault: events after an erasure are applied.
+        if source.is_erased && !self.config.faults.has(faults::PROJECTION_FORGETS_ERASURE) {
+            return Ok(Ok(()));
+        }
+
         // A version that was built from a later sequence may lack the first events of the aggregate.
-        let may_begin_later = source.version == 0 && self.versions[view].from_seq > 1;
-        source.open |= may_begin_later || message.is_erasure();
+        source.open |= source.version == 0 && self.versions[view].from_seq > 1;
 
         // A producer that does not count versions sends zero. Then neither repeats nor gaps can be noticed.
         let has_version = message.version > 0;
-        if has_version && !self.config.faults.has(faults::PROJECTION_SKIP_DEDUPE) {
+        if has_version && !message.is_erasure() && !self.config.faults.has(faults::PROJECTION_SKIP_DEDUPE) {
             if message.last_version() <= source.version {
                 cx.mark(marks::PROJECTION_REPEATED);
                 return Ok(Ok(()));
             }
+            if message.version <= source.version {
+                // Another message has its first version, so its aggregate drops it too.
+                cx.put(Table::ViewSource, &source_key, &source.dropped(message.last_version()).encode());
+                return Ok(Ok(()));
+            }
+
             let follows_accepted_gap = message.version > source.version + 1 && {
                 let gap = Gap { from: source.version + 1, to: message.version - 1 };
                 self.is_gap_accepted(view, message, gap, cx.txn())?
@@ -292,7 +303,9 @@ impl Projection {
             version.write(tenant, id, before.as_ref(), after.as_ref(), cx);
         }
 
-        if has_version {
+        if message.is_erasure() {
+            cx.put(Table::ViewSource, &source_key, &Source::erased(message.version).encode());
+        } else if has_version {
             let applied = source.applied(message.version, message.last_version());
             cx.put(Table::ViewSource, &source_key, &applied.encode());
         }

@@ -16,10 +16,13 @@ pub struct Source {
     pub dropped: u64,
     /// The last dropped message was unreadable, so the next message may have any later version.
     pub open: bool,
+    /// The aggregate is erased, so no later message is applied.
+    pub is_erased: bool,
 }
 
 impl Source {
-    /// Decodes a row: a version, and the number of dropped versions if there are any.
+    /// Decodes a row: a version, and the number of dropped versions if there are any. An erased aggregate has that long form
+    /// with zeros, which earlier releases can read and have never written.
     ///
     /// # Errors
     /// [`Halt::Corrupt`] when the row is invalid.
@@ -30,7 +33,8 @@ impl Source {
         match (rest.split_first_chunk::<8>(), rest) {
             (_, []) => Ok(Self { version, ..Self::default() }),
             (Some((dropped, [open @ (0 | 1)])), _) => {
-                Ok(Self { version, dropped: u64::from_be_bytes(*dropped), open: *open == 1 })
+                let dropped = u64::from_be_bytes(*dropped);
+                Ok(Self { version, dropped, open: *open == 1, is_erased: dropped == 0 && *open == 0 })
             }
             (Some(_) | None, _) => Err(corrupt()),
         }
@@ -38,7 +42,7 @@ impl Source {
 
     pub(super) fn encode(self) -> Vec<u8> {
         let mut row = self.version.to_be_bytes().to_vec();
-        if self.dropped > 0 || self.open {
+        if self.dropped > 0 || self.open || self.is_erased {
             row.extend_from_slice(&self.dropped.to_be_bytes());
             row.push(u8::from(self.open));
         }
@@ -53,20 +57,30 @@ impl Source {
     /// The progress after a message with the versions `first` to `last` was applied. Versions before it that are missing
     /// count as dropped.
     pub(super) const fn applied(self, first: u64, last: u64) -> Self {
-        Self { version: last, dropped: self.dropped + (first - 1).saturating_sub(self.version), open: false }
+        Self {
+            version: last,
+            dropped: self.dropped + (first - 1).saturating_sub(self.version),
+            open: false,
+            ..self
+        }
+    }
+
+    /// The progress after the event `erased`, which has this version.
+    pub(super) const fn erased(version: u64) -> Self {
+        Self { version, dropped: 0, open: false, is_erased: true }
     }
 
     /// The progress after a message was dropped, together with versions that are missing before it.
     pub(super) const fn dropped(self, last: u64) -> Self {
-        if last <= self.version {
+        if last <= self.version || self.is_erased {
             return self;
         }
-        Self { version: last, dropped: self.dropped + last - self.version, open: false }
+        Self { version: last, dropped: self.dropped + last - self.version, open: false, ..self }
     }
 
     /// The progress after an unreadable message was dropped.
     pub(super) const fn dropped_unreadable(self) -> Self {
-        Self { open: true, ..self }
+        Self { open: !self.is_erased, ..self }
     }
 }
 
@@ -77,11 +91,11 @@ mod tests {
     #[test]
     fn rows_are_decoded_including_those_of_earlier_releases() {
         for (version, dropped, open) in [(7, 0, false), (7, 2, false), (0, 0, true)] {
-            let source = Source { version, dropped, open };
+            let source = Source { version, dropped, open, is_erased: false };
             assert_eq!(Source::decode(&source.encode()), Ok(source));
         }
         assert_eq!(Source::decode(&7_u64.to_be_bytes()), Ok(Source { version: 7, ..Source::default() }));
-        let longest = Source { version: 7, dropped: 1, open: true }.encode();
+        let longest = Source { version: 7, dropped: 1, open: true, is_erased: false }.encode();
         assert!((0..longest.len()).all(|len| len == 8 || Source::decode(&longest[..len]).is_err()));
     }
 
@@ -95,6 +109,6 @@ mod tests {
         assert_eq!(source.dropped(4), source, "it was applied before");
         let source = source.dropped_unreadable();
         assert!(source.is_next(6) && source.is_next(9) && !source.is_next(5));
-        assert_eq!(source.applied(8, 9), Source { version: 9, dropped: 5, open: false });
+        assert_eq!(source.applied(8, 9), Source { version: 9, dropped: 5, ..Source::default() });
     }
 }

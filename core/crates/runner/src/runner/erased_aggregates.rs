@@ -11,7 +11,7 @@
 //!
 //! A holder loses its data when it has finished. Until then it is checked again whenever something ends.
 //!
-//! Durable: `erasure`. Lost on purpose: the progress of a pass. It begins again after a start.
+//! Durable: `erasure`, and the sequence of each `erased` in `saga_forgotten`. Lost on purpose: the progress of a pass. It begins again after a start.
 //!
 //! - INV-ERS-3: after the erasure of an aggregate, no store has its data, and other aggregates keep theirs.
 //!
@@ -79,6 +79,15 @@ pub fn remains(txn: &dyn ReadTxn, tenant: &TenantId, source: &Source, max: usize
     })
 }
 
+/// Whether another producer has published this message after its aggregate was erased. No saga gets it.
+pub(super) fn follows_erasure(message: &EventMessage, stream_seq: u64, txn: &dyn ReadTxn) -> Result<bool> {
+    let key = pending_key(&message.tenant, &(message.aggregate.clone(), message.id.clone()));
+    Ok(txn
+        .get(Table::SagaForgotten, &key)?
+        .and_then(keys::parse_position)
+        .is_some_and(|seq| seq < stream_seq))
+}
+
 type Row = (Vec<u8>, Vec<u8>);
 
 /// At most `max` rows with this prefix, after a key.
@@ -140,10 +149,11 @@ impl Erasures {
     }
 
     /// Records an erased aggregate.
-    pub(super) fn add(&mut self, now: Now, message: &EventMessage, cx: &mut StoreCx<'_>) {
+    pub(super) fn add(&mut self, now: Now, message: &EventMessage, stream_seq: u64, cx: &mut StoreCx<'_>) {
         let source = (message.aggregate.clone(), message.id.clone());
         let key = pending_key(&message.tenant, &source);
         cx.put(Table::Erasure, &key, b"");
+        cx.put(Table::SagaForgotten, &key, &keys::position(stream_seq));
         cx.remove_copies(now);
 
         // If it is recorded again, the running pass may be past its new instances. So it is left to the next one.
@@ -180,6 +190,61 @@ impl Erasures {
         if self.needs_pass {
             self.check_again(now);
         }
+        Ok(())
+    }
+
+    /// Does the next step of a pass, or begins one.
+    pub(super) fn step(
+        &mut self,
+        now: Now,
+        sagas: &mut Sagas,
+        dead_letters: &mut DeadLetters,
+        fairness: &Fairness,
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
+        let Some(mut pass) = self.pass.take() else { return self.begin_pass(now, fairness, cx) };
+
+        let has_more = match pass.stage {
+            Stage::DeadLetters | Stage::DeadLettersAgain => {
+                pass.search_dead_letters(now, sagas, dead_letters, cx)?
+            }
+            Stage::Instances => pass.search_instances(now, sagas, cx)?,
+            Stage::Holders => pass.erase_holders(now, sagas, cx)?,
+        };
+        if !has_more {
+            pass.after.clear();
+            pass.stage = match pass.stage {
+                Stage::DeadLetters => Stage::Instances,
+                Stage::Instances => Stage::DeadLettersAgain,
+                Stage::DeadLettersAgain => Stage::Holders,
+                Stage::Holders => {
+                    pass.aggregates.iter().for_each(|key| cx.delete(Table::Erasure, key));
+                    return self.end_pass(now, &pass, cx.txn());
+                }
+            };
+        }
+
+        self.pass = Some(pass);
+        Ok(())
+    }
+
+    /// Begins a pass. It leaves out the tenants with deferred messages: an earlier event may be among them.
+    fn begin_pass(&mut self, now: Now, fairness: &Fairness, cx: &mut Cx<'_>) -> Result<()> {
+        let pending = rows_after(cx.txn(), Table::Erasure, PENDING.as_bytes(), b"", AGGREGATES_MAX)?;
+        let is_deferred = |tenant: &TenantId| fairness.deadline(|flow| flow.tenant == *tenant).is_some();
+
+        let mut pass = Pass::begin(now);
+        for (key, _) in &pending {
+            if let Some((tenant, ..)) = parse_named(PENDING, key).filter(|(tenant, ..)| !is_deferred(tenant))
+            {
+                pass.add(key, &tenant);
+            }
+        }
+
+        erase_kept_messages(now, |tenant, source| pass.is_erased(tenant, source), cx)?;
+
+        self.needs_pass = pending.len() == AGGREGATES_MAX || pass.aggregates.len() < pending.len();
+        self.pass = Some(pass);
         Ok(())
     }
 }
@@ -292,83 +357,19 @@ impl Pass {
     }
 
     /// Removes the data of the next holders that have finished. Returns whether there were any holders.
-    fn erase_holders(
-        &mut self,
-        now: Now,
-        sagas: &mut Sagas,
-        dead_letters: &mut DeadLetters,
-        cx: &mut Cx<'_>,
-    ) -> Result<bool> {
+    fn erase_holders(&mut self, now: Now, sagas: &mut Sagas, cx: &mut Cx<'_>) -> Result<bool> {
         let holders = rows_after(cx.txn(), Table::Erasure, HOLDER, &self.after, ROWS_MAX)?;
         for (holder, instance) in &holders {
             self.after.clone_from(holder);
             let Some((tenant, saga, correlation)) = keys::parse_saga(instance) else { continue };
 
-            let key = DeadLetterKey::instance(&tenant, &saga, &correlation);
-            let is_blocked = key.map_or(Ok(false), |key| dead_letters.is_blocked(&key, cx.txn()))?;
+            let is_blocked = DeadLetters::of_instance(cx.txn(), (&tenant, &saga, &correlation))?.is_some();
             if !is_blocked && sagas.instances.erase_data((&tenant, &saga, &correlation), cx)? {
                 cx.delete(Table::Erasure, holder);
                 cx.remove_copies(now);
             }
         }
         Ok(!holders.is_empty())
-    }
-}
-
-impl Erasures {
-    /// Does the next step of a pass, or begins one.
-    pub(super) fn step(
-        &mut self,
-        now: Now,
-        sagas: &mut Sagas,
-        dead_letters: &mut DeadLetters,
-        fairness: &Fairness,
-        cx: &mut Cx<'_>,
-    ) -> Result<()> {
-        let Some(mut pass) = self.pass.take() else { return self.begin_pass(now, fairness, cx) };
-
-        let has_more = match pass.stage {
-            Stage::DeadLetters | Stage::DeadLettersAgain => {
-                pass.search_dead_letters(now, sagas, dead_letters, cx)?
-            }
-            Stage::Instances => pass.search_instances(now, sagas, cx)?,
-            Stage::Holders => pass.erase_holders(now, sagas, dead_letters, cx)?,
-        };
-        if !has_more {
-            pass.after.clear();
-            pass.stage = match pass.stage {
-                Stage::DeadLetters => Stage::Instances,
-                Stage::Instances => Stage::DeadLettersAgain,
-                Stage::DeadLettersAgain => Stage::Holders,
-                Stage::Holders => {
-                    pass.aggregates.iter().for_each(|key| cx.delete(Table::Erasure, key));
-                    return self.end_pass(now, &pass, cx.txn());
-                }
-            };
-        }
-
-        self.pass = Some(pass);
-        Ok(())
-    }
-
-    /// Begins a pass. It leaves out the tenants with deferred messages: an earlier event may be among them.
-    fn begin_pass(&mut self, now: Now, fairness: &Fairness, cx: &mut Cx<'_>) -> Result<()> {
-        let pending = rows_after(cx.txn(), Table::Erasure, PENDING.as_bytes(), b"", AGGREGATES_MAX)?;
-        let is_deferred = |tenant: &TenantId| fairness.deadline(|flow| flow.tenant == *tenant).is_some();
-
-        let mut pass = Pass::begin(now);
-        for (key, _) in &pending {
-            if let Some((tenant, ..)) = parse_named(PENDING, key).filter(|(tenant, ..)| !is_deferred(tenant))
-            {
-                pass.add(key, &tenant);
-            }
-        }
-
-        erase_kept_messages(now, |tenant, source| pass.is_erased(tenant, source), cx)?;
-
-        self.needs_pass = pending.len() == AGGREGATES_MAX || pass.aggregates.len() < pending.len();
-        self.pass = Some(pass);
-        Ok(())
     }
 }
 

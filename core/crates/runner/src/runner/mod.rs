@@ -140,9 +140,8 @@ pub enum Input {
     },
     /// A message for a saga instance that is never deferred: the instance reacts now, unless it is blocked.
     SagaReceived(Incoming),
-    /// A message for a saga instance that can still be deferred, if its flow must wait. Otherwise it is handled like
-    /// [`Self::SagaReceived`].
-    SagaMessageArrived(Incoming),
+    /// A message for a saga instance that is deferred if its flow must wait.
+    DeferOrReceive(Incoming),
     /// The next message in the inbox of the instance with this row can be applied.
     InboxDue(Vec<u8>),
     /// A recovery can go on.
@@ -243,10 +242,8 @@ pub enum Timer {
     Consumer(consumer::Timer),
     Outbox(outbox::Timer),
     Effect(effect::Timer),
-    /// Timers of sagas.
-    Schedule,
-    /// Schedules.
-    Recurring,
+    SagaTimers,
+    Schedules,
     /// Dead letters can be released, or must be stored.
     DeadLetters,
     /// There are deferred messages.
@@ -424,35 +421,26 @@ impl Machine for Runner {
             .map(|(at, timer)| (at, Timer::Consumer(timer)));
         let outbox = self.outbox.deadline().map(|(at, timer)| (at, Timer::Outbox(timer)));
         let effects = self.effects.deadline().map(|(at, timer)| (at, Timer::Effect(timer)));
-        let schedule = self.timers.deadline().map(|at| (at, Timer::Schedule));
-        let recurring = self.schedules.deadline().map(|at| (at, Timer::Recurring));
-        let dead_letters = self.dead_letters.deadline().map(|at| (at, Timer::DeadLetters));
-        let retention = [
-            self.retention.deadline(),
-            self.erasures.deadline(),
-            self.sagas.instances.index.rebuild_deadline(),
-        ];
-        let retention = retention.into_iter().flatten().min().map(|at| (at, Timer::Retention));
-        let recovery = self.recovery_deadline().map(|at| (at, Timer::Recovery));
-        let deferred = self.fairness.deadline(|_| true).map(|at| (at, Timer::Deferred));
-        let held = self.streams.held_deadline().map(|at| (at, Timer::Held));
-        let given_up = self.can_store_given_up().then_some((Mono::ZERO, Timer::DeadLetters));
-        let batches = self.batches.deadline().map(|at| (at, Timer::Batch));
         let drain = self.drain.deadline(self.remaining()).map(|at| (at, Timer::Drain));
 
         // Timers, schedules and batches wait until the streams were read again. A runner that stops begins no new work.
-        let (schedule, recurring, batches) = if self.streams.reads_past_events() {
-            (None, None, None)
-        } else {
-            (schedule, recurring, batches)
-        };
-        let new_work = if self.drain.is_stopping() {
-            None
-        } else {
-            let deadlines =
-                [schedule, recurring, held, recovery, dead_letters, deferred, retention, given_up, batches];
-            deadlines.into_iter().flatten().min_by_key(|(at, _)| *at)
-        };
+        let has_read_past = !self.streams.reads_past_events();
+        let new_work = [
+            (self.timers.deadline().filter(|_| has_read_past), Timer::SagaTimers),
+            (self.schedules.deadline().filter(|_| has_read_past), Timer::Schedules),
+            (self.streams.held_deadline(), Timer::Held),
+            (self.recovery_deadline(), Timer::Recovery),
+            (self.dead_letters.deadline(), Timer::DeadLetters),
+            (self.fairness.deadline(|_| true), Timer::Deferred),
+            (self.retention.deadline(), Timer::Retention),
+            (self.erasures.deadline(), Timer::Retention),
+            (self.sagas.instances.index.rebuild_deadline(), Timer::Retention),
+            (self.can_store_given_up().then_some(Mono::ZERO), Timer::DeadLetters),
+            (self.batches.deadline().filter(|_| has_read_past), Timer::Batch),
+        ];
+        let new_work = new_work.into_iter().filter_map(|(at, timer)| Some((at?, timer)));
+        let new_work = new_work.filter(|_| !self.drain.is_stopping());
+
         consumers.chain(outbox).chain(effects).chain(new_work).chain(drain).min_by_key(|(at, _)| *at)
     }
 
@@ -528,7 +516,7 @@ impl Runner {
 
             // Sagas and schedules.
             Input::SagaReceived(incoming) => self.on_received(now, &incoming, cx),
-            Input::SagaMessageArrived(incoming) => self.on_saga_message_arrived(now, &incoming, cx),
+            Input::DeferOrReceive(incoming) => self.defer_or_receive(now, &incoming, cx),
             Input::InboxDue(row) => self.on_inbox_due(now, &row, cx),
             Input::RecoveryDue { remaining } => self.on_recovery_due(now, remaining, cx),
             Input::CompressionDue => {

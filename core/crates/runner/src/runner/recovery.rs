@@ -1,4 +1,4 @@
-//! All places where a runner calls its recovery. The rules are in `saga::recovery`.
+//! Connects a runner with its recovery. `saga::recovery` has the rules, and lists its other callers.
 
 use super::Runner;
 use super::streams::order::Stream;
@@ -69,7 +69,7 @@ impl Runner {
     pub(super) fn on_recovery_due(&mut self, now: Now, remaining: u64, cx: &mut Cx<'_>) -> Result<()> {
         if remaining == 0 {
             let is_idle = self.fairness.messages() == 0;
-            return self.recovery.step(now, &mut self.sagas, is_idle, self.dead_letters.keys() > 0, cx);
+            return self.recovery.step(now, &mut self.sagas, is_idle, &self.dead_letters, cx);
         }
 
         cx.then(Input::RecoveryDue { remaining: remaining - 1 });

@@ -10,6 +10,7 @@ cloudlysis_machine::register! {
 
     faults: InjectedFault {
         RUNNER_TICK_FOLLOWS_TICK = "RunnerTickFollowsTick", "a tick asks for the next tick as a follow-up, instead of waiting for its deadline";
+        RUNNER_FORGETS_ERASURE = "RunnerForgetsErasure", "sagas get the events that another producer publishes for an erased aggregate";
         RESTORE_TRUSTS_BACKUP = "RestoreTrustsBackup", "a restored runner continues as if it had done nothing since the backup";
         RETENTION_TOO_SOON = "RetentionTooSoon", "finished instances and effects are removed after half of their retention";
         DRAIN_CALLS_ON = "DrainCallsOn", "a stopped runner starts new calls";

@@ -31,7 +31,7 @@ use crate::saga::recovery::holds;
 use crate::saga::store::Instances;
 use crate::saga::{Instance, keys};
 use cloudlysis_consumer::consumer::CheckpointedConsumer;
-use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
+use cloudlysis_consumer::dead_letters::DeadLetters;
 use cloudlysis_delivery::retention::{self, FinishedKind};
 use cloudlysis_machine::wire::id::{Name, TenantId};
 use cloudlysis_machine::wire::stream::ConsumerName;
@@ -226,8 +226,7 @@ impl Retention {
                 let corrupt = || Table::Ended.corrupt("a key is not the key of an instance");
                 let (tenant, saga, correlation) = keys::parse_saga(row).ok_or_else(corrupt)?;
 
-                let key = DeadLetterKey::instance(&tenant, &saga, &correlation);
-                let blocked = key.map(|key| DeadLetters::find(cx.txn(), &key)).transpose()?.flatten();
+                let blocked = DeadLetters::of_instance(cx.txn(), (&tenant, &saga, &correlation))?;
                 if blocked.is_some() || holds::exist(cx.txn(), row)? {
                     Self::restart_retention(now, ended, cx)?;
                     return Ok(Removal::StillNeeded);

@@ -413,7 +413,7 @@ impl Sagas {
 
         let cause = &format!("undoing/{nth}");
         let definition = self.definitions.of(saga, &instance, cx)?;
-        let time = (now, Age::of_compensation_step(step, &instance));
+        let time = (now, if instance.is_rebuilt { Age::Old } else { Age::New });
         let transition =
             Transition::new((tenant, saga, correlation), key, &definition, cause, time, self.settings);
         let requests = transition.take_compensation_step(&mut instance, step, cx)?;

@@ -205,16 +205,12 @@ impl Schedules {
         due: Wall,
     ) -> Option<Occurrence> {
         row.fired = Some(Fired { due, at: now.wall });
-        match self.begin(def, key, row, due, FiredBy::Calendar) {
-            Ok(occurrence) => {
-                row.counts.fired += 1;
-                Some(occurrence)
-            }
-            Err(error) => {
-                row.record_error(&error.to_string());
-                None
-            }
+        let result = self.begin(def, key, row, due, FiredBy::Calendar);
+        match &result {
+            Ok(_) => row.counts.fired += 1,
+            Err(error) => row.record_error(&error.to_string()),
         }
+        result.ok()
     }
 
     /// Creates an occurrence, and stores that it is running.

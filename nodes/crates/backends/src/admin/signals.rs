@@ -11,13 +11,14 @@
 //! id of a command belongs to one aggregate. In the stream, ids are unique only within a saga. So the id in the stream is
 //! derived from the instance, the caller and the id that it has chosen.
 
-use super::fields;
 use super::sagas::{Key, Sagas};
+use super::{fields, rows};
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::json::check_payload_depth;
 use cloudlysis_core::program::GAS_MAX_DEFAULT;
 use cloudlysis_core::saga::{self, SignalWithoutEffect};
 use cloudlysis_core::source::exact;
+use cloudlysis_core::store::Table;
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::{Occurrence, PAYLOAD_BYTES_MAX, WorkflowEvent};
 use cloudlysis_core::wire::headers;
@@ -156,7 +157,18 @@ impl Sagas {
             self.catch_up(key).await?;
             refusal = check(self.snapshots.up_to_date().await);
         }
+        if refusal.is_err() && self.may_be_rebuilt_later(key).await? {
+            let detail = "a recovery may still rebuild this child: send the signal again later";
+            return Err(AdminError::new(Kind::Unavailable, "busy", detail));
+        }
         refusal?.map_or(Ok(()), |reason| Err(signal_refusal(key, &reason)))
+    }
+
+    /// After a lost store, a child exists only when its parent has reached that step again.
+    async fn may_be_rebuilt_later(&self, key: &Key) -> Result<bool, AdminError> {
+        let is_child = self.current_definition(&key.saga).is_some_and(|saga| saga.starts_on_parent);
+        Ok(is_child
+            && rows::read(&self.snapshots.up_to_date().await, |txn| Table::Recovery.has_any(txn, b""))?)
     }
 
     /// Finds the signal that an earlier request with the same id has stored, and checks that it is the same signal.

@@ -49,7 +49,7 @@ fn the_refusals_of_a_stranger_do_not_replace_those_of_others() {
 }
 
 #[test]
-fn a_row_of_an_import_and_a_command_without_a_caller_count_for_all_callers() {
+pub(super) fn a_row_of_an_import_and_a_command_without_a_caller_count_for_all_callers() {
     let id = format!("import-{}-1", "a".repeat(32));
     let commands = [
         from("old", add("tea", &id, 1)),

@@ -109,3 +109,18 @@ schemas: { commands: { in_schema: { properties: { email: { pattern: '^b' } } } }
         assert_eq!((is_quoted(""), is_quoted("personal: [email]")), (true, false), "{name}");
     }
 }
+
+#[test]
+fn nothing_that_follows_the_erasure_is_read() {
+    let mut log = EventLog::new(Style::Single);
+    let stale = with_tea(&mut log);
+    erase(&mut harness(&mut log), &mut log, "tea", 4);
+    for body in [r#"{"event_type": "stock_added", "version": 9}"#, "{"] {
+        log.store_message(&super::subject(&add("tea", "x", 1)), Default::default(), body);
+    }
+
+    for mut node in [stale, harness(&mut log)] {
+        assert_eq!(erase(&mut node, &mut log, "tea", 5), ["5: accepted 3 v3 again"]);
+        assert_nothing_is_left(&node);
+    }
+}

@@ -107,7 +107,30 @@ fn every_node_shows_the_state_on_which_the_next_command_is_decided() {
     let mut other = messages(&log).pop().expect("a message");
     other.command_id = "another".parse().ok();
     log.store_message(&stored_subject, other.context.headers(&other.tenant), other.encode());
-    assert_eq!(inspect(&fresh, &log), Err("sequence 9: version 7 follows version 7".to_owned()));
+    let problem = inspect(&fresh, &log).expect("a state").behind.expect("a conflict").to_string();
+    assert!(problem.starts_with("sequence 9: other events already have version 7"), "{problem}");
+}
+
+#[test]
+fn other_events_with_a_version_that_is_taken_are_dropped_only_by_an_operator() {
+    let mut log = EventLog::new(Style::Single);
+    let mut node = harness(&mut log);
+    for (version, qty) in [(1, 1), (2, 2), (1, 1), (1, 40), (3, 3)] {
+        let body =
+            serde_json::json!({ "event_type": "stock_added", "payload": { "qty": qty }, "version": version });
+        log.store_message(&subject(&add("tea", "x", 1)), Default::default(), body.to_string());
+    }
+
+    let response = submit(&mut node, &mut log, 1, reserve("tea", "o-1", 7)).concat();
+    assert!(
+        response.starts_with("1: unreadable sequence 4: other events already have version 1"),
+        "{response}"
+    );
+    assert_eq!(accept(&mut node, &mut log, 2), ["2: refused gap_accepted"]);
+
+    let mut fresh = harness(&mut log);
+    assert_eq!(submit(&mut fresh, &mut log, 3, reserve("tea", "o-1", 7)), ["3: refused out_of_stock"]);
+    assert_eq!(submit(&mut node, &mut log, 4, reserve("tea", "o-2", 6)), ["4: accepted 7 v5"]);
 }
 
 #[test]

@@ -63,6 +63,10 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::AGGREGATE_REPEAT_IS_NEW, repeated::a_repeated_command_is_a_duplicate_at_a_new_node),
     (faults::AGGREGATE_EVICTS_COMMANDS, eviction::the_older_half_is_removed_and_its_commands_are_still_known),
     (faults::AGGREGATE_SKIP_UPCAST, definitions::old_payloads_are_converted_before_they_are_applied),
+    (
+        faults::AGGREGATE_SHARES_IDS,
+        callers::a_row_of_an_import_and_a_command_without_a_caller_count_for_all_callers,
+    ),
     (faults::AGGREGATE_TAKES_OPEN_CLAIM, unique::a_claim_is_respected_until_it_is_expired),
 ];
 

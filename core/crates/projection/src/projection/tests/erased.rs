@@ -9,7 +9,7 @@ use cloudlysis_machine::wire::envelope::Event;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// Applies those events of `tea` whose bits are set, an event of `mug`, and the erasure of `tea`.
+/// Applies those events of `tea` whose bits are set, an event of `mug`, the erasure of `tea`, and later events of another producer.
 fn after_erasure(view: &str, remaining: u8) -> Harness<Projection> {
     let mut upstream = Upstream::default();
     let mut node = Harness::new(config_with("odd", view));
@@ -23,6 +23,9 @@ fn after_erasure(view: &str, remaining: u8) -> Harness<Projection> {
     }
     store(&mut upstream, &message("acme", "mug", 1, vec![added(5)]));
     store(&mut upstream, &message("acme", "tea", 4, vec![Event::erasure(None)]));
+    for version in [0, 5, 9] {
+        store(&mut upstream, &message("acme", "tea", version, vec![added(3)]));
+    }
     consume(&mut node, &mut upstream, "odd");
 
     assert_eq!(
@@ -35,7 +38,20 @@ fn after_erasure(view: &str, remaining: u8) -> Harness<Projection> {
 }
 
 #[test]
-fn the_row_and_the_dead_letters_are_removed_whichever_events_were_read() {
+fn a_message_whose_first_version_is_taken_is_dropped_whole() {
+    let mut upstream = Upstream::default();
+    let mut node = Harness::new(config_with("odd", ODD));
+    bind(&mut node, &mut upstream, "odd");
+    for (version, events, qty) in [(1, vec![added(1)], 1), (1, vec![added(2); 2], 1), (3, vec![added(3)], 3)]
+    {
+        store(&mut upstream, &message("acme", "tea", version, events));
+        consume(&mut node, &mut upstream, "odd");
+        assert_eq!(value(&node, "odd", "acme", "tea")["qty"], qty);
+    }
+}
+
+#[test]
+pub(super) fn the_row_and_the_dead_letters_are_removed_whichever_events_were_read() {
     for remaining in 0..8 {
         assert_eq!(value(&after_erasure(ODD, remaining), "odd", "acme", "tea"), Value::Null, "{remaining:b}");
     }

@@ -44,6 +44,10 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::PROJECTION_FORGET_DROPPED, redrive::a_dropped_event_is_recorded_and_later_events_are_applied),
     (faults::PROJECTION_ROW_WITHOUT_CHECKPOINT, script::a_row_and_its_checkpoint_are_one_commit),
     (faults::PROJECTION_FORGETS_UPCASTS, upcasts::an_upcast_that_is_taken_back_leaves_no_trace),
+    (
+        faults::PROJECTION_FORGETS_ERASURE,
+        erased::the_row_and_the_dead_letters_are_removed_whichever_events_were_read,
+    ),
     (faults::DEAD_LETTER_NOT_STORED, script::a_dead_letter_and_the_checkpoint_are_one_commit),
     (
         faults::PROJECTION_READ_PASSES_DEAD_LETTER,

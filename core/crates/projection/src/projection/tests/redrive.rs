@@ -78,7 +78,11 @@ pub(super) fn a_dropped_event_is_recorded_and_later_events_are_applied() {
     assert!(matches!(request(&mut harness, skip), Ok(DeadLetterResult::Key { changed: false, .. })), "once");
     replay_all(&mut harness);
     assert_eq!((value(&harness, VIEW, "acme", "tea"), blocked_keys(&harness)), (json!({ "qty": 7 }), vec![]));
-    assert_eq!(source(&harness), Source { version: 3, dropped: 1, open: false }, "INV-PRJ-3");
+    assert_eq!(
+        source(&harness),
+        Source { version: 3, dropped: 1, open: false, is_erased: false },
+        "INV-PRJ-3"
+    );
     store(&mut upstream, &message("acme", "tea", 4, vec![added(8)]));
     consume(&mut harness, &mut upstream, VIEW);
     assert_eq!(value(&harness, VIEW, "acme", "tea"), json!({ "qty": 8 }));
@@ -92,7 +96,7 @@ fn all_events_of_a_blocked_source_can_be_discarded() {
     request(&mut harness, Verb::Discard { selection }).expect("discards");
     harness.advance(1_000);
     assert_eq!((value(&harness, VIEW, "acme", "tea"), blocked_keys(&harness)), (json!({ "qty": 5 }), vec![]));
-    assert_eq!(source(&harness), Source { version: 3, dropped: 2, open: false });
+    assert_eq!(source(&harness), Source { version: 3, dropped: 2, open: false, is_erased: false });
     store(&mut upstream, &message("acme", "tea", 4, vec![added(8)]));
     consume(&mut harness, &mut upstream, VIEW);
     assert_eq!(value(&harness, VIEW, "acme", "tea"), json!({ "qty": 8 }));
@@ -113,7 +117,7 @@ fn the_message_after_a_dropped_unreadable_one_shows_its_versions() {
     }
     consume(&mut harness, &mut upstream, VIEW);
     assert_eq!((value(&harness, VIEW, "acme", "tea"), blocked_keys(&harness)), (json!({ "qty": 4 }), vec![]));
-    assert_eq!(source(&harness), Source { version: 4, dropped: 1, open: false });
+    assert_eq!(source(&harness), Source { version: 4, dropped: 1, open: false, is_erased: false });
 }
 
 #[test]

@@ -107,7 +107,7 @@ impl Runner {
                 match incoming.and_then(|incoming| incoming.dropped(reason)) {
                     // The parent of a discarded start has its own order of messages.
                     Some(dropped) if !is_for(key, &dropped) => {
-                        cx.then(Input::SagaMessageArrived(dropped));
+                        cx.then(Input::DeferOrReceive(dropped));
                         Ok(())
                     }
                     Some(dropped) => self.apply_discarded(now, &dropped, cx),

@@ -1,7 +1,7 @@
 //! Requests of operators: a request is handled as an input of a turn, and answered after the commit.
 //!
 //! ```text
-//! operator ─ OperatorRequest{ticket, operation} ─► machine of the object ─ rows ─► commit ─► Answered{ticket} ─► operator
+//! operator ─ OperatorRequest{ticket, operation} ─► machine of the object ─ rows ─► commit ─► Responded{ticket} ─► operator
 //! ```
 //!
 //! A refusal is a response: nothing has changed. Without a response, the outcome is unknown. Every request can be
@@ -10,7 +10,6 @@
 //! Nothing of a tenant can be changed that was erased, or that a split gave away: its rows may be removed at the same time.
 
 mod batches;
-
 mod replay;
 
 use super::route::outcomes::work_outcome;
@@ -19,7 +18,7 @@ use crate::runner::{Cx, effect_cx};
 use crate::saga::correlate::correlated;
 use crate::saga::{self, CommandResult, InstanceEvent, Verb, WorkEnded};
 use crate::{batch, schedules};
-use cloudlysis_consumer::dead_letters::{self, Cause, DeadLetterKey};
+use cloudlysis_consumer::dead_letters::{self, Cause, DeadLetters};
 use cloudlysis_consumer::erasure::TENANT_ERASED;
 use cloudlysis_consumer::placement::Share;
 use cloudlysis_delivery::effect;
@@ -176,7 +175,7 @@ impl Runner {
             Verb::Kill { .. } | Verb::Migrate { .. } => false,
         };
         if is_refused_while_blocked {
-            self.refuse_if_blocked((tenant, saga, correlation), cx.txn())?;
+            refuse_if_blocked((tenant, saga, correlation), cx.txn())?;
         }
 
         if dry_run {
@@ -194,7 +193,7 @@ impl Runner {
     ) -> Operated<saga::InstanceAfterCommand> {
         let Restart { instance, message, stream_seq } = restart;
         let saga::Restart { tenant, saga, correlation, .. } = instance;
-        self.refuse_if_blocked((tenant, saga, correlation), cx.txn())?;
+        refuse_if_blocked((tenant, saga, correlation), cx.txn())?;
 
         // A message can have several events. The instance restarts with the first one that starts it.
         let starts_instance = |happened: &InstanceEvent| {
@@ -215,19 +214,6 @@ impl Runner {
 
         let result = self.sagas.restart(now, instance, &first, cx)?;
         Ok(self.pass_on(now, result, cx))
-    }
-
-    fn refuse_if_blocked(
-        &self,
-        (tenant, saga, id): saga::InstanceKey<'_>,
-        txn: &dyn ReadTxn,
-    ) -> Operated<()> {
-        match DeadLetterKey::instance(tenant, saga, id) {
-            Some(key) if self.dead_letters.is_blocked(&key, txn)? => {
-                conflict(format!("{} is blocked: replay or discard its dead letters first", key.display()))
-            }
-            Some(_) | None => Ok(()),
-        }
     }
 
     /// Passes on what an operator's command has caused: the requests of the instance, then the messages that its pause
@@ -257,9 +243,16 @@ impl Runner {
         }
 
         // An effect whose saga does not need it any more is still retried, but the operator gets a warning.
-        let abandoned = if matches!(verb, effect::operate::Verb::Retry { .. })
+        let abandoned = if let effect::operate::Verb::Retry { may_repeat, .. } = verb
             && let Some(row) = effect::queries::show(cx.txn(), tenant, command_id)?
         {
+            let is_parked = matches!(row.phase, effect::Phase::NeedsAttention { .. });
+            if is_parked && !may_repeat && saga::follows_repeated_read(cx.txn(), tenant, &row)? {
+                return conflict(
+                    "its saga has read a value again after the disk was lost, so it may not have wanted this call \
+                     before: ask the service, then settle it, kill the instance, or retry it with `may_repeat`",
+                );
+            }
             saga::abandoned(cx.txn(), tenant, command_id, &row)?
         } else {
             None
@@ -306,4 +299,9 @@ impl Runner {
         Err(Refusal::Invalid { field: "payload", detail: format!("the saga cannot process it: {detail}") }
             .into())
     }
+}
+
+fn refuse_if_blocked(instance: saga::InstanceKey<'_>, txn: &dyn ReadTxn) -> Operated<()> {
+    let Some(blocked) = DeadLetters::of_instance(txn, instance)? else { return Ok(()) };
+    conflict(format!("{} is blocked: replay or discard its dead letters first", blocked.key))
 }

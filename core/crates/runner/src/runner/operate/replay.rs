@@ -9,6 +9,7 @@
 //! subject or instance stays blocked. Messages of tenants in other partitions are ignored.
 
 use super::{Input, Replay, Runner};
+use crate::runner::erased_aggregates::follows_erasure;
 use crate::runner::route::correlate::{HAPPENED_MAX, find_instances};
 use crate::runner::{Cx, Source};
 use crate::saga::registry::{faults, marks};
@@ -36,7 +37,7 @@ impl Runner {
         else {
             return conflict("the consumer of the event stream is not bound: `/ready` shows the reason");
         };
-        if !consumer.tenants().has(&message.tenant) {
+        if !consumer.tenants().has(&message.tenant) || follows_erasure(message, *stream_seq, cx.txn())? {
             return Ok(Some(ReplayCounts::default()));
         }
         if *stream_seq > consumer.passed(&message.tenant) {
@@ -47,7 +48,7 @@ impl Runner {
             self.read_types.record(&message.aggregate, &self.sagas, cx);
             // The earlier events may not be deleted yet, so this replay may have brought their data back.
             if message.is_erasure() {
-                self.erasures.add(now, message, cx);
+                self.erasures.add(now, message, *stream_seq, cx);
             }
         }
 
@@ -89,7 +90,7 @@ impl Runner {
                 matches!(fate, ReplayResult::Begins | ReplayResult::Reacts | ReplayResult::NoInstance);
             if is_delivered && !dry_run {
                 cx.mark(marks::SAGA_REPLAYED);
-                cx.then(Input::SagaMessageArrived(Incoming::Happened(Box::new(happened))));
+                cx.then(Input::DeferOrReceive(Incoming::Happened(Box::new(happened))));
             }
         }
         Ok(Some(replayed))

@@ -66,12 +66,7 @@ impl Runner {
     }
 
     /// Handles a message for an instance: it reacts, or the message is deferred.
-    pub(crate) fn on_saga_message_arrived(
-        &mut self,
-        now: Now,
-        incoming: &Incoming,
-        cx: &mut Cx<'_>,
-    ) -> Result<()> {
+    pub(crate) fn defer_or_receive(&mut self, now: Now, incoming: &Incoming, cx: &mut Cx<'_>) -> Result<()> {
         let flow = flow_of(incoming);
         if self.must_wait(&flow) {
             self.defer(flow, INCOMING, &incoming.encode(), cx);

@@ -1,6 +1,8 @@
 //! Stage 1: a delivery passes its consumer, is decoded, and goes to the sagas or to the effects. If that fails, it becomes a dead letter.
 
 use super::outcomes::result_to_saga;
+use crate::runner::erased_aggregates::follows_erasure;
+use crate::runner::registry::faults;
 use crate::runner::streams::filters;
 use crate::runner::streams::order::stored_at;
 use crate::runner::{Cx, Input, PendingAck, Runner, Source, consumer_cx, effect_cx};
@@ -12,6 +14,7 @@ use cloudlysis_delivery::effect::Arrival;
 use cloudlysis_machine::wire::envelope::{
     EffectCommand, EffectResult, EventMessage, JobCancellation, Occurrence, WorkflowEvent,
 };
+use cloudlysis_machine::wire::headers::COMMAND_FINGERPRINT;
 use cloudlysis_machine::wire::subject::{Filter, Route};
 use cloudlysis_machine::{Now, Result, Wall};
 use cloudlysis_manifest::manifest::Trigger;
@@ -77,7 +80,7 @@ impl Runner {
                     .map_or_else(|| self.on_message(now, source, &message, cx), |cause| Err(cause.into())),
             )?;
         } else if let Some(erasure) = EventMessage::decode_erasure(&delivery.subject, &delivery.payload) {
-            self.erasures.add(now, &erasure, cx);
+            self.erasures.add(now, &erasure, delivery.stream_seq, cx);
         }
 
         self.poison = cause.as_ref().map(reason).or(self.poison.take());
@@ -118,7 +121,14 @@ impl Runner {
                 self.read_types.record(&message.aggregate, &self.sagas, cx);
                 self.schedules.add_tenant(now, &message.tenant, cx);
                 if message.is_erasure() {
-                    self.erasures.add(now, &message, cx);
+                    self.erasures.add(now, &message, stream_seq, cx);
+                }
+
+                // Our nodes append to an erased aggregate only if a restore has brought it back. Injected fault: so do all others.
+                let is_own = headers.get(COMMAND_FINGERPRINT).is_some()
+                    || self.config.faults.has(faults::RUNNER_FORGETS_ERASURE);
+                if !is_own && follows_erasure(&message, stream_seq, cx.txn())? {
+                    return Ok(());
                 }
                 self.learn_from_event(now, &message, stream_seq, cx)?;
                 self.deliver_to_sagas(now, &message, raw, cx)?;
@@ -197,7 +207,7 @@ fn event_to_saga(event: WorkflowEvent, stored_at: Option<Wall>, cx: &mut Cx<'_>)
     match what {
         Occurrence::Reminder { timer, due_at } => {
             let fired = TimerFired { tenant, saga, correlation, timer, id, due_at, dropped: false };
-            cx.then(Input::SagaMessageArrived(Incoming::TimerFired(Box::new(fired))));
+            cx.then(Input::DeferOrReceive(Incoming::TimerFired(Box::new(fired))));
         }
         Occurrence::Signal { signal, payload } => {
             let seen = signal_event(&tenant, &signal, &payload, timestamp.as_deref());
@@ -205,7 +215,7 @@ fn event_to_saga(event: WorkflowEvent, stored_at: Option<Wall>, cx: &mut Cx<'_>)
             let happened =
                 InstanceEvent::new(key, format!("signal/{id}"), Trigger::Signal { signal }, seen, context);
             let happened = InstanceEvent { stored_at, ..happened };
-            cx.then(Input::SagaMessageArrived(Incoming::Happened(Box::new(happened))));
+            cx.then(Input::DeferOrReceive(Incoming::Happened(Box::new(happened))));
         }
     }
 }

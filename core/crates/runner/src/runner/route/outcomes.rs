@@ -94,7 +94,7 @@ pub(crate) fn work_ended(settlement: Settlement) -> Option<WorkEnded> {
 /// Sends the result of an effect to the saga or the schedule that requested it.
 pub(crate) fn result_to_saga(result: EffectResult, stored_at: Option<Wall>, cx: &mut Cx<'_>) {
     cx.then(match end_from_result(result, stored_at) {
-        ResultFor::Work(ended) => Input::SagaMessageArrived(Incoming::WorkEnded(ended)),
+        ResultFor::Work(ended) => Input::DeferOrReceive(Incoming::WorkEnded(ended)),
         ResultFor::Occurrence(ended) => Input::OccurrenceEnded(ended),
     });
 }

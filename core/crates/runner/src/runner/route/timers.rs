@@ -64,7 +64,7 @@ impl Obstacles<'_> {
         let Some(instance) = instance.filter(|instance| instance.is_rebuilt) else { return Ok(false) };
 
         let awaits_signal = self.has_old_messages && instance.is_unconfirmed(&timer.id);
-        Ok(awaits_signal || instance.awaited_work().any(|work| Some(&work.id) != ended))
+        Ok(awaits_signal || instance.uncertain_work().any(|work| Some(&work.id) != ended))
     }
 
     /// Whether a command of the instance of the timer has, or may have, no response yet.
@@ -250,7 +250,7 @@ impl Runner {
         for timer in timers.extract_if(.., |timer| Some(timer.due) <= stored_after) {
             on_timer_due(now, timer, cx)?;
         }
-        cx.then(Input::SagaMessageArrived(Incoming::WorkEnded(Box::new(ended))));
+        cx.then(Input::DeferOrReceive(Incoming::WorkEnded(Box::new(ended))));
         timers.into_iter().try_for_each(|timer| on_timer_due(now, timer, cx))
     }
 
@@ -313,6 +313,6 @@ fn on_timer_due(now: Now, timer: Timer, cx: &mut Cx<'_>) -> Result<()> {
     );
     let due_at = due.rfc3339();
     let fired = TimerFired { tenant, saga, correlation, timer: name, id, due_at, dropped: false };
-    cx.then(Input::SagaMessageArrived(Incoming::TimerFired(Box::new(fired))));
+    cx.then(Input::DeferOrReceive(Incoming::TimerFired(Box::new(fired))));
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Stage 5: the requests of an instance. Commands and reads go to the outbox, and effects to the outbox or to the ledger.
 
 use crate::runner::{Cx, Input, Output, Runner, effect_cx};
-use crate::saga::{Incoming, NextStep, Requests, TimerChange, WorkRequest};
+use crate::saga::{HELD_MAX, Incoming, NextStep, Parent, Requests, TimerChange, WorkRequest};
 use cloudlysis_delivery::effect::Arrival;
 use cloudlysis_delivery::outbox::Entry;
 use cloudlysis_machine::{Now, Result};
@@ -37,8 +37,13 @@ impl Runner {
                 cx.then(Input::Work(Box::new(request)));
             }
         }
-        for message in to_relatives {
-            self.send_to_relative(message, cx);
+        for (nth, message) in to_relatives.into_iter().enumerate() {
+            // What a recovery has kept for a child is older than its deferred messages.
+            if nth < HELD_MAX && matches!(&message, Incoming::Happened(kept) if Parent::of(kept).is_none()) {
+                cx.then(Input::SagaReceived(message));
+            } else {
+                self.send_to_relative(message, cx);
+            }
         }
 
         for unwanted in unwanted {
@@ -70,7 +75,7 @@ impl Runner {
             WorkRequest::DoubtfulEffect(command) => {
                 self.on_doubtful_effect(now, &command, Arrival::HandedOver, cx)
             }
-            WorkRequest::ToRelative(message) => self.on_saga_message_arrived(now, &message, cx),
+            WorkRequest::ToRelative(message) => self.defer_or_receive(now, &message, cx),
         }
     }
 

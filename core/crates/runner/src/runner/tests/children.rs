@@ -1,11 +1,12 @@
 //! Child sagas after a lost store, a discarded dead letter, and a second start.
 
 use super::rebuilt::replaced;
-use super::recovery::retry_all;
-use super::{Config, Dispatch, Mode, Source, Status, World, config, shop_with, tenant};
+use super::recovery::{needs_attention, retry, retry_all};
+use super::{Config, Dispatch, Input, Mode, Operation, Source, Status, World, config, shop_with, tenant};
 use crate::saga::queries::WaitCause;
 use crate::saga::recovery::holds;
 use crate::saga::{Incoming, Instance, Verb};
+use cloudlysis_delivery::effect;
 use cloudlysis_machine::store::{Table, count_prefix};
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::context::Context;
@@ -321,4 +322,78 @@ on_event:
     world.operate_on("child", Verb::Resume);
     world.live(2_000);
     assert_eq!(world.member("parent").status, Status::Completed);
+}
+
+#[test]
+fn a_new_event_does_not_overtake_those_that_were_kept_for_a_child() {
+    let mut first = World::with_open_child(WAITS);
+    first.store_event("o-1", 2, "order_confirmed");
+    first.live(2_000);
+
+    let mut world = replaced(first, family(WAITS));
+    world.live(8_000);
+
+    // The start of the child is deferred, and the event arrives in the same turn.
+    let operation = effect::operate::Operation {
+        tenant: tenant("acme"),
+        command_id: world.member("parent").works[0].id.clone(),
+        verb: effect::operate::Verb::Settle {
+            outcome: EffectOutcome::Succeeded,
+            payload: Value::Null,
+            reason: super::redrive::reason(),
+        },
+    };
+    let mut inputs =
+        vec![Input::OperatorRequest { ticket: 1, operation: Box::new(Operation::Effect(operation)) }];
+    world.store_event("o-1", 3, "order_cancelled");
+    inputs.extend(
+        world
+            .stream(Source::Events)
+            .serve()
+            .map(|delivery| Input::Delivered { source: Source::Events, delivery }),
+    );
+    let outputs = world.harness.turn(inputs);
+    world.deliver_all(outputs);
+    world.live(2_000);
+
+    let child = world.member("child");
+    assert_eq!((child.status, &child.state["seen"][0]), (Status::Compensated, &Value::from("confirmed")));
+}
+
+#[test]
+fn the_messages_of_a_rebuilt_parent_wait_only_until_its_child_has_caught_up() {
+    let programs = [WAITS, "  signal.approve: { compensate: true }"].concat();
+    let mut world = replaced(World::with_open_child(&programs), family(&programs));
+    world.live(8_000);
+    retry_all(&mut world);
+
+    world.store_approval("parent", "o-1");
+    world.live(8_000);
+    assert_eq!(
+        ["parent", "child"].map(|saga| world.member(saga).status),
+        [Status::Compensated, Status::Compensated]
+    );
+}
+
+#[test]
+fn a_call_after_a_repeated_read_is_not_retried_like_one_that_was_made_before() {
+    let programs = "
+  pay.succeeded: { work: [{ name: look, read: { aggregate: order, id: o-1 } }] }
+  look.succeeded: { work: [{ name: ship, saga: { name: child, id: o-1 } }] }
+  look.failed: { work: [{ name: ship, saga: { name: child, id: o-1 } }] }
+  ship.succeeded: { complete: true }
+";
+    let mut first = World::new(family_with(programs, PACKS));
+    first.run();
+    first.store_event("o-1", 1, "order_placed");
+    first.live(2_000);
+
+    let mut world = replaced(first, family_with(programs, PACKS));
+    for follows_read in [false, true] {
+        world.live(8_000);
+        let effect = needs_attention(&world).pop().expect("a parked effect");
+        let response = format!("{:?}", retry(&mut world, effect.clone(), false));
+        assert_eq!(response.contains("has read a value again"), follows_read, "{response}");
+        retry(&mut world, effect, true).expect("the operator has checked it");
+    }
 }

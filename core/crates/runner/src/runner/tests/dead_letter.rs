@@ -137,3 +137,17 @@ fn only_the_payload_of_a_failed_command_can_be_edited() {
     world.run();
     assert!(world.services.log.contains(&"acme/o-1 reserve".to_owned()), "{:?}", world.services.log);
 }
+
+#[test]
+fn a_result_that_is_too_large_for_the_broker_can_be_replayed() {
+    let mut world = World::bound();
+    world.refusing_stream = Some(super::PlatformStream::WorkflowEvents);
+    world.place_order("acme", "o-1");
+    world.live(1_000);
+    assert!(world.only_blocked_key().1.cause.detail.starts_with("too_large"));
+
+    world.refusing_stream = None;
+    world.replay_all();
+    world.live(1_000);
+    assert_eq!(world.status("acme", "o-1"), Some(Status::Completed));
+}

@@ -375,3 +375,17 @@ pub(super) fn the_result_of_an_instance_is_erased() {
     world.live(8_000);
     assert!(!world.has_text(SECRET), "INV-ERS-3");
 }
+
+#[test]
+pub(super) fn no_saga_gets_an_event_that_follows_the_erasure() {
+    let mut world = World::hiding_values(NOTE);
+    world.store_erasure("o-1");
+    world.live(5_000);
+    world.restart();
+
+    for version in [0, 1, 4] {
+        world.publish(&EventMessage { version, ..placed("o-1", SECRET, SHORT) });
+    }
+    world.place_with("o-2", "ben@example.com", SHORT);
+    assert!(!world.has_text(SECRET) && world.has_text("ben@example.com"), "INV-ERS-3");
+}

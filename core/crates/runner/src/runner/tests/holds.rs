@@ -217,3 +217,49 @@ fn a_store_with_a_held_command_cannot_be_downgraded() {
     world.operate_on("timed", Verb::Resume);
     assert_eq!(downgrade_obstacle(&world.harness.store), Ok(None));
 }
+
+#[test]
+fn a_new_signal_sends_no_command_while_a_deadline_may_have_expired() {
+    let programs = "
+  order.order_placed: { work: [{ name: pay, effect: { name: send_receipt, payload: { order: o-1, cents: 1 } } }] }
+  pay.succeeded: { timers: [{ name: deadline, after: 30s }] }
+  deadline.fired: { complete: true }
+  signal.approve: { work: [{ name: ship, command: { aggregate: order, id: o-1, name: ship } }], complete: true }
+";
+
+    for (lost_after_ms, held) in [(2_000, 0), (40_000, 1)] {
+        let mut first = World::new(config_with(programs));
+        first.run();
+        first.store_event("o-1", 1, "order_placed");
+        first.live(lost_after_ms);
+
+        // The time of the result is lost, so the deadline begins again.
+        let mut world = replaced(first, config_with(programs));
+        world.live(8_000);
+        super::recovery::retry_all(&mut world);
+        world.store_approval("timed", "o-1");
+        world.live(2_000);
+
+        assert_eq!(world.with_cause(WaitCause::Recovery).len(), held, "INV-SAGA-18");
+        assert_eq!(world.services.log_of("acme/o-1").contains(&"ship"), held == 0);
+    }
+}
+
+#[test]
+fn to_discard_a_dead_letter_is_no_decision_about_the_rebuild() {
+    let mut world = killed_paid_and_lost(
+        "
+  order.order_placed: { work: [{ name: hold, command: { aggregate: stock, id: o-1, name: add } }] }
+  hold.accepted: { work: [{ name: ship, command: { aggregate: order, id: o-1, name: ship } }] }
+  order.order_confirmed: { compensate: true }
+compensation:
+  hold: { work: [{ name: free, command: { aggregate: order, id: o-1, name: cancel } }] }
+  ship: { work: [{ name: back, command: { aggregate: order, id: = state.missing, name: cancel } }] }
+",
+    );
+    world.discard_all();
+    world.live(2_000);
+
+    assert_eq!(world.services.log_of("acme/o-1"), ["add", "ship"], "INV-SAGA-18");
+    assert_eq!(world.with_cause(WaitCause::Recovery), ["o-1"]);
+}

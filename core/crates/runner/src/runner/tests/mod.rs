@@ -28,6 +28,7 @@ mod retention;
 mod retry;
 mod runs;
 mod script;
+mod services;
 mod signals;
 
 use super::operate::{self, Operation, OperationResult};
@@ -44,10 +45,10 @@ use cloudlysis_consumer::dead_letters::{BlockedKey, DeadLetters, KeyFilter};
 use cloudlysis_consumer::erasure::Erased;
 use cloudlysis_consumer::placement::Tenants;
 use cloudlysis_consumer::testkit::{Sent, Upstream};
+use cloudlysis_delivery::effect;
 use cloudlysis_delivery::effect::registry::faults::{EFFECT_NEVER_HELD, RETENTION_FORGETS_EFFECT};
-use cloudlysis_delivery::effect::{self, Responded};
 use cloudlysis_delivery::outbox::registry::faults::OUTBOX_GIVES_UP_FOR_GOOD;
-use cloudlysis_delivery::outbox::{self, CommandAccepted, CommandRefused, Found};
+use cloudlysis_delivery::outbox::{self, CommandAccepted, Found};
 use cloudlysis_machine::operator::{self, Reason};
 use cloudlysis_machine::outcome::Outcome;
 use cloudlysis_machine::store::Table;
@@ -60,8 +61,8 @@ use cloudlysis_machine::wire::keys::event_message_id;
 use cloudlysis_machine::wire::registry::faults::SAGA_SIGNAL_ID_SHARED;
 use cloudlysis_machine::wire::response::{PublishRefused, Published};
 use cloudlysis_machine::wire::stream::PlatformStream;
-use cloudlysis_manifest::program::contract::Refusal;
 use serde_json::{Value, json};
+use services::Services;
 use std::collections::BTreeMap;
 
 pub(crate) const MUTATION_TESTS: MutationTests = &[
@@ -125,6 +126,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
         faults::TIMER_WAITS_FOR_OLDER_EVENT,
         order::a_dead_letter_from_before_an_instance_does_not_stop_its_timer,
     ),
+    (faults::RUNNER_FORGETS_ERASURE, erased_aggregates::no_saga_gets_an_event_that_follows_the_erasure),
     (SAGA_ERASURE_KEEPS_RESULT, erased_aggregates::the_result_of_an_instance_is_erased),
 ];
 
@@ -226,83 +228,6 @@ fn order_events(tenant_id: &str, order: &str, version: u64, events: &[&str]) -> 
     }
 }
 
-/// Simulated aggregates and services. They do everything once. The name of an order says what fails.
-#[derive(Clone, PartialEq, Debug, Default)]
-struct Services {
-    /// What was requested, by command id or idempotency key.
-    done: BTreeMap<String, String>,
-    /// In the order of execution.
-    log: Vec<String>,
-    /// Commands and calls that arrived, including repeated ones.
-    calls: u64,
-    /// The idempotency key of each call to a service.
-    requested: Vec<String>,
-    /// Aggregates ignore commands and do not answer.
-    aggregates_are_down: bool,
-    /// The programs of commands fail, unless the payload has the field `corrected`.
-    commands_fail: bool,
-    /// Services ignore calls and do not answer.
-    services_are_down: bool,
-    /// Services refuse every refund.
-    refuses_refunds: bool,
-    /// Services carry calls out, but their responses are lost.
-    responses_are_lost: bool,
-}
-
-impl Services {
-    /// Carries a request out once. Returns whether it succeeds; the same id always has the same result.
-    fn carry_out(&mut self, id: &str, request: String, failing: &str) -> bool {
-        self.calls += 1;
-        let fails = request.contains(failing);
-        if self.done.insert(id.to_owned(), request.clone()).is_none() {
-            self.log.push(if fails { format!("{request}: no") } else { request });
-        }
-        !fails
-    }
-
-    fn submit(&mut self, command: &Command) -> Outcome<CommandAccepted, CommandRefused> {
-        if self.aggregates_are_down {
-            return Outcome::Unknown;
-        }
-        if self.commands_fail && command.payload.get("corrected").is_none() {
-            return Outcome::Refused(CommandRefused::Failed(Refusal::new("program_failed", "a bug")));
-        }
-        let order = command.payload["order"].as_str().unwrap_or(command.id.as_str());
-        let request = format!("{}/{order} {}", command.tenant, command.name);
-        if self.carry_out(command.command_id.as_str(), request, "soldout reserve") {
-            Outcome::Done(CommandAccepted { seq: 1, version: 1, reply: None })
-        } else {
-            let refusal = Refusal::new("out_of_stock", "none");
-            Outcome::Refused(CommandRefused::Refusal(refusal))
-        }
-    }
-
-    fn call(&mut self, output: &effect::Output) -> Responded {
-        let effect::Output::Execute { idempotency_key, tenant, effect, request, .. } = output;
-        self.requested.push(idempotency_key.clone());
-        let body = request.body().cloned().unwrap_or_default();
-        let order = body["order"].as_str().unwrap_or_default();
-        // If the charge is in doubt, the saga asks for a refund. Here nothing was charged, so there is nothing to
-        // refund.
-        if effect.as_str() == "refund_card"
-            && self.log_of(&format!("{tenant}/{order}")).contains(&"charge_card: no")
-        {
-            return Responded::new(200, json!({ "id": null }));
-        }
-        let ill_fate = if self.refuses_refunds { "refund_card" } else { "broke charge_card" };
-        let done = self.carry_out(idempotency_key, format!("{tenant}/{order} {effect}"), ill_fate);
-        let status = if done { 200 } else { 402 };
-        Responded::new(status, json!({ "id": idempotency_key }))
-    }
-
-    /// What was done for one order, in order.
-    fn log_of(&self, order: &str) -> Vec<&str> {
-        let lines =
-            self.log.iter().filter_map(|line| line.split_once(' ').filter(|(name, _)| *name == order));
-        lines.map(|(_, request)| request).collect()
-    }
-}
-
 /// A runner and its environment.
 #[derive(Clone, Debug)]
 struct World {
@@ -314,6 +239,8 @@ struct World {
     responded: Vec<operate::Responded>,
     /// The NATS server stores no message and does not answer.
     server_is_down: bool,
+    /// All messages for this stream are too large.
+    refusing_stream: Option<PlatformStream>,
     dead_letters: Vec<KeyBlocked>,
     /// For each message that was applied out of order, its instance.
     out_of_order: Vec<String>,
@@ -333,6 +260,7 @@ impl World {
             out_of_order: Vec::new(),
             responded: Vec::new(),
             server_is_down: false,
+            refusing_stream: None,
             dead_letters: Vec::new(),
             command_events: BTreeMap::new(),
         }
@@ -439,6 +367,12 @@ impl World {
             }
             outbox::Output::Publish { token, .. } if self.server_is_down => {
                 outbox::Input::PublishResponded { token: *token, outcome: Outcome::Unknown }
+            }
+            outbox::Output::Publish { token, stream, .. } if self.refusing_stream == Some(*stream) => {
+                outbox::Input::PublishResponded {
+                    token: *token,
+                    outcome: Outcome::Refused(PublishRefused::TooLarge),
+                }
             }
             outbox::Output::Publish { token, stream, subject, headers, payload } => {
                 let stream = self.stream(source_of(*stream));

@@ -1,7 +1,7 @@
 //! Sagas with timers after a lost store: a recovery adds no command and no call to an instance that had finished.
 
 use super::recovery::{needs_attention, retry_all};
-use super::{Config, Dispatch, Mode, Status, World, config, shop_with};
+use super::{Config, Dispatch, Mode, Source, Status, World, config, order_events, shop_with};
 use crate::saga::WorkState;
 use crate::saga::queries::WaitCause;
 
@@ -408,4 +408,23 @@ fn the_outcome_of_another_command_does_not_confirm_a_late_payment() {
     first.live(8_000);
 
     assert_eq!(shipped_after_recovery(lost(first, &programs)), 0);
+}
+
+#[test]
+fn the_timer_of_an_event_without_a_time_runs_from_when_that_was_stored() {
+    let programs = "
+  order.order_placed: { timers: [{ name: term, after: 3s }] }
+  term.fired: { work: [{ name: pay, effect: { name: send_receipt, payload: { order: o-1, cents: 1 } } }] }
+  pay.succeeded: { complete: true }
+";
+    let mut first = World::new(config_with(programs));
+    first.run();
+    let now = first.harness.now.wall;
+    first.stream(Source::Events).set_clock(now);
+    first.publish(&order_events("acme", "o-1", 1, &["order_placed"]));
+    first.live(8_000);
+
+    let mut world = replaced(first, config_with(programs));
+    world.live(8_000);
+    assert_eq!((world.services.calls, needs_attention(&world).len()), (1, 1), "INV-SAGA-17");
 }

@@ -28,10 +28,14 @@ pub(super) fn needs_attention(world: &World) -> Vec<ListedEffect> {
     queries::list(&world.harness.store, &which, b"", 100).expect("reads").effects
 }
 
-fn retry(world: &mut World, effect: ListedEffect) -> Result<operate::OperationResult, Refusal> {
+pub(super) fn retry(
+    world: &mut World,
+    effect: ListedEffect,
+    may_repeat: bool,
+) -> Result<operate::OperationResult, Refusal> {
     let ListedEffect { tenant, command_id, .. } = effect;
     let reason = Reason::parse("its service knows its keys").expect("a reason");
-    let verb = Verb::Retry { may_repeat: true, reason };
+    let verb = Verb::Retry { may_repeat, reason };
     let operation = Box::new(operate::Operation::Effect(Operation { tenant, command_id, verb }));
     world.request(|ticket| Input::OperatorRequest { ticket, operation })
 }
@@ -40,7 +44,7 @@ fn retry(world: &mut World, effect: ListedEffect) -> Result<operate::OperationRe
 pub(super) fn retry_all(world: &mut World) -> usize {
     let mut decisions = 0;
     while let Some(effect) = needs_attention(world).pop() {
-        retry(world, effect).expect("it is called again");
+        retry(world, effect, true).expect("it is called again");
         decisions += 1;
         assert!(decisions <= 200, "it never ends");
     }
@@ -83,7 +87,7 @@ fn no_effect_is_retried_while_the_past_events_are_read() {
     world.deliver_until(outputs, |world| !needs_attention(world).is_empty());
     let charge = needs_attention(&world).pop().expect("a parked effect");
 
-    let refusal = retry(&mut world, charge).expect_err("it is too early");
+    let refusal = retry(&mut world, charge, true).expect_err("it is too early");
     assert!(refusal.to_string().contains("still reads the past events"), "{refusal}");
     assert_eq!(world.services.calls, first.services.calls);
 }

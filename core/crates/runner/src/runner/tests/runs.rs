@@ -6,6 +6,7 @@ use super::{Input, Operation, Verb, World, order_events, tenant};
 use crate::saga::queries::result::{self, Progress};
 use crate::saga::{self, Status};
 use cloudlysis_consumer::dead_letters::DeadLetters;
+use cloudlysis_machine::Wall;
 use serde_json::{Value, json};
 
 /// Each run has the number `qty`. A run fails to start without a number, and the first one fails to finish.
@@ -143,16 +144,18 @@ pub(super) fn a_message_that_the_open_run_ignores_is_kept_for_the_next_run() {
 
 #[test]
 fn a_repeated_payment_does_not_pay_the_next_month() {
-    let mut world = placed(MONTHS, &["o-1"]);
-    let mut payment = order_events("acme", "o-1", 2, &["order_confirmed"]);
-    payment.timestamp = Some(world.harness.now.wall.rfc3339());
-    world.publish(&payment);
-    world.live(500);
-    world.store_event("o-1", 3, START);
+    for clock_ahead_ms in [0, 60_000] {
+        let mut world = placed(MONTHS, &["o-1"]);
+        let mut payment = order_events("acme", "o-1", 2, &["order_confirmed"]);
+        payment.timestamp = Some(Wall::from_ms(world.harness.now.wall.as_ms() + clock_ahead_ms).rfc3339());
+        world.publish(&payment);
+        world.live(500);
+        world.store_event("o-1", 3, START);
 
-    world.publish(&payment);
-    world.live(500);
-    assert_eq!(state_of_month(&world), json!({ "start": 3, "paid": [] }));
+        world.publish(&payment);
+        world.live(500);
+        assert_eq!(state_of_month(&world), json!({ "start": 3, "paid": [] }));
+    }
 }
 
 #[test]

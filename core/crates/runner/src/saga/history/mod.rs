@@ -19,7 +19,7 @@ use super::operate::Verb;
 use super::store::compressed::InlineHistory;
 use super::transition::Transition;
 use crate::saga::{StatusKind, keys};
-use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
+use cloudlysis_consumer::dead_letters::DeadLetters;
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::{Event, EventMessage};
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
@@ -279,10 +279,7 @@ pub fn read(
     let is_whole = instance
         .history
         .is_some_and(|extent| !extent.truncated && usize::from(extent.entries) == entries.len());
-    let blocked = match DeadLetterKey::instance(tenant, saga, correlation) {
-        Some(key) => DeadLetters::find(txn, &key)?,
-        None => None,
-    };
+    let blocked = DeadLetters::of_instance(txn, (tenant, saga, correlation))?;
 
     Ok(SagaHistory {
         tenant_id: tenant.clone(),

@@ -57,6 +57,9 @@ pub struct Instance {
     /// While it is being rebuilt: an operator has decided that it continues.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_reviewed: bool,
+    /// While it is being rebuilt: it has repeated a read, whose value may have changed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_read_again: bool,
     /// While it is being rebuilt: how much later than the first time its timers may be due, in milliseconds.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(crate) rebuild_delay_ms: u64,
@@ -225,6 +228,9 @@ pub struct Work {
     /// It was requested in a rebuild, but the lost runner cannot have known its outcome.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_new: bool,
+    /// In a rebuild: its child has had all old input, and is still open.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_caught_up: bool,
 }
 
 /// The work item that another one compensates.
@@ -260,31 +266,6 @@ impl Work {
                 self.state = WorkState::Done;
             }
         }
-    }
-}
-
-impl Instance {
-    /// Applies the end of a work item that is in the row. Returns its index.
-    pub(crate) fn end_work(&mut self, ended: &WorkEnded) -> usize {
-        let at =
-            self.works.iter().position(|work| work.id == ended.work_id).expect("the caller has found it");
-        self.works[at].end(ended);
-        at
-    }
-
-    /// The input of the program for the end of a work item. Besides the outcome, it has the `item` of the work item, and the
-    /// number of work items with the same name that are still in flight.
-    pub(crate) fn event_of(&self, ended: &WorkEnded, at: Wall) -> Value {
-        let mut event = ended.event(at);
-        let is_waited_for = |work: &&Work| {
-            work.name == ended.saga.work && work.state == WorkState::InFlight && work.id != ended.work_id
-        };
-        let stored = self.list_items(|name| *name == ended.saga.work);
-        event["remaining"] = (stored + self.works.iter().filter(is_waited_for).count()).into();
-        if let Some(work) = self.works.iter().find(|work| work.id == ended.work_id) {
-            event["item"] = work.item.clone().unwrap_or_default();
-        }
-        event
     }
 }
 
@@ -326,6 +307,7 @@ impl Instance {
             steps: Some(Steps::of(happened)),
             is_rebuilt: false,
             is_reviewed: false,
+            has_read_again: false,
             rebuild_delay_ms: 0,
             reacted_to: happened.stream_seq,
             last_caused_event: None,
@@ -350,6 +332,29 @@ impl Instance {
             inline_history: None,
             unrecorded: Vec::new(),
         }
+    }
+
+    /// Applies the end of a work item that is in the row. Returns its index.
+    pub(crate) fn end_work(&mut self, ended: &WorkEnded) -> usize {
+        let at =
+            self.works.iter().position(|work| work.id == ended.work_id).expect("the caller has found it");
+        self.works[at].end(ended);
+        at
+    }
+
+    /// The input of the program for the end of a work item. Besides the outcome, it has the `item` of the work item, and the
+    /// number of work items with the same name that are still in flight.
+    pub(crate) fn event_of(&self, ended: &WorkEnded, at: Wall) -> Value {
+        let mut event = ended.event(at);
+        let is_waited_for = |work: &&Work| {
+            work.name == ended.saga.work && work.state == WorkState::InFlight && work.id != ended.work_id
+        };
+        let stored = self.list_items(|name| *name == ended.saga.work);
+        event["remaining"] = (stored + self.works.iter().filter(is_waited_for).count()).into();
+        if let Some(work) = self.works.iter().find(|work| work.id == ended.work_id) {
+            event["item"] = work.item.clone().unwrap_or_default();
+        }
+        event
     }
 
     /// The time of its first message, if known.

@@ -205,9 +205,9 @@ impl Instance {
     /// Whether an event is from the time of an earlier run. Its sequence alone does not tell: the stream may be a new one.
     pub(crate) fn is_of_earlier_run(&self, happened: &InstanceEvent) -> bool {
         let is_earlier_in_stream = happened.stream_seq.is_some() && happened.stream_seq < self.first_seq();
-        // A copy that was published again has a new sequence, but its old version.
+        // A copy that was published again has a new sequence, but its old version. Its time may be from any clock.
         let has_earlier_version = self.first_cause().is_some_and(|first| covers(first, &happened.cause));
-        let is_before_start = (is_earlier_in_stream || has_earlier_version) && happened.at <= self.began_at;
+        let is_before_start = has_earlier_version || (is_earlier_in_stream && happened.at <= self.began_at);
         self.earlier_runs() > 0 && (is_before_start || self.starts.overtakers.contains(&happened.cause))
     }
 }

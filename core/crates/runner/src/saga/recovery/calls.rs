@@ -54,7 +54,7 @@ impl Past {
             })
         };
         instance
-            .awaited_work()
+            .uncertain_work()
             .filter(move |work| awaits_calls && has_program(work) && !instance.repeats_at_once(work))
     }
 
@@ -131,6 +131,11 @@ impl Past {
 }
 
 impl Instance {
+    /// The awaited work of a rebuilt instance that may have ended before the store was lost.
+    pub(crate) fn uncertain_work(&self) -> impl Iterator<Item = &Work> {
+        self.awaited_work().filter(|work| !work.has_caught_up)
+    }
+
     /// Whether this call repeats one that has ended, and no time has passed between their requests.
     fn repeats_at_once(&self, call: &Work) -> bool {
         self.works.iter().any(|work| {

@@ -16,9 +16,9 @@
 use super::{Past, lost};
 use crate::saga::inbox::held::HELD;
 use crate::saga::instance::starts::aggregate_and_version;
-use crate::saga::keys;
 use crate::saga::message::{Incoming, InstanceEvent};
 use crate::saga::store::erase::Source;
+use crate::saga::{Child, Instance, Work, keys};
 use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_machine::{Now, ReadTxn, Result, StoreCx, Table, Wall};
 
@@ -26,6 +26,22 @@ const KEPT_BYTES_MAX: usize = 64 << 20;
 
 pub(super) fn kept_bytes(txn: &dyn ReadTxn) -> Result<usize> {
     Table::SagaHeld.rows(txn, keys::KEPT_MESSAGES).map(|row| Ok(row?.1.len())).sum()
+}
+
+impl Work {
+    /// The instance that it has started, unless that has finished.
+    pub(super) fn open_child(
+        &self,
+        tenant: &TenantId,
+        txn: &dyn ReadTxn,
+    ) -> Result<Option<(&Child, Instance)>> {
+        let Some(name) = self.child.as_deref() else { return Ok(None) };
+        let Some(child) = Instance::read(txn, &keys::saga(tenant, &name.saga, &name.id))? else {
+            return Ok(None);
+        };
+        let is_own = child.parent.as_ref().is_some_and(|parent| parent.command_id == self.id);
+        Ok((is_own && !child.status.is_final()).then_some((name, child)))
+    }
 }
 
 impl Past {
@@ -55,7 +71,7 @@ impl Past {
         {
             self.kept_bytes = self.kept_bytes.saturating_sub(message.encode().len());
             if let Incoming::Happened(happened) = message
-                && happened.at.is_none_or(|at| at >= earliest)
+                && happened.at.or(happened.stored_at).is_none_or(|at| at >= earliest)
             {
                 messages.push(happened);
             }

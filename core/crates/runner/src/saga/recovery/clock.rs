@@ -16,7 +16,7 @@ use super::timers::OldTimer;
 use super::{Past, lost};
 use crate::saga::InstanceKey;
 use crate::saga::instance::Instance;
-use crate::saga::message::{CompensationStep, InstanceEvent, WorkEnded};
+use crate::saga::message::{InstanceEvent, WorkEnded};
 use crate::saga::registry::faults;
 use cloudlysis_consumer::consumer::PreviousOwner;
 use cloudlysis_machine::{CollectTree, Now, ReadTxn, Result, Wall};
@@ -29,19 +29,9 @@ pub(crate) enum Age {
     New,
     /// It may have got it, and reacted to it.
     Old,
-    /// The same, but an operator has decided about it: the result of a parked effect, or a dead letter. That decision covers
-    /// the commands of this reaction, but no later ones.
+    /// The same, but an operator has decided about it: about a parked effect, or to cancel the instance. That covers
+    /// the commands of this reaction, but no later ones. Whoever handles a dead letter may not know of the rebuild.
     Decided,
-}
-
-impl Age {
-    pub(crate) const fn of_compensation_step(step: &CompensationStep, instance: &Instance) -> Self {
-        match (instance.is_rebuilt, &step.by_operator) {
-            (false, _) => Self::New,
-            (true, Some(_)) => Self::Decided,
-            (true, None) => Self::Old,
-        }
-    }
 }
 
 impl Past {
@@ -91,7 +81,9 @@ impl Past {
         };
         let key = (&happened.tenant, &happened.saga, &happened.correlation);
         let age = age_of_message(is_new, before, key, instance, txn)?;
-        let time = instance.reaction_time(now, at);
+
+        // Another producer may give its event no time, or one in the future.
+        let time = instance.reaction_time(now, at.into_iter().chain(happened.stored_at).min());
 
         // The calls of a child are as doubtful as those of its parent: the lost runner may have reached them in another way.
         instance.is_rebuilt |= sent_after.is_some();
@@ -117,7 +109,7 @@ impl Past {
             ended.is_result() && ended.timestamp.as_deref().and_then(Wall::of_rfc3339) > Some(before.at);
         let age = if is_new {
             Age::New
-        } else if is_new_result || ended.by_operator.is_some() {
+        } else if is_new_result || (ended.is_dropped() && instance.intervention.is_some()) {
             instance.is_reviewed = true;
             Age::Decided
         } else {
@@ -169,7 +161,7 @@ impl Past {
     }
 }
 
-/// A new message may end the rebuild. But nothing is new for an instance that may lack events: they may have finished it.
+/// A new message may end the rebuild. But nothing is new while a missing event or a pending timer may have finished the instance.
 fn age_of_message(
     is_new: bool,
     before: PreviousOwner,
@@ -177,10 +169,11 @@ fn age_of_message(
     instance: &mut Instance,
     txn: &dyn ReadTxn,
 ) -> Result<Age> {
-    if !is_new || (!instance.is_reviewed && lost::may_lack_events(key, instance, txn)?) {
+    let has_old_timer = instance.timers.iter().any(|timer| instance.may_have_fired(timer.due, before));
+    if !is_new || has_old_timer || (!instance.is_reviewed && lost::may_lack_events(key, instance, txn)?) {
         return Ok(Age::Old);
     }
-    instance.end_rebuild_if_idle(before);
+    instance.end_rebuild_if_idle();
     Ok(Age::New)
 }
 
@@ -189,19 +182,20 @@ impl Instance {
     pub(crate) fn restored(mut self) -> Vec<u8> {
         self.is_rebuilt |= !self.status.is_final();
         self.is_reviewed = false;
-        self.works.iter_mut().for_each(|work| work.is_new = false);
+        for work in &mut self.works {
+            work.is_new = false;
+            work.has_caught_up = false;
+        }
         self.old_timers =
             self.timers.iter().map(|timer| (timer.id.clone(), OldTimer::InOrder)).collect_tree();
         self.encode()
     }
 
-    /// Ends the rebuild, unless work is in flight or a timer from before the loss is pending.
-    fn end_rebuild_if_idle(&mut self, before: PreviousOwner) {
-        let is_busy = self.has_work_in_flight()
-            || self.timers.iter().any(|timer| self.may_have_fired(timer.due, before));
-        if !is_busy {
+    fn end_rebuild_if_idle(&mut self) {
+        if !self.has_work_in_flight() {
             self.is_rebuilt = false;
             self.is_reviewed = false;
+            self.has_read_again = false;
             self.rebuild_delay_ms = 0;
             self.old_timers.clear();
         }

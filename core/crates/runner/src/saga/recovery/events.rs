@@ -88,7 +88,7 @@ impl Past {
         place: Wall,
         forecast: impl FnOnce() -> Forecast,
     ) -> bool {
-        let has_work = instance.awaited_work().next().is_some();
+        let has_work = instance.uncertain_work().next().is_some();
         let has_signals = definition.on_event.keys().any(|trigger| matches!(trigger, Trigger::Signal { .. }));
         let passes_timer =
             instance.timers.iter().any(|timer| timer.due <= place && self.passes_old_timer(instance, timer));
@@ -120,7 +120,7 @@ impl Past {
 
         // An old signal does not wait: the lost runner has stored it only if the instance was open.
         let is_new = message.stored_at > self.before.map(|before| before.at);
-        let has_work = instance.awaited_work().next().is_some();
+        let has_work = instance.uncertain_work().next().is_some();
         (is_event || is_new) && has_work && matches!(forecast(), Forecast::Command(_))
     }
 

@@ -264,11 +264,7 @@ fn note_finished_family(key: InstanceKey<'_>, instance: &Instance, cx: &mut Stor
 
     let (tenant, ..) = key;
     for work in instance.in_flight() {
-        let Some(Child { saga, id }) = work.child.as_deref() else { continue };
-        let child = Instance::read(cx.txn(), &keys::saga(tenant, saga, id))?;
-        let is_own =
-            |child: &Instance| child.parent.as_ref().is_some_and(|parent| parent.command_id == work.id);
-        if let Some(child) = child.filter(|child| is_own(child) && !child.status.is_final()) {
+        if let Some((Child { saga, id }, child)) = work.open_child(tenant, cx.txn())? {
             note_finished_family((tenant, saga, id), &child, cx)?;
         }
     }

@@ -5,6 +5,7 @@
 //! ```
 //!
 //! An instance is *behind* while old input may still come for it, for example until an operator has decided about its effect.
+//! A parent is behind while its child is. These instances are visited in rounds, to tell each when its children have caught up.
 //!
 //! Durable, in [`Table::Recovery`]: a row for each instance that is behind, and for each whose inbox waits for the old signals.
 //!
@@ -17,18 +18,25 @@ use super::{Past, holds, lost};
 use crate::saga::instance::Instance;
 use crate::saga::keys;
 use crate::saga::receive::Sagas;
+use cloudlysis_consumer::dead_letters::DeadLetters;
 use cloudlysis_machine::wire::id::derive_hex;
-use cloudlysis_machine::{Now, ReadTxn, Result, StoreCx, Table};
+use cloudlysis_machine::{Mono, Now, ReadTxn, Result, StoreCx, Table};
 use cloudlysis_manifest::manifest::step_graph::StepGraph;
 use std::collections::BTreeMap;
 
 pub(super) const ROWS_MAX: usize = 256;
+/// The pause between two rounds, for each [`ROWS_MAX`] instances.
+const ROUND_PAUSE_MS: u64 = 250;
 const RECOVERY_MS_MAX: u64 = 31 * 24 * 60 * 60 * 1_000;
 
 /// Prefix of the row of an instance that waits for the old signals; its key follows.
 pub(super) const AWAITS_SIGNALS: &[u8] = b"signals:";
 /// Prefix of the row of an instance that is behind; a hash of its key follows, and the row has the key.
 pub(crate) const BEHIND: &[u8] = b"behind:";
+
+fn behind_key(instance: &[u8]) -> Vec<u8> {
+    [BEHIND, derive_hex(&[&String::from_utf8_lossy(instance)]).as_bytes()].concat()
+}
 
 /// The part of a recovery that the runner drives. It is derived from the rows.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -40,8 +48,11 @@ pub(crate) struct Recovery {
     /// Instances from a backup are not examined yet.
     pub(super) has_restored: bool,
     pub(super) may_have_holds: bool,
-    /// The last step has left rows to remove.
+    /// The last step has left rows to visit or to remove.
     has_more: bool,
+    /// The row at which the current round continues; empty between rounds.
+    cursor: Vec<u8>,
+    next_round: Mono,
     /// By the hash of a definition.
     pub(super) graphs: BTreeMap<String, StepGraph>,
 }
@@ -59,14 +70,14 @@ impl Past {
             return;
         }
 
-        // A child that is behind has its own row.
-        let has_old_work = instance.in_flight().any(|work| !work.is_new && work.child.is_none());
+        let has_old_work =
+            instance.in_flight().any(|work| !work.has_caught_up && (!work.is_new || work.child.is_some()));
         let has_old_timer = instance.timers.iter().any(|timer| instance.may_have_fired(timer.due, before));
         let is_open = !instance.status.is_final();
         let is_behind = instance.is_rebuilt
             && (has_waiting || (is_open && (has_old_work || has_old_timer)) || instance.paused.is_some());
 
-        let row = [BEHIND, derive_hex(&[&String::from_utf8_lossy(key)]).as_bytes()].concat();
+        let row = behind_key(key);
         if is_behind { cx.put(Table::Recovery, &row, key) } else { cx.delete(Table::Recovery, &row) }
     }
 
@@ -126,7 +137,7 @@ impl Recovery {
         now: Now,
         sagas: &mut Sagas,
         is_idle: bool,
-        has_dead_letters: bool,
+        dead_letters: &DeadLetters,
         cx: &mut StoreCx<'_>,
     ) -> Result<()> {
         self.has_more = false;
@@ -139,6 +150,9 @@ impl Recovery {
         if sagas.past.has_signal_waiters {
             return wake_signal_waiters(sagas, cx);
         }
+        if is_idle && (!self.cursor.is_empty() || self.next_round <= now.mono) {
+            return self.continue_round(now, sagas, cx);
+        }
 
         let past = &mut sagas.past;
         if !past.is_recovering {
@@ -146,7 +160,7 @@ impl Recovery {
         }
 
         // The start of a child can be among the deferred messages, or among the dead letters.
-        let may_start_child = !is_idle || (has_dead_letters && past.kept_bytes > 0);
+        let may_start_child = !is_idle || (dead_letters.keys() > 0 && past.kept_bytes > 0);
         let has_caught_up = !may_start_child && !Table::Recovery.has_any(cx.txn(), BEHIND)?;
 
         if !has_caught_up && past.is_recent(now) {
@@ -167,6 +181,46 @@ impl Recovery {
         }
         Ok(())
     }
+
+    fn continue_round(&mut self, now: Now, sagas: &mut Sagas, cx: &mut StoreCx<'_>) -> Result<()> {
+        let mut rows = Table::Recovery.rows(cx.txn(), BEHIND).starting_at(&self.cursor);
+        for row in rows.by_ref().take(ROWS_MAX) {
+            note_caught_up_children(&row?.1, sagas, cx)?;
+        }
+
+        self.cursor = rows.next().transpose()?.map(|(key, _)| key).unwrap_or_default();
+        self.next_round = self.next_round.max(now.mono).plus_ms(ROUND_PAUSE_MS);
+        self.has_more = true;
+        Ok(())
+    }
+}
+
+/// An open child that is not behind had not ended. So its parent's messages need not wait for its result, which may never come.
+fn note_caught_up_children(key: &[u8], sagas: &mut Sagas, cx: &mut StoreCx<'_>) -> Result<()> {
+    let txn = cx.txn();
+    let Some((tenant, saga, id)) = &keys::parse_saga(key) else { return Ok(()) };
+    let Some(mut parent) = sagas.instances.load(key, txn)? else { return Ok(()) };
+
+    let mut is_changed = false;
+    for work in parent.works.iter_mut().filter(|work| !work.has_caught_up) {
+        let Some((name, child)) = work.open_child(tenant, txn)? else { continue };
+        let subject = (tenant, &name.saga, &name.id);
+        let behind = behind_key(&keys::saga(tenant, &name.saga, &name.id));
+        if txn.get(Table::Recovery, &behind)?.is_some() || DeadLetters::of_instance(txn, subject)?.is_some() {
+            continue;
+        }
+
+        if lost::may_lack_events(subject, &child, txn)? {
+            lost::note_incomplete((tenant, saga, id), cx);
+        }
+        work.has_caught_up = true;
+        is_changed = true;
+    }
+
+    if is_changed {
+        sagas.write_inbox(key, &parent, cx);
+    }
+    Ok(())
 }
 
 /// The old signals are applied, so some instances may be ready for the messages in their inboxes.

@@ -87,6 +87,11 @@ impl Past {
         if instance.status.is_final() {
             instance.old_timers.clear();
         }
+        if instance.is_rebuilt && !self.is_recovering {
+            // No old input is left for a child that starts now.
+            instance.works.iter_mut().for_each(|work| work.has_caught_up = work.child.is_some());
+        }
+
         let Some(before) = self.before.filter(|before| instance.is_rebuilt && !before.read) else { return };
 
         let classify = |timer: &PendingTimer| match instance.old_timers.get(&timer.id) {
@@ -153,7 +158,7 @@ impl Past {
     pub(super) fn waits_for_old_work(&self, instance: &Instance, message: &Incoming) -> bool {
         let (Some(before), Incoming::TimerFired(fired)) = (self.before, message) else { return false };
         let is_old = instance.timers.iter().any(|timer| timer.id == fired.id && timer.due <= before.at);
-        instance.is_rebuilt && is_old && instance.awaited_work().next().is_some()
+        instance.is_rebuilt && is_old && instance.uncertain_work().next().is_some()
     }
 
     /// Whether `incoming` is a timer that had not fired when the lost runner got this message.

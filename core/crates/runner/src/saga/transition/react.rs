@@ -209,6 +209,7 @@ impl Transition<'_> {
         for (at, item) in items.into_iter().enumerate() {
             let id = instance.next_id(self, Step::Work(&item.name), at);
             instance.note_request(self, &item);
+            instance.has_read_again |= self.age != Age::New && matches!(item.target, Target::Read(_));
 
             let WorkItem { name, target, item } = item;
             let step = NewWork { name: &name, id: &id, compensates };
@@ -235,6 +236,7 @@ impl Transition<'_> {
                 unhandled: false,
                 requested_after: instance.earliest_time_of(self.now.wall),
                 is_new: instance.is_rebuilt && self.age == Age::New,
+                has_caught_up: false,
             });
             instance.requested += 1;
         }

@@ -52,7 +52,7 @@ pub(super) fn list(
     let newest_first = false;
     let found = effects.list(&filter, newest_first, &page(after, limit))?;
     // A list omits the payloads. Unlike the response for one effect, it says whether an effect is abandoned.
-    let listed = |ListItem { listed, abandoned }| {
+    let listed = |ListItem { listed, abandoned, .. }| {
         let abandoned = abandoned.map(str::to_owned);
         wire::Effect { payload: None, abandoned, ..wire_effect(listed) }
     };

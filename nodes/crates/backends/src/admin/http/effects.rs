@@ -38,9 +38,9 @@ pub(super) async fn list(effects: Effects, request: Request) -> Result<Sorted<Ef
     let app = Arc::clone(&effects.application.borrow().app);
 
     // A list shows neither the call nor the failed attempts.
-    let listed = |ListItem { listed, abandoned }| {
+    let listed = |ListItem { listed, abandoned, follows_read }| {
         let abandoned = abandoned.map(Cow::Borrowed);
-        let needs_may_repeat = needs_may_repeat(&app, &listed.row);
+        let needs_may_repeat = follows_read || needs_may_repeat(&app, &listed.row);
         ListedEffect {
             effect: EffectState { failures: Vec::new(), ..shown_effect(listed).effect },
             abandoned,
