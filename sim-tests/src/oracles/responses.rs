@@ -226,8 +226,17 @@ impl Responses {
             Reply::Accepted { reply: state, .. } => points.any(|point| Some(&point.state) == state.as_ref()),
             Reply::Refused(refusal) => {
                 let has_only_refusals = timeline.is_none_or(|timeline| {
+                    // The copy of a refusal has a point of its own, with the same version and state.
+                    let refusals = timeline
+                        .points
+                        .iter()
+                        .filter(|point| timeline.refused.values().any(|seq| *seq == point.seq));
                     let mut known = timeline.points.iter().take(known).filter(|point| point.seq > 0);
-                    known.all(|point| timeline.refused.values().any(|seq| *seq == point.seq))
+                    known.all(|point| {
+                        refusals
+                            .clone()
+                            .any(|refusal| refusal.version == point.version && refusal.state == point.state)
+                    })
                 });
                 refusal.code == NOT_FOUND && has_only_refusals
             }
