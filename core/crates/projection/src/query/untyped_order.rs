@@ -22,7 +22,7 @@ impl Search<'_> {
         start: Option<&[u8]>,
         page: &[Row],
     ) -> Result<(), QueryError> {
-        if !self.has_untyped_order() || !self.has_two_readings(page)? {
+        if !self.has_untyped_order() || self.is_settled_by_ends(page)? || !self.has_two_readings(page)? {
             return Ok(());
         }
 
@@ -32,6 +32,25 @@ impl Search<'_> {
             if sample.len() < SAMPLE_ROWS { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         self.check_order(sample.iter())
+    }
+
+    /// Whether the first and the last row show that no string between them begins like a number. Then no other row is decoded.
+    fn is_settled_by_ends(&self, page: &[Row]) -> Result<bool, Halt> {
+        let [first, .., last] = page else { return Ok(false) };
+        let ends = self.sort_values(first)?.into_iter().zip(self.sort_values(last)?);
+        let [_, nine] = key::NUMBERS_AS_TEXT;
+
+        // A field is in order only while all fields before it have one value.
+        let mut is_in_order = true;
+        for (field, (one, other)) in self.query.sort.iter().zip(ends) {
+            let are_before = one[0].max(other[0]) < key::TEXT;
+            let are_after = [&one, &other].iter().all(|end| end.iter().take(2).gt(&nine));
+            if self.is_untyped(field) && !(is_in_order && (are_before || are_after)) {
+                return Ok(false);
+            }
+            is_in_order &= one == other;
+        }
+        Ok(true)
     }
 
     /// Whether one of these rows has a string that may belong elsewhere by its value.
