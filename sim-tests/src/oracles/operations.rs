@@ -43,6 +43,8 @@ pub(crate) struct Operations {
     /// By saga and step. It is empty in other applications.
     kinds: BTreeMap<(String, String), Vec<&'static str>>,
     has_only_batches: bool,
+    /// The instances that are cancelled without a batch even then, because a result was discarded.
+    pub cancelled: BTreeSet<Vec<u8>>,
     /// By the key of their rows.
     items: BTreeMap<Vec<u8>, PlannedItem>,
     /// The last dry run for each instance.
@@ -150,7 +152,8 @@ impl Operations {
             let is_replay = verb == "migrate" && changes.iter().any(|change| change.table == Table::Redrive);
             if self.has_only_batches
                 && !is_replay
-                && !family.any(|key| done.iter().any(|item| item.instance == key))
+                && !family
+                    .any(|key| self.cancelled.contains(&key) || done.iter().any(|item| item.instance == key))
             {
                 let detail = format!("{} gets `{verb}`, which no batch has done", key.escape_ascii());
                 return Err(Violation::new(invariants::BATCH_1, detail));

@@ -328,6 +328,14 @@ impl World {
             }
         }
 
+        // A key can also have the outcome of a later run, which is stuck after the discard.
+        if self.plan.application == Application::Generated && matches!(verb, Verb::Discard { .. }) {
+            let selected = overview.keys.iter().filter(|blocked| blocked.selection.is_some());
+            for instance in selected.filter_map(blocked_instance) {
+                self.dead_letter_operators.discarded.entry(instance).or_default();
+            }
+        }
+
         let pending = self.operators.open_request(self.now_ns);
         self.dead_letter_operators.waiting = Some((pending, id));
 
@@ -392,6 +400,7 @@ impl World {
         });
         self.dead_letter_operators.discarded = discarded;
         if let Some(row) = next {
+            self.oracles.operations.cancelled.insert(row.clone());
             self.ask_runner(row, saga::Verb::Cancel { reason: reason() });
         }
     }
