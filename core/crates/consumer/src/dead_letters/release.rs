@@ -43,6 +43,7 @@ pub enum Due {
         message: ReleasedMessage,
         /// First, migrate its instance.
         migrate: bool,
+        selected_at: Wall,
     },
     /// Discard it.
     Discard {
@@ -177,9 +178,11 @@ impl DeadLetters {
             SelectionState::Discarding => {
                 Due::Discard { reason: current.reason.clone(), selected_at: current.selected_at }
             }
-            SelectionState::Replaying { migrate, .. } => {
-                Due::Replay { message: read_message(txn, &key, row.first())?, migrate }
-            }
+            SelectionState::Replaying { migrate, .. } => Due::Replay {
+                message: read_message(txn, &key, row.first())?,
+                migrate,
+                selected_at: current.selected_at,
+            },
             SelectionState::Waiting | SelectionState::Ended { .. } => return Ok(None),
         };
         Ok(Some(NextMessage { selection, key, due }))

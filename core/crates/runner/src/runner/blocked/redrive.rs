@@ -22,7 +22,7 @@ use crate::saga::registry::invariants;
 use crate::saga::{self, Incoming, Instance, ReactionOutcome, cause_of};
 use cloudlysis_consumer::dead_letters::operate::{DeadLetterResult, Operation, Verb};
 use cloudlysis_consumer::dead_letters::release::{Due, NextMessage, ReleaseResult, ReleasedMessage};
-use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, Subject};
+use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, DeadLetters, Subject};
 use cloudlysis_machine::operator::{Operated, Reason, Refusal, conflict, response_of};
 use cloudlysis_machine::{Broken, Now, ReadTxn, Result, Wall};
 
@@ -72,7 +72,7 @@ impl Runner {
             (Due::Replay { .. }, Some(Subject::Lane { lane, .. })) => {
                 self.release_lane(now, &next, &lane, cx)?
             }
-            (Due::Replay { message, migrate }, _) => {
+            (Due::Replay { message, migrate, selected_at }, _) => {
                 let migrated = if *migrate { self.migrate(now, &next.key, cx)? } else { Ok(false) };
                 let result = match migrated {
                     // A step does not see its own writes, so the message is replayed in the next step.
@@ -80,7 +80,7 @@ impl Runner {
                         cx.then(Input::ReleaseDue { remaining });
                         return Ok(());
                     }
-                    Ok(false) => self.replay(now, &next.key, message, cx)?,
+                    Ok(false) => self.replay(now, &next.key, message, *selected_at, cx)?,
                     Err(cause) => ReleaseResult::Failed { cause, definition: None },
                 };
                 self.dead_letters.record_result(now, &next, result, cx)?;
@@ -149,6 +149,7 @@ impl Runner {
         now: Now,
         key: &DeadLetterKey,
         message: &ReleasedMessage,
+        selected_at: Wall,
         cx: &mut Cx<'_>,
     ) -> Result<ReleaseResult> {
         let (applied, definition) = match (key.subject(), Source::of_stream(&message.stream)) {
@@ -159,6 +160,10 @@ impl Runner {
             (_, Some(source)) => (self.on_message(now, source, &message.as_new(None), cx), None),
             // It names no stream, so it came from inside the runner.
             (_, None) => match read(key, &message.payload) {
+                // Only an operator who has seen the refusal of a compensation can request it again.
+                Ok(ended @ Incoming::WorkEnded(_)) if is_unseen(key, selected_at, cx.txn())? => {
+                    return self.replay_to_instance(now, key, &ended, cx);
+                }
                 Ok(incoming) => return self.replay_to_instance(now, key, &incoming.replayed(), cx),
                 Err(cause) => (Err(cause.into()), None),
             },
@@ -237,4 +242,10 @@ fn why_not_editable(
         // a replay decodes it like a delivery, and the message stays a dead letter if that fails.
         Some(Subject::Lane { .. } | Subject::Source { .. } | Subject::Events { .. }) | None => None,
     })
+}
+
+/// Whether the first message of a key was stored after its selection, and was never tried.
+fn is_unseen(key: &DeadLetterKey, selected_at: Wall, txn: &dyn ReadTxn) -> Result<bool> {
+    let first = DeadLetters::messages(txn, key, 0, 1)?.pop();
+    Ok(first.is_some_and(|first| first.cause.is_none() && first.parked_at > selected_at))
 }
