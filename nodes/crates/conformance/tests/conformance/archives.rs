@@ -258,7 +258,8 @@ async fn each_server_restores_archives_of_the_other() {
 #[ignore = "needs nats-server"]
 async fn both_servers_reject_the_same_archives_and_restore_the_same_messages() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (_real, _ours, mut real_client, mut our_client) = start_both(dir.path()).await;
+    let our_server = servers::ours(dir.path()).await;
+    let mut our_client = ApiClient::connect(our_server.port()).await;
     our_client.create_stream().await;
     let archive = our_client.archive(json!({})).await;
     let bytes = &archive.bytes;
@@ -285,6 +286,11 @@ async fn both_servers_reject_the_same_archives_and_restore_the_same_messages() {
         ("expired messages", with("max_age", json!(100_000_000)), &bytes[..]),
         ("memory storage", with("storage", json!("memory")), &bytes[..]),
     ] {
+        // After a failed restore, the original can bring messages of the deleted stream into the next one.
+        let real_dir = tempfile::tempdir().expect("a directory");
+        let real_server = servers::original(real_dir.path()).await;
+        let mut real_client = ApiClient::connect(real_server.port()).await;
+
         let responses = [real_client.restore(&config, bytes).await, our_client.restore(&config, bytes).await];
         let [real, ours] =
             responses.map(|response| (response["error"]["err_code"].clone(), response["type"].clone()));
