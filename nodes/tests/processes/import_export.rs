@@ -177,6 +177,19 @@ async fn rejected_rows_are_corrected_and_imported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn strings_in_another_notation_are_not_booked_again() {
+    let bank = Bank::start().await;
+    let first = bank.write("first.csv", "id;amount;note\na;1;true\na;1;TRUE\nb;1;1,234\nc;1;2024-01-02\n");
+    assert_eq!(counts(&bank.import(&first, &[]).await.1), [4, 0, 0]);
+    assert_eq!(counts(&bank.import(&first, &[]).await.1), [0, 4, 0]);
+
+    let saved =
+        bank.write("saved.csv", "id;amount;note\na;1;TRUE\na;1;TRUE\nb;1;1.234\nc;1;1/2/2024\nd;1;new\n");
+    let (_, summary, log) = bank.import(&saved, &[]).await;
+    assert_eq!(summary["accepted"], 1, "{summary} {log}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_export_has_no_formulas_and_can_be_imported() {
     let bank = Bank::start().await;
     assert_eq!(bank.export().await, HEADER, "an empty view");

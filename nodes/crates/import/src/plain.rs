@@ -38,8 +38,9 @@ impl Locale {
 pub(crate) fn of(value: &Value, schema: &Part<'_>, locale: Locale) -> Value {
     match value {
         Value::String(text) => {
-            let plain =
-                of_string(text, locale).filter(|plain| plain != text && schema.kind() != Some(Kind::Date));
+            // A typed decimal always has a point.
+            let locale = if schema.kind() == Some(Kind::Decimal) { Locale::FIRST } else { locale };
+            let plain = of_string(text, locale).filter(|_| schema.kind() != Some(Kind::Date));
             plain.map_or_else(|| value.clone(), Value::String)
         }
         Value::Array(items) => items.iter().map(|item| of(item, &schema.items(), locale)).collect(),
@@ -79,8 +80,6 @@ fn of_string(text: &str, Locale(mark, reading): Locale) -> Option<String> {
 }
 
 fn number(text: &str, preferred: DecimalMark) -> Option<String> {
-    // A typed decimal is a string too, and always has a point.
-    let preferred = if numbers::is_plain(text) { DecimalMark::Point } else { preferred };
     let plain =
         [preferred].into_iter().chain(numbers::MARKS).find_map(|mark| numbers::parse(text, mark))?.plain;
     Some(numbers::without_last_zeros(&plain).to_owned())
