@@ -11,7 +11,8 @@
 //! record of the stream, so nodes accept exactly these missing messages. It lists its aggregates, and each step can be
 //! repeated.
 //!
-//! If another producer has published after `erased`, a copy of that event is appended first. So its messages are deleted too.
+//! If another producer has published after `erased`, the request stays. When the producer pauses, a copy of that event is
+//! appended. So its messages are deleted too.
 //!
 //! Limits: [`AT_ONCE_MAX`] aggregates in one plan. An announcement is kept for [`ANNOUNCED_FOR`].
 
@@ -41,7 +42,7 @@ const PRODUCER_PAUSE: Duration = Duration::from_secs(1);
 /// A follower answers the heartbeat of its leader every second.
 const SILENT_MAX: Duration = Duration::from_secs(3);
 
-/// An aggregate whose last event is `erased`.
+/// An aggregate with the event `erased`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ErasedAggregate {
     pub subject: String,
@@ -79,41 +80,76 @@ fn is_erasure(message: &StoredMessage) -> bool {
     EventMessage::decode_erasure(&message.subject, &message.payload).is_some()
 }
 
-/// Appends a copy of `erased`, if another producer has published after it. Returns whether that may be so.
-async fn repeat_erasure(broker: &JetStreamClient, last: &StoredMessage) -> Result<bool, ErasureError> {
+/// The first `erased` on a subject, and the number of messages before it.
+async fn first_erasure(
+    broker: &JetStreamClient,
+    subject: &str,
+) -> Result<Option<(StoredMessage, u64)>, ErasureError> {
+    let mut from_seq = 1;
+    let mut earlier = 0;
+    while let Some(message) = event(broker, MessageSelector::NextOn(subject, from_seq)).await? {
+        if is_erasure(&message) {
+            return Ok(Some((message, earlier)));
+        }
+        from_seq = message.seq + 1;
+        earlier += 1;
+    }
+    Ok(None)
+}
+
+/// What the stream shows about a request.
+enum Found {
+    /// This number of messages can be deleted.
+    Deletable(ErasedAggregate, u64),
+    /// Another producer is publishing.
+    Later,
+    NoErasure,
+}
+
+/// Finds what can be deleted on a subject. If only the messages of another producer are left, it repeats `erased` behind them.
+async fn examine(broker: &JetStreamClient, subject: String) -> Result<Found, ErasureError> {
+    let last_event = async || event(broker, MessageSelector::LastOn(&subject)).await;
+    let Some(last) = last_event().await? else { return Ok(Found::NoErasure) };
+    if is_erasure(&last) {
+        let erased = ErasedAggregate { subject: subject.clone(), seq: last.seq };
+        let messages = erased.messages_left(broker).await?;
+        let is_still_last = last_event().await?.is_some_and(|now| now.seq == last.seq);
+        return Ok(if is_still_last { Found::Deletable(erased, messages) } else { Found::Later });
+    }
+
     // Our own nodes append nothing after an erasure.
     if last.headers.get(headers::COMMAND_FINGERPRINT).is_some() {
-        return Ok(false);
+        return Ok(Found::NoErasure);
     }
-    if !is_older_than(last, PRODUCER_PAUSE) {
-        return Ok(true);
-    }
-
-    let mut from_seq = 1;
-    let erasure = loop {
-        match event(broker, MessageSelector::NextOn(&last.subject, from_seq)).await? {
-            Some(message) if is_erasure(&message) => break message,
-            Some(message) => from_seq = message.seq + 1,
-            None => return Ok(false),
-        }
+    let Some((erasure, earlier)) = first_erasure(broker, &subject).await? else {
+        return Ok(Found::NoErasure);
     };
+    if earlier > 0 {
+        return Ok(Found::Deletable(ErasedAggregate { subject, seq: erasure.seq }, earlier));
+    }
 
+    if is_older_than(&last, PRODUCER_PAUSE) {
+        repeat_erasure(broker, erasure, last.seq).await;
+    }
+    Ok(Found::Later)
+}
+
+async fn repeat_erasure(broker: &JetStreamClient, erasure: StoredMessage, last_seq: u64) {
     // Without the fingerprint of a command, sagas do not get it a second time.
     let is_kept = |name: &str| !name.starts_with("Nats-") && name != headers::COMMAND_FINGERPRINT;
     let mut copied: Headers = erasure.headers.iter().filter(|(name, _)| is_kept(name)).collect();
-    copied.append(headers::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, &last.seq.to_string());
+    copied.append(headers::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, &last_seq.to_string());
 
     // The next round sees whether it was stored.
     drop(broker.publish(erasure.subject, &copied, erasure.payload).await);
-    Ok(true)
 }
 
 impl ErasedAggregate {
-    /// The number of messages before `erased` that the stream still has.
+    /// The number of messages that the stream still has besides `erased`.
     ///
     /// # Errors
     /// If the broker refuses the request or does not answer.
-    pub async fn earlier_messages(&self, broker: &JetStreamClient) -> Result<u64, ErasureError> {
+    pub async fn messages_left(&self, broker: &JetStreamClient) -> Result<u64, ErasureError> {
         let info =
             stream_info(broker, broker.stream(EVENTS), &json!({ "subjects_filter": self.subject })).await?;
         Ok(info.state.subjects.values().sum::<u64>().saturating_sub(1))
@@ -189,7 +225,7 @@ impl AggregateErasures {
         }
     }
 
-    /// Requests that the events on a subject are deleted, as soon as its last event is `erased`.
+    /// Requests that the events on a subject are deleted, as soon as it has the event `erased`.
     ///
     /// # Errors
     /// If the request may not have been stored.
@@ -235,14 +271,9 @@ impl AggregateErasures {
         let broker = &self.bucket.broker;
         let Some(first) = self.request_after(0).await? else { return Ok(false) };
         let before = extent(&stream_info(broker, broker.stream(EVENTS), &Value::Null).await?);
-        let aggregates = self.deletable(first, before.last_seq).await?;
+        let (aggregates, messages) = self.deletable(first, before.last_seq).await?;
         if aggregates.is_empty() || !are_replicas_alive(broker).await? {
             return Ok(true);
-        }
-
-        let mut messages = 0;
-        for erased in &aggregates {
-            messages += erased.earlier_messages(broker).await?;
         }
 
         // If another node has recorded a plan meanwhile, the write is refused, and the counts do not matter.
@@ -252,33 +283,33 @@ impl AggregateErasures {
         Ok(true)
     }
 
-    /// The aggregates of the oldest requests, up to the first one that must wait. The stream had reached `last_seq` before
-    /// this call: the consumers say nothing about later events.
+    /// The aggregates of the oldest requests, up to the first one that must wait, and the number of their messages.
+    /// The stream had reached `last_seq` before this call: the consumers say nothing about later events.
     async fn deletable(
         &self,
         first: StoredMessage,
         last_seq: u64,
-    ) -> Result<Vec<ErasedAggregate>, ErasureError> {
+    ) -> Result<(Vec<ErasedAggregate>, u64), ErasureError> {
         let broker = &self.bucket.broker;
         let consumers = consumers(broker, EVENTS).await?;
         let must_wait = |seq| seq > last_seq || consumers.iter().any(|consumer| is_behind(consumer, seq));
 
         let mut aggregates = Vec::new();
+        let mut messages = 0;
         let mut next = Some(first);
         while let Some(request) = next.filter(|_| aggregates.len() < AT_ONCE_MAX) {
-            let subject: String = read(&request)?;
-            match event(broker, MessageSelector::LastOn(&subject)).await? {
-                Some(last) if is_erasure(&last) && must_wait(last.seq) => break,
-                Some(last) if is_erasure(&last) => {
-                    aggregates.push(ErasedAggregate { subject, seq: last.seq })
+            match examine(broker, read(&request)?).await? {
+                Found::Deletable(erased, _) if must_wait(erased.seq) => break,
+                Found::Deletable(erased, count) => {
+                    aggregates.push(erased);
+                    messages += count;
                 }
-                Some(last) if repeat_erasure(broker, &last).await? => {}
-                Some(_) | None if is_older_than(&request, REQUESTED_FOR) => self.remove(&request).await?,
-                Some(_) | None => {}
+                Found::NoErasure if is_older_than(&request, REQUESTED_FOR) => self.remove(&request).await?,
+                Found::NoErasure | Found::Later => {}
             }
             next = self.request_after(request.seq).await?;
         }
-        Ok(aggregates)
+        Ok((aggregates, messages))
     }
 
     async fn request_after(&self, revision: u64) -> Result<Option<StoredMessage>, ErasureError> {
@@ -306,7 +337,7 @@ impl AggregateErasures {
 }
 
 impl Bucket {
-    /// Carries out the plan with this revision: deletes the events, announces that, and removes the requests.
+    /// Carries out the plan with this revision: deletes the events, announces that, and removes the finished requests.
     pub(super) async fn delete_and_announce(
         &self,
         aggregates: &[ErasedAggregate],
@@ -317,8 +348,10 @@ impl Bucket {
         }
 
         self.write(format!("{PREFIX}aggregate.erased.{revision}"), &aggregates, None).await?;
-        for ErasedAggregate { subject, .. } in aggregates {
-            purge(&self.broker, STREAM, &request_subject(subject), None).await?;
+        for ErasedAggregate { subject, seq } in aggregates {
+            if event(&self.broker, MessageSelector::NextOn(subject, seq + 1)).await?.is_none() {
+                purge(&self.broker, STREAM, &request_subject(subject), None).await?;
+            }
         }
         Ok(())
     }

@@ -282,3 +282,29 @@ pub(crate) async fn what_another_producer_publishes_after_an_erasure_is_ignored_
     node.ready().await;
     node.shop().accepted(&register("cleo", "cleo@example.com")).await;
 }
+
+pub(crate) async fn the_events_before_an_erasure_are_deleted_while_another_producer_goes_on(world: World) {
+    const SUBJECT: &str = "tenant.acme.aggregate.customer.anna";
+    let mut node = world.dev_of(Path::new(APP), "data").await;
+    node.shop().accepted(&register("anna", ADDRESS)).await;
+
+    let broker = world.broker().await;
+    let payload_of = async |which| match broker.message("AGGREGATE_EVENTS", which).await {
+        ApiResponse::Ok(Some(message)) => Ok(String::from_utf8_lossy(&message.payload).into_owned()),
+        other => Err(format!("{other:?}")),
+    };
+    let producer = eventually("the deletion", async || {
+        let event = json!({ "event_type": "registered", "payload": { "email": "later", "city": "Graz" } });
+        broker.publish(SUBJECT.to_owned(), &Headers::default(), event.to_string().into()).await;
+
+        let first = payload_of(MessageSelector::NextOn(SUBJECT, 1)).await?;
+        if first.contains(ADDRESS) { Err(first) } else { Ok(()) }
+    });
+    tokio::join!(erase(&world, &node, &[]), producer);
+
+    let (code, result) = erase(&world, &node, &[]).await;
+    assert_eq!((code, &result["messages_left"]), (Some(0), &json!(0)), "{result}");
+    stop(&mut node).await;
+    node.restart().await;
+    node.ready().await;
+}

@@ -117,6 +117,7 @@ tests_with_broker!(
     tenant_shares::a_tenant_cannot_fill_the_stream,
     tenant_shares::slow_events_of_one_tenant_do_not_delay_the_others,
     erased_aggregates::what_another_producer_publishes_after_an_erasure_is_ignored_and_deleted,
+    erased_aggregates::the_events_before_an_erasure_are_deleted_while_another_producer_goes_on,
     erased_aggregates::the_deletion_waits_for_a_stopped_view_and_reaches_every_cache,
     erased_aggregates::an_aggregate_node_leaves_the_plan_of_a_tenant_alone_and_a_failing_view_is_named,
     erasing::erasing_a_tenant_removes_its_data_and_nothing_else,

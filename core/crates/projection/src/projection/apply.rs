@@ -256,17 +256,9 @@ impl Projection {
                 return Ok(Ok(()));
             }
 
-            let follows_accepted_gap = message.version > source.version + 1 && {
-                let gap = Gap { from: source.version + 1, to: message.version - 1 };
-                self.is_gap_accepted(view, message, gap, cx.txn())?
-            };
-            if !source.is_next(message.version) && !follows_accepted_gap {
+            if let Some(cause) = self.missing_events(view, message, source, cx.txn())? {
                 cx.mark(marks::PROJECTION_HOLE);
-                let detail = format!(
-                    "version {} follows version {}: events in between are missing",
-                    message.version, source.version
-                );
-                return Ok(Err(Cause { kind: "version_gap".into(), detail }));
+                return Ok(Err(cause));
             }
         }
 
@@ -310,6 +302,26 @@ impl Projection {
             cx.put(Table::ViewSource, &source_key, &applied.encode());
         }
         Ok(Ok(()))
+    }
+
+    /// Why a later message cannot be applied yet, if events before it are missing and no operator has accepted that.
+    fn missing_events(
+        &self,
+        view: &Name,
+        message: &EventMessage,
+        source: Source,
+        txn: &dyn ReadTxn,
+    ) -> Result<Option<Cause>, Halt> {
+        let gap = Gap { from: source.version + 1, to: message.version - 1 };
+        if source.is_next(message.version) || self.is_gap_accepted(view, message, gap, txn)? {
+            return Ok(None);
+        }
+
+        let detail = format!(
+            "version {} follows version {}: events in between are missing",
+            message.version, source.version
+        );
+        Ok(Some(Cause { kind: "version_gap".into(), detail }))
     }
 
     /// Reads the progress of a view for one aggregate.

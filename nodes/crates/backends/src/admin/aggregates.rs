@@ -175,7 +175,7 @@ impl Aggregates {
         erased: &ErasedAggregate,
         is_repeated: bool,
     ) -> Result<ErasureProgress, ErasureError> {
-        let messages_left = erased.earlier_messages(&self.broker).await?;
+        let messages_left = erased.messages_left(&self.broker).await?;
         let mut waits_for = Vec::new();
         if messages_left > 0 {
             waits_for = erased.awaited_consumers(&self.broker).await?;
