@@ -181,6 +181,8 @@ const CAUGHT_BY_SEED: &[(InjectedFault, u64)] = &[
     (faults::SAGA_RUN_TAKES_COPY, 3),
     (faults::AGGREGATE_TAKES_OPEN_CLAIM, 909),
     (faults::AGGREGATE_SHARES_IDS, 5),
+    (faults::SAGA_TRUSTS_REPEATED_READ, 16),
+    (faults::DEAD_LETTER_DECIDES_UNSEEN, 9_045_039),
     (faults::RUNNER_FORGETS_ERASURE, 18),
     (faults::PROJECTION_FORGETS_ERASURE, 18),
 ];
@@ -415,6 +417,11 @@ pub const MUTANTS: &[Mutant] = &[
     },
     of_club(faults::SAGA_RUN_TAKES_COPY, Scenario::Operators, 500, &[invariants::LIVE_1]),
     of_generated(faults::SAGA_FIRST_READS_OLD_EVENTS, Scenario::Calm, &[invariants::SAGA_15]),
+    of_generated(faults::SAGA_TRUSTS_REPEATED_READ, Scenario::Disaster, &[invariants::SAGA_25]),
+    Mutant {
+        seeds_max: 3_000,
+        ..of_generated(faults::DEAD_LETTER_DECIDES_UNSEEN, Scenario::Disaster, &[invariants::DEAD_5])
+    },
     of_generated(faults::SAGA_HIDES_LOST_INSTANCE, Scenario::Disaster, &[invariants::SAGA_20]),
     of_generated(faults::SAGA_ANY_CHILD_DELAYS_END, Scenario::Disaster, &[invariants::SAGA_24]),
     of_generated(faults::SAGA_STARTS_CHILD_TWICE, Scenario::Calm, &[invariants::SAGA_22]),

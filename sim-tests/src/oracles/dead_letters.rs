@@ -37,9 +37,12 @@ fn number(row: &Value, field: &str) -> u64 {
 /// Checks INV-DEAD-1 and INV-DEAD-4: dead letters leave their key from the front, and their selection counts them.
 pub(super) fn on_changes(turn: &Turn<'_>, changes: &[Change]) -> Result<(), Violation> {
     let mut by_selection = check_removals(turn, changes)?;
-    let has_deliveries = changes.iter().any(|change| change.table == Table::Checkpoint);
+    // Messages come from a stream, or from the reaction of an instance.
+    let has_new_messages =
+        changes.iter().any(|change| matches!(change.table, Table::Checkpoint | Table::Saga));
     for change in changes.iter().filter(|change| change.table == Table::Redrive) {
-        check_selection(change, has_deliveries, &mut by_selection)?;
+        check_selection(change, has_new_messages, &mut by_selection)?;
+        check_retried_compensations(changes)?;
     }
 
     // What is left belongs to selections whose rows have not changed.
@@ -49,6 +52,21 @@ pub(super) fn on_changes(turn: &Turn<'_>, changes: &[Change]) -> Result<(), Viol
         }
         None => Ok(()),
     }
+}
+
+/// Checks INV-DEAD-5: no compensation is requested twice in one turn, because no operator can have seen its refusal.
+fn check_retried_compensations(changes: &[Change]) -> Result<(), Violation> {
+    let works = |row: &Option<Vec<u8>>| Some(Instance::decode(row.as_ref()?).ok()?.works);
+    for change in changes.iter().filter(|change| change.table == Table::Saga) {
+        let Some((before, after)) = works(&change.before).zip(works(&change.after)) else { continue };
+        let new = after.iter().filter(|work| before.iter().all(|old| old.id != work.id));
+
+        let mut undone = BTreeSet::new();
+        if !new.filter_map(|work| work.undoes).all(|undoes| undone.insert((undoes.nth, undoes.item))) {
+            return Err(broken(invariants::DEAD_5, &change.key, "requests a compensation twice"));
+        }
+    }
+    Ok(())
 }
 
 /// The positions of the dead letters that a turn has removed, by their blocked key.
@@ -201,7 +219,7 @@ fn check_no_dead_letters(turn: &Turn<'_>, key: &[u8]) -> Result<(), Violation> {
 /// Checks INV-DEAD-4: the keys and the messages of a selection are counted correctly.
 fn check_selection(
     change: &Change,
-    has_deliveries: bool,
+    has_new_messages: bool,
     by_selection: &mut BTreeMap<String, u64>,
 ) -> Result<(), Violation> {
     let before = read(change.before.as_ref());
@@ -223,7 +241,7 @@ fn check_selection(
     let is_frozen = before.is_null() || before["keys"] == after["keys"];
 
     // A message that becomes a dead letter and leaves in one turn is in no change.
-    let is_counted = newly_counted == removed || (has_deliveries && newly_counted > removed);
+    let is_counted = newly_counted == removed || (has_new_messages && newly_counted > removed);
     if is_counted && keys == number(&after, "keys") && is_frozen {
         return Ok(());
     }

@@ -8,7 +8,7 @@
 //! | | | INV-EFF-1, 2, 4, INV-OUT-2, INV-DEAD-1 |
 //! | `sagas` | every row of a saga instance | INV-SAGA-1 to 3, 6 to 8, 13 |
 //! | `compact_rows` | every compressed instance, and every command that a cache removes | INV-KEEP-2, INV-AGG-12 |
-//! | [`dead_letters`] | every dead letter that is removed | INV-DEAD-1, INV-DEAD-4 |
+//! | [`dead_letters`] | every dead letter that is removed | INV-DEAD-1, INV-DEAD-4, INV-DEAD-5 |
 //! | `publishes` | every publish of a node, and its outcome | INV-ANS-1, INV-AGG-3, INV-OUT-3, INV-OUT-6 |
 //! | `drain` | the end of every drain | INV-DRN-3, INV-DRN-4 |
 //! | `upcast` | every state of an account | INV-AGG-9 |
@@ -283,7 +283,8 @@ impl Oracles {
                 histories.on_changes(changes, &self.logs)?;
             }
             self.operations.on_changes(turn, changes)?;
-            if let Some(recovery) = &self.recovery {
+            if let Some(recovery) = &mut self.recovery {
+                recovery.note_calls_after_reads(changes, &self.requested);
                 return recovery.on_changes(turn, changes, &self.requested);
             }
             self.requested.on_changes(changes);

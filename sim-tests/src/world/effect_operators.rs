@@ -101,11 +101,12 @@ impl World {
         let (tenant, command_id) = keys::parse_effect(key)?;
         let idempotency_key = format!("{}:{}", tenant.token(), command_id.token());
         let settle = |outcome, payload| Verb::Settle { outcome, payload, reason: reason() };
+        let may_repeat = self.is_retry_refused(&row);
         let has_no_address = row.call.is_some_and(|call| call.payload["inbox"] == MOVING_INBOX);
         let verb = match self.services.known(self.now_ns, &idempotency_key) {
             Known::Nothing if has_no_address => settle(EffectOutcome::Failed, json!({})),
             Known::Busy => return None,
-            Known::Nothing => Verb::Retry { may_repeat: true, reason: reason() },
+            Known::Nothing => Verb::Retry { may_repeat, reason: reason() },
             Known::Responded(Responded { status, body, .. }) if status < 300 => {
                 settle(EffectOutcome::Succeeded, body)
             }
@@ -114,6 +115,12 @@ impl World {
             }
         };
         Some(EffectOperation { tenant, command_id, verb })
+    }
+
+    /// Whether `effect ls` says that a retry needs `may_repeat`.
+    fn is_retry_refused(&self, row: &LedgerRow) -> bool {
+        let definition = self.editions.first.effects.get(&row.effect);
+        definition.is_none_or(|definition| row.risk_of_retry(definition).is_some())
     }
 
     /// A guess about a harmless effect, with the key of its row. Sometimes it is the last request again.

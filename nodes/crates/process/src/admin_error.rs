@@ -122,6 +122,11 @@ impl AdminError {
         Self { kind, code: code.into(), detail: detail.into() }
     }
 
+    #[must_use]
+    pub const fn is_not_found(&self) -> bool {
+        matches!(self.kind, Kind::NotFound)
+    }
+
     /// A field of the request is invalid.
     pub fn invalid(field: &str, detail: impl Display) -> Self {
         Self::new(Kind::Invalid, format!("invalid_{field}"), format!("`{field}`: {detail}"))

@@ -34,6 +34,10 @@ pub(in crate::oracles) struct Recovery {
     /// The rows of the effects that were called.
     called: BTreeSet<Vec<u8>>,
     has_backup: bool,
+    /// The causes of the reactions to reads since the loss.
+    reads: BTreeSet<String>,
+    /// The rows of the doubtful effects that these reactions have requested, and the lost runner had not.
+    new_calls: BTreeSet<Vec<u8>>,
     /// The rows of the open instances that are no children.
     open: BTreeSet<Vec<u8>>,
     /// The rows of the instances whose end the stream shows, in a way that the recovery must recognise.
@@ -72,7 +76,36 @@ impl Recovery {
             }
             ControlFlow::Continue(())
         });
-        Self { finished_before, finished, called, has_backup, open, shown, decided: BTreeSet::new() }
+        Self {
+            finished_before,
+            finished,
+            called,
+            has_backup,
+            open,
+            shown,
+            reads: BTreeSet::new(),
+            new_calls: BTreeSet::new(),
+            decided: BTreeSet::new(),
+        }
+    }
+
+    pub(in crate::oracles) fn note_calls_after_reads(&mut self, changes: &[Change], before_loss: &Requested) {
+        let entries = changes.iter().filter(|change| change.table == Table::Outbox);
+        for Row { entry, .. } in entries.filter_map(|change| Row::decode(change.before.as_ref()?).ok()) {
+            if let Origin::Read(work) = entry.origin {
+                self.reads.insert(format!("work/{}", work.work_id));
+            }
+        }
+
+        for change in changes.iter().filter(|change| change.table == Table::Effect && change.before.is_none())
+        {
+            let row = change.after.as_ref().and_then(|row| LedgerRow::decode(row).ok());
+            let cause = row.filter(|row| row.ambiguous > 0).and_then(|row| row.call?.context.causation_id);
+            let is_new = effect::keys::parse_effect(&change.key).is_some_and(|(_, id)| !before_loss.has(&id));
+            if is_new && cause.is_some_and(|cause| self.reads.contains(&cause)) {
+                self.new_calls.insert(change.key.clone());
+            }
+        }
     }
 
     /// Checks INV-SAGA-18: a command enters the outbox for a finished run only if the lost runner had requested it too.
@@ -148,12 +181,16 @@ impl Recovery {
     }
 
     /// Checks INV-SAGA-17, or INV-EFF-11 after a restore: an effect that was called needs a decision before the next call.
+    /// Also checks INV-SAGA-25.
     pub(in crate::oracles) fn on_execute(
         &self,
         key: &[u8],
         call: &effect::Output,
         requests: &EffectRequests,
     ) -> Result<(), Violation> {
+        if self.new_calls.contains(key) && !requests.may_repeat(key) {
+            return Err(Violation::new(invariants::SAGA_25, format!("nobody has allowed {call:?}")));
+        }
         if !self.called.contains(key) || requests.was_retried(key) {
             return Ok(());
         }

@@ -25,6 +25,7 @@
 //! - INV-DEAD-2: a message is stored in the commit that advances the checkpoint past it (the caller stages both).
 //! - INV-DEAD-3: a group counts the keys and messages that are blocked for its cause.
 //! - INV-DEAD-4: a selection accounts for every key in it, and for every message that was released by it.
+//! - INV-DEAD-5: a selection decides nothing about a message that an instance got after it.
 //!
 //! Limit: `dead_letters_max` messages in all. At the limit the partition stops reading, so that no message is lost.
 //!
@@ -95,7 +96,7 @@ impl NewDeadLetter<'_> {
     /// The message as it is stored.
     #[must_use]
     pub fn encode(&self, now: Wall) -> Vec<u8> {
-        MessageRow::encode(self, now, None)
+        MessageRow::encode(self, now, None, None)
     }
 }
 
@@ -243,7 +244,7 @@ impl DeadLetters {
 
         for message in messages {
             cx.mark(if cause.is_some() { marks::DEAD_LETTER_PARKED } else { marks::DEAD_LETTER_FOLLOWED });
-            let encoded = MessageRow::encode(message, now.wall, cause.take());
+            let encoded = MessageRow::encode(message, now.wall, cause.take(), row.selection);
             cx.put(Table::DeadLetter, &key.row(row.next), &encoded);
             row.next += 1;
         }

@@ -6,6 +6,7 @@ cloudlysis_machine::register! {
         DEAD_2 = "INV-DEAD-2", "a dead letter is stored in the commit that advances the checkpoint past it";
         DEAD_3 = "INV-DEAD-3", "a group counts the keys and messages that are blocked for its cause";
         DEAD_4 = "INV-DEAD-4", "a selection accounts for every key in it, and for every message that was released by it";
+        DEAD_5 = "INV-DEAD-5", "a selection decides nothing about a message that an instance got after it";
     }
 
     faults: InjectedFault {
@@ -13,6 +14,7 @@ cloudlysis_machine::register! {
         DEAD_LETTER_KEY_RUNS_ON = "DeadLetterKeyRunsOn", "a key also covers longer subjects that begin with its subject";
         DEAD_LETTER_COUNTS_FIRST_ONLY = "DeadLetterCountsFirstOnly", "a group counts only the first message of each key";
         DEAD_LETTER_FREE_TOO_SOON = "DeadLetterFreeTooSoon", "a key is no longer blocked after its first message was released, although others are stored";
+        DEAD_LETTER_DECIDES_UNSEEN = "DeadLetterDecidesUnseen", "a replay also retries the compensations that are refused while it runs";
         DEAD_LETTER_FORGET_FAILED = "DeadLetterForgetFailed", "a dead letter that fails again is deleted";
     }
 

@@ -7,7 +7,8 @@
 //!                                               └─ fails ─► it stays, with the new cause and all later messages of the key
 //! ```
 //!
-//! New messages of a key that is being replayed are stored behind the others, and replayed with them.
+//! New messages of a key that is being replayed are stored behind the others, and replayed with them. Those of a saga instance are
+//! always applied as usual, because the decision of the operator may have caused them.
 //!
 //! A lane of the outbox is released as a whole, in one turn. If an entry fails again, it becomes a dead letter again,
 //! and so do the later entries of the lane.
@@ -15,7 +16,7 @@
 use super::registry::{faults, marks};
 use super::rows::{Edited, GroupRow, KeyRow, MessageRow};
 use super::selection::{BY_HAND_MAX, Selection, SelectionId, SelectionState, StepDoneByHand};
-use super::{Cause, DeadLetterKey, DeadLetters, NewDeadLetter};
+use super::{Cause, DeadLetterKey, DeadLetters, NewDeadLetter, Subject};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table};
@@ -43,14 +44,13 @@ pub enum Due {
         message: ReleasedMessage,
         /// First, migrate its instance.
         migrate: bool,
-        selected_at: Wall,
+        /// False if it came for an instance after the selection. Then the operator has not decided about it.
+        is_decided: bool,
     },
     /// Discard it.
     Discard {
         /// In the operator's words.
         reason: String,
-        /// When it was selected: the operator has not seen messages that were stored later.
-        selected_at: Wall,
     },
 }
 
@@ -65,6 +65,8 @@ pub struct ReleasedMessage {
     pub stream_seq: u64,
     /// When the broker stored it, if that was recorded.
     pub stored_at: Option<Wall>,
+    /// The selection that its key was in when it became a dead letter.
+    pub came_after: Option<SelectionId>,
     pub subject: String,
     pub headers: Headers,
     pub payload: Vec<u8>,
@@ -81,8 +83,17 @@ impl ReleasedMessage {
         for (name, value) in &record.headers {
             headers.append(name, value);
         }
-        let MessageRow { stream, stream_seq, stored_at, subject, .. } = record;
-        Ok(Self { position, stream, stream_seq, stored_at, subject, headers, payload: body.to_vec() })
+        let MessageRow { stream, stream_seq, stored_at, came_after, subject, .. } = record;
+        Ok(Self {
+            position,
+            stream,
+            stream_seq,
+            stored_at,
+            came_after,
+            subject,
+            headers,
+            payload: body.to_vec(),
+        })
     }
 
     /// The message as if it arrived now: to store it, or to apply it.
@@ -174,15 +185,16 @@ impl DeadLetters {
             return Err(Halt::Corrupt { table: Table::RedriveKey, detail });
         };
 
+        let message = read_message(txn, &key, row.first())?;
+        // Injected fault: the decision also covers later messages.
+        let is_decided = message.came_after != Some(selection)
+            || !matches!(key.subject(), Some(Subject::Instance { .. }))
+            || self.faults.has(faults::DEAD_LETTER_DECIDES_UNSEEN);
+
         let due = match current.doing {
-            SelectionState::Discarding => {
-                Due::Discard { reason: current.reason.clone(), selected_at: current.selected_at }
-            }
-            SelectionState::Replaying { migrate, .. } => Due::Replay {
-                message: read_message(txn, &key, row.first())?,
-                migrate,
-                selected_at: current.selected_at,
-            },
+            SelectionState::Discarding if is_decided => Due::Discard { reason: current.reason.clone() },
+            SelectionState::Discarding => Due::Replay { message, migrate: false, is_decided },
+            SelectionState::Replaying { migrate, .. } => Due::Replay { message, migrate, is_decided },
             SelectionState::Waiting | SelectionState::Ended { .. } => return Ok(None),
         };
         Ok(Some(NextMessage { selection, key, due }))

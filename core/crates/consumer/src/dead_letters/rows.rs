@@ -47,6 +47,9 @@ pub(super) struct MessageRow {
     pub(super) subject: String,
     pub(super) headers: Vec<(String, String)>,
     pub(super) parked_at: Wall,
+    /// The selection that its key was in then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) came_after: Option<SelectionId>,
     /// Absent if the message only waits for an earlier one of its key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) cause: Option<Cause>,
@@ -93,7 +96,12 @@ impl GroupRow {
 }
 
 impl MessageRow {
-    pub(super) fn encode(message: &NewDeadLetter<'_>, parked_at: Wall, cause: Option<Cause>) -> Vec<u8> {
+    pub(super) fn encode(
+        message: &NewDeadLetter<'_>,
+        parked_at: Wall,
+        cause: Option<Cause>,
+        came_after: Option<SelectionId>,
+    ) -> Vec<u8> {
         let header = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
         let record = Self {
             stream: message.stream.to_owned(),
@@ -103,6 +111,7 @@ impl MessageRow {
             headers: message.headers.iter().map(header).collect(),
             parked_at,
             cause,
+            came_after,
             edited: None,
         };
         record.with(message.payload)

@@ -26,6 +26,7 @@ use cloudlysis_machine::wire::id::{CommandId, TenantId};
 
 /// Reason for manual action: the effect may have been called before the store was lost.
 const MAYBE_CALLED: &str = "needs a decision: it may have been called before the disk was lost";
+const MAYBE_NEW: &str = ", or it is new because a value that its saga reads has changed";
 
 /// What the ledger says about an effect that may have been called.
 #[derive(Clone, PartialEq, Debug)]
@@ -97,7 +98,8 @@ impl Effects {
 
         // The effect does not enter the index of open effects, so its position does not matter. A retry gives it one.
         let row = LedgerRow::open(command.effect.clone(), now.wall, Call::of(command, 0, arrival));
-        let phase = Phase::NeedsAttention { reason: MAYBE_CALLED.to_owned() };
+        let further_doubt = if command.follows_read { MAYBE_NEW } else { "" };
+        let phase = Phase::NeedsAttention { reason: [MAYBE_CALLED, further_doubt].concat() };
         let row = LedgerRow { phase, attempts: 1, ambiguous: 1, ..row };
         cx.put(Table::Effect, &key, &row.encode());
         cx.put(Table::EffectNeedsAttention, &key, b"");

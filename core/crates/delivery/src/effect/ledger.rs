@@ -15,7 +15,7 @@ use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::{EffectCommand, EffectOutcome, SagaRef};
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
-use cloudlysis_manifest::manifest::{KEY_RETENTION_MS, Retry};
+use cloudlysis_manifest::manifest::{Delivery, EffectDef, KEY_RETENTION_MS, Retry};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -112,12 +112,13 @@ impl Intervention {
 
 impl Call {
     pub(super) fn of(command: &EffectCommand, position: u64, arrival: Arrival) -> Self {
-        let EffectCommand { payload, saga, can_be_undone, context, .. } = command;
+        let EffectCommand { payload, saga, can_be_undone, follows_read, context, .. } = command;
         Self {
             position,
             payload: payload.clone(),
             saga: saga.clone(),
             can_be_undone: *can_be_undone,
+            follows_read: *follows_read,
             context: context.clone(),
             arrival,
             progress: None,
@@ -138,6 +139,9 @@ pub struct Call {
     /// Its saga compensates it if it may have been carried out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub can_be_undone: bool,
+    /// See [`EffectCommand::follows_read`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follows_read: bool,
     pub context: Context,
     /// How the command arrived; its result is returned the same way.
     #[serde(default, skip_serializing_if = "Arrival::is_delivered")]
@@ -270,6 +274,22 @@ impl LedgerRow {
     pub fn current_lease(&self) -> Option<&Lease> {
         let is_leased = self.job.is_some() && matches!(self.phase, Phase::Started { .. });
         self.lease.as_deref().filter(|_| is_leased)
+    }
+
+    /// Why it is retried only with `may_repeat`, if so. The text follows the name of the effect.
+    #[must_use]
+    pub fn risk_of_retry(&self, definition: &EffectDef) -> Option<&'static str> {
+        if !matches!(self.phase, Phase::NeedsAttention { .. }) {
+            return None;
+        }
+        if self.intervention.is_none() && self.call.as_ref().is_some_and(|call| call.follows_read) {
+            return Some(
+                "may be a new call, because its saga has read a value again after the disk was lost",
+            );
+        }
+
+        let may_be_done = self.ambiguous > 0 && definition.delivery == Delivery::AtMostOnce;
+        may_be_done.then_some("is an at-most-once effect and may have been carried out")
     }
 
     /// Whether an operator decided how it ended.

@@ -24,7 +24,7 @@ use cloudlysis_machine::store::Table;
 use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::envelope::{EffectOutcome, PAYLOAD_BYTES_MAX};
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
-use cloudlysis_manifest::manifest::{Delivery, EffectDef};
+use cloudlysis_manifest::manifest::EffectDef;
 use serde_json::Value;
 
 /// An operator action on an effect.
@@ -290,10 +290,9 @@ impl Effects {
         };
         // Injected fault: an effect in doubt is repeated without the operator's permission.
         let may_repeat = may_repeat || self.config.faults.has(faults::EFFECT_RETRY_IN_DOUBT);
-        if row.ambiguous > 0 && definition.delivery == Delivery::AtMostOnce && !may_repeat {
+        if !may_repeat && let Some(risk) = row.risk_of_retry(definition) {
             return conflict(format!(
-                "`{effect}` is an at-most-once effect and may have been carried out: ask the service and \
-                 settle it by hand, or retry it with `may_repeat`"
+                "`{effect}` {risk}: ask the service and settle it by hand, or retry it with `may_repeat`"
             ));
         }
 

@@ -52,6 +52,9 @@ pub struct InstanceEvent {
     /// Set if a parent that is being rebuilt has sent it: the lost runner may have sent it too, but not before this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_sent_after: Option<Wall>,
+    /// That parent has read a value again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follows_read: bool,
     /// The input of the program.
     pub event: Value,
     pub context: Context,
@@ -69,6 +72,9 @@ pub struct WorkEnded {
     /// The work item failed, but it may have been carried out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_doubt: bool,
+    /// It ends a read, or a rebuilt child that has read a value again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follows_read: bool,
     /// The data in the reply.
     pub payload: Value,
     /// The timestamp in the message that has the outcome, RFC 3339. The response to a command has none.
@@ -176,6 +182,7 @@ impl InstanceEvent {
             trigger,
             starts: false,
             first_sent_after: None,
+            follows_read: false,
             event,
             context,
         }
@@ -208,6 +215,7 @@ impl WorkEnded {
             work_id,
             outcome,
             in_doubt: false,
+            follows_read: false,
             payload,
             timestamp: None,
             stored_at: None,

@@ -102,7 +102,7 @@ pub use operate::migrate::migration_obstacle;
 pub use operate::replay::{ReplayCounts, ReplayResult};
 pub use operate::restart::Restart;
 pub use operate::{CommandResult, InstanceAfterCommand, Operation, Verb};
-pub use queries::abandoned::{abandoned, follows_repeated_read};
+pub use queries::abandoned::abandoned;
 pub use queries::signal::{SignalWithoutEffect, check_signal};
 pub use queries::{lost, result};
 pub use receive::{InboxReaction, SagaConfig, Sagas};

@@ -261,7 +261,8 @@ impl Sagas {
             return self.on_event_after_end(now, key, instance, happened, cx);
         }
 
-        if has_cause(happened, cx.txn())? && !faults.has(faults::SAGA_SKIP_DEDUPE) {
+        let is_copy = has_cause(happened, cx.txn())? || instance.starts.applied_earlier.contains(cause);
+        if is_copy && !faults.has(faults::SAGA_SKIP_DEDUPE) {
             return ignore(marks::SAGA_DUPLICATE_CAUSE, cx);
         }
 
@@ -278,8 +279,8 @@ impl Sagas {
         }
 
         // Injected fault: the next run does not know that this message was applied.
-        if !faults.has(faults::SAGA_RUN_TAKES_COPY) {
-            instance.note_applied(cause);
+        if (definition.has_many_runs || can_be_child) && !faults.has(faults::SAGA_RUN_TAKES_COPY) {
+            instance.starts.note_applied(cause);
         }
         let requests = self.react_to_event(now, key, PriorState::of(&instance), instance, happened, cx)?;
         Ok(Requests { ignored, ..requests })

@@ -30,6 +30,7 @@ cloudlysis_machine::register! {
         SAGA_22 = "INV-SAGA-22", "a step that starts a child ends as that child has ended, and no other step replaces it meanwhile";
         SAGA_23 = "INV-SAGA-23", "each open instance has exactly one cause, and all lists and counts agree about it";
         SAGA_24 = "INV-SAGA-24", "if the streams show how an instance has finished, its rebuild needs no decision";
+        SAGA_25 = "INV-SAGA-25", "a new call that follows a repeated read is made only if an operator allows that";
     }
 
     faults: InjectedFault {
@@ -71,6 +72,7 @@ cloudlysis_machine::register! {
         SAGA_FIRST_READS_OLD_EVENTS = "SagaFirstReadsOldEvents", "a runner without sagas reads no events, so its first saga gets all old ones";
         SAGA_SENDS_UNKNOWN_COMMAND = "SagaSendsUnknownCommand", "old input makes a rebuilt instance send a command that is not in the stream";
         SAGA_CHILD_FORGETS_REBUILD = "SagaChildForgetsRebuild", "the child of a rebuilt parent takes its start for a new message";
+        SAGA_TRUSTS_REPEATED_READ = "SagaTrustsRepeatedRead", "a call after a repeated read is retried like one that was made before";
         SAGA_HIDES_LOST_INSTANCE = "SagaHidesLostInstance", "an instance that cannot be rebuilt vanishes in a recovery";
         SAGA_ANY_CHILD_DELAYS_END = "SagaAnyChildDelaysEnd", "a finished instance needs a decision because of a child in a case that it cannot have taken";
         SAGA_STARTS_CHILD_TWICE = "SagaStartsChildTwice", "a second start replaces a child whose result its parent still waits for";

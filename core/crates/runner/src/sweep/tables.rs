@@ -52,7 +52,7 @@ pub enum Search {
 pub(super) type OwnerOf = fn(&[u8], &[u8]) -> Option<(String, Option<Row>)>;
 
 /// A table and a key.
-pub(super) type Row = (Table, Vec<u8>);
+pub type Row = (Table, Vec<u8>);
 
 /// How an erasure treats this table.
 pub const fn removal(table: Table) -> Removal {
@@ -117,7 +117,8 @@ fn schedule(key: &[u8], _: &[u8]) -> Option<(String, Option<Row>)> {
 }
 
 /// The tenant of a row of a recovery. Most keys are a prefix before the key of an instance or an effect.
-fn of_recovery(key: &[u8], row: &[u8]) -> Option<(String, Option<Row>)> {
+#[must_use]
+pub fn of_recovery(key: &[u8], row: &[u8]) -> Option<(String, Option<Row>)> {
     if key.starts_with(recovery::QUEUE) {
         return Some((recovery::tenant_of_entry(row)?.token(), None));
     }

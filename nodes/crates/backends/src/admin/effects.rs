@@ -93,8 +93,6 @@ pub struct ListItem {
     pub listed: ListedEffect,
     /// For an effect that needs attention: why no saga needs it any more, if none does.
     pub abandoned: Option<&'static str>,
-    /// It needs attention, and a recovery has requested it after it repeated a read.
-    pub follows_read: bool,
 }
 
 impl Effects {
@@ -128,9 +126,7 @@ impl Effects {
                     Stage::NeedsAttention => saga::abandoned(txn, tenant, command_id, row)?,
                     Stage::Open | Stage::Settled => None,
                 };
-                let follows_read = row.phase.stage() == Stage::NeedsAttention
-                    && saga::follows_repeated_read(txn, tenant, row)?;
-                Ok(ListItem { listed, abandoned, follows_read })
+                Ok(ListItem { listed, abandoned })
             };
             Ok((effects.into_iter().map(list_item).collect::<Result<_, Halt>>()?, next))
         })?;

@@ -13,6 +13,7 @@
 
 use super::sagas::{Key, Sagas};
 use super::{fields, rows};
+use cloudlysis_core::erasure::sweep::tables::of_recovery;
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::json::check_payload_depth;
 use cloudlysis_core::program::GAS_MAX_DEFAULT;
@@ -22,10 +23,10 @@ use cloudlysis_core::store::Table;
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::{Occurrence, PAYLOAD_BYTES_MAX, WorkflowEvent};
 use cloudlysis_core::wire::headers;
-use cloudlysis_core::wire::id::{CommandId, Name};
+use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_core::wire::response::{PublishRefused, publish_outcome};
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_core::{Outcome, Wall};
+use cloudlysis_core::{Halt, Outcome, ReadTxn, Wall};
 use cloudlysis_io_nats::client::MessageSelector;
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_process::admin_error::{AdminError, Kind};
@@ -35,6 +36,8 @@ use std::time::Duration;
 
 /// The longest time for which a signal waits for a runner that is behind.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(2);
+/// The most rows of a recovery that are read for one signal.
+const RECOVERY_ROWS_MAX: usize = 1_000;
 
 #[derive(Clone, PartialEq, Debug)]
 pub struct Signal<'a> {
@@ -157,7 +160,7 @@ impl Sagas {
             self.catch_up(key).await?;
             refusal = check(self.snapshots.up_to_date().await);
         }
-        if refusal.is_err() && self.may_be_rebuilt_later(key).await? {
+        if refusal.as_ref().is_err_and(AdminError::is_not_found) && self.may_be_rebuilt_later(key).await? {
             let detail = "a recovery may still rebuild this child: send the signal again later";
             return Err(AdminError::new(Kind::Unavailable, "busy", detail));
         }
@@ -166,9 +169,10 @@ impl Sagas {
 
     /// After a lost store, a child exists only when its parent has reached that step again.
     async fn may_be_rebuilt_later(&self, key: &Key) -> Result<bool, AdminError> {
-        let is_child = self.current_definition(&key.saga).is_some_and(|saga| saga.starts_on_parent);
-        Ok(is_child
-            && rows::read(&self.snapshots.up_to_date().await, |txn| Table::Recovery.has_any(txn, b""))?)
+        if !self.current_definition(&key.saga).is_some_and(|saga| saga.starts_on_parent) {
+            return Ok(false);
+        }
+        rows::read(&self.snapshots.up_to_date().await, |txn| may_be_recovering(&key.tenant, txn))
     }
 
     /// Finds the signal that an earlier request with the same id has stored, and checks that it is the same signal.
@@ -236,6 +240,18 @@ impl Sagas {
     }
 }
 
+/// Whether a recovery has work left for a tenant. A large one counts for all tenants.
+fn may_be_recovering(tenant: &TenantId, txn: &dyn ReadTxn) -> Result<bool, Halt> {
+    let token = tenant.token();
+    for (count, row) in Table::Recovery.rows(txn, b"").enumerate() {
+        let (key, row) = row?;
+        if count == RECOVERY_ROWS_MAX || of_recovery(&key, &row).is_none_or(|(owner, _)| owner == token) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// The id of a signal in the stream.
 fn id_in_stream(key: &Key, signal_id: &CommandId, caller: Option<&str>) -> CommandId {
     let own = match caller {
@@ -299,7 +315,6 @@ fn outcome_unknown(signal_id: &CommandId) -> AdminError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cloudlysis_core::wire::id::TenantId;
 
     #[test]
     fn the_id_of_a_signal_belongs_to_one_instance() {

@@ -280,6 +280,7 @@ fn command(effect: &str, id: &str) -> EffectCommand {
         saga: Some(SagaRef { saga, correlation, work }),
         can_be_undone: false,
         maybe_called: false,
+        follows_read: false,
         timestamp: None,
         context: Context::generate(id),
     }

@@ -225,6 +225,7 @@ fn effect_command(instance: &str, id: &str) -> EffectCommand {
         saga: Some(saga(instance)),
         can_be_undone: false,
         maybe_called: false,
+        follows_read: false,
         timestamp: None,
         context: Context::generate(id),
     }

@@ -45,6 +45,7 @@ impl JobCancellation {
             saga: None,
             can_be_undone: false,
             maybe_called: false,
+            follows_read: false,
             timestamp: None,
             context,
         }

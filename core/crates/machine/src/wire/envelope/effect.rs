@@ -34,6 +34,8 @@ pub struct EffectCommand {
     pub can_be_undone: bool,
     /// The sender was lost or restored, and may have requested this effect before.
     pub maybe_called: bool,
+    /// The sender is being rebuilt, and has read a value that may have changed. So it may not have wanted this effect before.
+    pub follows_read: bool,
     /// When the effect was requested, RFC 3339.
     pub timestamp: Option<String>,
     pub context: Context,
@@ -76,6 +78,8 @@ struct Metadata {
     can_be_undone: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     maybe_called: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    follows_read: bool,
     #[serde(flatten)]
     context: BodyContext,
 }
@@ -136,6 +140,7 @@ impl EffectCommand {
                 saga: self.saga.clone(),
                 can_be_undone: self.can_be_undone,
                 maybe_called: self.maybe_called,
+                follows_read: self.follows_read,
                 context: BodyContext::default(),
             },
             timestamp: self.timestamp.clone(),
@@ -172,6 +177,7 @@ impl EffectCommand {
             payload: wire.payload,
             can_be_undone: wire.metadata.can_be_undone,
             maybe_called: wire.metadata.maybe_called,
+            follows_read: wire.metadata.follows_read,
             saga: wire.metadata.saga,
             timestamp: wire.timestamp,
             context: Context::of_message(headers, wire.metadata.context.texts(), position),
@@ -272,6 +278,7 @@ mod tests {
             }),
             can_be_undone: true,
             maybe_called: false,
+            follows_read: false,
             timestamp: None,
             context: Context::generate("t"),
         };

@@ -30,7 +30,7 @@ use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::{EffectOutcome, EffectResult, Occurrence, SagaRef, WorkflowEvent};
 use cloudlysis_machine::wire::headers::Headers;
 use cloudlysis_machine::wire::subject::Route;
-use cloudlysis_machine::{Now, ReadTxn, Result, Wall, json};
+use cloudlysis_machine::{Now, ReadTxn, Result, json};
 use cloudlysis_manifest::manifest::WorkOutcome;
 use serde_json::{Value, json};
 
@@ -46,42 +46,19 @@ fn is_for(key: &DeadLetterKey, message: &Incoming) -> bool {
 }
 
 impl Runner {
-    /// Why the first message of a key cannot be discarded, if it cannot. Either no other message could tell the saga
-    /// how an effect ended; or the message says that a step failed, and it was stored after the operator had made the
-    /// selection.
+    /// Why the first message of a key cannot be discarded, if it cannot.
     pub(crate) fn why_not_discardable(
         &self,
         key: &DeadLetterKey,
-        selected_at: Wall,
         txn: &dyn ReadTxn,
     ) -> Result<Option<Cause>> {
-        let is_instance = match key.subject() {
-            Some(Subject::Instance { .. }) => true,
-            // The saga is in another process, so a result in this outbox is its only way to learn how the effect ended.
-            Some(Subject::Lane { .. }) if self.config.mode == Mode::Effects => false,
-            Some(Subject::Lane { .. } | Subject::Source { .. } | Subject::Events { .. }) | None => {
-                return Ok(None);
-            }
-        };
-        let Some(DeadLetter { payload, parked_at, cause, .. }) = DeadLetters::messages(txn, key, 0, 1)?.pop()
-        else {
+        if self.config.mode != Mode::Effects || !matches!(key.subject(), Some(Subject::Lane { .. })) {
             return Ok(None);
-        };
-
-        if is_instance {
-            let reports_failure = match json::decode_value::<Incoming>(&payload) {
-                Ok(Incoming::Undoing(_)) => true,
-                Ok(Incoming::WorkEnded(ended)) => !ended.outcome.is_done(),
-                Ok(Incoming::Happened(_) | Incoming::TimerFired(_)) | Err(_) => false,
-            };
-            let detail = "it was stored after the selection: `saga why` shows the possible actions";
-            let unseen = || Cause { kind: "came_later".into(), detail: detail.to_owned() };
-            // A message with a cause has failed by itself.
-            let is_unseen = (reports_failure || cause.is_some()) && parked_at.as_ms() > selected_at.as_ms();
-            return Ok(if is_unseen { Some(cause.unwrap_or_else(unseen)) } else { None });
         }
+        let Some(first) = DeadLetters::messages(txn, key, 0, 1)?.pop() else { return Ok(None) };
 
-        let entry = json::decode_value::<Entry>(&payload).ok();
+        // The saga is in another process, so a result in this outbox is its only way to learn how the effect ended.
+        let entry = json::decode_value::<Entry>(&first.payload).ok();
         let is_result = entry.is_some_and(|entry| matches!(entry.origin, Origin::EffectResult { .. }));
         let detail = "it contains the result of an effect, and a saga or schedule waits for it: replay it";
         Ok(is_result.then(|| Cause { kind: "undroppable".into(), detail: detail.to_owned() }))

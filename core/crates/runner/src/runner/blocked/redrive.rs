@@ -22,9 +22,9 @@ use crate::saga::registry::invariants;
 use crate::saga::{self, Incoming, Instance, ReactionOutcome, cause_of};
 use cloudlysis_consumer::dead_letters::operate::{DeadLetterResult, Operation, Verb};
 use cloudlysis_consumer::dead_letters::release::{Due, NextMessage, ReleaseResult, ReleasedMessage};
-use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, DeadLetters, Subject};
+use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, Subject};
 use cloudlysis_machine::operator::{Operated, Reason, Refusal, conflict, response_of};
-use cloudlysis_machine::{Broken, Now, ReadTxn, Result, Wall};
+use cloudlysis_machine::{Broken, Now, ReadTxn, Result};
 
 impl Runner {
     /// Carries out a request about dead letters.
@@ -39,10 +39,8 @@ impl Runner {
         {
             return conflict(detail);
         }
-        // A skip names its message, so the operator has seen it, however late it was stored.
-        let selected_at = Wall::from_ms(u64::MAX);
         if let Verb::Skip { key, .. } = &operation.verb
-            && let Some(Cause { detail, .. }) = self.why_not_discardable(key, selected_at, cx.txn())?
+            && let Some(Cause { detail, .. }) = self.why_not_discardable(key, cx.txn())?
         {
             return conflict(detail);
         }
@@ -72,7 +70,7 @@ impl Runner {
             (Due::Replay { .. }, Some(Subject::Lane { lane, .. })) => {
                 self.release_lane(now, &next, &lane, cx)?
             }
-            (Due::Replay { message, migrate, selected_at }, _) => {
+            (Due::Replay { message, migrate, is_decided }, _) => {
                 let migrated = if *migrate { self.migrate(now, &next.key, cx)? } else { Ok(false) };
                 let result = match migrated {
                     // A step does not see its own writes, so the message is replayed in the next step.
@@ -80,14 +78,12 @@ impl Runner {
                         cx.then(Input::ReleaseDue { remaining });
                         return Ok(());
                     }
-                    Ok(false) => self.replay(now, &next.key, message, *selected_at, cx)?,
+                    Ok(false) => self.replay(now, &next.key, message, *is_decided, cx)?,
                     Err(cause) => ReleaseResult::Failed { cause, definition: None },
                 };
                 self.dead_letters.record_result(now, &next, result, cx)?;
             }
-            (Due::Discard { reason, selected_at }, _) => {
-                self.discard_next(now, &next, reason, *selected_at, cx)?
-            }
+            (Due::Discard { reason }, _) => self.discard_next(now, &next, reason, cx)?,
         }
 
         if remaining > 1 {
@@ -97,15 +93,8 @@ impl Runner {
     }
 
     /// Discards the first message of a key, or records why that is not possible.
-    fn discard_next(
-        &mut self,
-        now: Now,
-        next: &NextMessage,
-        reason: &str,
-        selected_at: Wall,
-        cx: &mut Cx<'_>,
-    ) -> Result<()> {
-        if let Some(cause) = self.why_not_discardable(&next.key, selected_at, cx.txn())? {
+    fn discard_next(&mut self, now: Now, next: &NextMessage, reason: &str, cx: &mut Cx<'_>) -> Result<()> {
+        if let Some(cause) = self.why_not_discardable(&next.key, cx.txn())? {
             let result = ReleaseResult::Failed { cause, definition: None };
             self.dead_letters.record_result(now, next, result, cx)?;
             return Ok(());
@@ -149,7 +138,7 @@ impl Runner {
         now: Now,
         key: &DeadLetterKey,
         message: &ReleasedMessage,
-        selected_at: Wall,
+        is_decided: bool,
         cx: &mut Cx<'_>,
     ) -> Result<ReleaseResult> {
         let (applied, definition) = match (key.subject(), Source::of_stream(&message.stream)) {
@@ -161,10 +150,10 @@ impl Runner {
             // It names no stream, so it came from inside the runner.
             (_, None) => match read(key, &message.payload) {
                 // Only an operator who has seen the refusal of a compensation can request it again.
-                Ok(ended @ Incoming::WorkEnded(_)) if is_unseen(key, selected_at, cx.txn())? => {
-                    return self.replay_to_instance(now, key, &ended, cx);
+                Ok(incoming) => {
+                    let incoming = if is_decided { incoming.replayed() } else { incoming };
+                    return self.replay_to_instance(now, key, &incoming, cx);
                 }
-                Ok(incoming) => return self.replay_to_instance(now, key, &incoming.replayed(), cx),
                 Err(cause) => (Err(cause.into()), None),
             },
         };
@@ -242,10 +231,4 @@ fn why_not_editable(
         // a replay decodes it like a delivery, and the message stays a dead letter if that fails.
         Some(Subject::Lane { .. } | Subject::Source { .. } | Subject::Events { .. }) | None => None,
     })
-}
-
-/// Whether the first message of a key was stored after its selection, and was never tried.
-fn is_unseen(key: &DeadLetterKey, selected_at: Wall, txn: &dyn ReadTxn) -> Result<bool> {
-    let first = DeadLetters::messages(txn, key, 0, 1)?.pop();
-    Ok(first.is_some_and(|first| first.cause.is_none() && first.parked_at > selected_at))
 }

@@ -243,16 +243,9 @@ impl Runner {
         }
 
         // An effect whose saga does not need it any more is still retried, but the operator gets a warning.
-        let abandoned = if let effect::operate::Verb::Retry { may_repeat, .. } = verb
+        let abandoned = if let effect::operate::Verb::Retry { .. } = verb
             && let Some(row) = effect::queries::show(cx.txn(), tenant, command_id)?
         {
-            let is_parked = matches!(row.phase, effect::Phase::NeedsAttention { .. });
-            if is_parked && !may_repeat && saga::follows_repeated_read(cx.txn(), tenant, &row)? {
-                return conflict(
-                    "its saga has read a value again after the disk was lost, so it may not have wanted this call \
-                     before: ask the service, then settle it, kill the instance, or retry it with `may_repeat`",
-                );
-            }
             saga::abandoned(cx.txn(), tenant, command_id, &row)?
         } else {
             None

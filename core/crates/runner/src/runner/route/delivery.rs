@@ -161,12 +161,12 @@ impl Runner {
             return self.on_jobs_cancelled(now, &cancellation, cx);
         }
 
-        // If our own ledger was never lost, it knows whether the effect was called.
+        // If our own ledger was never lost, it knows whether the effect was called, but not whether it was wanted.
         let is_doubtful = self
             .streams
             .previous_owner(Source::Commands)
             .is_some_and(|before| stream_seq <= before.seen || command.maybe_called);
-        if is_doubtful {
+        if is_doubtful || command.follows_read {
             return self.on_doubtful_effect(now, command, Arrival::Delivered, cx);
         }
 

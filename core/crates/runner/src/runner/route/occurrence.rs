@@ -102,6 +102,7 @@ impl Runner {
                     saga: None,
                     can_be_undone: false,
                     maybe_called: false,
+                    follows_read: false,
                     timestamp: Some(now.wall.rfc3339()),
                     context,
                 };

@@ -63,6 +63,7 @@ impl Runner {
 /// The end of a work item, if this settlement ends it.
 pub(crate) fn work_ended(settlement: Settlement) -> Option<WorkEnded> {
     let refused = |Refusal { code, message, .. }| json!({ "code": code, "message": message });
+    let follows_read = matches!(settlement.origin, Origin::Read(_));
     let (work, outcome, payload) = match (settlement.origin, settlement.end) {
         (Origin::Command(work) | Origin::EffectCommand(work), End::Accepted(accepted)) => {
             (work, WorkOutcome::Accepted, accepted_payload(accepted))
@@ -88,7 +89,7 @@ pub(crate) fn work_ended(settlement: Settlement) -> Option<WorkEnded> {
         }
     };
 
-    Some(WorkEnded::new(work, outcome, payload))
+    Some(WorkEnded { follows_read, ..WorkEnded::new(work, outcome, payload) })
 }
 
 /// Sends the result of an effect to the saga or the schedule that requested it.

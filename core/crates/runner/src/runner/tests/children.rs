@@ -6,6 +6,7 @@ use super::{Config, Dispatch, Input, Mode, Operation, Source, Status, World, con
 use crate::saga::queries::WaitCause;
 use crate::saga::recovery::holds;
 use crate::saga::{Incoming, Instance, Verb};
+use cloudlysis_consumer::dead_letters::operate::Verb as Redrive;
 use cloudlysis_delivery::effect;
 use cloudlysis_machine::store::{Table, count_prefix};
 use cloudlysis_machine::time::Wall;
@@ -375,25 +376,74 @@ fn the_messages_of_a_rebuilt_parent_wait_only_until_its_child_has_caught_up() {
     );
 }
 
+/// Loses the store of a family that makes one call before a read, and one after it.
+fn check_call_after_read(programs: &str, child: &str) {
+    let mut first = World::new(family_with(programs, child));
+    first.run();
+    first.store_event("o-1", 1, "order_placed");
+    first.live(2_000);
+
+    let mut world = replaced(first, family_with(programs, child));
+    for follows_read in [false, true] {
+        world.live(8_000);
+        let effect = needs_attention(&world).pop().expect("a parked effect");
+        let response = format!("{:?}", retry(&mut world, effect.clone(), false));
+        assert_eq!(response.contains("has read a value again"), follows_read, "INV-SAGA-25: {response}");
+        retry(&mut world, effect, true).expect("the operator has checked it");
+    }
+}
+
 #[test]
-fn a_call_after_a_repeated_read_is_not_retried_like_one_that_was_made_before() {
+fn a_call_after_the_repeated_read_of_a_parent_needs_permission() {
     let programs = "
   pay.succeeded: { work: [{ name: look, read: { aggregate: order, id: o-1 } }] }
   look.succeeded: { work: [{ name: ship, saga: { name: child, id: o-1 } }] }
   look.failed: { work: [{ name: ship, saga: { name: child, id: o-1 } }] }
   ship.succeeded: { complete: true }
 ";
-    let mut first = World::new(family_with(programs, PACKS));
-    first.run();
-    first.store_event("o-1", 1, "order_placed");
-    first.live(2_000);
+    check_call_after_read(programs, PACKS);
+}
 
-    let mut world = replaced(first, family_with(programs, PACKS));
-    for follows_read in [false, true] {
-        world.live(8_000);
-        let effect = needs_attention(&world).pop().expect("a parked effect");
-        let response = format!("{:?}", retry(&mut world, effect.clone(), false));
-        assert_eq!(response.contains("has read a value again"), follows_read, "{response}");
-        retry(&mut world, effect, true).expect("the operator has checked it");
-    }
+#[test]
+pub(super) fn a_call_after_the_repeated_read_of_a_child_needs_permission() {
+    let programs = "
+  pay.succeeded: { work: [{ name: check, saga: { name: child, id: o-1 } }] }
+  check.succeeded: { work: [{ name: pack, effect: { name: send_receipt, payload: { order: o-1, cents: 2 } } }] }
+  pack.succeeded: { complete: true }
+";
+    let child = "
+saga: child
+starts_on: [parent.started]
+on_event:
+  parent.started: { work: [{ name: look, read: { aggregate: order, id: o-1 } }] }
+  look.succeeded: { complete: true }
+  look.failed: { complete: true }
+";
+    check_call_after_read(programs, child);
+}
+
+#[test]
+pub(super) fn one_replay_requests_a_refused_compensation_once() {
+    let programs = "
+  pay.succeeded: { compensate: true }
+compensation:
+  pay: { work: [{ name: refund, saga: { name: child, id: o-1 } }] }
+";
+    let fails =
+        "{ saga: child, starts_on: [parent.started], on_event: { parent.started: { compensate: true } } }";
+    let mut world = World::new(family_with(programs, fails));
+    world.run();
+    world.store_event("o-1", 1, "order_placed");
+    world.live(2_000);
+
+    // This message keeps the key blocked, so the next refusal joins the selection.
+    world.store_approval("parent", "o-1");
+    world.live(2_000);
+    assert_eq!(world.only_blocked_key().1.messages, 2);
+
+    let before = world.member("parent").requested;
+    let selection =
+        world.select_all(|selection| Redrive::Replay { selection, per_second: 2, migrate: false });
+    assert_eq!(world.member("parent").requested, before + 1, "INV-DEAD-5");
+    assert_eq!(selection.failed, 1, "{selection:?}");
 }

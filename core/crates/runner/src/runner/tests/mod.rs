@@ -41,6 +41,7 @@ use crate::saga::registry::faults::*;
 use crate::saga::{self, Dispatch, Instance, Status, Verb, keys};
 use crate::shop::shop_with;
 use cloudlysis_consumer::consumer;
+use cloudlysis_consumer::dead_letters::registry::faults::DEAD_LETTER_DECIDES_UNSEEN;
 use cloudlysis_consumer::dead_letters::{BlockedKey, DeadLetters, KeyFilter};
 use cloudlysis_consumer::erasure::Erased;
 use cloudlysis_consumer::placement::Tenants;
@@ -118,6 +119,8 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     ),
     (SAGA_ANY_CHILD_DELAYS_END, children::a_child_in_another_case_does_not_keep_a_finished_parent_open),
     (SAGA_STARTS_CHILD_TWICE, children::a_second_start_fails_while_the_parent_waits_for_that_child),
+    (SAGA_TRUSTS_REPEATED_READ, children::a_call_after_the_repeated_read_of_a_child_needs_permission),
+    (DEAD_LETTER_DECIDES_UNSEEN, children::one_replay_requests_a_refused_compensation_once),
     (SAGA_RUN_TAKES_RESULT, runs::the_result_of_a_run_stays_when_the_next_one_begins),
     (BATCH_CHILD_COMES_FIRST, batches::a_parent_does_not_react_to_the_end_of_a_child_in_the_same_batch),
     (BATCH_DRY_RUN_GUESSES, batches::a_dry_run_says_that_nothing_would_change),

@@ -193,3 +193,24 @@ fn work_of_an_earlier_release_keeps_its_ids() {
     assert_eq!(world.services.log_of("acme/o-1"), ["reserve", "charge_card"], "the stock is reserved once");
     assert_eq!(needs_attention(&world).len(), 1);
 }
+
+#[test]
+fn a_runner_for_effects_parks_a_new_call_that_follows_a_repeated_read() {
+    let mut world = World::new(Config { mode: Mode::Effects, ..config() });
+    world.run();
+    let command = br#"{"payload": {"order": "o-1", "cents": 1}, "metadata": {"maybe_called": true, "follows_read": true}}"#;
+    world.stream(Source::Commands).store(
+        "tenant.acme.effect.send_receipt.r-1",
+        Default::default(),
+        command.to_vec(),
+    );
+    world.run();
+
+    let effect = needs_attention(&world).pop().expect("a parked effect");
+    assert!(retry(&mut world, effect.clone(), false).is_err(), "INV-SAGA-25");
+    assert_eq!(world.services.calls, 0);
+
+    retry(&mut world, effect, true).expect("the operator has checked it");
+    world.run();
+    assert_eq!(world.services.calls, 1);
+}

@@ -68,12 +68,21 @@ impl World {
         self.select_all(|selection| Verb::Discard { selection })
     }
 
-    fn select_all(&mut self, then: impl FnOnce(SelectionId) -> Verb) -> Selection {
+    pub(super) fn select_all(&mut self, then: impl FnOnce(SelectionId) -> Verb) -> Selection {
+        let id = self.select_keys();
+        self.release(id, then(id))
+    }
+
+    fn select_keys(&mut self) -> SelectionId {
         let verb = Verb::Select { which: KeyFilter::default(), after: String::new(), reason: reason() };
         let Ok(DeadLetterResult::Selection { id, .. }) = self.operate_dead_letters(verb) else {
             panic!("nothing to select")
         };
-        self.operate_dead_letters(then(id)).expect("begins");
+        id
+    }
+
+    fn release(&mut self, id: SelectionId, verb: Verb) -> Selection {
+        self.operate_dead_letters(verb).expect("begins");
         let outputs = self.harness.advance(10_000);
         self.deliver_all(outputs);
         DeadLetters::selections(&self.harness.store).expect("reads").remove(&id).expect("on record")
@@ -221,4 +230,20 @@ fn a_draining_runner_releases_nothing() {
     let request = Input::OperatorRequest { ticket: 7, operation: Box::new(operation) };
     world.harness.turn([Input::Stopped { deadline_ms: 1_000 }, request]);
     assert_eq!(world.blocked_keys()[0].selection, Some(id), "INV-DRN-1");
+}
+
+#[test]
+fn a_discard_applies_what_an_instance_got_after_the_selection() {
+    let mut world = World::with_odd_saga(super::ODD);
+    world.publish(&order_events("acme", "o-1", 1, &["order_shipped"]));
+    world.run();
+    let mut world = world.restarted_with(&repaired());
+    let id = world.select_keys();
+
+    world.publish(&order_events("acme", "o-2", 1, &["order_shipped"]));
+    world.run();
+
+    let selection = world.release(id, Verb::Discard { selection: id });
+    assert_eq!((selection.discarded, selection.applied), (1, 1), "INV-DEAD-5");
+    assert_eq!(world.instance("odd", "acme", "p").expect("an instance").state, json!({ "n": 1 }));
 }

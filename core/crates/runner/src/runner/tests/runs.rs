@@ -196,6 +196,20 @@ pub(super) fn a_copy_of_a_message_that_overtook_a_start_event_is_not_applied_to_
 }
 
 #[test]
+fn a_copy_reaches_no_later_run_whichever_aggregate_has_started_that() {
+    for ends_first in ["end", "o-3"] {
+        let mut world = World::with_odd_saga(RUNS);
+        world.send_to_run("o-2", &[START], &json!(2));
+        world.send_to_run(ends_first, &[FINISH], &Value::Null);
+        world.send_to_run("o-3", &[START, FINISH], &json!(3));
+        world.send_to_run("o-4", &[START], &json!(4));
+
+        world.send_to_run(ends_first, &[FINISH], &Value::Null);
+        assert_eq!(world.number_of_run(), json!(4), "INV-SAGA-1: {ends_first}");
+    }
+}
+
+#[test]
 fn a_start_event_that_was_discarded_has_started_nothing() {
     let mut world = World::with_odd_saga(RUNS);
     world.send_to_run("o-1", &[START], &json!("no number"));

@@ -97,6 +97,7 @@ impl Instance {
         InstanceEvent {
             starts: what == ParentEvent::Started,
             first_sent_after: self.earliest_time_of(at),
+            follows_read: self.has_read_again,
             ..InstanceEvent::new(
                 (tenant, &child.saga, &child.id),
                 own_cause,
@@ -125,15 +126,20 @@ impl Instance {
     pub(crate) fn end_for_parent(&self, tenant: &TenantId) -> Option<WorkEnded> {
         let parent = self.parent.as_deref()?.clone();
         let result = self.result.clone().unwrap_or_default();
-        match self.status {
-            Status::Running | Status::Compensating { .. } => None,
-            Status::Completed => Some(parent.end(tenant, WorkOutcome::Succeeded, result)),
+        let (outcome, payload) = match self.status {
+            Status::Running | Status::Compensating { .. } => return None,
+            Status::Completed => (WorkOutcome::Succeeded, result),
             Status::Compensated | Status::Killed => {
-                let payload = json!({ "error": self.status.as_str(), "result": result });
-                let in_doubt = self.status == Status::Killed;
-                Some(WorkEnded { in_doubt, ..parent.end(tenant, WorkOutcome::Failed, payload) })
+                (WorkOutcome::Failed, json!({ "error": self.status.as_str(), "result": result }))
             }
-        }
+        };
+
+        let ended = parent.end(tenant, outcome, payload);
+        Some(WorkEnded {
+            in_doubt: self.status == Status::Killed,
+            follows_read: self.has_read_again,
+            ..ended
+        })
     }
 }
 

@@ -57,7 +57,7 @@ pub struct Instance {
     /// While it is being rebuilt: an operator has decided that it continues.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_reviewed: bool,
-    /// While it is being rebuilt: it has repeated a read, whose value may have changed.
+    /// While it is being rebuilt: it has reacted to a read, also through a relative. The value may have changed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_read_again: bool,
     /// While it is being rebuilt: how much later than the first time its timers may be due, in milliseconds.

@@ -23,7 +23,7 @@ use cloudlysis_manifest::manifest::Trigger;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The most causes of start events in the row of an instance.
+/// The most causes in each list of [`Starts`].
 const REMEMBERED_MAX: usize = 32;
 
 /// What an instance knows about start events other than its first one. It is empty for most instances.
@@ -39,10 +39,12 @@ pub(crate) struct Starts {
     pub(crate) waiting: Vec<InstanceEvent>,
     /// The causes of start events that have waited, and have begun no run yet. A later version may overtake them.
     released: BTreeSet<String>,
-    /// The causes of the messages that a run applied while a start event waited, oldest first. They are newer than that
-    /// start event, so its run could not tell that a copy of them is repeated.
+    /// The causes of the last messages that this run has applied, oldest first, if another run can follow it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) overtakers: Vec<String>,
+    applied: Vec<String>,
+    /// The same for the earlier runs, unless a start event covers them.
+    #[serde(rename = "overtakers", skip_serializing_if = "Vec::is_empty")]
+    pub(crate) applied_earlier: Vec<String>,
     pub(crate) earlier_runs: u64,
     /// The latest time of a start event of the earlier runs.
     pub(crate) latest_start: Option<Wall>,
@@ -92,11 +94,20 @@ impl Starts {
         }
 
         self.received.retain(|known| !covers(cause, known));
-        if self.received.len() >= REMEMBERED_MAX {
-            self.received.remove(0);
-        }
-        self.received.push(cause.to_owned());
+        push_bounded(&mut self.received, cause);
     }
+
+    /// Records a message that the open run applies, so that later runs recognise its copies.
+    pub(crate) fn note_applied(&mut self, cause: &str) {
+        push_bounded(&mut self.applied, cause);
+    }
+}
+
+fn push_bounded(causes: &mut Vec<String>, cause: &str) {
+    if causes.len() >= REMEMBERED_MAX {
+        causes.remove(0);
+    }
+    causes.push(cause.to_owned());
 }
 
 impl Instance {
@@ -104,18 +115,6 @@ impl Instance {
     #[must_use]
     pub const fn ignored_starts(&self) -> u64 {
         self.starts.ignored
-    }
-
-    /// Records a message that the open run applies, if it overtakes a start event.
-    pub(crate) fn note_applied(&mut self, cause: &str) {
-        if !self.inbox.awaits_next_run() && self.starts.released.is_empty() {
-            return;
-        }
-
-        if self.starts.overtakers.len() >= REMEMBERED_MAX {
-            self.starts.overtakers.remove(0);
-        }
-        self.starts.overtakers.push(cause.to_owned());
     }
 
     /// The run has finished: the messages that have waited for that come first now.
@@ -156,9 +155,7 @@ impl Instance {
         let later = self.starts.received.iter().map(String::as_str);
         later.chain(self.first_cause()).any(|known| covers(known, cause))
     }
-}
 
-impl Instance {
     /// The number of runs before this one, since the retention last removed the instance.
     #[must_use]
     pub const fn earlier_runs(&self) -> u64 {
@@ -191,7 +188,10 @@ impl Instance {
         }
         starts.remember(cause);
 
-        starts.overtakers.retain(|overtaker| !covers(cause, overtaker));
+        for applied in std::mem::take(&mut starts.applied) {
+            push_bounded(&mut starts.applied_earlier, &applied);
+        }
+        starts.applied_earlier.retain(|applied| !covers(cause, applied));
         starts.earlier_runs += 1;
         starts.latest_start = starts.latest_start.max(self.began_at);
         starts.reacted_to = starts.reacted_to.max(self.reacted_to);
@@ -206,8 +206,8 @@ impl Instance {
     pub(crate) fn is_of_earlier_run(&self, happened: &InstanceEvent) -> bool {
         let is_earlier_in_stream = happened.stream_seq.is_some() && happened.stream_seq < self.first_seq();
         // A copy that was published again has a new sequence, but its old version. Its time may be from any clock.
-        let has_earlier_version = self.first_cause().is_some_and(|first| covers(first, &happened.cause));
-        let is_before_start = has_earlier_version || (is_earlier_in_stream && happened.at <= self.began_at);
-        self.earlier_runs() > 0 && (is_before_start || self.starts.overtakers.contains(&happened.cause))
+        let has_earlier_version = self.starts.received.iter().any(|start| covers(start, &happened.cause));
+        self.earlier_runs() > 0
+            && (has_earlier_version || (is_earlier_in_stream && happened.at <= self.began_at))
     }
 }

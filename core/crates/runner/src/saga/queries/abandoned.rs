@@ -15,7 +15,6 @@ use cloudlysis_delivery::effect::{Call, LedgerRow};
 use cloudlysis_machine::wire::envelope::SagaRef;
 use cloudlysis_machine::wire::id::{CommandId, TenantId};
 use cloudlysis_machine::{ReadTxn, Result, Table};
-use std::collections::BTreeSet;
 
 /// Why an effect is abandoned, as a text for operators; `None` if it is needed.
 pub fn abandoned(
@@ -55,22 +54,4 @@ pub fn abandoned(
         Status::Running | Status::Compensating { .. } => None,
         Status::Completed | Status::Compensated => reason_if_finished,
     })
-}
-
-/// Whether a rebuilt instance, or an ancestor, has repeated a read. Then the lost runner may never have requested this effect.
-pub fn follows_repeated_read(txn: &dyn ReadTxn, tenant: &TenantId, effect: &LedgerRow) -> Result<bool> {
-    let step = effect.call.as_ref().and_then(|call| call.saga.as_ref());
-    let mut next = step.map(|step| keys::saga(tenant, &step.saga, &step.correlation));
-
-    // Later runs can make two instances the parents of each other.
-    let mut seen = BTreeSet::new();
-    while let Some(key) = next.filter(|key| seen.insert(key.clone()))
-        && let Some(instance) = Instance::read(txn, &key)?
-    {
-        if instance.has_read_again {
-            return Ok(true);
-        }
-        next = instance.parent.map(|parent| keys::saga(tenant, &parent.saga, &parent.id));
-    }
-    Ok(false)
 }

@@ -87,6 +87,7 @@ impl Past {
 
         // The calls of a child are as doubtful as those of its parent: the lost runner may have reached them in another way.
         instance.is_rebuilt |= sent_after.is_some();
+        instance.has_read_again |= sent_after.is_some() && happened.follows_read;
         Ok((time, age))
     }
 
@@ -100,6 +101,9 @@ impl Past {
         txn: &dyn ReadTxn,
     ) -> Result<(Now, Age)> {
         let (true, Some(before)) = (instance.is_rebuilt, self.before) else { return Ok((now, Age::New)) };
+        // Injected fault: a read counts as if it had returned the same value as before.
+        instance.has_read_again |= ended.follows_read && !self.faults.has(faults::SAGA_TRUSTS_REPEATED_READ);
+
         let is_new_command = ended.caused_event().is_some_and(|seq| seq > before.stored);
         let is_new =
             is_new_command || instance.works.iter().any(|work| work.id == ended.work_id && work.is_new);

@@ -38,6 +38,7 @@
 //! - INV-SAGA-18: a recovery adds no event without a decision of an operator.
 //! - INV-SAGA-20: an open instance survives the loss of its store, or is listed.
 //! - INV-SAGA-24: if the streams show how an instance has finished, its rebuild needs no decision.
+//! - INV-SAGA-25: a new call that follows a repeated read is made only if an operator allows that.
 
 mod calls;
 mod children;

@@ -362,6 +362,7 @@ fn happened(saga: &str, order: &str, event: &str, cause: &str) -> Input {
         event: json!({ "type": format!("order.{event}"), "aggregate_id": order, "payload": payload }),
         context: Context::generate(order),
         first_sent_after: None,
+        follows_read: false,
     }))
 }
 
@@ -411,6 +412,7 @@ fn ended(saga: &str, order: &str, work: &Work, done: bool) -> Input {
         timestamp: None,
         stored_at: None,
         by_operator: None,
+        follows_read: false,
     }))
 }
 

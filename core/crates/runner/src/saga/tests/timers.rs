@@ -70,6 +70,7 @@ fn signal(name: &str, id: &str, payload: serde_json::Value) -> Input {
         event: json!({ "type": format!("signal.{name}"), "signal": name, "payload": payload }),
         context: Context::generate(id),
         first_sent_after: None,
+        follows_read: false,
     }))
 }
 

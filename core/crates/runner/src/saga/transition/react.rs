@@ -209,7 +209,6 @@ impl Transition<'_> {
         for (at, item) in items.into_iter().enumerate() {
             let id = instance.next_id(self, Step::Work(&item.name), at);
             instance.note_request(self, &item);
-            instance.has_read_again |= self.age != Age::New && matches!(item.target, Target::Read(_));
 
             let WorkItem { name, target, item } = item;
             let step = NewWork { name: &name, id: &id, compensates };
@@ -276,6 +275,7 @@ impl Transition<'_> {
                     saga: Some(saga.clone()),
                     can_be_undone: !compensates && has_compensation,
                     maybe_called: instance.is_rebuilt,
+                    follows_read: instance.has_read_again,
                     timestamp: Some(self.now.wall.rfc3339()),
                     context,
                 };

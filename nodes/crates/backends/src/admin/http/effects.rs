@@ -14,7 +14,7 @@ use axum::Json;
 use cloudlysis_core::effect::operate::{EffectAfterCommand, Verb};
 use cloudlysis_core::effect::queries::{self, EffectFilter, Stage};
 use cloudlysis_core::effect::{self, Phase};
-use cloudlysis_core::manifest::{App, Delivery};
+use cloudlysis_core::manifest::App;
 use cloudlysis_process::admin_error::AdminError;
 use serde_json::json;
 use std::borrow::Cow;
@@ -38,9 +38,9 @@ pub(super) async fn list(effects: Effects, request: Request) -> Result<Sorted<Ef
     let app = Arc::clone(&effects.application.borrow().app);
 
     // A list shows neither the call nor the failed attempts.
-    let listed = |ListItem { listed, abandoned, follows_read }| {
+    let listed = |ListItem { listed, abandoned }| {
         let abandoned = abandoned.map(Cow::Borrowed);
-        let needs_may_repeat = follows_read || needs_may_repeat(&app, &listed.row);
+        let needs_may_repeat = needs_may_repeat(&app, &listed.row);
         ListedEffect {
             effect: EffectState { failures: Vec::new(), ..shown_effect(listed).effect },
             abandoned,
@@ -51,9 +51,7 @@ pub(super) async fn list(effects: Effects, request: Request) -> Result<Sorted<Ef
 }
 
 fn needs_may_repeat(app: &App, row: &effect::LedgerRow) -> bool {
-    let is_at_most_once =
-        app.effects.get(&row.effect).is_some_and(|effect| effect.delivery == Delivery::AtMostOnce);
-    is_at_most_once && row.ambiguous > 0 && matches!(row.phase, Phase::NeedsAttention { .. })
+    app.effects.get(&row.effect).is_some_and(|definition| row.risk_of_retry(definition).is_some())
 }
 
 fn shown_effect(queries::ListedEffect { tenant, command_id, row }: queries::ListedEffect) -> ShownEffect {

@@ -89,7 +89,7 @@ pub struct ListedEffect {
     pub effect: EffectState,
     /// For an effect that needs manual action: why no saga needs it any more, if none does.
     pub abandoned: Option<Cow<'static, str>>,
-    /// It is an at-most-once effect that is parked, and may have been carried out. A retry needs `may_repeat`.
+    /// It is parked, and a retry needs `may_repeat`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_may_repeat: bool,
 }
