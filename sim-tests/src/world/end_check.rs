@@ -4,6 +4,7 @@ use super::dead_letter_operators::is_uncorrelated;
 use super::departure::Stage;
 use super::event::Event;
 use super::{MS, World};
+use crate::app::Application;
 use crate::node_id::NodeId;
 use crate::oracles::{End, Violation};
 use cloudlysis_core::consumer::ConsumerStatus;
@@ -25,6 +26,8 @@ use std::ops::ControlFlow;
 const CHECK_NS: u64 = 500 * MS;
 /// The time after the faults within which everything must finish: several times the longest possible chain of timeouts.
 const LIVENESS_NS: u64 = 1_800_000 * MS;
+/// A schedule whose sagas take as long as its interval leaves no idle moment. So it is paused then, and its last saga gets this time.
+const LAST_OCCURRENCE_NS: u64 = 10_000 * MS;
 
 const ROWS_SHOWN: usize = 4;
 
@@ -42,7 +45,12 @@ impl World {
         }
 
         let faults_ended_at = self.faults_ended_at.unwrap_or(self.now_ns);
-        let is_overdue = self.now_ns > faults_ended_at + self.liveness_ns();
+        let limit_ns = faults_ended_at + self.liveness_ns();
+        if self.now_ns > limit_ns && self.plan.application == Application::Generated {
+            self.stop_schedules();
+        }
+
+        let is_overdue = self.now_ns > limit_ns + LAST_OCCURRENCE_NS;
         let unfinished = match self.unfinished() {
             Some(what) if is_overdue && self.has_view_errors() && !self.is_only_waiting_for_views() => {
                 Some((invariants::OUT_10, what))
@@ -180,7 +188,9 @@ impl World {
             }
         }
 
-        let is_idle = |row: &Row| row.paused.is_none() && row.backfill.is_none();
+        let is_idle = |row: &Row| {
+            (row.paused.is_none() || self.schedule_operators.are_stopping) && row.backfill.is_none()
+        };
         if let Some((key, row)) = runner.schedules().rows().find(|(_, row)| !is_idle(row)) {
             return Some(format!(
                 "schedule {} of {} is paused or filled in: {row:?}",

@@ -32,6 +32,8 @@ pub struct ScheduleOperators {
     waiting: BTreeMap<RowKey, PendingRequest>,
     /// The last trigger or backfill of each schedule.
     last: BTreeMap<RowKey, Verb>,
+    /// They pause all schedules, so that the world can end.
+    pub(super) are_stopping: bool,
 }
 
 impl ScheduleOperators {
@@ -93,7 +95,22 @@ impl World {
         }
     }
 
+    /// Pauses all schedules for good, unless one has not been resumed yet.
+    pub(super) fn stop_schedules(&mut self) {
+        let schedules = self.schedules();
+        if schedules.iter().all(|(_, row)| row.paused.is_none()) {
+            self.schedule_operators.are_stopping = true;
+            for (key, _) in schedules {
+                self.ask_schedule(key, Verb::Pause { reason: reason() });
+            }
+        }
+    }
+
     pub(super) fn on_schedule_operator_acted(&mut self) {
+        if self.schedule_operators.are_stopping {
+            return;
+        }
+
         let schedules = self.schedules();
         if self.faults_ended_at.is_some() {
             for (key, _) in schedules.into_iter().filter(|(_, row)| row.paused.is_some()) {
