@@ -153,12 +153,12 @@ impl CheckpointedConsumer {
         }
 
         let received = bound.next_consumer_seq - 1;
-        if is_at_end && received >= consumer.counted() {
+        let replicating = if faults.has(faults::CONSUMER_TRUST_DELIVERED) { 0 } else { consumer.replicating };
+        if is_at_end && received >= consumer.counted().saturating_add(replicating) {
             return Some(goal.start.at);
         }
 
         // Redeliveries count as deliveries, so the sum alone could be reached too soon. A later delivery says what is left.
-        let replicating = if faults.has(faults::CONSUMER_TRUST_DELIVERED) { 0 } else { consumer.replicating };
         let sent_max = consumer.delivered.saturating_add(replicating);
         let has_all = if consumer.pending == 0 {
             received >= sent_max

@@ -73,10 +73,10 @@ pub(super) fn deliveries_that_wait_for_replicas_hold_the_watermark_back() {
 fn a_late_acknowledgement_costs_only_another_audit() {
     let (mut harness, mut upstream) = current_consumer();
     let at_the_end = audit(&mut harness, &mut upstream, |facts| counts(facts).replicating = 1);
-    assert_eq!(at_the_end, Some(harness.now.mono));
+    assert_eq!(at_the_end, None, "INV-TIME-1: the end may be an old one");
 
     upstream.store(OTHER, Headers::default(), "not for us");
-    assert_eq!(audit(&mut harness, &mut upstream, |facts| counts(facts).replicating = 1), at_the_end);
+    assert_eq!(audit(&mut harness, &mut upstream, |facts| counts(facts).replicating = 1), None);
     assert_eq!(audit(&mut harness, &mut upstream, |_| {}), Some(harness.now.mono));
 }
 
