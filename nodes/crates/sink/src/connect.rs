@@ -22,7 +22,8 @@ const SECOND_CONNECTION_WITHIN: Duration = Duration::from_secs(3);
 /// - A statement that waits for a lock makes readers wait behind it, so it gives up soon.
 /// - The server ends the session of a lost machine after 40 seconds, which frees its advisory lock.
 /// - Rows are compared as text, so a double needs all its digits.
-const SESSION: &str = "SET lock_timeout = '5s'; SET statement_timeout = 0; \
+/// - A policy would hide rows from deletions. Without `row_security`, such a statement fails instead.
+const SESSION: &str = "SET lock_timeout = '5s'; SET statement_timeout = 0; SET row_security = off; \
     SET tcp_keepalives_idle = 10; SET tcp_keepalives_interval = 10; SET tcp_keepalives_count = 3; \
     SET extra_float_digits = 3; SET default_transaction_isolation = 'read committed'";
 

@@ -98,7 +98,8 @@ fn describe(error: &tokio_postgres::Error) -> String {
     // These details name the SQL views that need a column. Other details can quote rows.
     let names_objects =
         [SqlState::DEPENDENT_OBJECTS_STILL_EXIST, SqlState::FEATURE_NOT_SUPPORTED].contains(refusal.code());
-    match refusal.detail().filter(|_| names_objects) {
+    let advice = refusal.hint().filter(|_| *refusal.code() == SqlState::INSUFFICIENT_PRIVILEGE);
+    match refusal.detail().filter(|_| names_objects).or(advice) {
         Some(detail) => format!("{}: {detail}", refusal.message()),
         None => refusal.message().to_owned(),
     }

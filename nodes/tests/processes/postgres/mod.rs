@@ -183,6 +183,24 @@ async fn an_outage_with_more_changes_than_fit_into_memory_loses_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
+async fn row_security_hides_no_row_from_an_erasure() {
+    let (mut sink, setup) = with_two_items().await;
+    let as_owner = "CREATE ROLE writer; GRANT ALL ON SCHEMA public TO writer; ALTER TABLE items OWNER TO writer; \
+        ALTER TABLE cloudlysis_sinks OWNER TO writer; ALTER ROLE CURRENT_USER SET role = writer";
+    setup.postgres.execute(as_owner).await;
+    restart(&mut sink).await;
+
+    setup.postgres.execute("ALTER TABLE items ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY").await;
+    assert_eq!(erase_tenant(&setup, "6").await, Some(6));
+    until_ready_says(&sink, 503, "NO FORCE ROW LEVEL SECURITY").await;
+
+    setup.postgres.execute("ALTER TABLE items NO FORCE ROW LEVEL SECURITY").await;
+    assert_eq!(erase_tenant(&setup, "100").await, Some(0));
+    assert_eq!(setup.postgres.value("SELECT string_agg(tenant, ' ') FROM items").await, "acme");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
 async fn the_only_tenant_of_a_partition_is_erased() {
     let setup = Setup::start().await;
     setup.put("acme", "a", json!({})).await;
