@@ -19,6 +19,7 @@ tests:
       - { series: 'cloudlysis_deadletter_keys', values: 0x60 }
       - { series: 'cloudlysis_deferred_messages', values: 0x30 9x29 }
       - { series: 'cloudlysis_commands_unreadable_total', values: 0x60 }
+      - { series: 'cloudlysis_erasure_oldest_age_seconds', values: 0x55 30x4 }
       - { series: 'cloudlysis_effects_parked', values: 0x60 }
       - { series: 'cloudlysis_effect_attempts_total{outcome="unknown"}', values: 2x60 }
       - { series: 'cloudlysis_marks_total{mark="effect_unauthorized"}', values: 2x60 }
@@ -102,6 +103,11 @@ tests:
       - { series: 'cloudlysis_deferred_messages', values: 9x60 }
     promql_expr_test:
       - { expr: 'count(ALERTS{alertname="CloudlysisDeferredMessages", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_erasure_oldest_age_seconds', values: 60+60x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisErasureUnfinished", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
   - interval: 1m
     input_series:
       - { series: 'cloudlysis_commands_unreadable_total', values: 0+1x60 }

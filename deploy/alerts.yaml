@@ -104,6 +104,12 @@ groups:
         annotations:
           summary: "An aggregate of type {{ $labels.aggregate }} cannot be read. The log of the aggregate node names it."
           dashboard: /d/cloudlysis?viewPanel=15
+      - alert: CloudlysisErasureUnfinished
+        expr: max(cloudlysis_erasure_oldest_age_seconds) > 3600
+        labels: { severity: warning }
+        annotations:
+          summary: "The events of an erased aggregate are not deleted after an hour. The log of the aggregate node names it."
+          dashboard: /d/cloudlysis?viewPanel=22
       # The other causes for which sagas wait have their own rules: see docs/operations/monitoring.md.
       - alert: CloudlysisSagasStuck
         expr: sum by (saga) (cloudlysis_saga_waiting_instances{cause=~"stuck|recovery|not_rebuilt"}) > 0

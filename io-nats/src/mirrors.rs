@@ -11,11 +11,14 @@
 //! `nats-server` 2.15 drops a message that a mirror cannot store, and gives its sequence to the next one. So a mirror must never
 //! be full. The bucket of erasures explains the gaps that a mirror has if messages were deleted before it copied them.
 //!
-//! Both steps can be repeated. Limit: journals are not mirrored, and no deletion reaches a mirror.
+//! Both steps can be repeated. No deletion reaches a mirror by itself, so `create` repeats those of erased aggregates.
+//!
+//! Limits: journals are not mirrored. The messages of erased tenants stay, and so do events whose announcement has expired.
 
 use crate::archive::{self, ArchiveError, Description};
 use crate::client::{ApiResponse, JetStreamClient, MessageSelector};
 use crate::discovery::discover;
+use crate::erasure::aggregates::AggregateErasures;
 use crate::erasure::{self, ErasureError};
 use crate::names::Names;
 use crate::placement;
@@ -67,6 +70,10 @@ pub enum MirrorError {
         "stream {stream} is a mirror of the origin at {api_prefix}, and not of this one: check --origin-domain"
     )]
     OtherOrigin { stream: String, api_prefix: String },
+    #[error(
+        "mirror {0} has events of an erased aggregate, and has not copied that erasure yet: repeat this command"
+    )]
+    BehindErasure(String),
 }
 
 fn of_stream(stream: &str) -> impl FnOnce(ArchiveError) -> MirrorError + use<> {
@@ -79,7 +86,7 @@ fn client_for(broker: &JetStreamClient, api_prefix: &str) -> JetStreamClient {
     JetStreamClient::new(broker.connection().with_names(names))
 }
 
-/// Creates the mirrors that are missing, and checks the others. Returns the names of the three streams.
+/// Creates the mirrors that are missing, checks the others, and deletes erased events there. Returns the names of the three streams.
 ///
 /// # Errors
 /// If an origin does not respond, if a mirror differs from it, or if the broker refuses a mirror.
@@ -133,6 +140,11 @@ pub async fn create(
 
         let mirror = mirror_of(description, origin_api_prefix, replicas);
         archive::create(broker, &name, &mirror).await.map_err(of_stream(&name))?;
+    }
+
+    let events = origin.stream(PlatformStream::AggregateEvents);
+    if !AggregateErasures::new(origin.clone()).delete_in_mirror(broker, events).await? {
+        return Err(MirrorError::BehindErasure(events.to_owned()));
     }
     Ok(names.into())
 }

@@ -58,9 +58,13 @@ fn announcements() -> String {
     format!("{PREFIX}aggregate.erased.*")
 }
 
-fn is_older_than(message: &StoredMessage, age: Duration) -> bool {
+fn age(message: &StoredMessage) -> Duration {
     let now = Duration::from_millis(Clock::default().now().wall.as_ms());
-    message.stored_at_ns.is_some_and(|ns| Duration::from_nanos(ns) + age < now)
+    message.stored_at_ns.map_or(Duration::ZERO, |ns| now.saturating_sub(Duration::from_nanos(ns)))
+}
+
+fn is_older_than(message: &StoredMessage, limit: Duration) -> bool {
+    age(message) > limit
 }
 
 /// Whether a consumer of a node still has to read an event up to this sequence.
@@ -97,6 +101,22 @@ async fn first_erasure(
     Ok(None)
 }
 
+/// Whether one of our nodes has appended it. They append nothing after an erasure.
+fn is_own(message: &StoredMessage) -> bool {
+    message.headers.get(headers::COMMAND_FINGERPRINT).is_some()
+}
+
+async fn find_erasure(
+    broker: &JetStreamClient,
+    subject: &str,
+) -> Result<Option<StoredMessage>, ErasureError> {
+    Ok(match event(broker, MessageSelector::LastOn(subject)).await? {
+        Some(last) if is_erasure(&last) => Some(last),
+        Some(last) if !is_own(&last) => first_erasure(broker, subject).await?.map(|(erasure, _)| erasure),
+        Some(_) | None => None,
+    })
+}
+
 /// What the stream shows about a request.
 enum Found {
     /// This number of messages can be deleted.
@@ -117,8 +137,7 @@ async fn examine(broker: &JetStreamClient, subject: String) -> Result<Found, Era
         return Ok(if is_still_last { Found::Deletable(erased, messages) } else { Found::Later });
     }
 
-    // Our own nodes append nothing after an erasure.
-    if last.headers.get(headers::COMMAND_FINGERPRINT).is_some() {
+    if is_own(&last) {
         return Ok(Found::NoErasure);
     }
     let Some((erasure, earlier)) = first_erasure(broker, &subject).await? else {
@@ -312,9 +331,65 @@ impl AggregateErasures {
         Ok((aggregates, messages))
     }
 
+    /// Of the first [`AT_ONCE_MAX`] requests: the aggregate whose deletion has waited longest, and that time.
+    ///
+    /// # Errors
+    /// If the broker refuses a request or does not answer.
+    pub async fn oldest_unfinished(&self) -> Result<Option<(ErasedAggregate, Duration)>, ErasureError> {
+        let mut erasures = Vec::new();
+        let mut revision = 0;
+        for _ in 0..AT_ONCE_MAX {
+            let Some(request) = self.request_after(revision).await? else { break };
+            revision = request.seq;
+
+            // A repeated request replaces the first one, so only the event has the time.
+            erasures.extend(find_erasure(&self.bucket.broker, &read::<String>(&request)?).await?);
+        }
+
+        let Some(oldest) = erasures.into_iter().min_by_key(|erasure| erasure.seq) else { return Ok(None) };
+        let waited = age(&oldest);
+        Ok(Some((ErasedAggregate { subject: oldest.subject, seq: oldest.seq }, waited)))
+    }
+
     async fn request_after(&self, revision: u64) -> Result<Option<StoredMessage>, ErasureError> {
         let filter = format!("{PREFIX}aggregate.request.*");
         self.bucket.message(MessageSelector::NextOn(&filter, revision + 1)).await
+    }
+
+    /// Repeats the announced deletions in a mirror of the event stream. Returns `false` if that lags behind one of them.
+    pub(crate) async fn delete_in_mirror(
+        &self,
+        mirror: &JetStreamClient,
+        stream: &str,
+    ) -> Result<bool, ErasureError> {
+        let message = async |which: MessageSelector<'_>| {
+            result_of("to read a message", mirror.message(stream, which).await)
+        };
+        let copied_revision = stream_info(mirror, STREAM, &Value::Null).await?.state.last_seq;
+        let copied_seq = stream_info(mirror, stream, &Value::Null).await?.state.last_seq;
+
+        let mut after = 0;
+        while let Some((revision, aggregates)) = self.announced_after(after).await? {
+            after = revision;
+            for ErasedAggregate { subject, seq } in aggregates {
+                let first = message(MessageSelector::NextOn(&subject, 1)).await?;
+                if first.is_none_or(|first| first.seq >= seq) {
+                    continue;
+                }
+
+                // The nodes at the mirror accept the missing events only with the plan and the event `erased`.
+                if copied_revision < revision || copied_seq < seq {
+                    return Ok(false);
+                }
+
+                // After a restore, the sequence can belong to another message.
+                let erasure = message(MessageSelector::At(seq)).await?.filter(is_erasure);
+                if erasure.is_some_and(|erasure| erasure.subject == subject) {
+                    overwrite(mirror, stream, &subject, seq).await?;
+                }
+            }
+        }
+        Ok(true)
     }
 
     /// Removes the announcements that are older than [`ANNOUNCED_FOR`].

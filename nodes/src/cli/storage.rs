@@ -13,7 +13,7 @@ pub enum Stream {
     },
     /// Create mirrors of the streams and buckets in the domain of --broker, for a second region.
     ///
-    /// The last message of an existing mirror is compared with its origin.
+    /// The last message of an existing mirror is compared with its origin, and the events of erased aggregates are deleted there.
     Mirror {
         #[command(flatten)]
         at: PlacementBroker,

@@ -370,7 +370,9 @@ impl VerbError {
             },
             Self::Mirror(error) => match error {
                 MirrorError::Stream { .. } | MirrorError::List(_) => exit::FAILED,
-                MirrorError::NoOrigin { .. } | MirrorError::NotCompared { .. } => exit::UNAVAILABLE,
+                MirrorError::NoOrigin { .. }
+                | MirrorError::NotCompared { .. }
+                | MirrorError::BehindErasure(_) => exit::UNAVAILABLE,
                 MirrorError::NoMirror(_) => exit::NOT_FOUND,
                 MirrorError::Exists(_)
                 | MirrorError::OtherOrigin { .. }

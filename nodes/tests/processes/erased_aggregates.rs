@@ -72,6 +72,14 @@ async fn row_becomes(shop: &Shop, view: &str, id: &str, expected: Option<Value>)
     .await;
 }
 
+async fn until_age_of_erasure(node: &Node, is_expected: impl Fn(f64) -> bool) {
+    eventually("the age of the oldest erasure", async || {
+        let seconds = node.shop().metric("cloudlysis_erasure_oldest_age_seconds").await?;
+        if is_expected(seconds) { Ok(()) } else { Err(format!("{seconds} s")) }
+    })
+    .await;
+}
+
 /// Registers other customers until the erasure has finished, and erases every third one by a command. Returns their number.
 async fn register_others(shop: &Shop, finished: watch::Receiver<bool>) -> usize {
     let mut count = 0;
@@ -175,12 +183,14 @@ pub(crate) async fn the_deletion_waits_for_a_stopped_view_and_reaches_every_cach
         "{result}"
     );
     assert!(result["waits_for"].to_string().contains("projection-customers"), "{result}");
+    until_age_of_erasure(&second, |seconds| seconds > 0.0).await;
 
     first.restart().await;
     first.ready().await;
     let (code, result) = erase(&world, &first, &[]).await;
     assert_eq!((code, &result["finished"]), (Some(0), &json!(true)), "{result}");
     row_becomes(&first.shop(), "customers", "anna", None).await;
+    until_age_of_erasure(&second, |seconds| seconds == 0.0).await;
 
     // The first event of the stream is gone. New nodes accept that, and so does a view that is built again.
     let mut replica = serve("projection", "replica", &["--replica", "second"]).await;
@@ -291,7 +301,9 @@ pub(crate) async fn the_events_before_an_erasure_are_deleted_while_another_produ
     let broker = world.broker().await;
     let payload_of = async |which| match broker.message("AGGREGATE_EVENTS", which).await {
         ApiResponse::Ok(Some(message)) => Ok(String::from_utf8_lossy(&message.payload).into_owned()),
-        other => Err(format!("{other:?}")),
+        ApiResponse::Ok(None) | ApiResponse::Error(_) | ApiResponse::NoResponse => {
+            Err("no message".to_owned())
+        }
     };
     let producer = eventually("the deletion", async || {
         let event = json!({ "event_type": "registered", "payload": { "email": "later", "city": "Graz" } });

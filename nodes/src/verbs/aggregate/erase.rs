@@ -18,10 +18,11 @@ use std::time::{Duration, Instant};
 const POLL_EVERY: Duration = Duration::from_millis(500);
 
 /// Places that may contain data of an aggregate after its erasure.
-const REMAINING_DATA: [&str; 7] = [
+const REMAINING_DATA: [&str; 8] = [
     "views and aggregates that have copied it: `cloudlysis validate` names those of personal fields",
     "sagas with a truncated history, if its events are only in the gap of that history",
     "backups: after a restore, repeat this command",
+    "mirrors in a second region, until `cloudlysis stream mirror` is repeated there",
     "free space in the files of nodes, until their next start",
     "the Raft log of NATS servers, and the files of one that stopped during the deletion",
     "signals, effects and results in the workflow streams, until they expire",
@@ -140,7 +141,7 @@ impl Report {
     fn print(&self) {
         match self.progress.messages_left {
             0 => print("its earlier events are deleted"),
-            left => print(&format!("{left} earlier message(s) are not deleted yet")),
+            left => print(&format!("{left} message(s) are not deleted yet")),
         }
         for consumer in &self.progress.waits_for {
             print(&format!(

@@ -28,7 +28,7 @@ const PENDING_WARNING: u64 = 10_000;
 const SILENT_REPLICA_NS: u64 = 10_000_000_000;
 
 /// A gauge, the value above which it is a finding, the problem with `{}` for the value, and the advice.
-const GAUGES: [(&str, f64, &str, &str); 5] = [
+const GAUGES: [(&str, f64, &str, &str); 6] = [
     (
         "effect_circuit_state",
         0.0,
@@ -40,6 +40,12 @@ const GAUGES: [(&str, f64, &str, &str); 5] = [
         60.0,
         "a command or message has been waiting for {} s",
         "Check that the runner reaches the gateway, and that its key has the role `node`.",
+    ),
+    (
+        "erasure_oldest_age_seconds",
+        60.0,
+        "an aggregate was erased {} s ago, and its events are not deleted yet",
+        "The log of this node names it. Repeat `cloudlysis aggregate erase` to see what it waits for.",
     ),
     ("view_lag_seconds", 60.0, "a view is {} s behind", "`cloudlysis view ls` shows which one."),
     (

@@ -7,13 +7,22 @@
 
 use super::{make_hub, reconfigure, wait_for_reason};
 use crate::backup::expect;
-use crate::world::{Fleet, World, copy_folder};
+use crate::world::{Fleet, World, cloudlysis, copy_folder};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_testkit::audit::ask;
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::{Command, Shop};
 
 const EDGE: &str = "jetstream { domain: edge }\n";
+
+/// The hub and the edge.
+async fn linked_regions() -> (World, World) {
+    let mut hub = World::on_original_server().await;
+    let link = make_hub(&mut hub).await;
+    let mut edge = World::on_original_server().await;
+    reconfigure(&mut edge, &format!("{EDGE}{link}")).await;
+    (hub, edge)
+}
 
 async fn ship(shop: &Shop, order: &str) -> serde_json::Value {
     let position = shop.accepted(&Command::place("acme", order)).await.body["position"].take();
@@ -47,10 +56,7 @@ async fn wait_until_mirrored(hub: &World, edge: &World, runner: &Shop) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
 async fn a_second_region_reads_mirrors_and_takes_over_although_they_lag() {
-    let mut hub = World::on_original_server().await;
-    let link = make_hub(&mut hub).await;
-    let mut edge = World::on_original_server().await;
-    reconfigure(&mut edge, &format!("{EDGE}{link}")).await;
+    let (mut hub, mut edge) = linked_regions().await;
     let at_edge = edge.broker_url();
 
     let fleet = Fleet::start(&hub).await;
@@ -193,11 +199,47 @@ async fn an_erasure_reaches_the_second_region_and_explains_the_gaps_of_its_mirro
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
+async fn the_events_of_an_erased_aggregate_leave_the_mirror_and_its_views_go_on() {
+    let (hub, edge) = linked_regions().await;
+    let at_edge = edge.broker_url();
+
+    let fleet = Fleet::start(&hub).await;
+    let shop = fleet.gateway.shop();
+    let mirror = ["stream", "mirror", "--origin-domain", "hub", "--broker", &at_edge];
+    expect(&edge, &mirror, 0, "AGGREGATE_EVENTS").await;
+    let mut projection = edge.serve("projection", "data", &[]).await;
+    let queries =
+        edge.serve_gateway(&["--projection", &projection.url(), "--aggregate", &fleet.aggregate.url()]).await;
+    for order in ["o-1", "o-2"] {
+        shop.accepted(&Command::place("acme", order)).await;
+        queries.shop().order_becomes("acme", order, "placed").await;
+    }
+
+    // The checkpoint of the stopped node is at the event that is deleted.
+    projection.kill();
+    let erase = ["erase", "order", "o-2", "--reason", "request 17", "--yes"];
+    fleet.aggregate.run_for_acme(&hub, "aggregate", &erase).await;
+    let broker = edge.broker().await;
+    eventually("the mirror loses the event", async || {
+        let status = cloudlysis("mirror", &mirror.map(str::to_owned), edge.dir()).exit().await;
+        let state = ask(&broker, "STREAM.INFO.AGGREGATE_EVENTS").await?["state"].take();
+        let is_deleted = state["last_seq"] == 3 && state["messages"] == 2;
+        if status.success() && is_deleted { Ok(()) } else { Err(format!("{status}: {state}")) }
+    })
+    .await;
+
+    projection.restart().await;
+    let queries =
+        edge.serve_gateway(&["--projection", &projection.url(), "--aggregate", &fleet.aggregate.url()]).await;
+    shop.accepted(&Command::place("acme", "o-3")).await;
+    queries.shop().order_becomes("acme", "o-3", "placed").await;
+    assert_eq!(queries.shop().row("acme", "order_summary", "o-2").await, Ok(None));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs nats-server"]
 async fn a_mirror_that_was_full_is_found_and_replaced() {
-    let mut hub = World::on_original_server().await;
-    let link = make_hub(&mut hub).await;
-    let mut edge = World::on_original_server().await;
-    reconfigure(&mut edge, &format!("{EDGE}{link}")).await;
+    let (hub, mut edge) = linked_regions().await;
     let at_edge = edge.broker_url();
 
     let fleet = Fleet::start(&hub).await;

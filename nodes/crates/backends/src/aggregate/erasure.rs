@@ -11,6 +11,7 @@ use cloudlysis_io_nats::erasure::aggregates::{AggregateErasures, ErasedAggregate
 use cloudlysis_io_nats::store::Snapshots;
 use cloudlysis_io_nats::task;
 use cloudlysis_process::erasure::Failures;
+use cloudlysis_process::telemetry;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
@@ -20,6 +21,10 @@ const READ_EVERY: Duration = Duration::from_secs(1);
 const BUSY_PAUSE: Duration = Duration::from_millis(250);
 /// The interval at which old announcements are removed.
 const CLEAN_EVERY: Duration = Duration::from_secs(600);
+/// The interval at which the age of unfinished erasures is measured.
+const MEASURE_EVERY: Duration = Duration::from_secs(5);
+/// An unfinished erasure is logged at this age, and then at this interval.
+const WARN_EVERY: Duration = Duration::from_secs(60);
 
 /// Requests the deletion before the event `erased` is appended. The error is the outcome of that append.
 pub(super) async fn request(
@@ -43,6 +48,10 @@ pub(super) async fn request(
 
 /// Follows the bucket until the partition ends.
 pub async fn follow(broker: JetStreamClient, snapshots: Snapshots, inputs: mpsc::WeakSender<Input>) {
+    let mut delays =
+        Delays { broker: broker.clone(), measured_at: Instant::now(), warned_at: Instant::now() };
+    telemetry::unfinished_erasure(Duration::ZERO);
+
     let mut follower = Follower {
         erasures: AggregateErasures::new(broker),
         snapshots,
@@ -54,10 +63,45 @@ pub async fn follow(broker: JetStreamClient, snapshots: Snapshots, inputs: mpsc:
     while follower.inputs.strong_count() > 0 {
         let result = follower.update().await;
         let pause = if matches!(result, Ok(true)) { BUSY_PAUSE } else { READ_EVERY };
-        if let Some(error) = failures.error_to_log(result.map(drop)) {
+        let reported = delays.report(&follower.erasures).await;
+        if let Some(error) = failures.error_to_log(result.and(reported)) {
             tracing::error!(%error, "cannot delete the events of erased aggregates; will retry");
         }
         tokio::time::sleep(pause).await;
+    }
+}
+
+/// Tells operators about deletions that wait. Nobody watches the erasures that an application begins.
+struct Delays {
+    broker: JetStreamClient,
+    measured_at: Instant,
+    warned_at: Instant,
+}
+
+impl Delays {
+    async fn report(&mut self, erasures: &AggregateErasures) -> Result<(), ErasureError> {
+        if self.measured_at.elapsed() < MEASURE_EVERY {
+            return Ok(());
+        }
+        self.measured_at = Instant::now();
+
+        let has_bucket = erasures.revision().await?.is_some();
+        let oldest = if has_bucket { erasures.oldest_unfinished().await? } else { None };
+        telemetry::unfinished_erasure(oldest.as_ref().map_or(Duration::ZERO, |(_, age)| *age));
+
+        if let Some((erased, age)) = oldest
+            && age.min(self.warned_at.elapsed()) >= WARN_EVERY
+        {
+            self.warned_at = Instant::now();
+            let consumers = erased.awaited_consumers(&self.broker).await?.join(", ");
+            tracing::warn!(
+                subject = erased.subject,
+                age_seconds = age.as_secs(),
+                waits_for = consumers,
+                "the events of an erased aggregate are not deleted yet"
+            );
+        }
+        Ok(())
     }
 }
 

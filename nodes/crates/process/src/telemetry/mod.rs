@@ -389,6 +389,10 @@ pub fn count_unreadable_commands(aggregate: &str, commands: u64) {
     counter!("cloudlysis_commands_unreadable_total", "aggregate" => aggregate.to_owned()).increment(commands);
 }
 
+pub fn unfinished_erasure(age: Duration) {
+    gauge!("cloudlysis_erasure_oldest_age_seconds").set(age.as_secs_f64());
+}
+
 pub fn commands(in_flight: usize) {
     gauge!("cloudlysis_commands_in_flight").set(in_flight as f64);
 }
