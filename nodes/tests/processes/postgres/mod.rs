@@ -169,6 +169,12 @@ async fn an_outage_with_more_changes_than_fit_into_memory_loses_nothing() {
         setup.deliver("acme", &format!("d-{number}"), 100, &"x".repeat(10_000)).await;
     }
     until_checkpoint(&sink, 43.0).await;
+    // The checkpoint also passes deferred events, which have not changed a row yet.
+    eventually("no event is deferred", async || {
+        let deferred = sink.shop().metric("cloudlysis_deferred_messages").await?;
+        if deferred == 0.0 { Ok(()) } else { Err(deferred.to_string()) }
+    })
+    .await;
 
     setup.postgres.start(&[]).await;
     setup.table_equals_view(4_001).await;
