@@ -273,10 +273,16 @@ fn check_earlier_work(
     let earlier: Vec<&CommandId> =
         instance.works.iter().map(|work| &work.id).take_while(|id| *id != command).collect();
 
+    let is_in_ledger = |id: &CommandId| {
+        matches!(rows.get(Table::Effect, &cloudlysis_core::effect::keys::effect(tenant, id)), Ok(Some(_)))
+    };
+
     let mut late = None;
     let scanned = rows.scan(Table::Outbox, b"", &mut |_, row| {
         let entry = Row::decode(row).ok().map(|row| row.entry);
         let waiting = match entry.map(|entry| entry.origin) {
+            // It has arrived. Only the acknowledgement of its publish is missing.
+            Some(Origin::EffectCommand(work)) if is_in_ledger(&work.work_id) => None,
             Some(Origin::Command(work) | Origin::Read(work) | Origin::EffectCommand(work)) => {
                 Some(work.work_id)
             }
