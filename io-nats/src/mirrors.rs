@@ -71,7 +71,7 @@ pub enum MirrorError {
     )]
     OtherOrigin { stream: String, api_prefix: String },
     #[error(
-        "mirror {0} has events of an erased aggregate, and has not copied that erasure yet: repeat this command"
+        "mirror {0} keeps erased events until it and its views have got the erasure: check its projection nodes, and repeat this command"
     )]
     BehindErasure(String),
 }
@@ -142,9 +142,10 @@ pub async fn create(
         archive::create(broker, &name, &mirror).await.map_err(of_stream(&name))?;
     }
 
-    let events = origin.stream(PlatformStream::AggregateEvents);
-    if !AggregateErasures::new(origin.clone()).delete_in_mirror(broker, events).await? {
-        return Err(MirrorError::BehindErasure(events.to_owned()));
+    let events = PlatformStream::AggregateEvents;
+    let mirror = discover(broker, &[events]).await;
+    if !AggregateErasures::new(origin).delete_in_mirror(&mirror).await? {
+        return Err(MirrorError::BehindErasure(mirror.stream(events).to_owned()));
     }
     Ok(names.into())
 }

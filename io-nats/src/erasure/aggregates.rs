@@ -356,34 +356,31 @@ impl AggregateErasures {
         self.bucket.message(MessageSelector::NextOn(&filter, revision + 1)).await
     }
 
-    /// Repeats the announced deletions in a mirror of the event stream. Returns `false` if that lags behind one of them.
-    pub(crate) async fn delete_in_mirror(
-        &self,
-        mirror: &JetStreamClient,
-        stream: &str,
-    ) -> Result<bool, ErasureError> {
-        let message = async |which: MessageSelector<'_>| {
-            result_of("to read a message", mirror.message(stream, which).await)
-        };
+    /// Repeats the announced deletions in a mirror of the event stream. Returns `false` if the mirror or one of its
+    /// consumers lags behind one of them.
+    pub(crate) async fn delete_in_mirror(&self, mirror: &JetStreamClient) -> Result<bool, ErasureError> {
+        let stream = mirror.stream(EVENTS);
         let copied_revision = stream_info(mirror, STREAM, &Value::Null).await?.state.last_seq;
         let copied_seq = stream_info(mirror, stream, &Value::Null).await?.state.last_seq;
+        let consumers = consumers(mirror, EVENTS).await?;
 
         let mut after = 0;
         while let Some((revision, aggregates)) = self.announced_after(after).await? {
             after = revision;
             for ErasedAggregate { subject, seq } in aggregates {
-                let first = message(MessageSelector::NextOn(&subject, 1)).await?;
+                let first = event(mirror, MessageSelector::NextOn(&subject, 1)).await?;
                 if first.is_none_or(|first| first.seq >= seq) {
                     continue;
                 }
 
                 // The nodes at the mirror accept the missing events only with the plan and the event `erased`.
-                if copied_revision < revision || copied_seq < seq {
+                let is_copied = revision <= copied_revision && seq <= copied_seq;
+                if !is_copied || consumers.iter().any(|consumer| is_behind(consumer, seq)) {
                     return Ok(false);
                 }
 
                 // After a restore, the sequence can belong to another message.
-                let erasure = message(MessageSelector::At(seq)).await?.filter(is_erasure);
+                let erasure = event(mirror, MessageSelector::At(seq)).await?.filter(is_erasure);
                 if erasure.is_some_and(|erasure| erasure.subject == subject) {
                     overwrite(mirror, stream, &subject, seq).await?;
                 }

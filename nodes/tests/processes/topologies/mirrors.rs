@@ -207,7 +207,9 @@ async fn the_events_of_an_erased_aggregate_leave_the_mirror_and_its_views_go_on(
     let shop = fleet.gateway.shop();
     let mirror = ["stream", "mirror", "--origin-domain", "hub", "--broker", &at_edge];
     expect(&edge, &mirror, 0, "AGGREGATE_EVENTS").await;
-    let mut projection = edge.serve("projection", "data", &[]).await;
+
+    // Acknowledgements cross the link, so its consumers need other names than those of the hub.
+    let mut projection = edge.serve("projection", "data", &["--replica", "edge"]).await;
     let queries =
         edge.serve_gateway(&["--projection", &projection.url(), "--aggregate", &fleet.aggregate.url()]).await;
     for order in ["o-1", "o-2"] {
@@ -215,19 +217,30 @@ async fn the_events_of_an_erased_aggregate_leave_the_mirror_and_its_views_go_on(
         queries.shop().order_becomes("acme", order, "placed").await;
     }
 
-    // The checkpoint of the stopped node is at the event that is deleted.
+    // The deletion waits for the views of the stopped node.
     projection.kill();
     let erase = ["erase", "order", "o-2", "--reason", "request 17", "--yes"];
     fleet.aggregate.run_for_acme(&hub, "aggregate", &erase).await;
     let broker = edge.broker().await;
-    eventually("the mirror loses the event", async || {
-        let status = cloudlysis("mirror", &mirror.map(str::to_owned), edge.dir()).exit().await;
-        let state = ask(&broker, "STREAM.INFO.AGGREGATE_EVENTS").await?["state"].take();
-        let is_deleted = state["last_seq"] == 3 && state["messages"] == 2;
-        if status.success() && is_deleted { Ok(()) } else { Err(format!("{status}: {state}")) }
-    })
-    .await;
+    let repeat_until = async |code: i32, messages: u64| {
+        eventually("the result of `stream mirror`", async || {
+            let status = cloudlysis("mirror", &mirror.map(str::to_owned), edge.dir()).exit().await;
+            let state = ask(&broker, "STREAM.INFO.AGGREGATE_EVENTS").await?["state"].take();
+            let has_messages = state["last_seq"] == 3 && state["messages"] == messages;
+            if status.code() == Some(code) && has_messages {
+                Ok(())
+            } else {
+                Err(format!("{status}: {state}"))
+            }
+        })
+        .await;
+    };
+    repeat_until(6, 3).await;
+    projection.restart().await;
+    repeat_until(0, 2).await;
 
+    // A node that starts accepts the missing event.
+    projection.kill();
     projection.restart().await;
     let queries =
         edge.serve_gateway(&["--projection", &projection.url(), "--aggregate", &fleet.aggregate.url()]).await;
