@@ -68,10 +68,8 @@ impl Identities {
             count = self.counts.add(plain)?;
         }
 
-        if let Some(command) = row.command.as_ref().ok().filter(|command| plain::may_vary(&command.payload)) {
-            for other in
-                BTreeSet::from_iter(Locale::all().map(|locale| self.of_plain(&row.key, command, locale)))
-            {
+        if let Ok(command) = &row.command {
+            for other in self.of_originals(&row.key, command) {
                 row.other_keys.extend(self.unused_key(other, count)?);
             }
         }
@@ -90,6 +88,20 @@ impl Identities {
             row.command = Err("it has the sums of the rows above it, so it may be a total: remove the row, or add --as-written".to_owned());
         }
         Ok(())
+    }
+
+    /// The identities of the rows from which a spreadsheet with other settings may have made this one.
+    fn of_originals(&self, key_in_file: &str, command: &Command) -> BTreeSet<u128> {
+        let mut identities = BTreeSet::new();
+        if plain::may_vary(&command.payload) {
+            identities.extend(Locale::all().map(|locale| self.of_plain(key_in_file, command, locale)));
+        }
+
+        for payload in plain::with_points(&command.payload, &self.schema.payload()) {
+            let original = Command { payload, ..command.clone() };
+            identities.insert(self.of_plain(key_in_file, &original, Locale::FIRST));
+        }
+        identities
     }
 
     /// The id of an unchanged row that was rejected as a possible total. In another order, the first file would send it with that.

@@ -9,6 +9,9 @@ use crate::{dates, numbers, values};
 use jiff::civil::{DateTime, Time};
 use serde_json::Value;
 
+/// The most strings of a row for which [`with_points`] tries every combination. Each one costs a request.
+const COMBINED_MAX: u32 = 3;
+
 /// How a string such as `1,234` or `01/02/2024` is read.
 #[derive(Clone, Copy)]
 pub(crate) struct Locale(DecimalMark, Dates);
@@ -49,6 +52,44 @@ pub(crate) fn of(value: &Value, schema: &Part<'_>, locale: Locale) -> Value {
             .map(|(name, field)| (name.clone(), of(field, &schema.field(name), locale)))
             .collect(),
         Value::Null | Value::Bool(_) | Value::Number(_) => value.clone(),
+    }
+}
+
+/// The payloads from which a spreadsheet may have made this one: `1234` was `1.234`, if the point separates thousands there.
+pub(crate) fn with_points(payload: &Value, schema: &Part<'_>) -> Vec<Value> {
+    let count = add_points(&mut payload.clone(), schema, &mut std::iter::empty());
+
+    // Each bit says whether one string gets a point. With more strings, only one of them does, or all.
+    let choices = if count <= COMBINED_MAX {
+        Vec::from_iter(1..1_u64 << count)
+    } else {
+        (0..count.min(u64::BITS)).map(|nth| 1 << nth).chain([u64::MAX]).collect()
+    };
+    let changed = |choice: u64| {
+        let mut original = payload.clone();
+        add_points(&mut original, schema, &mut (0..u64::BITS).map(|nth| choice >> nth & 1 == 1));
+        original
+    };
+    choices.into_iter().map(changed).collect()
+}
+
+/// Gives each string of four to six digits a point, if the next choice says so. Returns the number of such strings.
+fn add_points(value: &mut Value, schema: &Part<'_>, choices: &mut dyn Iterator<Item = bool>) -> u32 {
+    match value {
+        Value::String(text) => {
+            let is_integer = text.bytes().all(|byte| byte.is_ascii_digit()) && !text.starts_with('0');
+            let may_have_had_point =
+                is_integer && (4..=6).contains(&text.len()) && schema.kind() != Some(Kind::Decimal);
+            if may_have_had_point && choices.next() == Some(true) {
+                text.insert(text.len() - 3, '.');
+            }
+            may_have_had_point.into()
+        }
+        Value::Array(items) => items.iter_mut().map(|item| add_points(item, &schema.items(), choices)).sum(),
+        Value::Object(fields) => {
+            fields.iter_mut().map(|(name, field)| add_points(field, &schema.field(name), choices)).sum()
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) => 0,
     }
 }
 

@@ -241,6 +241,8 @@ fn a_string_that_a_spreadsheet_has_saved_again_knows_the_id_of_its_original() {
         ("1234", "1.234"),
         ("1,234", "1.234"),
         ("1.234", "1,234"),
+        ("1.234", "1234"),
+        ("12.500", "12500"),
         ("5%", "5.00%"),
         ("9:05", "09:05:00 AM"),
         ("2024-01-02", "02.01.2024"),
@@ -255,6 +257,12 @@ fn a_string_that_a_spreadsheet_has_saved_again_knows_the_id_of_its_original() {
         assert!(key == row(original).key || other_keys.contains(&row(original).key), "{saved}");
         assert_eq!(command.expect("a command").payload["note"], saved);
     }
+}
+
+#[test]
+fn a_number_that_has_lost_its_point_is_recognised_beside_a_postal_code() {
+    let row = |note| rows(&format!("id;note;barcode\nx;{note};10115"), &Options::default()).remove(0);
+    assert!(row("1234").other_keys.contains(&row("1.234").key));
 }
 
 #[test]

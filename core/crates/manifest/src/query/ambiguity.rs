@@ -52,7 +52,9 @@ pub enum Reading {
     /// A string that is a number or a code.
     Digits,
     /// A string that has a place by its value too.
-    AmountOrTime,
+    Amount,
+    /// The same for a time.
+    Time,
     /// Any other string that is not empty.
     Text,
     Nothing,
@@ -76,8 +78,10 @@ impl SortField {
             Reading::Text
         } else if text.bytes().all(|byte| byte.is_ascii_digit()) {
             Reading::Digits
+        } else if typed_key(key)[0] == key::TIME {
+            Reading::Time
         } else {
-            Reading::AmountOrTime
+            Reading::Amount
         }
     }
 

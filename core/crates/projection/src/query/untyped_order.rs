@@ -2,7 +2,8 @@
 //!
 //! Only rows show that. A sort in memory compares all of them. Digits beside words are codes or titles, and have one order.
 //!
-//! Limit: with an index, a page is checked if it has such a string. Then [`SAMPLE_ROWS`] rows are compared.
+//! Limit: with an index, a page is checked if it has such a string. Then [`SAMPLE_ROWS`] rows are compared. If there
+//! are more, amounts are refused: the smallest one can be at any place.
 
 use super::plan::Plan;
 use super::{LIMIT_MAX, QueryError, Row, Search, SortField};
@@ -27,11 +28,23 @@ impl Search<'_> {
         }
 
         let mut sample = Vec::new();
-        self.scan_rows(plan, start, &mut |_, row| {
+        let has_all_rows = self.scan_rows(plan, start, &mut |_, row| {
             sample.extend(row);
             if sample.len() < SAMPLE_ROWS { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
-        self.check_order(sample.iter())
+        self.check_order(sample.iter())?;
+        if has_all_rows { Ok(()) } else { self.refuse_amounts(page) }
+    }
+
+    fn refuse_amounts(&self, page: &[Row]) -> Result<(), QueryError> {
+        for row in page {
+            for (field, key) in self.query.sort.iter().zip(self.sort_values(row)?) {
+                if self.is_untyped(field) && SortField::reading_of(&key) == Reading::Amount {
+                    return Err(two_orders(field));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Whether the first and the last row show that no string between them begins like a number. Then no other row is decoded.
@@ -58,7 +71,10 @@ impl Search<'_> {
         for row in rows {
             for (field, key) in self.query.sort.iter().zip(self.sort_values(row)?) {
                 if self.is_untyped(field)
-                    && matches!(SortField::reading_of(&key), Reading::Digits | Reading::AmountOrTime)
+                    && matches!(
+                        SortField::reading_of(&key),
+                        Reading::Digits | Reading::Amount | Reading::Time
+                    )
                 {
                     return Ok(true);
                 }
@@ -103,7 +119,8 @@ impl Search<'_> {
 /// Whether the field at this position of the sort order would put these rows in another order by value.
 fn has_two_orders(rows: &[Vec<Vec<u8>>], position: usize) -> bool {
     let readings = Vec::from_iter(rows.iter().map(|row| SortField::reading_of(&row[position])));
-    if readings.contains(&Reading::Text) && !readings.contains(&Reading::AmountOrTime) {
+    let has_amount_or_time = readings.contains(&Reading::Amount) || readings.contains(&Reading::Time);
+    if readings.contains(&Reading::Text) && !has_amount_or_time {
         return false;
     }
 
@@ -118,7 +135,7 @@ fn has_two_orders(rows: &[Vec<Vec<u8>>], position: usize) -> bool {
 
 fn two_orders(SortField { field, .. }: &SortField) -> QueryError {
     let detail = format!(
-        "the strings in `{field}` have another order by value than by their characters: write `decimal({field})` or \
+        "the strings in `{field}` can have another order by value than by their characters: write `decimal({field})` or \
          `timestamp({field})` for the first, `{field}.lowerAscii()` for the second, or give the field a type with a schema"
     );
     QueryError::invalid("sort", detail)

@@ -128,6 +128,16 @@ fn other_values_do_not_hide_a_second_order_and_codes_have_only_one() {
 }
 
 #[test]
+fn an_index_does_not_hide_the_smallest_amount_behind_many_others() {
+    let mut node = Node::new(copying("by_v: [v]"));
+    (0..=crate::query::LIMIT_MAX).for_each(|n| _ = node.add(&format!("r{n}"), json!({ "v": "10.00" })));
+    node.add("smallest", json!({ "v": "9.00" }));
+    node.settle();
+
+    assert!(node.search("", "v", |search| search.page("", 1)).is_err());
+}
+
+#[test]
 fn an_index_does_not_hide_an_untyped_time_whose_offset_matters() {
     let mut node = Node::new(copying("by_v: [v]"));
     node.add("a", json!({ "v": "2026-06-01T08:00:00-05:00" }));
