@@ -108,7 +108,13 @@ groups:
         expr: max(cloudlysis_erasure_oldest_age_seconds) > 3600
         labels: { severity: warning }
         annotations:
-          summary: "The events of an erased aggregate are not deleted after an hour. The log of the aggregate node names it."
+          summary: "The event stream, a sink or a mirror has data of an aggregate an hour after its erasure. See `cloudlysis erasure ls --unfinished`."
+          dashboard: /d/cloudlysis?viewPanel=22
+      - alert: CloudlysisErasedDataInSaga
+        expr: max(cloudlysis_erasure_held_age_seconds) > 7 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: "A saga instance has data of an aggregate a week after its erasure. See `cloudlysis erasure ls --unfinished`."
           dashboard: /d/cloudlysis?viewPanel=22
       # The other causes for which sagas wait have their own rules: see docs/operations/monitoring.md.
       - alert: CloudlysisSagasStuck

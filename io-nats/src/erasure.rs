@@ -14,9 +14,10 @@
 //! Only one purge of a stream runs at a time. If the record of another purge does not change for a minute, that purge is
 //! considered finished: the missing messages are recorded, and a repeated erasure of that tenant purges the rest.
 //!
-//! Not here: how a node erases a tenant. The keys for single aggregates are in [`aggregates`].
+//! Not here: how a node erases a tenant. The keys for single aggregates are in [`aggregates`] and [`records`].
 
 pub mod aggregates;
+pub mod records;
 mod streams;
 
 pub use streams::{TenantMessages, consumers, copies, forget_consumers, messages_of, readers, replicas};

@@ -13,12 +13,14 @@
 //!
 //! Both steps can be repeated. No deletion reaches a mirror by itself, so `create` repeats those of erased aggregates.
 //!
-//! Limits: journals are not mirrored. The messages of erased tenants stay, and so do events whose announcement has expired.
+//! Limits: journals are not mirrored. The messages of erased tenants stay.
 
 use crate::archive::{self, ArchiveError, Description};
 use crate::client::{ApiResponse, JetStreamClient, MessageSelector};
+use crate::clock::Clock;
 use crate::discovery::discover;
 use crate::erasure::aggregates::AggregateErasures;
+use crate::erasure::records::{Copy, CopyKind};
 use crate::erasure::{self, ErasureError};
 use crate::names::Names;
 use crate::placement;
@@ -74,6 +76,11 @@ pub enum MirrorError {
         "mirror {0} keeps erased events until it and its views have got the erasure: check its projection nodes, and repeat this command"
     )]
     BehindErasure(String),
+    #[error(
+        "both regions have the consumer {0}, so its acknowledgements count in both: give its node in this region another \
+         --replica, and delete the consumer here"
+    )]
+    SharedConsumer(String),
 }
 
 fn of_stream(stream: &str) -> impl FnOnce(ArchiveError) -> MirrorError + use<> {
@@ -144,10 +151,38 @@ pub async fn create(
 
     let events = PlatformStream::AggregateEvents;
     let mirror = discover(broker, &[events]).await;
-    if !AggregateErasures::new(origin).delete_in_mirror(&mirror).await? {
-        return Err(MirrorError::BehindErasure(mirror.stream(events).to_owned()));
-    }
+    check_consumer_names(&mirror, &origin).await?;
+    repeat_deletions(&mirror, &AggregateErasures::new(origin)).await?;
     Ok(names.into())
+}
+
+/// Deletes the events of erased aggregates in the mirror, and tells the origin how far that is.
+async fn repeat_deletions(mirror: &JetStreamClient, origin: &AggregateErasures) -> Result<(), MirrorError> {
+    let stream = mirror.stream(PlatformStream::AggregateEvents);
+    let revision = origin.last_record().await?;
+    if !origin.delete_in_mirror(mirror).await? {
+        return Err(MirrorError::BehindErasure(stream.to_owned()));
+    }
+
+    let ApiResponse::Ok(account) = mirror.api::<Value>("INFO", &Value::Null).await else {
+        return Err(ErasureError::NoResponse.into());
+    };
+    let name = format!("the mirror in domain `{}`", account["domain"].as_str().unwrap_or_default());
+    let at = Clock::default().now().wall;
+    Ok(origin.report_copy(&Copy { kind: CopyKind::Mirror, name, revision, at, node: None }).await?)
+}
+
+/// Acknowledgements cross the link. So a consumer whose name exists in both regions does not show how far its node is.
+async fn check_consumer_names(mirror: &JetStreamClient, origin: &JetStreamClient) -> Result<(), MirrorError> {
+    let events = PlatformStream::AggregateEvents;
+    let here = erasure::consumers(mirror, events).await?;
+    let there = erasure::consumers(origin, events).await?;
+
+    let is_shared = |name: &String| there.iter().any(|other| other.name == *name);
+    here.into_iter()
+        .map(|consumer| consumer.name)
+        .find(is_shared)
+        .map_or(Ok(()), |name| Err(MirrorError::SharedConsumer(name)))
 }
 
 fn stream_of_bucket(bucket: &str) -> String {

@@ -14,8 +14,9 @@
 
 use crate::client::{ApiResponse, JetStreamClient, MessageSelector, StoredMessage};
 use crate::erasure;
+use crate::erasure::aggregates::is_claim;
 use crate::streams::{StreamsError, describe};
-use cloudlysis_core::manifest::{App, CLAIMS};
+use cloudlysis_core::manifest::App;
 use cloudlysis_core::ns_of_rfc3339;
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::runner::Mode;
@@ -25,7 +26,7 @@ use cloudlysis_core::wire::jetstream::{StreamInfo, StreamState};
 use cloudlysis_core::wire::stream::{
     ConsumerName, ConsumerRole, OWNER_METADATA, PlatformStream, RESTORED_METADATA, TENANTS_METADATA,
 };
-use cloudlysis_core::wire::subject::{Route, tenant_of};
+use cloudlysis_core::wire::subject::tenant_of;
 
 /// How much older than its stream a new message can seem. In a cluster, the two times may come from different servers.
 const CLOCK_DIFFERENCE_NS_MAX: u64 = 250_000_000;
@@ -189,10 +190,6 @@ fn work_id(stream: PlatformStream, message: &StoredMessage) -> Option<&str> {
             message.subject.rsplit('.').next()
         }
     }
-}
-
-fn is_claim(message: &StoredMessage) -> bool {
-    matches!(Route::parse(&message.subject), Some(Route::Aggregate { kind, .. }) if kind.as_str() == CLAIMS)
 }
 
 async fn next_message(

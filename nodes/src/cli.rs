@@ -12,6 +12,7 @@ mod completions;
 mod dev;
 mod dlq;
 mod effect;
+mod erasure;
 mod event;
 mod generate;
 mod graph;
@@ -45,6 +46,7 @@ pub use completions::{CompletionsArguments, Shell};
 pub use dev::{BrokerArguments, DevArguments, DispatchArgument};
 pub use dlq::{Dlq, DlqNode, KeyArguments, SelectionArguments};
 pub use effect::{Effect, Outcome, RetriedEffects, Stage as EffectStage};
+pub use erasure::{Erasure, Irreversible};
 pub use event::{Event, EventsArguments};
 pub use generate::{GenerateArguments, Language};
 pub use graph::{GraphArguments, GraphFormat};
@@ -160,9 +162,12 @@ pub enum Verb {
     /// List, rebuild, compare and promote the versions of views.
     #[command(subcommand)]
     View(View),
-    /// Show the state of an aggregate, or accept that events are missing.
+    /// Show the state of an aggregate, erase it, or accept that events are missing.
     #[command(subcommand)]
     Aggregate(Aggregate),
+    /// List the erasures of aggregates, or repeat them after a restore.
+    #[command(subcommand)]
+    Erasure(Erasure),
     /// Place tenants in partitions, move them, or erase them.
     #[command(subcommand)]
     Tenant(Tenant),
@@ -226,7 +231,7 @@ pub struct NodeArguments {
     pub node: Address,
     /// Id of the tenant; `_` is the default tenant.
     ///
-    /// Without it, `saga ls`, `schedule ls`, `effect ls`, `batch ls`, `audit`, `dlq` and `event` include all tenants; all other
+    /// Without it, `saga ls`, `schedule ls`, `effect ls`, `batch ls`, `audit`, `dlq`, `event` and `erasure` include all tenants; all other
     /// commands use the default tenant. A gateway with access rules uses the tenant of a caller who has only one.
     #[arg(help_heading = COMMON, long, env = "CLOUDLYSIS_TENANT")]
     pub tenant: Option<String>,

@@ -11,7 +11,7 @@ use crate::club::{Club, Loss, Outage};
 use crate::departure::Departure;
 use crate::disaster::Disaster;
 use crate::fault_kinds::{Faults, OneIn};
-use crate::generated::Shape;
+use crate::generated::{Feature, Shape};
 use crate::hotel::Guest;
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::saga::Dispatch;
@@ -289,6 +289,12 @@ impl Plan {
     }
 
     /// Only the lost store has the decisions and corrections of operators, and the runbook demands the same manifests.
+    /// Whether the events of erased aggregates leave the stream. A runner that is rebuilt without them lacks instances.
+    #[must_use]
+    pub fn deletes_events(&self) -> bool {
+        self.shape.has(Feature::Erasures) && self.club.loss.is_none() && self.disaster.is_none()
+    }
+
     fn with_loss(mut self, loss: Loss) -> Self {
         self.club.loss = Some(loss);
         self.club.name_all_members();

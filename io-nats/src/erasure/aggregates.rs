@@ -8,26 +8,29 @@
 //! ```
 //!
 //! Only the stream decides what is deleted: a request without the event `erased` deletes nothing. The plan is a purge in the
-//! record of the stream, so nodes accept exactly these missing messages. It lists its aggregates, and each step can be
-//! repeated.
+//! record of the stream, so nodes accept exactly these missing messages. It lists its aggregates and the sequences of their
+//! claims, and each step can be repeated. A finished deletion leaves a [record](super::records).
 //!
 //! If another producer has published after `erased`, the request stays. When the producer pauses, a copy of that event is
 //! appended. So its messages are deleted too.
 //!
-//! Limits: [`AT_ONCE_MAX`] aggregates in one plan. An announcement is kept for [`ANNOUNCED_FOR`].
+//! Limits: [`AT_ONCE_MAX`] aggregates in one plan. An announcement is kept for [`ANNOUNCED_FOR`], and until all mirrors have applied it.
 
-use super::streams::{consumers, overwrite, purge, replicas, stream_info};
+use super::records::{CopyKind, record_subject};
+use super::streams::{consumers, delete, overwrite, purge, replicas, stream_info};
 use super::{
     Bucket, ErasureError, PREFIX, Pending, STREAM, StreamRecord, extent, read, result_of, stream_subject,
 };
 use crate::client::{JetStreamClient, MessageSelector, StoredMessage};
 use crate::clock::Clock;
-use cloudlysis_core::erasure::losses::Purge;
+use cloudlysis_core::erasure::losses::{Extent, Purge};
+use cloudlysis_core::manifest::CLAIMS;
 use cloudlysis_core::wire::envelope::EventMessage;
 use cloudlysis_core::wire::headers::{self, Headers};
 use cloudlysis_core::wire::id::derive_hex;
 use cloudlysis_core::wire::jetstream::{ConsumerInfo, err_code};
 use cloudlysis_core::wire::stream::{OWNER_METADATA, PlatformStream};
+use cloudlysis_core::wire::subject::Route;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -48,9 +51,33 @@ pub struct ErasedAggregate {
     pub subject: String,
     /// The sequence of that event.
     pub seq: u64,
+    /// The sequences of its claims of unique values. Their subjects would confirm a guessed value.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub claims: Vec<u64>,
 }
 
-fn request_subject(subject: &str) -> String {
+/// A plan that is not recorded yet. It lacks the claims of its aggregates.
+#[derive(Debug)]
+pub struct Draft {
+    pub aggregates: Vec<ErasedAggregate>,
+    /// The number of their events.
+    events: u64,
+    /// The stream before any of them was examined.
+    pub before: Extent,
+    record: StreamRecord,
+    revision: u64,
+}
+
+/// The result of one round.
+#[derive(Debug)]
+pub enum Round {
+    Idle,
+    /// There may be more to do.
+    Busy,
+    Drafted(Box<Draft>),
+}
+
+pub(super) fn request_subject(subject: &str) -> String {
     format!("{PREFIX}aggregate.request.{}", derive_hex(&[subject]))
 }
 
@@ -58,7 +85,7 @@ fn announcements() -> String {
     format!("{PREFIX}aggregate.erased.*")
 }
 
-fn age(message: &StoredMessage) -> Duration {
+pub(super) fn age(message: &StoredMessage) -> Duration {
     let now = Duration::from_millis(Clock::default().now().wall.as_ms());
     message.stored_at_ns.map_or(Duration::ZERO, |ns| now.saturating_sub(Duration::from_nanos(ns)))
 }
@@ -73,15 +100,19 @@ fn is_behind(consumer: &ConsumerInfo, seq: u64) -> bool {
     consumer.config.metadata.contains_key(OWNER_METADATA) && has_unread && consumer.ack_floor.stream_seq < seq
 }
 
-async fn event(
+pub(super) async fn event(
     broker: &JetStreamClient,
     which: MessageSelector<'_>,
 ) -> Result<Option<StoredMessage>, ErasureError> {
     result_of("to read a message", broker.message(broker.stream(EVENTS), which).await)
 }
 
-fn is_erasure(message: &StoredMessage) -> bool {
+pub(super) fn is_erasure(message: &StoredMessage) -> bool {
     EventMessage::decode_erasure(&message.subject, &message.payload).is_some()
+}
+
+pub(crate) fn is_claim(message: &StoredMessage) -> bool {
+    matches!(Route::parse(&message.subject), Some(Route::Aggregate { kind, .. }) if kind.as_str() == CLAIMS)
 }
 
 /// The first `erased` on a subject, and the number of messages before it.
@@ -106,7 +137,7 @@ fn is_own(message: &StoredMessage) -> bool {
     message.headers.get(headers::COMMAND_FINGERPRINT).is_some()
 }
 
-async fn find_erasure(
+pub(super) async fn find_erasure(
     broker: &JetStreamClient,
     subject: &str,
 ) -> Result<Option<StoredMessage>, ErasureError> {
@@ -131,7 +162,7 @@ async fn examine(broker: &JetStreamClient, subject: String) -> Result<Found, Era
     let last_event = async || event(broker, MessageSelector::LastOn(&subject)).await;
     let Some(last) = last_event().await? else { return Ok(Found::NoErasure) };
     if is_erasure(&last) {
-        let erased = ErasedAggregate { subject: subject.clone(), seq: last.seq };
+        let erased = ErasedAggregate::new(subject.clone(), last.seq);
         let messages = erased.messages_left(broker).await?;
         let is_still_last = last_event().await?.is_some_and(|now| now.seq == last.seq);
         return Ok(if is_still_last { Found::Deletable(erased, messages) } else { Found::Later });
@@ -144,7 +175,7 @@ async fn examine(broker: &JetStreamClient, subject: String) -> Result<Found, Era
         return Ok(Found::NoErasure);
     };
     if earlier > 0 {
-        return Ok(Found::Deletable(ErasedAggregate { subject, seq: erasure.seq }, earlier));
+        return Ok(Found::Deletable(ErasedAggregate::new(subject, erasure.seq), earlier));
     }
 
     if is_older_than(&last, PRODUCER_PAUSE) {
@@ -164,6 +195,35 @@ async fn repeat_erasure(broker: &JetStreamClient, erasure: StoredMessage, last_s
 }
 
 impl ErasedAggregate {
+    #[must_use]
+    pub const fn new(subject: String, seq: u64) -> Self {
+        Self { subject, seq, claims: Vec::new() }
+    }
+
+    /// Deletes its claims and its earlier events. The events come last, because they show whether the deletion has finished.
+    async fn delete_in(&self, broker: &JetStreamClient) -> Result<(), ErasureError> {
+        let stream = broker.stream(EVENTS);
+        for seq in &self.claims {
+            // After a restore, the sequence can belong to another message.
+            if event(broker, MessageSelector::At(*seq)).await?.is_some_and(|message| is_claim(&message)) {
+                delete(broker, stream, *seq).await?;
+            }
+        }
+        overwrite(broker, stream, &self.subject, self.seq).await.map(drop)
+    }
+
+    /// Whether a stream still has any of these messages.
+    async fn is_in(&self, broker: &JetStreamClient) -> Result<bool, ErasureError> {
+        for seq in &self.claims {
+            if event(broker, MessageSelector::At(*seq)).await?.is_some() {
+                return Ok(true);
+            }
+        }
+
+        let first = event(broker, MessageSelector::NextOn(&self.subject, 1)).await?;
+        Ok(first.is_some_and(|first| first.seq < self.seq))
+    }
+
     /// The number of messages that the stream still has besides `erased`.
     ///
     /// # Errors
@@ -221,7 +281,7 @@ fn has_absent_follower(info: &Value) -> bool {
 /// The erasures of aggregates in the bucket.
 #[derive(Debug)]
 pub struct AggregateErasures {
-    bucket: Bucket,
+    pub(super) bucket: Bucket,
 }
 
 impl AggregateErasures {
@@ -249,10 +309,19 @@ impl AggregateErasures {
     /// # Errors
     /// If the request may not have been stored.
     pub async fn request(&self, subject: &str) -> Result<(), ErasureError> {
+        self.create_bucket().await?;
+        self.bucket.write(request_subject(subject), &subject, None).await.map(drop)
+    }
+
+    /// Creates the bucket, unless it exists.
+    ///
+    /// # Errors
+    /// If the broker refuses a request or does not answer.
+    pub async fn create_bucket(&self) -> Result<(), ErasureError> {
         if self.revision().await?.is_none() {
             self.bucket.create_if_missing(replicas(&self.bucket.broker).await?).await?;
         }
-        self.bucket.write(request_subject(subject), &subject, None).await.map(drop)
+        Ok(())
     }
 
     /// The first announcement after a revision: its revision, and its aggregates.
@@ -267,39 +336,52 @@ impl AggregateErasures {
         found.map(|message| Ok((message.seq, read(&message)?))).transpose()
     }
 
-    /// Carries out the recorded plan, or else records one. Returns whether there may be more to do.
+    /// Carries out the recorded plan, or else drafts one.
     ///
     /// # Errors
     /// If the broker refuses a request or does not answer. The next call continues.
-    pub async fn delete_events(&self) -> Result<bool, ErasureError> {
+    pub async fn delete_events(&self) -> Result<Round, ErasureError> {
         let (mut record, revision) = self.bucket.stream_record(EVENTS).await?;
-        let Some(plan) = record.pending.take() else { return self.plan(record, revision).await };
+        let Some(plan) = record.pending.take() else { return self.draft(record, revision).await };
 
         // The purge of a tenant may still be running, however old its plan is. Its end changes the revision of the bucket.
         if plan.aggregates.is_empty() {
-            return Ok(false);
+            return Ok(Round::Idle);
         }
 
         self.bucket.delete_and_announce(&plan.aggregates, revision).await?;
         self.bucket.record_as_done(EVENTS, (record, revision), plan.purge).await?;
-        Ok(true)
+        Ok(Round::Busy)
     }
 
-    /// Records a plan for the aggregates that no consumer needs any more. Returns whether there are any requests.
-    async fn plan(&self, mut record: StreamRecord, revision: u64) -> Result<bool, ErasureError> {
+    /// Drafts a plan for the aggregates that no consumer needs any more.
+    async fn draft(&self, record: StreamRecord, revision: u64) -> Result<Round, ErasureError> {
         let broker = &self.bucket.broker;
-        let Some(first) = self.request_after(0).await? else { return Ok(false) };
+        let Some(first) = self.request_after(0).await? else { return Ok(Round::Idle) };
         let before = extent(&stream_info(broker, broker.stream(EVENTS), &Value::Null).await?);
-        let (aggregates, messages) = self.deletable(first, before.last_seq).await?;
-        if aggregates.is_empty() || !are_replicas_alive(broker).await? {
-            return Ok(true);
+
+        let (aggregates, events) = self.deletable(first, before.last_seq).await?;
+        if aggregates.is_empty() {
+            return Ok(Round::Busy);
+        }
+        Ok(Round::Drafted(Box::new(Draft { aggregates, events, before, record, revision })))
+    }
+
+    /// Records a plan, unless a NATS server is away.
+    ///
+    /// # Errors
+    /// If the broker refuses a request or does not answer.
+    pub async fn record_plan(&self, draft: Draft) -> Result<(), ErasureError> {
+        let Draft { aggregates, events, before, mut record, revision } = draft;
+        if !are_replicas_alive(&self.bucket.broker).await? {
+            return Ok(());
         }
 
         // If another node has recorded a plan meanwhile, the write is refused, and the counts do not matter.
-        let purge = Purge::planned(EVENTS, &before, messages);
+        let claims: usize = aggregates.iter().map(|erased| erased.claims.len()).sum();
+        let purge = Purge::planned(EVENTS, &before, events + claims as u64);
         record.pending = Some(Pending { erasure: "aggregates".to_owned(), purge, aggregates });
-        self.bucket.write(stream_subject(EVENTS), &record, Some(revision)).await?;
-        Ok(true)
+        self.bucket.write(stream_subject(EVENTS), &record, Some(revision)).await.map(drop)
     }
 
     /// The aggregates of the oldest requests, up to the first one that must wait, and the number of their messages.
@@ -348,10 +430,10 @@ impl AggregateErasures {
 
         let Some(oldest) = erasures.into_iter().min_by_key(|erasure| erasure.seq) else { return Ok(None) };
         let waited = age(&oldest);
-        Ok(Some((ErasedAggregate { subject: oldest.subject, seq: oldest.seq }, waited)))
+        Ok(Some((ErasedAggregate::new(oldest.subject, oldest.seq), waited)))
     }
 
-    async fn request_after(&self, revision: u64) -> Result<Option<StoredMessage>, ErasureError> {
+    pub(super) async fn request_after(&self, revision: u64) -> Result<Option<StoredMessage>, ErasureError> {
         let filter = format!("{PREFIX}aggregate.request.*");
         self.bucket.message(MessageSelector::NextOn(&filter, revision + 1)).await
     }
@@ -367,9 +449,9 @@ impl AggregateErasures {
         let mut after = 0;
         while let Some((revision, aggregates)) = self.announced_after(after).await? {
             after = revision;
-            for ErasedAggregate { subject, seq } in aggregates {
-                let first = event(mirror, MessageSelector::NextOn(&subject, 1)).await?;
-                if first.is_none_or(|first| first.seq >= seq) {
+            for erased in aggregates {
+                let seq = erased.seq;
+                if !erased.is_in(mirror).await? {
                     continue;
                 }
 
@@ -381,20 +463,25 @@ impl AggregateErasures {
 
                 // After a restore, the sequence can belong to another message.
                 let erasure = event(mirror, MessageSelector::At(seq)).await?.filter(is_erasure);
-                if erasure.is_some_and(|erasure| erasure.subject == subject) {
-                    overwrite(mirror, stream, &subject, seq).await?;
+                if erasure.is_some_and(|erasure| erasure.subject == erased.subject) {
+                    erased.delete_in(mirror).await?;
                 }
             }
         }
         Ok(true)
     }
 
-    /// Removes the announcements that are older than [`ANNOUNCED_FOR`].
+    /// Removes the announcements that are older than [`ANNOUNCED_FOR`], unless a mirror needs them.
     ///
     /// # Errors
     /// If the broker refuses a request or does not answer.
     pub async fn remove_old_announcements(&self) -> Result<(), ErasureError> {
+        let copies = self.copies().await?;
+        let mirrors = copies.iter().filter(|(_, copy)| copy.kind == CopyKind::Mirror);
+        let applied = mirrors.map(|(_, mirror)| mirror.revision).min().unwrap_or(u64::MAX);
+
         while let Some(oldest) = self.bucket.message(MessageSelector::NextOn(&announcements(), 1)).await?
+            && oldest.seq <= applied
             && is_older_than(&oldest, ANNOUNCED_FOR)
         {
             self.remove(&oldest).await?;
@@ -415,12 +502,13 @@ impl Bucket {
         aggregates: &[ErasedAggregate],
         revision: u64,
     ) -> Result<(), ErasureError> {
-        for ErasedAggregate { subject, seq } in aggregates {
-            overwrite(&self.broker, self.broker.stream(EVENTS), subject, *seq).await?;
+        for erased in aggregates {
+            erased.delete_in(&self.broker).await?;
         }
 
         self.write(format!("{PREFIX}aggregate.erased.{revision}"), &aggregates, None).await?;
-        for ErasedAggregate { subject, seq } in aggregates {
+        for ErasedAggregate { subject, seq, .. } in aggregates {
+            self.write(record_subject(subject), seq, None).await?;
             if event(&self.broker, MessageSelector::NextOn(subject, seq + 1)).await?.is_none() {
                 purge(&self.broker, STREAM, &request_subject(subject), None).await?;
             }

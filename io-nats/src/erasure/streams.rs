@@ -230,18 +230,17 @@ pub(super) async fn overwrite(
         let Some(message) = found.filter(|message| message.seq < below) else { return Ok(deleted) };
 
         next = message.seq + 1;
-        let which = json!({ "seq": message.seq });
-        let response = broker.api::<Value>(&format!("STREAM.MSG.DELETE.{stream}"), &which).await;
-        let Err(error) = result_of("to delete a message", response) else {
-            deleted += 1;
-            continue;
-        };
-
-        // Another process may have deleted it.
-        if !matches!(broker.message(stream, MessageSelector::At(message.seq)).await, ApiResponse::Ok(None)) {
-            return Err(error);
-        }
+        deleted += u64::from(delete(broker, stream, message.seq).await?);
     }
+}
+
+/// Deletes and overwrites one message. Returns `false` if another process has deleted it.
+pub(super) async fn delete(broker: &JetStreamClient, stream: &str, seq: u64) -> Result<bool, ErasureError> {
+    let response = broker.api::<Value>(&format!("STREAM.MSG.DELETE.{stream}"), &json!({ "seq": seq })).await;
+    let Err(error) = result_of("to delete a message", response) else { return Ok(true) };
+
+    let is_gone = matches!(broker.message(stream, MessageSelector::At(seq)).await, ApiResponse::Ok(None));
+    if is_gone { Ok(false) } else { Err(error) }
 }
 
 /// Removes all messages that match the filter, or only those below a sequence. Returns how many it removed.

@@ -19,6 +19,7 @@ use cloudlysis_core::consumer::requests::{self, Creation, Inspect, Inspection};
 use cloudlysis_core::consumer::{
     Delivery, Input as ConsumerInput, NoStream, Output as ConsumerOutput, PositionRefused, StreamFacts,
 };
+use cloudlysis_core::erasure::losses::Losses;
 use cloudlysis_core::outbox::{Found, SubjectEnd};
 use cloudlysis_core::wire::headers::Headers;
 use cloudlysis_core::wire::response::{PublishRefused, PublishResponse, Published, publish_outcome};
@@ -108,6 +109,8 @@ pub struct SimClient {
     consumers: BTreeMap<ConsumerIndex, (PlatformStream, String)>,
     /// Where the broker was asked to send messages, by consumer; nobody listens on those of an earlier generation.
     inboxes: BTreeMap<ConsumerIndex, Vec<String>>,
+    /// The deletions of erased events. They stand for the bucket, which the simulated server does not have.
+    pub erased_events: Losses,
     faults: InjectedFaults,
 }
 
@@ -123,7 +126,7 @@ fn parse_token(text: &str) -> Option<Token> {
 impl SimClient {
     /// The client of the node with this number.
     #[must_use]
-    pub const fn new(node: u8, faults: InjectedFaults) -> Self {
+    pub fn new(node: u8, faults: InjectedFaults) -> Self {
         Self {
             node,
             connection: 1,
@@ -132,6 +135,7 @@ impl SimClient {
             generations: BTreeMap::new(),
             consumers: BTreeMap::new(),
             inboxes: BTreeMap::new(),
+            erased_events: Losses::default(),
             faults,
         }
     }
@@ -227,9 +231,7 @@ impl SimClient {
         stream: PlatformStream,
         inspect: Inspect,
     ) -> Outgoing {
-        // Simulated tenants are never erased from a stream.
-        let inspect = Inspect { losses: false, ..inspect };
-        let (inspection, request) = Inspection::begin(stream, inspect);
+        let (inspection, request) = Inspection::begin(stream, Inspect { losses_if_missing: true, ..inspect });
         self.ask(
             Conversation::Inspect { index, token, inspection: Box::new(inspection) },
             broker_request(request),
@@ -263,7 +265,10 @@ impl SimClient {
     }
 
     fn load_next(&mut self, token: Token, subject: String, reader: TailReader) -> Outgoing {
-        let by = MessageBy::NextBySubject { subject: subject.clone(), seq: reader.next_seq() };
+        let by = match reader.next_seq() {
+            TailReader::LAST => MessageBy::LastBySubject(subject.clone()),
+            seq => MessageBy::NextBySubject { subject: subject.clone(), seq },
+        };
         let request = message_get(PlatformStream::AggregateEvents, by);
         self.ask(Conversation::Load { token, subject, reader }, request)
     }
@@ -367,7 +372,7 @@ fn created(index: ConsumerIndex, token: Token, outcome: Outcome<u64, PositionRef
 fn broker_request(request: requests::Request) -> Request {
     match request {
         requests::Request::StreamInfo(stream) => stream_info(stream),
-        requests::Request::ErasedMessages(..) => unreachable!("`SimClient::inspect` never requests them"),
+        requests::Request::ErasedMessages(..) => unreachable!("the client answers this request itself"),
         requests::Request::ConsumerInfo(stream, consumer) => {
             Request::ConsumerInfo { stream: stream.name().to_owned(), consumer }
         }

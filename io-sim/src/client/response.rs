@@ -10,6 +10,7 @@ use cloudlysis_core::outbox::Found;
 use cloudlysis_core::wire::headers::NATS_MSG_ID;
 use cloudlysis_core::wire::jetstream::err_code;
 use cloudlysis_core::wire::response::{PublishResponse, publish_outcome};
+use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::{Outcome, Token};
 use cloudlysis_nats_core::jetstream::{self, AckSubject, PullStatus, Response, StoredMessage};
 use std::convert::Infallible;
@@ -79,7 +80,14 @@ impl SimClient {
                 Next::Done(Fact::Published(publisher, token, outcome))
             }
             Conversation::Inspect { index, token, mut inspection } => {
-                match inspection.on_reply(reply(response)) {
+                let mut next = inspection.on_reply(reply(response));
+                if let requests::Next::Send(requests::Request::ErasedMessages(stream, _)) = next {
+                    let losses =
+                        (stream == PlatformStream::AggregateEvents).then(|| self.erased_events.clone());
+                    next = inspection.on_reply(Reply::ErasedMessages(losses.unwrap_or_default()));
+                }
+
+                match next {
                     requests::Next::Send(request) => Next::Ask(
                         self.ask(Conversation::Inspect { index, token, inspection }, broker_request(request)),
                     ),

@@ -71,8 +71,8 @@ impl NodeMachine for Aggregate {
 
     fn route(output: Self::Output, client: &mut SimClient, _: &Views) -> Option<Action> {
         Some(match output {
-            aggregate::Output::Inspect { token, look_at, .. } => {
-                let inspect = Inspect { look_at, ..Inspect::default() };
+            aggregate::Output::Inspect { token, look_at, losses } => {
+                let inspect = Inspect { look_at, losses, ..Inspect::default() };
                 Action::Send(client.inspect(NO_CONSUMER, token, PlatformStream::AggregateEvents, inspect))
             }
             aggregate::Output::Load { token, subject, from_seq, messages_max } => {
@@ -81,6 +81,8 @@ impl NodeMachine for Aggregate {
             aggregate::Output::Append { token, subject, headers, payload } => {
                 Action::Send(client.publish(Publisher::Aggregate, token, subject, headers, payload))
             }
+            // A world that deletes events finds the claims by itself.
+            aggregate::Output::DeleteClaims { .. } => return None,
             aggregate::Output::Reply { request, reply } => Action::Reply { request, reply },
             aggregate::Output::Drained(report) => Action::Drained(report),
         })

@@ -203,4 +203,10 @@ test("an aggregate is erased", async ({ page, system }) => {
   const line = await act(page, page, "aggregate erase", "It is erased");
   await expect(page.getByRole("main")).toContainText("It was erased, and refuses all commands");
   expect(system.shell(line).output).toContain("its earlier events are deleted");
+
+  await go(page, "Events");
+  await link(page, "Erasures").click();
+  await expect(page.getByRole("main")).toContainText("No saga has data of an erased aggregate");
+  await page.getByLabel("Show").selectOption("all");
+  await expect(row(page, "a-1")).toContainText("events and claims");
 });

@@ -15,6 +15,7 @@ import { BatchesPage, BatchPage } from "./pages/Batches";
 import { ConsequencesPage, SendPage } from "./pages/Commands";
 import { BlockedKeyPage, DeadLettersPage, GroupPage } from "./pages/DeadLetters";
 import { EffectPage, EffectsPage } from "./pages/Effects";
+import { ErasuresPage } from "./pages/Erasures";
 import { NodesPage } from "./pages/Nodes";
 import { check, OverviewPage } from "./pages/Overview";
 import { SagaPage } from "./pages/Saga";
@@ -63,7 +64,7 @@ const SECTIONS: Section[] = [
     label: "Events",
     icon: "events",
     isShown: needs("event.show"),
-    pages: { events: EventsPage, aggregate: AggregatePage, consequences: ConsequencesPage },
+    pages: { events: EventsPage, aggregate: AggregatePage, consequences: ConsequencesPage, erasures: ErasuresPage },
   },
   {
     label: "Dead letters",

@@ -1,6 +1,6 @@
 //! The arguments of `cloudlysis aggregate`.
 
-use super::{NodeArguments, ReasonArgument};
+use super::{Irreversible, NodeArguments, ReasonArgument};
 use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
@@ -67,10 +67,6 @@ pub struct EraseAggregate {
     /// It is stored forever, so it must not contain personal data.
     #[arg(long)]
     pub reason: String,
-    /// Confirm the erasure: it cannot be undone, and the id cannot be used again.
-    #[arg(long, required = true)]
-    pub yes: bool,
-    /// How long to wait for the deletion, in seconds.
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(..=3_600))]
-    pub wait: u64,
+    #[command(flatten)]
+    pub how: Irreversible,
 }

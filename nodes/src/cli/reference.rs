@@ -17,13 +17,13 @@ const EXIT_CODES: [(u8, &str); 7] = [
 ];
 
 /// The JSON that a command prints with `--json`. Lists print one object on each line.
-const JSON: [(&str, &str); 76] = [
+const JSON: [(&str, &str); 78] = [
     ("access check", "`allowed`, `tenant_id`, `rule`, `reason`, `row`, `steps`"),
     ("aggregate accept-gap", "`changed`"),
     ("aggregate claim", "on each line `tenant_id`, `id`, `problem`"),
     (
         "aggregate erase",
-        "`changed`, `stream_seq`, `finished`, `messages_left`, `waits_for`, `waits_for_replica`, `instances`, `blocked_views`, `still_holds`",
+        "as a line of `erasure ls`, and `changed`, `messages_left`, `waits_for`, `waits_for_replica`",
     ),
     (
         "aggregate show",
@@ -89,6 +89,11 @@ const JSON: [(&str, &str); 76] = [
     (
         "effect show",
         "as a line of `effect ls`, and `payload`, `correlation_id`, `failures`, `idempotency_key`, `request`, `response`, `requested_by`",
+    ),
+    ("erasure apply", "on each line as `aggregate erase`"),
+    (
+        "erasure ls",
+        "on each line `tenant_id`, `aggregate`, `id`, `stream_seq`, `reason`, `requested_by`, `requested_at`, `finished`, `clean`, `places` (each with `place`, `clean_at`, `remedy`, `is_awaited`), `instances`, `blocked_views`, `still_holds`",
     ),
     (
         "event ls, tail",

@@ -1,11 +1,10 @@
 //! `cloudlysis aggregate`: shows, repairs and erases aggregates through `/admin` of a running node.
 
 mod claim;
-mod erase;
 
 use super::request::call;
 use super::response::NodeResponse;
-use super::{VerbError, print};
+use super::{VerbError, erasure, print};
 use crate::cli::{Aggregate, ReasonArgument};
 use cloudlysis_backends::admin::messages::aggregates::{GapAccepted, ReasonBody, ShowQuery, ShownAggregate};
 use cloudlysis_backends::admin::verbs::Operation;
@@ -23,7 +22,7 @@ pub(super) async fn run(command: Aggregate) -> Result<(), VerbError> {
             }
         }
         Aggregate::Claim { node, kind } => claim::run(&node, &kind).await?,
-        Aggregate::Erase(arguments) => erase::run(&arguments).await?,
+        Aggregate::Erase(arguments) => erasure::erase_one(&arguments).await?,
         Aggregate::AcceptGap { node, kind, id, because: ReasonArgument { reason } } => {
             let body = ReasonBody { reason };
             let accepted: NodeResponse<GapAccepted> =

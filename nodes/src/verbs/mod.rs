@@ -17,6 +17,7 @@ mod doctor;
 mod effect;
 mod embedded;
 mod erase;
+mod erasure;
 mod event;
 mod export;
 mod gateway;
@@ -377,6 +378,7 @@ impl VerbError {
                 MirrorError::Exists(_)
                 | MirrorError::OtherOrigin { .. }
                 | MirrorError::OriginResponds(_)
+                | MirrorError::SharedConsumer(_)
                 | MirrorError::Differs { .. } => exit::CONFLICT,
             },
             Self::Streams(error) => match error {
@@ -441,6 +443,7 @@ async fn dispatch(verb: Verb) -> Result<(), VerbError> {
         Verb::Batch(verb) => boxed(|| batch::run(*verb)).await,
         Verb::View(verb) => boxed(|| view::run(verb)).await,
         Verb::Aggregate(verb) => boxed(|| aggregate::run(verb)).await,
+        Verb::Erasure(verb) => boxed(|| erasure::run(verb)).await,
         Verb::Tenant(verb) => boxed(|| tenant::run(verb)).await,
         Verb::Dlq(verb) => boxed(|| dlq::run(verb)).await,
         Verb::Node(verb) => boxed(|| node_verbs::run(verb)).await,
@@ -486,6 +489,7 @@ fn service_name(verb: &Verb) -> Option<String> {
         | Verb::Command(_)
         | Verb::Query(_)
         | Verb::Event(_)
+        | Verb::Erasure(_)
         | Verb::Test(_)
         | Verb::Simulate(_)
         | Verb::Openapi(_)

@@ -3,31 +3,44 @@
 use crate::world::fleet::STREAM_SIZES;
 use crate::world::{Node, World, cloudlysis};
 use cloudlysis_core::erasure::ErasureId;
-use cloudlysis_core::runner::compression::expand_row;
+use cloudlysis_core::runner::erasure_report::rows_with;
 use cloudlysis_core::wire::headers::Headers;
-use cloudlysis_core::{ReadTxn, Table, Write, WriteBatch};
 use cloudlysis_io_nats::client::{ApiResponse, MessageSelector};
 use cloudlysis_io_nats::store::{HeedStore, MapSize};
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::{Command, Shop};
 use serde_json::{Value, json};
-use std::ops::ControlFlow;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use tokio::sync::watch;
 
-const APP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/recipes/personal-data");
-const ADDRESS: &str = "anna.4711@example.com";
+pub(crate) const APP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/recipes/personal-data");
+pub(crate) const ADDRESS: &str = "anna.4711@example.com";
 const ERASE: [&str; 7] = ["erase", "customer", "anna", "--reason", "request 17", "--yes", "--json"];
 
-fn register(id: &str, email: &str) -> Command {
+pub(crate) fn register(id: &str, email: &str) -> Command {
     Command::new("acme", "customer", id, "register").with(json!({ "email": email, "city": "Graz" }))
 }
 
+/// It also searches the zstd frames among the bytes, because journals and backups are compressed.
 fn has_address(bytes: &[u8]) -> bool {
-    bytes.windows(ADDRESS.len()).any(|window| window == ADDRESS.as_bytes())
+    const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+    let is_in_frame = |at: usize| {
+        let mut content = Vec::new();
+        let decoder = zstd::Decoder::with_buffer(&bytes[at..]).expect("a decoder");
+        // A part of a frame may have been overwritten.
+        drop(decoder.single_frame().read_to_end(&mut content));
+        has_address(&content)
+    };
+
+    let has_it_at = |at: usize| match bytes[at] {
+        0x28 => bytes[at..].starts_with(&ZSTD_MAGIC) && is_in_frame(at),
+        byte => byte == ADDRESS.as_bytes()[0] && bytes[at..].starts_with(ADDRESS.as_bytes()),
+    };
+    (0..bytes.len()).any(has_it_at)
 }
 
-fn files_with_address(folder: &Path) -> Vec<PathBuf> {
+pub(crate) fn files_with_address(folder: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").path());
     let search = |path: PathBuf| {
         if path.is_dir() {
@@ -40,31 +53,28 @@ fn files_with_address(folder: &Path) -> Vec<PathBuf> {
 }
 
 /// A search of the bytes does not see into compressed rows.
-fn compressed_rows_have_address(runner: &Path) -> bool {
+pub(crate) fn compressed_rows_have_address(runner: &Path) -> bool {
     let store = HeedStore::open(runner, MapSize::default()).expect("no process uses the store");
-    let mut expanded = WriteBatch::default();
-    let scan = |txn: &dyn ReadTxn| {
-        txn.scan(Table::Saga, b"", &mut |key, row| {
-            expand_row(txn, (Table::Saga, key, row), &mut expanded).expect("an instance");
-            ControlFlow::Continue(())
-        })
-    };
-    store.snapshots().read(scan).expect("a snapshot").expect("reads");
-    expanded.iter().any(|write| matches!(write, Write::Put { value, .. } if has_address(value)))
+    !store
+        .snapshots()
+        .read(|txn| rows_with(txn, &|row| row.contains(ADDRESS)))
+        .expect("a snapshot")
+        .expect("reads")
+        .is_empty()
 }
 
-async fn erase(world: &World, node: &Node, more: &[&str]) -> (Option<i32>, Value) {
+pub(crate) async fn erase(world: &World, node: &Node, more: &[&str]) -> (Option<i32>, Value) {
     let (code, output) = node.run_for_acme(world, "aggregate", &[&ERASE[..], more].concat()).await;
     let result = output.lines().find_map(|line| serde_json::from_str(line).ok());
     (code, result.unwrap_or(Value::String(output)))
 }
 
-async fn stop(node: &mut Node) {
+pub(crate) async fn stop(node: &mut Node) {
     node.terminate();
     assert_eq!(node.exit().await.code(), Some(0), "{}", node.log());
 }
 
-async fn row_becomes(shop: &Shop, view: &str, id: &str, expected: Option<Value>) {
+pub(crate) async fn row_becomes(shop: &Shop, view: &str, id: &str, expected: Option<Value>) {
     eventually(&format!("row {id} of {view}"), async || {
         let row = shop.row("acme", view, id).await?;
         if row == expected { Ok(()) } else { Err(format!("{row:?}")) }

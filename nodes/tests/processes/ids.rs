@@ -1,6 +1,7 @@
 //! Ids and payloads that are just allowed, and others that are refused.
 
 use crate::world::World;
+use cloudlysis_core::wire::headers::Headers;
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::Command;
 use serde_json::json;
@@ -112,4 +113,19 @@ pub(crate) async fn a_payload_over_the_limit_is_refused(world: World) {
     .await;
     shop.accepted(&with_note(200 << 10)).await;
     shop.order_becomes("acme", "o-1", "shipped").await;
+}
+
+/// Earlier releases have stored such an id as the client had sent it.
+pub(crate) async fn a_reserved_command_id_that_an_earlier_release_has_accepted_is_recognised(world: World) {
+    let node = world.dev("data").await;
+    let [stored, new] = ["a", "b"].map(|digit| format!("w-{}", digit.repeat(32)));
+    let event =
+        json!({ "event_type": "stock_added", "payload": { "qty": 1 }, "version": 1, "command_id": stored });
+    let subject = "tenant.acme.aggregate.stock.tea".to_owned();
+    world.broker().await.publish(subject, &Headers::default(), event.to_string().into()).await;
+
+    for (id, version) in [(&stored, 1), (&new, 2), (&new, 2), (&stored, 1)] {
+        let response = node.shop().accepted(&Command::add_stock("acme", "tea", 1).with_command_id(id)).await;
+        assert_eq!(response.body["version"], version, "{id}");
+    }
 }

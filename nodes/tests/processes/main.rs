@@ -86,6 +86,7 @@ mod drain;
 mod effect_exchange;
 mod erased_aggregates;
 mod erasing;
+mod erasure_list;
 mod failover;
 mod foreign_data;
 mod gated;

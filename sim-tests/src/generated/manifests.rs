@@ -9,24 +9,29 @@ use cloudlysis_core::manifest::SourceFile;
 use serde_json::Value;
 
 pub(crate) const ITEM: &str = "item";
-const TALLY: &str = "tally";
+pub(crate) const TALLY: &str = "tally";
 pub(crate) const WEBHOOK: &str = "notice";
 
 /// The view with a row for each id of an aggregate.
 pub(crate) const TOTALS: &str = "totals";
 
+/// The view with the address of each item.
+pub(crate) const PEOPLE: &str = "people";
+
 const APP: &str = "app: generated\negress: ['127.0.0.1:7070']\n";
 
 const ITEM_MANIFEST: &str = "\
 aggregate: item
-initial_state: { label: null }
+initial_state: { label: null, email: null }
 commands:
   open: { events: [{ type: opened, payload: = command.payload }] }
   touch: { events: [{ type: touched }] }
   forget: { erase: true }
+  tell: { events: [{ type: told }], reply: { email: = state.email } }
   label: { events: [{ type: labelled, payload: = command.payload }] }
 events:
-  opened: { set: { is_open: true } }
+  opened: { set: { is_open: true, email: = event.payload.email } }
+  told: {}
   touched: { set: { is_touched: true } }
   labelled: { set: { label: = event.payload.label } }
 ";
@@ -40,7 +45,9 @@ commands:
   record:
     - { when: command.payload.fails, refusal: { code: unlucky, message: this step fails } }
     - { events: [{ type: recorded, payload: = command.payload }], reply: { count: = state.count } }
+  ask: { events: [{ type: asked }] }
 events:
+  asked: {}
   recorded: { set: { count: = state.count + 1 } }
 ";
 
@@ -61,7 +68,7 @@ const SCHEDULE_MANIFEST: &str = "\
 schedule: rounds
 every: 5s
 tenants: [t1]
-saga: { name: round, payload: { id: e0, path: = occurrence.id, luck: 1 } }
+saga: { name: round, payload: { id: e0, path: = occurrence.id, luck: 1, email: null } }
 overlap: skip
 catch_up: { policy: all, window: 20s, occurrences_max: 3 }
 ";
@@ -91,6 +98,57 @@ saga: spare
 starts_on: [parent.started]
 on_event: { parent.started: { complete: true } }
 ";
+
+const PEOPLE_MANIFEST: &str = "\
+projection: people
+on: { item.opened: { view_id: event.aggregate_id, project: { view: { email: = event.payload.email } } } }
+";
+
+/// It is the child of `by_result`.
+const BY_STATE_MANIFEST: &str = "\
+saga: by_state
+starts_on: [parent.started]
+on_event:
+  parent.started: { set: { id: = event.payload.id }, work: [{ name: get, read: { aggregate: item, id: = event.payload.id } }] }
+  get.succeeded: { result: = event.payload, complete: true }
+  get.failed: { complete: true }
+";
+
+/// A saga that gets the address of an item from one step, and none of its events.
+fn fetching_saga(name: &str, work: &str, [done, failed]: [&str; 2]) -> SourceFile {
+    let text = format!(
+        "\
+saga: {name}
+starts_on: [tally.asked]
+correlate: {{ tally.asked: event.aggregate_id }}
+on_event:
+  tally.asked: {{ work: [{{ name: get, {work} }}] }}
+  get.{done}: {{ set: {{ got: = event.payload }}, complete: true }}
+  get.{failed}: {{ complete: true }}
+"
+    );
+    file(&format!("sagas/{name}.yaml"), &text)
+}
+
+/// The other paths of an address: into a row, and into sagas by a reply, a row, a state and the result of a child.
+fn paths_of_addresses(shape: &Shape) -> Vec<SourceFile> {
+    let by_reply = "command: { aggregate: item, id: = event.aggregate_id, name: tell }";
+    let mut files = vec![
+        file("projections/people.yaml", PEOPLE_MANIFEST),
+        fetching_saga("by_reply", by_reply, ["accepted", "refused"]),
+    ];
+
+    if shape.has(Feature::RowReads) {
+        let work = "read: { view: people, id: = event.aggregate_id }";
+        files.push(fetching_saga("by_row", work, ["succeeded", "failed"]));
+    }
+    if shape.has(Feature::StateReads) && shape.has(Feature::Children) {
+        let work = "saga: { name: by_state, payload: { id: = event.aggregate_id } }";
+        files.push(fetching_saga("by_result", work, ["succeeded", "failed"]));
+        files.push(file("sagas/by_state.yaml", BY_STATE_MANIFEST));
+    }
+    files
+}
 
 /// All manifests. A later edition has other sagas and views, which write its number.
 #[must_use]
@@ -123,6 +181,9 @@ pub fn files(shape: &Shape, edition: u8) -> Vec<SourceFile> {
     if shape.has(Feature::SpareChild) && shape.has(Feature::Effects) {
         files.push(file("sagas/receipt.yaml", WITH_SPARE_CHILD_MANIFEST));
         files.push(file("sagas/spare.yaml", SPARE_CHILD_MANIFEST));
+    }
+    if shape.has(Feature::Erasures) {
+        files.extend(paths_of_addresses(shape));
     }
     for saga in sagas(shape) {
         files.push(file(&format!("sagas/{}.yaml", saga.name), &as_yaml(&saga.manifest(edition))));

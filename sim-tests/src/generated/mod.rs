@@ -8,7 +8,7 @@
 //! Each step and each entity has its own random numbers. So a smaller shape leaves the rest as it is, and `sim shrink` can
 //! reduce the manifests.
 //!
-//! Limit: the events of an erased aggregate stay in the stream.
+//! Limit: in a world that loses its runner, the events of an erased aggregate stay in the stream.
 
 pub mod manifests;
 pub mod requests;
@@ -54,13 +54,13 @@ pub enum Feature {
     Schedules,
     /// A view fails on some events, until an operator discards them.
     ViewErrors,
-    /// Some of the aggregates whose events start sagas are erased.
+    /// Some of the aggregates whose events start sagas are erased. Fixed sagas fetch their addresses in all other ways.
     Erasures,
     /// A fixed saga, whose only child is in a case that it seldom takes.
     SpareChild,
     /// Two callers send commands with the same ids.
     Callers,
-    /// Another producer publishes start events without a version, also after an erasure.
+    /// Another producer publishes start events without a version, also after an erasure, and with a version that is taken.
     OtherProducer,
 }
 

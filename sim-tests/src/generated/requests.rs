@@ -14,6 +14,11 @@ const LABEL_PERIOD_MS: u64 = 1_500;
 /// The command that erases an entity.
 pub(crate) const FORGET: &str = "forget";
 
+/// The round in the path of an event that no saga may get.
+pub(crate) const TAKEN: &str = "version-is-taken";
+/// The path of an event that follows the erasure of its entity. No saga may get it either.
+pub(crate) const LATE: &str = "follows-the-erasure";
+
 #[derive(Clone, PartialEq, Debug)]
 pub struct Request {
     pub at_ms: u64,
@@ -41,6 +46,10 @@ pub enum Message {
     FromCaller(&'static str),
     /// The event `opened` with this payload, from another producer.
     Event(Value),
+    /// The same, with the version and the command id of the last message of the entity.
+    EventWithTakenVersion(Value),
+    /// The command `ask` for the tally with the id of the entity.
+    Ask,
 }
 
 /// All requests of a world with this many tenants.
@@ -107,7 +116,14 @@ fn draw_other_senders(
     let latest_ms = *rng.pick(&[10, last_ms + 4_000]);
     let timed =
         all.map(|(feature, message)| shape.has(feature).then_some((rng.within(0, latest_ms), message)));
-    timed.into_iter().flatten().collect()
+    let mut messages = Vec::from_iter(timed.into_iter().flatten());
+
+    let taken = Message::EventWithTakenVersion(start_of((tenant, id), TAKEN, rng));
+    for (feature, message) in [(Feature::OtherProducer, taken), (Feature::Erasures, Message::Ask)] {
+        let at_ms = rng.within(0, last_ms + 2_000);
+        messages.extend(shape.has(feature).then_some((at_ms, message)));
+    }
+    messages
 }
 
 /// The payload of a start event.

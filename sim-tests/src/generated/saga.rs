@@ -6,7 +6,7 @@
 //!            └ it fails ─► compensate, or the next step
 //! ```
 //!
-//! An instance starts with the `id` of its entity, a `path` and its `luck`. The path is different for each start, and each
+//! An instance starts with the `id` and the `email` of its entity, a `path` and its `luck`. The path is different for each start, and each
 //! payload has it. The luck decides which steps fail.
 
 use super::{Feature, Shape};
@@ -293,13 +293,10 @@ impl<'s> Saga<'s> {
     fn first_case(&self, edition: u8) -> Value {
         // An open instance with `runs: one` gets later start events too.
         let mut case = when("state == null", self.case_for(0, "event.payload"));
-        for field in ["id", "path", "luck"] {
+        for field in ["id", "path", "luck", "email"] {
             case["set"][field] = json!(format!("= event.payload.{field}"));
         }
         case["set"]["edition"] = json!(edition);
-        if self.depth == 0 && self.name != SCHEDULED {
-            case["set"]["email"] = json!("= event.payload.email");
-        }
 
         if let Some(after_ms) = self.deadline_ms {
             push(&mut case["timers"], timer("deadline", after_ms));
@@ -311,10 +308,7 @@ impl<'s> Saga<'s> {
     fn last_case(&self, ending: &str) -> Value {
         let mut case = json!({ ending: true });
         if self.shape.has(Feature::Results) && !self.steps.is_empty() {
-            case["result"] = json!({ "path": "= state.path", "at": "= state.at" });
-            if self.depth == 0 && self.name != SCHEDULED {
-                case["result"]["email"] = json!("= state.email");
-            }
+            case["result"] = json!({ "path": "= state.path", "at": "= state.at", "email": "= state.email" });
         }
         case
     }
@@ -396,7 +390,10 @@ impl<'s> Saga<'s> {
         let own_id = format!("= {start}.id");
         let tally = if step.is_shared { "shared" } else { &own_id };
         let payload = json!({ "by": path, "fails": fails });
-        let effect = |effect: &str| json!({ "name": name, "effect": { "name": effect, "payload": payload } });
+        let email = format!("= {start}.email");
+        let personal = json!({ "by": path, "fails": fails, "email": email });
+        let effect =
+            |effect: &str| json!({ "name": name, "effect": { "name": effect, "payload": personal } });
 
         match work {
             Work::Command => {
@@ -413,7 +410,8 @@ impl<'s> Saga<'s> {
             }
             Work::RowRead => json!({ "name": name, "read": { "view": "totals", "id": own_id } }),
             Work::Child => {
-                let payload = json!({ "id": own_id, "path": path, "luck": format!("= {luck}") });
+                let payload =
+                    json!({ "id": own_id, "path": path, "luck": format!("= {luck}"), "email": email });
                 let mut child = json!({ "name": format!("child{}", self.depth + 1), "payload": payload });
                 if step.is_shared && self.shape.has(Feature::ChildIds) {
                     let number = if step.repeats_child { format!("{part} / 2") } else { part.to_owned() };

@@ -33,7 +33,7 @@ pub(super) fn on_changes(turn: &Turn<'_>, changes: &[Change], logs: &Logs) -> Re
     for change in changes {
         if change.table == Table::Saga
             && change.after.as_ref().is_some_and(|row| row[0] == COMPRESSED)
-            && !is_of_erased(&change.key, logs)
+            && !is_of_erased(change, logs)
         {
             check_history(turn, changes, &change.key)?;
         } else if change.table == Table::Command && change.after.is_none() {

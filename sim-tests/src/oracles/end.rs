@@ -19,6 +19,7 @@ use cloudlysis_core::wire::envelope::{EffectOutcome, JobCancellation};
 use cloudlysis_core::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_core::wire::subject::Route;
 use cloudlysis_core::{Invariant, ReadTxn, Table};
+use cloudlysis_io_sim::server::SimulatedServer;
 use cloudlysis_io_sim::services::{Execution, Keys, Service};
 use cloudlysis_io_sim::store::Committed;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,6 +37,7 @@ pub struct End<'w> {
     pub bank: &'w Bank,
     /// The requests that the services really processed.
     pub executions: &'w [Execution],
+    pub broker: &'w SimulatedServer,
     pub aggregates: Vec<Committed<'w>>,
     /// The rows of the runner that runs the sagas.
     pub runner: Committed<'w>,

@@ -94,8 +94,11 @@ impl Histories {
         for (_, row) in written(changes, Table::Saga) {
             let instance = Instance::decode(row).map_err(|halt| unreadable(&halt))?;
             if let Some(parent) = instance.parent.filter(|_| instance.status.is_final()) {
-                self.children
-                    .insert(parent.command_id, (instance.status, instance.result.unwrap_or_default()));
+                // An erasure can remove the result of a child while it is on its way to the parent.
+                if !instance.state.is_null() || !self.children.contains_key(&parent.command_id) {
+                    self.children
+                        .insert(parent.command_id, (instance.status, instance.result.unwrap_or_default()));
+                }
             }
         }
 

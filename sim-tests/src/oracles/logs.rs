@@ -5,6 +5,7 @@ use super::upcast::converted;
 use crate::app::Editions;
 use crate::club::{MEMBER, Member};
 use cloudlysis_core::aggregate::{AggregateKey, keys};
+use cloudlysis_core::manifest::CLAIMS;
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas, contract};
 use cloudlysis_core::registry::invariants;
@@ -212,6 +213,10 @@ impl Logs {
         }
 
         let mut point = last_point(timeline).clone();
+        // A claim continues with the version of the last one that no erasure has deleted.
+        if decoded.aggregate.as_str() == CLAIMS {
+            point.version = decoded.version.saturating_sub(1).min(point.version);
+        }
         if has_version && decoded.version != point.version + 1 {
             let detail = format!(
                 "{subject}: version {} was stored at {} after version {}",

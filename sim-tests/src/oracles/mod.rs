@@ -28,7 +28,7 @@
 //! | `results` | the result of every finished run | INV-SAGA-21 |
 //! | `jobs` | every response to a worker, and every row of a job | INV-EFF-18, INV-EFF-19 |
 //! | `club` | the histories, runs, calls and recoveries of the club | see its table |
-//! | `erased_aggregates` | all rows at the end, for the addresses of the guests | INV-ERS-3 |
+//! | `erased_aggregates` | all rows and events at the end, for marked values | INV-ERS-3, INV-SAGA-26 |
 //! | `departed` | all rows of a runner that tenants have left | INV-ERS-1, INV-SPLIT-1 |
 //! | [`end`] | everything at the end | INV-CONS-1, INV-ONCE-1, INV-EFF-5, INV-SAGA-3, INV-AGG-2 |
 //!

@@ -61,7 +61,9 @@ impl Publishes {
             aggregate::Output::Load { subject, .. } => drop(self.appends.remove(&(node, subject.clone()))),
             // A reply does not name its aggregate, so any command of the node may have ended.
             aggregate::Output::Reply { .. } => self.appends.retain(|(other, _), _| *other != node),
-            aggregate::Output::Inspect { .. } | aggregate::Output::Drained(_) => {}
+            aggregate::Output::Inspect { .. }
+            | aggregate::Output::DeleteClaims { .. }
+            | aggregate::Output::Drained(_) => {}
         }
         Ok(())
     }

@@ -224,6 +224,9 @@ impl Responses {
 
         let is_explained = match reply {
             Reply::Accepted { reply: state, .. } => points.any(|point| Some(&point.state) == state.as_ref()),
+            Reply::Refused(refusal) if refusal.code == AGGREGATE_ERASED => {
+                timeline.is_some_and(|timeline| timeline.is_erased)
+            }
             Reply::Refused(refusal) => {
                 let has_only_refusals = timeline.is_none_or(|timeline| {
                     // The copy of a refusal has a point of its own, with the same version and state.

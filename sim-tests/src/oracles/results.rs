@@ -42,7 +42,7 @@ impl Results {
         logs: &Logs,
     ) -> Result<(), Violation> {
         for change in changes.iter().filter(|change| self.is_checked && change.table == Table::Saga) {
-            if is_of_erased(&change.key, logs) {
+            if is_of_erased(change, logs) {
                 continue;
             }
             for (seq, known) in self.finished.get(&change.key).into_iter().flatten() {

@@ -76,7 +76,7 @@ fn check_finished(
         Some(after) => {
             let has_same_works =
                 after.works.iter().map(|work| &work.id).eq(before.works.iter().map(|work| &work.id));
-            let is_erased = after.state.is_null() && is_of_erased(&change.key, context.logs);
+            let is_erased = after.state.is_null() && is_of_erased(change, context.logs);
             let has_same_data = after.state == before.state && after.result == before.result;
             after.status == before.status && (has_same_data || is_erased) && has_same_works
         }

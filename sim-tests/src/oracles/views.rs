@@ -13,6 +13,7 @@ pub use commits::Views;
 use super::postponed::deferred_for;
 use super::progress::Progress;
 use super::{Turn, Violation};
+use crate::generated::manifests::PEOPLE;
 use crate::hotel::GUEST;
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_core::manifest::ProjectionDef;
@@ -360,7 +361,7 @@ impl Fold {
         // Events from other programs have no version.
         if decoded.version > 0 {
             // A gap blocks the source, unless an operator has discarded an unreadable message in it or accepted it.
-            if decoded.version > state.version + 1 && !state.open && !is_accepted {
+            if decoded.version > state.version + 1 && !state.open && !is_accepted && !decoded.is_erasure() {
                 return Ok(false);
             }
             let skipped = decoded.version - 1 - state.version;
@@ -368,8 +369,9 @@ impl Fold {
                 Source { version: decoded.last_version(), dropped: state.dropped + skipped, open: false };
         }
 
-        // The only view that reads erasures has a row for each aggregate.
-        let loses_row = decoded.is_erasure() && decoded.aggregate.as_str() == GUEST;
+        // These views have a row for each aggregate of one type.
+        let loses_row = decoded.is_erasure()
+            && (decoded.aggregate.as_str() == GUEST || definition.name.as_str() == PEOPLE);
         if let Some(key) = self.row_of(&subject).filter(|_| loses_row) {
             self.rows.remove(&key);
             touched.insert(key);

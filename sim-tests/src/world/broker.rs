@@ -277,6 +277,7 @@ impl World {
         }
 
         let was_carried_out = self.oracles.publishes.was_carried_out(&output);
+        self.client(id).erased_events = self.clients.erased_events.clone();
         match self.client(id).received(output) {
             Next::Ask(request) => self.send(id, request),
             Next::Done(fact) => {

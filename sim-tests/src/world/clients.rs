@@ -8,11 +8,13 @@ use super::club::{self, Signal};
 use super::event::{Caller, Event};
 use super::{MS, World, hotel};
 use crate::app::Application;
+use crate::generated::requests::FORGET;
 use crate::generated::requests::{self, Request};
 use crate::oracles::{Violation, of_definite};
 use crate::plan::Plan;
 use crate::workload::{Bank, DEPOSIT_CENTS, Deposit, GoodsIn, OrderPlan, SKUS, Transfer, tenant};
 use cloudlysis_core::aggregate::{AggregateKey, Reply};
+use cloudlysis_core::erasure::losses::Losses;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::Command;
@@ -60,6 +62,7 @@ pub enum Step {
         guest: usize,
         request: hotel::Request,
     },
+    DeleteErased,
     AnnounceErasures,
     /// A request of a generated application.
     Generated {
@@ -87,8 +90,9 @@ pub struct Clients {
     pub orders: Vec<OrderPlan>,
     pub bank: Bank,
     pub(super) requests: Vec<Request>,
-    /// The erased guests, in the order of their announcements.
+    /// The erased aggregates, in the order of their announcements.
     pub(super) erased: Vec<AggregateKey>,
+    pub(super) erased_events: Losses,
     calls: BTreeMap<u64, Call>,
     next_call: u64,
     /// Number of scheduled steps.
@@ -131,6 +135,7 @@ impl Clients {
             bank,
             requests: requests::draw(&plan.shape, plan.tenants),
             erased: Vec::new(),
+            erased_events: Losses::default(),
             calls: BTreeMap::new(),
             next_call: 1,
             scheduled_steps: 0,
@@ -237,6 +242,7 @@ impl World {
                 return self.send_signal(step, club::signal(&self.plan.club.members, signal));
             }
             Step::Guest { guest, request } => request.of(&self.plan.guests[guest]),
+            Step::DeleteErased => return self.delete_erased(),
             Step::AnnounceErasures => {
                 self.announce_erasures();
                 return Ok(());
@@ -325,6 +331,7 @@ impl World {
             | Step::Bill { .. }
             | Step::Pay { .. }
             | Step::Guest { .. }
+            | Step::DeleteErased
             | Step::AnnounceErasures
             | Step::Generated { .. }
             | Step::Signal(_) => false,
@@ -345,6 +352,10 @@ impl World {
         }
         if let Step::Guest { guest, request } = step {
             return self.on_guest_responded(guest, request);
+        }
+
+        if matches!(step, Step::Generated { request } if self.clients.requests[request].key == FORGET) {
+            return self.delete_erased_later();
         }
 
         let Step::Place { order } = step else { return };

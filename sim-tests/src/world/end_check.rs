@@ -111,6 +111,7 @@ impl World {
             runner: self.nodes.runner.store.committed(),
             effects: self.nodes.of_effects().store.committed(),
             projection: self.nodes.projection.store.committed(),
+            broker: &self.broker,
         };
         self.oracles.on_end(&end)
     }

@@ -2,15 +2,16 @@
 
 use super::clients::{Step, command};
 use super::{MS, World};
-use crate::generated::manifests::{ITEM, WEBHOOK};
-use crate::generated::requests::{FORGET, Message, Request};
-use crate::oracles::Violation;
+use crate::generated::manifests::{ITEM, TALLY, WEBHOOK};
+use crate::generated::requests::{FORGET, LATE, Message, Request};
+use crate::oracles::{Injected, Violation};
 use cloudlysis_core::manifest::WebhookDelivery;
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
 use cloudlysis_core::saga::keys;
 use cloudlysis_core::wire::context::Context;
-use cloudlysis_core::wire::envelope::{Command, Occurrence, WorkflowEvent};
+use cloudlysis_core::wire::envelope::{Command, Event, EventMessage, Occurrence, WorkflowEvent};
 use cloudlysis_core::wire::id::{CommandId, EntityId, Name, TenantId};
+use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::wire::subject::Route;
 use cloudlysis_nats_core::jetstream::{Input, Publish};
 use serde_json::{Value, json};
@@ -46,8 +47,15 @@ impl World {
             }
             Message::Event(payload) => {
                 self.publish_as_other_producer(&request, payload)?;
+                self.delete_erased_later();
                 Ok(None)
             }
+            Message::EventWithTakenVersion(payload) => {
+                self.publish_with_taken_version(&request, payload)?;
+                self.delete_erased_later();
+                Ok(None)
+            }
+            Message::Ask => Ok(Some(command(tenant, TALLY, entity.as_str(), "ask", key, Value::Null))),
             Message::Delivery => Ok(Some(self.command_of_delivery(&request))),
             Message::Signal { saga, name: signal } => {
                 let chosen = CommandId::parse(key).expect("an id");
@@ -70,12 +78,44 @@ impl World {
     fn publish_as_other_producer(&mut self, request: &Request, payload: &Value) -> Result<(), Violation> {
         let Request { tenant, entity, key, .. } = request;
         let route = Route::Aggregate { tenant: tenant.clone(), kind: name(ITEM), id: entity.clone() };
+        let subject = route.subject().to_string();
+        let mut payload = payload.clone();
+        if self.oracles.is_erased(&subject) {
+            payload["path"] = json!(LATE);
+        }
+
         self.broker_turn(Input::Published(Publish {
-            subject: route.subject().to_string(),
+            subject,
             reply: None,
             headers: Context::generate(key).headers(tenant).into(),
             payload: json!({ "event_type": "opened", "payload": payload }).to_string().into(),
         }))
+    }
+
+    /// For the oracles, the message is a copy of the last one: all nodes must ignore it.
+    fn publish_with_taken_version(&mut self, request: &Request, payload: &Value) -> Result<(), Violation> {
+        let Request { tenant, entity, key, .. } = request;
+        let subject = Route::Aggregate { tenant: tenant.clone(), kind: name(ITEM), id: entity.clone() }
+            .subject()
+            .to_string();
+
+        // Sagas that are deployed later have not seen the version.
+        let log = self.broker.log(PlatformStream::AggregateEvents.name(), 1).unwrap_or_default();
+        let own =
+            log.iter().filter(|stored| *stored.subject == *subject && self.plan.first_sagas_at_ms.is_none());
+        let mut decoded =
+            own.filter_map(|stored| EventMessage::decode_without_context(&subject, &stored.payload).ok());
+        let Some(last) = decoded.rfind(|message| message.version > 0).filter(|last| !last.is_erasure())
+        else {
+            return Ok(());
+        };
+
+        let message =
+            EventMessage { events: vec![Event { kind: name("opened"), payload: payload.clone() }], ..last };
+        let mut headers = Context::generate(key).headers(tenant);
+        headers.append(Injected::Again.header(), "1");
+        let payload = message.encode().into();
+        self.broker_turn(Input::Published(Publish { subject, reply: None, headers: headers.into(), payload }))
     }
 
     fn meet_erasure(&mut self, tenant: &TenantId, entity: &EntityId) {

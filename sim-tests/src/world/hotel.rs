@@ -1,15 +1,10 @@
-//! The hotel in a world: the commands of its guests, and the announcements of their erasures.
+//! The hotel in a world: the commands of its guests.
 
 use super::clients::{Step, command};
 use super::{MS, World};
 use crate::hotel::{GUEST, Guest};
-use crate::node_id::NodeId;
-use cloudlysis_core::aggregate::{Aggregate, AggregateKey, Input, erasures_applied};
 use cloudlysis_core::wire::envelope::Command;
 use serde_json::json;
-
-/// The interval at which aggregate nodes read the announcements.
-const ANNOUNCE_NS: u64 = 1_000 * MS;
 
 /// A command of a guest.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,30 +48,6 @@ impl World {
             Request::Complain if self.clients.erased.contains(&key) => self.announce_later(key),
             Request::Complain => {}
             Request::Forget => self.announce_later(key),
-        }
-    }
-
-    fn announce_later(&mut self, erased: AggregateKey) {
-        self.clients.erased.push(erased);
-        self.step_later(ANNOUNCE_NS, Step::AnnounceErasures);
-    }
-
-    /// Gives each aggregate node the next erasure that its store has not applied, until all have the last one.
-    pub(super) fn announce_erasures(&mut self) {
-        let mut is_any_behind = false;
-        for node in (0..self.plan.owners).map(NodeId::Aggregate) {
-            let applied = erasures_applied(&self.rows_of(node)).expect("a simulated store can be read");
-            let Some(next) = self.clients.erased.get(applied as usize).cloned() else { continue };
-
-            is_any_behind = true;
-            self.push::<Aggregate>(
-                node,
-                Input::Erased { aggregates: vec![next], revision: Some(applied + 1) },
-            );
-        }
-
-        if is_any_behind {
-            self.step_later(ANNOUNCE_NS, Step::AnnounceErasures);
         }
     }
 }

@@ -25,6 +25,7 @@ pub mod disaster;
 pub mod duplicate;
 pub mod effect_operators;
 pub mod end_check;
+mod erasure;
 pub mod event;
 mod first_sagas;
 mod generated;

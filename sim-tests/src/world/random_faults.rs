@@ -9,6 +9,7 @@ use crate::oracles::{Injected, Violation};
 use crate::plan::RETENTION_MS_LONG;
 use crate::workload::OrderPlan;
 use cloudlysis_core::aggregate;
+use cloudlysis_core::erasure::losses::Losses;
 use cloudlysis_core::outbox::{Body, Destination, Row};
 use cloudlysis_core::saga::{Instance, Status, keys};
 use cloudlysis_core::wire::envelope::EventMessage;
@@ -275,6 +276,11 @@ impl World {
             self.backup = Some(self.nodes.projection.store.clone());
             return;
         };
+
+        // The oracle would compute the restored rows from a stream that lacks some of their events.
+        if self.clients.erased_events != Losses::default() {
+            return;
+        }
 
         if self.nodes.projection.is_up() {
             self.chance.hit(NodeId::Projection, rng);

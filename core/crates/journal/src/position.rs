@@ -47,6 +47,9 @@ pub(crate) struct StoreCopy {
     pub(crate) stored_bytes: u64,
     /// The table and the key of its last row.
     pub(crate) cursor: Option<(String, Vec<u8>)>,
+    /// [`Position::erased_at`] when it began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) erased_at: Option<Wall>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -84,6 +87,9 @@ pub struct Position {
     /// The sequences of the last turns that removed rows of an erased aggregate, and of an erased tenant.
     pub(crate) aggregate_erased: u64,
     pub(crate) tenant_erased: u64,
+    /// The latest time at which a turn has removed such rows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) erased_at: Option<Wall>,
     /// No message before this sequence is stored.
     pub(crate) first: u64,
 }
@@ -133,6 +139,7 @@ impl Position {
             turn_bytes: 0,
             aggregate_erased: 0,
             tenant_erased: 0,
+            erased_at: None,
             first: 0,
         }
     }
@@ -173,18 +180,30 @@ impl Position {
         self.tenant_erased >= self.first.max(1) && !faults.has(faults::JOURNAL_ERASES_EARLY)
     }
 
+    /// Whether the journal may still have rows that were erased at this time.
+    #[must_use]
+    pub fn has_rows_erased_at(&self, at: Wall) -> bool {
+        let is_replaced = |copy: &StoreCopy| copy.erased_at >= Some(at) && copy.began <= self.first;
+        self.aggregate_erased >= self.first.max(1) && !self.copy.as_ref().is_some_and(is_replaced)
+    }
+
     /// Moves behind an entry that ends with the message `last`.
     pub(crate) fn add(&mut self, entry: &Entry, last: Link) -> Result<(), DecodeError> {
         // Nothing changes if the writes cannot be read.
         let mut last_row = None;
         let mut erases_aggregate = false;
         let mut erases_tenant = false;
+        let mut erased_at = self.erased_at;
         let mut has_unfinished_split = self.has_unfinished_split;
         for write in encoding::decode(&entry.writes) {
             match write? {
-                Write::Put { table, key, .. } => {
+                Write::Put { table, key, value } => {
                     last_row = Some((table, key));
-                    erases_aggregate |= table == Table::Meta && key == ERASED_AT;
+                    if table == Table::Meta && key == ERASED_AT {
+                        erases_aggregate = true;
+                        erased_at = erased_at
+                            .max(value.first_chunk().map(|ms| Wall::from_ms(u64::from_be_bytes(*ms))));
+                    }
                     erases_tenant |= table == Table::Meta && key == TENANT_ERASED_AT;
                     has_unfinished_split |= table == Table::Meta && key == split::KEY;
                 }
@@ -194,6 +213,7 @@ impl Position {
             }
         }
         self.has_unfinished_split = has_unfinished_split;
+        self.erased_at = erased_at;
 
         match entry.kind {
             Kind::Claim | Kind::Release | Kind::Split => {}
@@ -203,7 +223,8 @@ impl Position {
                 self.tenant_erased = if erases_tenant { last.seq } else { self.tenant_erased };
             }
             Kind::CopyBegin => {
-                self.unfinished_copy = Some(StoreCopy { began: last.seq, stored_bytes: 0, cursor: None });
+                self.unfinished_copy =
+                    Some(StoreCopy { began: last.seq, stored_bytes: 0, cursor: None, erased_at });
                 self.turn_bytes = 0;
             }
             Kind::CopyRows => {

@@ -51,7 +51,8 @@ tables! {
     SagaDone = "saga_done",
     /// Saga instance and position → what the instance received, and what it decided.
     SagaHistory = "saga_history",
-    /// Tenant and saga → the last event that had been read when an instance was removed. Erased aggregate → its event `erased`.
+    /// Tenant and saga → the last event that had been read when an instance was removed. Aggregate → its last version, its
+    /// event `erased`, and the times of its erasure.
     SagaForgotten = "saga_forgotten",
     /// Command of a saga that is being rebuilt → the work item, until the event stream shows its end or was read
     /// completely.

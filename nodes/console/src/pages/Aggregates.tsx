@@ -20,7 +20,7 @@ const ORDERS: [string, string][] = [
   ["all", "from the first event"],
 ];
 
-/** A claim names only the id of its holder, and not the type. So the link is a search. */
+/** An older claim names only the id of its holder, and not the type. So the link is a search. */
 function Claim({ tenant, payload }: { tenant: string | null; payload: unknown }) {
   const holder = (payload as { holder?: string } | null | undefined)?.holder;
   return (
@@ -113,7 +113,9 @@ export function EventsPage({ parameters: { type, minutes } }: PageProps) {
     : { verb: "event ls", options: { aggregate: type, "newest-first": newest_first } };
   return (
     <>
-      <Heading title="Events" command={command} />
+      <Heading title="Events" command={command}>
+        <a href={href("erasures")}>Erasures</a>
+      </Heading>
       <div class="filters">
         <Choice label="Aggregate" name="type" value={type} options={allOr(names("aggregate"))} />
         <Choice label="Order" name="minutes" value={minutes} options={ORDERS} />
@@ -162,7 +164,7 @@ function State({ tenant, type, id, at }: { tenant: string; type: string; id: str
     }),
     run: async (value) => {
       await post([...path, "erase"], { reason: value("reason") }, { tenant });
-      return "It is erased. The nodes delete its data now; the command shows what is left.";
+      return "It is erased. The nodes delete its data now; the page Erasures shows what is left.";
     },
   };
   return (

@@ -1,6 +1,7 @@
 //! The aggregate node: performs the outputs of its machine, and accepts commands over gRPC.
 
-pub mod erasure;
+mod client_id;
+mod erasure;
 pub(crate) mod load;
 pub mod share;
 pub mod unknown;
@@ -81,6 +82,7 @@ pub struct Commands {
     stream: Arc<AtomicU32>,
     over_share: share::TenantsOverShare,
     tenancy: Tenancy,
+    broker: JetStreamClient,
 }
 
 /// Creates the two parts of an aggregate node: one for the machine, one for the clients.
@@ -96,7 +98,7 @@ pub fn node(
     let waiting = WaitingCallers::default();
     let stream = Arc::default();
     let adapter = AggregateAdapter {
-        broker,
+        broker: broker.clone(),
         inputs: inputs.downgrade(),
         runtime,
         waiting: waiting.clone(),
@@ -106,7 +108,8 @@ pub fn node(
         drained: None,
     };
     let next = Arc::new(AtomicU64::new(1));
-    let commands = Commands { inputs: inputs.downgrade(), waiting, next, stream, over_share, tenancy };
+    let commands =
+        Commands { inputs: inputs.downgrade(), waiting, next, stream, over_share, tenancy, broker };
     (adapter, commands)
 }
 
@@ -148,6 +151,10 @@ impl Adapter<Aggregate> for AggregateAdapter {
                     drop(span);
                     Input::Appended { token, outcome }
                 });
+            }
+            Output::DeleteClaims { subject } => {
+                // A failure is logged.
+                self.runtime.spawn(async move { drop(Box::pin(erasure::request(&broker, &subject)).await) });
             }
             Output::Reply { request, reply } => {
                 if let Some(caller) = self.waiting.locked().remove(&request) {
@@ -251,8 +258,8 @@ impl Commands {
     }
 
     /// Erases an aggregate for an operator. The reply is the same as to a command.
-    pub(crate) async fn erase(&self, command: Command, reason: Reason) -> Reply {
-        self.call(|request| Input::ErasureRequested { request, command, reason }).await
+    pub(crate) async fn erase(&self, command: Command, reason: Reason, may_be_new: bool) -> Reply {
+        self.call(|request| Input::ErasureRequested { request, command, reason, may_be_new }).await
     }
 
     /// Sends the input for a new request to the partition, and waits for the reply. If the channel is full, the reply is `Busy`.
@@ -309,7 +316,7 @@ impl Commands {
             Ok(command) => {
                 log_command(&command);
                 let aggregate = (command.aggregate.clone(), command.id.clone());
-                (Some(aggregate), Commands::submit(self, command).await)
+                (Some(aggregate), self.submit_requested(command).await)
             }
             Err(refusal) => (None, Reply::Invalid(refusal)),
         };
@@ -411,8 +418,6 @@ fn parse(request: SubmitRequest) -> Result<Command, Refusal> {
     let precondition = request.precondition.map(precondition).transpose()?;
 
     let command_id = CommandId::parse(&request.command_id).map_err(|error| invalid("command_id", &error))?;
-    // The gateway allows these two only to runners and webhooks.
-    let is_from_client = !request.record_refusal && !request.read_state;
 
     Ok(Command {
         tenant: TenantId::of_name(&request.tenant_id).map_err(|error| invalid("tenant_id", &error))?,
@@ -420,7 +425,7 @@ fn parse(request: SubmitRequest) -> Result<Command, Refusal> {
         id: EntityId::parse(&request.aggregate_id).map_err(|error| invalid("aggregate_id", &error))?,
         name: Name::parse(&request.command).map_err(|error| invalid("command", &error))?,
         payload,
-        command_id: if is_from_client { command_id.of_client() } else { command_id },
+        command_id,
         context: read_context(&request.context.unwrap_or_default(), &request.command_id),
         record_refusal: request.record_refusal,
         precondition,

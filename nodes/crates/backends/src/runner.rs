@@ -458,6 +458,9 @@ impl Adapter<Runner> for RunnerAdapter {
             telemetry::outbox(target, load);
         }
         telemetry::outbox_oldest(outbox.oldest().map(|at| now.wall.as_ms().saturating_sub(at.as_ms())));
+        telemetry::held_erasure(
+            machine.erased_data_held_since().map(|at| now.wall.as_ms().saturating_sub(at.as_ms())),
+        );
         telemetry::schedules(machine.schedules());
         telemetry::circuits(effects.waiting_for_upstream(), effects.circuits());
         telemetry::throttled(effects.queued());

@@ -39,3 +39,4 @@ pub use rejects::Rejects;
 pub use row::{Command, Reading, Row};
 pub use rows::Import;
 pub use schema::Schema;
+pub use text::read_text;

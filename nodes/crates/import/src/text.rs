@@ -37,6 +37,21 @@ enum AfterChunk {
     Invalid { sample: String },
 }
 
+/// Reads a whole file in UTF-8 or UTF-16.
+///
+/// # Errors
+/// If it cannot be read, or has another encoding.
+pub fn read_text(file: impl Read + Seek) -> Result<String, FileError> {
+    let mut text = Text::open(file, None)?;
+    let mut all = Vec::new();
+    while let chunk @ [_, ..] = text.peek()? {
+        let count = chunk.len();
+        all.extend_from_slice(chunk);
+        text.consume(count);
+    }
+    Ok(String::from_utf8_lossy(&all).into_owned())
+}
+
 impl<R: Read + Seek> Text<R> {
     /// `label` names the encoding of a file that is neither UTF-8 nor UTF-16.
     pub(crate) fn open(mut file: R, label: Option<&str>) -> Result<Self, FileError> {

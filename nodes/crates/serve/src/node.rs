@@ -19,7 +19,8 @@ use cloudlysis_backends::admin::forwarded::{Forwarded, with_caller};
 use cloudlysis_backends::admin::redrive::Redrive;
 use cloudlysis_backends::admin::reload::{Peer, Read, ReloadContext, Reloader, Reloaders};
 use cloudlysis_backends::admin::{self, grpc, http};
-use cloudlysis_backends::aggregate::{Commands, erasure, unknown};
+use cloudlysis_backends::aggregate::{Commands, unknown};
+use cloudlysis_backends::erasure;
 use cloudlysis_backends::projection::{ProjectionAdapter, Queries, RowObserver, Shared, lag};
 use cloudlysis_backends::runner::{Application, RunnerAdapter, Targets, Watcher};
 use cloudlysis_backends::upstream::Upstream;
@@ -287,7 +288,6 @@ pub fn aggregate_and_commands(common: &Common, store: HeedStore) -> Result<(Node
 
     let (current, app) = watch::channel(Arc::clone(&common.app));
     task::spawn(unknown::follow(common.broker.clone(), app.clone(), store.snapshots()));
-    task::spawn(erasure::follow(common.broker.clone(), store.snapshots(), sender.downgrade()));
     let info: Info = Arc::new({
         let app = app.clone();
         let store_id = store.store_id().to_owned();
@@ -301,6 +301,7 @@ pub fn aggregate_and_commands(common: &Common, store: HeedStore) -> Result<(Node
         broker: common.broker.clone(),
         gas_max,
     };
+    task::spawn(erasure::follow(aggregates.clone(), sender.downgrade()));
 
     let erasures = Erasures::of(&store, &common.erased);
     let erased = erasures.erased();

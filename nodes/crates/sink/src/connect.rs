@@ -10,6 +10,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::task::JoinSet;
+use tokio_postgres::config::Host;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::{Client, Config, SimpleQueryMessage};
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -38,6 +39,17 @@ enum Url {
 pub(crate) struct Database {
     url: Url,
     ca_file: Option<PathBuf>,
+    /// The host, the port and the name at the start, without credentials.
+    pub(crate) address: String,
+}
+
+fn address_of(config: &Config) -> String {
+    let host = config.get_hosts().first().map_or_else(String::new, |host| match host {
+        Host::Tcp(name) => name.clone(),
+        Host::Unix(folder) => folder.display().to_string(),
+    });
+    let port = config.get_ports().first().unwrap_or(&5432);
+    format!("{host}:{port}/{}", config.get_dbname().or(config.get_user()).unwrap_or_default())
 }
 
 impl fmt::Debug for Database {
@@ -61,9 +73,10 @@ impl Database {
             (text, None) => Url::Text(text.to_owned()),
         };
 
-        let database = Self { url, ca_file: settings.file(Key::PostgresCaFile).map(Path::to_owned) };
-        database.load()?;
-        Ok(database)
+        let ca_file = settings.file(Key::PostgresCaFile).map(Path::to_owned);
+        let database = Self { url, ca_file, address: String::new() };
+        let (config, _) = database.load()?;
+        Ok(Self { address: address_of(&config), ..database })
     }
 
     fn load(&self) -> Result<(Config, MakeRustlsConnect), AccessError> {

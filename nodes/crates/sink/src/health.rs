@@ -8,7 +8,7 @@ use cloudlysis_process::probes::Findings;
 use metrics::gauge;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 const EXPORT_EVERY: Duration = Duration::from_millis(500);
@@ -89,6 +89,16 @@ impl Health {
 
     pub(crate) fn erased(&self) -> watch::Receiver<Erased> {
         self.erased_everywhere.subscribe()
+    }
+
+    pub(crate) fn is_standby(&self, view: &Name) -> bool {
+        self.tables().get(view).is_some_and(|table| table.state == State::Standby)
+    }
+
+    /// Whether the table has all changes that its view had at this time.
+    pub(crate) fn has_changes_up_to(&self, view: &Name, at: Instant) -> bool {
+        let is_writing = self.tables().get(view).is_some_and(|table| table.state == State::Writing);
+        is_writing && at.elapsed() > self.changes.0[view].lag()
     }
 
     /// The lag of a table that another sink writes is unknown, and counts as zero.

@@ -18,12 +18,14 @@
 //! | `connect`, `tls` | connections |
 //! | `sql`, `table` | statements and transactions |
 //! | `writer` | the loop for one table |
-//! | `health` | `/ready`, metrics, and finished erasures |
+//! | `health` | `/ready`, metrics, and finished erasures of tenants |
+//! | `erasures` | finished erasures of aggregates |
 
 mod cells;
 mod changes;
 mod columns;
 mod connect;
+mod erasures;
 mod error;
 mod health;
 mod options;
@@ -41,7 +43,10 @@ use changes::{AllChanges, Changes};
 use cloudlysis_backends::projection::RowObserver;
 use cloudlysis_core::CollectTree;
 use cloudlysis_core::erasure::Erased;
+use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::erasure::aggregates::AggregateErasures;
 use cloudlysis_process::probes::Findings;
+use erasures::Reporter;
 use health::Health;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -83,9 +88,9 @@ impl Sink {
         self.health.findings()
     }
 
-    /// Starts the writers. They run until the result is dropped.
+    /// Starts the writers. They run until the result is dropped. `node` is the id of the data directory.
     #[must_use]
-    pub fn start(&self, source: &Source) -> JoinSet<()> {
+    pub fn start(&self, source: &Source, broker: &JetStreamClient, node: &str) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
         for target in &self.options.targets {
             let writer = Writer::new(
@@ -96,6 +101,16 @@ impl Sink {
                 Arc::clone(&self.health),
             );
             tasks.spawn(writer.run());
+
+            let reporter = Reporter {
+                erasures: AggregateErasures::new(broker.clone()),
+                health: Arc::clone(&self.health),
+                view: target.view.clone(),
+                name: self.options.name_of(target),
+                all_names: self.options.targets.iter().map(|target| self.options.name_of(target)).collect(),
+                node: node.to_owned(),
+            };
+            tasks.spawn(reporter.run());
         }
 
         tasks.spawn(Arc::clone(&self.health).export_metrics());

@@ -52,6 +52,12 @@ pub enum OptionsError {
 }
 
 impl Options {
+    /// The name of a table in the report of an erasure.
+    pub(crate) fn name_of(&self, Target { schema, table, partition, .. }: &Target) -> String {
+        let name = format!("table {schema}.{table} in {}", self.database.address);
+        if *partition == 0 { name } else { format!("{name}, partition {partition}") }
+    }
+
     /// # Errors
     /// If a setting is invalid, or names a view that the application does not have.
     pub fn read(settings: &Settings, app: &App) -> Result<Self, OptionsError> {

@@ -101,6 +101,9 @@ pub(in crate::verbs) async fn run(arguments: RestoreArguments) -> Result<(), Ver
         warn_of_other_runners(&contents, &stores);
     }
 
+    progress(
+        "what was erased after this backup comes back: when the nodes run, use `cloudlysis erasure apply`, and repeat `tenant erase`",
+    );
     if let Some(address) = broker {
         let broker = installation::connect(&address, &access).await?;
         super::streams::restore(&broker, streams, archives, replicas, json).await?;

@@ -28,7 +28,7 @@ const PENDING_WARNING: u64 = 10_000;
 const SILENT_REPLICA_NS: u64 = 10_000_000_000;
 
 /// A gauge, the value above which it is a finding, the problem with `{}` for the value, and the advice.
-const GAUGES: [(&str, f64, &str, &str); 6] = [
+const GAUGES: [(&str, f64, &str, &str); 7] = [
     (
         "effect_circuit_state",
         0.0,
@@ -44,8 +44,14 @@ const GAUGES: [(&str, f64, &str, &str); 6] = [
     (
         "erasure_oldest_age_seconds",
         60.0,
-        "an aggregate was erased {} s ago, and its events are not deleted yet",
-        "The log of this node names it. Repeat `cloudlysis aggregate erase` to see what it waits for.",
+        "an aggregate was erased {} s ago, and the event stream, a sink or a mirror still has its data",
+        "`cloudlysis erasure ls --unfinished` shows what it waits for.",
+    ),
+    (
+        "erasure_held_age_seconds",
+        60.0,
+        "an aggregate was erased {} s ago, and a saga instance still has its data",
+        "`cloudlysis erasure ls --unfinished` names the instance. Let it finish, or cancel it.",
     ),
     ("view_lag_seconds", 60.0, "a view is {} s behind", "`cloudlysis view ls` shows which one."),
     (

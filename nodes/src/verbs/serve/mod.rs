@@ -2,6 +2,7 @@
 
 mod attach;
 mod manifests;
+mod mirror;
 mod process;
 mod replica;
 mod runners;
@@ -57,7 +58,8 @@ pub(super) async fn run(serve: Serve) -> Result<(), VerbError> {
         },
         Serve::Projection(flags) => match load_settings(NodeKind::Projection, &flags)? {
             Some(settings) => {
-                serve_partition(with_replica_name(settings), flags.node(), node::projection).await
+                let settings = mirror::with_earlier_name(with_replica_name(settings));
+                serve_partition(settings, flags.node(), node::projection).await
             }
             None => Ok(()),
         },
@@ -148,13 +150,21 @@ async fn serve_application(
     flags: &NodeFlags,
     start: impl FnOnce(&Common, HeedStore) -> Result<Node, ServeError>,
 ) -> Result<(), VerbError> {
-    let store = open_local_store(&settings, app)?;
-    let (process, mut signals) = Process::start(settings, flags).await?;
+    let mut store = open_local_store(&settings, app)?;
+    let (mut process, mut signals) = Process::start(settings, flags).await?;
 
     // The wait for the broker can be long. Meanwhile a temporary server answers the probes.
     let starting = process.respond_to_probes()?;
+    let prepared = async {
+        if let Some(settings) = mirror::with_new_name(&process.broker, app, &process.settings, &store).await?
+        {
+            store = open_local_store(&settings, app)?;
+            process.settings = settings;
+        }
+        prepare(&process.broker, app, &process.settings, &store).await
+    };
     let (placed, erased) = tokio::select! {
-        prepared = prepare(&process.broker, app, &process.settings, &store) => prepared?,
+        prepared = prepared => prepared?,
         _ = signals.requested() => return Ok(()),
     };
 
@@ -314,14 +324,15 @@ async fn check_empty_runner(
     }
 }
 
-/// Waits for the broker, creates missing streams if that is allowed, and checks the existing ones.
+/// Waits for the broker, creates missing streams if that is allowed, and checks the existing ones. Returns whether the node
+/// reads a mirror.
 async fn ensure_streams(
     connection: &Connection,
     broker: &JetStreamClient,
     app: &App,
     settings: &Settings,
     has_checkpoints: bool,
-) -> Result<(), VerbError> {
+) -> Result<bool, VerbError> {
     // Only the time in which the broker answers counts towards `STREAMS_WITHIN`.
     let mut missing_since = None;
     loop {
@@ -360,14 +371,15 @@ async fn ensure_streams_once(
     app: &App,
     settings: &Settings,
     has_checkpoints: bool,
-) -> Result<(), StreamsError> {
+) -> Result<bool, StreamsError> {
     let application = Application::of(app);
     if settings.node().has_views() && streams::check_mirror(broker, application).await? {
-        return Ok(());
+        return Ok(true);
     }
 
     let if_missing = if settings.is_on(Key::Bootstrap) { IfMissing::Create } else { IfMissing::Fail };
-    streams::ensure(broker, application, settings.stream_capacity(), if_missing, |_| has_checkpoints).await
+    streams::ensure(broker, application, settings.stream_capacity(), if_missing, |_| has_checkpoints).await?;
+    Ok(false)
 }
 
 /// Returns a function that reads the manifests from their folder.

@@ -1,5 +1,6 @@
 //! `cloudlysis serve sink` with a real PostgreSQL. The step `postgres` of CI selects these tests by the name of this module.
 
+mod erasure;
 mod kills;
 mod server;
 mod setup;

@@ -208,8 +208,7 @@ async fn the_events_of_an_erased_aggregate_leave_the_mirror_and_its_views_go_on(
     let mirror = ["stream", "mirror", "--origin-domain", "hub", "--broker", &at_edge];
     expect(&edge, &mirror, 0, "AGGREGATE_EVENTS").await;
 
-    // Acknowledgements cross the link, so its consumers need other names than those of the hub.
-    let mut projection = edge.serve("projection", "data", &["--replica", "edge"]).await;
+    let mut projection = edge.serve("projection", "data", &[]).await;
     let queries =
         edge.serve_gateway(&["--projection", &projection.url(), "--aggregate", &fleet.aggregate.url()]).await;
     for order in ["o-1", "o-2"] {

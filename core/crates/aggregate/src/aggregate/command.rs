@@ -162,12 +162,21 @@ impl Aggregate {
         // While events are missing, only these two requests of operators get through (INV-AGG-5).
         match (task, &record.behind) {
             (Task::AcceptGaps(reason), _) => self.accept_gaps(now, key, &definition, record, &reason, cx)?,
-            (Task::Erase(reason), _) => self.erase(now, key, &definition, record, &reason, cx)?,
-            (Task::Decide | Task::Read | Task::Claim | Task::ExpireClaim { .. }, Some(after_gaps)) => {
+            (Task::Erase { reason, .. }, _) => self.erase(now, key, &definition, record, &reason, cx)?,
+            (
+                Task::Decide | Task::Read | Task::Claim | Task::AppendClaim { .. } | Task::ExpireClaim { .. },
+                Some(after_gaps),
+            ) => {
                 self.on_missing_events(now, key, after_gaps, cx);
             }
-            (Task::Read | Task::Claim, None) if !has_read_tail => {
+            (Task::AppendClaim { last_seq }, None) if last_seq == record.last_seq => {
+                self.decide_and_act(now, key, &definition, record, cx)?;
+            }
+            (Task::Read | Task::Claim | Task::AppendClaim { .. }, None) if !has_read_tail => {
                 self.load(now, key, record.last_seq + 1, cx)
+            }
+            (Task::AppendClaim { .. }, None) => {
+                self.finish(key, Reply::PreconditionFailed { version: record.version }, cx)
             }
             (Task::Read, None) => self.respond_with_state(key, &definition, record, cx)?,
             (Task::Claim, None) => self.claim_present_values(key, &definition, record, cx)?,

@@ -15,6 +15,7 @@
 
 use super::append::NewEvents;
 use super::command::invalid;
+use super::load::subject;
 use super::record::Record;
 use super::registry::faults;
 use super::responses::CommandRow;
@@ -52,9 +53,10 @@ impl Aggregate {
     ) -> Result<(), Halt> {
         let record =
             record.behind.as_ref().map_or_else(|| record.clone(), |after_gaps| after_gaps.record.clone());
-        let has_read_tail = self.queues.current(key).is_some_and(|current| current.has_read_tail);
+        let Some(current) = self.queues.current(key) else { return Ok(()) };
+        let has_read_tail = current.has_read_tail;
 
-        if record.last_seq > 0 {
+        if record.last_seq > 0 || matches!(current.pending.task, Task::Erase { may_be_new: true, .. }) {
             let erased = NewEvents {
                 events: vec![Event::erasure(Some(reason.as_str()))],
                 response: Response::Accepted { reply: None },
@@ -78,8 +80,12 @@ impl Aggregate {
         cx: &mut Cx<'_, Input, Output>,
     ) {
         let Some(current) = self.queues.current(key) else { return };
+        if current.pending.claims.has_claimed() {
+            cx.emit(Output::DeleteClaims { subject: subject(key) });
+        }
+
         let reply = match current.pending.task {
-            Task::Erase(_) => {
+            Task::Erase { .. } => {
                 let command_id = current.pending.command.command_id.clone();
                 Reply::Accepted {
                     command_id,
@@ -89,12 +95,15 @@ impl Aggregate {
                     reply: None,
                 }
             }
-            Task::Decide | Task::Read | Task::AcceptGaps(_) | Task::Claim | Task::ExpireClaim { .. } => {
-                Reply::Refused(Refusal::new(
-                    AGGREGATE_ERASED,
-                    "the aggregate was erased, and with it the outcomes of its earlier commands",
-                ))
-            }
+            Task::Decide
+            | Task::Read
+            | Task::AcceptGaps(_)
+            | Task::Claim
+            | Task::AppendClaim { .. }
+            | Task::ExpireClaim { .. } => Reply::Refused(Refusal::new(
+                AGGREGATE_ERASED,
+                "the aggregate was erased, and with it the outcomes of its earlier commands",
+            )),
         };
         self.finish(key, reply, cx);
     }
@@ -122,6 +131,7 @@ impl Aggregate {
                 cx.delete(Table::Refusal, &row_key);
             }
             remove_commands(key, erased_at, cx)?;
+            self.evict_old_claims(now, &key.tenant, cx.txn())?;
         }
 
         cx.remove_copies(now);

@@ -22,6 +22,7 @@ use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table, try_scan};
 use cloudlysis_machine::time::{Mono, Now};
+use cloudlysis_machine::wire::id::TenantId;
 use std::ops::ControlFlow;
 
 const ROWS_MAX: usize = 512;
@@ -50,6 +51,14 @@ enum Cutoff {
     Medians(Vec<u64>),
     /// Those whose last message has at most this sequence.
     UpTo(u64),
+    /// Only the claims of unique values.
+    Claims,
+}
+
+impl Eviction {
+    const fn begin(cutoff: Cutoff, now: Now) -> Self {
+        Self { table: 0, from: Vec::new(), cutoff, due_at: now.mono }
+    }
 }
 
 fn median(mut sequences: Vec<u64>) -> Option<u64> {
@@ -62,17 +71,29 @@ struct Candidate {
     key: Vec<u8>,
     /// For the row of an aggregate: the sequence of its last message.
     last_seq: u64,
+    is_of_claim: bool,
 }
 
 impl Aggregate {
     /// Begins a pass, unless one is running.
     pub(super) fn on_cache_full(&mut self, now: Now) {
-        self.eviction.get_or_insert(Eviction {
-            table: 0,
-            from: Vec::new(),
-            cutoff: Cutoff::Medians(Vec::new()),
-            due_at: now.mono,
-        });
+        self.eviction.get_or_insert(Eviction::begin(Cutoff::Medians(Vec::new()), now));
+    }
+
+    /// Begins a pass if an earlier release has left claims of this tenant in the store. They may be those of an erased aggregate.
+    pub(super) fn evict_old_claims(
+        &mut self,
+        now: Now,
+        tenant: &TenantId,
+        txn: &dyn ReadTxn,
+    ) -> Result<(), Halt> {
+        for row in Table::Aggregate.rows(txn, &keys::claims_of(tenant)) {
+            if keys::owner(&row?.0).is_some_and(|claim| self.queues.len_of(&claim) == 0) {
+                self.eviction.get_or_insert(Eviction::begin(Cutoff::Claims, now));
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Requests the next step of a pass if it is due. The step must see all earlier writes, so it is a follow-up.
@@ -90,7 +111,8 @@ impl Aggregate {
         let (candidates, next) = self.candidates(table, &eviction.from, cx.txn())?;
 
         let cutoff = match &mut eviction.cutoff {
-            Cutoff::UpTo(cutoff) => *cutoff,
+            Cutoff::UpTo(cutoff) => Some(*cutoff),
+            Cutoff::Claims => None,
             Cutoff::Medians(medians) => {
                 medians.extend(median(candidates.iter().map(|candidate| candidate.last_seq).collect()));
                 if next.is_none() {
@@ -101,7 +123,8 @@ impl Aggregate {
             }
         };
 
-        for Candidate { key, .. } in candidates.into_iter().filter(|candidate| candidate.last_seq <= cutoff) {
+        let is_removed = |candidate: &Candidate| candidate.is_of_claim || Some(candidate.last_seq) <= cutoff;
+        for Candidate { key, .. } in candidates.into_iter().filter(is_removed) {
             cx.mark(marks::AGGREGATE_EVICTED);
             cx.delete(table, &key);
         }
@@ -139,7 +162,7 @@ impl Aggregate {
                 && self.is_unused(table, &owner, txn)?
             {
                 let last_seq = if table == Table::Aggregate { Record::decode(row)?.last_seq } else { 0 };
-                candidates.push(Candidate { key: key.to_vec(), last_seq });
+                candidates.push(Candidate { key: key.to_vec(), last_seq, is_of_claim: owner.is_claim() });
             }
             Ok(ControlFlow::Continue(()))
         })?;

@@ -5,6 +5,7 @@
 use super::AggregateKey;
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_machine::wire::keys::compose;
+use cloudlysis_manifest::manifest::CLAIMS;
 use std::ops::Range;
 
 pub use cloudlysis_machine::wire::keys::{parse_position, position};
@@ -20,6 +21,11 @@ pub fn aggregate(tenant: &TenantId, kind: &Name, id: &EntityId) -> Vec<u8> {
 pub fn aggregates_of(tenant: &TenantId) -> Range<Vec<u8>> {
     let followed_by = |byte: u8| [compose("aggregate", &[tenant.as_str()]), vec![byte]].concat();
     followed_by(b':')..followed_by(b':' + 1)
+}
+
+/// The common prefix of the rows of a tenant's claims.
+pub(super) fn claims_of(tenant: &TenantId) -> Vec<u8> {
+    [compose("aggregate", &[tenant.as_str(), CLAIMS]), vec![b':']].concat()
 }
 
 /// The response to a command of an aggregate.

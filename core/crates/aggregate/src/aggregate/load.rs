@@ -3,7 +3,10 @@
 use super::record::{AcceptedGaps, Position, Record};
 use super::registry::{faults, marks};
 use super::responses::{CommandRow, RecordedRefusal};
-use super::{Aggregate, AggregateKey, CurrentCommand, Input, Output, Reply, Stage, StoredEvents, Tail, keys};
+use super::{
+    Aggregate, AggregateKey, CurrentCommand, Input, Output, Reply, Stage, StoredEvents, Tail, TailReader,
+    keys,
+};
 use cloudlysis_consumer::consumer::MessageFingerprint;
 use cloudlysis_machine::backoff::full_jitter_ms;
 use cloudlysis_machine::cx::Cx;
@@ -31,6 +34,15 @@ impl Aggregate {
         from_seq: u64,
         cx: &mut Cx<'_, Input, Output>,
     ) {
+        // Only the last claim of a value counts, and an erasure may have deleted the one in the row.
+        if key.is_claim() {
+            cx.delete(Table::Aggregate, &keys::aggregate(&key.tenant, &key.kind, &key.id));
+            return self.request_tail(now, key, TailReader::LAST, cx);
+        }
+        self.request_tail(now, key, from_seq, cx);
+    }
+
+    fn request_tail(&mut self, now: Now, key: &AggregateKey, from_seq: u64, cx: &mut Cx<'_, Input, Output>) {
         if !self.binding.is_bound() {
             // The stream may have been replaced. Its messages would not belong to our rows.
             self.retry_later(now, key, cx);
@@ -143,13 +155,13 @@ impl Aggregate {
             return Ok(());
         }
 
-        // After a reload from the first event, the next attempt would have to start from the beginning again.
+        // After a reload from the first event, and for a claim, the next attempt would have to start from the beginning again.
         let is_out_of_time =
             |current: &CurrentCommand| !current.reloaded && current.pending.loading_deadline <= now.mono;
-        if self.queues.current(key).is_some_and(is_out_of_time) {
+        if !key.is_claim() && self.queues.current(key).is_some_and(is_out_of_time) {
             self.give_up(key, "loading", cx);
         } else {
-            self.load(now, key, record.last_read_seq() + 1, cx);
+            self.request_tail(now, key, record.last_read_seq() + 1, cx);
         }
         Ok(())
     }
@@ -201,6 +213,10 @@ impl Aggregate {
         };
         self.record_event_types(key, &decoded.events, message.seq - 1, cx);
 
+        // Earlier claims are not read, or were deleted.
+        if key.is_claim() {
+            record.version = record.version.max(decoded.version.saturating_sub(1));
+        }
         match record.position_of(&decoded) {
             Position::Next => {}
             Position::AfterGap(gap) if self.config.faults.has(faults::AGGREGATE_SKIPS_GAP) => {

@@ -88,6 +88,7 @@ pub use limits::{CONFLICTS_PER_ATTEMPT, Config, Limits};
 pub use record::{AfterGaps, EvolveError, Record};
 pub use responses::CommandRow;
 pub use tail::TailReader;
+pub use unique::Claim;
 
 use bind::Binding;
 use bytes::Bytes;
@@ -199,6 +200,8 @@ pub enum Input {
         /// Contains the aggregate and the command id; the command's name does not matter.
         command: Command,
         reason: Reason,
+        /// Whether an id without events is erased too.
+        may_be_new: bool,
     },
     /// An operator lets an aggregate claim the unique values that it had before they were declared. The response is that of an
     /// accepted command, or the refusal for a value that is taken.
@@ -289,7 +292,7 @@ pub enum Output {
         token: Token,
         /// The subject of the aggregate.
         subject: String,
-        /// The first sequence to read.
+        /// The first sequence to read, or [`TailReader::LAST`].
         from_seq: u64,
         /// Most messages to read.
         messages_max: usize,
@@ -303,6 +306,11 @@ pub enum Output {
         /// The headers, with the message id and the expected last sequence.
         headers: Headers,
         payload: Bytes,
+    },
+    /// Request the deletion for an erased aggregate again, because it has got a claim since.
+    DeleteClaims {
+        /// The subject of the aggregate.
+        subject: String,
     },
     /// Answer a caller.
     Reply {
@@ -371,9 +379,16 @@ enum Task {
     Decide,
     Read,
     AcceptGaps(Reason),
-    Erase(Reason),
+    Erase {
+        reason: Reason,
+        may_be_new: bool,
+    },
     /// Claims the unique values of the present state.
     Claim,
+    /// Appends a claim, if the last one for its value has this sequence.
+    AppendClaim {
+        last_seq: u64,
+    },
     /// Makes sure that the event log has a message after this sequence, so that no append can expect it any more.
     ExpireClaim {
         after: u64,
@@ -526,9 +541,13 @@ impl Machine for Aggregate {
             Input::GapAccepted { request, command, reason } => {
                 self.on_commanded(now, Requester::Caller(request), command, Task::AcceptGaps(reason), cx)
             }
-            Input::ErasureRequested { request, command, reason } => {
-                self.on_commanded(now, Requester::Caller(request), command, Task::Erase(reason), cx)
-            }
+            Input::ErasureRequested { request, command, reason, may_be_new } => self.on_commanded(
+                now,
+                Requester::Caller(request),
+                command,
+                Task::Erase { reason, may_be_new },
+                cx,
+            ),
             Input::ClaimRequested { request, command } => {
                 self.on_commanded(now, Requester::Caller(request), command, Task::Claim, cx)
             }

@@ -351,7 +351,7 @@ impl fmt::Display for AfterGaps {
             return write!(
                 f,
                 "sequence {}: other events already have version {from}. Drop this message with \
-                 `cloudlysis aggregate accept-gap`. Sagas may have reacted to its events: check that before you send them again",
+                 `cloudlysis aggregate accept-gap`. Check that no saga has reacted to its events before you send them again",
                 self.seq
             );
         }

@@ -110,7 +110,7 @@ impl Aggregate {
         }
         if queue.waiting.is_empty() {
             self.queues.remove(key);
-            return Ok(());
+            return if key.is_claim() { super::unique::forget_claim(key, cx) } else { Ok(()) };
         }
 
         if self.scheduler.must_wait(&key.tenant) {

@@ -5,7 +5,7 @@
 //!
 //! Not here: a request without a reply. Then the adapter interrupts the reading.
 
-use super::{StoredEvents, Tail};
+use super::{Claim, StoredEvents, Tail};
 
 /// The number of messages that are requested one by one, before a consumer is used.
 const ONE_BY_ONE_MAX: usize = 8;
@@ -19,12 +19,16 @@ pub struct TailReader {
 }
 
 impl TailReader {
+    /// As the first sequence to read, it asks for the last claim of a value. That may be the copy of an older one, so the
+    /// reading continues behind the claim that it follows.
+    pub const LAST: u64 = 0;
+
     #[must_use]
     pub const fn new(from_seq: u64, messages_max: usize) -> Self {
         Self { from_seq, messages_max, messages: Vec::new() }
     }
 
-    /// The sequence from which the next message is requested.
+    /// The sequence from which the next message is requested, or [`LAST`](Self::LAST).
     #[must_use]
     pub fn next_seq(&self) -> u64 {
         self.messages.last().map_or(self.from_seq, |message| message.seq + 1)
@@ -38,7 +42,14 @@ impl TailReader {
 
     /// Takes the next message, or `None` if the leader has no more. Returns the tail when the reading ends.
     pub fn on_message(&mut self, message: Option<StoredEvents>) -> Option<Tail> {
-        let complete = message.is_none();
+        if self.from_seq == Self::LAST
+            && let Some(follows) = message.as_ref().and_then(Claim::predecessor)
+        {
+            self.from_seq = follows + 1;
+            return None;
+        }
+
+        let complete = message.is_none() || self.from_seq == Self::LAST;
         self.messages.extend(message);
         let ends = complete || self.messages.len() >= self.messages_max;
         ends.then(|| Tail { messages: std::mem::take(&mut self.messages), complete })

@@ -14,6 +14,10 @@
 //! expects. Once the holder has a later message, that append cannot be stored any more, and its state says whether it has the
 //! value. So nothing is ever released: a value is free as soon as its holder has changed or was erased.
 //!
+//! The erasure of a holder deletes its claims, because their subjects confirm a guessed value. So only the last claim of a value
+//! is read, it is compared by its sequence, and its rows stay only while a command uses it. A command that has claimed
+//! a value while its aggregate was erased requests the deletion again.
+//!
 //! A node can fail between the claim and the append. Then the claim is expired: a refusal is recorded in the event log of
 //! the holder. Time only decides when that happens, and never who gets a value.
 //!
@@ -29,13 +33,16 @@
 use super::append::NewEvents;
 use super::command::program_failed;
 use super::registry::faults;
-use super::{Aggregate, AggregateKey, Input, Output, PendingCommand, Record, Reply, Requester, Task};
+use super::{
+    Aggregate, AggregateKey, Input, Output, PendingCommand, Record, Reply, Requester, StoredEvents, Task,
+    keys,
+};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::store::Table;
 use cloudlysis_machine::time::{Mono, Now};
 use cloudlysis_machine::wire::envelope::{AGGREGATE_ERASED, Command};
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name};
-use cloudlysis_machine::wire::precondition::{Precondition, Versions};
 use cloudlysis_manifest::manifest::{AggregateDef, CLAIMS, UniqueValue, taken_code};
 use cloudlysis_manifest::program::contract::Refusal;
 use serde::{Deserialize, Serialize};
@@ -57,10 +64,22 @@ pub(super) type ClaimId = u64;
 
 /// The state of a claim.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-struct Claim {
-    holder: EntityId,
+pub struct Claim {
+    pub holder: EntityId,
+    /// Earlier releases did not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub holder_type: Option<Name>,
     /// The sequence that the append of the holder expects.
     after: u64,
+    /// The sequence of the claim before it, or 0. Earlier releases did not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    follows: Option<u64>,
+}
+
+impl Claim {
+    pub(super) fn predecessor(stored: &StoredEvents) -> Option<u64> {
+        serde_json::from_slice::<Value>(&stored.payload).ok()?["payload"]["follows"].as_u64()
+    }
 }
 
 /// What a command has learnt about the values that it wants.
@@ -85,7 +104,7 @@ pub(super) enum Obstacle {
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Step {
     ReadClaim,
-    ReadHolder { claim: Claim, version: u64 },
+    ReadHolder { claim: Claim, last_seq: u64 },
     Expire(Claim),
     Append,
 }
@@ -93,8 +112,8 @@ enum Step {
 /// A value that was found to be free.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Free {
-    /// The version of its claim. Ours is appended only if that is still the last one.
-    version: u64,
+    /// The sequence of its last claim, or 0. Ours is appended only if that is still the last one.
+    last_seq: u64,
     /// The sequence for our claim.
     after: u64,
 }
@@ -152,6 +171,10 @@ impl Claims {
 }
 
 impl KnownClaims {
+    pub(super) const fn has_claimed(&self) -> bool {
+        !self.claimed.is_empty()
+    }
+
     /// What keeps an append that expects the sequence `after` from getting these values.
     fn obstacle(&self, wanted: Vec<UniqueValue>, after: u64) -> Option<Obstacle> {
         if let Some(UniqueValue { name, .. }) = self.taken.as_ref().filter(|taken| wanted.contains(taken)) {
@@ -186,40 +209,45 @@ impl Claimant {
         match &self.step {
             Step::ReadClaim => (request(&claims, &self.values[self.free.len()].claim, &[]), Task::Read),
             Step::ReadHolder { claim, .. } => (request(&own.aggregate, &claim.holder, &[]), Task::Read),
-            Step::Expire(Claim { holder, after }) => (
+            Step::Expire(Claim { holder, after, .. }) => (
                 request(&own.aggregate, holder, &["expire", &after.to_string()]),
                 Task::ExpireClaim { after: *after },
             ),
             Step::Append => {
-                let Free { version, after } = self.free[self.claimed];
-                let step = ["claim", &version.to_string(), &after.to_string()];
+                let Free { last_seq, after } = self.free[self.claimed];
+                let step = ["claim", &last_seq.to_string(), &after.to_string()];
+                let claim = Claim {
+                    holder: own.id.clone(),
+                    holder_type: Some(own.aggregate.clone()),
+                    after,
+                    follows: Some(last_seq),
+                };
                 let command = Command {
-                    payload: json!(Claim { holder: own.id.clone(), after }),
-                    precondition: Some(at_version(version)),
+                    payload: json!(claim),
                     ..request(&claims, &self.values[self.claimed].claim, &step)
                 };
-                (command, Task::Decide)
+                (command, Task::AppendClaim { last_seq })
             }
         }
     }
 
-    /// Handles the state of a claim, and its version.
-    fn on_claim(&mut self, state: Option<Value>, version: u64) -> Next {
+    /// Handles the last claim of a value, and its sequence.
+    fn on_claim(&mut self, state: Option<Value>, last_seq: u64) -> Next {
         match state.map(serde_json::from_value::<Claim>) {
-            None => self.on_free(version, self.after),
+            None => self.on_free(last_seq, self.after),
             // Another node may still send an append for the later of the two sequences.
             Some(Ok(claim)) if claim.holder == self.pending.command.id => {
-                self.on_free(version, self.after.max(claim.after))
+                self.on_free(last_seq, self.after.max(claim.after))
             }
-            Some(Ok(claim)) => Next::Request(Step::ReadHolder { claim, version }),
+            Some(Ok(claim)) => Next::Request(Step::ReadHolder { claim, last_seq }),
             Some(Err(error)) => {
                 Next::Response(Reply::Unreadable { detail: format!("the claim of a unique value: {error}") })
             }
         }
     }
 
-    fn on_free(&mut self, version: u64, after: u64) -> Next {
-        self.free.push(Free { version, after });
+    fn on_free(&mut self, last_seq: u64, after: u64) -> Next {
+        self.free.push(Free { last_seq, after });
         Next::Request(if self.free.len() < self.values.len() { Step::ReadClaim } else { Step::Append })
     }
 
@@ -247,11 +275,16 @@ impl Claimant {
     }
 }
 
-fn at_version(version: u64) -> Precondition {
-    match version {
-        0 => Precondition { if_match: None, if_none_match: Some(Versions::Any) },
-        version => Precondition { if_match: Some(Versions::OneOf(vec![version])), if_none_match: None },
+impl AggregateKey {
+    pub(super) fn is_claim(&self) -> bool {
+        self.kind.as_str() == CLAIMS
     }
+}
+
+/// Removes the rows of a claim that no command uses any more.
+pub(super) fn forget_claim(key: &AggregateKey, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
+    cx.delete(Table::Aggregate, &keys::aggregate(&key.tenant, &key.kind, &key.id));
+    Table::Command.delete_all(&keys::commands_of(key), cx)
 }
 
 impl Aggregate {
@@ -288,7 +321,10 @@ impl Aggregate {
         obstacle: Obstacle,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<(), Halt> {
+        let has_read_tail = self.queues.current(key).is_some_and(|current| current.has_read_tail);
         match obstacle {
+            // The aggregate may be erased, and then a claim would tie its id to the value again.
+            Obstacle::Unclaimed(_) if !has_read_tail => self.load(now, key, record.last_seq + 1, cx),
             Obstacle::Unclaimed(values) => self.start_claim(key, record.last_seq, values, cx),
             Obstacle::Taken(refusal) => self.refuse_if_current(now, key, definition, record, refusal, cx)?,
             Obstacle::Failed(failure) => self.fail_if_current(now, key, record.last_seq, failure, cx),
@@ -432,10 +468,10 @@ impl Aggregate {
 
     fn next_step(&self, now: Now, claimant: &mut Claimant, reply: Reply) -> Next {
         // A read is refused if its aggregate has no events, or is erased.
-        let (seq, version, state) = match reply {
-            Reply::Accepted { seq, version, reply, .. } => (seq, version, reply),
-            Reply::Refused(refusal) if refusal.code == AGGREGATE_ERASED => (u64::MAX, 0, None),
-            Reply::Refused(_) => (0, 0, None),
+        let (seq, state) = match reply {
+            Reply::Accepted { seq, reply, .. } => (seq, reply),
+            Reply::Refused(refusal) if refusal.code == AGGREGATE_ERASED => (u64::MAX, None),
+            Reply::Refused(_) => (0, None),
             Reply::PreconditionFailed { .. } => return claimant.start_again(),
             // Only a claim may have been stored. The command itself was not carried out.
             Reply::Unknown => return Next::Response(Reply::Busy { reason: "broker_unavailable" }),
@@ -445,8 +481,8 @@ impl Aggregate {
         };
 
         match claimant.step.clone() {
-            Step::ReadClaim => claimant.on_claim(state, version),
-            Step::ReadHolder { claim, version } => {
+            Step::ReadClaim => claimant.on_claim(state, seq),
+            Step::ReadHolder { claim, last_seq } => {
                 let value = &claimant.values[claimant.free.len()];
                 let definition = self.config.definitions.get(&claimant.pending.command.aggregate);
                 let has_value = definition.zip(state).is_some_and(|(definition, state)| {
@@ -457,7 +493,7 @@ impl Aggregate {
                 if has_value {
                     Next::Decide(KnownClaims { taken: Some(value.clone()), ..KnownClaims::default() })
                 } else if seq > claim.after || self.config.faults.has(faults::AGGREGATE_TAKES_OPEN_CLAIM) {
-                    claimant.on_free(version, claimant.after)
+                    claimant.on_free(last_seq, claimant.after)
                 } else {
                     claimant.on_open(now, claim)
                 }

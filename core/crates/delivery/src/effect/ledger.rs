@@ -312,10 +312,42 @@ impl LedgerRow {
         self.failures.push(FailedAttempt { attempt: self.attempts, at, error });
     }
 
-    /// The row without what a service has responded, which can repeat erased data.
+    /// The row of a settled effect without what a service has responded, which can repeat erased data.
     #[must_use]
-    pub fn encode_without_responses(&self) -> Vec<u8> {
-        Self { last: None, failures: Vec::new(), response: None, ..self.clone() }.encode()
+    pub fn without_responses(self) -> Self {
+        // All fields are named, so that the compiler asks about a new one. A settled effect has no call.
+        let Self {
+            effect,
+            phase,
+            attempts,
+            ambiguous,
+            since,
+            called_at,
+            in_doubt,
+            intervention,
+            call,
+            job,
+            lease,
+            last: _,
+            failures: _,
+            response: _,
+        } = self;
+        Self {
+            effect,
+            phase,
+            attempts,
+            ambiguous,
+            since,
+            called_at,
+            in_doubt,
+            intervention,
+            call,
+            job,
+            lease,
+            last: None,
+            failures: Vec::new(),
+            response: None,
+        }
     }
 
     #[must_use]

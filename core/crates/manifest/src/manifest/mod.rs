@@ -85,7 +85,7 @@ pub use projection::{ProjectionDef, ProjectionSource};
 pub use public_address::is_public;
 pub use renamed::{EventNames, StoredEventNames, Upcast};
 pub use request::{BuiltinRequest, EffectRequest, HttpRequest, NatsRequest};
-pub use saga::SagaDef;
+pub use saga::{SagaDef, StepSources};
 pub use schedule::{CatchUp, Overlap, ROWS_MAX, ScheduleDef, ScheduleTarget};
 pub use schemas::{PayloadSchemas, SagaSchemas};
 pub use secret::{Credential, SecretHeader, SecretName, SecretPart};

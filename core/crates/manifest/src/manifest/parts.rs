@@ -11,6 +11,7 @@ use super::projection::ProjectionDef;
 use super::renamed::EventNames;
 use super::request::why_forbidden;
 use super::saga::SagaDef;
+use super::saga::StepSources;
 use super::schedule::{ROWS_MAX, ScheduleDef, ScheduleTarget};
 use super::trigger::{Trigger, WorkKind, WorkOutcome};
 use super::types::{self, Subject, Types};
@@ -193,11 +194,23 @@ impl Parts {
             .defs()
             .filter_map(|def| Some((def.name.clone(), def.response.clone()?)))
             .collect_tree();
+        let step_sources = Arc::new(self.step_sources());
         for (_, _, def) in self.sagas.entries_mut() {
             def.set_types(&responses, schema_files);
             def.names = names.clone();
+            def.step_sources = Arc::clone(&step_sources);
         }
         types
+    }
+
+    fn step_sources(&self) -> StepSources {
+        let carries_data = |def: &&AggregateDef| {
+            !def.personal.is_empty() || def.commands.values().any(|program| program.has_section("reply"))
+        };
+        StepSources {
+            views: self.projections.defs().map(|def| (def.name.clone(), def.aggregates())).collect_tree(),
+            commands: self.aggregates.defs().filter(carries_data).map(|def| def.name.clone()).collect_tree(),
+        }
     }
 
     /// The names that its sagas, schedules and webhooks have as callers.
@@ -465,21 +478,13 @@ impl Parts {
 
     fn check_read(&self, source: &ReadSource, span: Span, reader: &mut Reader<'_>) {
         match source {
-            ReadSource::Aggregate(name) => match self.aggregates.get(name) {
-                Some(def) if !def.personal.is_empty() => {
-                    let message =
-                        format!("this step keeps the personal fields of `{name}` in the history of its saga");
-                    let help =
-                        "read a view without these fields: an erasure does not reach what a step has read";
-                    reader.warning(span, message, Some(help.to_owned()));
-                }
-                Some(_) => {}
-                None => self.aggregates.report_unknown(name, span, reader),
-            },
+            ReadSource::Aggregate(name) if self.aggregates.get(name).is_none() => {
+                self.aggregates.report_unknown(name, span, reader);
+            }
             ReadSource::View(name) if self.projections.get(name).is_none() => {
                 self.projections.report_unknown(name, span, reader);
             }
-            ReadSource::View(_) => {}
+            ReadSource::Aggregate(_) | ReadSource::View(_) => {}
         }
     }
 }

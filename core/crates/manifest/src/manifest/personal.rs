@@ -6,16 +6,19 @@
 //! | a row of a view | the erasure removes the row, or the program for `erased` can find the row and removes the field |
 //! | the state of a saga | the program for `erased` ends the instance or removes the field, or it waits only for its own steps |
 //! | the id of a saga instance | it is always kept |
+//! | a saga that reads a view | the row has the id of the aggregate |
 //! | a command for another aggregate | that aggregate has personal fields too |
 //!
 //! A field of an event that is an unchanged copy of a personal field is personal too.
 //!
-//! Limit: native programs are not examined, nor what a service does with the payload of an effect.
+//! Limit: native programs are not examined, nor what a service does with the payload of an effect. A field is not followed
+//! through a child saga or an item of a list.
 
 use super::aggregate::AggregateDef;
 use super::parts::Parts;
 use super::types::{Subject, Types};
-use super::{ProjectionDef, ProjectionSource, SagaDef, SagaProgram, Trigger, WorkKind};
+use super::{ProjectionDef, ProjectionSource, SagaDef, SagaProgram, Trigger, WorkKind, WorkOutcome};
+use crate::program::contract::ReadSource;
 use crate::program::dag::{Copied, DagProgram, Expression};
 use crate::program::reader::Reader;
 use crate::source::Diagnostic;
@@ -56,6 +59,7 @@ pub(super) fn check(parts: &Parts, types: &Types, warnings: &mut Vec<Diagnostic>
                 let reader = &mut Reader::new(file, warnings);
                 field.check_correlation(saga, node.field("correlate").unwrap_or(node).span, reader);
                 field.check_saga(saga, parts, reader);
+                field.check_reads(saga, parts, reader);
             }
         }
     }
@@ -128,6 +132,20 @@ impl PersonalField<'_> {
         reader.warning(span, message, Some(help));
     }
 
+    /// The parts of a row that get the field from an event.
+    fn copies_in_row<'s>(&self, source: &'s ProjectionSource) -> Vec<Copied<'s>> {
+        // The id of a row is stored with anything that the row has.
+        let is_in_id = source.view_id.reads.touches(&["event", "payload", self.name]);
+        let is_in_item = source.has_items_of(self.name);
+        let is_read = |copied: &Copied<'_>| {
+            is_in_id || self.is_read_by(copied) || (is_in_item && copied.reads(&["item"]))
+        };
+
+        let mut copies = source.project.copies();
+        copies.retain(|copied| copied.section != "delete" && is_read(copied));
+        copies
+    }
+
     fn check_view(&self, view: &ProjectionDef, reader: &mut Reader<'_>) {
         let on_erased = view.on.get(&self.erased());
         for ((aggregate, event), source) in &view.on {
@@ -137,23 +155,15 @@ impl PersonalField<'_> {
                 continue;
             }
 
-            // The id of a row is stored with anything that the row has.
-            let is_in_id = source.view_id.reads.touches(&["event", "payload", self.name]);
-            let is_in_item = source.has_items_of(self.name);
-            let is_read = |copied: &&Copied<'_>| {
-                is_in_id || self.is_read_by(copied) || (is_in_item && copied.reads(&["item"]))
-            };
-
             let is_kept = |copied: &&Copied<'_>| {
                 let removes = |erased: &ProjectionSource| {
                     self.is_removed_by(&erased.project, &["delete", "view"], copied)
                         && !self.is_copied_again_by(&erased.project, copied)
                 };
-                copied.section != "delete" && !(can_be_found && on_erased.is_some_and(removes))
+                !(can_be_found && on_erased.is_some_and(removes))
             };
 
-            let copies = source.project.copies();
-            if let Some(copied) = copies.iter().filter(is_read).find(is_kept) {
+            if let Some(copied) = self.copies_in_row(source).iter().find(is_kept) {
                 let help = if can_be_found {
                     format!("remove it in `{aggregate}.{ERASED}`")
                 } else {
@@ -177,7 +187,7 @@ impl PersonalField<'_> {
     }
 
     fn check_saga(&self, saga: &SagaDef, parts: &Parts, reader: &mut Reader<'_>) {
-        let copies = self.copies_in_saga(saga);
+        let copies = self.copies_in_saga(saga, parts);
 
         let mut correlations = saga.correlate.iter().filter(|((kind, event), _)| self.is_in(kind, event));
         let can_be_found = correlations.all(|(_, correlation)| is_found_without_payload(correlation));
@@ -207,28 +217,81 @@ impl PersonalField<'_> {
                 );
                 self.warn(copied.span, &format!("aggregate `{aggregate}`"), help, reader);
             }
-            if let Some((_, WorkKind::Saga { saga: child })) = work {
-                let help =
-                    "send only the id: an erasure does not reach the payload of a child saga".to_owned();
-                self.warn(copied.span, &format!("saga `{child}`"), help, reader);
+        }
+    }
+
+    /// An erasure finds the instances that have read a row by the id of that row.
+    fn check_reads(&self, saga: &SagaDef, parts: &Parts, reader: &mut Reader<'_>) {
+        for (work, span) in saga.works.values() {
+            let WorkKind::Read { source: ReadSource::View(view) } = work else { continue };
+            if parts
+                .projections
+                .get(view)
+                .is_some_and(|view| self.sources_in(view).any(|source| !source.has_aggregate_id()))
+            {
+                let help = format!(
+                    "the rows of `{view}` do not have `event.aggregate_id` as their id: read the aggregate, or a view with that id"
+                );
+                self.warn(*span, &format!("saga `{}`", saga.name), help, reader);
             }
         }
     }
 
-    /// The parts of the outputs of a saga that get the field, from an event or through its state.
-    fn copies_in_saga<'s>(&self, saga: &'s SagaDef) -> Vec<Copied<'s>> {
-        let on_event = saga.on_event.iter().map(|(trigger, program)| {
-            let has_field =
-                matches!(trigger, Trigger::Event { aggregate, event } if self.is_in(aggregate, event));
-            (has_field, program)
-        });
+    /// The programs of a view that store the field.
+    fn sources_in<'v>(&self, view: &'v ProjectionDef) -> impl Iterator<Item = &'v ProjectionSource> {
+        let of_events = view.on.iter().filter(|((aggregate, event), _)| self.is_in(aggregate, event));
+        of_events.map(|(_, source)| source).filter(|source| !self.copies_in_row(source).is_empty())
+    }
+
+    /// Where the input of a program of a saga has the field: in an event, a reply, or what a step has read.
+    fn path_in(&self, trigger: &Trigger, saga: &SagaDef, parts: &Parts) -> Option<Vec<&str>> {
+        let in_payload = vec!["event", "payload", self.name];
+        let (work, outcome) = match trigger {
+            Trigger::Event { aggregate, event } => return self.is_in(aggregate, event).then_some(in_payload),
+            Trigger::Work { work, outcome } => (&saga.works.get(work)?.0, outcome),
+            Trigger::Timer { .. }
+            | Trigger::Signal { .. }
+            | Trigger::Schedule { .. }
+            | Trigger::Parent { .. } => return None,
+        };
+
+        match (work, outcome) {
+            (WorkKind::Command { aggregate, command }, WorkOutcome::Accepted)
+                if *aggregate == self.aggregate.name =>
+            {
+                let has_reply = self.aggregate.commands.get(command)?.has_section("reply");
+                has_reply.then(|| vec!["event", "payload", "reply", self.name])
+            }
+            (WorkKind::Read { source: ReadSource::Aggregate(aggregate) }, WorkOutcome::Succeeded) => {
+                (*aggregate == self.aggregate.name).then_some(in_payload)
+            }
+            (WorkKind::Read { source: ReadSource::View(view) }, WorkOutcome::Succeeded) => {
+                self.sources_in(parts.projections.get(view)?).next().map(|_| in_payload)
+            }
+            (
+                WorkKind::Command { .. }
+                | WorkKind::Read { .. }
+                | WorkKind::Effect { .. }
+                | WorkKind::Saga { .. },
+                _,
+            ) => None,
+        }
+    }
+
+    /// The parts of the outputs of a saga that get the field, from an input or through its state.
+    fn copies_in_saga<'s>(&self, saga: &'s SagaDef, parts: &Parts) -> Vec<Copied<'s>> {
+        let on_event =
+            saga.on_event.iter().map(|(trigger, program)| (self.path_in(trigger, saga, parts), program));
         let mut others = Vec::new();
         let mut found = Vec::new();
-        for (has_field, program) in on_event.chain(saga.compensation.values().map(|program| (false, program)))
-        {
+        for (path, program) in on_event.chain(saga.compensation.values().map(|program| (None, program))) {
             let SagaProgram::Written(program) = program else { continue };
             for copied in program.copies() {
-                if has_field && self.is_read_by(&copied) { found.push(copied) } else { others.push(copied) }
+                if path.as_ref().is_some_and(|path| copied.reads(path)) {
+                    found.push(copied)
+                } else {
+                    others.push(copied)
+                }
             }
         }
 

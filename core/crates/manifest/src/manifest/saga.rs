@@ -33,6 +33,7 @@ use super::searchable;
 use super::timer::{self, FIRED, SIGNAL};
 use super::trigger::{ParentEvent, SCHEDULE, Trigger, WorkKind, WorkOutcome};
 use super::work_item::collect_works;
+use crate::program::contract::ReadSource;
 use crate::program::contract::{COMPENSATION, ON_EVENT};
 use crate::program::dag::Expression;
 use crate::program::reader::{Fields, Reader};
@@ -41,6 +42,16 @@ use crate::source::yaml::{Key, Node, Span};
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::{Name, derive_hex};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The aggregates of an application whose data the steps of sagas can get.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct StepSources {
+    /// The types whose events each view reads.
+    pub(super) views: BTreeMap<Name, Vec<Name>>,
+    /// The types whose commands carry data: they have personal fields, or replies.
+    pub(super) commands: BTreeSet<Name>,
+}
 
 #[derive(Clone, PartialEq, Debug)]
 pub struct SagaDef {
@@ -70,6 +81,8 @@ pub struct SagaDef {
     /// What it needs of the types of its application, as JSON. It is stored beside `canonical`.
     pub types: Option<String>,
     pub names: EventNames,
+    /// Earlier definitions get it from those of today.
+    pub step_sources: Arc<StepSources>,
     /// The work items that the saga may start, with their positions.
     pub(crate) works: BTreeMap<Name, (WorkKind, Span)>,
 }
@@ -159,6 +172,7 @@ impl SagaDef {
             hash,
             types: None,
             names: EventNames::default(),
+            step_sources: Arc::default(),
             works,
         })
     }
@@ -189,6 +203,31 @@ impl SagaDef {
     pub fn aggregates(&self) -> Vec<Name> {
         let mut kinds: Vec<Name> = self.correlate.keys().map(|(kind, _)| kind.clone()).collect();
         kinds.dedup();
+        kinds
+    }
+
+    /// The types of the aggregates whose data a read can return.
+    #[must_use]
+    pub fn types_behind<'d>(&'d self, source: &'d ReadSource) -> &'d [Name] {
+        match source {
+            ReadSource::Aggregate(kind) => std::slice::from_ref(kind),
+            ReadSource::View(view) => self.step_sources.views.get(view).map_or(&[], Vec::as_slice),
+        }
+    }
+
+    /// The types of the aggregates whose data an instance can have: through events, commands and reads.
+    #[must_use]
+    pub fn source_types(&self) -> Vec<Name> {
+        let mut kinds = self.aggregates();
+        for (_, work) in self.steps() {
+            match work {
+                WorkKind::Command { aggregate, .. } => {
+                    kinds.extend(self.step_sources.commands.get(aggregate).cloned())
+                }
+                WorkKind::Read { source } => kinds.extend_from_slice(self.types_behind(source)),
+                WorkKind::Effect { .. } | WorkKind::Saga { .. } => {}
+            }
+        }
         kinds
     }
 

@@ -17,6 +17,7 @@ use super::{Input, JetStream, Output, Response, stream_config, upstream};
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::store::ReadTxn;
+use cloudlysis_machine::store::{ERASED_AT, Table};
 use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::subject::Filter;
 use std::collections::BTreeMap;
@@ -279,6 +280,11 @@ impl JetStream {
                 purged.truncate(purged.len().saturating_sub(usize::try_from(keep).unwrap_or(usize::MAX)));
             }
             (None, None) => {}
+        }
+        // A runner purges its journal some time after an erasure, and that has copies of the erased data.
+        let follows_erasure = cx.txn().get(Table::Meta, ERASED_AT).is_ok_and(|stamp| stamp.is_some());
+        if follows_erasure && stream.is_durable() && !purged.is_empty() {
+            cx.remove_copies(now);
         }
         let messages = self.purge_messages(now, &name, &purged, cx);
 

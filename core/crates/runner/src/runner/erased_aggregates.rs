@@ -1,13 +1,12 @@
-//! Removes the data of erased aggregates from the instances and dead letters that have received their events.
+//! Removes the data of erased aggregates from the instances and dead letters that have it.
 //!
 //! ```text
 //! `erased` ─► pending ─► a pass: dead letters ─► instances ─► dead letters ─► no longer pending ─► holders
-//!                                      └────────── those with its events become holders ──────────────┘
+//!                                      └────────── those with its data become holders ────────────────┘
 //! ```
 //!
-//! No index leads from an aggregate to its instances: it would cost something for every event. So one pass reads all
-//! instances of their tenants, for all pending aggregates together. It reads the dead letters twice, because messages can move
-//! between them and the instances meanwhile.
+//! One pass searches for all pending aggregates together. The index of sources gives it their instances. It reads the dead
+//! letters twice, because messages can move between them and the instances meanwhile.
 //!
 //! A holder loses its data when it has finished. Until then it is checked again whenever something ends.
 //!
@@ -18,21 +17,23 @@
 //! Limits: `ROWS_MAX` rows in one step, and `AGGREGATES_MAX` aggregates in one pass. The pause after a pass is
 //! `PAUSE_FACTOR` times as long as the pass.
 
+use super::erasure_report::{Holder, Times, holders};
 use super::route::correlate::deliver_stored_to_saga;
 use crate::runner::Cx;
+use crate::saga::index::lookup::{Found, Lookup};
+use crate::saga::instance::sources::{Source, Sources};
 use crate::saga::recovery::erase_kept_messages;
-use crate::saga::store::erase::{self, Source};
-use crate::saga::store::{compressed, earlier_runs};
-use crate::saga::{Instance, Sagas, cause_of, keys};
+use crate::saga::store::{compressed, earlier_runs, erase};
+use crate::saga::{Incoming, Instance, InstanceKey, Sagas, cause_of, keys};
 use cloudlysis_consumer::dead_letters::release::ReleasedMessage;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters, Subject};
 use cloudlysis_consumer::fairness::Fairness;
 use cloudlysis_machine::wire::envelope::EventMessage;
 use cloudlysis_machine::wire::headers::Headers;
-use cloudlysis_machine::wire::id::{EntityId, Name, TenantId, derive_hex};
-use cloudlysis_machine::wire::keys::{compose, parse_named};
+use cloudlysis_machine::wire::id::{Name, TenantId};
+use cloudlysis_machine::wire::keys::parse_named;
 use cloudlysis_machine::wire::subject::Route;
-use cloudlysis_machine::{CollectTree, Mono, Now, ReadTxn, Result, StoreCx, Table};
+use cloudlysis_machine::{CollectTree, Mono, Now, ReadTxn, Result, StoreCx, Table, Wall};
 use std::collections::BTreeSet;
 
 const ROWS_MAX: usize = 64;
@@ -45,64 +46,13 @@ const STEP_PAUSE_MS: u64 = 1;
 /// The time for which a pass waits for further erasures, or for deferred messages, in milliseconds.
 const DELAY_MS: u64 = 250;
 
-const PENDING: &str = "erased:";
-const HOLDER: &[u8] = b"holder:";
-
-/// The tenant, the saga and the correlation id.
-type InstanceKey = (TenantId, Name, EntityId);
-
-fn pending_key(tenant: &TenantId, (kind, id): &Source) -> Vec<u8> {
-    compose("erased", &[tenant.as_str(), kind.as_str(), id.as_str()])
-}
-
-/// The prefix of the holders of an aggregate. Two ids are too long for a key, so it has a hash.
-fn holders_prefix(tenant: &TenantId, (kind, id): &Source) -> Vec<u8> {
-    [compose("holder", &[tenant.as_str(), &derive_hex(&[kind.as_str(), id.as_str()])]), vec![b':']].concat()
-}
-
-/// What a runner still has of an erased aggregate.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Remains {
-    /// Its instances are still searched for.
-    pub is_pending: bool,
-    /// The sagas and correlation ids of instances that are open, have a step in flight, or have dead letters.
-    pub instances: Vec<(Name, EntityId)>,
-}
-
-/// Reads what is left of an aggregate, with at most `max` instances.
-pub fn remains(txn: &dyn ReadTxn, tenant: &TenantId, source: &Source, max: usize) -> Result<Remains> {
-    let holders = rows_after(txn, Table::Erasure, &holders_prefix(tenant, source), b"", max)?;
-    let instances = holders.iter().filter_map(|(_, instance)| keys::parse_saga(instance));
-    Ok(Remains {
-        is_pending: txn.get(Table::Erasure, &pending_key(tenant, source))?.is_some(),
-        instances: instances.map(|(_, saga, correlation)| (saga, correlation)).collect(),
-    })
-}
-
 /// Whether another producer has published this message after its aggregate was erased. No saga gets it.
 pub(super) fn follows_erasure(message: &EventMessage, stream_seq: u64, txn: &dyn ReadTxn) -> Result<bool> {
-    let key = pending_key(&message.tenant, &(message.aggregate.clone(), message.id.clone()));
+    let key = keys::erased(&message.tenant, &(message.aggregate.clone(), message.id.clone()));
     Ok(txn
         .get(Table::SagaForgotten, &key)?
         .and_then(keys::parse_position)
         .is_some_and(|seq| seq < stream_seq))
-}
-
-type Row = (Vec<u8>, Vec<u8>);
-
-/// At most `max` rows with this prefix, after a key.
-fn rows_after(txn: &dyn ReadTxn, table: Table, prefix: &[u8], after: &[u8], max: usize) -> Result<Vec<Row>> {
-    let mut rows = Vec::new();
-    let mut bytes = 0;
-    for row in table.rows(txn, prefix).after(after).take(max) {
-        let (key, row) = row?;
-        bytes += compressed::content_bytes(&row).unwrap_or(row.len());
-        rows.push((key, row));
-        if bytes > BYTES_MAX {
-            break;
-        }
-    }
-    Ok(rows)
 }
 
 /// When the next step is due, and the pass that is running.
@@ -116,6 +66,8 @@ pub(super) struct Erasures {
     has_rows: bool,
     /// Something has happened that needs another pass after the running one.
     needs_pass: bool,
+    /// The time of the oldest erasure that still had a holder in the last pass.
+    held_since: Option<Wall>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -123,11 +75,13 @@ struct Pass {
     began_at: Mono,
     /// The keys of the pending rows at its beginning.
     aggregates: BTreeSet<Vec<u8>>,
-    /// The key prefixes of the instances that it has not read yet, one for each tenant.
-    unread: BTreeSet<Vec<u8>>,
+    /// The lookups that it has not finished.
+    lookups: BTreeSet<(TenantId, Lookup)>,
     stage: Stage,
     /// The last key that this stage has read.
     after: Vec<u8>,
+    /// The time of the oldest erasure whose holder had to stay.
+    held_since: Option<Wall>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -148,19 +102,27 @@ impl Erasures {
         self.due_at
     }
 
+    pub(super) const fn held_since(&self) -> Option<Wall> {
+        self.held_since
+    }
+
     /// Records an erased aggregate.
     pub(super) fn add(&mut self, now: Now, message: &EventMessage, stream_seq: u64, cx: &mut StoreCx<'_>) {
         let source = (message.aggregate.clone(), message.id.clone());
-        let key = pending_key(&message.tenant, &source);
+        let key = keys::erased(&message.tenant, &source);
         cx.put(Table::Erasure, &key, b"");
         cx.put(Table::SagaForgotten, &key, &keys::position(stream_seq));
-        cx.remove_copies(now);
 
         // If it is recorded again, the running pass may be past its new instances. So it is left to the next one.
         if let Some(pass) = &mut self.pass {
             pass.aggregates.remove(&key);
         }
 
+        self.on_row_added(now);
+    }
+
+    /// The table has got a pending aggregate, or a holder.
+    pub(super) fn on_row_added(&mut self, now: Now) {
         self.has_rows = true;
         self.check_again(now);
     }
@@ -186,6 +148,7 @@ impl Erasures {
         let took_ms = now.mono.as_ns().saturating_sub(pass.began_at.as_ns()) / 1_000_000;
         self.paused_until = now.mono.plus_ms(took_ms * PAUSE_FACTOR);
         self.has_rows = Table::Erasure.has_any(txn, b"")?;
+        self.held_since = pass.held_since;
         self.due_at = None;
         if self.needs_pass {
             self.check_again(now);
@@ -202,7 +165,7 @@ impl Erasures {
         fairness: &Fairness,
         cx: &mut Cx<'_>,
     ) -> Result<()> {
-        let Some(mut pass) = self.pass.take() else { return self.begin_pass(now, fairness, cx) };
+        let Some(mut pass) = self.pass.take() else { return self.begin_pass(now, sagas, fairness, cx) };
 
         let has_more = match pass.stage {
             Stage::DeadLetters | Stage::DeadLettersAgain => {
@@ -218,7 +181,7 @@ impl Erasures {
                 Stage::Instances => Stage::DeadLettersAgain,
                 Stage::DeadLettersAgain => Stage::Holders,
                 Stage::Holders => {
-                    pass.aggregates.iter().for_each(|key| cx.delete(Table::Erasure, key));
+                    pass.finish(now, cx)?;
                     return self.end_pass(now, &pass, cx.txn());
                 }
             };
@@ -228,16 +191,21 @@ impl Erasures {
         Ok(())
     }
 
-    /// Begins a pass. It leaves out the tenants with deferred messages: an earlier event may be among them.
-    fn begin_pass(&mut self, now: Now, fairness: &Fairness, cx: &mut Cx<'_>) -> Result<()> {
-        let pending = rows_after(cx.txn(), Table::Erasure, PENDING.as_bytes(), b"", AGGREGATES_MAX)?;
-        let is_deferred = |tenant: &TenantId| fairness.deadline(|flow| flow.tenant == *tenant).is_some();
+    /// Begins a pass. It leaves out the tenants with deferred messages, because an earlier event may be among them. It leaves
+    /// out all while the index is being built.
+    fn begin_pass(&mut self, now: Now, sagas: &Sagas, fairness: &Fairness, cx: &mut Cx<'_>) -> Result<()> {
+        let pending = Table::Erasure.rows(cx.txn(), keys::ERASED.as_bytes()).take(AGGREGATES_MAX);
+        let pending = pending.collect::<Result<Vec<_>>>()?;
+        let can_search = |tenant: &TenantId| {
+            sagas.instances.index.is_complete() && fairness.deadline(|flow| flow.tenant == *tenant).is_none()
+        };
 
         let mut pass = Pass::begin(now);
         for (key, _) in &pending {
-            if let Some((tenant, ..)) = parse_named(PENDING, key).filter(|(tenant, ..)| !is_deferred(tenant))
+            if let Some((tenant, kind, id)) =
+                parse_named(keys::ERASED, key).filter(|(tenant, ..)| can_search(tenant))
             {
-                pass.add(key, &tenant);
+                pass.add(&tenant, &(kind, id));
             }
         }
 
@@ -255,54 +223,106 @@ impl Pass {
         Self {
             began_at: now.mono,
             aggregates: BTreeSet::new(),
-            unread: BTreeSet::new(),
+            lookups: BTreeSet::new(),
             stage: Stage::Holders,
             after: Vec::new(),
+            held_since: None,
         }
     }
 
-    /// Makes it search for the aggregate with this pending row too.
-    fn add(&mut self, key: &[u8], tenant: &TenantId) {
-        self.aggregates.insert(key.to_vec());
-        self.unread.insert(keys::sagas_of_tenant(tenant));
+    /// Makes it search for this aggregate too.
+    fn add(&mut self, tenant: &TenantId, source: &Source) {
+        self.aggregates.insert(keys::erased(tenant, source));
+        self.lookups.extend(Lookup::all_for(source).map(|lookup| (tenant.clone(), lookup)));
         self.stage = Stage::DeadLetters;
     }
 
     fn is_erased(&self, tenant: &TenantId, source: &Source) -> bool {
-        self.aggregates.contains(&pending_key(tenant, source))
+        self.aggregates.contains(&keys::erased(tenant, source))
     }
 
-    /// Makes an instance a holder of each of these aggregates that is erased.
-    fn add_holder(&self, instance: &InstanceKey, sources: &BTreeSet<Source>, cx: &mut StoreCx<'_>) {
-        let (tenant, saga, correlation) = instance;
-        for source in sources.iter().filter(|source| self.is_erased(tenant, source)) {
-            let suffix = format!("{saga}:{}", correlation.token());
-            let key = [&holders_prefix(tenant, source), suffix.as_bytes()].concat();
-            cx.put(Table::Erasure, &key, &keys::saga(tenant, saga, correlation));
+    /// Its aggregates of these types.
+    fn of_types(&self, tenant: &TenantId, types: &[Name]) -> Vec<Source> {
+        let mut found = Vec::new();
+        for prefix in types.iter().map(|kind| keys::erased_of_type(tenant, kind)) {
+            let keys = self.aggregates.range(prefix.clone()..).take_while(|key| key.starts_with(&prefix));
+            found.extend(
+                keys.filter_map(|key| parse_named(keys::ERASED, key)).map(|(_, kind, id)| (kind, id)),
+            );
         }
+        found
     }
 
-    /// Reads the next instances. Returns whether there may be more.
-    fn search_instances(&mut self, now: Now, sagas: &Sagas, cx: &mut StoreCx<'_>) -> Result<bool> {
-        let Some(prefix) = self.unread.first() else { return Ok(false) };
-        let rows = rows_after(cx.txn(), Table::Saga, prefix, &self.after, ROWS_MAX)?;
-        if rows.is_empty() {
-            self.unread.pop_first();
-        }
+    /// Its aggregates among these sources, without those in rows.
+    fn among(&self, tenant: &TenantId, sources: &Sources) -> Vec<Source> {
+        let listed = sources.ids().filter(|source| self.is_erased(tenant, source)).cloned();
+        listed.chain(self.of_types(tenant, &sources.types)).collect()
+    }
 
-        for (key, row) in &rows {
-            self.after.clone_from(key);
-            let Some(instance) = keys::parse_saga(key) else { continue };
-            let (tenant, saga, correlation) = &instance;
-            let row = Instance::decode(row)?;
-            let key = (tenant, saga, correlation);
-            let mut sources = erase::sources(key, &row, &sagas.definitions, cx.txn())?;
-            if row.earlier_runs() > 0 {
-                sources.extend(earlier_runs::erase(now, key, |source| self.is_erased(tenant, source), cx)?);
+    /// Its aggregates are no longer pending.
+    fn finish(&self, now: Now, cx: &mut StoreCx<'_>) -> Result<()> {
+        for key in &self.aggregates {
+            cx.delete(Table::Erasure, key);
+            if let Some((tenant, kind, id)) = parse_named(keys::ERASED, key) {
+                Times::note_change(now, &keys::holders(&tenant, &(kind, id)), cx)?;
             }
-            self.add_holder(&instance, &sources, cx);
         }
-        Ok(!self.unread.is_empty())
+        Ok(())
+    }
+
+    /// Reads the next instances of the lookups. Returns whether there may be more.
+    fn search_instances(&mut self, now: Now, sagas: &mut Sagas, cx: &mut StoreCx<'_>) -> Result<bool> {
+        let mut bytes = 0;
+        for _ in 0..ROWS_MAX {
+            let Some((tenant, lookup)) = self.lookups.first() else { return Ok(false) };
+            let Some(Found { position, saga, correlation }) = lookup.next(tenant, &self.after, cx.txn())?
+            else {
+                self.lookups.pop_first();
+                self.after.clear();
+                continue;
+            };
+
+            bytes += self.examine_instance(now, (tenant, &saga, &correlation), sagas, cx)?;
+            self.after = position;
+            if bytes > BYTES_MAX {
+                break;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Makes an instance a holder of its erased sources, and removes their earlier results. Returns the size of its row.
+    fn examine_instance(
+        &self,
+        now: Now,
+        key: InstanceKey<'_>,
+        sagas: &mut Sagas,
+        cx: &mut StoreCx<'_>,
+    ) -> Result<usize> {
+        let (tenant, saga, correlation) = key;
+        let row_key = keys::saga(tenant, saga, correlation);
+        let Some(row) = cx.txn().get(Table::Saga, &row_key)? else { return Ok(0) };
+        let instance = Instance::decode(row)?;
+
+        let mut sources = erase::sources(key, &instance, &sagas.definitions, cx.txn())?;
+        if instance.earlier_runs() > 0 {
+            sources.add_all(&earlier_runs::erase(now, key, |run| !self.among(tenant, run).is_empty(), cx)?);
+        }
+
+        let mut erased = self.among(tenant, &sources);
+        for source in self.of_types(tenant, &sources.in_rows) {
+            if Sources::has_row(&row_key, &source, cx.txn())? {
+                erased.push(source);
+            }
+        }
+        erased.iter().for_each(|source| erase::add_holder(key, source, cx));
+
+        let is_listed = |source: &Source| sources.ids().any(|listed| listed == source);
+        if let Some(unlisted) = erased.iter().find(|source| !instance.status.is_final() && !is_listed(source))
+        {
+            sagas.instances.name_erased(&row_key, unlisted, cx)?;
+        }
+        Ok(compressed::content_bytes(row).unwrap_or(row.len()))
     }
 
     /// Reads the next blocked keys. Returns whether there may be more.
@@ -337,18 +357,23 @@ impl Pass {
                 Ok(self.is_erased(&tenant, &(kind, id)))
             }
             Some(Subject::Instance { tenant, saga, correlation }) => {
-                let mut sources = BTreeSet::new();
+                let mut sources = Sources::default();
                 let mut has_others = false;
                 DeadLetters::search(cx.txn(), key, |_, row| {
-                    has_others |= !erase::is_event_of(row, |source| self.is_erased(&tenant, source));
-                    sources.extend(erase::source_in(row));
+                    let message = Incoming::decode(row).ok();
+                    let is_erased = |source: &Source| self.is_erased(&tenant, source);
+                    has_others |=
+                        !message.as_ref().is_some_and(|message| erase::is_event_of(message, is_erased));
+                    message.iter().for_each(|message| message.add_sources_to(&mut sources));
                     None::<()>
                 })?;
 
                 let has_started =
                     cx.txn().get(Table::Saga, &keys::saga(&tenant, &saga, &correlation))?.is_some();
                 if has_started || has_others {
-                    self.add_holder(&(tenant, saga, correlation), &sources, cx);
+                    for source in self.among(&tenant, &sources) {
+                        erase::add_holder((&tenant, &saga, &correlation), &source, cx);
+                    }
                 }
                 Ok(!has_started && !has_others)
             }
@@ -358,16 +383,24 @@ impl Pass {
 
     /// Removes the data of the next holders that have finished. Returns whether there were any holders.
     fn erase_holders(&mut self, now: Now, sagas: &mut Sagas, cx: &mut Cx<'_>) -> Result<bool> {
-        let holders = rows_after(cx.txn(), Table::Erasure, HOLDER, &self.after, ROWS_MAX)?;
-        for (holder, instance) in &holders {
-            self.after.clone_from(holder);
-            let Some((tenant, saga, correlation)) = keys::parse_saga(instance) else { continue };
+        let holders = holders(cx.txn(), None, &self.after, ROWS_MAX)?;
+        for Holder { position, instance: (tenant, saga, correlation), erased_at } in &holders {
+            self.after.clone_from(position);
 
-            let is_blocked = DeadLetters::of_instance(cx.txn(), (&tenant, &saga, &correlation))?.is_some();
-            if !is_blocked && sagas.instances.erase_data((&tenant, &saga, &correlation), cx)? {
-                cx.delete(Table::Erasure, holder);
-                cx.remove_copies(now);
+            let key = (tenant, saga, correlation);
+            let is_erased = |source: &Source| keys::holder(key, source) == *position;
+            let is_blocked = DeadLetters::of_instance(cx.txn(), key)?.is_some();
+            if !is_blocked && sagas.instances.erase_source(now, key, &sagas.definitions, is_erased, cx)? {
+                cx.delete(Table::Erasure, position);
+                Times::note_change(now, position, cx)?;
+                continue;
             }
+
+            if erased_at.is_none() {
+                Times::note_change(now, position, cx)?;
+            }
+            let erased_at = erased_at.unwrap_or(now.wall);
+            self.held_since = Some(self.held_since.map_or(erased_at, |oldest| oldest.min(erased_at)));
         }
         Ok(!holders.is_empty())
     }

@@ -35,7 +35,8 @@ mod blocked;
 mod check;
 pub mod compression;
 mod config;
-pub mod erased_aggregates;
+mod erased_aggregates;
+pub mod erasure_report;
 pub mod operate;
 mod queries;
 mod recovery;
@@ -329,7 +330,7 @@ impl Machine for Runner {
         let mut sagas = Sagas::recover(&sagas, txn)?;
         sagas.instances.index.recover(incarnation, txn)?;
         placement::check_narrowing(config.narrows, &config.tenants, &config.erased, txn)?;
-        let read_types = ReadTypes::recover(txn)?;
+        let read_types = ReadTypes::recover(&sagas, txn)?;
         let streams = Streams::recover(&config, &sagas, &read_types, incarnation, txn)?;
 
         // Nothing is sent or called until the consumers are bound: see `hold_outgoing`.
@@ -386,6 +387,10 @@ impl Machine for Runner {
             cx.emit(Output::JobsQueued(queued));
         }
 
+        if self.sagas.instances.take_has_new_holders() {
+            self.erasures.on_row_added(now);
+        }
+
         self.request_old_signals(now);
         self.sagas.take_ready().for_each(|row| cx.then(Input::InboxDue(row)));
         self.hold_outgoing();
@@ -403,6 +408,8 @@ impl Machine for Runner {
     }
 
     fn finish_turn(&mut self, now: Now, cx: &mut Cx<'_>) -> Result<()> {
+        self.read_types.write_new(cx);
+
         let instances = &mut self.sagas.instances;
         self.compression.compress_at_rest(instances, cx)?;
         instances.index.continue_rebuild(now, cx)?;

@@ -61,6 +61,12 @@ impl Runner {
         &self.schedules
     }
 
+    /// The time of the oldest erasure whose data an instance still has.
+    #[must_use]
+    pub const fn erased_data_held_since(&self) -> Option<cloudlysis_machine::Wall> {
+        self.erasures.held_since()
+    }
+
     #[must_use]
     pub const fn dead_letters(&self) -> &DeadLetters {
         &self.dead_letters

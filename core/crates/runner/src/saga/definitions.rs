@@ -84,12 +84,18 @@ impl Definitions {
 
         // An older definition reads events under the current names, which all current definitions share.
         let names = current.values().next().map(|definition| definition.names.clone()).unwrap_or_default();
+        let step_sources = current
+            .values()
+            .next()
+            .map(|definition| Arc::clone(&definition.step_sources))
+            .unwrap_or_default();
         for row in Table::SagaDefinition.rows(txn, b"") {
             let (key, row) = row?;
             let hash = text(&key)?;
             if !by_hash.contains_key(hash) {
                 let mut definition = read(hash, &row, &config.natives, txn)?;
                 definition.names = names.clone();
+                definition.step_sources = Arc::clone(&step_sources);
                 by_hash.insert(hash.to_owned(), Arc::new(definition));
             }
 

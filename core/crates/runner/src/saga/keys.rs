@@ -3,6 +3,7 @@
 //! They are part of the stored format, and never change.
 
 use crate::saga::InstanceKey;
+use crate::saga::instance::sources::Source;
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId, derive_hex};
 use cloudlysis_machine::wire::keys::{compose, parse_named};
 
@@ -115,6 +116,73 @@ pub(crate) fn earlier_runs((tenant, saga, correlation): InstanceKey<'_>) -> Vec<
     [saga_done_prefix(tenant, saga, correlation), vec![0xFE]].concat()
 }
 
+/// [`saga_done_prefix`] of the instance that has this key, and a byte that keeps the keys apart from those of work items.
+fn part_of(instance: &[u8], part: u8) -> Vec<u8> {
+    [b"done", instance.strip_prefix(b"saga").unwrap_or(instance), b":", &[part]].concat()
+}
+
+/// A source of the instance that has this key, if its row has no room for it.
+pub(crate) fn source(instance: &[u8], (kind, id): &Source) -> Vec<u8> {
+    [&part_of(instance, 0xFD), derive_hex(&[kind.as_str(), id.as_str()]).as_bytes()].concat()
+}
+
+/// The common prefix of the effects whose responses are in the ledger, and that the history of their instance does not name.
+pub(crate) fn responses(instance: &[u8]) -> Vec<u8> {
+    part_of(instance, 0xFC)
+}
+
+/// One of these effects.
+pub(crate) fn response(instance: &[u8], id: &CommandId) -> Vec<u8> {
+    [&responses(instance), derive_hex(&[id.as_str()]).as_bytes()].concat()
+}
+
+/// The common prefix of the steps that were in flight when the next run replaced theirs.
+pub(crate) fn open_steps(instance: &[u8]) -> Vec<u8> {
+    part_of(instance, 0xFB)
+}
+
+/// One of these steps.
+pub(crate) fn open_step(instance: &[u8], id: &CommandId) -> Vec<u8> {
+    [&open_steps(instance), derive_hex(&[id.as_str()]).as_bytes()].concat()
+}
+
+/// The common prefix of all [`erased`] keys.
+pub(crate) const ERASED: &str = "erased:";
+
+/// An erased aggregate.
+pub(crate) fn erased(tenant: &TenantId, (kind, id): &Source) -> Vec<u8> {
+    compose("erased", &[tenant.as_str(), kind.as_str(), id.as_str()])
+}
+
+/// The common prefix of the erased aggregates of one type.
+pub(crate) fn erased_of_type(tenant: &TenantId, kind: &Name) -> Vec<u8> {
+    [compose("erased", &[tenant.as_str(), kind.as_str()]), vec![b':']].concat()
+}
+
+/// The common prefix of all [`holder`] keys.
+pub(crate) const HOLDERS: &[u8] = b"holder:";
+
+/// The prefix of the holders of an aggregate. Two ids are too long for a key, so it has a hash.
+pub(crate) fn holders(tenant: &TenantId, (kind, id): &Source) -> Vec<u8> {
+    [compose("holder", &[tenant.as_str(), &derive_hex(&[kind.as_str(), id.as_str()])]), vec![b':']].concat()
+}
+
+/// The common prefix of the holders of a tenant.
+pub(crate) fn holders_in(tenant: &TenantId) -> Vec<u8> {
+    [compose("holder", &[tenant.as_str()]), vec![b':']].concat()
+}
+
+/// The times of an erasure. `holder` is the key of one of its holders, or their prefix.
+pub(crate) fn erasure_times(holder: &[u8]) -> Vec<u8> {
+    let tenant_and_hash = holder.split(|byte| *byte == b':').skip(1).take(2);
+    [&b"erasure"[..]].into_iter().chain(tenant_and_hash).collect::<Vec<_>>().join(&b':')
+}
+
+/// An instance that still has data of an erased aggregate.
+pub(crate) fn holder((tenant, saga, correlation): InstanceKey<'_>, source: &Source) -> Vec<u8> {
+    [holders(tenant, source), format!("{saga}:{}", correlation.token()).into_bytes()].concat()
+}
+
 /// The common prefix of what the recovery holds back for the instance that has this key.
 pub(crate) fn holds(instance: &[u8]) -> Vec<u8> {
     [b"hold", instance.strip_prefix(b"saga").unwrap_or(instance), b":"].concat()
@@ -128,11 +196,10 @@ pub fn instance_of(key: &[u8]) -> Vec<u8> {
     parts.join(&b':')
 }
 
-/// The common prefix of the long lists of the instance that has this key. It begins with its [`saga_done_prefix`]. 0xFF keeps
-/// these keys apart from those of ended items.
+/// The common prefix of the long lists of the instance that has this key. It begins with its [`saga_done_prefix`].
 #[must_use]
 pub fn saga_lists(instance: &[u8]) -> Vec<u8> {
-    [b"done", instance.strip_prefix(b"saga").unwrap_or(instance), b":\xFF"].concat()
+    part_of(instance, 0xFF)
 }
 
 /// The prefix of the long list whose first item has this position.

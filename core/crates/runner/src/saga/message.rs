@@ -3,12 +3,13 @@
 //! A message has the same form wherever it waits: in an inbox, among the deferred messages, or as a dead letter. All values of
 //! `event` have the same first fields, and the programs of aggregates and projections read the same names.
 
+use super::instance::sources::{Source, Sources};
 use super::operate::dropped::ByOperator;
 use crate::saga::{InstanceKey, keys};
 use cloudlysis_delivery::outbox::WorkRef;
 use cloudlysis_machine::Wall;
 use cloudlysis_machine::wire::context::Context;
-use cloudlysis_machine::wire::envelope::SagaRef;
+use cloudlysis_machine::wire::envelope::{SagaRef, is_erasure};
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_manifest::manifest::{Trigger, WorkOutcome};
 use cloudlysis_manifest::program::contract::CommandAccepted;
@@ -55,6 +56,9 @@ pub struct InstanceEvent {
     /// That parent has read a value again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follows_read: bool,
+    /// The sources of its payload, if a parent has sent it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sources: Option<Box<Sources>>,
     /// The input of the program.
     pub event: Value,
     pub context: Context,
@@ -77,6 +81,9 @@ pub struct WorkEnded {
     pub follows_read: bool,
     /// The data in the reply.
     pub payload: Value,
+    /// The sources of that data, if it is the result of a child.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sources: Option<Box<Sources>>,
     /// The timestamp in the message that has the outcome, RFC 3339. The response to a command has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timestamp: Option<String>,
@@ -153,6 +160,24 @@ impl Incoming {
         }
     }
 
+    /// The sources that a parent or a child has sent with it.
+    pub(crate) fn passed_sources(&self) -> Option<&Sources> {
+        match self {
+            Self::Happened(happened) => happened.sources.as_deref(),
+            Self::WorkEnded(ended) => ended.sources.as_deref(),
+            Self::TimerFired(_) | Self::Undoing(_) => None,
+        }
+    }
+
+    /// Adds the aggregates whose data it may have. That of a command or a read was recorded with the request.
+    pub(crate) fn add_sources_to(&self, sources: &mut Sources) {
+        match self {
+            Self::Happened(happened) => happened.add_sources_to(sources),
+            Self::WorkEnded(ended) => ended.sources.iter().for_each(|passed| sources.add_all(passed)),
+            Self::TimerFired(_) | Self::Undoing(_) => {}
+        }
+    }
+
     /// Reads back what [`encode`](Self::encode) wrote.
     ///
     /// # Errors
@@ -162,7 +187,28 @@ impl Incoming {
     }
 }
 
+/// The aggregate of a message, if it is an event.
+pub(crate) fn aggregate_of(trigger: &Trigger, event: &Value) -> Option<Source> {
+    let Trigger::Event { aggregate, .. } = trigger else { return None };
+    Some((aggregate.clone(), EntityId::parse(event["aggregate_id"].as_str()?).ok()?))
+}
+
+/// The aggregate whose data is in an event. The event `erased` has none.
+pub(crate) fn source_of(trigger: &Trigger, event: &Value) -> Option<Source> {
+    let has_data = !is_erasure(event["name"].as_str()?, &event["payload"]);
+    aggregate_of(trigger, event).filter(|_| has_data)
+}
+
 impl InstanceEvent {
+    pub(crate) fn source(&self) -> Option<Source> {
+        source_of(&self.trigger, &self.event)
+    }
+
+    pub(crate) fn add_sources_to(&self, sources: &mut Sources) {
+        self.source().into_iter().for_each(|source| sources.add(source));
+        self.sources.iter().for_each(|passed| sources.add_all(passed));
+    }
+
     /// A message that starts no instance, and has no time.
     pub(crate) fn new(
         (tenant, saga, correlation): InstanceKey<'_>,
@@ -183,6 +229,7 @@ impl InstanceEvent {
             starts: false,
             first_sent_after: None,
             follows_read: false,
+            sources: None,
             event,
             context,
         }
@@ -217,6 +264,7 @@ impl WorkEnded {
             in_doubt: false,
             follows_read: false,
             payload,
+            sources: None,
             timestamp: None,
             stored_at: None,
             by_operator: None,

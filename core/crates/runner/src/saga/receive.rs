@@ -10,11 +10,11 @@
 use super::definitions::Definitions;
 use super::history::Received;
 use super::inbox::{self, InboxWait, is_long_ago};
-use super::instance::{INSTANCES, Instance, Status, WorkState, child};
+use super::instance::{Instance, Status, WorkState, child};
 use super::message::{CompensationStep, Incoming, InstanceEvent, TimerFired, WorkEnded, timer_event};
 use super::operate::dropped::ByOperator;
 use super::recovery::{Age, Past, list_refused_child};
-use super::store::{Instances, PriorState};
+use super::store::{Instances, PriorState, earlier_runs, responses};
 use super::transition::react::WorkEnd;
 use super::transition::{NotApplied, Settings, Transition};
 use super::{Dispatch, ReactionOutcome, Requests, runs};
@@ -111,7 +111,7 @@ impl Sagas {
 
         cx.mark(marks::SAGA_LATE);
         instance.inbox.insert(position, waiting);
-        self.write_inbox(&key, &instance, cx);
+        self.write_inbox(&key, &instance, cx)?;
         self.instances.keep(&key, instance);
         Ok(ReactionOutcome::Applied(Requests::default()))
     }
@@ -126,21 +126,27 @@ impl Sagas {
     ) -> Result<ReactionOutcome> {
         cx.mark(marks::SAGA_HELD);
         if instance.paused.as_mut().is_some_and(|paused| paused.hold(incoming, cx)) {
-            INSTANCES.put(key, &instance, cx);
+            incoming.add_sources_to(&mut instance.sources);
+            self.instances.store_sources(incoming.subject(), key, &mut instance, cx)?;
+            self.instances.put(key, &instance, cx)?;
             return Ok(ReactionOutcome::Held);
         }
 
         let mut messages = instance.end_pause(incoming.subject(), self.settings.faults, cx)?;
         messages.push(incoming.clone());
-        self.instances.index.on_changed(key, &instance, cx)?;
-        self.write_inbox(key, &instance, cx);
+        self.write_inbox(key, &instance, cx)?;
         Ok(ReactionOutcome::Overflowed(messages))
     }
 
     /// Stages the row of an instance of which only the inbox has changed.
-    pub(crate) fn write_inbox(&mut self, key: &[u8], instance: &Instance, cx: &mut StoreCx<'_>) {
-        INSTANCES.put(key, instance, cx);
+    pub(crate) fn write_inbox(
+        &mut self,
+        key: &[u8],
+        instance: &Instance,
+        cx: &mut StoreCx<'_>,
+    ) -> Result<()> {
         self.note_if_ready(key, instance, cx);
+        self.instances.put(key, instance, cx)
     }
 
     /// Records the instance for [`take_ready`](Self::take_ready), if it can apply a message from its inbox.
@@ -183,7 +189,7 @@ impl Sagas {
         // The row is written here, because a message that the instance ignores does not write it.
         let is_out_of_order = self.why_first_waits(&instance).is_some();
         let message = instance.inbox.take_first();
-        self.write_inbox(key, &instance, cx);
+        self.write_inbox(key, &instance, cx)?;
 
         let outcome = self.apply(now, key, Some(instance), &message, cx)?;
         Ok(Some(InboxReaction { message, outcome, is_out_of_order }))
@@ -194,7 +200,7 @@ impl Sagas {
         // A step does not see its own writes, so the row still has the message that has failed.
         let Some(mut instance) = self.instances.load(key, cx.txn())? else { return Ok(Vec::new()) };
         let messages = instance.inbox.take_current();
-        INSTANCES.put(key, &instance, cx);
+        self.instances.put(key, &instance, cx)?;
         Ok(messages)
     }
 
@@ -302,6 +308,9 @@ impl Sagas {
             Transition::new((tenant, saga, correlation), key, &definition, cause, time, self.settings);
 
         instance.reacted_to = instance.reacted_to.max(happened.stream_seq);
+        if prior != PriorState::Missing {
+            happened.add_sources_to(&mut instance.sources);
+        }
         let mut requests = transition.react(&mut instance, trigger, event, cx)?;
         requests.to_relatives.extend(self.past.take_kept(happened, cx)?);
 
@@ -322,6 +331,9 @@ impl Sagas {
         let stored = instance.item_to_move(cx.txn(), key, work_id)?;
         let in_row = instance.works.iter().find(|work| work.id == *work_id).map(|work| work.state);
         let Some(state) = in_row.or(stored.is_some().then_some(WorkState::InFlight)) else {
+            let hides_values =
+                self.definitions.current(saga).is_some_and(|current| current.names.hides_values);
+            earlier_runs::end_step(tenant, key, work_id, hides_values, cx)?;
             return ignore(marks::SAGA_UNCORRELATED, cx);
         };
 
@@ -345,6 +357,13 @@ impl Sagas {
         let transition =
             Transition::new((tenant, saga, correlation), key, &definition, cause, time, self.settings);
 
+        // Injected fault: the parent does not record where the result of its child is from.
+        if let Some(passed) =
+            ended.sources.as_ref().filter(|_| !self.settings.faults.has(faults::SAGA_RESULT_LACKS_SOURCES))
+        {
+            instance.sources.add_all(passed);
+        }
+
         let at = instance.end_work(ended);
         let trigger = ended.trigger();
         let event = instance.event_of(ended, transition.now.wall);
@@ -357,6 +376,9 @@ impl Sagas {
         let received =
             if ended.is_dropped() { Received::Discard } else { Received::message(&trigger, &event) };
         instance.record(&transition, received, cx);
+        if ended.is_result() && (ended.is_dropped() || !instance.has_whole_history()) {
+            responses::remember(tenant, key, work_id, cx)?;
+        }
         Ok(self.write(now, &transition, PriorState::Running, instance, requests, cx)?)
     }
 

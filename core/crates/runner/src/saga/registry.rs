@@ -66,6 +66,9 @@ cloudlysis_machine::register! {
         SAGA_TIMER_KEEPS_GRACE = "SagaTimerKeepsGrace", "in a rebuild, a cancelled timer or a result keeps later timers behind a late event";
         SAGA_IGNORES_NEXT_RUN = "SagaIgnoresNextRun", "in a rebuild, a command of the next run does not end the open one";
         SAGA_ERASURE_KEEPS_HISTORY = "SagaErasureKeepsHistory", "a compressed instance keeps the events of an erased aggregate in its row";
+        SAGA_READ_LACKS_SOURCE = "SagaReadLacksSource", "an instance does not record the aggregates that it reads";
+        SAGA_CHILD_LACKS_SOURCES = "SagaChildLacksSources", "a child does not record the sources of its payload";
+        SAGA_RESULT_LACKS_SOURCES = "SagaResultLacksSources", "a parent does not record the sources of the result of its child";
         SAGA_ERASURE_KEEPS_RESULT = "SagaErasureKeepsResult", "an instance keeps its result, although an aggregate of it is erased";
         SAGA_COMPRESSION_LOSES_ENTRY = "SagaCompressionLosesEntry", "the first entry of a history is lost when its instance is compressed";
         SAGA_KEEPS_UNSENT_COMMANDS = "SagaKeepsUnsentCommands", "the commands of a rebuilt instance are sent, although the stream shows that it had finished without them";

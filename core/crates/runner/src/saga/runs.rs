@@ -20,12 +20,11 @@
 
 use super::definitions::Definitions;
 use super::history::Received;
-use super::instance::{INSTANCES, Instance};
+use super::instance::Instance;
 use super::message::InstanceEvent;
 use super::receive::{Applied, Sagas, ignore};
 use super::registry::{faults, marks};
-use super::store::PriorState;
-use super::store::erase::remove_responses;
+use super::store::{PriorState, responses};
 use super::transition::Transition;
 use super::{Requests, keys};
 use crate::saga::store::earlier_runs;
@@ -97,7 +96,7 @@ impl Sagas {
         }
 
         instance.inbox.keep_for_next_run(InstanceEvent { starts, ..happened.clone() });
-        self.write_inbox(key, &instance, cx);
+        self.write_inbox(key, &instance, cx)?;
         self.instances.keep(key, instance);
         Ok(Requests::default())
     }
@@ -128,7 +127,15 @@ impl Sagas {
         finished.starts.remember(cause);
         let ignored = finished.ignore_start(happened);
         finished.record_at(now, key, Received::message(trigger, event), cx);
-        INSTANCES.put(key, &finished, cx);
+
+        happened.add_sources_to(&mut finished.sources);
+        self.instances.store_sources(
+            (&happened.tenant, saga, &happened.correlation),
+            key,
+            &mut finished,
+            cx,
+        )?;
+        self.instances.put(key, &finished, cx)?;
         Ok(Requests { ignored: Some(ignored), ..Requests::default() })
     }
 
@@ -162,6 +169,7 @@ impl Sagas {
             earlier_runs::keep(transition.subject(), finished, &self.definitions, cx)?;
         }
         remove_finished_run(&transition, finished, cx)?;
+        earlier_runs::keep_open_steps(key, finished, cx)?;
 
         transition.remember_cause(&instance, cx);
         instance.record(&transition, Received::message(trigger, event), cx);
@@ -169,7 +177,7 @@ impl Sagas {
     }
 }
 
-/// Deletes what belongs to a finished run, apart from its row and its result.
+/// Deletes what belongs to a finished run, apart from its row and what is kept of earlier runs.
 fn remove_finished_run(transition: &Transition<'_>, finished: &Instance, cx: &mut StoreCx<'_>) -> Result<()> {
     let Transition { tenant, saga, correlation, key, .. } = *transition;
     if let Some(index) = retention_index(cx.txn(), key, finished)? {
@@ -178,13 +186,14 @@ fn remove_finished_run(transition: &Transition<'_>, finished: &Instance, cx: &mu
 
     // An erasure finds effects only through the row and the history of their run.
     if transition.definition.names.hides_values {
-        remove_responses((tenant, saga, correlation), finished, cx)?;
+        responses::remove((tenant, saga, correlation), finished, cx)?;
     }
 
-    let results = keys::earlier_runs(transition.subject());
+    let kept = [keys::earlier_runs(transition.subject()), keys::open_steps(key)];
+    let is_kept = |part: &&Vec<u8>| kept.iter().any(|prefix| part.starts_with(prefix));
     let parts =
         Table::SagaDone.keys(cx.txn(), &keys::saga_done_prefix(tenant, saga, correlation), usize::MAX)?;
-    parts.iter().filter(|part| !part.starts_with(&results)).for_each(|part| cx.delete(Table::SagaDone, part));
+    parts.iter().filter(|part| !is_kept(part)).for_each(|part| cx.delete(Table::SagaDone, part));
     Table::SagaHistory.delete_all(&keys::saga_history_prefix(key), cx)
 }
 

@@ -4,6 +4,7 @@ use super::{SMALL, commit, message, open, removal, rows, tempdir};
 use cloudlysis_machine::Table;
 use cloudlysis_machine::store::ERASED_AT;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 fn has_secret(directory: &Path) -> bool {
     let files = std::fs::read_dir(directory).expect("a folder").map(|entry| entry.expect("an entry").path());
@@ -26,12 +27,13 @@ fn an_erased_row_leaves_no_copy_wherever_the_store_is_reopened() {
         let expected = rows(&mut store);
         assert!(has_secret(directory.path()));
 
-        let step = |store: &mut super::LogStore| {
-            store
-                .maintain()
-                .and_then(|_| store.sync())
-                .and_then(|()| store.remove_erased())
-                .expect("the disk works")
+        // A step asks twice, so that the delay before a pass has ended.
+        let mut now = Instant::now();
+        let mut step = |store: &mut super::LogStore| {
+            store.maintain().and_then(|_| store.sync()).expect("the disk works");
+            let is_running = store.remove_erased(now).expect("the disk works");
+            now += Duration::from_hours(1);
+            is_running || store.remove_erased(now).expect("the disk works")
         };
         for _ in 0..steps_before_reopening {
             step(&mut store);

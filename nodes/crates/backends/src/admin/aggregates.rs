@@ -1,6 +1,6 @@
 //! Operations on the aggregates of an aggregate node.
 
-use super::messages::aggregates::{Claimed, ErasureProgress, ShownAggregate};
+use super::messages::aggregates::{Claimed, ShownAggregate};
 use super::rows;
 use crate::aggregate::{Commands, load};
 use cloudlysis_core::Outcome;
@@ -11,10 +11,7 @@ use cloudlysis_core::program::contract::{PROGRAM_FAILED, Refusal};
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::{AGGREGATE_ERASED, Command, GAP_ACCEPTED};
 use cloudlysis_core::wire::id::CommandId;
-use cloudlysis_core::wire::subject::Route;
 use cloudlysis_io_nats::client::JetStreamClient;
-use cloudlysis_io_nats::erasure::ErasureError;
-use cloudlysis_io_nats::erasure::aggregates::{AggregateErasures, ErasedAggregate, is_replica_away};
 use cloudlysis_io_nats::store::Snapshots;
 use cloudlysis_process::admin_error::{AdminError, Kind, tenant_hint};
 use serde_json::Value;
@@ -152,48 +149,6 @@ impl Aggregates {
             | Reply::Unreadable { .. }) => Err(error_of(reply)),
         }
     }
-
-    /// Erases an aggregate, and says how far the deletion of its events is.
-    ///
-    /// # Errors
-    /// When the aggregate has no events or cannot be read, or the outcome is unknown. The request can be repeated safely.
-    pub async fn erase(&self, key: AggregateKey, reason: Reason) -> Result<ErasureProgress, AdminError> {
-        let AggregateKey { tenant, kind, id } = key.clone();
-        let reply = self.commands.erase(placeholder_command(key)?, reason.clone()).await;
-        let Reply::Accepted { seq, duplicate: is_repeated, .. } = reply else { return Err(error_of(reply)) };
-        if !is_repeated {
-            tracing::info!(tenant_id = %tenant, aggregate = %kind, id = %id, %reason, "an operator has erased an aggregate");
-        }
-
-        let subject = Route::Aggregate { tenant, kind, id }.subject().to_string();
-        let progress = self.progress_of(&ErasedAggregate { subject, seq }, is_repeated).await;
-        progress.map_err(|error| AdminError::new(Kind::Unavailable, "broker_away", error.to_string()))
-    }
-
-    async fn progress_of(
-        &self,
-        erased: &ErasedAggregate,
-        is_repeated: bool,
-    ) -> Result<ErasureProgress, ErasureError> {
-        let messages_left = erased.messages_left(&self.broker).await?;
-        let mut waits_for = Vec::new();
-        if messages_left > 0 {
-            waits_for = erased.awaited_consumers(&self.broker).await?;
-        }
-
-        // A restore of the stream can bring the events back without their request.
-        if messages_left > 0 && is_repeated {
-            AggregateErasures::new(self.broker.clone()).request(&erased.subject).await?;
-        }
-        Ok(ErasureProgress {
-            changed: !is_repeated,
-            subject: erased.subject.clone(),
-            stream_seq: erased.seq,
-            messages_left,
-            waits_for,
-            waits_for_replica: messages_left > 0 && is_replica_away(&self.broker).await?,
-        })
-    }
 }
 
 /// The aggregate must have had the earlier state that was asked for.
@@ -211,7 +166,7 @@ fn check_reached(key: &AggregateKey, inspection: &Inspection<'_>, until: Until) 
 }
 
 /// The machine takes the request of an operator in the form of a command. No program runs, so its name and payload do not matter.
-fn placeholder_command(key: AggregateKey) -> Result<Command, AdminError> {
+pub(super) fn placeholder_command(key: AggregateKey) -> Result<Command, AdminError> {
     let AggregateKey { tenant, kind, id } = key;
     let request_id = uuid::Uuid::now_v7().to_string();
     Ok(Command {
@@ -231,7 +186,7 @@ fn placeholder_command(key: AggregateKey) -> Result<Command, AdminError> {
 }
 
 /// The error for a reply that is not the one of a success.
-fn error_of(reply: Reply) -> AdminError {
+pub(super) fn error_of(reply: Reply) -> AdminError {
     match reply {
         Reply::Invalid(Refusal { code, message, .. })
             if code == "unknown_aggregate" || code == "aggregate_not_found" =>

@@ -31,6 +31,7 @@ pub mod batches;
 pub mod dlq;
 pub mod drain;
 pub mod effects;
+mod erasures;
 pub mod events;
 mod fields;
 pub mod forwarded;

@@ -3,16 +3,13 @@
 //! Queries read committed rows from snapshots, without the machine. Requests that change an instance go to the machine
 //! ([`operator`](cloudlysis_process::operator)). Not here: [`signals`](super::signals), and [lists](super::saga_list).
 
-use super::messages::aggregates::{ErasureRemains, HoldingInstance};
 use super::rows::{self, PAGE, PageRequest};
 use super::{fields, streams};
 use crate::runner::Application;
-use cloudlysis_core::aggregate::AggregateKey;
 use cloudlysis_core::dead_letters::{BlockedKey, DeadLetterKey, DeadLetters, Page};
 use cloudlysis_core::manifest::SagaDef;
 use cloudlysis_core::outbox::lane_of_instance;
 use cloudlysis_core::placement::Tenants;
-use cloudlysis_core::runner::erased_aggregates::{Remains, remains};
 use cloudlysis_core::saga::lost::{self, AffectedInstance};
 use cloudlysis_core::saga::queries::{self, Delays, InboxSummary, Moment, Wait, WaitsFor};
 use cloudlysis_core::saga::{self, Instance, InstanceAfterCommand, Operation, Verb};
@@ -172,21 +169,6 @@ impl Sagas {
             lost::list(txn, (from_seq, tenant), page.after.as_bytes(), limit)
         })?;
         Ok(Page { items: instances, next: rows::next(next) })
-    }
-
-    /// What the runner still has of an erased aggregate.
-    ///
-    /// # Errors
-    /// When the rows cannot be read.
-    pub fn remains_of(
-        &self,
-        AggregateKey { tenant, kind, id }: AggregateKey,
-    ) -> Result<ErasureRemains, AdminError> {
-        let Remains { is_pending, instances } =
-            rows::read(&self.snapshots, |txn| remains(txn, &tenant, &(kind, id), PAGE.max))?;
-        let instances =
-            instances.into_iter().map(|(saga, correlation)| HoldingInstance { saga, correlation });
-        Ok(ErasureRemains { is_searching: is_pending, instances: instances.collect() })
     }
 
     /// An instance, with what it waits for and its blocked key, if it has dead letters.

@@ -95,6 +95,8 @@ operations! {
     AggregateClaim = POST "/admin/aggregate/{type}/{id}/claim", Forward(Right::AggregateClaim, Aggregate);
     AggregateErase = POST "/admin/aggregate/{type}/{id}/erase", Forward(Right::AggregateErase, Aggregate);
     AggregateRemains = GET "/admin/runner/erasures/{type}/{id}", Forward(Right::SagaList, Sagas);
+    ErasureList = GET "/admin/erasures", Forward(Right::EventShow, Aggregate);
+    ErasureHolders = GET "/admin/runner/erasures", Forward(Right::SagaList, Sagas);
     EventList = GET "/admin/events", Forward(Right::EventShow, Aggregate);
     EventShow = GET "/admin/events/{seq}", Forward(Right::EventShow, Aggregate);
 

@@ -53,7 +53,10 @@ pub(crate) async fn tail(
             }
         }
 
-        let next = MessageSelector::NextOn(subject, reader.next_seq());
+        let next = match reader.next_seq() {
+            TailReader::LAST => MessageSelector::LastOn(subject),
+            seq => MessageSelector::NextOn(subject, seq),
+        };
         let ApiResponse::Ok(message) = broker.message(broker.stream(STREAM), next).await else { break };
         let events = message.map(|message| StoredEvents {
             seq: message.seq,

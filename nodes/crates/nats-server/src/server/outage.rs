@@ -49,7 +49,7 @@ impl Revive for LogStore {
 
     fn maintain(&mut self) {
         // If the error has made the store unusable, the next turn fails too, and begins the outage.
-        if let Err(error) = Self::maintain(self).and_then(|_| self.remove_erased()) {
+        if let Err(error) = Self::maintain(self).and_then(|_| self.remove_erased(Instant::now().into_std())) {
             tracing::debug!(%error, "cannot maintain the broker's log");
         }
     }

@@ -128,10 +128,16 @@ pub const CATALOGUE: &[Metric] = &[
         "Effects in memory that wait because of the `limits` of their key.",
     ),
     metric(
+        "cloudlysis_erasure_held_age_seconds",
+        Kind::Gauge,
+        &[],
+        "Age of the oldest erasure of an aggregate whose data a saga instance still has; 0 if there is none.",
+    ),
+    metric(
         "cloudlysis_erasure_oldest_age_seconds",
         Kind::Gauge,
         &[],
-        "Age of the oldest erasure of an aggregate whose events are not deleted yet; 0 if there is none.",
+        "Age of the oldest erasure of an aggregate that the event stream, a sink or a mirror has not finished; 0 if there is none.",
     ),
     metric(
         "cloudlysis_gateway_request_duration_seconds",

@@ -14,8 +14,10 @@ pub fn sink(common: &Common, store: HeedStore, options: Options) -> Result<Node,
 
     let sink = Sink::new(options);
     let directory = store.directory().to_owned();
+    let store_id = store.store_id().to_owned();
     let (node, queries) = observed_projection(&common, store, Some(sink.observer()), Some(sink.erased()))?;
-    let tasks = sink.start(&Source { shared: queries.shared(), erased: queries.erased(), directory });
+    let source = Source { shared: queries.shared(), erased: queries.erased(), directory };
+    let tasks = sink.start(&source, &common.broker, &store_id);
 
     // Changes that were not written are no loss: the next start compares each table with its view.
     let partition = node.join;

@@ -282,9 +282,13 @@ impl<'s> Workload<'s> {
             Payload::Generated(schema) => {
                 let generated =
                     payloads::generate(schema, &self.simulation.app.schema_files, now, &mut self.rng);
-                generated.map_err(|error| {
-format!("no generated payload matches the schema ({error}): add `examples` to it, or write `payload`")
-})?
+                let advice = "add `examples` to it, or write `payload`";
+                let generated = generated.map_err(|error| {
+                    format!("no generated payload matches the schema ({error}): {advice}")
+                })?;
+
+                let aggregate = self.simulation.app.aggregates.get(&client.sends.owner);
+                payloads::mark(generated, aggregate.map_or(&[], |aggregate| &aggregate.personal), schema)
             }
         };
 

@@ -39,6 +39,20 @@ pub(super) fn generate(
     Err(Refusal::invalid_payload(errors).message)
 }
 
+/// Makes the free texts in personal fields recognisable, such as `name-a` for `a`, where the schema allows that.
+pub(super) fn mark(mut payload: Value, personal: &[String], schema: &PayloadSchema) -> Value {
+    for field in personal {
+        let Some(word) = payload[field].as_str().filter(|text| WORDS.contains(text)) else { continue };
+
+        let mut marked = payload.clone();
+        marked[field] = json!(format!("{field}-{word}"));
+        if schema.errors(&marked).is_empty() {
+            payload = marked;
+        }
+    }
+    payload
+}
+
 struct Generator<'a> {
     files: &'a BTreeMap<String, Value>,
     now: Wall,

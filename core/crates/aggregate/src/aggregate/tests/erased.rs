@@ -13,7 +13,12 @@ use serde_json::{Value, json};
 fn erase(node: &mut Harness<Aggregate>, log: &mut EventLog, id: &str, request: u64) -> Vec<String> {
     let command = add(id, &format!("erase-{request}"), 1);
     let reason = Reason::parse("request 17").expect("a reason");
-    let outputs = node.turn([Input::ErasureRequested { request: RequestId(request), command, reason }]);
+    let outputs = node.turn([Input::ErasureRequested {
+        request: RequestId(request),
+        command,
+        reason,
+        may_be_new: false,
+    }]);
     run_until_idle(node, log, outputs)
 }
 

@@ -19,7 +19,7 @@ mod unique;
 
 use super::{
     Aggregate, AggregateKey, CommandRow, Config, Input, Limits, Output, Record, Reply, RequestId,
-    StoredEvents, Tail, Timer,
+    StoredEvents, Tail, TailReader, Timer,
 };
 use crate::aggregate::keys;
 use crate::aggregate::registry::faults;
@@ -262,8 +262,17 @@ impl EventLog {
                 Some(Input::Inspected { token: *token, outcome: Outcome::Done(facts) })
             }
             Output::Load { token, subject, from_seq, messages_max } => {
+                let mut from_seq = *from_seq;
+                if from_seq == TailReader::LAST {
+                    let mut reader = TailReader::new(from_seq, *messages_max);
+                    if let Some(tail) = reader.on_message(self.of(subject).next_back().cloned()) {
+                        return Some(Input::Loaded { token: *token, outcome: Outcome::Done(tail) });
+                    }
+                    from_seq = reader.next_seq();
+                }
+
                 let mut messages: Vec<StoredEvents> =
-                    self.of(subject).filter(|stored| stored.seq >= *from_seq).cloned().collect();
+                    self.of(subject).filter(|stored| stored.seq >= from_seq).cloned().collect();
                 let complete = messages.len() <= *messages_max;
                 messages.truncate(*messages_max);
                 let outcome = Outcome::Done(Tail { messages, complete });
@@ -287,7 +296,7 @@ impl EventLog {
                 };
                 Some(Input::Appended { token: *token, outcome })
             }
-            Output::Reply { .. } | Output::Drained(_) => None,
+            Output::Reply { .. } | Output::DeleteClaims { .. } | Output::Drained(_) => None,
         }
     }
 }
@@ -302,7 +311,7 @@ const fn token(output: &Output) -> Option<Token> {
         Output::Inspect { token, .. } | Output::Load { token, .. } | Output::Append { token, .. } => {
             Some(*token)
         }
-        Output::Reply { .. } | Output::Drained(_) => None,
+        Output::Reply { .. } | Output::DeleteClaims { .. } | Output::Drained(_) => None,
     }
 }
 
@@ -312,7 +321,9 @@ fn unknown(output: &Output) -> Input {
         Output::Inspect { token, .. } => Input::Inspected { token: *token, outcome: Outcome::Unknown },
         Output::Load { token, .. } => Input::Loaded { token: *token, outcome: Outcome::Unknown },
         Output::Append { token, .. } => Input::Appended { token: *token, outcome: Outcome::Unknown },
-        Output::Reply { .. } | Output::Drained(_) => panic!("{output:?} has no response"),
+        Output::Reply { .. } | Output::DeleteClaims { .. } | Output::Drained(_) => {
+            panic!("{output:?} has no response")
+        }
     }
 }
 
@@ -331,6 +342,7 @@ fn words(outputs: &[Output]) -> Vec<String> {
             format!("append after {}", expected.unwrap_or("anything"))
         }
         Output::Reply { request, reply } => format!("{}: {}", request.0, show(reply)),
+        Output::DeleteClaims { .. } => "delete claims".to_owned(),
         Output::Drained(report) => format!("drained, clean: {}", report.clean),
     };
     outputs.iter().map(word).collect()

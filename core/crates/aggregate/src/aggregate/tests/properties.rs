@@ -215,7 +215,7 @@ impl World {
                 }
                 Output::Load { subject, .. } => drop(self.last.insert(subject.clone(), output.clone())),
                 Output::Inspect { .. } => {}
-                Output::Drained(report) => panic!("{report:?}"),
+                Output::DeleteClaims { .. } | Output::Drained(_) => panic!("{output:?}"),
             }
             self.requests.push(output);
         }
@@ -266,6 +266,7 @@ impl World {
                     Output::Inspect { .. }
                     | Output::Load { .. }
                     | Output::Reply { .. }
+                    | Output::DeleteClaims { .. }
                     | Output::Drained(_) => false,
                 };
                 let may_arrive = self.requests.iter().any(may_be_stored);

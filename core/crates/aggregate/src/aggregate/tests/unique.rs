@@ -4,8 +4,10 @@ use super::{
     Aggregate, Config, EventLog, Harness, Input, Limits, Output, Reply, RequestId, Style, bind, command,
     commanded, config, run_until_idle, submit, token, unknown,
 };
+use crate::aggregate::StoredEvents;
 use crate::shop::shop_with;
 use cloudlysis_machine::wire::envelope::{Command, Read};
+use cloudlysis_manifest::manifest::CLAIMS;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use serde_json::{Value, json};
@@ -102,6 +104,51 @@ fn a_value_is_free_again_after_a_change_or_an_erasure() {
         ["8: accepted 10 v4"]
     );
     assert_eq!(submit(other, log, 9, email("cleo", "c9", "b")), ["9: accepted 12 v1"]);
+}
+
+fn claims_in(log: &EventLog) -> Vec<(String, StoredEvents)> {
+    log.messages.values().filter(|(subject, _)| subject.contains(CLAIMS)).cloned().collect()
+}
+
+fn forget(user: &str) -> Command {
+    command("user", user, "forget", "forget", Value::Null)
+}
+
+#[test]
+fn a_node_that_does_not_know_of_an_erasure_claims_nothing_for_that_aggregate() {
+    let mut log = EventLog::new(Style::Single);
+    let [mut one, mut other] = [(); 2].map(|()| node(&mut log));
+    submit(&mut one, &mut log, 1, forget("anna"));
+
+    assert_eq!(submit(&mut other, &mut log, 2, email("anna", "c-1", "a")), ["2: refused aggregate_erased"]);
+    assert_eq!(claims_in(&log), []);
+}
+
+#[test]
+fn a_claim_that_follows_the_erasure_is_deleted_too() {
+    let mut log = EventLog::new(Style::Single);
+    let [mut one, mut other] = [(); 2].map(|()| node(&mut log));
+    let is_append = |output: &Output| matches!(output, Output::Append { .. });
+    let claim = run_until(&mut one, &mut log, commanded(1, email("anna", "c-1", "a")), is_append);
+    submit(&mut other, &mut log, 2, forget("anna"));
+
+    assert_eq!(
+        run_until_idle(&mut one, &mut log, vec![claim]),
+        ["delete claims", "1: refused aggregate_erased"]
+    );
+}
+
+#[test]
+fn the_copy_of_an_earlier_claim_frees_no_value() {
+    let mut log = EventLog::new(Style::Single);
+    let mut node = node(&mut log);
+    for (user, id, address) in [("anna", "c-1", "a"), ("anna", "c-2", "b"), ("ben", "c-3", "a")] {
+        value_of(&mut node, &mut log, email(user, id, address));
+    }
+
+    let (subject, first) = claims_in(&log).remove(0);
+    log.store_message(&subject, first.headers, first.payload);
+    assert_eq!(submit(&mut node, &mut log, 4, email("cleo", "c-4", "a")), ["4: refused email_taken"]);
 }
 
 #[test]

@@ -40,6 +40,12 @@ pub(super) fn simulation() -> Value {
         ),
         field("not_undone", "none", "effects that need no compensation", list(name())),
         field("repeated", "none", "effects that may be carried out twice", list(name())),
+        field(
+            "kept",
+            "none",
+            "aggregates, views and sagas that may keep personal data after its erasure",
+            list(name()),
+        ),
     ];
     let limits = vec![
         field("outage", "`2h`, and 8 days for outages that outlast timers", "the longest fault", text()),

@@ -125,6 +125,55 @@ on_event:\n  customer.registered: { set: { to: = event.payload.email }, complete
 }
 
 #[test]
+fn a_saga_that_reads_a_personal_field_under_another_id_is_named() {
+    let saga = "
+saga: s
+correlate: { customer.closed: event.aggregate_id }
+starts_on: [customer.closed]
+on_event:
+  customer.closed: { work: [{ name: get, read: { view: v, id: = event.aggregate_id } }] }
+  get.succeeded: { complete: true }
+";
+    let is_named = |row_id: &str| {
+        let row = "{ view: { email: = event.payload.email } }";
+        let view =
+            format!("projection: v\non: {{ customer.registered: {{ view_id: {row_id}, project: {row} }} }}");
+        let files = [
+            ("app.yaml", "app: a"),
+            ("aggregates/customer.yaml", CUSTOMER),
+            ("sagas/s.yaml", saga),
+            ("projections/v.yaml", &view),
+        ];
+
+        let app = App::load(&files.map(|(path, text)| file(path, text)), &BTreeMap::new())
+            .expect("valid manifests");
+        app.warnings.iter().any(|warning| kept_by("saga `s`").contains(&warning.message))
+    };
+
+    assert!(is_named("event.payload.city"));
+    assert!(!is_named("event.aggregate_id"));
+}
+
+#[test]
+fn a_personal_field_is_followed_from_a_read_and_from_a_reply() {
+    let customer = CUSTOMER
+        .replace("payload: {} }] }", "payload: {} }], reply: { email: = state.email } }")
+        .replace("registered: {},", "registered: { set: { email: = event.payload.email } },");
+    for (step, outcome, value) in [
+        ("read: { aggregate: customer, id: a }", "succeeded", "event.payload.email"),
+        ("command: { aggregate: customer, id: a, name: close }", "accepted", "event.payload.reply.email"),
+    ] {
+        let saga = format!(
+            "saga: s\ncorrelate: {{ customer.closed: event.aggregate_id }}\nstarts_on: [customer.closed]\non_event:
+  customer.closed: {{ work: [{{ name: get, {step} }}] }}
+  get.{outcome}: {{ work: [{{ name: add, command: {{ aggregate: mailing, id: all, name: add, payload: {{ to: = {value} }} }} }}], complete: true }}"
+        );
+        let found = findings(&customer, ("sagas/s.yaml", &saga));
+        assert!(found.contains(&kept_by("aggregate `mailing`")[0]), "{step}: {found:?}");
+    }
+}
+
+#[test]
 fn a_copy_of_a_personal_field_under_another_name_is_personal_too() {
     let customer = CUSTOMER
         .replace("registered: {}", "registered: { set: { address: = event.payload.email } }")

@@ -104,7 +104,8 @@ pub(super) fn refused() -> Type {
 pub(super) fn failed() -> Type {
     let of_refusal = [("status", Kind::Int.into()), ("body", Type::dynamic())];
     let of_used_up = [("attempts", Kind::Int.into()), ("last_error", Type::dynamic())];
-    usual(record(&["error"], of_refusal.into_iter().chain(of_used_up)))
+    let of_child = [("result", Type::dynamic())];
+    usual(record(&["error"], of_refusal.into_iter().chain(of_used_up).chain(of_child)))
 }
 
 /// The start of a child saga.

@@ -44,12 +44,9 @@ impl Runner {
             return Ok(None);
         }
 
-        if !dry_run {
-            self.read_types.record(&message.aggregate, &self.sagas, cx);
-            // The earlier events may not be deleted yet, so this replay may have brought their data back.
-            if message.is_erasure() {
-                self.erasures.add(now, message, *stream_seq, cx);
-            }
+        // The earlier events may not be deleted yet, so this replay may have brought their data back.
+        if !dry_run && message.is_erasure() {
+            self.erasures.add(now, message, *stream_seq, cx);
         }
 
         // The message must not overtake dead letters of its subject, of the consumer or of this saga.

@@ -1,6 +1,7 @@
 //! Stage 1: a delivery passes its consumer, is decoded, and goes to the sagas or to the effects. If that fails, it becomes a dead letter.
 
 use super::outcomes::result_to_saga;
+use super::versions;
 use crate::runner::erased_aggregates::follows_erasure;
 use crate::runner::registry::faults;
 use crate::runner::streams::filters;
@@ -118,16 +119,13 @@ impl Runner {
                 }
 
                 let message = decoded?;
-                self.read_types.record(&message.aggregate, &self.sagas, cx);
                 self.schedules.add_tenant(now, &message.tenant, cx);
                 if message.is_erasure() {
                     self.erasures.add(now, &message, stream_seq, cx);
                 }
 
-                // Our nodes append to an erased aggregate only if a restore has brought it back. Injected fault: so do all others.
-                let is_own = headers.get(COMMAND_FINGERPRINT).is_some()
-                    || self.config.faults.has(faults::RUNNER_FORGETS_ERASURE);
-                if !is_own && follows_erasure(&message, stream_seq, cx.txn())? {
+                let is_own = headers.get(COMMAND_FINGERPRINT).is_some();
+                if self.is_dropped(&message, is_own, stream_seq, cx)? {
                     return Ok(());
                 }
                 self.learn_from_event(now, &message, stream_seq, cx)?;
@@ -147,6 +145,34 @@ impl Runner {
             }
         }
         Ok(())
+    }
+
+    /// Whether sagas must not get an event message, because its aggregate does not apply it.
+    fn is_dropped(
+        &self,
+        message: &EventMessage,
+        is_own: bool,
+        stream_seq: u64,
+        cx: &mut Cx<'_>,
+    ) -> Result<bool> {
+        let is_read = self.read_types.contains(&message.aggregate);
+
+        // Our nodes append to an erased aggregate only if a restore has brought it back.
+        if is_own {
+            if is_read {
+                versions::record(message, stream_seq, cx);
+            }
+            return Ok(false);
+        }
+
+        // Injected faults: sagas get a message that follows an erasure, or whose version is taken.
+        let faults = self.config.faults;
+        let is_too_late =
+            follows_erasure(message, stream_seq, cx.txn())? && !faults.has(faults::RUNNER_FORGETS_ERASURE);
+        let is_taken = is_read
+            && versions::is_taken(message, stream_seq, cx)?
+            && !faults.has(faults::RUNNER_FORGETS_VERSIONS);
+        Ok(is_too_late || is_taken)
     }
 
     /// Adds a delivered effect command to the ledger; as doubtful, if a lost store may have called the effect.

@@ -26,6 +26,11 @@ impl Runner {
         let (tenant, saga, correlation) = incoming.subject();
         let key = || DeadLetterKey::instance(tenant, saga, correlation);
 
+        // The message may wait for a long time before its instance records these sources.
+        if let Some(sources) = incoming.passed_sources() {
+            self.sagas.instances.hold_if_erased(incoming.subject(), sources.ids(), cx)?;
+        }
+
         // Usually no key is blocked. Then the key of the instance need not be built.
         if self.dead_letters.keys() > 0 && self.is_blocked(key().as_ref(), cx.txn())? {
             return self.dead_letter_internal(now, slice::from_ref(incoming), None, cx);

@@ -2,7 +2,7 @@
 //!
 //! | | stage | the message can wait |
 //! |--:|---|---|
-//! | 1 | `delivery`: from a stream to a decoded message | behind an earlier timer or message (`streams::order`); behind dead letters of its subject |
+//! | 1 | `delivery`: from a stream to a decoded message. `versions` drops one whose version is taken | behind an earlier timer or message (`streams::order`); behind dead letters of its subject |
 //! | 2 | `deferred`: the time slice of its tenant, for each saga that reads it | deferred |
 //! | 3 | `correlate`: from an event to its instances. It calls stage 2 first | behind dead letters of its subject, for one saga |
 //! | 4 | `instance`: into `Sagas::receive` | behind dead letters of its instance; in the inbox |
@@ -20,4 +20,5 @@ pub(crate) mod jobs;
 pub(crate) mod occurrence;
 pub(crate) mod outcomes;
 pub(crate) mod timers;
+mod versions;
 mod work;

@@ -9,13 +9,12 @@ use crate::saga::Sagas;
 use crate::saga::registry::faults;
 use cloudlysis_consumer::consumer::{self, CheckpointedConsumer, ConsumerStatus, PreviousOwner};
 use cloudlysis_consumer::placement::Tenants;
-use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::wire::stream::ConsumerName;
 use cloudlysis_machine::wire::subject::Filter;
-use cloudlysis_machine::{CollectTree, InjectedFaults, ReadTxn, Result};
+use cloudlysis_machine::{InjectedFaults, ReadTxn, Result};
 use order::Order;
 use read_types::ReadTypes;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Streams {
@@ -104,25 +103,22 @@ impl Streams {
 /// checkpoint that moves with every message shows whether one expired unread.
 ///
 /// Without sagas, the events are read too, and nothing reacts to them. So the first saga of an application does not react to
-/// events that were there before it (INV-SAGA-15). `earlier` are the types that removed sagas may have read.
+/// events that were there before it (INV-SAGA-15). Otherwise the types of `read_types` are read.
 pub(crate) fn filters(
     source: Source,
     sagas: &Sagas,
-    earlier: &ReadTypes,
+    read_types: &ReadTypes,
     faults: InjectedFaults,
 ) -> Vec<Filter> {
     let parse = |raw: &str| Filter::parse(raw).expect("a filter of ours");
     match source {
         Source::Events => {
-            let mut kinds: BTreeSet<Name> =
-                sagas.definitions.in_use().flat_map(|saga| saga.aggregates()).collect_tree();
+            let reacts_to_events = sagas.definitions.in_use().any(|saga| !saga.correlate.is_empty());
             // Injected fault: a runner without sagas gets no filter, and so reads no events.
-            if kinds.is_empty() && !faults.has(faults::SAGA_FIRST_READS_OLD_EVENTS) {
+            if !reacts_to_events && !faults.has(faults::SAGA_FIRST_READS_OLD_EVENTS) {
                 return vec![all_events()];
             }
-
-            kinds.extend(earlier.iter().cloned());
-            kinds.iter().map(Filter::aggregates).collect()
+            read_types.iter().map(Filter::aggregates).collect()
         }
         Source::Results => vec![parse("tenant.*.effect_result.>"), parse("tenant.*.workflow_event.*.*")],
         Source::Commands => vec![parse("tenant.*.effect.>")],

@@ -1,7 +1,7 @@
-//! The aggregate types whose events the sagas of this store have ever read.
+//! The aggregate types whose data the sagas of this store can have, also those of removed sagas.
 //!
-//! Finished instances keep the data of such events, also after their saga was removed. So the runner goes on reading these
-//! types, and learns when one of their aggregates is erased.
+//! Finished instances keep that data. So the runner reads the events of all these types, and learns when one of their
+//! aggregates is erased.
 //!
 //! Durable: one row in `meta` for each type.
 
@@ -13,27 +13,37 @@ use std::collections::BTreeSet;
 const PREFIX: &[u8] = b"saga_reads:";
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct ReadTypes(BTreeSet<Name>);
+pub(crate) struct ReadTypes {
+    all: BTreeSet<Name>,
+    /// Those that have no row yet.
+    new: Vec<Name>,
+}
 
 impl ReadTypes {
-    pub(crate) fn recover(txn: &dyn ReadTxn) -> Result<Self> {
-        let mut types = BTreeSet::new();
+    pub(crate) fn recover(sagas: &Sagas, txn: &dyn ReadTxn) -> Result<Self> {
+        let mut all = BTreeSet::new();
         for key in Table::Meta.keys(txn, PREFIX, usize::MAX)? {
             let name = str::from_utf8(&key[PREFIX.len()..]).ok();
-            types.extend(name.and_then(|name| Name::parse(name).ok()));
+            all.extend(name.and_then(|name| Name::parse(name).ok()));
         }
-        Ok(Self(types))
+
+        let in_use = sagas.definitions.in_use().flat_map(|saga| saga.source_types());
+        let new = in_use.filter(|kind| all.insert(kind.clone())).collect();
+        Ok(Self { all, new })
     }
 
-    /// Records the type of a delivered event, if a saga reads it.
-    pub(crate) fn record(&mut self, kind: &Name, sagas: &Sagas, cx: &mut StoreCx<'_>) {
-        if !self.0.contains(kind) && sagas.definitions.in_use().any(|saga| saga.aggregates().contains(kind)) {
+    /// Stages the rows of the new types. They are committed no later than the first instance.
+    pub(crate) fn write_new(&mut self, cx: &mut StoreCx<'_>) {
+        for kind in std::mem::take(&mut self.new) {
             cx.put(Table::Meta, &[PREFIX, kind.as_str().as_bytes()].concat(), b"");
-            self.0.insert(kind.clone());
         }
+    }
+
+    pub(crate) fn contains(&self, kind: &Name) -> bool {
+        self.all.contains(kind)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Name> {
-        self.0.iter()
+        self.all.iter()
     }
 }

@@ -109,3 +109,29 @@ fn a_blocked_instance_is_reported_once() {
     let reported: Vec<_> = world.dead_letters.iter().map(|blocked| Some(blocked.key.clone())).collect();
     assert_eq!(reported, [key], "once, and not for what waits behind it");
 }
+
+#[test]
+pub(super) fn a_message_whose_version_is_taken_reaches_no_saga() {
+    let saga = "
+saga: odd
+correlate: { order.order_placed: event.payload.card }
+starts_on: [order.order_placed]
+on_event: { order.order_placed: { complete: true } }
+";
+    let mut world = World::with_odd_saga(saga);
+    let mut starts = |version, events: &[&str], card: &str| {
+        let mut message = super::order_events("acme", "o-1", version, events);
+        message.events.iter_mut().for_each(|event| event.payload["card"] = card.into());
+        world.publish(&message);
+        world.run();
+        world.restart();
+        world.instance("odd", "acme", card).is_some()
+    };
+
+    // No saga reacts to the event that has the version.
+    assert!(!starts(1, &["order_noted"], "first"));
+    assert!(!starts(1, &["order_placed"], "same"), "INV-SAGA-26");
+    assert!(!starts(1, &["order_noted", "order_placed"], "overlapping"), "INV-SAGA-26");
+    assert!(starts(3, &["order_placed"], "next"));
+    assert!(starts(0, &["order_placed"], "uncounted"));
+}

@@ -3,18 +3,17 @@
 use super::rebuilt::replaced;
 use super::replay::Options;
 use super::{Config, Dispatch, Mode, Source, Status, World, config, order_events, shop_with, tenant};
-use crate::runner::compression::expand_row;
-use crate::runner::erased_aggregates::remains;
+use crate::runner::erasure_report::{remains, rows_with};
 use crate::saga::Verb;
 use crate::saga::queries::WaitCause;
 use cloudlysis_delivery::effect::LedgerRow;
-use cloudlysis_machine::store::{Table, WriteBatch};
+use cloudlysis_machine::store::Table;
 use cloudlysis_machine::testkit::quick_or_full;
 use cloudlysis_machine::wire::envelope::{Event, EventMessage};
 use serde_json::json;
 use std::sync::Arc;
 
-const SECRET: &str = "anna@example.com";
+pub(super) const SECRET: &str = "anna@example.com";
 
 /// Its instances have other ids than the orders. The quantity says what an order does.
 const SAGA: &str = "
@@ -52,13 +51,13 @@ starts_on: [stock.stock_added]
 on_event: { stock.stock_added: { complete: true } }
 ";
 
-fn placed(order: &str, email: &str, qty: u64) -> EventMessage {
+pub(super) fn placed(order: &str, email: &str, qty: u64) -> EventMessage {
     let mut message = order_events("acme", order, 1, &["order_placed"]);
     message.events[0].payload = json!({ "email": email, "qty": qty });
     message
 }
 
-fn erasure(order: &str) -> EventMessage {
+pub(super) fn erasure(order: &str) -> EventMessage {
     EventMessage { events: vec![Event::erasure(None)], ..order_events("acme", order, 3, &[]) }
 }
 
@@ -93,18 +92,8 @@ impl World {
     }
 
     /// Whether any row has this text, also a compressed one.
-    fn has_text(&self, text: &str) -> bool {
-        let contains = |bytes: &[u8]| String::from_utf8_lossy(bytes).contains(text);
-        let store = &self.harness.store;
-        Table::ALL.iter().any(|table| {
-            store.table(*table).any(|(key, row)| {
-                let mut expanded = WriteBatch::default();
-                expand_row(store, (*table, key, row), &mut expanded).expect("a row");
-                let is_in_expanded =
-                    |write| matches!(write, cloudlysis_machine::Write::Put { value, .. } if contains(value));
-                contains(row) || expanded.iter().any(is_in_expanded)
-            })
-        })
+    pub(super) fn has_text(&self, text: &str) -> bool {
+        !rows_with(&self.harness.store, &|row| row.contains(text)).expect("reads").is_empty()
     }
 
     fn holders(&self, order: &str) -> Vec<String> {
@@ -220,15 +209,12 @@ on_event: { order.order_placed: { set: { email: = event.payload.email }, complet
 }
 
 #[test]
-fn the_instances_of_other_tenants_add_no_steps() {
+fn other_instances_add_no_steps() {
     let steps_beside = |others: u64| {
         let mut world = World::with_odd_saga(NOTE);
         world.place_with("o-1", SECRET, SHORT);
         for n in 0..others {
-            world.publish(&EventMessage {
-                tenant: tenant("acme2"),
-                ..placed(&format!("o-{n}"), "ben", SHORT)
-            });
+            world.publish(&placed(&format!("o-1{n}"), "ben", SHORT));
         }
         world.store_erasure("o-1");
         world.wait(249);
@@ -266,6 +252,41 @@ on_event:
     assert!(has_failure(&world));
     world.place_with("o-2", "ben@example.com", SHORT);
     assert!(!has_failure(&world));
+}
+
+#[test]
+fn an_erasure_waits_for_the_call_of_an_earlier_run_and_spares_the_next_run() {
+    let saga = "
+saga: odd
+runs: many
+correlate: { order.order_placed: \"'all'\" }
+starts_on: [order.order_placed]
+on_event:
+  order.order_placed:
+    set: { email: = event.payload.email }
+    work: [{ name: mail, effect: { name: send_receipt, payload: { order: = event.payload.email, cents: 1 } } }]
+    complete: true
+";
+    let mut world = World::hiding_values(saga);
+    world.services.services_are_down = true;
+    world.place_with("o-1", SECRET, SHORT);
+    world.place_with("o-2", "ben@example.com", SHORT);
+    world.store_erasure("o-1");
+    world.live(5_000);
+    assert_eq!(world.holders("o-1"), ["odd all"]);
+
+    world.services.services_are_down = false;
+    super::recovery::retry_all(&mut world);
+    world.live(60_000);
+    assert!(!world.has_text(SECRET) && world.holders("o-1").is_empty());
+    assert_eq!(world.instance("odd", "acme", "all").expect("an instance").state["email"], "ben@example.com");
+
+    let mut ledger =
+        world.harness.store.table(Table::Effect).map(|(_, row)| LedgerRow::decode(row).expect("a row"));
+    assert!(
+        ledger.any(|row| row.attempts > 1 && row.failures.is_empty()),
+        "the first call has lost its responses"
+    );
 }
 
 #[test]

@@ -30,6 +30,7 @@ mod runs;
 mod script;
 mod services;
 mod signals;
+mod sources;
 
 use super::operate::{self, Operation, OperationResult};
 use super::{Config, Input, KeyBlocked, Mode, Output, Runner, Source};
@@ -130,6 +131,10 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
         order::a_dead_letter_from_before_an_instance_does_not_stop_its_timer,
     ),
     (faults::RUNNER_FORGETS_ERASURE, erased_aggregates::no_saga_gets_an_event_that_follows_the_erasure),
+    (faults::RUNNER_FORGETS_VERSIONS, correlate::a_message_whose_version_is_taken_reaches_no_saga),
+    (SAGA_READ_LACKS_SOURCE, sources::an_instance_that_has_read_an_aggregate_loses_its_data),
+    (SAGA_CHILD_LACKS_SOURCES, sources::a_child_loses_what_it_has_got_from_its_parent),
+    (SAGA_RESULT_LACKS_SOURCES, sources::a_parent_loses_its_data_with_the_child_whose_result_it_has),
     (SAGA_ERASURE_KEEPS_RESULT, erased_aggregates::the_result_of_an_instance_is_erased),
 ];
 
@@ -289,15 +294,21 @@ impl World {
         self.stream(Source::Events).store(subject.as_str(), headers, message.encode());
     }
 
-    /// Publishes an event for an accepted command, once for each command id. No saga reads it.
+    /// Like [`publish`](Self::publish), as an aggregate node. The runner does not compare the versions of such messages.
+    fn publish_as_node(&mut self, message: &EventMessage) {
+        let mut headers = message.context.headers(&message.tenant);
+        headers.append(headers::COMMAND_FINGERPRINT, "1");
+        self.stream(Source::Events).store(message.route().subject().as_str(), headers, message.encode());
+    }
+
+    /// Publishes an event for an accepted command, once for each command id. No saga reads it, and it takes no version.
     fn publish_command_event(&mut self, command: &Command) -> u64 {
         let key = command.command_id.as_str();
         if let Some(seq) = self.command_events.get(key) {
             return *seq;
         }
         let Command { tenant, aggregate, id, command_id, .. } = command;
-        let mut message =
-            order_events("acme", "noted", self.command_events.len() as u64 + 1, &["order_noted"]);
+        let mut message = order_events("acme", "noted", 0, &["order_noted"]);
         (message.tenant, message.aggregate, message.id) = (tenant.clone(), aggregate.clone(), id.clone());
         message.command_id = Some(command_id.clone());
         message.timestamp = Some(self.harness.now.wall.rfc3339());

@@ -30,7 +30,7 @@ impl World {
         for event in &mut message.events {
             event.payload["qty"] = qty.clone();
         }
-        self.publish(&message);
+        self.publish_as_node(&message);
         self.run();
     }
 

@@ -206,8 +206,9 @@ fn events_of_one_message_reach_their_saga_in_order() {
 #[test]
 fn repeated_events_are_applied_once_if_they_have_versions() {
     let mut world = World::bound();
-    world.place_order("acme", "o-1");
-    world.place_order("acme", "o-1");
+    for _ in 0..2 {
+        world.publish_as_node(&order_events("acme", "o-1", 1, &["order_placed"]));
+    }
     let deliveries = [next(&mut world, Source::Events), next(&mut world, Source::Events)];
     world.harness.turn(deliveries);
     assert_eq!(world.harness.mark_count(marks::SAGA_DUPLICATE_CAUSE), 1, "INV-SAGA-1");
@@ -389,8 +390,8 @@ fn a_runner_is_ready_once_every_stream_is_bound() {
 fn a_message_with_very_many_events_is_applied_or_blocked() {
     let mut world = World::bound();
     world.place_order("acme", "o-1");
-    for events in [8_000, HAPPENED_MAX + 1] {
-        world.publish(&order_events("acme", "o-1", 2, &vec!["order_cancelled"; events]));
+    for (version, events) in [(2, 8_000), (8_002, HAPPENED_MAX + 1)] {
+        world.publish(&order_events("acme", "o-1", version, &vec!["order_cancelled"; events]));
     }
     world.run();
     let causes: Vec<String> = world.blocked_keys().into_iter().map(|blocked| blocked.cause.kind).collect();

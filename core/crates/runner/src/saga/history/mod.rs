@@ -199,6 +199,10 @@ impl Instance {
         self.history.iter_mut().for_each(|extent| extent.truncated = true);
     }
 
+    pub(super) fn has_whole_history(&self) -> bool {
+        self.history.is_some_and(|extent| !extent.truncated)
+    }
+
     /// Whether its result is unknown. A recovery has skipped its last steps, or its data was erased.
     pub(super) fn has_lost_result(&self) -> bool {
         (self.is_rebuilt || self.state.is_null())

@@ -81,6 +81,11 @@ impl Inbox {
         &self.0[self.start()..]
     }
 
+    /// All messages, also those for the next run.
+    pub(crate) fn messages(&self) -> impl Iterator<Item = &Incoming> {
+        self.0.iter().map(|waiting| &waiting.message)
+    }
+
     pub(crate) fn for_next_run(&self) -> impl Iterator<Item = &InstanceEvent> {
         self.0[..self.start()].iter().filter_map(Waiting::event)
     }

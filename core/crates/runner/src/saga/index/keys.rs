@@ -6,7 +6,7 @@
 //! term:TENANT:SAGA:TERM:    start 8  ID     ─► nothing
 //! ```
 //!
-//! `GROUP` is a letter for the status, a letter for the cause, and the step. `TERM` is a hash of a field and its value.
+//! `GROUP` is a letter for the status, a letter for the cause, and the step. `TERM` is a hash of a field and its value, or of a source.
 //! Entries with the same prefix are a *range*. A range is sorted by the start of its instances.
 
 use super::{Group, StatusKind, TABLE};
@@ -41,6 +41,13 @@ pub(in crate::saga) fn corrupt() -> Halt {
 /// Stands for a field with a value. The value itself may be long, or personal.
 pub(in crate::saga) fn term(path: &str, text: &str) -> String {
     let mut hash = derive_hex(&[path, &comparable(text)]);
+    hash.truncate(TERM_BYTES);
+    hash
+}
+
+/// Stands for a source. No field has an empty path.
+pub(super) fn source_term(kind: &str, id: &str) -> String {
+    let mut hash = derive_hex(&["", kind, id]);
     hash.truncate(TERM_BYTES);
     hash
 }
@@ -88,7 +95,7 @@ impl Scope<'_> {
 /// The key of the row of an instance, in its parts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InstanceKey<'k> {
-    scope: Scope<'k>,
+    pub(super) scope: Scope<'k>,
     id: &'k [u8],
 }
 
@@ -102,6 +109,11 @@ impl<'k> InstanceKey<'k> {
 
     pub(super) fn is_of_saga(self, saga: &Name) -> bool {
         self.scope.0.split(|byte| *byte == b':').nth(2) == Some(saga.as_str().as_bytes())
+    }
+
+    /// Whether it certainly has this id. An id with escapes is not compared.
+    pub(super) fn has_id(self, id: &EntityId) -> bool {
+        self.id == id.as_str().as_bytes() && !self.id.contains(&b'=')
     }
 
     pub(super) fn total(self, group: &Group) -> Vec<u8> {

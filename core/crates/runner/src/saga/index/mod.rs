@@ -1,10 +1,11 @@
-//! The index of saga instances for operators: their totals, their order in time, and their searchable fields.
+//! The index of saga instances. Operators get their totals, their order in time and their searchable fields from it. An erasure
+//! gets the instances of a source (`lookup`).
 //!
 //! ```text
 //! an instance is written or removed ─► its old listing ≠ its new one ─► entries are deleted and added ─► totals, at the end of the turn
 //! ```
 //!
-//! No decision reads the index. It is a function of the rows of the instances and of the `searchable` sections, so it can be
+//! No program reads the index. It is a function of the rows of the instances and of the `searchable` sections, so it can be
 //! built again at any time (`rebuild`). It changes in the same commit as the instances.
 //!
 //! Its rows are in a table that earlier releases have too. So these can follow the journal during an upgrade, and they erase
@@ -18,6 +19,7 @@
 
 mod check;
 pub(super) mod keys;
+pub(crate) mod lookup;
 mod rebuild;
 
 pub(crate) use check::ExpectedRows;
@@ -124,7 +126,7 @@ impl Group {
 struct Listing {
     group: Group,
     started_at: Wall,
-    /// One for each value of a searchable field: see [`keys::term`].
+    /// One for each value of a searchable field ([`keys::term`]), and for each source ([`lookup::terms`]).
     terms: BTreeSet<String>,
 }
 
@@ -146,7 +148,7 @@ impl Listing {
         Self {
             group: Group::of(instance, stuck_at),
             started_at: instance.started_at().unwrap_or_default(),
-            terms: terms.collect_tree(),
+            terms: terms.chain(lookup::terms(key, instance)).collect_tree(),
         }
     }
 
@@ -183,6 +185,23 @@ impl Index {
     fn remove(&mut self, key: InstanceKey<'_>, listing: &Listing, cx: &mut StoreCx<'_>) {
         listing.entries(key).for_each(|entry| cx.delete(TABLE, &entry));
         *self.changes.entry(key.total(&listing.group)).or_default() -= 1;
+    }
+
+    /// Replaces a listing. Most changes leave the terms as they are.
+    fn replace(&mut self, key: InstanceKey<'_>, mut old: Listing, new: &Listing, cx: &mut StoreCx<'_>) {
+        let mut added =
+            Listing { group: new.group.clone(), started_at: new.started_at, terms: BTreeSet::new() };
+        for term in &new.terms {
+            if old.started_at != new.started_at || !old.terms.remove(term) {
+                added.terms.insert(term.clone());
+            }
+        }
+
+        // Injected fault: the old entries stay.
+        if !self.faults.has(faults::SAGA_INDEX_KEEPS_OLD) {
+            self.remove(key, &old, cx);
+        }
+        self.add(key, &added, cx);
     }
 
     fn write_totals(&mut self, cx: &mut StoreCx<'_>) -> Result<()> {
@@ -243,12 +262,10 @@ impl Index {
         let new = self.listing_of(key, instance);
         let old = if has_row { self.take_listing(row_key, cx)? } else { None };
 
-        if old.as_ref() != Some(&new) {
-            // Injected fault: the old entries stay.
-            if let Some(old) = old.filter(|_| !self.faults.has(faults::SAGA_INDEX_KEEPS_OLD)) {
-                self.remove(key, &old, cx);
-            }
-            self.add(key, &new, cx);
+        match old {
+            Some(old) if old == new => {}
+            Some(old) => self.replace(key, old, &new, cx),
+            None => self.add(key, &new, cx),
         }
         self.known.insert(row_key.to_vec(), new);
         Ok(())

@@ -18,7 +18,7 @@ use cloudlysis_machine::{CollectTree, Mono, Now, ReadTxn, Result, StoreCx, Table
 use serde::{Deserialize, Serialize};
 
 /// It has the version of the keys. So a release with other keys finds a gap, and builds its own index.
-const STAMP: &[u8] = b"saga_index_2";
+const STAMP: &[u8] = b"saga_index_3";
 
 const CLEARED_MAX: usize = 2_048;
 const FILLED_MAX: usize = 256;

@@ -16,9 +16,11 @@
 //!
 //! - INV-SAGA-1 holds for a start too: it never goes to an instance that another step has started.
 
+use super::sources::Sources;
 use super::{Instance, Status};
 use crate::saga::Requests;
 use crate::saga::message::{Incoming, InstanceEvent, WorkEnded, event};
+use crate::saga::registry::faults;
 use crate::saga::transition::Transition;
 use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_delivery::outbox::WorkRef;
@@ -98,6 +100,10 @@ impl Instance {
             starts: what == ParentEvent::Started,
             first_sent_after: self.earliest_time_of(at),
             follows_read: self.has_read_again,
+            // Injected fault: the child does not learn where its payload is from.
+            sources: self
+                .sources_of(payload)
+                .filter(|_| !transition.settings.faults.has(faults::SAGA_CHILD_LACKS_SOURCES)),
             ..InstanceEvent::new(
                 (tenant, &child.saga, &child.id),
                 own_cause,
@@ -106,6 +112,11 @@ impl Instance {
                 self.context.caused_by(cause),
             )
         }
+    }
+
+    /// The sources that a message with this payload has.
+    fn sources_of(&self, payload: &Value) -> Option<Box<Sources>> {
+        (!payload.is_null()).then(|| Box::new(self.sources.summary())).filter(|sources| !sources.is_empty())
     }
 
     /// Whether it is a finished child, and the same step of the same parent starts it again: after a failure, or a restart.
@@ -126,6 +137,7 @@ impl Instance {
     pub(crate) fn end_for_parent(&self, tenant: &TenantId) -> Option<WorkEnded> {
         let parent = self.parent.as_deref()?.clone();
         let result = self.result.clone().unwrap_or_default();
+        let sources = self.sources_of(&result);
         let (outcome, payload) = match self.status {
             Status::Running | Status::Compensating { .. } => return None,
             Status::Completed => (WorkOutcome::Succeeded, result),
@@ -138,6 +150,7 @@ impl Instance {
         Some(WorkEnded {
             in_doubt: self.status == Status::Killed,
             follows_read: self.has_read_again,
+            sources,
             ..ended
         })
     }

@@ -4,6 +4,7 @@ pub(crate) mod child;
 pub(crate) mod ids;
 pub(crate) mod long_lists;
 pub(crate) mod moved_work;
+pub(crate) mod sources;
 pub(crate) mod starts;
 pub(crate) mod stuck;
 
@@ -24,6 +25,7 @@ use ids::Steps;
 use long_lists::LongList;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use sources::Sources;
 use starts::Starts;
 use std::collections::BTreeMap;
 
@@ -116,6 +118,9 @@ pub struct Instance {
     /// `None` if it started under a release that recorded no histories.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) history: Option<history::Extent>,
+    /// The aggregates whose data it may have.
+    #[serde(default = "Sources::partial")]
+    pub(crate) sources: Sources,
     /// Set if its row is compressed.
     #[serde(skip)]
     pub(crate) inline_history: Option<InlineHistory>,
@@ -296,6 +301,9 @@ impl Instance {
         let requested_at =
             parent.as_ref().and_then(|_| Wall::of_rfc3339(happened.event["timestamp"].as_str()?));
 
+        let mut sources = Sources::default();
+        happened.add_sources_to(&mut sources);
+
         Self {
             definition: definition.hash.clone(),
             began_at: happened.at,
@@ -329,6 +337,7 @@ impl Instance {
             paused: None,
             context: happened.context.clone(),
             history: Some(history::Extent::default()),
+            sources,
             inline_history: None,
             unrecorded: Vec::new(),
         }

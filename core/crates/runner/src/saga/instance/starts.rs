@@ -15,6 +15,7 @@
 
 use super::Instance;
 use super::ids::Steps;
+use super::sources::Sources;
 use crate::saga::message::InstanceEvent;
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
@@ -50,6 +51,9 @@ pub(crate) struct Starts {
     pub(crate) latest_start: Option<Wall>,
     /// The last event to which they reacted, as sequence in `AGGREGATE_EVENTS`.
     pub(crate) reacted_to: Option<u64>,
+    /// The sources of what is kept of them.
+    #[serde(skip_serializing_if = "Sources::is_empty")]
+    pub(crate) sources: Sources,
 }
 
 /// A new start event that an instance has ignored, because it had finished or was compensating.
@@ -195,7 +199,18 @@ impl Instance {
         starts.earlier_runs += 1;
         starts.latest_start = starts.latest_start.max(self.began_at);
         starts.reacted_to = starts.reacted_to.max(self.reacted_to);
+
+        if self.leaves_data() {
+            starts.sources.add_all(&self.sources);
+            starts.sources = starts.sources.summary();
+        }
+        starts.sources.is_partial = self.starts.sources.is_partial || self.sources.is_partial;
         starts
+    }
+
+    /// Whether some of its data stays when the next run replaces it: its result, or its steps in flight.
+    pub(crate) fn leaves_data(&self) -> bool {
+        self.result.is_some() || self.has_work_in_flight()
     }
 
     pub(crate) fn first_seq(&self) -> Option<u64> {

@@ -18,7 +18,7 @@ use crate::saga::receive::Sagas;
 use crate::saga::recovery::Age;
 use crate::saga::recovery::holds::{self, Decision};
 use crate::saga::registry::{faults, marks};
-use crate::saga::store::PriorState;
+use crate::saga::store::{PriorState, responses};
 use crate::saga::transition::Transition;
 use cloudlysis_delivery::retention::{self, FinishedKind};
 use cloudlysis_machine::operator::{Operated, Reason, Refusal, conflict};
@@ -108,6 +108,10 @@ impl Sagas {
         instance.is_rebuilt = finished.is_rebuilt;
         instance.inherit(finished.starts.clone(), &happened.cause);
 
+        // The stored work items of its earlier life stay.
+        instance.sources.clone_from(&finished.sources);
+        happened.add_sources_to(&mut instance.sources);
+
         let InstanceEvent { cause, trigger, event, .. } = happened;
         let time = (now, Age::Decided);
         let transition =
@@ -127,6 +131,7 @@ impl Sagas {
 
         // The instance leaves the index of finished rows, and is stored like a new one.
         cx.mark(marks::SAGA_RESTARTED);
+        responses::remember_all((tenant, saga, correlation), &finished, cx)?;
         cx.delete(Table::Ended, &retention::finished(FinishedKind::Instance, ended_at, &key));
         // Injected fault: the marker of the cause is not stored.
         if !self.settings.faults.has(faults::SAGA_RESTART_OMITS_CAUSE) {

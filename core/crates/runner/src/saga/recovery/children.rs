@@ -15,9 +15,9 @@
 
 use super::{Past, lost};
 use crate::saga::inbox::held::HELD;
+use crate::saga::instance::sources::Source;
 use crate::saga::instance::starts::aggregate_and_version;
 use crate::saga::message::{Incoming, InstanceEvent};
-use crate::saga::store::erase::Source;
 use crate::saga::{Child, Instance, Work, keys};
 use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_machine::{Now, ReadTxn, Result, StoreCx, Table, Wall};

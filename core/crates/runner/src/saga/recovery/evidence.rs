@@ -98,7 +98,7 @@ impl Recovery {
             let key = ended.instance_key();
             if let Some(mut instance) = sagas.instances.load(&key, cx.txn())? {
                 instance.inbox.push(ended);
-                sagas.write_inbox(&key, &instance, cx);
+                sagas.write_inbox(&key, &instance, cx)?;
             }
             return Ok(Learned::Nothing);
         }

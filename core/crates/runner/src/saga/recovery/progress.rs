@@ -218,7 +218,7 @@ fn note_caught_up_children(key: &[u8], sagas: &mut Sagas, cx: &mut StoreCx<'_>) 
     }
 
     if is_changed {
-        sagas.write_inbox(key, &parent, cx);
+        sagas.write_inbox(key, &parent, cx)?;
     }
     Ok(())
 }

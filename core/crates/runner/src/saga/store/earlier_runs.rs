@@ -1,18 +1,21 @@
 //! The results of the last runs of an instance with `runs: many`. A caller may ask for one after the next run has begun
 //! (INV-SAGA-21).
 //!
-//! They are a ring of rows in `saga_done`, and are removed with their instance.
+//! They are a ring of rows in `saga_done`, and are removed with their instance. A step that is still in flight when its run is
+//! replaced has a row with its sources there too, so that an erasure waits for it.
 //!
 //! Limit: the last [`RUNS_KEPT`] runs.
 
-use super::erase::{self, Source};
+use super::{erase, responses};
 use crate::saga::definitions::Definitions;
 use crate::saga::inbox::WAITING_MAX;
-use crate::saga::instance::{Instance, Status};
+use crate::saga::instance::sources::{Source, Sources};
+use crate::saga::instance::{Instance, Status, WorkState};
 use crate::saga::recovery::holds;
 use crate::saga::{InstanceKey, keys};
 use cloudlysis_machine::typed::TypedTable;
-use cloudlysis_machine::{Now, ReadTxn, Result, StoreCx, Table};
+use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
+use cloudlysis_machine::{CollectTree, Now, ReadTxn, Result, StoreCx, Table};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -21,6 +24,7 @@ use std::collections::BTreeSet;
 const RUNS_KEPT: u64 = 2 * WAITING_MAX as u64;
 
 const RUNS: TypedTable<EarlierRun> = TypedTable::json(Table::SagaDone);
+const OPEN_STEPS: TypedTable<Sources> = TypedTable::json(Table::SagaDone);
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct EarlierRun {
@@ -30,6 +34,18 @@ pub(crate) struct EarlierRun {
     pub(crate) result: Option<Value>,
     /// The aggregates whose data may be in the result, or in its held commands.
     sources: BTreeSet<Source>,
+    /// Any aggregate of these types may be one too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    types: Vec<Name>,
+}
+
+impl EarlierRun {
+    fn sources(&self) -> Sources {
+        let mut sources = Sources::default();
+        self.sources.iter().for_each(|source| sources.add(source.clone()));
+        sources.types.clone_from(&self.types);
+        sources
+    }
 }
 
 fn key_of(instance: InstanceKey<'_>, run: u64) -> Vec<u8> {
@@ -47,14 +63,52 @@ pub(crate) fn keep(
         return Ok(());
     };
 
-    // A recovery may hold its last commands.
-    let has_data = finished.result.is_some() || (finished.is_rebuilt && finished.has_work_in_flight());
-    let sources =
-        if has_data { erase::sources(key, finished, definitions, cx.txn())? } else { BTreeSet::new() };
-    let run =
-        EarlierRun { first_event, status: finished.status.clone(), result: finished.result.clone(), sources };
+    let mut sources = Sources::default();
+    if finished.leaves_data() {
+        sources.add_all(&erase::sources(key, finished, definitions, cx.txn())?);
+    }
+
+    let run = EarlierRun {
+        first_event,
+        status: finished.status.clone(),
+        result: finished.result.clone(),
+        sources: sources.ids().cloned().collect_tree(),
+        types: sources.types,
+    };
     RUNS.put(&key_of(key, finished.run()), &run, cx);
     Ok(())
+}
+
+/// Stages the steps in flight of a run that the next one replaces. `key` is that of its row.
+pub(crate) fn keep_open_steps(key: &[u8], finished: &Instance, cx: &mut StoreCx<'_>) -> Result<()> {
+    if !finished.has_work_in_flight() {
+        return Ok(());
+    }
+
+    // A child has the sources itself.
+    let sources = finished.sources.summary();
+    let works = finished.clone().with_list_items(cx.txn(), key)?.works;
+    for work in works.iter().filter(|work| work.state == WorkState::InFlight && work.child.is_none()) {
+        OPEN_STEPS.put(&keys::open_step(key, &work.id), &sources, cx);
+    }
+    Ok(())
+}
+
+/// Forgets a step of an earlier run that has ended. With `hides_values`, it loses its responses, as the other steps of its run have.
+pub(crate) fn end_step(
+    tenant: &TenantId,
+    key: &[u8],
+    id: &CommandId,
+    hides_values: bool,
+    cx: &mut StoreCx<'_>,
+) -> Result<()> {
+    let row_key = keys::open_step(key, id);
+    if cx.txn().get(Table::SagaDone, &row_key)?.is_none() {
+        return Ok(());
+    }
+
+    cx.delete(Table::SagaDone, &row_key);
+    if hides_values { responses::remove_one(tenant, id, cx) } else { Ok(()) }
 }
 
 /// The earlier run that has begun with the event at this sequence.
@@ -73,22 +127,30 @@ pub(crate) fn find(
     Ok(None)
 }
 
-/// Removes the results that may have data of erased aggregates. While a recovery holds commands, it returns their aggregates instead.
+/// Removes the results that may have data of erased aggregates. Returns the sources of what must stay: steps in flight,
+/// and all results while a recovery holds commands.
 pub(crate) fn erase(
     now: Now,
     key: InstanceKey<'_>,
-    is_erased: impl Fn(&Source) -> bool,
+    has_erased: impl Fn(&Sources) -> bool,
     cx: &mut StoreCx<'_>,
-) -> Result<BTreeSet<Source>> {
+) -> Result<Sources> {
     let (tenant, saga, correlation) = key;
-    let has_holds = holds::exist(cx.txn(), &keys::saga(tenant, saga, correlation))?;
+    let instance = keys::saga(tenant, saga, correlation);
+    let has_holds = holds::exist(cx.txn(), &instance)?;
 
-    let mut held = BTreeSet::new();
+    let mut held = Sources::default();
+    for row in OPEN_STEPS.rows(cx.txn(), &keys::open_steps(&instance)) {
+        let (_, sources) = row?;
+        if has_erased(&sources) {
+            held.add_all(&sources);
+        }
+    }
     for row in RUNS.rows(cx.txn(), &keys::earlier_runs(key)) {
         let (row_key, run) = row?;
         if has_holds {
-            held.extend(run.sources);
-        } else if run.sources.iter().any(&is_erased) {
+            held.add_all(&run.sources());
+        } else if has_erased(&run.sources()) {
             cx.delete(Table::SagaDone, &row_key);
             cx.remove_copies(now);
         }

@@ -1,92 +1,143 @@
-//! What an instance has of erased aggregates: which ones it has received events of, and how it loses its data.
+//! What an instance has of erased aggregates, and how it loses that.
 //!
-//! A finished instance keeps its row, so that it still ignores repeated events. It loses its state, its result, its history and the
-//! items of its steps.
+//! An instance with an erased source is a *holder*. A finished one keeps its row, so that it still ignores repeated events. It
+//! loses its state, its result, its history and the items of its steps.
 //!
-//! Limit: a truncated history does not show all events. Then the first event counts too, and the aggregate with the id of the
-//! instance, if the saga correlates its type by that id.
+//! Limit: an earlier release has recorded no sources. Then the events in the history count. If that is truncated, the first event
+//! counts too, and the aggregate with the id of the instance, if the saga correlates its type by that id.
 
-use super::Instances;
 use super::compressed::InlineHistory;
+use super::{Instances, earlier_runs, responses};
 use crate::saga::definitions::Definitions;
 use crate::saga::history::{self, Extent, Received};
-use crate::saga::instance::Instance;
-use crate::saga::message::{Incoming, InstanceEvent};
+use crate::saga::inbox::held::HELD;
+use crate::saga::instance::sources::{Source, Sources};
+use crate::saga::instance::{INSTANCES, Instance, Work};
+use crate::saga::message::{Incoming, aggregate_of, source_of};
 use crate::saga::recovery::holds;
 use crate::saga::registry::faults;
 use crate::saga::{InstanceKey, keys};
-use cloudlysis_delivery::effect::{self, LedgerRow};
-use cloudlysis_machine::wire::envelope::is_erasure;
-use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
-use cloudlysis_machine::{CollectTree, ReadTxn, Result, StoreCx, Table};
-use cloudlysis_manifest::manifest::Trigger;
+use cloudlysis_machine::wire::id::{EntityId, Name};
+use cloudlysis_machine::{InjectedFaults, Now, ReadTxn, Result, StoreCx, Table};
 use serde_json::Value;
-use std::collections::BTreeSet;
 
-/// The type and the id of an aggregate.
-pub(crate) type Source = (Name, EntityId);
-
-/// The aggregate of a message, if it is an event.
-fn aggregate_of(trigger: &Trigger, event: &Value) -> Option<Source> {
-    let Trigger::Event { aggregate, .. } = trigger else { return None };
-    Some((aggregate.clone(), EntityId::parse(event["aggregate_id"].as_str()?).ok()?))
+/// What the erasure of an aggregate does with the rows of a table.
+#[derive(Clone, Copy, Debug)]
+enum Treatment {
+    /// The rows of a finished holder are deleted. The function gives their prefix.
+    Deleted(fn(InstanceKey<'_>) -> Vec<u8>),
+    /// [`Instances::erase_data`] removes the data from the rows of a finished holder, and from their index.
+    Rewritten,
+    /// An instance has such rows only while it is open or has work in flight. So long it stays a holder.
+    Awaited,
+    /// The search for holders reads these rows, or waits until there are none.
+    Searched,
+    /// The aggregate node, the projection node or the NATS server removes them.
+    ByOtherMachine,
+    /// The rows have only ids, positions, manifests, and what operators have written.
+    NoData,
 }
 
-/// The aggregate whose data is in a message. The event `erased` has none.
-fn source_of(trigger: &Trigger, event: &Value) -> Option<Source> {
-    let has_data = !is_erasure(event["name"].as_str()?, &event["payload"]);
-    aggregate_of(trigger, event).filter(|_| has_data)
-}
-
-impl InstanceEvent {
-    pub(crate) fn source(&self) -> Option<Source> {
-        source_of(&self.trigger, &self.event)
+/// The `match` has no wildcard: the author of a new table must decide here.
+const fn treatment(table: Table) -> Treatment {
+    match table {
+        Table::SagaDone => Treatment::Deleted(|(tenant, saga, id)| keys::saga_done_prefix(tenant, saga, id)),
+        Table::SagaHistory => {
+            Treatment::Deleted(|(tenant, saga, id)| keys::saga_history_prefix(&keys::saga(tenant, saga, id)))
+        }
+        Table::Saga | Table::Effect | Table::ViewIndex => Treatment::Rewritten,
+        Table::Outbox | Table::Recovery => Treatment::Awaited,
+        Table::SagaHeld
+        | Table::Deferred
+        | Table::DeadLetter
+        | Table::DeadLetterKey
+        | Table::DeadLetterGroup => Treatment::Searched,
+        Table::Aggregate
+        | Table::Command
+        | Table::Refusal
+        | Table::View
+        | Table::JsMessage
+        | Table::JsIndex => Treatment::ByOtherMachine,
+        Table::Meta
+        | Table::Checkpoint
+        | Table::ViewSource
+        | Table::SagaDefinition
+        | Table::SagaPinned
+        | Table::SagaCause
+        | Table::SagaForgotten
+        | Table::Ended
+        | Table::EffectOpen
+        | Table::EffectNeedsAttention
+        | Table::Job
+        | Table::Timer
+        | Table::TimerDue
+        | Table::Recurring
+        | Table::Redrive
+        | Table::RedriveKey
+        | Table::Erasure
+        | Table::JsStream
+        | Table::JsConsumer
+        | Table::JsSchedule => Treatment::NoData,
     }
 }
 
-/// The aggregate whose data is in a stored message for an instance.
-pub(crate) fn source_in(row: &[u8]) -> Option<Source> {
-    let Ok(Incoming::Happened(happened)) = Incoming::decode(row) else { return None };
-    happened.source()
-}
-
 /// Whether a stored message for an instance is an event of an aggregate for which `is_wanted` holds, `erased` included.
-pub(crate) fn is_event_of(row: &[u8], is_wanted: impl Fn(&Source) -> bool) -> bool {
-    let Ok(Incoming::Happened(happened)) = Incoming::decode(row) else { return false };
+pub(crate) fn is_event_of(message: &Incoming, is_wanted: impl Fn(&Source) -> bool) -> bool {
+    let Incoming::Happened(happened) = message else { return false };
     aggregate_of(&happened.trigger, &happened.event).is_some_and(|source| is_wanted(&source))
 }
 
-/// The aggregates whose events an instance has received, or may have received.
+/// Stages the row that makes an instance a holder.
+pub(crate) fn add_holder(key: InstanceKey<'_>, source: &Source, cx: &mut StoreCx<'_>) {
+    let (tenant, saga, correlation) = key;
+    cx.put(Table::Erasure, &keys::holder(key, source), &keys::saga(tenant, saga, correlation));
+}
+
+/// The sources of an instance and of the messages that wait for it.
 pub(crate) fn sources(
     key: InstanceKey<'_>,
     instance: &Instance,
     definitions: &Definitions,
     txn: &dyn ReadTxn,
-) -> Result<BTreeSet<Source>> {
+) -> Result<Sources> {
+    let mut sources = instance.sources.clone();
+    instance.inbox.messages().for_each(|message| message.add_sources_to(&mut sources));
+    if sources.is_partial {
+        add_unrecorded(key, instance, definitions, &mut sources, txn)?;
+    }
+    Ok(sources)
+}
+
+/// Adds the aggregates whose events an instance of an earlier release has received, or may have received.
+fn add_unrecorded(
+    key: InstanceKey<'_>,
+    instance: &Instance,
+    definitions: &Definitions,
+    sources: &mut Sources,
+    txn: &dyn ReadTxn,
+) -> Result<()> {
     let (tenant, saga, correlation) = key;
-    let mut sources: BTreeSet<Source> = instance.unapplied().filter_map(InstanceEvent::source).collect_tree();
+    let mut found = Vec::new();
 
     let history = history::read(txn, key, instance)?;
     for entry in history.entries.iter().chain(&history.newest) {
         if let Received::Message { trigger, event } = &entry.received {
-            sources.extend(source_of(trigger, event));
+            found.extend(source_of(trigger, event));
         }
     }
     if history.truncated && !instance.state.is_null() {
-        sources.extend(instance.first_source());
+        found.extend(instance.first_source());
         for definition in definitions.of_saga(saga) {
             let by_id = definition.aggregates().into_iter().filter(|kind| definition.correlates_by_id(kind));
-            sources.extend(by_id.map(|kind| (kind, correlation.clone())));
+            found.extend(by_id.map(|kind| (kind, correlation.clone())));
         }
     }
+    found.into_iter().for_each(|source| sources.add(source));
 
-    if instance.paused.is_some() {
-        let held = keys::saga_waiting_input_prefix(tenant, saga, correlation);
-        for row in Table::SagaHeld.rows(txn, &held) {
-            sources.extend(source_in(&row?.1));
-        }
+    for row in HELD.rows(txn, &keys::saga_waiting_input_prefix(tenant, saga, correlation)) {
+        row?.1.add_sources_to(sources);
     }
-    Ok(sources)
+    Ok(())
 }
 
 impl Instance {
@@ -95,12 +146,163 @@ impl Instance {
         let mut parts = self.began_with.as_ref()?.cause.strip_prefix("event/")?.split('/');
         Some((Name::parse(parts.next()?).ok()?, EntityId::from_token(parts.next()?)?))
     }
+
+    /// Removes the data of a finished instance. All fields are named, so that the compiler asks about a new one.
+    fn remove_data(&mut self, injected: InjectedFaults) {
+        let Self {
+            state,
+            result,
+            works,
+            last_moved_out,
+            history,
+            inline_history,
+            sources,
+            // These are empty, because it has finished and no message waits for it.
+            inbox: _,
+            paused: _,
+            timers: _,
+            overdue_commands: _,
+            unrecorded: _,
+            // These have only ids, positions and times, and what operators have written.
+            starts: _,
+            definition: _,
+            began_at: _,
+            began_with: _,
+            restarts: _,
+            steps: _,
+            is_rebuilt: _,
+            is_reviewed: _,
+            has_read_again: _,
+            rebuild_delay_ms: _,
+            reacted_to: _,
+            last_caused_event: _,
+            ended_at: _,
+            status: _,
+            parent: _,
+            requested_at: _,
+            long_lists: _,
+            requested: _,
+            old_timers: _,
+            intervention: _,
+            context: _,
+        } = self;
+
+        *state = Value::Null;
+        works.iter_mut().for_each(Work::remove_data);
+        *last_moved_out = None;
+        *history = Some(Extent::default());
+        *sources = Sources::default();
+
+        // Injected faults: the result stays, or the history in a compressed row.
+        result.take_if(|_| !injected.has(faults::SAGA_ERASURE_KEEPS_RESULT));
+        if !injected.has(faults::SAGA_ERASURE_KEEPS_HISTORY) {
+            *inline_history = Some(InlineHistory::default());
+        }
+        self.truncate_history();
+    }
+}
+
+impl Work {
+    fn remove_data(&mut self) {
+        let Self {
+            item,
+            id: _,
+            name: _,
+            nth: _,
+            compensates: _,
+            undoes: _,
+            state: _,
+            child: _,
+            handed_over: _,
+            by_hand: _,
+            unhandled: _,
+            requested_after: _,
+            is_new: _,
+            has_caught_up: _,
+        } = self;
+        *item = None;
+    }
 }
 
 impl Instances {
+    /// Stages the sources that an instance has got in this step. `row_key` is the key of its row.
+    pub(crate) fn store_sources(
+        &mut self,
+        key: InstanceKey<'_>,
+        row_key: &[u8],
+        instance: &mut Instance,
+        cx: &mut StoreCx<'_>,
+    ) -> Result<()> {
+        let added = instance.sources.store(row_key, cx);
+        if let Some(erased) = self.hold_if_erased(key, added.iter(), cx)? {
+            instance.sources.erased = Some(erased.clone());
+        }
+        Ok(())
+    }
+
+    /// Makes an instance a holder of those sources that are erased already, and returns one of them. Their data can still
+    /// arrive: from a relative, from a view that lags, or in a replay.
+    pub(crate) fn hold_if_erased<'s>(
+        &mut self,
+        key: InstanceKey<'_>,
+        sources: impl Iterator<Item = &'s Source>,
+        cx: &mut StoreCx<'_>,
+    ) -> Result<Option<&'s Source>> {
+        let mut found = None;
+        for source in sources {
+            if cx.txn().get(Table::SagaForgotten, &keys::erased(key.0, source))?.is_some() {
+                add_holder(key, source, cx);
+                self.has_new_holders = true;
+                found = Some(source);
+            }
+        }
+        Ok(found)
+    }
+
+    pub(crate) fn take_has_new_holders(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_holders)
+    }
+
+    /// Records an erased source that the row of an open instance does not list, so that its later children learn of it.
+    pub(crate) fn name_erased(
+        &mut self,
+        row_key: &[u8],
+        source: &Source,
+        cx: &mut StoreCx<'_>,
+    ) -> Result<()> {
+        let Some(mut instance) = self.load(row_key, cx.txn())? else { return Ok(()) };
+        instance.sources.erased = Some(source.clone());
+        self.put(row_key, &instance, cx)
+    }
+
+    /// Removes what an instance has of the aggregate for which `is_erased` holds, as far as it can. Returns whether nothing is left.
+    pub(crate) fn erase_source(
+        &mut self,
+        now: Now,
+        key: InstanceKey<'_>,
+        definitions: &Definitions,
+        is_erased: impl Fn(&Source) -> bool,
+        cx: &mut StoreCx<'_>,
+    ) -> Result<bool> {
+        let (tenant, saga, correlation) = key;
+        let Some(instance) = INSTANCES.get(cx.txn(), &keys::saga(tenant, saga, correlation))? else {
+            return Ok(true);
+        };
+        if instance.earlier_runs() == 0 {
+            return self.erase_data(key, cx);
+        }
+
+        // The current run may be that of another person.
+        let has_erased = |sources: &Sources| sources.may_have(&is_erased);
+        let of_earlier_runs = earlier_runs::erase(now, key, has_erased, cx)?;
+        let is_affected = has_erased(&sources(key, &instance, definitions, cx.txn())?);
+        let is_run_clean = !is_affected || self.erase_data(key, cx)?;
+        Ok(is_run_clean && !has_erased(&of_earlier_runs))
+    }
+
     /// Removes the data of an instance, if it has finished. Returns whether nothing is left: a step in flight still has its
     /// payload.
-    pub(crate) fn erase_data(&mut self, key: InstanceKey<'_>, cx: &mut StoreCx<'_>) -> Result<bool> {
+    fn erase_data(&mut self, key: InstanceKey<'_>, cx: &mut StoreCx<'_>) -> Result<bool> {
         let (tenant, saga, correlation) = key;
         let row_key = keys::saga(tenant, saga, correlation);
         let Some(row) = cx.txn().get(Table::Saga, &row_key)? else { return Ok(true) };
@@ -110,67 +312,22 @@ impl Instances {
             return Ok(false);
         }
 
-        remove_responses(key, &instance, cx)?;
-        Table::SagaDone.delete_all(&keys::saga_done_prefix(tenant, saga, correlation), cx)?;
-        Table::SagaHistory.delete_all(&keys::saga_history_prefix(&row_key), cx)?;
-
-        instance.state = Value::Null;
-        // Injected fault: the result stays.
-        instance.result = instance.result.filter(|_| self.faults.has(faults::SAGA_ERASURE_KEEPS_RESULT));
-        instance.works.iter_mut().for_each(|work| work.item = None);
-        instance.last_moved_out = None;
-        // Injected fault: the history stays in a compressed row.
-        if !self.faults.has(faults::SAGA_ERASURE_KEEPS_HISTORY) {
-            instance.inline_history = Some(InlineHistory::default());
+        responses::remove(key, &instance, cx)?;
+        let open_steps = keys::open_steps(&row_key);
+        for table in Table::ALL {
+            if let Treatment::Deleted(prefix_of) = treatment(*table) {
+                let rows = table.keys(cx.txn(), &prefix_of(key), usize::MAX)?;
+                rows.iter()
+                    .filter(|row| !row.starts_with(&open_steps))
+                    .for_each(|row| cx.delete(*table, row));
+            }
         }
-        instance.history = Some(Extent::default());
-        instance.truncate_history();
+        instance.remove_data(self.faults);
 
         self.cache.remove(&row_key);
-        let erased = instance.encode();
-        if erased != row {
-            self.index.on_changed(&row_key, &instance, cx)?;
-            cx.put(Table::Saga, &row_key, &erased);
+        if instance.encode() != row {
+            self.put(&row_key, &instance, cx)?;
         }
         Ok(!instance.has_work_in_flight())
     }
-}
-
-/// Removes the responses to the settled effects of an instance from the ledger.
-pub(crate) fn remove_responses(
-    key: InstanceKey<'_>,
-    instance: &Instance,
-    cx: &mut StoreCx<'_>,
-) -> Result<()> {
-    let (tenant, ..) = key;
-    for id in work_ids(key, instance, cx.txn())? {
-        if let Some(erased) = without_responses(tenant, &id, cx.txn())? {
-            cx.put(Table::Effect, &effect::keys::effect(tenant, &id), &erased);
-        }
-    }
-    Ok(())
-}
-
-/// The ids of the steps in the row of an instance, and of those whose outcomes are in its history.
-fn work_ids(key: InstanceKey<'_>, instance: &Instance, txn: &dyn ReadTxn) -> Result<BTreeSet<CommandId>> {
-    let history = history::read(txn, key, instance)?;
-    let ended = history.entries.iter().chain(&history.newest).filter_map(|entry| {
-        let Received::Message { event, .. } = &entry.received else { return None };
-        CommandId::parse(event["command_id"].as_str()?).ok()
-    });
-    Ok(ended.chain(instance.works.iter().map(|work| work.id.clone())).collect_tree())
-}
-
-/// The ledger row of a step without its responses, if it is a settled effect that has some.
-pub(crate) fn without_responses(
-    tenant: &TenantId,
-    id: &CommandId,
-    txn: &dyn ReadTxn,
-) -> Result<Option<Vec<u8>>> {
-    let Some(stored) = txn.get(Table::Effect, &effect::keys::effect(tenant, id))? else { return Ok(None) };
-    let row = LedgerRow::decode(stored)?;
-
-    let erased = row.encode_without_responses();
-    let is_settled = matches!(row.phase, effect::Phase::Settled { .. });
-    Ok((is_settled && erased != stored).then_some(erased))
 }

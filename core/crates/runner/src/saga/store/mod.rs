@@ -8,6 +8,7 @@ pub(crate) mod check;
 pub(crate) mod compressed;
 pub(crate) mod earlier_runs;
 pub(crate) mod erase;
+pub(crate) mod responses;
 
 use super::definitions::Definitions;
 use super::index::Index;
@@ -22,7 +23,7 @@ use cache::InstanceCache;
 use cloudlysis_delivery::retention::{self, FinishedKind};
 use cloudlysis_machine::{InjectedFaults, ReadTxn, Result, StoreCx, Table};
 use compressed::AtRest;
-use erase::without_responses;
+use responses::without_responses;
 use std::sync::Arc;
 
 #[derive(Clone, PartialEq, Debug)]
@@ -31,6 +32,8 @@ pub(crate) struct Instances {
     cache: InstanceCache,
     pub(crate) index: Index,
     at_rest: AtRest,
+    /// Whether the current step has found an instance that has data of an erased aggregate.
+    has_new_holders: bool,
     faults: InjectedFaults,
 }
 
@@ -51,7 +54,14 @@ impl PriorState {
 impl Instances {
     pub(crate) fn new(definitions: Arc<Definitions>, faults: InjectedFaults) -> Self {
         let index = Index::new(Arc::clone(&definitions), faults);
-        Self { definitions, cache: InstanceCache::default(), index, at_rest: AtRest::new(), faults }
+        Self {
+            definitions,
+            cache: InstanceCache::default(),
+            index,
+            at_rest: AtRest::new(),
+            has_new_holders: false,
+            faults,
+        }
     }
 
     /// Takes an instance from the cache, or reads its row. The caller writes it back if it changes it.
@@ -73,6 +83,12 @@ impl Instances {
         self.cache.hand_over(key.to_vec(), instance);
     }
 
+    /// Stages the row of an instance that exists, outside a transition.
+    pub(crate) fn put(&mut self, key: &[u8], instance: &Instance, cx: &mut StoreCx<'_>) -> Result<()> {
+        INSTANCES.put(key, instance, cx);
+        self.index.on_changed(key, instance, cx)
+    }
+
     /// Stages the row of an instance after a transition, and the rows that depend on it.
     pub(crate) fn write(
         &mut self,
@@ -84,6 +100,7 @@ impl Instances {
         let Transition { tenant, saga, correlation, key, definition, .. } = *transition;
         instance.store_long_lists(key, cx)?;
         moved_work::move_out(transition, &mut instance, cx);
+        self.store_sources(transition.subject(), key, &mut instance, cx)?;
 
         let row = instance.encode();
         // Injected fault: the new state is only in the cache.

@@ -363,6 +363,7 @@ fn happened(saga: &str, order: &str, event: &str, cause: &str) -> Input {
         context: Context::generate(order),
         first_sent_after: None,
         follows_read: false,
+        sources: None,
     }))
 }
 
@@ -413,6 +414,7 @@ fn ended(saga: &str, order: &str, work: &Work, done: bool) -> Input {
         stored_at: None,
         by_operator: None,
         follows_read: false,
+        sources: None,
     }))
 }
 

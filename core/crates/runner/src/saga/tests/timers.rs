@@ -58,6 +58,7 @@ fn signal(name: &str, id: &str, payload: serde_json::Value) -> Input {
         panic!("{name}")
     };
     Input::Happened(Box::new(InstanceEvent {
+        sources: None,
         tenant: tenant(),
         saga,
         correlation,

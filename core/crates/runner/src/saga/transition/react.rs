@@ -15,6 +15,7 @@ use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_delivery::outbox::Entry;
 use cloudlysis_machine::StoreCx;
 use cloudlysis_machine::wire::context::Context;
+use cloudlysis_machine::wire::envelope::AGGREGATE_ERASED;
 use cloudlysis_machine::wire::envelope::{Command, EffectCommand, Read, SagaRef};
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_manifest::manifest::{ParentEvent, SagaProgram, Trigger};
@@ -210,6 +211,13 @@ impl Transition<'_> {
             let id = instance.next_id(self, Step::Work(&item.name), at);
             instance.note_request(self, &item);
 
+            // Injected fault: the instance does not record what it reads.
+            if !(matches!(item.target, Target::Read(_))
+                && self.settings.faults.has(faults::SAGA_READ_LACKS_SOURCE))
+            {
+                instance.sources.add_target(&item.target, self.definition);
+            }
+
             let WorkItem { name, target, item } = item;
             let step = NewWork { name: &name, id: &id, compensates };
             let (request, child) = self.request_of(instance, step, target);
@@ -387,7 +395,8 @@ pub(crate) fn command_of(
 /// The error when a service or aggregate refuses a compensation: an operator has to decide.
 fn refusal_error(transition: &Transition<'_>, ended: &WorkEnded) -> Cause {
     let name = &ended.saga.work;
-    let payload = quote(&ended.payload, transition.definition.names.hides_values);
+    let is_erased = ended.payload["code"] == AGGREGATE_ERASED;
+    let payload = quote(&ended.payload, transition.definition.names.hides_values && !is_erased);
     let doubt = if ended.in_doubt { ", but may have been carried out" } else { "" };
     Cause { kind: "compensation_refused".into(), detail: format!("`{name}` was refused{doubt}: {payload}") }
 }

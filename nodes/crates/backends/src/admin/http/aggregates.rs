@@ -4,8 +4,9 @@ use super::Sorted;
 use super::request::Request;
 use crate::admin::aggregates::Aggregates;
 use crate::admin::fields;
-use crate::admin::messages::aggregates::{
-    Claimed, ErasureProgress, ErasureRemains, GapAccepted, ReasonBody, ShowQuery, ShownAggregate,
+use crate::admin::messages::aggregates::{Claimed, GapAccepted, ReasonBody, ShowQuery, ShownAggregate};
+use crate::admin::messages::erasures::{
+    EraseBody, ErasureProgress, ErasureRemains, ErasuresPage, HoldersPage,
 };
 use crate::admin::sagas::Sagas;
 use cloudlysis_core::Wall;
@@ -59,10 +60,21 @@ pub(super) async fn erase(
     request: Request,
 ) -> Result<Sorted<ErasureProgress>, AdminError> {
     let key = key(&request)?;
-    let ReasonBody { reason } = request.body()?;
-    Ok(Sorted(aggregates.erase(key, fields::reason(&reason)?).await?))
+    let EraseBody { reason, may_be_new } = request.body()?;
+    Ok(Sorted(aggregates.erase(key, fields::reason(&reason)?, may_be_new).await?))
 }
 
 pub(super) async fn remains(sagas: Sagas, request: Request) -> Result<Sorted<ErasureRemains>, AdminError> {
     Ok(Sorted(sagas.remains_of(key(&request)?)?))
+}
+
+pub(super) async fn erasures(
+    aggregates: Aggregates,
+    request: Request,
+) -> Result<Sorted<ErasuresPage>, AdminError> {
+    Ok(Sorted(aggregates.erasures(request.tenant()?.as_ref(), &request.query()?).await?))
+}
+
+pub(super) async fn holders(sagas: Sagas, request: Request) -> Result<Sorted<HoldersPage>, AdminError> {
+    Ok(Sorted(sagas.holders(request.tenant()?.as_ref(), &request.query()?)?))
 }

@@ -35,6 +35,8 @@
 //! POST /admin/aggregate/TYPE/ID/accept-gap           continue an aggregate without its missing events: {"reason"}
 //! POST /admin/aggregate/TYPE/ID/erase                erase an aggregate: {"reason"}
 //! GET  /admin/runner/erasures/TYPE/ID                the instances that still have data of an erased aggregate
+//! GET  /admin/runner/erasures?after=&limit=          those of all erased aggregates
+//! GET  /admin/erasures?unfinished=&after=&limit=     the erased aggregates, and how far the stream and its copies are
 //!
 //! Events, on every node that is connected to the broker
 //! GET  /admin/events?aggregate=&id=&after=&since_ms=&limit=&wait_ms=

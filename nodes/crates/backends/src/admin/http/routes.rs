@@ -98,6 +98,8 @@ impl Handlers<'_> {
             Operation::AggregateClaim => serve(method, aggregates::claim, &self.aggregates),
             Operation::AggregateErase => serve(method, aggregates::erase, &self.aggregates),
             Operation::AggregateRemains => serve(method, aggregates::remains, &self.sagas),
+            Operation::ErasureList => serve(method, aggregates::erasures, &self.aggregates),
+            Operation::ErasureHolders => serve(method, aggregates::holders, &self.sagas),
             Operation::EventList => serve(method, events::list, &self.events),
             Operation::EventShow => serve(method, events::show, &self.events),
 

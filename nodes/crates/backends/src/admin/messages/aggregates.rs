@@ -37,7 +37,7 @@ pub struct Claimed {
     pub problem: Option<String>,
 }
 
-/// The body of a request that accepts missing events, or erases an aggregate.
+/// The body of a request that accepts missing events.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReasonBody {
@@ -50,36 +50,4 @@ pub struct ReasonBody {
 pub struct GapAccepted {
     /// False if no events are missing.
     pub changed: bool,
-}
-
-/// The response to a request that erases an aggregate.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ErasureProgress {
-    /// False if it was erased before.
-    pub changed: bool,
-    /// The subject of its events.
-    pub subject: String,
-    /// The sequence of the event `erased`.
-    pub stream_seq: u64,
-    /// The number of earlier messages that are not deleted yet.
-    pub messages_left: u64,
-    /// The consumers that must read `erased` before that.
-    pub waits_for: Vec<String>,
-    /// Whether the deletion waits for a NATS server that has a replica of the stream.
-    pub waits_for_replica: bool,
-}
-
-/// What a runner still has of an erased aggregate.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct ErasureRemains {
-    /// It still searches for the instances that have received its events.
-    pub is_searching: bool,
-    /// Those that keep their data until they have finished.
-    pub instances: Vec<HoldingInstance>,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct HoldingInstance {
-    pub saga: Name,
-    pub correlation: EntityId,
 }

@@ -10,6 +10,7 @@ pub mod aggregates;
 pub mod batches;
 pub mod dead_letters;
 pub mod effects;
+pub mod erasures;
 pub mod process;
 pub mod sagas;
 pub mod schedules;

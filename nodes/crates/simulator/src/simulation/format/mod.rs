@@ -38,6 +38,8 @@ pub(super) struct Allowed {
     pub(super) not_undone: BTreeSet<Name>,
     /// Effects that may be carried out twice.
     pub(super) repeated: BTreeSet<Name>,
+    /// Aggregates, views and sagas that may keep personal data after its erasure.
+    pub(super) kept: BTreeSet<Name>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -150,7 +152,10 @@ fn check_request_count(simulation: &Simulation, root: &Node, reader: &mut Reader
 
 fn read_allowed(node: &Node, app: &App, reader: &mut Reader<'_>) -> Allowed {
     let mut fields = Fields::of(node, "`allow`", reader);
+    let all = app.aggregates.keys().chain(app.projections.keys()).chain(app.sagas.keys());
+    let places = all.map(|name| (name.clone(), Arc::new(()))).collect_tree();
     let allowed = Allowed {
+        kept: known_names("aggregate, view or saga", fields.optional("kept"), &places, reader),
         waiting: known_names("saga", fields.optional("waiting"), &app.sagas, reader),
         ignored_starts: known_names("saga", fields.optional("ignored_starts"), &app.sagas, reader),
         not_undone: known_names("effect", fields.optional("not_undone"), &app.effects, reader),

@@ -138,8 +138,8 @@ impl World<'_> {
         let changes = std::mem::take(&mut self.data.changed);
         // `given` may break a rule on the way, so it is checked once, at its end.
         let is_sending_given = self.began_ms.is_none();
-        // No rule can hold after the broker has lost events.
-        if is_sending_given || self.has_lost_messages() {
+        // No rule can hold after the broker has lost events, or while the world erases its aggregates.
+        if is_sending_given || self.has_lost_messages() || self.erased_at_ms.is_some() {
             return Ok(());
         }
 

@@ -13,7 +13,7 @@
 //! - `observe`, `data`: what was stored, and the rules over it
 //! - `timers`: how long the world waits for timers and schedules
 //! - `recording`: the messages and answers of a recorded instance
-//! - `checks`, `finished`, `order`, `timeline`: the built-in checks
+//! - `checks`, `erasure`, `finished`, `order`, `timeline`: the built-in checks
 //!
 //! Limits: [`TURNS_MAX`], [`IN_A_ROW_MAX`] and [`TIME_MS_MAX`].
 
@@ -21,6 +21,7 @@ mod calls;
 mod checks;
 mod commands;
 mod data;
+mod erasure;
 mod finished;
 mod observe;
 mod order;
@@ -83,6 +84,8 @@ pub(super) struct World<'s> {
     scheduled: u64,
     /// When `given` had ended; `None` before.
     began_ms: Option<u64>,
+    /// When the world began to erase its aggregates, after its end; `None` before.
+    erased_at_ms: Option<u64>,
     /// `None` if the scenario has all its faults already.
     request_faults: Option<RequestFaults>,
     attempts: BTreeMap<(TenantId, String), u64>,
@@ -107,6 +110,7 @@ impl<'s> World<'s> {
             queue: BTreeMap::new(),
             scheduled: 0,
             began_ms: None,
+            erased_at_ms: None,
             request_faults: None,
             attempts: BTreeMap::new(),
             commands: Commands::default(),
@@ -160,7 +164,8 @@ impl<'s> World<'s> {
             self.end_outages()?;
             self.resume_schedules();
             self.run_until(Self::is_over)?;
-            self.check_end()
+            self.check_end()?;
+            self.check_erasure()
         });
         self.totals.simulated_ms = self.elapsed_ms();
         result

@@ -85,7 +85,7 @@ impl World<'_> {
     }
 
     /// The messages in the stream of events from `seq` on, each with its sequence.
-    fn events_from(&self, seq: u64) -> CheckResult<Vec<(u64, EventMessage)>> {
+    pub(super) fn events_from(&self, seq: u64) -> CheckResult<Vec<(u64, EventMessage)>> {
         let mut events = Vec::new();
         for stored in self.cluster.broker.log(PlatformStream::AggregateEvents.name(), seq)? {
             let message = EventMessage::decode_without_context(&stored.subject, &stored.payload)

@@ -1,0 +1,233 @@
+//! Erases aggregates, and reports how far the erasures are. An aggregate node knows the event stream and its copies, and a
+//! runner knows its sagas and its journal.
+//!
+//! Limit: a page of erasures examines at most `PAGE.max` keys of the bucket. So it can be empty, and still have a next one.
+
+use super::aggregates::{Aggregates, error_of, placeholder_command};
+use super::messages::Rfc3339;
+use super::messages::erasures::{
+    AFTER_EVENTS, Erasure, ErasureProgress, ErasureRemains, ErasuresPage, ErasuresQuery, Holder, HoldersPage,
+    HoldingInstance, Place,
+};
+use super::rows::{self, PAGE, PageRequest};
+use super::sagas::Sagas;
+use cloudlysis_core::Wall;
+use cloudlysis_core::aggregate::{AggregateKey, Reply};
+use cloudlysis_core::journal::position::Position;
+use cloudlysis_core::operator::Reason;
+use cloudlysis_core::runner::erasure_report::{self, Remains};
+use cloudlysis_core::wire::envelope::{Command, EventMessage};
+use cloudlysis_core::wire::id::TenantId;
+use cloudlysis_core::wire::subject::Route;
+use cloudlysis_io_nats::erasure::ErasureError;
+use cloudlysis_io_nats::erasure::aggregates::{AggregateErasures, ErasedAggregate, is_replica_away};
+use cloudlysis_io_nats::erasure::records::{Copy, CopyKind, Deletion, Entry};
+use cloudlysis_process::admin_error::{AdminError, Kind};
+use cloudlysis_process::operator::caller;
+
+/// The tables and mirrors that follow the event stream.
+struct Copies {
+    /// Each with its key in the bucket.
+    all: Vec<(String, Copy)>,
+    /// The nodes that can write a table: the others were removed.
+    possible_sinks: Vec<String>,
+    /// A sink may not have reported its tables yet.
+    may_be_incomplete: bool,
+}
+
+impl Copies {
+    async fn read(erasures: &AggregateErasures) -> Result<Self, ErasureError> {
+        let possible_sinks = erasures.possible_sinks().await?;
+        let may_be_incomplete = !possible_sinks.is_empty() && erasures.is_bucket_new().await?;
+        Ok(Self { all: erasures.copies().await?, possible_sinks, may_be_incomplete })
+    }
+
+    fn places(&self, deletion: Option<Deletion>) -> Vec<Place> {
+        let remedy = "the aggregate nodes delete them when all consumers have read the erasure: `cloudlysis aggregate erase` names these";
+        let mut places =
+            vec![Place::awaited("events and claims", deletion.map(|deletion| deletion.at), remedy)];
+
+        places.extend(self.all.iter().map(|(key, copy)| self.place_of(key, copy, deletion)));
+        if self.may_be_incomplete {
+            places.push(Place::awaited("tables of sinks", None, "the sinks report them in a moment"));
+        }
+        places
+    }
+
+    fn place_of(&self, key: &str, copy: &Copy, deletion: Option<Deletion>) -> Place {
+        let clean_at = deletion.filter(|deletion| deletion.revision <= copy.revision).map(|_| copy.at);
+        let has_sink = copy.node.as_ref().is_some_and(|node| self.possible_sinks.contains(node));
+        let or_forget = format!("if it no longer exists, run `nats kv del TENANT_ERASURE {key}`");
+
+        let (is_awaited, remedy) = match copy.kind {
+            CopyKind::Table if has_sink => {
+                (true, "its sink removes the rows: if that lasts, see `/ready` of the sink")
+            }
+            CopyKind::Table => (false, "start its sink"),
+            CopyKind::Mirror => (false, "repeat `cloudlysis stream mirror` there"),
+        };
+        let remedy = match deletion {
+            Some(_) => format!("{remedy}; {or_forget}"),
+            None => AFTER_EVENTS.to_owned(),
+        };
+        Place { is_awaited, ..Place::awaited(&copy.name, clean_at, remedy) }
+    }
+
+    fn report(&self, Entry { event, deletion }: Entry) -> Option<Erasure> {
+        let message = EventMessage::decode_erasure(&event.subject, &event.payload)?;
+        Some(Erasure {
+            reason: message.events.first()?.payload["reason"].as_str().map(str::to_owned),
+            tenant_id: message.tenant,
+            aggregate: message.aggregate,
+            id: message.id,
+            stream_seq: event.seq,
+            requested_by: message.caller,
+            requested_at: Rfc3339(Wall::from_ms(event.stored_at_ns.unwrap_or_default() / 1_000_000)),
+            places: self.places(deletion),
+        })
+    }
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
+fn unavailable(error: ErasureError) -> AdminError {
+    AdminError::new(Kind::Unavailable, "broker_away", error.to_string())
+}
+
+impl Aggregates {
+    /// Erases an aggregate, and says how far that is. The request can be repeated safely.
+    pub(super) async fn erase(
+        &self,
+        key: AggregateKey,
+        reason: Reason,
+        may_be_new: bool,
+    ) -> Result<ErasureProgress, AdminError> {
+        let AggregateKey { tenant, kind, id } = key.clone();
+        let command = Command { caller: caller(), ..placeholder_command(key)? };
+
+        let reply = self.commands.erase(command, reason.clone(), may_be_new).await;
+        let Reply::Accepted { seq, duplicate: is_repeated, .. } = reply else { return Err(error_of(reply)) };
+        if !is_repeated {
+            tracing::info!(tenant_id = %tenant, aggregate = %kind, id = %id, %reason, "an operator has erased an aggregate");
+        }
+
+        let subject = Route::Aggregate { tenant, kind, id }.subject().to_string();
+        self.progress_of(&ErasedAggregate::new(subject, seq), is_repeated).await.map_err(unavailable)
+    }
+
+    async fn progress_of(
+        &self,
+        erased: &ErasedAggregate,
+        is_repeated: bool,
+    ) -> Result<ErasureProgress, ErasureError> {
+        let erasures = AggregateErasures::new(self.broker.clone());
+        let subject = &erased.subject;
+
+        // A restore can bring the events back without their request, and earlier releases have left claims and no record.
+        let has_bucket = erasures.revision().await?.is_some();
+        let mut entry = if has_bucket { erasures.entry(subject).await? } else { None };
+        let messages_left = erased.messages_left(&self.broker).await?;
+        let is_deleted = messages_left == 0 && entry.as_ref().is_some_and(|entry| entry.deletion.is_some());
+        if is_repeated && !is_deleted && !(has_bucket && erasures.is_requested(subject).await?) {
+            erasures.request(subject).await?;
+            entry = erasures.entry(subject).await?;
+        }
+
+        let copies = Copies::read(&erasures).await?;
+        Ok(ErasureProgress {
+            changed: !is_repeated,
+            subject: subject.clone(),
+            stream_seq: erased.seq,
+            messages_left,
+            waits_for: if is_deleted { Vec::new() } else { erased.awaited_consumers(&self.broker).await? },
+            waits_for_replica: !is_deleted && is_replica_away(&self.broker).await?,
+            erasure: entry.and_then(|entry| copies.report(entry)),
+        })
+    }
+
+    /// A page of the erasures of one tenant, or of all.
+    pub(super) async fn erasures(
+        &self,
+        tenant: Option<&TenantId>,
+        query: &ErasuresQuery,
+    ) -> Result<ErasuresPage, AdminError> {
+        let after = if query.after.is_empty() { Ok(0) } else { query.after.parse() };
+        let after =
+            after.map_err(|_| AdminError::invalid("after", "expected the `next` of the previous page"))?;
+        self.erasures_after(after, tenant, query).await.map_err(unavailable)
+    }
+
+    async fn erasures_after(
+        &self,
+        mut after: u64,
+        tenant: Option<&TenantId>,
+        query: &ErasuresQuery,
+    ) -> Result<ErasuresPage, ErasureError> {
+        let erasures = AggregateErasures::new(self.broker.clone());
+        let mut page = ErasuresPage { erasures: Vec::new(), next: None };
+        let Some(last) = erasures.revision().await? else { return Ok(page) };
+
+        let copies = Copies::read(&erasures).await?;
+        if query.unfinished {
+            after = after.max(erasures.finished_up_to(&copies.all).await?.min(last));
+        }
+        let is_wanted = |erasure: &Erasure| {
+            let is_unfinished = erasure.places.iter().any(|place| place.clean_at.is_none());
+            tenant.is_none_or(|tenant| *tenant == erasure.tenant_id) && (is_unfinished || !query.unfinished)
+        };
+
+        for _ in 0..PAGE.max {
+            let Some((revision, subject)) = erasures.subject_after(after).await? else { return Ok(page) };
+            if page.erasures.len() == PAGE.items_for(query.limit) {
+                break;
+            }
+
+            after = revision;
+            let Some(subject) = subject else { continue };
+            let erasure = erasures.entry(&subject).await?.and_then(|entry| copies.report(entry));
+            page.erasures.extend(erasure.filter(is_wanted));
+        }
+        Ok(ErasuresPage { next: Some(after.to_string()), ..page })
+    }
+}
+
+impl Sagas {
+    /// What the runner still has of an erased aggregate.
+    pub(super) fn remains_of(
+        &self,
+        AggregateKey { tenant, kind, id }: AggregateKey,
+    ) -> Result<ErasureRemains, AdminError> {
+        let (Remains { is_pending, instances, changed_at }, journal) = rows::read(&self.snapshots, |txn| {
+            Ok((erasure_report::remains(txn, &tenant, &(kind, id), PAGE.max)?, Position::read(txn)?))
+        })?;
+
+        let is_in_store = is_pending || !instances.is_empty();
+        let removed_at = changed_at.unwrap_or(Wall::from_ms(0));
+        let instances =
+            instances.into_iter().map(|(saga, correlation)| HoldingInstance { saga, correlation });
+        Ok(ErasureRemains {
+            is_searching: is_pending,
+            instances: instances.collect(),
+            changed_at: changed_at.map(Rfc3339),
+            is_in_journal: journal.map(|journal| is_in_store || journal.has_rows_erased_at(removed_at)),
+        })
+    }
+
+    /// A page of the instances that have data of erased aggregates.
+    pub(super) fn holders(
+        &self,
+        tenant: Option<&TenantId>,
+        page: &PageRequest,
+    ) -> Result<HoldersPage, AdminError> {
+        let limit = page.effective_limit(PAGE);
+        let found = rows::read(&self.snapshots, |txn| {
+            erasure_report::holders(txn, tenant, page.after.as_bytes(), limit)
+        })?;
+
+        let next = rows::next(found.get(limit - 1).map(|last| last.position.clone()));
+        let instances = found.into_iter().map(|holder| {
+            let (tenant_id, saga, correlation) = holder.instance;
+            Holder { tenant_id, saga, correlation, erased_at: holder.erased_at.map(Rfc3339) }
+        });
+        Ok(HoldersPage { instances: instances.collect(), next })
+    }
+}

@@ -1,0 +1,276 @@
+//! The report of one erasure: each place is clean since some time, or is named with its remedy.
+//!
+//! A place that could not be checked does not count as clean.
+
+use crate::cli::NodeArguments;
+use crate::verbs::request::{RequestError, call, for_each};
+use crate::verbs::{VerbError, output, print};
+use cloudlysis_backends::admin::messages::dead_letters::{KeysPage, KeysQuery};
+use cloudlysis_backends::admin::messages::erasures::{
+    AFTER_EVENTS, Erasure, ErasureProgress, ErasureRemains, HoldingInstance, Place,
+};
+use cloudlysis_backends::admin::verbs::Operation;
+use cloudlysis_core::Wall;
+use cloudlysis_core::dead_letters::BlockedKey;
+use cloudlysis_core::wire::subject::Route;
+use cloudlysis_io_nats::clock::Clock;
+use serde_json::{Value, json};
+
+/// The places that no node can check.
+const UNCHECKED: [&str; 12] = [
+    "ids, and the views, tables, sagas and aggregates that have copied it under another id: `cloudlysis simulate` finds those of personal fields",
+    "tables and mirrors that only an earlier release has written",
+    "signals, effects and results in the workflow streams and in runners with `--mode effect`, until they expire",
+    "effects whose saga was removed while they need a decision: `cloudlysis effect ls --stage parked`",
+    "sagas that an earlier release has started, unless their history has one of its events",
+    "without `personal`: errors of programs, responses of earlier runs, and sagas that have only sent it commands",
+    "free space in the files of nodes, and the files of stopped nodes: restart them, or run `cloudlysis store compact`",
+    "the files of the built-in NATS server, until it logs that its log contains no copies of deleted messages",
+    "the files of `nats-server`: its Raft log, the oldest block of a journal, and all of a server that stopped during the deletion",
+    "the WAL and old row versions of PostgreSQL: `VACUUM FULL` removes the versions",
+    "backups: keep `cloudlysis erasure ls --json` apart, and run `cloudlysis erasure apply` after a restore",
+    "the services that were called, and their errors in logs",
+];
+
+/// The blocked keys of views. `None` if no projection node can be asked.
+pub(super) struct BlockedViews(Option<Vec<String>>);
+
+impl BlockedViews {
+    pub(super) async fn read(node: &NodeArguments) -> Result<Self, RequestError> {
+        let mut keys = Vec::new();
+        let query = |after| KeysQuery { group: None, after, limit: None };
+        let collect = |blocked: BlockedKey| {
+            keys.push(blocked.key);
+            Ok(())
+        };
+
+        let listed =
+            for_each::<KeysPage<BlockedKey>, _>(node, Operation::DlqList, &["projection"], query, collect);
+        Ok(Self(if_served(listed.await)?.map(|()| keys)))
+    }
+
+    fn of_subject(&self, subject: &str) -> Option<Vec<String>> {
+        let suffix = format!(":{subject}");
+        Some(self.0.as_ref()?.iter().filter(|key| key.ends_with(&suffix)).cloned().collect())
+    }
+}
+
+/// `None` if the node refuses the request, because it cannot serve it or the caller lacks the right.
+fn if_served<T>(result: Result<T, RequestError>) -> Result<Option<T>, RequestError> {
+    match result {
+        Err(RequestError::Refused { .. }) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+async fn remains_at_runner(
+    node: &NodeArguments,
+    aggregate: [&str; 2],
+) -> Result<Option<ErasureRemains>, RequestError> {
+    if_served(match call(node, Operation::AggregateRemains, &aggregate, &()).await {
+        // A runner that is away has not finished.
+        Err(RequestError::Refused { status: 503 | 504, .. }) => {
+            Ok(ErasureRemains { is_searching: true, ..ErasureRemains::default() })
+        }
+        response => response.and_then(|response| response.read()),
+    })
+}
+
+pub(super) struct Report {
+    /// `None` from a node of an earlier release.
+    erasure: Option<Erasure>,
+    /// `None` in a list.
+    progress: Option<ErasureProgress>,
+    runner: Option<ErasureRemains>,
+    /// The keys under which `erased` is a dead letter of a view.
+    blocked_views: Option<Vec<String>>,
+    made_at: Wall,
+}
+
+impl Report {
+    pub(super) async fn of_progress(
+        node: &NodeArguments,
+        aggregate: [&str; 2],
+        mut progress: ErasureProgress,
+        blocked: &BlockedViews,
+    ) -> Result<Self, RequestError> {
+        Ok(Self {
+            runner: remains_at_runner(node, aggregate).await?,
+            blocked_views: blocked.of_subject(&progress.subject),
+            erasure: progress.erasure.take(),
+            progress: Some(progress),
+            made_at: Clock::default().now().wall,
+        })
+    }
+
+    pub(super) async fn of_listed(
+        node: &NodeArguments,
+        erasure: &Erasure,
+        blocked: &BlockedViews,
+    ) -> Result<Self, RequestError> {
+        let Erasure { tenant_id, aggregate, id, .. } = erasure;
+        let node = NodeArguments { tenant: Some(output::tenant(tenant_id).to_owned()), ..node.clone() };
+        let route = Route::Aggregate { tenant: tenant_id.clone(), kind: aggregate.clone(), id: id.clone() };
+
+        Ok(Self {
+            runner: remains_at_runner(&node, [aggregate.as_str(), id.as_str()]).await?,
+            blocked_views: blocked.of_subject(&route.subject().to_string()),
+            erasure: Some(erasure.clone()),
+            progress: None,
+            made_at: Clock::default().now().wall,
+        })
+    }
+
+    /// When the events were deleted. All views and runners had read the erasure by then.
+    fn deleted_at(&self) -> Option<Wall> {
+        match (&self.erasure, &self.progress) {
+            (Some(erasure), _) => Some(erasure.places.first()?.clean_at?.0),
+            (None, progress) => {
+                progress.as_ref().filter(|progress| progress.messages_left == 0).map(|_| self.made_at)
+            }
+        }
+    }
+
+    fn places(&self) -> Vec<Place> {
+        let mut places = match &self.erasure {
+            Some(erasure) => erasure.places.clone(),
+            None => vec![Place::awaited("events", self.deleted_at(), "the aggregate nodes delete them")],
+        };
+        places.extend(self.views());
+        places.extend(self.sagas());
+        places
+    }
+
+    fn views(&self) -> Vec<Place> {
+        let blocked = |key: &String| {
+            Place::listed(
+                "views",
+                None,
+                format!("a view cannot apply the erasure: correct the cause, and replay {key}"),
+            )
+        };
+        match self.blocked_views.as_deref() {
+            Some([]) => {
+                vec![Place::awaited("views", self.deleted_at(), AFTER_EVENTS)]
+            }
+            Some(keys) => keys.iter().map(blocked).collect(),
+            None => {
+                let remedy = "views were not checked: that needs a running projection node behind --node, and the right `dlq.list`";
+                vec![Place::listed("views", None, remedy)]
+            }
+        }
+    }
+
+    fn sagas(&self) -> Vec<Place> {
+        let Some(ErasureRemains { is_searching, instances, changed_at, is_in_journal }) = &self.runner else {
+            let remedy =
+                "sagas were not checked: that needs a runner behind --node, and the right `saga.list`";
+            return vec![Place::listed("sagas", None, remedy)];
+        };
+        let searched_at =
+            self.deleted_at().filter(|_| !is_searching).map(|at| changed_at.map_or(at, |at| at.0));
+
+        let holder = |HoldingInstance { saga, correlation }: &HoldingInstance| {
+            let remedy = "it keeps its data until it, its calls and its dead letters have ended: see `cloudlysis saga why`, or use `saga cancel`";
+            Place::listed(format!("saga {saga} {correlation}"), None, remedy)
+        };
+        let name = if instances.is_empty() { "sagas" } else { "other sagas" };
+        let mut places: Vec<Place> = instances.iter().map(holder).collect();
+        let remedy = if *is_searching {
+            "the runner has not searched its sagas yet, or does not respond"
+        } else {
+            AFTER_EVENTS
+        };
+        places.push(Place::awaited(name, searched_at, remedy));
+
+        if let Some(is_in_journal) = is_in_journal {
+            let remedy = "the runner replaces it within an hour after its sagas are clean, or at its next start after that";
+            places.push(Place::listed(
+                "journal",
+                searched_at.filter(|_| !is_in_journal).map(|_| self.made_at),
+                remedy,
+            ));
+        }
+        places
+    }
+
+    pub(super) fn has_changed(&self) -> bool {
+        self.progress.as_ref().is_some_and(|progress| progress.changed)
+    }
+
+    /// Whether the nodes have done all that they do at once.
+    pub(super) fn is_finished(&self) -> bool {
+        self.places().iter().all(|place| place.clean_at.is_some() || !place.is_awaited)
+    }
+
+    pub(super) fn is_clean(&self) -> bool {
+        self.places().iter().all(|place| place.clean_at.is_some())
+    }
+
+    pub(super) fn result(&self) -> Result<(), VerbError> {
+        if self.blocked_views.as_ref().is_some_and(|keys| !keys.is_empty()) {
+            return Err(VerbError::ErasureBlocked);
+        }
+        if self.is_finished() { Ok(()) } else { Err(VerbError::StillErasing) }
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        let mut report = self.erasure.as_ref().map_or_else(|| json!({}), |erasure| json!(erasure));
+        if let Some(progress) = &self.progress {
+            report["changed"] = json!(progress.changed);
+            report["stream_seq"] = json!(progress.stream_seq);
+            report["messages_left"] = json!(progress.messages_left);
+            report["waits_for"] = json!(progress.waits_for);
+            report["waits_for_replica"] = json!(progress.waits_for_replica);
+        }
+
+        report["finished"] = json!(self.is_finished());
+        report["clean"] = json!(self.is_clean());
+        report["places"] = json!(self.places());
+        report["instances"] = json!(self.runner.as_ref().map(|runner| &runner.instances));
+        report["blocked_views"] = json!(self.blocked_views);
+        report["still_holds"] = json!(UNCHECKED);
+        report
+    }
+
+    pub(super) fn print(&self) {
+        if let Some(progress) = &self.progress {
+            print_deletion(progress);
+        }
+
+        for Place { place, clean_at, .. } in self.places() {
+            if let Some(at) = clean_at {
+                print(&format!("  {place}: clean at {at}"));
+            }
+        }
+        self.print_remedies();
+
+        print("its data may remain in:");
+        for place in UNCHECKED {
+            print(&format!("  {place}"));
+        }
+    }
+
+    pub(super) fn print_remedies(&self) {
+        for Place { place, remedy, .. } in self.places() {
+            if let Some(remedy) = remedy {
+                print(&format!("  {place}: not clean; {remedy}"));
+            }
+        }
+    }
+}
+
+fn print_deletion(progress: &ErasureProgress) {
+    match progress.messages_left {
+        0 => print("its earlier events are deleted"),
+        left => print(&format!("{left} message(s) are not deleted yet")),
+    }
+    for consumer in &progress.waits_for {
+        print(&format!(
+            "  consumer {consumer} has not read the erasure: if that lasts, check its node and `cloudlysis view ls`"
+        ));
+    }
+    if progress.waits_for_replica {
+        print("  a NATS server with a replica of the event stream is away: start it, or replace it");
+    }
+}

@@ -1,0 +1,76 @@
+//! The list of erasures, the claims of an erased aggregate, and a restore of an older backup.
+
+use crate::backup::expect;
+use crate::erased_aggregates::{ADDRESS, APP, erase, register, row_becomes, stop};
+use crate::world::{Node, World, copy_folder};
+use cloudlysis_core::manifest::CLAIMS;
+use cloudlysis_testkit::shop::Command;
+use serde_json::{Value, json};
+use std::path::Path;
+
+async fn holders_of_claims(node: &Node) -> Vec<Value> {
+    let page =
+        node.shop().get_as("acme", &format!("/admin/events?aggregate={CLAIMS}")).await.expect("a page").body;
+    let claims = page["events"].as_array().expect("events").iter();
+    claims.map(|claim| claim["events"][0]["payload"]["holder"].clone()).collect()
+}
+
+pub(crate) async fn a_saved_list_erases_again_what_a_restore_has_brought_back(mut world: World) {
+    let app = world.data("app");
+    copy_folder(Path::new(APP), &app);
+    let manifest = app.join("aggregates/customer.yaml");
+    let customer = std::fs::read_to_string(&manifest).expect("a manifest");
+    std::fs::write(manifest, customer + "unique: { email: 'state.?email.orValue(null)' }\n")
+        .expect("written");
+
+    let mut node = world.dev_of(&app, "data").await;
+    node.shop().accepted(&register("anna", ADDRESS)).await;
+    node.shop().accepted(&register("ben", "ben@example.com")).await;
+
+    stop(&mut node).await;
+    let [backup, list] = ["backup", "list"].map(|name| world.data(name).display().to_string());
+    expect(&world, &["backup", "--to", &backup, "--broker", &world.broker_url(), "--partial"], 0, "saved")
+        .await;
+    copy_folder(&world.data("data"), &world.data("saved"));
+    let node = world.dev_of(&app, "data").await;
+
+    // The claim of an erased aggregate is deleted, and the others still protect their values.
+    assert_eq!(erase(&world, &node, &[]).await.1["clean"], true);
+    assert_eq!(holders_of_claims(&node).await, ["ben"]);
+    assert_eq!(node.shop().command(&register("cleo", "ben@example.com")).await.problem(), "email_taken");
+    node.shop().accepted(&register("dora", ADDRESS)).await;
+    assert_eq!(node.shop().command(&register("emil", ADDRESS)).await.problem(), "email_taken");
+
+    for name in ["close", "forget"] {
+        node.shop().accepted(&Command::new("acme", "customer", "dora", name)).await;
+    }
+    let (_, saved) = node.run(&world, "erasure", &["ls", "--json"]).await;
+    let erasures = saved.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+    let reasons = Vec::from_iter(erasures.map(|erasure| json!([erasure["id"], erasure["reason"]])));
+    assert_eq!(reasons, [json!(["anna", "request 17"]), json!(["dora", null])]);
+    assert_eq!(node.run(&world, "erasure", &["ls", "--tenant", "globex"]).await, (Some(0), String::new()));
+    drop(node);
+
+    world.replace_broker().await;
+    let restore = ["restore", "--from", &backup, "--broker", &world.broker_url()];
+    expect(&world, &restore, 0, "cloudlysis erasure apply").await;
+    let node = world.dev_of(&app, "saved").await;
+    row_becomes(&node.shop(), "customers", "anna", Some(json!({ "email": ADDRESS }))).await;
+
+    let apply = ["apply", "--from", &list, "--yes"];
+    std::fs::write(&list, format!("{saved}{{\"id\": \"ben\"}}")).expect("written");
+    let (code, output) = node.run(&world, "erasure", &apply).await;
+    assert!(code == Some(2) && output.contains("line 3"), "{output}");
+
+    std::fs::write(&list, format!("\u{feff}{}", saved.replace('\n', "\r\n"))).expect("written");
+    let (code, output) = node.run(&world, "erasure", &apply).await;
+    assert!(
+        code == Some(0)
+            && output.contains("anna is erased")
+            && output.contains("acme: customer dora is erased"),
+        "{output}"
+    );
+    assert_eq!(node.shop().row("acme", "customers", "anna").await, Ok(None));
+    assert_eq!(node.shop().command(&register("dora", ADDRESS)).await.problem(), "aggregate_erased");
+    assert_eq!(holders_of_claims(&node).await, ["ben"]);
+}
