@@ -30,8 +30,8 @@ node.info        /info
 node.metrics     /metrics
 node.drain       Drain !drain
 node.reload      Reload !reload
-event.show       events events/{seq}
-saga.list        ListSagas sagas saga-totals saga-causes sagas/{id} sagas/{id}/items erasures/{type}/{id}
+event.show       events events/{seq} admin/erasures
+saga.list        ListSagas sagas saga-totals saga-causes sagas/{id} sagas/{id}/items erasures/{type}/{id} runner/erasures
 saga.show        ShowSaga {saga}/{id}
 saga.export      ExportSaga ShowSagaTimeline PreviewSagaMigration timeline history migration
 saga.signal      SignalSaga !{signal} !sagas/signal

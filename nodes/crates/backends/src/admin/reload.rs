@@ -172,6 +172,19 @@ fn differences<D: PartialEq>(
     names.into_iter().filter_map(change).collect()
 }
 
+/// Each saga has the sources of all views and commands. Only those of its own steps make it another one.
+fn saga_differences(old: &App, new: &App) -> Vec<Change> {
+    let mut comparable = new.sagas.clone();
+    for (name, saga) in &mut comparable {
+        if let Some(before) =
+            old.sagas.get(name).filter(|before| before.source_types() == saga.source_types())
+        {
+            Arc::make_mut(saga).step_sources = Arc::clone(&before.step_sources);
+        }
+    }
+    differences("saga", &old.sagas, &comparable)
+}
+
 /// Compares the manifests of one kind.
 type Compare = fn(&App, &App) -> Vec<Change>;
 
@@ -184,7 +197,7 @@ const OF_PEERS: [(&str, Compare); 2] = [
 impl ReloadContext {
     /// The changes for this process, and the changes that other processes use after their next start.
     fn compare(&self, old: &App, new: &App) -> (Vec<Change>, Vec<Change>) {
-        let mut sagas = differences("saga", &old.sagas, &new.sagas);
+        let mut sagas = saga_differences(old, new);
         sagas.extend(differences("schedule", &old.schedules, &new.schedules));
         let mut effects = differences("effect", &old.effects, &new.effects);
         if old.egress != new.egress {
