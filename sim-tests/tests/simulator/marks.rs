@@ -43,6 +43,8 @@ const FIRST: &[(Application, u64, Scenario)] = &[
     (Application::Generated, 23, Scenario::Crashes),
     (Application::Generated, 20, Scenario::Disaster),
     (Application::Generated, 70, Scenario::Services),
+    (Application::Generated, 32, Scenario::Calm),
+    (Application::Generated, 116, Scenario::Calm),
 ];
 
 /// The marks that no world hit.
