@@ -4,13 +4,15 @@
 use super::clients::Step;
 use super::{MS, World};
 use crate::node_id::NodeId;
-use crate::oracles::Violation;
+use crate::oracles::{Injected, Violation};
 use cloudlysis_core::aggregate::{Aggregate, AggregateKey, Input, erasures_applied};
 use cloudlysis_core::erasure::losses::{Extent, Purge};
 use cloudlysis_core::manifest::CLAIMS;
+use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::EventMessage;
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_nats_core::jetstream::{self, JetStream, Request};
+use cloudlysis_nats_core::jetstream::{self, JetStream, Publish, Request};
+use std::collections::BTreeMap;
 
 const EVENTS: PlatformStream = PlatformStream::AggregateEvents;
 /// The interval at which aggregate nodes look for work, and read the announcements.
@@ -50,10 +52,14 @@ impl World {
         }));
 
         let mut must_wait = false;
-        for (erased_seq, erasure) in decoded.iter().filter(|(_, message)| message.is_erasure()) {
+        let erasures = decoded.iter().filter(|(_, message)| message.is_erasure());
+        let by_subject = erasures.map(|entry @ (_, erasure)| (erasure.route().subject().to_string(), entry));
+        for (erased_seq, erasure) in BTreeMap::from_iter(by_subject).into_values() {
             let deleted = decoded.iter().filter(|(_, message)| is_deleted_by(erasure, message));
+            let is_overtaken = deleted
+                .clone()
+                .any(|(seq, message)| seq > erased_seq && message.aggregate == erasure.aggregate);
             let seqs = Vec::from_iter(deleted.map(|(seq, _)| *seq));
-            let last = seqs.last().map_or(*erased_seq, |seq| *erased_seq.max(seq));
             let key = AggregateKey {
                 tenant: erasure.tenant.clone(),
                 kind: erasure.aggregate.clone(),
@@ -63,7 +69,10 @@ impl World {
             if seqs.is_empty() && self.clients.erased.contains(&key) {
                 continue;
             }
-            if self.broker.engine().is_some_and(|engine| have_all_read(engine, last)) {
+            if is_overtaken {
+                self.repeat_erasure(erasure)?;
+                must_wait = true;
+            } else if self.broker.engine().is_some_and(|engine| have_all_read(engine, *erased_seq)) {
                 seqs.into_iter().try_for_each(|seq| self.delete_event(seq))?;
                 self.announce_later(key);
             } else {
@@ -75,6 +84,17 @@ impl World {
             self.step_later(ANNOUNCE_NS, Step::DeleteErased);
         }
         Ok(())
+    }
+
+    /// Appends a copy of `erased` behind the messages of another producer.
+    fn repeat_erasure(&mut self, erasure: &EventMessage) -> Result<(), Violation> {
+        let mut headers = Context::generate("erasure").headers(&erasure.tenant);
+        headers.append(Injected::Again.header(), "1");
+
+        let subject = erasure.route().subject().to_string();
+        let copy =
+            Publish { subject, reply: None, headers: headers.into(), payload: erasure.encode().into() };
+        self.broker_turn(jetstream::Input::Published(copy))
     }
 
     fn delete_event(&mut self, seq: u64) -> Result<(), Violation> {
