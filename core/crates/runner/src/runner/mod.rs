@@ -22,7 +22,7 @@
 //! | `streams` | the consumers. Messages and timers reach the sagas in the order of their times, also after an outage |
 //! | `blocked` | stores dead letters, and replays or discards them |
 //! | [`operate`] | requests of operators, and batches. The response follows the commit |
-//! | `retention`, [`compression`], [`erased_aggregates`] | the rows of finished instances |
+//! | `retention`, [`compression`], `erased_aggregates`, [`erasure_report`] | the rows of finished instances |
 //! | `recovery`, [`restore`] | after the store was lost or restored |
 //!
 //! A runner can also do only one half of the work: [`Mode`] says which streams it reads.
