@@ -314,40 +314,29 @@ impl LedgerRow {
 
     /// The row of a settled effect without what a service has responded, which can repeat erased data.
     #[must_use]
-    pub fn without_responses(self) -> Self {
+    pub fn without_responses(mut self) -> Self {
         // All fields are named, so that the compiler asks about a new one. A settled effect has no call.
         let Self {
-            effect,
-            phase,
-            attempts,
-            ambiguous,
-            since,
-            called_at,
-            in_doubt,
-            intervention,
-            call,
-            job,
-            lease,
-            last: _,
-            failures: _,
-            response: _,
-        } = self;
-        Self {
-            effect,
-            phase,
-            attempts,
-            ambiguous,
-            since,
-            called_at,
-            in_doubt,
-            intervention,
-            call,
-            job,
-            lease,
-            last: None,
-            failures: Vec::new(),
-            response: None,
-        }
+            last,
+            failures,
+            response,
+            effect: _,
+            phase: _,
+            attempts: _,
+            ambiguous: _,
+            since: _,
+            called_at: _,
+            in_doubt: _,
+            intervention: _,
+            call: _,
+            job: _,
+            lease: _,
+        } = &mut self;
+
+        *last = None;
+        failures.clear();
+        *response = None;
+        self
     }
 
     #[must_use]

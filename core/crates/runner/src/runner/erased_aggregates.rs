@@ -10,7 +10,8 @@
 //!
 //! A holder loses its data when it has finished. Until then it is checked again whenever something ends.
 //!
-//! Durable: `erasure`, and the sequence of each `erased` in `saga_forgotten`. Lost on purpose: the progress of a pass. It begins again after a start.
+//! Durable: `erasure`, and the sequence of each `erased` in `saga_forgotten`.
+//! Lost on purpose: the progress of a pass. It begins again after a start.
 //!
 //! - INV-ERS-3: after the erasure of an aggregate, no store has its data, and other aggregates keep theirs.
 //!

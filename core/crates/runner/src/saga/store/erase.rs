@@ -24,9 +24,9 @@ use serde_json::Value;
 /// What the erasure of an aggregate does with the rows of a table.
 #[derive(Clone, Copy, Debug)]
 enum Treatment {
-    /// The rows of a finished holder are deleted. The function gives their prefix.
+    /// The rows of a finished holder are deleted. The function gives their prefix. The open steps of earlier runs stay.
     Deleted(fn(InstanceKey<'_>) -> Vec<u8>),
-    /// [`Instances::erase_data`] removes the data from the rows of a finished holder, and from their index.
+    /// [`Instances::erase_source`] removes the data from the rows of a finished holder, and from their index.
     Rewritten,
     /// An instance has such rows only while it is open or has work in flight. So long it stays a holder.
     Awaited,
