@@ -12,6 +12,7 @@
 //! Rows with equal values are ordered by their escaped ids ([`token`](cloudlysis_machine::wire::token)), byte by byte.
 
 mod live;
+mod misplaced;
 mod page;
 mod plan;
 mod position;

@@ -5,6 +5,7 @@
 //! | `"9.00"` | `total > "50.00"` | true | false |
 //! | `"100.00"` | `total > 50` | unknown | true |
 //! | `"9.50"` | `total == "9.5"` | false | true |
+//! | `"2026-06-01T20:00:00-05:00"` | `at >= "2026-06-02"` | false | true |
 //!
 //! Only a row shows that, so a query fails when it meets one. A field with a type or a function has one reading.
 
@@ -74,7 +75,9 @@ impl SortField {
             return if key[0] == key::NUMBER { Reading::Number } else { Reading::Nothing };
         };
 
-        if typed_key(key) == key || is_date(key) {
+        // A hash such as `12345e67` is no amount.
+        let is_hexadecimal = text.contains(['e', 'E']) && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+        if typed_key(key) == key || is_date(key) || is_hexadecimal {
             Reading::Text
         } else if text.bytes().all(|byte| byte.is_ascii_digit()) {
             Reading::Digits
@@ -85,11 +88,12 @@ impl SortField {
         }
     }
 
-    /// Whether two keys of an untyped field have the opposite order by their values.
+    /// Whether two keys of an untyped field have the opposite order by their values. With `breaks_ties`, a later field orders
+    /// equal values, so two spellings of one value count too.
     #[must_use]
-    pub fn misplaces(one: &[u8], other: &[u8]) -> bool {
-        let greater = Comparison { order: Ordering::Greater, or_equal: false };
-        greater.holds(&typed_key(one.min(other)), &typed_key(one.max(other))) == Some(true)
+    pub fn misplaces(one: &[u8], other: &[u8], breaks_ties: bool) -> bool {
+        let greater = Comparison { order: Ordering::Greater, or_equal: breaks_ties };
+        one != other && greater.holds(&typed_key(one.min(other)), &typed_key(one.max(other))) == Some(true)
     }
 }
 
@@ -117,15 +121,22 @@ fn is_ambiguous(field: &Field, comparison: Comparison, bound: &[u8], row: RowRef
 
 fn has_two_readings(value: &[u8], comparison: Comparison, bound: &[u8], is_untyped: bool) -> bool {
     let has_same_type = value[0] == bound[0];
-    if (has_same_type && value[0] != key::TEXT) || is_date(value) || is_date(bound) {
+    if has_same_type && value[0] != key::TEXT {
+        return false;
+    }
+
+    // The characters of a time begin with its date, so a date is not equal to any time.
+    let [typed_value, typed_bound] = [value, bound].map(typed_key);
+    let has_date = is_date(value) || is_date(bound);
+    if has_date && (typed_value == typed_bound || !is_untyped) {
         return false;
     }
 
     // Strings of digits are codes, unless nothing is known of them and they are ordered.
-    let is_ordered_untyped = comparison != Comparison::EQUAL && is_untyped;
-    let may_be_meant_by_value = !has_same_type || is_ordered_untyped || has_point(value) || has_point(bound);
+    let is_ordered_or_time = comparison != Comparison::EQUAL || typed_value[0] == key::TIME;
+    let may_be_meant_by_value =
+        !has_same_type || (is_untyped && is_ordered_or_time) || has_point(value) || has_point(bound);
 
-    let [typed_value, typed_bound] = [value, bound].map(typed_key);
     let Some(by_value) = comparison.holds(&typed_value, &typed_bound) else { return false };
     let as_written = comparison.holds(value, bound).or((comparison == Comparison::EQUAL).then_some(false));
     may_be_meant_by_value && typed_value[0] != key::TEXT && as_written != Some(by_value)
@@ -139,9 +150,8 @@ fn has_point(key: &[u8]) -> bool {
     key::as_text(key).is_some_and(|text| text.contains('.'))
 }
 
-/// A date beside a timestamp is the start of that string.
 fn is_date(key: &[u8]) -> bool {
-    typed_key(key)[0] == key::TIME && key::as_text(key).is_some_and(|text| !text.contains('T'))
+    typed_key(key)[0] == key::TIME && key::as_text(key).is_some_and(|text| text.len() == "2026-06-01".len())
 }
 
 /// Whether an index would hide rows that are ambiguous for this bound. They can be anywhere among the strings.

@@ -10,6 +10,7 @@ use super::field::{Field, Function, RowRef};
 use super::key::{self, COLLECTION, MISSING, NULL};
 use crate::cel::Shape;
 use crate::cel::timestamp::is_start_of_timestamp;
+use cloudlysis_machine::time::Wall;
 use serde_json::Value;
 use std::cmp::Ordering;
 
@@ -108,6 +109,13 @@ impl Condition {
                 let has_offsets = field.shape_in(row) == Some(&Shape::DateTime) && field.function.is_none();
                 if has_offsets && let Some(complete) = completed_time(key) {
                     *key = complete;
+                }
+
+                if field.function.is_none()
+                    && field.shape_in(row) == Some(&Shape::PlatformTime)
+                    && let Some(written) = as_platform_time(key)
+                {
+                    *key = written;
                 }
 
                 // A bound such as "2026-06" is no timestamp, and can only be meant as a string.
@@ -290,6 +298,16 @@ fn completed_time(bound: &[u8]) -> Option<Vec<u8>> {
     Some(complete)
 }
 
+/// The key of a time as the platform writes it. `None` if that would round it.
+fn as_platform_time(bound: &[u8]) -> Option<Vec<u8>> {
+    let text = key::as_text(bound)?;
+    let time = Wall::of_rfc3339(&text).filter(|time| Wall::not_before(&text) == Some(*time))?;
+
+    let mut written = Vec::new();
+    key::text(&time.rfc3339(), &mut written);
+    Some(written)
+}
+
 /// The key of a constant beside a typed field. It is the same for all spellings of a decimal or a time.
 #[must_use]
 pub fn typed_key(key: &[u8]) -> Vec<u8> {
@@ -303,6 +321,23 @@ mod tests {
     use super::{RowRef, Shape};
     use crate::query::parse;
     use serde_json::json;
+
+    #[test]
+    fn a_timestamp_of_the_platform_is_compared_with_any_form_of_a_time() {
+        let shape = Shape::Object([("at".to_owned(), Shape::PlatformTime)].into(), Box::default());
+        let value = json!({ "at": "2026-01-01T10:00:00.262Z" });
+        let row = RowRef { id: "a", seq: 1, value: &value };
+
+        for filter in ["at >= '2026-01-01T10:00:00Z'", "at < '2026-01-01T06:00:00-05:00'"] {
+            let mut condition = parse::filter(filter).expect("a filter");
+            condition.apply_shape(&shape);
+            assert_eq!(
+                (condition.test(row), condition.ambiguous_field(row, &shape)),
+                (Some(true), None),
+                "{filter}"
+            );
+        }
+    }
 
     #[test]
     fn a_time_with_an_offset_is_compared_with_an_incomplete_bound_by_value() {

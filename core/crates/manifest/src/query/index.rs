@@ -65,14 +65,20 @@ impl Index {
     /// The key and the value of the entry for a row.
     pub fn entry(&self, tenant_token: &str, row: RowRef<'_>) -> (Vec<u8>, [u8; 2]) {
         let mut entry = keys::of_view(SPACE, tenant_token, &self.id);
-        for field in &self.fields {
-            let mut key = field.field.key(row);
-            key::shorten(&mut key, self.bytes_per_field());
-            field.append(&key, &mut entry);
-        }
+        self.append_fields(self.fields.len(), row, &mut entry);
+
         let id = token::escape(row.id);
         entry.extend_from_slice(id.as_bytes());
         (entry, u16::try_from(id.len()).expect("an id is short").to_le_bytes())
+    }
+
+    /// Appends the keys of a row for this number of the first fields.
+    pub fn append_fields(&self, count: usize, row: RowRef<'_>, entry: &mut Vec<u8>) {
+        for field in &self.fields[..count] {
+            let mut key = field.field.key(row);
+            key::shorten(&mut key, self.bytes_per_field());
+            field.append(&key, entry);
+        }
     }
 
     /// Whether the entry of a row is certainly the same after a change.

@@ -54,6 +54,13 @@ pub fn as_text(key: &[u8]) -> Option<String> {
     String::from_utf8(bytes.iter().map(|byte| byte - 2).collect()).ok()
 }
 
+/// The key of the text with which these keys begin. It ends early if it is shortened.
+#[must_use]
+pub fn first_text(keys: &[u8]) -> Option<&[u8]> {
+    let end = keys.iter().position(|byte| *byte <= SHORTENED)?;
+    (keys[0] == TEXT).then(|| &keys[..=end])
+}
+
 /// The name that a string, a number or a bool has as a key of an object.
 pub(super) fn as_name(key: &[u8]) -> Option<String> {
     if let [BOOL, value] = key {
@@ -66,7 +73,8 @@ pub(super) fn as_name(key: &[u8]) -> Option<String> {
 /// The starts of the keys of the first and the last texts that can be numbers.
 pub const NUMBERS_AS_TEXT: [[u8; 2]; 2] = [[TEXT, b'-' + 2], [TEXT, b'9' + 2]];
 
-pub(super) fn starts_like_number(key: &[u8]) -> bool {
+#[must_use]
+pub fn starts_like_number(key: &[u8]) -> bool {
     let [first, last] = NUMBERS_AS_TEXT;
     key.first_chunk().is_some_and(|start| (first..=last).contains(start))
 }

@@ -66,6 +66,19 @@ impl Search<'_> {
         sort: &[SortField],
         read: impl FnOnce(&[Plan<'_>]) -> Result<T, QueryError>,
     ) -> Result<T, QueryError> {
+        self.with_unchecked_plans(sort, |plans| {
+            self.check_other_spellings(&plans[0])?;
+            self.check_time_bounds(&plans[0])?;
+            read(plans)
+        })
+    }
+
+    /// The same without reading a row.
+    fn with_unchecked_plans<T>(
+        &self,
+        sort: &[SortField],
+        read: impl FnOnce(&[Plan<'_>]) -> Result<T, QueryError>,
+    ) -> Result<T, QueryError> {
         self.check_fields()?;
         let rule = self.rule_condition();
         let parts: Vec<_> = rule.iter().chain(self.query.filter.parts()).collect();
@@ -78,28 +91,22 @@ impl Search<'_> {
                 let fields = line.split_once(' ').map_or("", |(_, fields)| fields).to_owned();
                 Err(QueryError::IndexHidden { fields })
             }
-            plans => {
-                let plans = plans?;
-                self.check_other_spellings(&plans[0])?;
-                read(&plans)
-            }
+            plans => read(&plans?),
         }
     }
 
-    /// An index leaves out the rows that have a number or a time in another form. Some of those are tested, so that the
-    /// query fails as it does without the index.
+    /// An index leaves out the rows that have a number in another form. Some of those are tested, so that the query fails as it
+    /// does without the index.
     fn check_other_spellings(&self, plan: &Plan<'_>) -> Result<(), QueryError> {
-        for others in plan.of_other_spellings() {
-            let mut tested = 0;
-            self.scan_rows(&others, None, &mut |_, _| {
-                tested += 1;
-                if tested < OTHER_SPELLINGS_TESTED_MAX {
-                    ControlFlow::Continue(())
-                } else {
-                    ControlFlow::Break(())
-                }
-            })?;
-        }
+        let mut tested = 0;
+        self.scan_rows(&plan.of_other_spellings(), None, &mut |_, _| {
+            tested += 1;
+            if tested < OTHER_SPELLINGS_TESTED_MAX {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        })?;
         Ok(())
     }
 
@@ -127,8 +134,14 @@ impl Search<'_> {
     /// Whether a page only copies its own rows, and parses none. Such a page takes little time.
     #[must_use]
     pub fn only_copies_rows(&self, after: &str) -> bool {
-        let is_exact = |plans: &[Plan<'_>]| Ok(self.continue_at(after, plans)?.0.is_exact);
-        self.sees_whole_rows() && self.with_plans(&self.query.sort, is_exact).unwrap_or(false)
+        let is_quick = |plans: &[Plan<'_>]| {
+            let compares_times = plans[0].time_bounds.iter().any(|bound| self.is_untyped(bound.field));
+            Ok(self.continue_at(after, plans)?.0.is_exact && !compares_times)
+        };
+
+        self.sees_whole_rows()
+            && !self.has_untyped_order()
+            && self.with_unchecked_plans(&self.query.sort, is_quick).unwrap_or(false)
     }
 
     /// Like [`page`](Self::page), if the rows or an index have the order of the query.

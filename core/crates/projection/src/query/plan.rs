@@ -10,7 +10,7 @@ use crate::projection::keys;
 use cloudlysis_machine::wire::id::derive_hex;
 use cloudlysis_machine::wire::token;
 use cloudlysis_manifest::query::field::{Field, SortField};
-use cloudlysis_manifest::query::filter::{Comparison, Condition, TextTest};
+use cloudlysis_manifest::query::filter::{Comparison, Condition, TextTest, typed_key};
 use cloudlysis_manifest::query::index::{self, Index, Stage};
 use cloudlysis_manifest::query::key;
 use std::cmp::Ordering;
@@ -28,14 +28,23 @@ pub(super) struct Plan<'i> {
     pub(super) is_exact: bool,
     /// Where the index has the rows in which a wanted number has another type or spelling.
     other_spellings: Vec<Range>,
-    /// Its range ends at a time that is compared as a string. Rows beside it may belong to it by their offsets.
-    ends_at_time: bool,
+    /// The times in the filter that limit its ranges, and are compared as strings.
+    pub(super) time_bounds: Vec<Mark<'i>>,
     /// A higher one promises fewer rows.
     score: usize,
 }
 
+/// A place in an index at which a field has some value.
+#[derive(Debug)]
+pub(super) struct Mark<'i> {
+    /// What the entries have before that field.
+    pub(super) prefix: Vec<u8>,
+    pub(super) field: &'i SortField,
+    pub(super) key: Vec<u8>,
+}
+
 /// All keys with this prefix.
-fn keys_under(start: Vec<u8>) -> Range {
+pub(super) fn keys_under(start: Vec<u8>) -> Range {
     // The range ends at the prefix with its last byte increased. Bytes that cannot be increased are cut off first.
     let last = start.iter().rposition(|byte| *byte != 0xFF).expect("keys begin with letters");
     let mut end = start[..=last].to_vec();
@@ -118,26 +127,22 @@ impl<'i> Plan<'i> {
         format!("by_{:.60}: {fields}", words.join("_"))
     }
 
-    /// The plans for rows that this one may miss: those with a string such as `"12.50"` where it reads a number, or the
-    /// reverse, and the nearest times before and after its range.
-    pub(super) fn of_other_spellings(&self) -> Vec<Self> {
-        let plan = |ranges, is_backwards| Self {
+    /// The plan for rows that this one may miss: those with a string such as `"12.50"` where it reads a number, or the reverse.
+    pub(super) fn of_other_spellings(&self) -> Self {
+        self.of_ranges(self.other_spellings.clone(), self.is_backwards)
+    }
+
+    /// A plan that tests the rows of other ranges in the same index.
+    pub(super) const fn of_ranges(&self, ranges: Vec<Range>, is_backwards: bool) -> Self {
+        Self {
             prefix: Vec::new(),
             ranges,
             is_backwards,
             is_exact: false,
             other_spellings: Vec::new(),
+            time_bounds: Vec::new(),
             ..*self
-        };
-
-        let mut plans = vec![plan(self.other_spellings.clone(), self.is_backwards)];
-        if let (true, [range]) = (self.ends_at_time, &self.ranges[..]) {
-            let all = keys_under(self.prefix.clone());
-            plans.push(plan(vec![all.start..range.start.clone()], true));
-            plans.push(plan(vec![range.end.clone()..all.end], false));
         }
-        plans.retain(|plan| !plan.ranges.is_empty());
-        plans
     }
 
     /// Names the order of the keys. It is the same for all versions and replicas.
@@ -184,7 +189,7 @@ impl<'i> Plan<'i> {
             is_backwards: reads_backwards(&[], sort, parts)?,
             is_exact: parts.is_empty(),
             other_spellings: Vec::new(),
-            ends_at_time: false,
+            time_bounds: Vec::new(),
             score,
         })
     }
@@ -200,9 +205,11 @@ impl<'i> Plan<'i> {
         let mut equalities = 0;
         let mut exact = 0;
         let mut other_spellings = Vec::new();
+        let mut time_bounds = Vec::new();
         for (field, key) in index.fields.iter().map_while(|one| Some((one, fixed_value(&one.field, parts)?)))
         {
             other_spellings.extend(ranges_of_other_spellings(parts, field, &prefix));
+            time_bounds.extend(times_in(parts, field, &prefix));
 
             let mut stored = key.to_vec();
             key::shorten(&mut stored, bytes_max);
@@ -229,6 +236,7 @@ impl<'i> Plan<'i> {
         ranges.dedup();
         other_spellings
             .extend(next.into_iter().flat_map(|field| ranges_of_other_spellings(parts, field, &prefix)));
+        time_bounds.extend(next.into_iter().flat_map(|field| times_in(parts, field, &prefix)));
         Some(Self {
             index: Some(index),
             prefix,
@@ -236,17 +244,26 @@ impl<'i> Plan<'i> {
             is_backwards,
             is_exact: exact == parts.len(),
             other_spellings,
-            ends_at_time: next
-                .is_some_and(|next| parts.iter().any(|part| compares_time_as_string(part, next))),
+            time_bounds,
             score,
         })
     }
 }
 
-fn compares_time_as_string(condition: &Condition, sorted: &SortField) -> bool {
-    let Condition::Compare(field, _, bound) = condition else { return false };
-    let is_time = key::as_text(bound).is_some_and(|text| key::time(&text, &mut Vec::new()).is_some());
-    is_time && *field == sorted.field && field.function.is_none()
+/// The times and dates with which the conditions compare a field as strings.
+fn times_in<'i>(parts: &[&Condition], field: &'i SortField, prefix: &[u8]) -> Vec<Mark<'i>> {
+    let mut keys = Vec::new();
+    for part in parts.iter().filter(|part| field.field.function.is_none() && part.fields() == [&field.field])
+    {
+        if let Condition::Compare(.., key) = part {
+            keys.push(key);
+        } else if let Condition::OneOf(_, allowed) = part {
+            keys.extend(allowed);
+        }
+    }
+
+    let times = keys.into_iter().filter(|key| typed_key(key)[0] == key::TIME && key[0] == key::TEXT);
+    times.map(|key| Mark { prefix: prefix.to_vec(), field, key: key.clone() }).collect()
 }
 
 /// The keys of the values that equal a wanted number. For `<` and `>`, those of all strings that begin like numbers.

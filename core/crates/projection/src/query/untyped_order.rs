@@ -2,8 +2,8 @@
 //!
 //! Only rows show that. A sort in memory compares all of them. Digits beside words are codes or titles, and have one order.
 //!
-//! Limit: with an index, a page is checked if it has such a string. Then [`SAMPLE_ROWS`] rows are compared. If there
-//! are more, amounts are refused: the smallest one can be at any place.
+//! With an index, a page is checked if it has such a string. [`SAMPLE_ROWS`] rows are compared as in memory. If there are more,
+//! `misplaced` searches the keys of the others.
 
 use super::plan::Plan;
 use super::{LIMIT_MAX, QueryError, Row, Search, SortField};
@@ -33,18 +33,13 @@ impl Search<'_> {
             if sample.len() < SAMPLE_ROWS { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         self.check_order(sample.iter())?;
-        if has_all_rows { Ok(()) } else { self.refuse_amounts(page) }
+        if has_all_rows || self.has_only_codes(&sample)? { Ok(()) } else { self.check_later_rows(plan, page) }
     }
 
-    fn refuse_amounts(&self, page: &[Row]) -> Result<(), QueryError> {
-        for row in page {
-            for (field, key) in self.query.sort.iter().zip(self.sort_values(row)?) {
-                if self.is_untyped(field) && SortField::reading_of(&key) == Reading::Amount {
-                    return Err(two_orders(field));
-                }
-            }
-        }
-        Ok(())
+    fn has_only_codes(&self, rows: &[Row]) -> Result<bool, Halt> {
+        let rows = rows.iter().map(|row| self.sort_values(row)).collect::<Result<Vec<_>, _>>()?;
+        let mut untyped = self.query.sort.iter().enumerate().filter(|(_, field)| self.is_untyped(field));
+        Ok(untyped.all(|(position, _)| are_codes(&readings_at(&rows, position))))
     }
 
     /// Whether the first and the last row show that no string between them begins like a number. Then no other row is decoded.
@@ -92,16 +87,16 @@ impl Search<'_> {
         let rows = rows.map(|row| self.sort_values(row)).collect::<Result<Vec<_>, _>>()?;
         let mut fields = self.query.sort.iter().enumerate();
         match fields.find(|(position, field)| self.is_untyped(field) && has_two_orders(&rows, *position)) {
-            Some((_, field)) => Err(two_orders(field)),
+            Some((_, field)) => Err(QueryError::two_orders("sort", field)),
             None => Ok(()),
         }
     }
 
-    fn has_untyped_order(&self) -> bool {
+    pub(super) fn has_untyped_order(&self) -> bool {
         self.query.sort.iter().any(|field| self.is_untyped(field))
     }
 
-    fn is_untyped(&self, field: &SortField) -> bool {
+    pub(super) fn is_untyped(&self, field: &SortField) -> bool {
         self.query.catalog.as_ref().is_some_and(|catalog| field.is_untyped(&catalog.shape))
     }
 
@@ -116,11 +111,20 @@ impl Search<'_> {
     }
 }
 
+fn readings_at(rows: &[Vec<Vec<u8>>], position: usize) -> Vec<Reading> {
+    rows.iter().map(|row| SortField::reading_of(&row[position])).collect()
+}
+
+fn are_codes(readings: &[Reading]) -> bool {
+    readings.contains(&Reading::Text)
+        && !readings.contains(&Reading::Amount)
+        && !readings.contains(&Reading::Time)
+}
+
 /// Whether the field at this position of the sort order would put these rows in another order by value.
 fn has_two_orders(rows: &[Vec<Vec<u8>>], position: usize) -> bool {
-    let readings = Vec::from_iter(rows.iter().map(|row| SortField::reading_of(&row[position])));
-    let has_amount_or_time = readings.contains(&Reading::Amount) || readings.contains(&Reading::Time);
-    if readings.contains(&Reading::Text) && !has_amount_or_time {
+    let readings = readings_at(rows, position);
+    if are_codes(&readings) {
         return false;
     }
 
@@ -129,14 +133,7 @@ fn has_two_orders(rows: &[Vec<Vec<u8>>], position: usize) -> bool {
         .zip(&readings)
         .filter(|(_, reading)| !matches!(reading, Reading::Text | Reading::Nothing));
     with_value.clone().zip(with_value.skip(1)).any(|((one, _), (next, _))| {
-        one[..position] == next[..position] && SortField::misplaces(&one[position], &next[position])
+        one[..position] == next[..position]
+            && SortField::misplaces(&one[position], &next[position], position + 1 < one.len())
     })
-}
-
-fn two_orders(SortField { field, .. }: &SortField) -> QueryError {
-    let detail = format!(
-        "the strings in `{field}` can have another order by value than by their characters: write `decimal({field})` or \
-         `timestamp({field})` for the first, `{field}.lowerAscii()` for the second, or give the field a type with a schema"
-    );
-    QueryError::invalid("sort", detail)
 }

@@ -115,6 +115,7 @@ fn other_values_do_not_hide_a_second_order_and_codes_have_only_one() {
         (json!(["100.00", "12,50", "9.00"]), true),
         (json!(["2026-06-01T09:00:00Z", "2026-06-01T09:00:00.500Z"]), true),
         (json!(["10115", "8001", "SW1A"]), false),
+        (json!(["1e10", "2000", "beef"]), false),
     ] {
         for indexes in ["", "by_v: [v]"] {
             let mut node = Node::new(copying(indexes));
@@ -129,22 +130,83 @@ fn other_values_do_not_hide_a_second_order_and_codes_have_only_one() {
 
 #[test]
 fn an_index_does_not_hide_the_smallest_amount_behind_many_others() {
-    let mut node = Node::new(copying("by_v: [v]"));
-    (0..=crate::query::LIMIT_MAX).for_each(|n| _ = node.add(&format!("r{n}"), json!({ "v": "10.00" })));
-    node.add("smallest", json!({ "v": "9.00" }));
-    node.settle();
+    for usual in ["10.00", "10"] {
+        let mut node = Node::new(copying("by_v: [v]"));
+        (0..=crate::query::LIMIT_MAX + 1).for_each(|n| _ = node.add(&format!("r{n}"), json!({ "v": usual })));
+        node.settle();
+        assert!(node.search("", "v", |search| search.page("", 1)).is_ok());
 
-    assert!(node.search("", "v", |search| search.page("", 1)).is_err());
+        node.add("smallest", json!({ "v": "9.50" }));
+        node.settle();
+        assert!(node.search("", "v", |search| search.page("", 1)).is_err());
+    }
 }
 
 #[test]
-fn an_index_does_not_hide_an_untyped_time_whose_offset_matters() {
+fn digits_beside_many_words_are_titles() {
     let mut node = Node::new(copying("by_v: [v]"));
-    node.add("a", json!({ "v": "2026-06-01T08:00:00-05:00" }));
+    let titles = ["1984", "300"].into_iter().chain(["Film"; crate::query::LIMIT_MAX + 1]);
+    titles.enumerate().for_each(|(n, title)| _ = node.add(&format!("r{n}"), json!({ "v": title })));
     node.settle();
 
-    assert!(node.ids("v > '2026-06-01T10:00:00Z'", "", 10).is_err());
-    assert_eq!(node.ids("v > '2026-06-01T14:00:00Z'", "", 10).expect("one reading"), [""; 0]);
+    assert!(node.search("", "v", |search| search.page("", 1)).is_ok());
+}
+
+#[test]
+fn a_filter_does_not_guess_what_an_untyped_time_means() {
+    for indexes in ["", "by_v: [v]"] {
+        let mut node = Node::new(copying(indexes));
+        node.add("a", json!({ "v": "2026-06-01T20:00:00-05:00" }));
+        node.settle();
+
+        let at_one = "'2026-06-02T01:00:00Z'";
+        for filter in [
+            format!("v >= {at_one}"),
+            format!("v == {at_one}"),
+            format!("v in [{at_one}]"),
+            "v >= '2026-06-02'".into(),
+        ] {
+            assert!(node.ids(&filter, "", 10).is_err(), "{filter} {indexes}");
+        }
+        for filter in ["v > '2026-06-02T02:00:00Z'", "v == '2026-06-02T02:00:00Z'", "v >= '2026-06-03'"] {
+            assert_eq!(node.ids(filter, "", 10).expect(filter), [""; 0]);
+        }
+    }
+}
+
+#[test]
+fn two_spellings_of_a_value_are_refused_if_another_field_orders_them() {
+    let mut node = Node::new(copying(""));
+    node.add("a", json!({ "v": "20.5", "n": 2 }));
+    node.add("b", json!({ "v": "20.50", "n": 1 }));
+    node.settle();
+
+    assert!(node.ids("", "v", 10).is_ok() && node.ids("", "v,n", 10).is_err());
+}
+
+#[test]
+fn many_other_times_do_not_hide_one_with_another_offset() {
+    for indexes in ["by_v: [v]", "by_v: [-v]"] {
+        let mut node = Node::new(copying(indexes));
+        for n in 0..=crate::query::LIMIT_MAX + 1 {
+            node.add(&format!("r{n}"), json!({ "v": format!("2026-06-01T12:{:02}:{:02}Z", n / 60, n % 60) }));
+        }
+        node.add("far", json!({ "v": "2026-06-09T01:00:00+14:00" }));
+        node.settle();
+        let first = |node: &Node, filter, sort| node.search(filter, sort, |search| search.page("", 1));
+        let queries = [("", "v"), ("v < '2026-06-01T11:30:00Z'", ""), ("v > '2026-06-01T11:30:00Z'", "")];
+
+        for (filter, sort) in queries {
+            assert!(first(&node, filter, sort).is_ok(), "{indexes} {filter}");
+        }
+
+        // It is the first by its value, and behind all others of its day by its characters.
+        node.add("earliest", json!({ "v": "2026-06-02T01:00:00+14:00" }));
+        node.settle();
+        for (filter, sort) in queries {
+            assert!(first(&node, filter, sort).is_err(), "{indexes} {filter}");
+        }
+    }
 }
 
 #[test]
