@@ -4,9 +4,10 @@
 //! first day depends on the workbook.
 
 use crate::options::DateOrder;
-use jiff::Timestamp;
+use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime, Time};
-use jiff::tz::TimeZone;
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 
 const MONTHS: [&str; 12] = [
     "january",
@@ -25,8 +26,14 @@ const MONTHS: [&str; 12] = [
 
 /// The time in UTC and in the form of RFC 3339, if it begins with its year and has an offset.
 pub(crate) fn with_offset(text: &str) -> Option<String> {
-    let instant: Timestamp = text.parse().ok()?;
-    (!has_leap_second(text)).then(|| instant.to_string())
+    let pieces = Pieces::parse(text).ok().filter(|_| !has_leap_second(text))?;
+    in_utc(pieces.date().to_datetime(pieces.time()?), pieces.to_numeric_offset()?)
+}
+
+/// It does not use `Timestamp`, whose range ends before 9999-12-31, the usual date for "never".
+fn in_utc(time: DateTime, offset: Offset) -> Option<String> {
+    let utc = time.checked_sub(SignedDuration::from_secs(offset.seconds().into())).ok()?;
+    Some(format!("{utc}Z"))
 }
 
 /// The parser of jiff would read it as the second before.
@@ -42,7 +49,10 @@ pub(crate) fn separator(text: &str) -> char {
 
 /// The time in UTC. `None` if the clocks of the zone skip it, or show it twice.
 pub(crate) fn in_zone(time: DateTime, zone: &TimeZone) -> Option<String> {
-    zone.to_ambiguous_timestamp(time).unambiguous().ok().map(|instant| instant.to_string())
+    let AmbiguousOffset::Unambiguous { offset } = zone.to_ambiguous_timestamp(time).offset() else {
+        return None;
+    };
+    in_utc(time, offset)
 }
 
 /// A date with an optional time of day, and without an offset. `None` if the text is none in this order.

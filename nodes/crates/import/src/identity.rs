@@ -85,21 +85,24 @@ impl Identities {
         row.equals = (self.in_file.get(plain)? > 1).then_some(plain);
         if row.may_be_total && row.command.is_ok() {
             row.key.insert_str(0, UNSENT);
-            row.command = Err("it has the sums of the rows above it, so it may be a total: remove the row, or add --as-written".to_owned());
+            row.command = Err("it has the sums of the rows above it, so it may be a total: remove the row. If it is none, import the rejected rows, or add --as-written".to_owned());
         }
         Ok(())
     }
 
     /// The identities of the rows from which a spreadsheet with other settings may have made this one.
     fn of_originals(&self, key_in_file: &str, command: &Command) -> BTreeSet<u128> {
-        let mut identities = BTreeSet::new();
-        if plain::may_vary(&command.payload) {
-            identities.extend(Locale::all().map(|locale| self.of_plain(key_in_file, command, locale)));
-        }
+        let schema = self.schema.payload();
+        let may_vary = plain::may_vary(&command.payload);
+        let locales = if may_vary { Vec::from_iter(Locale::all()) } else { vec![Locale::FIRST] };
 
-        for payload in plain::with_points(&command.payload, &self.schema.payload()) {
-            let original = Command { payload, ..command.clone() };
-            identities.insert(self.of_plain(key_in_file, &original, Locale::FIRST));
+        let mut identities = BTreeSet::new();
+        for locale in locales {
+            let plain = plain::of(&command.payload, &schema, locale);
+            let mut originals = plain::with_points(&plain, &schema);
+            originals.extend(may_vary.then_some(plain));
+            identities
+                .extend(originals.into_iter().map(|payload| self.of_payload(key_in_file, command, payload)));
         }
         identities
     }
@@ -135,21 +138,16 @@ impl Identities {
     }
 
     fn of_command(&self, key_in_file: &str, command: &Command) -> Forms {
+        let plain = plain::of(&command.payload, &self.schema.payload(), Locale::FIRST);
         Forms {
-            written: self
-                .of_content(key_in_file, hash([command.id.as_str(), &content(command.payload.clone())])),
-            plain: self.of_plain(key_in_file, command, Locale::FIRST),
+            written: self.of_payload(key_in_file, command, command.payload.clone()),
+            plain: self.of_payload(key_in_file, command, plain),
         }
     }
 
-    fn of_plain(&self, key_in_file: &str, command: &Command, locale: Locale) -> u128 {
-        self.of_content(
-            key_in_file,
-            hash([
-                command.id.as_str(),
-                &content(plain::of(&command.payload, &self.schema.payload(), locale)),
-            ]),
-        )
+    /// The identity of a command with this form of its payload.
+    fn of_payload(&self, key_in_file: &str, command: &Command, payload: Value) -> u128 {
+        self.of_content(key_in_file, hash([command.id.as_str(), &content(payload)]))
     }
 
     fn of_content(&self, key_in_file: &str, content: u128) -> u128 {

@@ -96,7 +96,10 @@ fn with_point(digits: &str, point: isize) -> String {
 
 /// Whether a string has the form in which a spreadsheet shows a number with more than 11 digits.
 pub(crate) fn looks_shortened(text: &str) -> bool {
-    let Some((mantissa, exponent)) = text.split_once("E+") else { return false };
+    let unsigned = text.strip_prefix('-').unwrap_or(text);
+    let Some((mantissa, exponent)) = unsigned.split_once("E+").or_else(|| unsigned.split_once("e+")) else {
+        return false;
+    };
     let (whole, fraction) = mantissa.split_once(['.', ',']).unwrap_or((mantissa, ""));
     whole.len() == 1
         && (2..=3).contains(&exponent.len())

@@ -77,9 +77,10 @@ pub(crate) fn with_points(payload: &Value, schema: &Part<'_>) -> Vec<Value> {
 fn add_points(value: &mut Value, schema: &Part<'_>, choices: &mut dyn Iterator<Item = bool>) -> u32 {
     match value {
         Value::String(text) => {
-            let is_integer = text.bytes().all(|byte| byte.is_ascii_digit()) && !text.starts_with('0');
+            let digits = text.strip_prefix('-').unwrap_or(text);
+            let is_integer = digits.bytes().all(|byte| byte.is_ascii_digit()) && !digits.starts_with('0');
             let may_have_had_point =
-                is_integer && (4..=6).contains(&text.len()) && schema.kind() != Some(Kind::Decimal);
+                is_integer && (4..=6).contains(&digits.len()) && schema.kind() != Some(Kind::Decimal);
             if may_have_had_point && choices.next() == Some(true) {
                 text.insert(text.len() - 3, '.');
             }

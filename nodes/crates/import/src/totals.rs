@@ -107,7 +107,7 @@ struct Sum {
     is_numeric: bool,
     /// With each decimal mark, which is not known yet. `None` if a value is no number with it.
     values: [Option<i128>; 2],
-    /// The number of values that are not zero. A row that equals only one other row proves nothing.
+    /// The number of values that are not zero. Without a label, a row that equals only one other row proves nothing.
     terms: u64,
 }
 
@@ -127,7 +127,12 @@ impl Sums {
             if cell.is_empty() || sum.values == [None; 2] {
                 continue;
             }
+
+            // A cell such as `#N/A` is rejected, and the total may lack it.
             let terms = scaled(cell);
+            if terms == [None; 2] {
+                continue;
+            }
             sum.terms += u64::from(!terms.contains(&Some(0)));
             sum.values = [0, 1].map(|mark| sum.values[mark]?.checked_add(terms[mark]?));
         }
@@ -157,8 +162,14 @@ impl Sums {
     fn doubt(&self, columns: &Columns, cells: &[String]) -> Option<Doubt> {
         let values = self.values(columns, cells, columns.id);
         let (numbers, texts): (Vec<_>, Vec<_>) = values.into_iter().partition(|(_, sum)| sum.is_numeric);
+
+        // `Total SE` is a company, and `Lump sum` a payment.
+        let is_label =
+            |cell: &String| cell.to_lowercase() == "grand total" || (has_label(cell) && !cell.contains(' '));
+        let is_labelled = cells.iter().any(is_label);
+        let terms_min = if is_labelled { 1 } else { 2 };
         let sums = Vec::from_iter(
-            numbers.iter().filter(|(_, sum)| sum.terms >= 2 && !sum.values.contains(&Some(0))),
+            numbers.iter().filter(|(_, sum)| sum.terms >= terms_min && !sum.values.contains(&Some(0))),
         );
         if sums.is_empty() || !numbers.iter().all(|(cell, sum)| sum.is(cell)) {
             return None;
@@ -166,10 +177,8 @@ impl Sums {
 
         let is_simple = sums.len() == 1 && sums[0].1.terms == 2;
         let has_many_digits = sums.iter().any(|(cell, _)| cell.matches(char::is_numeric).count() >= 3);
-        // `Total SE` is a company.
-        let is_label = |cell: &String| has_label(cell) && !cell.contains(' ');
 
-        Some(if cells.iter().any(is_label) {
+        Some(if is_labelled {
             Doubt::Strong
         } else if is_simple {
             Doubt::Slight

@@ -237,7 +237,7 @@ impl Converter<'_> {
         let zone = self.zone.ok_or_else(|| CellError::Ambiguous(question.to_owned()))?;
         let time = dates::in_zone(time, zone);
         time.map(Value::String)
-            .ok_or_else(|| invalid("is skipped or repeated when the clocks change: write it with its offset"))
+            .ok_or_else(|| invalid("is skipped or repeated when the clocks change, or is after 9999 in UTC: write it with an offset"))
     }
 }
 

@@ -59,6 +59,7 @@ fn a_time_is_one_command_in_each_notation() {
         r#"{"id": "x", "at": "2024-01-01T10:00:00+02:00"}"#,
     ];
     assert_one_command(&files, &json!({ "at": "2024-01-01T08:00:00Z" }));
+    assert_one_command(&["id,at\nx,9999-12-31 23:59:59+00:00"], &json!({ "at": "9999-12-31T23:59:59Z" }));
     assert!(commands("id,at\nx,2016-12-31T23:59:60Z")[0].is_err(), "a leap second is not moved");
 }
 
@@ -187,13 +188,21 @@ fn a_row_with_the_sums_and_an_unknown_label_is_rejected() {
         ("id,amount,qty\na,105,1\nb,202,2\n合計,307,3\nc,5,1", 2),
         ("id,amount,note\na,10.50,EUR\nb,20.25,EUR\nc,1.00,EUR\nKokku,31.75,EUR", 3),
         ("id,note,amount\n1,tea,10.50\n2,mug,20.25\n3,Total,30.75\n4,pot,1.00", 2),
+        ("id,note,amount\n1,tea,10.50\n2,mug,20.25\n3,Grand Total,30.75\n4,pot,1.00", 2),
+        ("id,note,amount\n1,tea,10.50\n1,Total,10.50\n2,mug,20.25\n2,pot,1.00", 1),
     ] {
         let rejected = Vec::from_iter(commands(file).iter().map(Result::is_err));
         assert_eq!(rejected, Vec::from_iter((0..4).map(|row| row == at)), "{file}");
         assert!(rows(file, &as_written())[at].command.is_ok(), "{file}");
     }
 
-    for file in ["id,amount\na,10\nb,20\nc,30", "id,amount\na,50\nb,-20\nc,-30\nd,0.00"] {
+    assert!(commands("id,note,amount\na,x,10.50\na,y,#N/A\na,z,20.25\na,Total,30.75")[3].is_err());
+
+    for file in [
+        "id,amount\na,10\nb,20\nc,30",
+        "id,note,amount\na,Lump sum,500\nb,Lump sum,500",
+        "id,amount\na,50\nb,-20\nc,-30\nd,0.00",
+    ] {
         assert!(commands(file).iter().all(Result::is_ok), "{file}");
     }
 }
@@ -209,9 +218,19 @@ fn a_possible_total_has_one_id_in_the_file_of_rejected_rows_and_in_another_posit
 
 #[test]
 fn a_cell_that_a_spreadsheet_has_damaged_is_rejected_in_any_language() {
-    for cell in
-        ["#VALUE!", "#NOM?", "#N/D", "#ЗНАЧ!", "#¡DIV/0!", "Err:502", "Fehler:511", "####", "1.2E+101"]
-    {
+    for cell in [
+        "#VALUE!",
+        "#NOM?",
+        "#N/D",
+        "#ЗНАЧ!",
+        "#¡DIV/0!",
+        "Err:502",
+        "Fehler:511",
+        "####",
+        "1.2E+101",
+        "1e+05",
+        "-1.2E+17",
+    ] {
         assert!(commands(&format!("id,note\na,{cell}"))[0].is_err(), "{cell}");
     }
     for cell in ["#1", "#FF0000", "#hashtag!", "Room:502", "#1/2"] {
@@ -243,6 +262,8 @@ fn a_string_that_a_spreadsheet_has_saved_again_knows_the_id_of_its_original() {
         ("1.234", "1,234"),
         ("1.234", "1234"),
         ("12.500", "12500"),
+        ("-1.234", "-1234"),
+        ("1.234", "1.234,00"),
         ("5%", "5.00%"),
         ("9:05", "09:05:00 AM"),
         ("2024-01-02", "02.01.2024"),
@@ -263,6 +284,9 @@ fn a_string_that_a_spreadsheet_has_saved_again_knows_the_id_of_its_original() {
 fn a_number_that_has_lost_its_point_is_recognised_beside_a_postal_code() {
     let row = |note| rows(&format!("id;note;barcode\nx;{note};10115"), &Options::default()).remove(0);
     assert!(row("1234").other_keys.contains(&row("1.234").key));
+
+    let row = |cells| rows(&format!("id;note;barcode\nx;{cells}"), &Options::default()).remove(0);
+    assert!(row("1234;01/02/2024").other_keys.contains(&row("1.234;2024-02-01").key));
 }
 
 #[test]

@@ -77,8 +77,8 @@ impl Report {
                 row.key.clear();
                 self.reject(
                     &row,
-                    "command_id_reused: this row was sent before in another notation, such as 007 for 7; \
-                     remove it, or import it with a new --id if it is a new row",
+                    "command_id_reused: this row may have been sent before in another notation, such as 007 for 7; \
+                     if the events of its aggregate lack it, import it with a new --id",
                 )?;
             }
         }
