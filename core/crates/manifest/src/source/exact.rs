@@ -1,8 +1,8 @@
 //! Checks for numbers that JSON values cannot represent exactly.
 //!
 //! A whole number of up to 64 bits (-2^63 to 2^64-1) is stored exactly. Any other number is stored as a 64-bit
-//! floating-point number with 15 to 17 digits. This rounds fractions, as in every JSON parser. But a whole number must not
-//! change, and a large number must not become infinite, because nobody would notice. So [`check`] refuses such numbers,
+//! floating-point number with 15 to 17 digits. This rounds fractions, as in every JSON parser. But a whole number and an
+//! amount of money must not change, and a large number must not become infinite, because nobody would notice. So [`check`] refuses such numbers,
 //! and [`check_json`] finds them in a whole document and names the field.
 
 use serde_json::Number;
@@ -11,6 +11,11 @@ use thiserror::Error;
 
 /// 2^53: from here on, floating-point numbers cannot represent every whole number.
 const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
+
+/// Every number with so many digits has a float of its own.
+const EXACT_DIGITS: usize = 15;
+/// The most digits that a currency has after the point.
+const CURRENCY_DIGITS_MAX: usize = 4;
 
 /// The error for a number that would be changed.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -21,7 +26,7 @@ pub enum Inexact {
         /// The number as it was written.
         written: String,
     },
-    /// The number would be rounded to another whole number.
+    /// The number would be rounded to another whole number, or to another amount.
     #[error("{written} does not fit into 64 bits and would become {kept}: write it as a string, in quotes")]
     Rounded {
         /// The number as it was written.
@@ -49,7 +54,6 @@ pub fn check(text: &str) -> Result<(), Inexact> {
     }
 
     // `WHOLE_MAX` is 2^53: from there on, floats skip whole numbers. From its half, 2^52, they have no fraction.
-    // Smaller numbers are always accepted.
     let is_rounded = if float.abs() >= WHOLE_MAX {
         // The number is kept if the shortest text of the float has the digits that were written.
         digits(text) != digits(&format!("{float:e}"))
@@ -60,10 +64,23 @@ pub fn check(text: &str) -> Result<(), Inexact> {
     } else {
         false
     };
-    if is_rounded {
+    if is_rounded || is_changed_amount(text, float) {
         return Err(Inexact::Rounded { written: written(), kept: float.to_string() });
     }
     Ok(())
+}
+
+/// Whether the number has as few digits after the point as an amount of money, and the float has other digits.
+fn is_changed_amount(text: &str, float: f64) -> bool {
+    let text = text.trim_end_matches('0');
+    let fraction = text.split_once('.').map_or("", |(_, fraction)| fraction);
+    let may_be_changed = text.len() > EXACT_DIGITS
+        && !text.contains(['e', 'E'])
+        && (1..=CURRENCY_DIGITS_MAX).contains(&fraction.len());
+
+    may_be_changed
+        && digits(text) != digits(&format!("{float:e}"))
+        && text != format!("{float:.*}", fraction.len())
 }
 
 /// The value of a JSON number as a whole number: of `3`, but also of `3.0`.
@@ -260,7 +277,8 @@ mod tests {
             "6.02214076e23",
             "0.000e999",
             "1e-999",
-            "4503599627370496.25",
+            "9999999999999.99",
+            "1767225600.123456789",
         ] {
             assert_eq!(check(accepted), Ok(()), "{accepted}");
         }
@@ -271,6 +289,8 @@ mod tests {
             ("9007199254740993.0", "would become 9007199254740992"),
             ("4503599627370497.5", "would become 4503599627370498"),
             ("4503599627370495.9", "would become 4503599627370496"),
+            ("99999999999999.99", "would become 99999999999999.98"),
+            ("99999999999999.99000", "would become 99999999999999.98"),
             ("1e999", "too large"),
             ("-1e999", "too large"),
         ] {

@@ -322,7 +322,12 @@ fn header_object(webhook: &WebhookDef, headers: &HeaderMap) -> Value {
     let names = headers.keys().filter(|name| !is_hidden(name.as_str()));
 
     // Of a repeated header, this is the first value, as for the signature.
-    names.filter_map(|name| Some((name.as_str(), headers.get(name)?.to_str().ok()?))).collect()
+    names.filter_map(|name| Some((name.as_str(), text_of(headers.get(name)?.as_bytes())))).collect()
+}
+
+/// A header has no declared encoding. Senders use UTF-8, or else ISO 8859-1.
+fn text_of(value: &[u8]) -> String {
+    str::from_utf8(value).map_or_else(|_| value.iter().copied().map(char::from).collect(), str::to_owned)
 }
 
 async fn send_command(
@@ -382,5 +387,13 @@ async fn send_signal(
             Err(Problem::new(StatusCode::CONFLICT, problem.code(), problem.detail()).retryable(5_000))
         }
         Err(problem) => Err(problem),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_header_is_read_in_both_encodings() {
+        assert_eq!([&b"Caf\xC3\xA9"[..], b"Caf\xE9"].map(super::text_of), ["Café"; 2]);
     }
 }
