@@ -7,7 +7,8 @@
 //! The file has the value of the row at the beginning of the last complete pass. If it is lost, the pass is repeated.
 //!
 //! Cost: a pass writes all rows again. The pause after it is [`PAUSE_FACTOR`] times as long as the pass. Many erasures in a row
-//! share one pass: it begins when the row has not changed for [`QUIET_FOR`], or after [`DELAY_MAX`].
+//! share one pass: it begins when the row has not changed for [`QUIET_MIN`] plus the time for which it had kept changing, or after
+//! [`DELAY_MAX`].
 
 use super::LogStore;
 use cloudlysis_machine::store::ERASED_AT;
@@ -18,8 +19,8 @@ const FILE: &str = "erased";
 const PAUSE_FACTOR: u32 = 20;
 /// Even for a small log, a pass waits this long for its steps and syncs. That time causes no pause.
 const SHORTEST_PASS: Duration = Duration::from_secs(4);
-/// Longer than the pauses of a node that deletes the events of many aggregates.
-const QUIET_FOR: Duration = Duration::from_secs(3);
+const QUIET_MIN: Duration = Duration::from_secs(3);
+const QUIET_MAX: Duration = Duration::from_secs(30);
 const DELAY_MAX: Duration = Duration::from_mins(10);
 /// The number of bytes that one step scans.
 const STEP_BYTES: u64 = 4 << 20;
@@ -55,7 +56,9 @@ impl Erased {
         let request =
             unchanged.unwrap_or_else(|| Request { stamp: stamp.to_vec(), first_seen_at, changed_at: now });
 
-        let is_due = now >= request.changed_at + QUIET_FOR || now >= request.first_seen_at + DELAY_MAX;
+        // A node deletes many aggregates in batches. On a slower machine, both a batch and the pause after it take longer.
+        let quiet_for = QUIET_MAX.min(QUIET_MIN + (request.changed_at - request.first_seen_at));
+        let is_due = now >= request.changed_at + quiet_for || now >= request.first_seen_at + DELAY_MAX;
         self.request = (!is_due).then_some(request);
         is_due
     }
@@ -116,12 +119,14 @@ mod tests {
         let is_due = |second: &u64| {
             erased.is_due(&erasures.min(*second).to_be_bytes(), start + Duration::from_secs(*second))
         };
-        (0..=erasures + QUIET_FOR.as_secs()).filter(is_due).collect()
+        let quiet_for = QUIET_MAX.as_secs().min(QUIET_MIN.as_secs() + erasures);
+        (0..=erasures + quiet_for).filter(is_due).collect()
     }
 
     #[test]
     fn erasures_in_a_row_share_a_pass_but_cannot_prevent_it() {
-        assert_eq!(passes(100), [103]);
-        assert_eq!(passes(1_000), [600, 1_003]);
+        assert_eq!(passes(5), [13]);
+        assert_eq!(passes(100), [130]);
+        assert_eq!(passes(1_000), [600, 1_030]);
     }
 }
