@@ -269,7 +269,7 @@ impl HttpProvider {
 
     /// Parses a URL and checks it against the egress list. The error says why it must not be called.
     fn allowed(&self, url: &str) -> Result<(Url, Allowed), String> {
-        let url = Url::parse(url).map_err(|error| format!("`{url}` is not a URL: {error}"))?;
+        let url = Url::parse(url).map_err(|error| format!("its address is not a URL: {error}"))?;
         if !["http", "https"].contains(&url.scheme()) {
             return Err(format!("scheme `{}` is not supported", url.scheme()));
         }

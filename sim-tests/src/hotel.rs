@@ -26,6 +26,8 @@ pub struct Guest {
     pub complains_after_ms: u64,
     /// The time from the arrival to the erasure.
     pub erased_after_ms: Option<u64>,
+    /// Whether its saga fails on the arrival, which is then a dead letter until the erasure.
+    pub fails: bool,
 }
 
 impl Guest {
@@ -37,13 +39,17 @@ impl Guest {
             id: EntityId::parse(&format!("g.{}", number / tenants)).expect("an id"),
         };
         let latest_ms = *rng.pick(&[10, 3_000, 20_000]);
+        let arrives_at_ms = rng.within(0, 4_000);
+        let complains_after_ms = rng.within(0, latest_ms);
+        let erased_after_ms = (!rng.one_in(3)).then(|| rng.within(0, latest_ms));
 
         Self {
             key,
             email: format!("guest-{number}@example.com"),
-            arrives_at_ms: rng.within(0, 4_000),
-            complains_after_ms: rng.within(0, latest_ms),
-            erased_after_ms: (!rng.one_in(3)).then(|| rng.within(0, latest_ms)),
+            arrives_at_ms,
+            complains_after_ms,
+            erased_after_ms,
+            fails: erased_after_ms.is_some() && number % 4 == 2,
         }
     }
 }

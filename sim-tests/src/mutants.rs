@@ -187,6 +187,9 @@ const CAUGHT_BY_SEED: &[(InjectedFault, u64)] = &[
     (faults::RUNNER_FORGETS_VERSIONS, 6),
     (faults::SAGA_CHILD_LACKS_SOURCES, 7),
     (faults::PROJECTION_FORGETS_ERASURE, 18),
+    (faults::SAGA_RUN_FORGETS_CALLS, 18),
+    (faults::SAGA_ERASURE_KEEPS_RESPONSES, 21),
+    (faults::SAGA_ERASURE_SKIPS_CALLS, 31),
 ];
 
 const fn mutant(
@@ -393,6 +396,22 @@ pub const MUTANTS: &[Mutant] = &[
     of_club(faults::PROJECTION_IGNORES_RESTORE, Scenario::Calm, 500, &[invariants::PRJ_7]),
     of_hotel(faults::SAGA_ERASURE_KEEPS_HISTORY, Scenario::Crashes),
     of_hotel(faults::AGGREGATE_ERASURE_KEEPS_REFUSALS, Scenario::Calm),
+    of_hotel(faults::AGGREGATE_ERASURE_KEEPS_STATE, Scenario::Owners),
+    of_hotel(faults::SAGA_ERASURE_KEEPS_STATE, Scenario::Calm),
+    of_hotel(faults::SAGA_ERASURE_SKIPS_OPEN, Scenario::Calm),
+    of_hotel(faults::RUNNER_ERASURE_KEEPS_DEAD_LETTERS, Scenario::Calm),
+    Mutant {
+        killed_by: &[invariants::SAGA_19],
+        ..of_hotel(faults::SAGA_ERASURE_KEEPS_INDEX, Scenario::Calm)
+    },
+    Mutant {
+        killed_by: &[invariants::PRJ_2],
+        ..of_hotel(faults::PROJECTION_ERASURE_KEEPS_ROW, Scenario::Calm)
+    },
+    of_generated(faults::SAGA_ERASURE_KEEPS_RESPONSES, Scenario::Calm, &[invariants::ERS_3]),
+    of_generated(faults::SAGA_ERASURE_SKIPS_CALLS, Scenario::Calm, &[invariants::ERS_3]),
+    of_generated(faults::SAGA_RUN_FORGETS_CALLS, Scenario::Calm, &[invariants::ERS_3]),
+    of_generated(faults::AGGREGATE_KEEPS_CLAIMS, Scenario::Calm, &[invariants::ERS_3]),
     of_generated(faults::JOB_ACCEPT_LOST_LEASE, Scenario::Services, &[invariants::EFF_18]),
     of_generated(faults::JOB_IGNORE_CANCEL, Scenario::Calm, &[invariants::EFF_19]),
     of_generated(faults::SAGA_SIGNAL_ID_SHARED, Scenario::Calm, &[invariants::SAGA_14]),

@@ -15,7 +15,7 @@ use cloudlysis_backends::admin::messages::erasures::{
 };
 use cloudlysis_backends::admin::verbs::Operation;
 use cloudlysis_core::wire::id::EntityId;
-use report::{BlockedViews, Report};
+use report::Report;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -109,9 +109,7 @@ impl Target {
     async fn wait(&self, mut progress: ErasureProgress, deadline: Instant) -> Result<Report, RequestError> {
         loop {
             // The events are deleted only after the other nodes have read `erased`, so these are asked second.
-            let blocked = BlockedViews::read(&self.node).await?;
-            let report =
-                Report::of_progress(&self.node, [&self.kind, &self.id], progress.clone(), &blocked).await?;
+            let report = Report::of_progress(&self.node, [&self.kind, &self.id], progress.clone()).await?;
             if report.is_finished() || Instant::now() >= deadline {
                 return Ok(report);
             }
@@ -155,10 +153,9 @@ async fn ls(node: &NodeArguments, only_unfinished: bool) -> Result<(), VerbError
         let query = ErasuresQuery { after, ..ErasuresQuery::default() };
         let page: NodeResponse<ErasuresPage> = call(node, Operation::ErasureList, &[], &query).await?;
         let page = page.read()?;
-        let blocked = BlockedViews::read(node).await?;
 
         for erasure in page.erasures {
-            let report = Report::of_listed(node, &erasure, &blocked).await?;
+            let report = Report::of_listed(node, &erasure).await?;
             if only_unfinished && report.is_clean() {
                 continue;
             }
@@ -168,6 +165,7 @@ async fn ls(node: &NodeArguments, only_unfinished: bool) -> Result<(), VerbError
             } else {
                 table.row(&line(&erasure, report.is_clean()));
                 report.print_remedies();
+                report.unchecked_views().iter().for_each(|place| print(&format!("  may remain in {place}")));
             }
         }
         next = page.next;

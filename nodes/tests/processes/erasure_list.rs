@@ -4,9 +4,13 @@ use crate::backup::expect;
 use crate::erased_aggregates::{ADDRESS, APP, erase, register, row_becomes, stop};
 use crate::world::{Node, World, copy_folder};
 use cloudlysis_core::manifest::CLAIMS;
+use cloudlysis_core::wire::headers::Headers;
+use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_io_nats::client::MessageSelector;
+use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::Command;
 use serde_json::{Value, json};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 async fn holders_of_claims(node: &Node) -> Vec<Value> {
     let page =
@@ -15,14 +19,40 @@ async fn holders_of_claims(node: &Node) -> Vec<Value> {
     claims.map(|claim| claim["events"][0]["payload"]["holder"].clone()).collect()
 }
 
-pub(crate) async fn a_saved_list_erases_again_what_a_restore_has_brought_back(mut world: World) {
+fn with_unique_addresses(world: &World) -> PathBuf {
     let app = world.data("app");
     copy_folder(Path::new(APP), &app);
     let manifest = app.join("aggregates/customer.yaml");
     let customer = std::fs::read_to_string(&manifest).expect("a manifest");
     std::fs::write(manifest, customer + "unique: { email: 'state.?email.orValue(null)' }\n")
         .expect("written");
+    app
+}
 
+/// As if a node had appended it during the erasure, and had crashed then.
+pub(crate) async fn a_claim_that_follows_its_erasure_is_deleted(world: World) {
+    let mut node = world.dev_of(&with_unique_addresses(&world), "data").await;
+    node.shop().accepted(&register("anna", ADDRESS)).await;
+    let broker = world.broker().await;
+    let first = broker.message(PlatformStream::AggregateEvents.name(), MessageSelector::At(1)).await;
+    let claim = first.ok().flatten().expect("the claim");
+
+    assert_eq!(erase(&world, &node, &[]).await.1["clean"], true);
+    broker.publish(claim.subject, &Headers::default(), claim.payload).await;
+    assert_eq!(holders_of_claims(&node).await, ["anna"]);
+
+    node.kill();
+    node.restart().await;
+    node.ready().await;
+    eventually("the claim is deleted", async || {
+        let holders = holders_of_claims(&node).await;
+        if holders.is_empty() { Ok(()) } else { Err(format!("{holders:?}")) }
+    })
+    .await;
+}
+
+pub(crate) async fn a_saved_list_erases_again_what_a_restore_has_brought_back(mut world: World) {
+    let app = with_unique_addresses(&world);
     let mut node = world.dev_of(&app, "data").await;
     node.shop().accepted(&register("anna", ADDRESS)).await;
     node.shop().accepted(&register("ben", "ben@example.com")).await;

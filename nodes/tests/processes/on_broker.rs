@@ -69,6 +69,7 @@ tests_with_broker!(
     ids::invalid_ids_are_refused,
     ids::a_reserved_command_id_that_an_earlier_release_has_accepted_is_recognised,
     erasure_list::a_saved_list_erases_again_what_a_restore_has_brought_back,
+    erasure_list::a_claim_that_follows_its_erasure_is_deleted,
     ids::a_payload_over_the_limit_is_refused,
     restored_streams::nodes_continue_with_restored_streams,
     restored_streams::an_empty_runner_refuses_streams_that_another_program_restored,

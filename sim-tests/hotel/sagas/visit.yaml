@@ -2,9 +2,10 @@
 saga: visit
 correlate: { guest.arrived: "'room-' + event.aggregate_id" }
 starts_on: [guest.arrived]
+searchable: [email]
 on_event:
   guest.arrived:
-    set: { email: = event.payload.email }
+    set: { email: = event.payload.email, floor: "= event.payload.fails ? 1 / (event.version - 1) : 1" }
     work:
       - name: greet
         item: = event.payload.email

@@ -37,6 +37,7 @@ events:
 ";
 
 const UNIQUE_LABEL: &str = "unique: { label: state.label }\n";
+const PERSONAL_EMAIL: &str = "personal: [email]\n";
 
 const TALLY_MANIFEST: &str = "\
 aggregate: tally
@@ -114,6 +115,20 @@ on_event:
   get.failed: { complete: true }
 ";
 
+/// The erasure begins its next run, perhaps while the job of the last one is open.
+const BY_EARLIER_RUN_MANIFEST: &str = "\
+saga: by_earlier_run
+runs: many
+starts_on: [item.opened, item.erased]
+correlate: { item.opened: event.aggregate_id, item.erased: event.aggregate_id }
+on_event:
+  item.opened:
+    work: [{ name: greet, effect: { name: job, payload: { by: \"= event.payload.path + '/greet'\", fails: false, email: = event.payload.email } } }]
+    timers: [{ name: end, after: 50ms }]
+  end.fired: { complete: true }
+  item.erased: { complete: true }
+";
+
 /// A saga that gets the address of an item from one step, and none of its events.
 fn fetching_saga(name: &str, work: &str, [done, failed]: [&str; 2]) -> SourceFile {
     let text = format!(
@@ -130,7 +145,8 @@ on_event:
     file(&format!("sagas/{name}.yaml"), &text)
 }
 
-/// The other paths of an address: into a row, and into sagas by a reply, a row, a state and the result of a child.
+/// The other paths of an address: into a row, into the job of an earlier run, and into sagas by a reply, a row, a state and the
+/// result of a child.
 fn paths_of_addresses(shape: &Shape) -> Vec<SourceFile> {
     let by_reply = "command: { aggregate: item, id: = event.aggregate_id, name: tell }";
     let mut files = vec![
@@ -147,6 +163,9 @@ fn paths_of_addresses(shape: &Shape) -> Vec<SourceFile> {
         files.push(fetching_saga("by_result", work, ["succeeded", "failed"]));
         files.push(file("sagas/by_state.yaml", BY_STATE_MANIFEST));
     }
+    if shape.has(Feature::ManyRuns) && shape.has(Feature::Jobs) {
+        files.push(file("sagas/by_earlier_run.yaml", BY_EARLIER_RUN_MANIFEST));
+    }
     files
 }
 
@@ -154,6 +173,7 @@ fn paths_of_addresses(shape: &Shape) -> Vec<SourceFile> {
 #[must_use]
 pub fn files(shape: &Shape, edition: u8) -> Vec<SourceFile> {
     let unique = if shape.has(Feature::UniqueValues) { UNIQUE_LABEL } else { "" };
+    let personal = if shape.has(Feature::Erasures) { PERSONAL_EMAIL } else { "" };
     // The oracle of views does not know how an erasure removes dead letters.
     let failing: &[&str] = match (shape.has(Feature::ViewErrors), shape.has(Feature::Erasures)) {
         (false, _) => &[],
@@ -163,7 +183,7 @@ pub fn files(shape: &Shape, edition: u8) -> Vec<SourceFile> {
 
     let mut files = vec![
         file("app.yaml", APP),
-        file("aggregates/item.yaml", &[ITEM_MANIFEST, unique].concat()),
+        file("aggregates/item.yaml", &[ITEM_MANIFEST, unique, personal].concat()),
         file("aggregates/tally.yaml", TALLY_MANIFEST),
         view(TOTALS, "event.aggregate_id", edition, failing),
         view("sums", "\"'all'\"", 1, &[]),

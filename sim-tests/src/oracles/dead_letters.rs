@@ -2,8 +2,8 @@
 
 use super::logs::Logs;
 use super::{Turn, Violation};
-use crate::club;
 use crate::generated::manifests::TOTALS;
+use crate::{club, hotel};
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters, KeyFilter, Subject};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::{Instance, Work, keys};
@@ -272,6 +272,8 @@ pub(super) fn check_blocked(turn: &Turn<'_>, change: &Change, logs: &Logs) -> Re
         // A payment of the club may name no member.
         Some(Subject::Events { saga, .. }) if club::SAGAS.contains(&saga.as_str()) => return Ok(()),
         Some(Subject::Source { subject, .. }) if logs.is_poisoned(&subject) => return Ok(()),
+        // The saga of a guest may fail to start.
+        Some(Subject::Instance { saga, .. }) if saga.as_str() == hotel::VISIT => return Ok(()),
         // A generated view may fail. The oracle of views knows on which events.
         Some(Subject::Source { consumer, .. })
             if consumer.contains(TOTALS) && read(change.after.as_ref())["cause"]["kind"] != "version_gap" =>

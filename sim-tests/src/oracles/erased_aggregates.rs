@@ -1,24 +1,84 @@
-//! Checks INV-ERS-3 at the end of a run: it searches all rows of all stores, and all events, for the addresses of the guests, and
-//! of the erased items of a generated application. The workflow streams may have them, as the report of an erasure says.
+//! Checks INV-ERS-3 with marked values: the addresses of the guests, and of the erased items of a generated application.
+//!
+//! The store of a runner is searched whenever it reports an erasure as clean. All stores and events are searched at the end of a
+//! run. The workflow streams and the ledger of a runner for effects may have an address, as the report of an erasure says.
 //!
 //! The same search checks INV-SAGA-26: no saga has the payload of a message whose version was taken.
 
 use super::logs::{Logs, subject_of};
 use super::rows::unreadable;
-use super::{End, Violation};
+use super::{End, Turn, Violation};
 use crate::generated::Feature;
 use crate::generated::manifests::ITEM;
 use crate::generated::requests::{self, Request};
 use crate::hotel::{GUEST, VISIT};
-use crate::plan::RETENTION_MS_LONG;
-use cloudlysis_core::aggregate::AggregateKey;
+use crate::node_id::NodeId;
+use crate::plan::{Plan, RETENTION_MS_LONG};
+use cloudlysis_core::aggregate::{AggregateKey, Record};
+use cloudlysis_core::manifest::CLAIMS;
 use cloudlysis_core::registry::invariants;
-use cloudlysis_core::runner::erasure_report::rows_with;
+use cloudlysis_core::runner::erasure_report::{remains, rows_with};
 use cloudlysis_core::saga::{Instance, keys};
 use cloudlysis_core::wire::id::TenantId;
+use cloudlysis_core::wire::keys::compose;
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_core::{Halt, ReadTxn};
+use cloudlysis_core::{Halt, ReadTxn, Table};
 use cloudlysis_io_sim::store::Change;
+
+/// The aggregates that clients erase, with their addresses.
+#[derive(Clone, Debug)]
+pub(super) struct Marked(Vec<(AggregateKey, String)>);
+
+impl Marked {
+    pub(super) fn of(plan: &Plan) -> Self {
+        let guests = plan.guests.iter().filter(|guest| guest.erased_after_ms.is_some());
+        Self(
+            guests
+                .map(|guest| (guest.key.clone(), guest.email.clone()))
+                .chain(forgotten_items(plan))
+                .collect(),
+        )
+    }
+
+    pub(super) fn on_changes(
+        &self,
+        turn: &Turn<'_>,
+        changes: &[Change],
+        logs: &Logs,
+    ) -> Result<(), Violation> {
+        let has_progressed =
+            changes.iter().any(|change| change.table == Table::Erasure && change.after.is_none());
+        if turn.node != NodeId::Runner || !has_progressed {
+            return Ok(());
+        }
+
+        // The rows of a tenant that has left are removed table by table.
+        for (key, email) in self.0.iter().filter(|(key, _)| !logs.departed.contains(&key.tenant)) {
+            if is_reported_clean(&turn.rows, key).map_err(|halt| unreadable(&halt))?
+                && let Some(row) = row_with(&turn.rows, email).map_err(|halt| unreadable(&halt))?
+            {
+                return Err(Violation::new(
+                    invariants::ERS_3,
+                    format!("{email} is reported as gone, and still in {row}"),
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn forgotten_items(plan: &Plan) -> impl Iterator<Item = (AggregateKey, String)> {
+    let all = requests::draw(&plan.shape, plan.tenants).into_iter();
+    all.filter(|request| request.key == requests::FORGET).map(|Request { tenant, entity, .. }| {
+        let email = requests::email_of(&tenant, &entity);
+        (AggregateKey { tenant, kind: ITEM.parse().expect("a name"), id: entity }, email)
+    })
+}
+
+fn is_reported_clean(runner: &dyn ReadTxn, key: &AggregateKey) -> Result<bool, Halt> {
+    let left = remains(runner, &key.tenant, &(key.kind.clone(), key.id.clone()), 1)?;
+    Ok(left.changed_at.is_some() && !left.is_pending && left.instances.is_empty())
+}
 
 pub(super) fn check(end: &End<'_>, logs: &Logs) -> Result<(), Violation> {
     check_items(end, logs)?;
@@ -62,23 +122,22 @@ fn check_items(end: &End<'_>, logs: &Logs) -> Result<(), Violation> {
         ));
     }
 
-    let requests = requests::draw(&end.plan.shape, end.plan.tenants);
-    for Request { tenant, entity, .. } in
-        requests.into_iter().filter(|request| request.key == requests::FORGET)
-    {
-        if !is_erased(&tenant, ITEM, entity.as_str(), logs) {
+    for (key, email) in forgotten_items(end.plan) {
+        if !is_erased(&key.tenant, ITEM, key.id.as_str(), logs) {
             continue;
         }
 
-        let email = requests::email_of(&tenant, &entity);
         let broken = |place: String| {
             Err(Violation::new(invariants::ERS_3, format!("{email} is erased, and still in {place}")))
         };
-        let mut stores = vec![&end.runner, &end.effects, &end.projection];
+        let mut stores = vec![&end.runner, &end.projection];
         if end.plan.deletes_events() {
             stores.extend(&end.aggregates);
             if let Some(seq) = event_with(end, &email)? {
                 return broken(format!("the event {seq}"));
+            }
+            if end.aggregates.iter().any(|store| has_claim_of(store, &key)) {
+                return broken("a claim of its label".to_owned());
             }
         }
 
@@ -89,6 +148,13 @@ fn check_items(end: &End<'_>, logs: &Logs) -> Result<(), Violation> {
         }
     }
     Ok(())
+}
+
+/// Whether an aggregate node has a row that ties this aggregate to a unique value.
+fn has_claim_of(store: &dyn ReadTxn, holder: &AggregateKey) -> bool {
+    let claims = compose("aggregate", &[holder.tenant.as_str(), CLAIMS]);
+    let mut rows = Table::Aggregate.rows(store, &claims).flatten();
+    rows.any(|(_, row)| Record::decode(&row).is_ok_and(|record| record.state["holder"] == holder.id.as_str()))
 }
 
 /// The sequence of a stored event that has this text.

@@ -112,9 +112,8 @@ pub(super) fn check_ledger(turn: &Turn<'_>, change: &Change, context: &Context<'
         return Err(broken(invariants::EFF_9, turn, change, &detail));
     }
 
-    // An erasure removes the responses from a settled row, and nothing else.
-    let is_erasure = context.logs.timelines().any(|timeline| timeline.is_erased)
-        && matches!(before.phase, Phase::Settled { .. })
+    // An erasure, a later run and the retention of its instance remove the responses from a settled row, and nothing else.
+    let is_erasure = matches!(before.phase, Phase::Settled { .. })
         && after == Some(LedgerRow { last: None, failures: Vec::new(), response: None, ..before.clone() });
     // A parked job records its cancellation, and stays parked.
     let call = before.call.clone().map(|call| Call { is_cancelled: true, ..call });

@@ -28,7 +28,7 @@
 //! | `results` | the result of every finished run | INV-SAGA-21 |
 //! | `jobs` | every response to a worker, and every row of a job | INV-EFF-18, INV-EFF-19 |
 //! | `club` | the histories, runs, calls and recoveries of the club | see its table |
-//! | `erased_aggregates` | all rows and events at the end, for marked values | INV-ERS-3, INV-SAGA-26 |
+//! | `erased_aggregates` | the rows after each erasure, and all rows and events at the end | INV-ERS-3, INV-SAGA-26 |
 //! | `departed` | all rows of a runner that tenants have left | INV-ERS-1, INV-SPLIT-1 |
 //! | [`end`] | everything at the end | INV-CONS-1, INV-ONCE-1, INV-EFF-5, INV-SAGA-3, INV-AGG-2 |
 //!
@@ -100,6 +100,7 @@ use cloudlysis_nats_core::jetstream::registry as jetstream_registry;
 use club::receivers::Receivers;
 use club::recovery::Recovery;
 use club::runs::Runs;
+use erased_aggregates::Marked;
 use histories::Histories;
 use jobs::Leases;
 use ledger::EffectRequests;
@@ -211,7 +212,7 @@ pub struct Oracles {
     order: Order,
     forgotten: Forgotten,
     effect_requests: EffectRequests,
-    views: Views,
+    pub(crate) views: Views,
     acknowledged: Acknowledged,
     requested: Requested,
     runs: Runs,
@@ -221,6 +222,7 @@ pub struct Oracles {
     leases: Leases,
     pub(crate) operations: Operations,
     results: Results,
+    marked: Marked,
     /// The last event before the first sagas were deployed.
     pub(crate) sagas_begin_after: u64,
     /// Set after the store of the runner was lost. Its rows no longer follow from the earlier ones.
@@ -253,6 +255,7 @@ impl Oracles {
             leases: Leases::default(),
             operations: Operations::of(plan),
             results: Results::of(plan),
+            marked: Marked::of(plan),
             sagas_begin_after: 0,
             recovery: None,
             retry_ms_max: plan.outbox.retry_ms_max,
@@ -290,6 +293,7 @@ impl Oracles {
             self.requested.on_changes(changes);
             sagas::check_starts(turn, changes, self.sagas_begin_after)?;
             self.results.on_changes(turn, changes, &self.logs)?;
+            self.marked.on_changes(turn, changes, &self.logs)?;
             jobs::on_changes(turn, changes)?;
             self.check_club(turn, changes)?;
             self.calls.on_changes(turn.now_ns, changes);

@@ -40,7 +40,8 @@ impl World {
     }
 
     pub(super) fn delete_erased(&mut self) -> Result<(), Violation> {
-        if !self.broker.is_up() {
+        // After a restore, the oracle of views needs the events once more.
+        if !self.broker.is_up() || !self.oracles.views.was_checked() {
             self.step_later(ANNOUNCE_NS, Step::DeleteErased);
             return Ok(());
         }

@@ -21,7 +21,8 @@ impl Request {
             Self::Complain => "complain",
             Self::Forget => "forget",
         };
-        command(&guest.key.tenant, GUEST, guest.key.id.as_str(), name, name, json!({ "email": guest.email }))
+        let payload = json!({ "email": guest.email, "fails": guest.fails });
+        command(&guest.key.tenant, GUEST, guest.key.id.as_str(), name, name, payload)
     }
 }
 

@@ -83,7 +83,7 @@ impl World {
         if let Some(mut rng) = self.draw_fault(FaultKind::CallFails, Place::Services) {
             match rng.below(3) {
                 0 => return self.note(|| "the worker dies".to_owned()),
-                1 => task.end = Some(failure(true)),
+                1 => task.end = Some(failure(&task.job, true)),
                 _ => {
                     self.carry_out(&task.job);
                     return self.note(|| "the worker dies after its work".to_owned());
@@ -108,7 +108,7 @@ impl World {
 
         let Responded { status, body, .. } =
             self.services.call(self.now_ns, 0, &request, &job.idempotency_key);
-        if status < 300 { Report::Complete { result: body } } else { failure(false) }
+        if status < 300 { Report::Complete { result: body } } else { failure(job, false) }
     }
 
     /// An idle worker asks for a job. A busy one reports the end of its work, or else sends a heartbeat.
@@ -166,6 +166,7 @@ impl World {
     }
 }
 
-fn failure(retry: bool) -> Report {
-    Report::Fail { error: "simulated".to_owned(), details: Value::Null, retry }
+/// Its error quotes the address, as those of real services do.
+fn failure(job: &TakenJob, retry: bool) -> Report {
+    Report::Fail { error: format!("cannot serve {}", job.payload["email"]), details: Value::Null, retry }
 }

@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 const READ_EVERY: Duration = Duration::from_secs(1);
 /// The same while there is something to do.
 const BUSY_PAUSE: Duration = Duration::from_millis(250);
-/// The interval at which old announcements are removed.
+/// The interval at which old announcements are removed, and late claims are looked for.
 const CLEAN_EVERY: Duration = Duration::from_secs(600);
 /// The interval at which the age of unfinished erasures is measured.
 const MEASURE_EVERY: Duration = Duration::from_secs(5);
@@ -41,6 +41,7 @@ pub async fn follow(aggregates: Aggregates, inputs: mpsc::WeakSender<Input>) {
         inputs,
         idle_at: None,
         cleaned_at: None,
+        claims_checked: [0; 2],
     };
     let mut failures = Failures::default();
     while follower.inputs.strong_count() > 0 {
@@ -111,6 +112,8 @@ struct Follower {
     /// The revision of the bucket at which nothing was left to do.
     idle_at: Option<u64>,
     cleaned_at: Option<Instant>,
+    /// The last announcement in each of the last two searches for late claims.
+    claims_checked: [u64; 2],
 }
 
 impl Follower {
@@ -119,6 +122,7 @@ impl Follower {
         let revision = self.erasures.revision().await?;
         if revision.is_some() && self.cleaned_at.is_none_or(|at| at.elapsed() >= CLEAN_EVERY) {
             self.cleaned_at = Some(Instant::now());
+            self.request_late_claims().await?;
             self.erasures.remove_old_announcements().await?;
         }
         let Some(last) = revision.filter(|_| revision != self.idle_at) else { return Ok(false) };
@@ -131,6 +135,26 @@ impl Follower {
         };
         self.idle_at = revision.filter(|_| !is_busy);
         Ok(is_busy)
+    }
+
+    /// Requests the deletion again where a claim has followed it. The node that appends such a claim does that itself, unless it
+    /// crashes first. Each announcement is checked twice, so the second time is long after the last command of its aggregates.
+    async fn request_late_claims(&mut self) -> Result<(), ErasureError> {
+        let [mut after, last_checked] = self.claims_checked;
+        while let Some((revision, announced)) = self.erasures.announced_after(after).await? {
+            after = revision;
+            self.claims.update_to_end(&self.aggregates.broker).await?;
+
+            for erased in announced {
+                let Some(holder) = key_of(&erased) else { continue };
+                if !self.claims.claims_of(&holder, &self.aggregates).await?.is_empty() {
+                    self.erasures.request(&erased.subject).await?;
+                }
+            }
+        }
+
+        self.claims_checked = [last_checked, after.max(last_checked)];
+        Ok(())
     }
 
     async fn record_plan(&mut self, mut draft: Draft) -> Result<(), ErasureError> {

@@ -125,10 +125,11 @@ fn time_passes_in_steps_and_timers_fire_in_order() {
 fn a_finished_instance_is_removed_after_the_retention_of_a_node() {
     let tests = "
 - test: retention
+  effects: { collect: { status: 200 } }
   steps:
     - { command: parcel.send, id: p, payload: { grams: 500 } }
     - { wait: 2h, then: { sagas: { delivery/p: { status: completed } } } }
-    - { wait: 743h, then: { sagas: { delivery/p: { status: completed } } } }
+    - { wait: 741h, then: { sagas: { delivery/p: { status: completed } } } }
     - { wait: 2h, then: { sagas: { delivery/p: null } } }
 ";
     assert_eq!(outcome(tests), [""; 0]);

@@ -1,9 +1,10 @@
 //! Tells the aggregate nodes which erasures of aggregates a table has applied.
 //!
-//! An erasure gets its record after every view has applied it. So a table has applied it too when it lacks no change that is older
-//! than the moment at which the sink saw the record.
+//! An erasure gets its record after every view has read it. So the sink waits until its view has applied what it had read by then,
+//! and then until the table has those changes.
 
 use crate::health::Health;
+use crate::snapshot::Source;
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::erasure::ErasureError;
@@ -18,6 +19,7 @@ const READ_EVERY: Duration = Duration::from_millis(500);
 pub(crate) struct Reporter {
     pub(crate) erasures: AggregateErasures,
     pub(crate) health: Arc<Health>,
+    pub(crate) source: Source,
     pub(crate) view: Name,
     /// The name of the table in reports.
     pub(crate) name: String,
@@ -54,17 +56,25 @@ impl Reporter {
         }
 
         let revision = self.erasures.last_record().await?;
-        let seen_at = Instant::now();
-        if *reported == Some(revision) {
-            return Ok(());
+        if *reported != Some(revision) && self.wait_for_table().await {
+            self.report(revision).await?;
+            *reported = Some(revision);
         }
+        Ok(())
+    }
 
-        while !self.health.has_changes_up_to(&self.view, seen_at) {
+    /// Waits until the table has applied the erasures that the view has read so far. Returns `false` if no version of it serves.
+    async fn wait_for_table(&self) -> bool {
+        let Some(read_up_to) = self.source.checkpoint(&self.view).await else { return false };
+        while !self.source.has_applied_erasures(&self.view, read_up_to).await {
             tokio::time::sleep(READ_EVERY).await;
         }
-        self.report(revision).await?;
-        *reported = Some(revision);
-        Ok(())
+
+        let applied_at = Instant::now();
+        while !self.health.has_changes_up_to(&self.view, applied_at) {
+            tokio::time::sleep(READ_EVERY).await;
+        }
+        true
     }
 
     /// Makes erasures wait for this sink, also while its database is away. Returns the revision that the table has reached.

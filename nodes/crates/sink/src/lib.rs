@@ -105,6 +105,7 @@ impl Sink {
             let reporter = Reporter {
                 erasures: AggregateErasures::new(broker.clone()),
                 health: Arc::clone(&self.health),
+                source: source.clone(),
                 view: target.view.clone(),
                 name: self.options.name_of(target),
                 all_names: self.options.targets.iter().map(|target| self.options.name_of(target)).collect(),

@@ -59,6 +59,29 @@ impl Source {
         blocking(move || source.read(&view, table)).await
     }
 
+    /// The sequence up to which the serving version has read the events.
+    pub(crate) async fn checkpoint(&self, view: &Name) -> Option<u64> {
+        self.read_serving(view, |version, txn| Ok(version.checkpoint(txn)?.seq)).await
+    }
+
+    /// Whether the serving version has applied all erasures up to this sequence.
+    pub(crate) async fn has_applied_erasures(&self, view: &Name, seq: u64) -> bool {
+        self.read_serving(view, move |version, txn| version.has_applied_erasures(txn, seq)).await
+            == Some(true)
+    }
+
+    /// `None` if no version serves, or the store cannot be read.
+    async fn read_serving<T: Send + 'static>(
+        &self,
+        view: &Name,
+        read: impl FnOnce(&VersionRecord, &dyn ReadTxn) -> Result<T, Halt> + Send + 'static,
+    ) -> Option<T> {
+        let snapshots = self.shared.snapshots.clone();
+        let view = view.clone();
+        let in_snapshot = move |txn: &dyn ReadTxn| read(&serving(txn, &view).ok()??, txn).ok();
+        task::blocking(move || snapshots.read(in_snapshot)).await.ok()?.ok()?
+    }
+
     fn read(&self, view: &Name, table: Option<Position>) -> Result<Attempt, WriteError> {
         let snapshots = &self.shared.snapshots;
         let Some(version) = snapshots.read(|txn| serving(txn, view)).map_err(Halt::from)?? else {

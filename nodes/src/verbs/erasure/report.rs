@@ -3,57 +3,34 @@
 //! A place that could not be checked does not count as clean.
 
 use crate::cli::NodeArguments;
-use crate::verbs::request::{RequestError, call, for_each};
+use crate::verbs::request::{RequestError, call};
 use crate::verbs::{VerbError, output, print};
-use cloudlysis_backends::admin::messages::dead_letters::{KeysPage, KeysQuery};
 use cloudlysis_backends::admin::messages::erasures::{
-    AFTER_EVENTS, Erasure, ErasureProgress, ErasureRemains, HoldingInstance, Place,
+    AFTER_EVENTS, Erasure, ErasureProgress, ErasureRemains, HoldingInstance, Place, VersionRemains,
+    ViewRemains,
 };
 use cloudlysis_backends::admin::verbs::Operation;
 use cloudlysis_core::Wall;
-use cloudlysis_core::dead_letters::BlockedKey;
-use cloudlysis_core::wire::subject::Route;
 use cloudlysis_io_nats::clock::Clock;
 use serde_json::{Value, json};
 
 /// The places that no node can check.
-const UNCHECKED: [&str; 12] = [
+const UNCHECKED: [&str; 14] = [
     "ids, and the views, tables, sagas and aggregates that have copied it under another id: `cloudlysis simulate` finds those of personal fields",
+    "the views in other replicas and in sinks, if they have lag, dead letters or versions that do not serve: `cloudlysis view ls` at each one",
     "tables and mirrors that only an earlier release has written",
     "signals, effects and results in the workflow streams and in runners with `--mode effect`, until they expire",
-    "effects whose saga was removed while they need a decision: `cloudlysis effect ls --stage parked`",
+    "parked effects of removed sagas that an earlier release had started: `cloudlysis effect ls --stage parked`",
     "sagas that an earlier release has started, unless their history has one of its events",
     "without `personal`: errors of programs, responses of earlier runs, and sagas that have only sent it commands",
+    "the names of computed upstreams, until two minutes after their last pause; without `personal`, until a call succeeds",
     "free space in the files of nodes, and the files of stopped nodes: restart them, or run `cloudlysis store compact`",
     "the files of the built-in NATS server, until it logs that its log contains no copies of deleted messages",
     "the files of `nats-server`: its Raft log, the oldest block of a journal, and all of a server that stopped during the deletion",
     "the WAL and old row versions of PostgreSQL: `VACUUM FULL` removes the versions",
     "backups: keep `cloudlysis erasure ls --json` apart, and run `cloudlysis erasure apply` after a restore",
-    "the services that were called, and their errors in logs",
+    "the services that were called, and the errors of calls in logs",
 ];
-
-/// The blocked keys of views. `None` if no projection node can be asked.
-pub(super) struct BlockedViews(Option<Vec<String>>);
-
-impl BlockedViews {
-    pub(super) async fn read(node: &NodeArguments) -> Result<Self, RequestError> {
-        let mut keys = Vec::new();
-        let query = |after| KeysQuery { group: None, after, limit: None };
-        let collect = |blocked: BlockedKey| {
-            keys.push(blocked.key);
-            Ok(())
-        };
-
-        let listed =
-            for_each::<KeysPage<BlockedKey>, _>(node, Operation::DlqList, &["projection"], query, collect);
-        Ok(Self(if_served(listed.await)?.map(|()| keys)))
-    }
-
-    fn of_subject(&self, subject: &str) -> Option<Vec<String>> {
-        let suffix = format!(":{subject}");
-        Some(self.0.as_ref()?.iter().filter(|key| key.ends_with(&suffix)).cloned().collect())
-    }
-}
 
 /// `None` if the node refuses the request, because it cannot serve it or the caller lacks the right.
 fn if_served<T>(result: Result<T, RequestError>) -> Result<Option<T>, RequestError> {
@@ -76,14 +53,24 @@ async fn remains_at_runner(
     })
 }
 
+async fn remains_in_views(
+    node: &NodeArguments,
+    aggregate: [&str; 2],
+) -> Result<Option<Vec<VersionRemains>>, RequestError> {
+    let response =
+        call(node, Operation::ViewRemains, &aggregate, &()).await.and_then(|response| response.read());
+    Ok(if_served(response)?.map(|ViewRemains { versions }| versions))
+}
+
 pub(super) struct Report {
     /// `None` from a node of an earlier release.
     erasure: Option<Erasure>,
     /// `None` in a list.
     progress: Option<ErasureProgress>,
     runner: Option<ErasureRemains>,
-    /// The keys under which `erased` is a dead letter of a view.
-    blocked_views: Option<Vec<String>>,
+    /// `None` if no projection node can be asked.
+    views: Option<Vec<VersionRemains>>,
+    stream_seq: u64,
     made_at: Wall,
 }
 
@@ -92,29 +79,26 @@ impl Report {
         node: &NodeArguments,
         aggregate: [&str; 2],
         mut progress: ErasureProgress,
-        blocked: &BlockedViews,
     ) -> Result<Self, RequestError> {
         Ok(Self {
             runner: remains_at_runner(node, aggregate).await?,
-            blocked_views: blocked.of_subject(&progress.subject),
+            views: remains_in_views(node, aggregate).await?,
+            stream_seq: progress.stream_seq,
             erasure: progress.erasure.take(),
             progress: Some(progress),
             made_at: Clock::default().now().wall,
         })
     }
 
-    pub(super) async fn of_listed(
-        node: &NodeArguments,
-        erasure: &Erasure,
-        blocked: &BlockedViews,
-    ) -> Result<Self, RequestError> {
+    pub(super) async fn of_listed(node: &NodeArguments, erasure: &Erasure) -> Result<Self, RequestError> {
         let Erasure { tenant_id, aggregate, id, .. } = erasure;
         let node = NodeArguments { tenant: Some(output::tenant(tenant_id).to_owned()), ..node.clone() };
-        let route = Route::Aggregate { tenant: tenant_id.clone(), kind: aggregate.clone(), id: id.clone() };
+        let aggregate = [aggregate.as_str(), id.as_str()];
 
         Ok(Self {
-            runner: remains_at_runner(&node, [aggregate.as_str(), id.as_str()]).await?,
-            blocked_views: blocked.of_subject(&route.subject().to_string()),
+            runner: remains_at_runner(&node, aggregate).await?,
+            views: remains_in_views(&node, aggregate).await?,
+            stream_seq: erasure.stream_seq,
             erasure: Some(erasure.clone()),
             progress: None,
             made_at: Clock::default().now().wall,
@@ -142,23 +126,66 @@ impl Report {
     }
 
     fn views(&self) -> Vec<Place> {
-        let blocked = |key: &String| {
-            Place::listed(
+        let Some(versions) = &self.views else {
+            let remedy = "views were not checked: that needs a running projection node behind --node, and the right `dlq.list`";
+            return vec![Place::listed("views", None, remedy)];
+        };
+
+        let unclean = Vec::from_iter(versions.iter().filter_map(|version| self.unclean_view(version)));
+        if unclean.is_empty() {
+            // A view may have applied the erasure long after it has read it.
+            vec![Place::awaited("views", self.deleted_at().map(|_| self.made_at), AFTER_EVENTS)]
+        } else {
+            unclean
+        }
+    }
+
+    fn unclean_view(
+        &self,
+        VersionRemains { view, version, is_serving, remains }: &VersionRemains,
+    ) -> Option<Place> {
+        if remains.first_deferred.is_some_and(|first| first <= self.stream_seq) {
+            return Some(Place::awaited(
                 "views",
                 None,
-                format!("a view cannot apply the erasure: correct the cause, and replay {key}"),
+                format!("view {view} has not applied its deferred events yet"),
+            ));
+        }
+
+        let key = remains.blocked_key.as_ref()?;
+        let remedy = if *is_serving {
+            format!("a view cannot apply the erasure: correct the cause, and replay {key}")
+        } else {
+            format!(
+                "version {version} of view {view} cannot apply the erasure: remove it with `cloudlysis view drop`"
             )
         };
-        match self.blocked_views.as_deref() {
-            Some([]) => {
-                vec![Place::awaited("views", self.deleted_at(), AFTER_EVENTS)]
+        Some(Place::listed("views", None, remedy))
+    }
+
+    /// The keys under which its events are dead letters of views.
+    fn blocked_keys(&self) -> Option<Vec<&String>> {
+        Some(self.views.as_ref()?.iter().filter_map(|version| version.remains.blocked_key.as_ref()).collect())
+    }
+
+    /// The places that no node can check.
+    fn unchecked(&self) -> Vec<String> {
+        self.unchecked_views().into_iter().chain(UNCHECKED.map(str::to_owned)).collect()
+    }
+
+    /// The nodes do not know whether a row with the id has personal data.
+    pub(super) fn unchecked_views(&self) -> Vec<String> {
+        let describe = |VersionRemains { view, version, is_serving, remains }: &VersionRemains| {
+            if *is_serving {
+                remains.has_row.then(|| format!("view {view}, which still has a row with its id"))
+            } else {
+                Some(format!(
+                    "version {version} of view {view}, which does not serve: `cloudlysis view drop` removes it"
+                ))
             }
-            Some(keys) => keys.iter().map(blocked).collect(),
-            None => {
-                let remedy = "views were not checked: that needs a running projection node behind --node, and the right `dlq.list`";
-                vec![Place::listed("views", None, remedy)]
-            }
-        }
+        };
+
+        self.views.iter().flatten().filter_map(describe).collect()
     }
 
     fn sagas(&self) -> Vec<Place> {
@@ -171,7 +198,7 @@ impl Report {
             self.deleted_at().filter(|_| !is_searching).map(|at| changed_at.map_or(at, |at| at.0));
 
         let holder = |HoldingInstance { saga, correlation }: &HoldingInstance| {
-            let remedy = "it keeps its data until it, its calls and its dead letters have ended: see `cloudlysis saga why`, or use `saga cancel`";
+            let remedy = "it keeps its data until it, its calls and its dead letters have ended: `cloudlysis saga why` shows what it waits for";
             Place::listed(format!("saga {saga} {correlation}"), None, remedy)
         };
         let name = if instances.is_empty() { "sagas" } else { "other sagas" };
@@ -208,7 +235,7 @@ impl Report {
     }
 
     pub(super) fn result(&self) -> Result<(), VerbError> {
-        if self.blocked_views.as_ref().is_some_and(|keys| !keys.is_empty()) {
+        if self.blocked_keys().is_some_and(|keys| !keys.is_empty()) {
             return Err(VerbError::ErasureBlocked);
         }
         if self.is_finished() { Ok(()) } else { Err(VerbError::StillErasing) }
@@ -228,8 +255,8 @@ impl Report {
         report["clean"] = json!(self.is_clean());
         report["places"] = json!(self.places());
         report["instances"] = json!(self.runner.as_ref().map(|runner| &runner.instances));
-        report["blocked_views"] = json!(self.blocked_views);
-        report["still_holds"] = json!(UNCHECKED);
+        report["blocked_views"] = json!(self.blocked_keys());
+        report["still_holds"] = json!(self.unchecked());
         report
     }
 
@@ -246,7 +273,7 @@ impl Report {
         self.print_remedies();
 
         print("its data may remain in:");
-        for place in UNCHECKED {
+        for place in self.unchecked() {
             print(&format!("  {place}"));
         }
     }
@@ -272,5 +299,51 @@ fn print_deletion(progress: &ErasureProgress) {
     }
     if progress.waits_for_replica {
         print("  a NATS server with a replica of the event stream is away: start it, or replace it");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cloudlysis_core::projection::erasure_report::Remains;
+
+    /// The report of an erasure at the sequence 7, whose events are deleted.
+    fn report_with(is_serving: bool, remains: Remains) -> Report {
+        let progress = ErasureProgress {
+            changed: true,
+            subject: String::new(),
+            stream_seq: 7,
+            messages_left: 0,
+            waits_for: Vec::new(),
+            waits_for_replica: false,
+            erasure: None,
+        };
+        let view = "people".parse().expect("a name");
+
+        Report {
+            erasure: None,
+            stream_seq: progress.stream_seq,
+            progress: Some(progress),
+            runner: Some(ErasureRemains::default()),
+            views: Some(vec![VersionRemains { view, version: 1, is_serving, remains }]),
+            made_at: Wall::from_ms(0),
+        }
+    }
+
+    #[test]
+    fn a_view_that_has_deferred_the_erasure_is_awaited() {
+        let is_finished = |first_deferred| {
+            report_with(true, Remains { first_deferred, ..Remains::default() }).is_finished()
+        };
+        assert_eq!([None, Some(3), Some(7), Some(8)].map(is_finished), [true, false, false, true]);
+    }
+
+    #[test]
+    fn a_remaining_row_and_a_retired_version_are_named() {
+        let is_named = |(is_serving, has_row)| {
+            report_with(is_serving, Remains { has_row, ..Remains::default() }).unchecked()[0]
+                .contains("view people")
+        };
+        assert_eq!([(true, false), (true, true), (false, false)].map(is_named), [false, true, true]);
     }
 }

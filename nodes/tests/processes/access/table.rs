@@ -31,7 +31,7 @@ node.metrics     /metrics
 node.drain       Drain !drain
 node.reload      Reload !reload
 event.show       events events/{seq} admin/erasures
-saga.list        ListSagas sagas saga-totals saga-causes sagas/{id} sagas/{id}/items erasures/{type}/{id} runner/erasures
+saga.list        ListSagas sagas saga-totals saga-causes sagas/{id} sagas/{id}/items runner/erasures/{type}/{id} runner/erasures
 saga.show        ShowSaga {saga}/{id}
 saga.export      ExportSaga ShowSagaTimeline PreviewSagaMigration timeline history migration
 saga.signal      SignalSaga !{signal} !sagas/signal
@@ -55,7 +55,7 @@ effect.settle    SettleEffect !settle
 batch.stop       !stop
 audit.effects    AuditEffects FindUnknownEffects runner/effects unknown
 audit.lost       lost
-dlq.list         ListDeadLetters ListSelections ShowSelection dlq selections selections/{id}
+dlq.list         ListDeadLetters ListSelections ShowSelection dlq selections selections/{id} projection/erasures/{type}/{id}
 dlq.groups       GroupDeadLetters groups
 dlq.show         ShowDeadLetters messages
 dlq.select       SelectDeadLetters Unselect !selections !unselect

@@ -1,6 +1,7 @@
 //! After an erasure and its remedies, no file, log, new backup or table has the address, on each server and with each journal.
 
 use super::server::Postgres;
+use super::setup::{Setup, VIEW, until_checkpoint};
 use crate::backup::expect;
 use crate::erased_aggregates::{
     ADDRESS, APP, compressed_rows_have_address, erase, files_with_address, register, stop,
@@ -10,7 +11,7 @@ use crate::world::fleet::STREAM_SIZES;
 use crate::world::{Node, World, copy_folder};
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::Command;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
 /// It gets the address from the result of its child, and the child from a view.
@@ -165,4 +166,51 @@ async fn nothing_is_left_on_the_original_server() {
     for journal in ["local", "stream"] {
         nothing_is_left(World::on_original_server().await, journal).await;
     }
+}
+
+/// Erases the item `a`, and waits until the report names exactly these places.
+async fn until_unclean(setup: &Setup, expected: &[&str]) {
+    let erase = ["erase", "item", "a", "--reason", "request 17", "--yes", "--json", "--wait", "0"];
+    eventually("the report of the erasure", async || {
+        let (_, output) = setup.gateway.run_for_acme(&setup.world, "aggregate", &erase).await;
+        let report =
+            output.lines().find_map(|line| serde_json::from_str(line).ok()).ok_or_else(|| output.clone())?;
+
+        // There is no runner.
+        let mut left = unclean_places(&report);
+        left.retain(|place| *place != "sagas");
+        if left == expected { Ok(()) } else { Err(output) }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn a_table_is_not_clean_while_its_view_cannot_apply_the_erasure() {
+    let setup = Setup::start().await;
+    let on_erased = |project: &str| {
+        format!("{VIEW}  item.erased: {{ view_id: event.aggregate_id, project: {project} }}\n")
+    };
+    setup.set_view(&on_erased("{ set: { qty: = 1 / (view.qty - 3) } }"));
+    setup.put("acme", "a", json!({})).await;
+    let sink = setup.sink("sink", &[]).await;
+    setup.table_equals_view(1).await;
+
+    // The age shows that the sink has had the time to report.
+    until_unclean(&setup, &["table public.items"]).await;
+    until_checkpoint(&sink, 2.0).await;
+    eventually("the erasure is unfinished for some time", async || {
+        let age = setup.aggregate.shop().metric("cloudlysis_erasure_oldest_age_seconds").await?;
+        if age >= 3.0 { Ok(()) } else { Err(age.to_string()) }
+    })
+    .await;
+    until_unclean(&setup, &["table public.items"]).await;
+    assert_eq!(setup.postgres.value("SELECT count(*) FROM items").await, "1");
+
+    // The corrected view replaces the table.
+    drop(sink);
+    setup.set_view(&on_erased("{ delete: true }"));
+    let _sink = setup.sink("sink", &[]).await;
+    until_unclean(&setup, &[]).await;
+    assert_eq!(setup.postgres.value("SELECT count(*) FROM items").await, "0");
 }

@@ -234,9 +234,13 @@ async fn the_events_of_an_erased_aggregate_leave_the_mirror_and_its_views_go_on(
         })
         .await;
     };
+    let reports = async || fleet.aggregate.run(&hub, "erasure", &["ls", "--json"]).await.1;
     repeat_until(6, 3).await;
+    assert!(reports().await.contains("repeat `cloudlysis stream mirror` there"));
+
     projection.restart().await;
     repeat_until(0, 2).await;
+    assert!(!reports().await.contains("repeat `cloudlysis stream mirror` there"));
 
     // A node that starts accepts the missing event.
     projection.kill();

@@ -40,6 +40,11 @@ impl Views {
         *self = Self::new();
     }
 
+    /// Whether the folds have read the events of the present store.
+    pub(crate) const fn was_checked(&self) -> bool {
+        self.was_checked
+    }
+
     /// Compares every row of every view with the current log.
     pub(crate) fn compare_all(mut self, turn: &Turn<'_>) -> Result<(), Violation> {
         self.add_new_versions(turn)?;

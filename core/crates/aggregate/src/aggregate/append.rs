@@ -361,7 +361,7 @@ fn append_headers(
 ) -> Headers {
     let id = &command.command_id;
     let fingerprint = fingerprint(command, Some(definition));
-    let of_caller = second_key(id, command.caller.as_deref(), Some(fingerprint));
+    let of_caller = second_key(id, command.caller.as_deref());
     let message_id = event_message_id(&key.tenant, &key.kind, &key.id, of_caller.as_ref().or(Some(id)));
 
     let mut all = message.context.headers(&key.tenant);

@@ -296,7 +296,7 @@ impl Aggregate {
         let accepted = if self.config.faults.has(faults::AGGREGATE_SHARES_IDS) {
             CommandRow::read(key, command_id, cx.txn())?
         } else {
-            CommandRow::repeated_by(key, command, definition, cx.txn())?
+            CommandRow::repeated_by(key, command, cx.txn())?
         };
         if let Some(CommandRow { seq, version, fingerprint, reply, caller }) = accepted
             && !ignores_rows

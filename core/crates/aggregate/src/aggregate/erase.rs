@@ -120,7 +120,8 @@ impl Aggregate {
             let row_key = keys::aggregate(&key.tenant, &key.kind, &key.id);
             let record = cx.txn().get(Table::Aggregate, &row_key)?.map(Record::decode).transpose()?;
             let erased_at = record.filter(|record| record.is_erased).map(|record| record.last_seq);
-            if erased_at.is_none() {
+            // Injected fault: the state stays.
+            if erased_at.is_none() && !self.config.faults.has(faults::AGGREGATE_ERASURE_KEEPS_STATE) {
                 // The response to its load or append could bring the old state back.
                 self.finish(key, Reply::Unknown, cx);
                 cx.delete(Table::Aggregate, &row_key);
@@ -131,7 +132,11 @@ impl Aggregate {
                 cx.delete(Table::Refusal, &row_key);
             }
             remove_commands(key, erased_at, cx)?;
-            self.evict_old_claims(now, &key.tenant, cx.txn())?;
+
+            // Injected fault: the claims stay.
+            if !self.config.faults.has(faults::AGGREGATE_KEEPS_CLAIMS) {
+                self.evict_old_claims(now, &key.tenant, cx.txn())?;
+            }
         }
 
         cx.remove_copies(now);

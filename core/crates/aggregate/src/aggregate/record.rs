@@ -200,7 +200,8 @@ impl Record {
 
     /// Passes a message whose version is taken. Unless it is a copy, its events are lost, like those of a gap.
     pub(super) fn skip(&mut self, seq: u64, message: &EventMessage, is_copy: bool) {
-        if !is_copy {
+        // Views and sagas count the versions of a message that they drop, so one that has new versions is no copy.
+        if !is_copy || message.last_version() > self.tip().version {
             self.add_gap(Gap { from: message.version, to: message.last_version() }, seq);
         }
         self.tip().last_seq = seq;

@@ -34,6 +34,8 @@ cloudlysis_machine::register! {
         AGGREGATE_QUEUE_UNLIMITED = "AggregateQueueUnlimited", "the queue of one aggregate has no limit";
         AGGREGATE_EVICTS_COMMANDS = "AggregateEvictsCommands", "the cache forgets the commands of an aggregate, but keeps its state";
         AGGREGATE_ERASURE_KEEPS_REFUSALS = "AggregateErasureKeepsRefusals", "an erased aggregate keeps its last refusals, which can quote its state";
+        AGGREGATE_ERASURE_KEEPS_STATE = "AggregateErasureKeepsState", "a node keeps the state of an aggregate that another node has erased";
+        AGGREGATE_KEEPS_CLAIMS = "AggregateKeepsClaims", "a node keeps the rows of claims, also after the erasure of their holder";
         AGGREGATE_SKIP_UPCAST = "AggregateSkipUpcast", "an old payload is applied without its `upcast`";
         AGGREGATE_REPEAT_IS_NEW = "AggregateRepeatIsNew", "after an append, the events of an earlier request with the same command id count as our own";
         AGGREGATE_FAILURE_IS_REFUSAL = "AggregateFailureIsRefusal", "a saga is told that a command was refused, although its program failed";

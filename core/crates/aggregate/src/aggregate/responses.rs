@@ -6,7 +6,8 @@
 //!
 //! An accepted command without a known caller counts for all callers. It was sent without access rules, or to an earlier release.
 //!
-//! So does a row of an import with the same name and payload. Otherwise an import with another API key would book it twice.
+//! So does a row of an import, whose id is a hash of that row. Otherwise an import with another API key would book it twice. With
+//! another payload, it may be the same row in another notation, so it is refused as a reused id.
 
 use super::{AggregateKey, keys};
 use cloudlysis_machine::cx::Cx;
@@ -28,15 +29,9 @@ fn client<'c>(id: &CommandId, caller: Option<&'c str>) -> Option<&'c str> {
     caller.filter(|_| !CommandId::is_derived(id.as_str()))
 }
 
-/// The key that a command has if its id is in use. The id of an import belongs to its row, and any other to its caller.
-pub(super) fn second_key(
-    id: &CommandId,
-    caller: Option<&str>,
-    fingerprint: Option<Fingerprint>,
-) -> Option<CommandId> {
-    let caller = client(id, caller)?;
-    let row = fingerprint.filter(|_| is_of_import(id)).map(|fingerprint| fingerprint.to_string());
-    Some(id.for_caller(row.as_deref().unwrap_or(caller)))
+/// The key that a command has if another caller has used its id.
+pub(super) fn second_key(id: &CommandId, caller: Option<&str>) -> Option<CommandId> {
+    client(id, caller).map(|caller| id.for_caller(caller))
 }
 
 /// Whether an id has the form `import-HASH-COUNT`.
@@ -115,13 +110,11 @@ impl CommandRow {
     pub(super) fn repeated_by(
         key: &AggregateKey,
         command: &Command,
-        definition: Option<&Arc<AggregateDef>>,
         txn: &dyn ReadTxn,
     ) -> Result<Option<Self>, Halt> {
         let Some(first) = Self::read(key, &command.command_id, txn)? else { return Ok(None) };
         let Command { command_id, caller, .. } = command;
-        let Some(second) = second_key(command_id, caller.as_deref(), Some(fingerprint(command, definition)))
-        else {
+        let Some(second) = second_key(command_id, caller.as_deref()) else {
             return Ok(Some(first));
         };
         if first.caller == *caller {
@@ -132,9 +125,7 @@ impl CommandRow {
             return Ok(Some(own));
         }
 
-        let is_same_import =
-            is_of_import(&command.command_id) && !is_reused_id(command, definition, first.fingerprint);
-        Ok((first.caller.is_none() || is_same_import).then_some(first))
+        Ok((first.caller.is_none() || is_of_import(command_id)).then_some(first))
     }
 
     /// Stages the row of an accepted command. `earlier` has the sequence of each id's first row that this step has staged.
@@ -148,7 +139,7 @@ impl CommandRow {
         self.caller = client(id, self.caller.as_deref()).map(str::to_owned);
 
         let mut id = id.clone();
-        if let Some(second) = second_key(&id, self.caller.as_deref(), self.fingerprint) {
+        if let Some(second) = second_key(&id, self.caller.as_deref()) {
             let first_seq =
                 Self::read(key, &id, cx.txn())?.map(|first| first.seq).or_else(|| earlier.get(&id).copied());
             if first_seq.is_some_and(|seq| seq != self.seq) {

@@ -12,7 +12,7 @@
 //!
 //! Limit: the last eighth of the command capacity is reserved for tenants that have fewer commands than that.
 
-use super::registry::marks;
+use super::registry::{faults, marks};
 use super::{Aggregate, AggregateKey, Input, Limits, Output};
 use cloudlysis_consumer::fairness::MESSAGES_PER_TURN;
 use cloudlysis_consumer::fairness::slices::{RoundRobin, Slices};
@@ -110,7 +110,10 @@ impl Aggregate {
         }
         if queue.waiting.is_empty() {
             self.queues.remove(key);
-            return if key.is_claim() { super::unique::forget_claim(key, cx) } else { Ok(()) };
+
+            // Injected fault: the rows of a claim stay.
+            let is_unused_claim = key.is_claim() && !self.config.faults.has(faults::AGGREGATE_KEEPS_CLAIMS);
+            return if is_unused_claim { super::unique::forget_claim(key, cx) } else { Ok(()) };
         }
 
         if self.scheduler.must_wait(&key.tenant) {

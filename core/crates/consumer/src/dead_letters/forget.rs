@@ -10,12 +10,22 @@ use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table, count_prefix};
 use cloudlysis_machine::time::Now;
+use cloudlysis_machine::wire::envelope::EventMessage;
 use std::collections::BTreeMap;
 
 impl DeadLetters {
     /// Counts the blocked keys of a consumer, up to `max`.
     pub fn keys_of(txn: &dyn ReadTxn, consumer: &str, max: u64) -> Result<u64, Halt> {
         Ok(count_prefix(txn, Table::DeadLetterKey, &DeadLetterKey::source_prefix(consumer), max)?)
+    }
+
+    /// Whether the event that erases an aggregate is a dead letter of this consumer.
+    ///
+    /// # Errors
+    /// When a row cannot be read.
+    pub fn has_erasure(txn: &dyn ReadTxn, consumer: &str) -> Result<bool, Halt> {
+        let all = DeadLetterKey(DeadLetterKey::source_prefix(consumer));
+        Ok(Self::search_all(txn, &all, EventMessage::decode_erasure)?.is_some())
     }
 
     /// Removes at most `messages_max` dead letters of a consumer, in order, without applying them. Their subjects begin with

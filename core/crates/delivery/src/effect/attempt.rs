@@ -243,6 +243,7 @@ impl Effects {
             }
         }
 
+        self.forget_personal_upstreams(now, cx);
         self.wake_upstreams(now);
         self.wake_throttles(now.mono);
         Ok(())
@@ -280,7 +281,10 @@ impl Effects {
             let gates = match self.assign_gates(now, position, &mut entry, &definition) {
                 Ok(gates) => gates,
                 Err(error) => {
-                    let reason = format!("its upstream cannot be computed: {error}");
+                    let reason = format!(
+                        "its upstream cannot be computed: {}",
+                        error.describe(definition.hides_values)
+                    );
                     self.hand_to_operator(entry, &reason, cx);
                     continue;
                 }
@@ -313,7 +317,10 @@ impl Effects {
                 }
                 Ok(None) => self.put_back(position, entry),
                 Err(error) => {
-                    let reason = format!("the key of its limits cannot be computed: {error}");
+                    let reason = format!(
+                        "the key of its limits cannot be computed: {}",
+                        error.describe(definition.hides_values)
+                    );
                     self.hand_to_operator(entry, &reason, cx);
                 }
             }
@@ -389,7 +396,9 @@ impl Effects {
         let request = match self.build_request(&mut entry, definition) {
             Ok(request) => request,
             Err(error) => {
-                self.hand_to_operator(entry, &format!("the request cannot be built: {error}"), cx);
+                let reason =
+                    format!("the request cannot be built: {}", error.describe(definition.hides_values));
+                self.hand_to_operator(entry, &reason, cx);
                 return;
             }
         };

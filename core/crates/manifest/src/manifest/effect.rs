@@ -132,6 +132,8 @@ pub struct EffectDef {
     pub limits: Option<EffectLimits>,
     /// The schema of the body of a response that means success. The saga that gets it checks it.
     pub response: Option<PayloadSchema>,
+    /// The application has personal fields, so errors quote no values, and computed upstreams are forgotten soon.
+    pub hides_values: bool,
     succeeded: Option<Vec<u16>>,
     failed: Option<Vec<u16>>,
 }
@@ -177,6 +179,7 @@ impl EffectDef {
                 None => None,
             },
             response,
+            hides_values: false,
             succeeded,
             failed,
         })

@@ -176,10 +176,14 @@ impl Parts {
         mistakes::check(self, &types, warnings);
         personal::check(self, &types, warnings);
 
-        let has_personal_fields = self.aggregates.defs().any(|def| !def.personal.is_empty());
+        let hides_values =
+            self.aggregates.defs().any(|def| !def.personal.is_empty()) && !overrides.shows_values;
         for (_, _, def) in self.aggregates.entries_mut() {
             def.add_types_to_hash();
-            def.hides_values = has_personal_fields && !overrides.shows_values;
+            def.hides_values = hides_values;
+        }
+        for (_, _, def) in self.effects.entries_mut() {
+            def.hides_values = hides_values;
         }
 
         let names = EventNames::of(self.aggregates.defs().map(|def| (&def.name, def)));

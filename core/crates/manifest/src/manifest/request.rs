@@ -124,7 +124,8 @@ pub(super) fn authority(url: &str) -> Option<String> {
 pub(super) fn why_forbidden(url: &str, egress: &Egress) -> Option<String> {
     let target = authority(url).and_then(|target| egress::target(&target).ok());
     let Some(((scheme, _), target)) = url.split_once("://").zip(target) else {
-        return Some(format!("`{url}` is not a URL"));
+        // The text is logged, and a computed address can be personal.
+        return Some("its address is not a URL".to_owned());
     };
     egress.allows(scheme, &target).err()
 }

@@ -38,6 +38,7 @@ mod apply;
 mod catalog;
 mod deploy;
 pub mod diff;
+pub mod erasure_report;
 mod expiry;
 mod gap;
 pub(crate) mod indexes;

@@ -9,6 +9,8 @@
 //! The checkpoint has already passed a dead letter, so there is nothing to ack. A replayed event is applied to the
 //! current row, which events of other sources may have changed since.
 //!
+//! The event that erases an aggregate cannot be discarded or edited, because the view would keep the data. A discard replays it instead.
+//!
 //! INV-PRJ-3: a dropped event is recorded in the commit that removes it ([`Source`](super::Source)).
 
 use super::registry::{faults, marks};
@@ -19,7 +21,7 @@ use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, DeadLetters, Subje
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::operator::Refusal;
-use cloudlysis_machine::store::Table;
+use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::envelope::EventMessage;
 use cloudlysis_machine::wire::id::Name;
@@ -47,6 +49,11 @@ impl Projection {
     ) -> Result<(), Halt> {
         let response = if self.drain.is_stopping() {
             Err(Refusal::Draining)
+        } else if let Verb::Skip { key, .. } | Verb::Edit { key, .. } = &operation.verb
+            && self.first_erasure(key, cx.txn())?.is_some()
+        {
+            let detail = "this event erases an aggregate, so it cannot be skipped or edited: correct the view, and drop its old version";
+            Err(Refusal::Conflict { detail: detail.to_owned() })
         } else {
             self.dead_letters.operate(now, &operation, cx)?
         };
@@ -71,6 +78,9 @@ impl Projection {
         let Some(next) = self.dead_letters.next_message(cx.txn())? else { return Ok(()) };
         let outcome = match &next.due {
             Due::Replay { message, .. } => self.replay(now, &next.key, message, cx)?,
+            Due::Discard { .. } if let Some(erasure) = self.first_erasure(&next.key, cx.txn())? => {
+                self.replay(now, &next.key, &erasure, cx)?
+            }
             Due::Discard { .. } => {
                 self.record_first_as_dropped(&next.key, cx)?;
                 ReleaseResult::Discarded
@@ -89,6 +99,12 @@ impl Projection {
         let Some(Subject::Source { consumer, .. }) = key.subject() else { return None };
         let found = self.consumers().find(|(_, candidate)| candidate.name().as_str() == consumer);
         found.map(|(view, _)| view.clone())
+    }
+
+    /// The first dead letter of a key, if it erases an aggregate from one of the views.
+    fn first_erasure(&self, key: &DeadLetterKey, txn: &dyn ReadTxn) -> Result<Option<ReleasedMessage>, Halt> {
+        let first = DeadLetters::first(txn, key)?.filter(|_| self.view_of(key).is_some());
+        Ok(first.filter(|first| EventMessage::decode_erasure(&first.subject, &first.payload).is_some()))
     }
 
     /// Applies a dead letter to the view that its key belongs to. It fails again if that view is not running.

@@ -26,6 +26,7 @@ cloudlysis_machine::register! {
         PROJECTION_FORGET_DROPPED = "ProjectionForgetDropped", "a dropped event is not recorded";
         PROJECTION_ROW_WITHOUT_CHECKPOINT = "ProjectionRowWithoutCheckpoint", "a view's row is committed without the checkpoint past its event";
         PROJECTION_FORGETS_UPCASTS = "ProjectionForgetsUpcasts", "an earlier version of a view applies the upcasts of the current manifests";
+        PROJECTION_ERASURE_KEEPS_ROW = "ProjectionErasureKeepsRow", "a view keeps the row of an erased aggregate";
         PROJECTION_FORGETS_ERASURE = "ProjectionForgetsErasure", "a view applies the events that another producer publishes for an erased aggregate";
         DEAD_LETTER_NOT_STORED = "DeadLetterNotStored", "a view's checkpoint passes a failed message that is not stored as a dead letter";
     }

@@ -197,7 +197,8 @@ impl<'r, 't> Run<'r, 't> {
         let mut run = Self { version, message, txn, rows: BTreeMap::new(), bytes: 0 };
         if message.is_erasure() && version.definition.loses_row_of(&message.aggregate) {
             let update = run.read_row(message.id.clone())?;
-            if update.before.is_some() {
+            // Injected fault: the row stays.
+            if update.before.is_some() && !version.faults.has(faults::PROJECTION_ERASURE_KEEPS_ROW) {
                 update.after = RowChange::Deleted;
             }
             return Ok(run.rows);

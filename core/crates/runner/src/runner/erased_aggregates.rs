@@ -19,6 +19,7 @@
 //! `PAUSE_FACTOR` times as long as the pass.
 
 use super::erasure_report::{Holder, Times, holders};
+use super::registry::faults;
 use super::route::correlate::deliver_stored_to_saga;
 use crate::runner::Cx;
 use crate::saga::index::lookup::{Found, Lookup};
@@ -339,7 +340,10 @@ impl Pass {
             self.after = key.display().into_bytes();
 
             // Keys can share a group, and a step does not see its own writes. So it removes only one key.
-            if self.examine_dead_letters(&key, cx)? {
+            // Injected fault: it stays.
+            if self.examine_dead_letters(&key, cx)?
+                && !sagas.settings.faults.has(faults::RUNNER_ERASURE_KEEPS_DEAD_LETTERS)
+            {
                 deliver_blocked_erasure(sagas, &key, cx)?;
                 dead_letters.erase_key(now, &key, cx)?;
                 break;

@@ -3,7 +3,7 @@
 //! ```text
 //! instance finishes, effect settles ─► indexed by the wall clock ─── retention is over ─► row and index entry removed
 //!                                                 ▲                      │
-//!                                                 └── retention again ───┘ it has dead letters or holds
+//!                                                 └── retention again ───┘ it has dead letters, holds or calls
 //! ```
 //!
 //! As long as a finished instance is kept, it ignores later messages. As long as a settled effect is kept, the ledger
@@ -12,6 +12,9 @@
 //! action are not removed.
 //!
 //! The wall clock decides: if it is set forward, rows are removed earlier; if it is set back, later.
+//!
+//! An erasure finds an effect only through its instance. So an instance stays while a call or a command of it is in flight, and
+//! the responses to its calls are removed with it.
 //!
 //! With an instance, every trace of it is removed. The sequence up to which its saga had read the events is recorded,
 //! for a replay.
@@ -28,8 +31,8 @@ use super::{Config, Input, Source, compression};
 use crate::runner::Cx;
 use crate::saga::instance::{INSTANCES, long_lists};
 use crate::saga::recovery::holds;
-use crate::saga::store::Instances;
-use crate::saga::{Instance, keys};
+use crate::saga::store::{Instances, earlier_runs, responses};
+use crate::saga::{Instance, InstanceKey, keys};
 use cloudlysis_consumer::consumer::CheckpointedConsumer;
 use cloudlysis_consumer::dead_letters::DeadLetters;
 use cloudlysis_delivery::retention::{self, FinishedKind};
@@ -226,8 +229,11 @@ impl Retention {
                 let corrupt = || Table::Ended.corrupt("a key is not the key of an instance");
                 let (tenant, saga, correlation) = keys::parse_saga(row).ok_or_else(corrupt)?;
 
-                let blocked = DeadLetters::of_instance(cx.txn(), (&tenant, &saga, &correlation))?;
-                if blocked.is_some() || holds::exist(cx.txn(), row)? {
+                // A damaged row must be removed too.
+                let instance = cx.txn().get(Table::Saga, row)?.and_then(|row| Instance::decode(row).ok());
+                if instance.as_ref().is_some_and(awaits_call)
+                    || is_needed((&tenant, &saga, &correlation), row, cx.txn())?
+                {
                     Self::restart_retention(now, ended, cx)?;
                     return Ok(Removal::StillNeeded);
                 }
@@ -240,6 +246,11 @@ impl Retention {
                 if *capacity == 0 {
                     long_lists::detach(row, cx)?;
                     return Ok(Removal::Partial);
+                }
+
+                // Only these effects can have ended later than the instance, and outlast it.
+                for work in instance.iter().flat_map(|instance| &instance.works) {
+                    responses::remove_one(&tenant, &work.id, cx)?;
                 }
 
                 cx.mark(marks::INSTANCE_RETIRED);
@@ -270,4 +281,16 @@ impl Retention {
         }
         Ok(())
     }
+}
+
+/// A child does not count: it has its own sources. An earlier release may not have recorded the end of a call.
+fn awaits_call(instance: &Instance) -> bool {
+    !instance.sources.is_partial && instance.in_flight().any(|work| work.child.is_none())
+}
+
+/// Whether other rows still refer to a finished instance.
+fn is_needed(key: InstanceKey<'_>, row_key: &[u8], txn: &dyn ReadTxn) -> Result<bool> {
+    Ok(earlier_runs::has_open_steps(row_key, txn)?
+        || DeadLetters::of_instance(txn, key)?.is_some()
+        || holds::exist(txn, row_key)?)
 }

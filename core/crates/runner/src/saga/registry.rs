@@ -70,6 +70,12 @@ cloudlysis_machine::register! {
         SAGA_CHILD_LACKS_SOURCES = "SagaChildLacksSources", "a child does not record the sources of its payload";
         SAGA_RESULT_LACKS_SOURCES = "SagaResultLacksSources", "a parent does not record the sources of the result of its child";
         SAGA_ERASURE_KEEPS_RESULT = "SagaErasureKeepsResult", "an instance keeps its result, although an aggregate of it is erased";
+        SAGA_ERASURE_KEEPS_STATE = "SagaErasureKeepsState", "an instance keeps its state, although an aggregate of it is erased";
+        SAGA_ERASURE_KEEPS_RESPONSES = "SagaErasureKeepsResponses", "the ledger keeps the responses to the calls of an erased instance";
+        SAGA_ERASURE_KEEPS_INDEX = "SagaErasureKeepsIndex", "the searchable fields of an erased instance stay in the index";
+        SAGA_ERASURE_SKIPS_OPEN = "SagaErasureSkipsOpen", "an erasure does not wait for an instance that is open or has waiting messages";
+        SAGA_ERASURE_SKIPS_CALLS = "SagaErasureSkipsCalls", "an erasure does not wait for the calls and jobs of a finished instance";
+        SAGA_RUN_FORGETS_CALLS = "SagaRunForgetsCalls", "an erasure does not wait for the calls of an earlier run";
         SAGA_COMPRESSION_LOSES_ENTRY = "SagaCompressionLosesEntry", "the first entry of a history is lost when its instance is compressed";
         SAGA_KEEPS_UNSENT_COMMANDS = "SagaKeepsUnsentCommands", "the commands of a rebuilt instance are sent, although the stream shows that it had finished without them";
         SAGA_FIRST_READS_OLD_EVENTS = "SagaFirstReadsOldEvents", "a runner without sagas reads no events, so its first saga gets all old ones";

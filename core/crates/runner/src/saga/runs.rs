@@ -169,7 +169,11 @@ impl Sagas {
             earlier_runs::keep(transition.subject(), finished, &self.definitions, cx)?;
         }
         remove_finished_run(&transition, finished, cx)?;
-        earlier_runs::keep_open_steps(key, finished, cx)?;
+
+        // Injected fault: its steps in flight are not recorded.
+        if !self.settings.faults.has(faults::SAGA_RUN_FORGETS_CALLS) {
+            earlier_runs::keep_open_steps(key, finished, cx)?;
+        }
 
         transition.remember_cause(&instance, cx);
         instance.record(&transition, Received::message(trigger, event), cx);

@@ -1,5 +1,5 @@
-//! Erases aggregates, and reports how far the erasures are. An aggregate node knows the event stream and its copies, and a
-//! runner knows its sagas and its journal.
+//! Erases aggregates, and reports how far the erasures are. An aggregate node knows the event stream and its copies, a projection
+//! node its views, and a runner its sagas and its journal.
 //!
 //! Limit: a page of erasures examines at most `PAGE.max` keys of the bucket. So it can be empty, and still have a next one.
 
@@ -7,10 +7,11 @@ use super::aggregates::{Aggregates, error_of, placeholder_command};
 use super::messages::Rfc3339;
 use super::messages::erasures::{
     AFTER_EVENTS, Erasure, ErasureProgress, ErasureRemains, ErasuresPage, ErasuresQuery, Holder, HoldersPage,
-    HoldingInstance, Place,
+    HoldingInstance, Place, VersionRemains, ViewRemains,
 };
 use super::rows::{self, PAGE, PageRequest};
 use super::sagas::Sagas;
+use crate::projection::{ViewsHandle, stored_versions};
 use cloudlysis_core::Wall;
 use cloudlysis_core::aggregate::{AggregateKey, Reply};
 use cloudlysis_core::journal::position::Position;
@@ -57,12 +58,14 @@ impl Copies {
     fn place_of(&self, key: &str, copy: &Copy, deletion: Option<Deletion>) -> Place {
         let clean_at = deletion.filter(|deletion| deletion.revision <= copy.revision).map(|_| copy.at);
         let has_sink = copy.node.as_ref().is_some_and(|node| self.possible_sinks.contains(node));
-        let or_forget = format!("if it no longer exists, run `nats kv del TENANT_ERASURE {key}`");
+        let or_forget =
+            format!("or delete this copy of the data, and then run `nats kv del TENANT_ERASURE {key}`");
 
         let (is_awaited, remedy) = match copy.kind {
-            CopyKind::Table if has_sink => {
-                (true, "its sink removes the rows: if that lasts, see `/ready` of the sink")
-            }
+            CopyKind::Table if has_sink => (
+                true,
+                "its sink removes the rows: if that lasts, see `/ready` of the sink, and its `dlq ls` for this or any other erasure",
+            ),
             CopyKind::Table => (false, "start its sink"),
             CopyKind::Mirror => (false, "repeat `cloudlysis stream mirror` there"),
         };
@@ -187,6 +190,29 @@ impl Aggregates {
             page.erasures.extend(erasure.filter(is_wanted));
         }
         Ok(ErasuresPage { next: Some(after.to_string()), ..page })
+    }
+}
+
+impl ViewsHandle {
+    pub(super) fn remains_of(
+        &self,
+        AggregateKey { tenant, kind, id }: &AggregateKey,
+    ) -> Result<ViewRemains, AdminError> {
+        rows::read(&self.shared.snapshots, |txn| {
+            let mut versions = Vec::new();
+            for (view, version) in
+                stored_versions(txn)?.into_iter().filter(|(_, version)| version.aggregates.contains(kind))
+            {
+                let remains = version.remains_of(txn, tenant, kind, id)?;
+                versions.push(VersionRemains {
+                    view,
+                    version: version.number,
+                    is_serving: version.role.is_serving(),
+                    remains,
+                });
+            }
+            Ok(ViewRemains { versions })
+        })
     }
 }
 

@@ -154,6 +154,7 @@ operations! {
     EffectBatchStop = POST "/admin/runner/batches/effects/{id}/stop", Forward(Right::BatchStop, Effects);
 
     ViewList = GET "/admin/projection/views", Forward(Right::ViewList, Projection);
+    ViewRemains = GET "/admin/projection/erasures/{type}/{id}", Forward(Right::DlqList, Projection);
     ViewDiff = GET "/admin/projection/views/{view}/diff", Forward(Right::ViewDiff, Projection);
     ViewRebuild = POST "/admin/projection/views/{view}/rebuild", Forward(Right::ViewRebuild, Projection);
     ViewPromote = POST "/admin/projection/views/{view}/promote", Forward(Right::ViewPromote, Projection);

@@ -1,6 +1,6 @@
 //! Finds the claims of an erased aggregate, also those of its earlier values and of commands that have failed.
 //!
-//! No subject leads from a holder to its claims. So the first erasure after a start reads all claims, and later ones read the new ones.
+//! No subject leads from a holder to its claims. So the first search after a start reads all claims, and later ones read the new ones.
 //!
 //! Limit: the index needs about 32 bytes of memory for each claim.
 
@@ -41,6 +41,10 @@ fn hash(tenant: &str, holder: &EntityId) -> u64 {
     hasher.finish()
 }
 
+fn filter() -> String {
+    format!("tenant.*.aggregate.{CLAIMS}.*")
+}
+
 impl ClaimIndex {
     /// Reads the new claims. The stream had reached `last_seq` before this call.
     pub(super) async fn update(
@@ -48,7 +52,7 @@ impl ClaimIndex {
         broker: &JetStreamClient,
         last_seq: u64,
     ) -> Result<(), ErasureError> {
-        let filter = format!("tenant.*.aggregate.{CLAIMS}.*");
+        let filter = filter();
         while self.read_up_to < last_seq {
             let Outcome::Done(Tail { messages, complete }) =
                 load::tail(broker, &filter, self.read_up_to + 1, READ_AT_ONCE).await
@@ -67,6 +71,15 @@ impl ClaimIndex {
             }
         }
         Ok(())
+    }
+
+    /// Reads all claims that the stream has by now.
+    pub(super) async fn update_to_end(&mut self, broker: &JetStreamClient) -> Result<(), ErasureError> {
+        let stream = broker.stream(PlatformStream::AggregateEvents);
+        let ApiResponse::Ok(last) = broker.message(stream, MessageSelector::LastOn(&filter())).await else {
+            return Err(ErasureError::NoResponse);
+        };
+        self.update(broker, last.map_or(0, |claim| claim.seq)).await
     }
 
     /// The sequences of the claims that the stream still has of this aggregate.

@@ -49,7 +49,7 @@ fn the_refusals_of_a_stranger_do_not_replace_those_of_others() {
 }
 
 #[test]
-pub(super) fn a_row_of_an_import_and_a_command_without_a_caller_count_for_all_callers() {
+pub(super) fn only_a_row_of_an_import_and_a_command_without_a_caller_count_for_all_callers() {
     let id = format!("import-{}-1", "a".repeat(32));
     let commands = [
         from("old", add("tea", &id, 1)),
@@ -57,7 +57,8 @@ pub(super) fn a_row_of_an_import_and_a_command_without_a_caller_count_for_all_ca
         from("stranger", add("tea", &id, 2)),
         add("tea", "c-1", 1),
         from("new", add("tea", "c-1", 1)),
-        from("new", add("tea", &id, 2)),
+        from("old", add("tea", "c-2", 1)),
+        from("new", add("tea", "c-2", 1)),
     ];
 
     assert_eq!(
@@ -65,10 +66,11 @@ pub(super) fn a_row_of_an_import_and_a_command_without_a_caller_count_for_all_ca
         [
             "1: accepted 1 v1",
             "2: accepted 1 v1 again",
-            "3: accepted 2 v2",
-            "4: accepted 3 v3",
-            "5: accepted 3 v3 again",
-            "6: accepted 2 v2 again"
+            "3: invalid command_id_reused",
+            "4: accepted 2 v2",
+            "5: accepted 2 v2 again",
+            "6: accepted 3 v3",
+            "7: accepted 4 v4",
         ]
     );
 }

@@ -134,6 +134,22 @@ fn other_events_with_a_version_that_is_taken_are_dropped_only_by_an_operator() {
 }
 
 #[test]
+fn a_repetition_with_more_events_is_no_copy() {
+    let mut log = EventLog::new(Style::Single);
+    let mut node = harness(&mut log);
+    let added = serde_json::json!({ "event_type": "stock_added", "payload": { "qty": 1 }, "version": 1, "command_id": "x" });
+    let mut longer = added.clone();
+    longer["further_events"] = serde_json::json!([added]);
+    for body in [added, longer] {
+        log.store_message(&subject(&add("tea", "x", 1)), Default::default(), body.to_string());
+    }
+
+    assert!(submit(&mut node, &mut log, 1, add("tea", "c-1", 1)).concat().starts_with("1: unreadable"));
+    accept(&mut node, &mut log, 2);
+    assert_eq!(submit(&mut node, &mut log, 3, add("tea", "c-1", 1)), ["3: accepted 4 v4"]);
+}
+
+#[test]
 fn a_gap_that_does_not_exist_cannot_be_accepted() {
     let mut log = EventLog::new(Style::Single);
     let mut harness = harness(&mut log);

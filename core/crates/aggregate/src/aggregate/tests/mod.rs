@@ -54,6 +54,11 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
         faults::AGGREGATE_ERASURE_KEEPS_REFUSALS,
         erased::an_announcement_clears_the_cache_and_ends_a_command_in_flight,
     ),
+    (
+        faults::AGGREGATE_ERASURE_KEEPS_STATE,
+        erased::an_announcement_clears_the_cache_and_ends_a_command_in_flight,
+    ),
+    (faults::AGGREGATE_KEEPS_CLAIMS, unique::a_node_keeps_no_row_of_a_claim),
     (faults::AGGREGATE_SKIPS_GAP, gap::commands_wait_until_missing_events_are_accepted),
     (faults::AGGREGATE_UNREADABLE_IS_REFUSAL, gap::an_unreadable_aggregate_is_no_refusal),
     (faults::AGGREGATE_SNAPSHOT_OFF_BY_ONE, script::the_stored_state_is_the_fold_of_the_stream),
@@ -65,7 +70,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::AGGREGATE_SKIP_UPCAST, definitions::old_payloads_are_converted_before_they_are_applied),
     (
         faults::AGGREGATE_SHARES_IDS,
-        callers::a_row_of_an_import_and_a_command_without_a_caller_count_for_all_callers,
+        callers::only_a_row_of_an_import_and_a_command_without_a_caller_count_for_all_callers,
     ),
     (faults::AGGREGATE_TAKES_OPEN_CLAIM, unique::a_claim_is_respected_until_it_is_expired),
 ];

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::aggregate::StoredEvents;
 use crate::shop::shop_with;
+use cloudlysis_machine::store::Table;
 use cloudlysis_machine::wire::envelope::{Command, Read};
 use cloudlysis_manifest::manifest::CLAIMS;
 use proptest::prelude::*;
@@ -122,6 +123,16 @@ fn a_node_that_does_not_know_of_an_erasure_claims_nothing_for_that_aggregate() {
 
     assert_eq!(submit(&mut other, &mut log, 2, email("anna", "c-1", "a")), ["2: refused aggregate_erased"]);
     assert_eq!(claims_in(&log), []);
+}
+
+#[test]
+pub(super) fn a_node_keeps_no_row_of_a_claim() {
+    let mut log = EventLog::new(Style::Single);
+    let mut node = node(&mut log);
+    submit(&mut node, &mut log, 1, email("anna", "c-1", "a"));
+
+    assert_eq!(claims_in(&log).len(), 1);
+    assert_eq!(node.store.table(Table::Aggregate).count(), 1, "only the user has a row");
 }
 
 #[test]

@@ -1,13 +1,15 @@
 //! Computed upstreams, and the choice of probes: calls that fail do not delay calls that would succeed.
 
 use super::{
-    APP, CircuitLimits, Config, Harness, Input, LIMITS, Limits, Output, Phase, TestRunner, command, config,
-    key, no_response, only, phase, received, respond,
+    APP, CircuitLimits, Config, Harness, Input, LIMITS, Limits, Output, Phase, TestRunner, Tick, command,
+    config, key, no_response, only, phase, received, respond,
 };
 use crate::effect::CircuitState;
-use crate::effect::upstreams::COMPUTED_MAX;
+use crate::effect::upstreams::{COMPUTED_MAX, UNUSED_MS};
 use crate::shop::shop_with;
+use cloudlysis_machine::store::Table;
 use serde_json::json;
+use std::sync::Arc;
 
 const CIRCUIT: CircuitLimits = CircuitLimits { failures_max: 1, pause_ms: 1_000, pause_ms_max: 30_000 };
 
@@ -59,6 +61,30 @@ pub(super) fn a_broken_upstream_does_not_delay_calls_to_another() {
         assert_eq!(harness.turn([respond(&probe, 200)]).len(), 1);
         assert_eq!(shown_state(&harness), Some(CircuitState::Closed));
     }
+}
+
+#[test]
+fn with_personal_fields_neither_an_unused_upstream_nor_an_error_keeps_a_value() {
+    let effect = "effect: hook\nhttp: { method: POST, url: http://outside, body: = int(command.payload.to + '') }\nupstream: = command.payload.to\nretry: { attempts_max: 1 }";
+    let mut definitions = shop_with(&[("app.yaml", APP), ("effects/hook.yaml", effect)]).effects;
+    definitions.values_mut().for_each(|effect| Arc::make_mut(effect).hides_values = true);
+    let mut harness =
+        Harness::new(Config { definitions, limits: Limits { circuit: CIRCUIT, ..LIMITS }, ..config() });
+
+    harness.turn([hook("anna", "w-1")]);
+    let Phase::NeedsAttention { reason } = phase(&harness, "w-1") else { panic!("it is not parked") };
+    assert!(!reason.contains("anna"), "{reason}");
+
+    let call = only(harness.turn([hook("4711", "w-2")]));
+    harness.turn([respond(&call, 500)]);
+    let has_name = |harness: &Harness<TestRunner>| {
+        harness.store.table(Table::Meta).any(|(_, row)| String::from_utf8_lossy(row).contains("4711"))
+    };
+    assert!(has_name(&harness));
+
+    harness.advance(UNUSED_MS);
+    harness.turn([Input::Tick(Tick)]);
+    assert!(!has_name(&harness));
 }
 
 #[test]

@@ -15,7 +15,8 @@
 //! credentials. So an attempt has two upstreams ([`Gates`]): its service, and its credentials for that service. The second
 //! one counts as computed.
 //!
-//! A computed upstream gets its circuit breaker with its first failure, and loses it with its next answer.
+//! A computed upstream gets its circuit breaker with its first failure, and loses it with its next answer. Its name may be
+//! personal. So in an application with personal fields, it also loses it when it is no longer used.
 //!
 //! Limit: [`COMPUTED_MAX`] computed upstreams have a circuit breaker. Beyond that, the retries of an effect share one for
 //! all further services, and one for all further credentials. Their first attempts do not wait.
@@ -44,7 +45,7 @@ use std::sync::Arc;
 pub(super) const COMPUTED_MAX: usize = 256;
 
 /// How long after its last failure an unused circuit breaker may make room for another, in milliseconds.
-const UNUSED_MS: u64 = 60_000;
+pub(super) const UNUSED_MS: u64 = 60_000;
 
 /// What a circuit breaker stands for.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -146,6 +147,8 @@ pub(super) struct Upstreams {
     waiting: usize,
     /// Read at the start, and not opened yet.
     stored: Vec<stored::StoredCircuit>,
+    /// The row has circuit breakers of effects that were removed.
+    has_stale_row: bool,
 }
 
 impl Upstreams {
@@ -158,7 +161,14 @@ impl Upstreams {
             .values()
             .map(|id| (UpstreamId::Service(Arc::clone(id)), Upstream::new(None)))
             .collect_tree();
-        Self { capacity: by_name.len() + COMPUTED_MAX, by_name, by_effect, waiting: 0, stored: Vec::new() }
+        Self {
+            capacity: by_name.len() + COMPUTED_MAX,
+            by_name,
+            by_effect,
+            waiting: 0,
+            stored: Vec::new(),
+            has_stale_row: false,
+        }
     }
 
     pub(super) const fn waiting(&self) -> usize {
@@ -236,6 +246,27 @@ impl Effects {
     #[must_use]
     pub const fn waiting_for_upstream(&self) -> usize {
         self.upstreams.waiting()
+    }
+
+    /// Removes the unused circuit breakers whose names may be personal. No erasure finds them.
+    pub(super) fn forget_personal_upstreams<I>(&mut self, now: Now, cx: &mut Cx<'_, I, Output>) {
+        let definitions = &self.config.definitions;
+        let may_be_personal = |upstream: &Upstream| {
+            upstream
+                .computed_by
+                .as_ref()
+                .and_then(|effect| definitions.get(effect))
+                .is_some_and(|effect| effect.hides_values)
+        };
+
+        let count_before = self.upstreams.by_name.len();
+        self.upstreams
+            .by_name
+            .retain(|_, upstream| !(upstream.can_be_removed(now.mono) && may_be_personal(upstream)));
+        if std::mem::take(&mut self.upstreams.has_stale_row) || self.upstreams.by_name.len() < count_before {
+            self.upstreams.store(now, cx);
+            cx.remove_copies(now);
+        }
     }
 
     /// Ends pauses that are over and chooses probes. If no effect waits, the pause ends with the next call.

@@ -51,6 +51,7 @@ impl Upstreams {
             let id = UpstreamId::Service(service.into());
             let is_computed = computed_by.as_ref().is_some_and(|effect| self.by_effect.contains_key(effect));
             if !(is_computed || self.by_name.contains_key(&id)) || !self.make_room_for(now.mono, &id) {
+                self.has_stale_row = true;
                 continue;
             }
 

@@ -48,6 +48,10 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
         faults::PROJECTION_FORGETS_ERASURE,
         erased::the_row_and_the_dead_letters_are_removed_whichever_events_were_read,
     ),
+    (
+        faults::PROJECTION_ERASURE_KEEPS_ROW,
+        erased::the_row_and_the_dead_letters_are_removed_whichever_events_were_read,
+    ),
     (faults::DEAD_LETTER_NOT_STORED, script::a_dead_letter_and_the_checkpoint_are_one_commit),
     (
         faults::PROJECTION_READ_PASSES_DEAD_LETTER,

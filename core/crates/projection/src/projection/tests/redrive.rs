@@ -4,7 +4,8 @@ use super::{
     Harness, Input, ODD, Output, Projection, Upstream, added, bind, blocked_keys, bound, config_with,
     consume, event, message, row, store, value,
 };
-use crate::projection::Source;
+use crate::projection::erasure_report::Remains;
+use crate::projection::{Catalog, Source};
 use cloudlysis_consumer::dead_letters::operate::{DeadLetterResult, Operation, Verb};
 use cloudlysis_consumer::dead_letters::selection::SelectionId;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, KeyFilter};
@@ -42,6 +43,42 @@ fn replay_all(harness: &mut Harness<Projection>) {
     let selection = select_all(harness);
     request(harness, Verb::Replay { selection, per_second: 100, migrate: false }).expect("replays");
     harness.advance(1_000);
+}
+
+#[test]
+fn an_erasure_that_a_view_cannot_apply_stays_until_the_view_is_corrected() {
+    let view = format!(
+        "{ODD}  stock.erased: {{ view_id: event.aggregate_id, project: {{ set: {{ qty: = 1 / (view.qty - 5) }} }} }}"
+    );
+    let mut upstream = Upstream::default();
+    let mut harness = Harness::new(config_with(VIEW, &view));
+    bind(&mut harness, &mut upstream, VIEW);
+    store(&mut upstream, &message("acme", "tea", 1, vec![added(5)]));
+    store(&mut upstream, &message("acme", "tea", 2, vec![super::Event::erasure(None)]));
+    consume(&mut harness, &mut upstream, VIEW);
+
+    let blocked = blocked_keys(&harness).remove(0).key;
+    let key = DeadLetterKey::parse(&blocked).expect("a key");
+    assert!(matches!(
+        request(&mut harness, Verb::Skip { key, position: 0, reason: reason() }),
+        Err(Refusal::Conflict { .. })
+    ));
+
+    let selection = select_all(&mut harness);
+    request(&mut harness, Verb::Discard { selection }).expect("it begins");
+    harness.advance(1_000);
+
+    let catalog =
+        Catalog::read(&harness.store, &VIEW.parse().expect("a name")).expect("reads").expect("a catalog");
+    let [tenant, kind, id] = ["acme", "stock", "tea"];
+    let remains = catalog.versions[0].remains_of(
+        &harness.store,
+        &tenant.parse().expect("a tenant"),
+        &kind.parse().expect("a name"),
+        &id.parse().expect("an id"),
+    );
+    assert_eq!(remains, Ok(Remains { first_deferred: None, blocked_key: Some(blocked), has_row: true }));
+    assert_eq!(catalog.versions[0].has_applied_erasures(&harness.store, 2), Ok(false));
 }
 
 /// An event that the view `odd` cannot apply.

@@ -43,6 +43,30 @@ correlate: { order.order_placed: event.aggregate_id }
 starts_on: [order.order_placed]
 on_event: { order.order_placed: { set: { email: = event.payload.email }, complete: true } }
 ";
+/// Its call fails for the order `broke`.
+const CHARGE: &str = "
+saga: odd
+correlate: { order.order_placed: \"'all'\" }
+starts_on: [order.order_placed]
+on_event:
+  order.order_placed:
+    set: { email: = event.payload.email }
+    work: [{ name: charge, effect: { name: charge_card, payload: { order: = event.aggregate_id, cents: 1, card: valid } } }]
+  charge.succeeded: { complete: true }
+  charge.failed: { complete: true }
+";
+/// It ends without waiting for its call.
+const MAIL: &str = "
+saga: odd
+runs: many
+correlate: { order.order_placed: \"'all'\" }
+starts_on: [order.order_placed]
+on_event:
+  order.order_placed:
+    set: { email: = event.payload.email }
+    work: [{ name: mail, effect: { name: send_receipt, payload: { order: = event.payload.email, cents: 1 } } }]
+    complete: true
+";
 /// Reads no orders.
 const STOCK: &str = "
 saga: odd
@@ -96,6 +120,11 @@ impl World {
         !rows_with(&self.harness.store, &|row| row.contains(text)).expect("reads").is_empty()
     }
 
+    fn has_failed_call(&self) -> bool {
+        let mut rows = self.harness.store.table(Table::Effect);
+        rows.any(|(_, row)| LedgerRow::decode(row).expect("a row").last.is_some())
+    }
+
     fn holders(&self, order: &str) -> Vec<String> {
         let source = ("order".parse().expect("a name"), order.parse().expect("an id"));
         let remains = remains(&self.harness.store, &tenant("acme"), &source, 10).expect("reads");
@@ -129,7 +158,7 @@ pub(super) fn nothing_is_left_after_a_crash_at_any_step_and_other_instances_keep
 }
 
 #[test]
-fn an_open_instance_is_listed_and_loses_its_data_when_it_has_finished() {
+pub(super) fn an_open_instance_is_listed_and_loses_its_data_when_it_has_finished() {
     let mut world = World::with_personal_saga();
     world.place_with("o-1", SECRET, LONG);
     world.store_erasure("o-1");
@@ -144,7 +173,7 @@ fn an_open_instance_is_listed_and_loses_its_data_when_it_has_finished() {
 }
 
 #[test]
-fn a_finished_instance_is_listed_while_its_call_has_no_result() {
+pub(super) fn a_finished_instance_is_listed_while_its_call_has_no_result() {
     let mut world = World::with_personal_saga();
     world.services.services_are_down = true;
     world.place_with("o-1", SECRET, SHORT);
@@ -159,7 +188,32 @@ fn a_finished_instance_is_listed_while_its_call_has_no_result() {
 }
 
 #[test]
-fn the_instances_of_a_removed_saga_lose_their_data() {
+fn a_call_is_awaited_after_the_retention_of_its_instance_and_in_a_later_run() {
+    let mut sagas = shop_with(&[("sagas/odd.yaml", MAIL)]).sagas;
+    sagas.retain(|name, _| name.as_str() == "odd");
+    let mut world = World::new(Config { sagas, retention_ms: 10_000, ..config() });
+    world.run();
+
+    world.place_with("o-2", "ben@example.com", SHORT);
+    world.services.services_are_down = true;
+    world.place_with("o-1", SECRET, SHORT);
+    world.store_erasure("o-1");
+    world.live(5_000);
+
+    // Another erasure makes the runner check its holders again.
+    world.live(25_000);
+    world.store_erasure("o-2");
+    world.live(5_000);
+    assert_eq!(world.holders("o-1"), ["odd all"]);
+
+    world.services.services_are_down = false;
+    super::recovery::retry_all(&mut world);
+    world.live(60_000);
+    assert!(!world.has_text(SECRET) && world.instance("odd", "acme", "all").is_none());
+}
+
+#[test]
+pub(super) fn the_instances_of_a_removed_saga_lose_their_data() {
     let mut world = World::with_odd_saga(NOTE);
     world.place_with("o-1", SECRET, SHORT);
     let mut world = world.restarted_with(STOCK);
@@ -230,44 +284,32 @@ fn other_instances_add_no_steps() {
 }
 
 #[test]
-fn with_personal_fields_a_new_run_removes_the_responses_of_the_last_one() {
-    let saga = "
-saga: odd
-runs: many
-correlate: { order.order_placed: \"'all'\" }
-starts_on: [order.order_placed]
-on_event:
-  order.order_placed:
-    work: [{ name: charge, effect: { name: charge_card, payload: { order: = event.aggregate_id, cents: 1, card: valid } } }]
-  charge.succeeded: { complete: true }
-  charge.failed: { complete: true }
-";
-    let mut world = World::hiding_values(saga);
-    let has_failure = |world: &World| {
-        let mut rows = world.harness.store.table(Table::Effect);
-        rows.any(|(_, row)| LedgerRow::decode(row).expect("a row").last.is_some())
-    };
-
+pub(super) fn the_responses_and_searchable_fields_of_an_instance_are_erased() {
+    let mut world = World::with_odd_saga(&[CHARGE, "searchable: [email]"].concat());
+    let entries = |world: &World| world.harness.store.table(Table::ViewIndex).count();
     world.place_with("broke", SECRET, SHORT);
-    assert!(has_failure(&world));
-    world.place_with("o-2", "ben@example.com", SHORT);
-    assert!(!has_failure(&world));
+    let entries_before = entries(&world);
+    assert!(world.has_failed_call());
+
+    world.store_erasure("broke");
+    world.live(5_000);
+    assert!(!world.has_failed_call());
+    assert_eq!(entries(&world), entries_before - 2, "those of the address and of the source are removed");
 }
 
 #[test]
-fn an_erasure_waits_for_the_call_of_an_earlier_run_and_spares_the_next_run() {
-    let saga = "
-saga: odd
-runs: many
-correlate: { order.order_placed: \"'all'\" }
-starts_on: [order.order_placed]
-on_event:
-  order.order_placed:
-    set: { email: = event.payload.email }
-    work: [{ name: mail, effect: { name: send_receipt, payload: { order: = event.payload.email, cents: 1 } } }]
-    complete: true
-";
-    let mut world = World::hiding_values(saga);
+fn with_personal_fields_a_new_run_removes_the_responses_of_the_last_one() {
+    let mut world = World::hiding_values(&[CHARGE, "runs: many"].concat());
+    world.place_with("broke", SECRET, SHORT);
+    assert!(world.has_failed_call());
+
+    world.place_with("o-2", "ben@example.com", SHORT);
+    assert!(!world.has_failed_call());
+}
+
+#[test]
+pub(super) fn an_erasure_waits_for_the_call_of_an_earlier_run_and_spares_the_next_run() {
+    let mut world = World::hiding_values(MAIL);
     world.services.services_are_down = true;
     world.place_with("o-1", SECRET, SHORT);
     world.place_with("o-2", "ben@example.com", SHORT);

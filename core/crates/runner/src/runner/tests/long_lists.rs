@@ -5,6 +5,7 @@ use super::recovery::retry_all;
 use super::restore::restored;
 use super::{Config, Input, Operation, Status, Table, Verb, World, pause, tenant};
 use crate::runner::compression::{EXPANDED_TABLES, downgrade_obstacle, expand_row};
+use crate::saga::instance::sources::Sources;
 use crate::saga::{self, Instance, WorkState, history};
 use cloudlysis_machine::operator::Reason;
 use cloudlysis_machine::store::{COMPRESSED, Store, Txn, WriteBatch};
@@ -192,6 +193,17 @@ fn instances_stay_readable_while_the_retention_removes_their_lists() {
     world.set_outage(true);
     (1..=5).for_each(|nth| world.store_event(&format!("o-{nth}"), 1, "order_placed"));
     world.run();
+
+    // Only the instances of an earlier release are removed while their commands are in flight.
+    for (_, row) in world.harness.store.rows.iter_mut().filter(|((table, _), _)| *table == Table::Saga) {
+        *row = Instance { sources: Sources::partial(), ..Instance::decode(row).expect("readable") }.encode();
+    }
+    world
+        .harness
+        .store
+        .rows
+        .retain(|(table, key), _| *table != Table::Meta || !key.starts_with(b"saga_index"));
+    world.harness.crash();
 
     // One check removes only a part of the last list.
     world.harness.advance(1_000);

@@ -136,6 +136,28 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (SAGA_CHILD_LACKS_SOURCES, sources::a_child_loses_what_it_has_got_from_its_parent),
     (SAGA_RESULT_LACKS_SOURCES, sources::a_parent_loses_its_data_with_the_child_whose_result_it_has),
     (SAGA_ERASURE_KEEPS_RESULT, erased_aggregates::the_result_of_an_instance_is_erased),
+    (SAGA_ERASURE_KEEPS_STATE, erased_aggregates::the_instances_of_a_removed_saga_lose_their_data),
+    (
+        SAGA_ERASURE_KEEPS_RESPONSES,
+        erased_aggregates::the_responses_and_searchable_fields_of_an_instance_are_erased,
+    ),
+    (
+        SAGA_ERASURE_KEEPS_INDEX,
+        erased_aggregates::the_responses_and_searchable_fields_of_an_instance_are_erased,
+    ),
+    (
+        SAGA_ERASURE_SKIPS_OPEN,
+        erased_aggregates::an_open_instance_is_listed_and_loses_its_data_when_it_has_finished,
+    ),
+    (SAGA_ERASURE_SKIPS_CALLS, erased_aggregates::a_finished_instance_is_listed_while_its_call_has_no_result),
+    (
+        SAGA_RUN_FORGETS_CALLS,
+        erased_aggregates::an_erasure_waits_for_the_call_of_an_earlier_run_and_spares_the_next_run,
+    ),
+    (
+        faults::RUNNER_ERASURE_KEEPS_DEAD_LETTERS,
+        erased_aggregates::nothing_is_left_after_a_crash_at_any_step_and_other_instances_keep_their_data,
+    ),
 ];
 
 #[test]

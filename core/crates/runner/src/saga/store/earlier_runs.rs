@@ -94,6 +94,11 @@ pub(crate) fn keep_open_steps(key: &[u8], finished: &Instance, cx: &mut StoreCx<
     Ok(())
 }
 
+/// Whether an earlier run of the instance with this key has a step in flight.
+pub(crate) fn has_open_steps(key: &[u8], txn: &dyn ReadTxn) -> Result<bool> {
+    Table::SagaDone.has_any(txn, &keys::open_steps(key))
+}
+
 /// Forgets a step of an earlier run that has ended. With `hides_values`, it loses its responses, as the other steps of its run have.
 pub(crate) fn end_step(
     tenant: &TenantId,

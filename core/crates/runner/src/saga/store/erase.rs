@@ -12,7 +12,7 @@ use crate::saga::definitions::Definitions;
 use crate::saga::history::{self, Extent, Received};
 use crate::saga::inbox::held::HELD;
 use crate::saga::instance::sources::{Source, Sources};
-use crate::saga::instance::{INSTANCES, Instance, Work};
+use crate::saga::instance::{INSTANCES, Instance, Work, WorkState};
 use crate::saga::message::{Incoming, aggregate_of, source_of};
 use crate::saga::recovery::holds;
 use crate::saga::registry::faults;
@@ -187,13 +187,19 @@ impl Instance {
             context: _,
         } = self;
 
-        *state = Value::Null;
         works.iter_mut().for_each(Work::remove_data);
         *last_moved_out = None;
         *history = Some(Extent::default());
-        *sources = Sources::default();
 
-        // Injected faults: the result stays, or the history in a compressed row.
+        // A step in flight still has its payload.
+        if works.iter().all(|work| work.state != WorkState::InFlight) {
+            *sources = Sources::default();
+        }
+
+        // Injected faults: the state stays, or the result, or the history in a compressed row.
+        if !injected.has(faults::SAGA_ERASURE_KEEPS_STATE) {
+            *state = Value::Null;
+        }
         result.take_if(|_| !injected.has(faults::SAGA_ERASURE_KEEPS_RESULT));
         if !injected.has(faults::SAGA_ERASURE_KEEPS_HISTORY) {
             *inline_history = Some(InlineHistory::default());
@@ -309,10 +315,15 @@ impl Instances {
         let mut instance = Instance::decode(row)?.with_list_items(cx.txn(), &row_key)?;
         let has_messages = instance.unapplied().next().is_some() || holds::exist(cx.txn(), &row_key)?;
         if !instance.status.is_final() || has_messages {
-            return Ok(false);
+            // Injected fault: it counts as clean.
+            return Ok(self.faults.has(faults::SAGA_ERASURE_SKIPS_OPEN));
         }
 
-        responses::remove(key, &instance, cx)?;
+        // Injected fault: the responses stay.
+        if !self.faults.has(faults::SAGA_ERASURE_KEEPS_RESPONSES) {
+            responses::remove(key, &instance, cx)?;
+        }
+
         let open_steps = keys::open_steps(&row_key);
         for table in Table::ALL {
             if let Treatment::Deleted(prefix_of) = treatment(*table) {
@@ -324,10 +335,13 @@ impl Instances {
         }
         instance.remove_data(self.faults);
 
+        // Injected faults: the index does not follow the row, or work in flight counts as clean.
         self.cache.remove(&row_key);
-        if instance.encode() != row {
+        if self.faults.has(faults::SAGA_ERASURE_KEEPS_INDEX) {
+            INSTANCES.put(&row_key, &instance, cx);
+        } else if instance.encode() != row {
             self.put(&row_key, &instance, cx)?;
         }
-        Ok(!instance.has_work_in_flight())
+        Ok(!instance.has_work_in_flight() || self.faults.has(faults::SAGA_ERASURE_SKIPS_CALLS))
     }
 }

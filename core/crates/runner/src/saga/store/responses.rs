@@ -35,7 +35,7 @@ pub(crate) fn remove(key: InstanceKey<'_>, instance: &Instance, cx: &mut StoreCx
     work_ids(key, instance, cx.txn())?.iter().try_for_each(|id| remove_one(tenant, id, cx))
 }
 
-pub(super) fn remove_one(tenant: &TenantId, id: &CommandId, cx: &mut StoreCx<'_>) -> Result<()> {
+pub(crate) fn remove_one(tenant: &TenantId, id: &CommandId, cx: &mut StoreCx<'_>) -> Result<()> {
     if let Some(erased) = without_responses(tenant, id, cx.txn())? {
         cx.put(Table::Effect, &effect::keys::effect(tenant, id), &erased);
     }

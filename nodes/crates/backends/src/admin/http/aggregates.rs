@@ -6,9 +6,10 @@ use crate::admin::aggregates::Aggregates;
 use crate::admin::fields;
 use crate::admin::messages::aggregates::{Claimed, GapAccepted, ReasonBody, ShowQuery, ShownAggregate};
 use crate::admin::messages::erasures::{
-    EraseBody, ErasureProgress, ErasureRemains, ErasuresPage, HoldersPage,
+    EraseBody, ErasureProgress, ErasureRemains, ErasuresPage, HoldersPage, ViewRemains,
 };
 use crate::admin::sagas::Sagas;
+use crate::projection::ViewsHandle;
 use cloudlysis_core::Wall;
 use cloudlysis_core::aggregate::{AggregateKey, Until};
 use cloudlysis_core::wire::id::EntityId;
@@ -66,6 +67,13 @@ pub(super) async fn erase(
 
 pub(super) async fn remains(sagas: Sagas, request: Request) -> Result<Sorted<ErasureRemains>, AdminError> {
     Ok(Sorted(sagas.remains_of(key(&request)?)?))
+}
+
+pub(super) async fn remains_in_views(
+    views: ViewsHandle,
+    request: Request,
+) -> Result<Sorted<ViewRemains>, AdminError> {
+    Ok(Sorted(views.remains_of(&key(&request)?)?))
 }
 
 pub(super) async fn erasures(

@@ -36,6 +36,7 @@
 //! POST /admin/aggregate/TYPE/ID/erase                erase an aggregate: {"reason"}
 //! GET  /admin/runner/erasures/TYPE/ID                the instances that still have data of an erased aggregate
 //! GET  /admin/runner/erasures?after=&limit=          those of all erased aggregates
+//! GET  /admin/projection/erasures/TYPE/ID            what the versions of views still have of an erased aggregate
 //! GET  /admin/erasures?unfinished=&after=&limit=     the erased aggregates, and how far the stream and its copies are
 //!
 //! Events, on every node that is connected to the broker

@@ -144,6 +144,7 @@ impl Handlers<'_> {
             Operation::EffectBatchStop => serve(method, batches::stop, &effect_batches),
 
             Operation::ViewList => serve(method, views::list, &self.views),
+            Operation::ViewRemains => serve(method, aggregates::remains_in_views, &self.views),
             Operation::ViewDiff => serve(method, views::diff, &self.views),
 
             Operation::DlqList => serve(method, dlq::list, &self.dead_letters),

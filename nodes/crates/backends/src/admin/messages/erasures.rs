@@ -2,6 +2,7 @@
 
 use super::{Rfc3339, page};
 use cloudlysis_core::Wall;
+use cloudlysis_core::projection::erasure_report::Remains;
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use serde::{Deserialize, Serialize};
 
@@ -103,6 +104,22 @@ pub struct ErasureRemains {
     /// Whether its journal may have the data; `None` unless that is in a stream.
     #[serde(default)]
     pub is_in_journal: Option<bool>,
+}
+
+/// What a projection node still has of an erased aggregate.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ViewRemains {
+    /// Those that read its type.
+    pub versions: Vec<VersionRemains>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct VersionRemains {
+    pub view: Name,
+    pub version: u32,
+    pub is_serving: bool,
+    #[serde(flatten)]
+    pub remains: Remains,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
