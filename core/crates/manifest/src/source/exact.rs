@@ -2,8 +2,8 @@
 //!
 //! A whole number of up to 64 bits (-2^63 to 2^64-1) is stored exactly. Any other number is stored as a 64-bit
 //! floating-point number with 15 to 17 digits. This rounds fractions, as in every JSON parser. But a whole number and an
-//! amount of money must not change, and a large number must not become infinite, because nobody would notice. So [`check`] refuses such numbers,
-//! and [`check_json`] finds them in a whole document and names the field.
+//! amount of money must not change, and a large number must not become infinite, because nobody would notice.
+//! So [`check`] refuses such numbers, and [`check_json`] finds them in a whole document and names the field.
 
 use serde_json::Number;
 use std::fmt::{self, Write};

@@ -4,8 +4,8 @@
 //! The entries beside a [`Mark`] are compared with it: beside a time in the filter, and after the last row of a page. A row is read
 //! only if its key is misplaced. An offset is less than a day, so only three dates are near a time. A number can be anywhere.
 //!
-//! Limit: [`COMPARED_MAX`] entries on each side of a mark. With more, the query is refused, unless the mark has only digits: so many
-//! strings of digits that are in order are codes.
+//! Limit: [`COMPARED_MAX`] entries for the filter, and as many for the order. With more, the query is refused, unless the mark has
+//! only digits: so many strings of digits that are in order are codes.
 
 use super::plan::{Mark, Plan, keys_under};
 use super::{QueryError, Row, Search, SortField};
@@ -20,6 +20,12 @@ const DAY_NS: i128 = 24 * 60 * 60 * 1_000_000_000;
 
 /// Gets the key of a misplaced string whose row the caller would get.
 type Visit<'v> = dyn FnMut(&[u8]) -> Result<(), QueryError> + 'v;
+
+/// The check of one argument of a query. Its marks share the limit.
+struct Scan {
+    argument: &'static str,
+    compared: usize,
+}
 
 /// The beginning of the date with which a key begins, in UTC.
 fn start_of_date(key: &[u8]) -> Option<i128> {
@@ -53,9 +59,10 @@ impl Mark<'_> {
 impl Search<'_> {
     /// Tests the rows that are on the wrong side of a time in the filter. So the query fails as it does without the index.
     pub(super) fn check_time_bounds(&self, plan: &Plan<'_>) -> Result<(), QueryError> {
+        let mut scan = Scan { argument: "filter", compared: 0 };
         for bound in &plan.time_bounds {
             for is_backwards in [false, true] {
-                self.visit_misplaced(&bound.side(plan, is_backwards), bound, "filter", &mut |_| Ok(()))?;
+                self.visit_misplaced(&bound.side(plan, is_backwards), bound, &mut scan, &mut |_| Ok(()))?;
             }
         }
         Ok(())
@@ -65,12 +72,13 @@ impl Search<'_> {
     pub(super) fn check_later_rows(&self, plan: &Plan<'_>, page: &[Row]) -> Result<(), QueryError> {
         let Some(index) = plan.index else { return Ok(()) };
         let sort = &self.query.sort;
+        let mut scan = Scan { argument: "sort", compared: 0 };
 
         for (position, sorted) in sort.iter().enumerate().filter(|(_, sorted)| self.is_untyped(sorted)) {
             let Some(last) = self.last_mark(index, sorted, page)? else { continue };
             let breaks_ties = position + 1 < sort.len();
 
-            self.visit_misplaced(&last.side(plan, plan.is_backwards), &last, "sort", &mut |key| {
+            self.visit_misplaced(&last.side(plan, plan.is_backwards), &last, &mut scan, &mut |key| {
                 if SortField::reading_of(key) != Reading::Text
                     && SortField::misplaces(&last.key, key, breaks_ties)
                 {
@@ -115,7 +123,7 @@ impl Search<'_> {
         &self,
         side: &Plan<'_>,
         mark: &Mark<'_>,
-        argument: &'static str,
+        scan: &mut Scan,
         visit: &mut Visit<'_>,
     ) -> Result<(), QueryError> {
         let time = mark.time();
@@ -128,16 +136,15 @@ impl Search<'_> {
 
         // A busy machine must not turn a query into an error.
         let untimed = Search { is_late: &|| false, ..*self };
-        let mut compared = 0;
         untimed.scan_keys(side, None, &mut |entry, _| {
             let Some(key) = mark.key_in(entry).filter(is_near) else { return Ok(ControlFlow::Break(())) };
-            compared += 1;
-            if compared > COMPARED_MAX {
+            scan.compared += 1;
+            if scan.compared > COMPARED_MAX {
                 let is_code = SortField::reading_of(&mark.key) == Reading::Digits;
                 return if is_code {
                     Ok(ControlFlow::Break(()))
                 } else {
-                    Err(QueryError::two_orders(argument, mark.field))
+                    Err(QueryError::two_orders(scan.argument, mark.field))
                 };
             }
 
