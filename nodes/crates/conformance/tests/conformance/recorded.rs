@@ -35,20 +35,19 @@ async fn assert_recorded_responses(program: &Path) {
     let (preamble, _) = WITH_USERS.split_once("\n== ").expect("a configuration, then scripts");
     let (_, users) = preamble.split_once('\n').expect("a title, then a configuration");
 
-    let dir = tempfile::tempdir().expect("a directory");
-    let open = NatsServer::start(program, &dir.path().join("open")).await;
-    let with_users = NatsServer::start_with(program, &dir.path().join("users"), users).await;
-
-    let mut all = differences(&open, OPEN).await;
-    all.extend(differences(&with_users, WITH_USERS).await);
+    let mut all = differences(program, "", OPEN).await;
+    all.extend(differences(program, users, WITH_USERS).await);
     assert!(all.is_empty(), "{} differences:\n{}", all.len(), all.join("\n"));
 }
 
 /// Describes the responses of a server that differ from the recorded ones.
-async fn differences(server: &NatsServer, scripts: &'static str) -> Vec<String> {
+async fn differences(program: &Path, configuration: &str, scripts: &'static str) -> Vec<String> {
     let mut differences = Vec::new();
-    // The scripts run one after the other, because a script may subscribe to all subjects.
     for transcript in transcripts(scripts) {
+        // Each script has a new server, because the subscriptions of the last one outlive its connection for a moment.
+        let dir = tempfile::tempdir().expect("a directory");
+        let server = NatsServer::start_with(program, &dir.path().join("server"), configuration).await;
+
         let (response, closed) = run_script(server.port(), &transcript).await;
         let Transcript { title, response: recorded, closes, .. } = transcript;
         if response != recorded || closed != closes {
