@@ -1,8 +1,8 @@
 //! Checks for numbers that JSON values cannot represent exactly.
 //!
 //! A whole number of up to 64 bits (-2^63 to 2^64-1) is stored exactly. Any other number is stored as a 64-bit
-//! floating-point number with 15 to 17 digits. This rounds fractions, as in every JSON parser. But a whole number and an
-//! amount of money must not change, and a large number must not become infinite, because nobody would notice.
+//! floating-point number with 15 to 17 digits. This rounds fractions, as in every JSON parser. But nobody would notice if
+//! an integer or an amount of money changed, or if a large number became infinite.
 //! So [`check`] refuses such numbers, and [`check_json`] finds them in a whole document and names the field.
 
 use serde_json::Number;
@@ -26,7 +26,7 @@ pub enum Inexact {
         /// The number as it was written.
         written: String,
     },
-    /// The number would be rounded to another whole number, or to another amount.
+    /// Rounding would change an integer or an amount of money.
     #[error("{written} does not fit into 64 bits and would become {kept}: write it as a string, in quotes")]
     Rounded {
         /// The number as it was written.
