@@ -7,6 +7,7 @@ use cloudlysis_delivery::{effect, outbox};
 use cloudlysis_runner::timers;
 
 pub use cloudlysis_consumer::fairness::SLICE_NS;
+pub use cloudlysis_runner::saga::LISTED_SOURCES_MAX;
 
 pub const DEAD_LETTERS_MAX: u64 = 100_000;
 

@@ -190,6 +190,8 @@ const CAUGHT_BY_SEED: &[(InjectedFault, u64)] = &[
     (faults::SAGA_RUN_FORGETS_CALLS, 18),
     (faults::SAGA_ERASURE_KEEPS_RESPONSES, 21),
     (faults::SAGA_ERASURE_SKIPS_CALLS, 31),
+    (faults::SAGA_CHILD_GETS_TYPES, 27),
+    (faults::RUNNER_ERASURE_SKIPS_RECEIVERS, 60),
 ];
 
 const fn mutant(
@@ -452,6 +454,8 @@ pub const MUTANTS: &[Mutant] = &[
     of_generated(faults::PROJECTION_FORGETS_ERASURE, Scenario::Calm, &[invariants::PRJ_1, invariants::PRJ_2]),
     of_generated(faults::SAGA_READ_LACKS_SOURCE, Scenario::Calm, &[invariants::ERS_3]),
     of_generated(faults::SAGA_CHILD_LACKS_SOURCES, Scenario::Calm, &[invariants::ERS_3]),
+    of_generated(faults::SAGA_CHILD_GETS_TYPES, Scenario::Calm, &[invariants::ERS_3]),
+    of_generated(faults::RUNNER_ERASURE_SKIPS_RECEIVERS, Scenario::Calm, &[invariants::ERS_3]),
     of_generated(faults::SAGA_RESULT_LACKS_SOURCES, Scenario::Calm, &[invariants::ERS_3]),
     of_generated(faults::RUNNER_FORGETS_VERSIONS, Scenario::Calm, &[invariants::SAGA_26]),
     of_generated(faults::SWEEP_LEAVES_HISTORIES, Scenario::Calm, &[invariants::ERS_1]),

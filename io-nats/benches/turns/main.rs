@@ -248,6 +248,7 @@ fn config(app: &App) -> Config {
         schedule_limits: timers::Limits { fired_max: 256, clock_check_ms_max: 1_000, settle_ms: 25 },
         retention_ms: 3_600_000,
         dead_letters_max: 1_000,
+        listed_sources_max: cloudlysis_core::defaults::LISTED_SOURCES_MAX,
         gas_max: cloudlysis_core::program::GAS_MAX_DEFAULT,
         fairness: fairness::Limits::default(),
         seed: 7,

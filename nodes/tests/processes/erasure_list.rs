@@ -38,17 +38,23 @@ pub(crate) async fn a_claim_that_follows_its_erasure_is_deleted(world: World) {
     let claim = first.ok().flatten().expect("the claim");
 
     assert_eq!(erase(&world, &node, &[]).await.1["clean"], true);
-    broker.publish(claim.subject, &Headers::default(), claim.payload).await;
-    assert_eq!(holders_of_claims(&node).await, ["anna"]);
 
-    node.kill();
-    node.restart().await;
-    node.ready().await;
-    eventually("the claim is deleted", async || {
-        let holders = holders_of_claims(&node).await;
-        if holders.is_empty() { Ok(()) } else { Err(format!("{holders:?}")) }
-    })
-    .await;
+    // Without a restart, the node stands for another one that has kept running.
+    for restarts in [false, true] {
+        let stored = broker.publish(claim.subject.clone(), &Headers::default(), claim.payload.clone()).await;
+        assert!(matches!(stored, cloudlysis_core::Outcome::Done(_)), "{stored:?}");
+        if restarts {
+            node.kill();
+            node.restart().await;
+            node.ready().await;
+        }
+
+        eventually("the claim is deleted", async || {
+            let holders = holders_of_claims(&node).await;
+            if holders.is_empty() { Ok(()) } else { Err(format!("{holders:?}")) }
+        })
+        .await;
+    }
 }
 
 pub(crate) async fn a_saved_list_erases_again_what_a_restore_has_brought_back(mut world: World) {

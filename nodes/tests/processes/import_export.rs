@@ -166,6 +166,11 @@ async fn rejected_rows_are_corrected_and_imported() {
     assert_eq!(counts(&bank.import(rejects, &[]).await.1), [0, 3, 0]);
     assert_eq!(counts(&bank.import(rejects, &["--id", "june"]).await.1), [2, 0, 1]);
 
+    // The original knows what became of its rows.
+    let (_, summary, log) = bank.import(&file, &[]).await;
+    assert_eq!(counts(&summary), [0, 2, 2], "{log}");
+    assert!(log.contains("line 5: command_id_reused"), "{log}");
+
     let ambiguous = bank.write("june.csv", "id;amount\nd;1\nd;1,234\n");
     for (extra, message) in [
         (&[][..], "line 3, column `amount`: `1,234` is ambiguous"),

@@ -55,7 +55,7 @@ impl Marked {
         // The rows of a tenant that has left are removed table by table.
         for (key, email) in self.0.iter().filter(|(key, _)| !logs.departed.contains(&key.tenant)) {
             if is_reported_clean(&turn.rows, key).map_err(|halt| unreadable(&halt))?
-                && let Some(row) = settled_row_with(&turn.rows, email).map_err(|halt| unreadable(&halt))?
+                && let Some(row) = row_with(&turn.rows, email).map_err(|halt| unreadable(&halt))?
             {
                 return Err(Violation::new(
                     invariants::ERS_3,
@@ -169,12 +169,6 @@ fn event_with(end: &End<'_>, text: &str) -> Result<Option<u64>, Violation> {
 /// The table and the key of a row that has this text.
 fn row_with(store: &dyn ReadTxn, text: &str) -> Result<Option<String>, Halt> {
     Ok(rows_with(store, &|row| row.contains(text))?.first().map(describe))
-}
-
-/// The same without the outbox. It repeats an effect whose acknowledgement was lost, and the report names that.
-fn settled_row_with(store: &dyn ReadTxn, text: &str) -> Result<Option<String>, Halt> {
-    let rows = rows_with(store, &|row| row.contains(text))?;
-    Ok(rows.iter().find(|(table, _)| *table != Table::Outbox).map(describe))
 }
 
 fn describe((table, key): &(Table, Vec<u8>)) -> String {

@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 const READ_EVERY: Duration = Duration::from_secs(1);
 /// The same while there is something to do.
 const BUSY_PAUSE: Duration = Duration::from_millis(250);
-/// The interval at which old announcements are removed, and late claims are looked for.
+/// The interval at which old announcements are removed.
 const CLEAN_EVERY: Duration = Duration::from_secs(600);
 /// The interval at which the age of unfinished erasures is measured.
 const MEASURE_EVERY: Duration = Duration::from_secs(5);
@@ -41,7 +41,7 @@ pub async fn follow(aggregates: Aggregates, inputs: mpsc::WeakSender<Input>) {
         inputs,
         idle_at: None,
         cleaned_at: None,
-        claims_checked: [0; 2],
+        claims_watched: 0,
     };
     let mut failures = Failures::default();
     while follower.inputs.strong_count() > 0 {
@@ -112,8 +112,8 @@ struct Follower {
     /// The revision of the bucket at which nothing was left to do.
     idle_at: Option<u64>,
     cleaned_at: Option<Instant>,
-    /// The last announcement in each of the last two searches for late claims.
-    claims_checked: [u64; 2],
+    /// The revision of the last announcement whose aggregates `claims` watches.
+    claims_watched: u64,
 }
 
 impl Follower {
@@ -122,8 +122,10 @@ impl Follower {
         let revision = self.erasures.revision().await?;
         if revision.is_some() && self.cleaned_at.is_none_or(|at| at.elapsed() >= CLEAN_EVERY) {
             self.cleaned_at = Some(Instant::now());
-            self.request_late_claims().await?;
             self.erasures.remove_old_announcements().await?;
+        }
+        if let Some(last) = revision {
+            self.request_late_claims(last).await?;
         }
         let Some(last) = revision.filter(|_| revision != self.idle_at) else { return Ok(false) };
 
@@ -138,22 +140,25 @@ impl Follower {
     }
 
     /// Requests the deletion again where a claim has followed it. The node that appends such a claim does that itself, unless it
-    /// crashes first. Each announcement is checked twice, so the second time is long after the last command of its aggregates.
-    async fn request_late_claims(&mut self) -> Result<(), ErasureError> {
-        let [mut after, last_checked] = self.claims_checked;
-        while let Some((revision, announced)) = self.erasures.announced_after(after).await? {
-            after = revision;
-            self.claims.update_to_end(&self.aggregates.broker).await?;
-
-            for erased in announced {
-                let Some(holder) = key_of(&erased) else { continue };
-                if !self.claims.claims_of(&holder, &self.aggregates).await?.is_empty() {
-                    self.erasures.request(&erased.subject).await?;
-                }
-            }
+    /// crashes first.
+    async fn request_late_claims(&mut self, last_revision: u64) -> Result<(), ErasureError> {
+        // A bucket that was replaced counts its revisions from the beginning.
+        if self.claims_watched > last_revision {
+            self.claims_watched = 0;
+        }
+        while self.idle_at != Some(last_revision)
+            && let Some((revision, announced)) = self.erasures.announced_after(self.claims_watched).await?
+        {
+            announced.iter().filter_map(key_of).for_each(|holder| self.claims.watch(holder));
+            self.claims_watched = revision;
         }
 
-        self.claims_checked = [last_checked, after.max(last_checked)];
+        for AggregateKey { tenant, kind, id } in self.claims.late_holders(&self.aggregates).await? {
+            let subject = Route::Aggregate { tenant, kind, id }.subject().to_string();
+            if !self.erasures.is_requested(&subject).await? {
+                self.erasures.request(&subject).await?;
+            }
+        }
         Ok(())
     }
 

@@ -6,8 +6,10 @@
 //! | the command, the aggregate and the payload, but not the line or the file | an edited or sorted file repeats no row |
 //! | the [`plain`] form of its strings | a file that a spreadsheet has saved again repeats no row |
 //! | the number of equal rows before it | two equal rows are two commands |
-//! | the key of a row in a file of rejected rows | it is not taken for an accepted row that is equal, and a refusal is decided again |
 //! | the id of the import | the user can send the same rows again |
+//!
+//! A row in a file of rejected rows is another attempt at its original: it has the id of that, and a suffix. An aggregate decides
+//! each attempt, and carries out only one. A key of another import, or one that the user has copied, is only part of the content.
 //!
 //! Changing this derivation would double the rows of an import that continues after an upgrade. Earlier releases derived it
 //! from the strings as they are written. So a row that is not plain also knows its earlier id.
@@ -30,14 +32,20 @@ const SLOT_BYTES: usize = 24;
 /// The start of the key of a row that was rejected only for its position.
 const UNSENT: &str = "unsent-";
 
+/// Ends each key in a file of rejected rows. It stands for the command, and for the id of the import.
+fn tag(options: &Options) -> String {
+    format!("~{:08x}", hash([options.import_id.as_str(), &options.command]) as u32)
+}
+
 /// Gives rows their command ids.
 pub(crate) struct Identities {
     schema: Schema,
     command: String,
     import_id: String,
+    pub(crate) tag: String,
     /// The rows so far.
     counts: Counts,
-    /// All rows.
+    /// All rows, and the originals of rejected ones.
     in_file: Counts,
 }
 
@@ -48,14 +56,17 @@ impl Identities {
             schema: schema.clone(),
             command: options.command.clone(),
             import_id: options.import_id.clone(),
+            tag: tag(options),
             counts: Counts::new(2 * rows)?,
-            in_file: Counts::new(rows)?,
+            in_file: Counts::new(2 * rows)?,
         })
     }
 
     /// Gives the next row its command id, and its other readings theirs. `row.key` is still the key that the file has for it.
     pub(crate) fn assign(&mut self, row: &mut Row) -> io::Result<()> {
         let readings = std::mem::take(&mut row.other_readings);
+        let original = self.original_of(row);
+        row.key.truncate(untagged(&row.key).len());
         if let Some(key) = self.reserved_key(row) {
             row.key = key;
             return Ok(());
@@ -81,13 +92,32 @@ impl Identities {
             }
         }
 
-        row.key = key(plain, count);
+        let key_in_file = std::mem::replace(&mut row.key, key(plain, count));
+        if let Some(original) = original {
+            let attempt = original.attempt(&key_in_file, row);
+            if self.in_file.get(original.identity)? == 1 {
+                row.other_keys.push(std::mem::replace(&mut row.key, attempt));
+            } else if count == 1 {
+                row.other_keys.push(attempt);
+            }
+        }
+
         row.equals = (self.in_file.get(plain)? > 1).then_some(plain);
         if row.may_be_total && row.command.is_ok() {
             row.key.insert_str(0, UNSENT);
             row.command = Err("it has the sums of the rows above it, so it may be a total: remove the row. If it is none, import the rejected rows, or add --as-written".to_owned());
         }
         Ok(())
+    }
+
+    /// The row of this import that the key of a row names.
+    fn original_of(&self, row: &Row) -> Option<Original> {
+        let key = row.key.strip_suffix(&self.tag)?;
+        let mut parts = key.strip_prefix(UNSENT).unwrap_or(key).strip_prefix("import-")?.split('-');
+        let key = self::key(u128::from_str_radix(parts.next()?, 16).ok()?, parts.next()?.parse().ok()?);
+
+        let aggregate = row.command.as_ref().map_or("", |command| &command.id);
+        Some(Original { identity: hash([aggregate, &key]), key })
     }
 
     /// The identities of the rows from which a spreadsheet with other settings may have made this one.
@@ -99,7 +129,7 @@ impl Identities {
         let mut identities = BTreeSet::new();
         for locale in locales {
             let plain = plain::of(&command.payload, &schema, locale);
-            let mut originals = plain::with_points(&plain, &schema);
+            let mut originals = plain::with_other_marks(&plain, &schema);
             originals.extend(may_vary.then_some(plain));
             identities
                 .extend(originals.into_iter().map(|payload| self.of_payload(key_in_file, command, payload)));
@@ -124,6 +154,9 @@ impl Identities {
 
     /// Notes a row before the import begins.
     pub(crate) fn note(&mut self, row: &Row) -> io::Result<()> {
+        if let Some(original) = self.original_of(row) {
+            self.in_file.add(original.identity)?;
+        }
         self.in_file.add(self.of_row(row).plain).map(drop)
     }
 
@@ -151,8 +184,29 @@ impl Identities {
     }
 
     fn of_content(&self, key_in_file: &str, content: u128) -> u128 {
-        hash([self.import_id.as_str(), &self.command, key_in_file, &format!("{content:032x}")])
+        hash([self.import_id.as_str(), &self.command, untagged(key_in_file), &format!("{content:032x}")])
     }
+}
+
+/// The row of which a rejected row is another attempt.
+struct Original {
+    key: String,
+    /// Stands for that key in one aggregate.
+    identity: u128,
+}
+
+impl Original {
+    /// The command id of an attempt. It is new for each file of rejected rows, and for each correction.
+    fn attempt(&self, key_in_file: &str, row: &Row) -> String {
+        let payload = row.command.as_ref().map(|command| command.payload.to_string()).unwrap_or_default();
+        format!("{}-{:016x}", self.key, hash([key_in_file, &payload]) as u64)
+    }
+}
+
+/// A key without its [`tag`], as earlier releases have written it.
+fn untagged(key: &str) -> &str {
+    let is_own = key.strip_prefix(UNSENT).unwrap_or(key).starts_with("import-");
+    key.rsplit_once('~').filter(|_| is_own).map_or(key, |(key, _)| key)
 }
 
 /// The identity of a row with its strings as they are written, and in their plain form.

@@ -9,12 +9,19 @@ use crate::{dates, numbers, values};
 use jiff::civil::{DateTime, Time};
 use serde_json::Value;
 
-/// The most strings of a row for which [`with_points`] tries every combination. Each one costs a request.
+/// The most strings of a row for which [`with_other_marks`] tries every combination. Each one costs a request.
 const COMBINED_MAX: u32 = 3;
 
 /// How a string such as `1,234` or `01/02/2024` is read.
 #[derive(Clone, Copy)]
-pub(crate) struct Locale(DecimalMark, Dates);
+pub(crate) struct Locale(DecimalMark, Dates, Release);
+
+/// Earlier releases have kept `5%` and `31 Jan 24` as they are.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Release {
+    Current,
+    Earlier,
+}
 
 /// `01/02/2024` can be two days, so it has a plain form of its own.
 #[derive(Clone, Copy)]
@@ -28,13 +35,15 @@ enum Dates {
 
 impl Locale {
     /// The id of a row derives from this one.
-    pub(crate) const FIRST: Self = Self(DecimalMark::Point, Dates::Kept);
+    pub(crate) const FIRST: Self = Self(DecimalMark::Point, Dates::Kept, Release::Current);
+    const EARLIER: Self = Self(DecimalMark::Point, Dates::Kept, Release::Earlier);
 
     pub(crate) fn all() -> impl Iterator<Item = Self> {
         let changed = values::ORDERS
             .into_iter()
             .flat_map(|order| [Dates::WereCertain(order), Dates::WereAmbiguous(order)]);
-        changed.chain([Dates::Kept]).flat_map(|dates| numbers::MARKS.map(|mark| Self(mark, dates)))
+        let with_marks = |dates| numbers::MARKS.map(|mark| Self(mark, dates, Release::Current));
+        changed.chain([Dates::Kept]).flat_map(with_marks).chain([Self::EARLIER])
     }
 }
 
@@ -55,11 +64,11 @@ pub(crate) fn of(value: &Value, schema: &Part<'_>, locale: Locale) -> Value {
     }
 }
 
-/// The payloads from which a spreadsheet may have made this one: `1234` was `1.234`, if the point separates thousands there.
-pub(crate) fn with_points(payload: &Value, schema: &Part<'_>) -> Vec<Value> {
-    let count = add_points(&mut payload.clone(), schema, &mut std::iter::empty());
+/// The payloads from which a spreadsheet with the other decimal mark may have made this one: `1234` was `1.234`, and `1.5` was `1,500`.
+pub(crate) fn with_other_marks(payload: &Value, schema: &Part<'_>) -> Vec<Value> {
+    let count = change_marks(&mut payload.clone(), schema, &mut std::iter::empty());
 
-    // Each bit says whether one string gets a point. With more strings, only one of them does, or all.
+    // Each bit says whether one string is changed. With more strings, only one of them is, or all.
     let choices = if count <= COMBINED_MAX {
         Vec::from_iter(1..1_u64 << count)
     } else {
@@ -67,38 +76,58 @@ pub(crate) fn with_points(payload: &Value, schema: &Part<'_>) -> Vec<Value> {
     };
     let changed = |choice: u64| {
         let mut original = payload.clone();
-        add_points(&mut original, schema, &mut (0..u64::BITS).map(|nth| choice >> nth & 1 == 1));
+        change_marks(&mut original, schema, &mut (0..u64::BITS).map(|nth| choice >> nth & 1 == 1));
         original
     };
     choices.into_iter().map(changed).collect()
 }
 
-/// Gives each string of four to six digits a point, if the next choice says so. Returns the number of such strings.
-fn add_points(value: &mut Value, schema: &Part<'_>, choices: &mut dyn Iterator<Item = bool>) -> u32 {
+/// Changes each string that has an [`other_number`], if the next choice says so. Returns the number of such strings.
+fn change_marks(value: &mut Value, schema: &Part<'_>, choices: &mut dyn Iterator<Item = bool>) -> u32 {
     match value {
         Value::String(text) => {
-            let digits = text.strip_prefix('-').unwrap_or(text);
-            let is_integer = digits.bytes().all(|byte| byte.is_ascii_digit()) && !digits.starts_with('0');
-            let may_have_had_point =
-                is_integer && (4..=6).contains(&digits.len()) && schema.kind() != Some(Kind::Decimal);
-            if may_have_had_point && choices.next() == Some(true) {
-                text.insert(text.len() - 3, '.');
+            let Some(other) = other_number(text).filter(|_| schema.kind() != Some(Kind::Decimal)) else {
+                return 0;
+            };
+            if choices.next() == Some(true) {
+                *text = other;
             }
-            may_have_had_point.into()
+            1
         }
-        Value::Array(items) => items.iter_mut().map(|item| add_points(item, &schema.items(), choices)).sum(),
+        Value::Array(items) => {
+            items.iter_mut().map(|item| change_marks(item, &schema.items(), choices)).sum()
+        }
         Value::Object(fields) => {
-            fields.iter_mut().map(|(name, field)| add_points(field, &schema.field(name), choices)).sum()
+            fields.iter_mut().map(|(name, field)| change_marks(field, &schema.field(name), choices)).sum()
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => 0,
     }
+}
+
+/// The other value of a plain number, if it was written with one separator before its last three digits.
+fn other_number(plain: &str) -> Option<String> {
+    let unsigned = plain.strip_prefix('-').unwrap_or(plain);
+    let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
+    let exponent = match (whole.len(), fraction.len()) {
+        _ if whole.starts_with('0') || !numbers::is_plain(plain) => return None,
+        (4..=6, 0) => -3,
+        (1..=3, 0..=2) => 3,
+        _ => return None,
+    };
+    scaled(plain, exponent)
+}
+
+/// A plain number, multiplied by a power of ten.
+fn scaled(plain: &str, exponent: i8) -> Option<String> {
+    number(&format!("{plain}e{exponent}"), DecimalMark::Point)
 }
 
 /// Whether its plain form may depend on the locale.
 pub(crate) fn may_vary(value: &Value) -> bool {
     match value {
         Value::String(text) => {
-            date(text, Dates::Kept).is_some()
+            date(text, Dates::Kept, Release::Current).is_some()
+                || text.ends_with('%')
                 || number(text, DecimalMark::Point) != number(text, DecimalMark::Comma)
         }
         Value::Array(items) => items.iter().any(may_vary),
@@ -108,16 +137,17 @@ pub(crate) fn may_vary(value: &Value) -> bool {
 }
 
 /// `None` if a spreadsheet would leave it as it is.
-fn of_string(text: &str, Locale(mark, reading): Locale) -> Option<String> {
+fn of_string(text: &str, Locale(mark, reading, release): Locale) -> Option<String> {
     if let Some(share) = text.strip_suffix('%') {
-        return Some(format!("{}%", number(share.trim_end(), mark)?));
+        let percent = number(share.trim_end(), mark)?;
+        return if release == Release::Earlier { Some(format!("{percent}%")) } else { scaled(&percent, -2) };
     }
 
     // Short words such as `no` stay text in a spreadsheet.
     let boolean = || Some(values::boolean(text).ok().filter(|_| text.len() > 3)?.to_string());
     number(text, mark)
         .or_else(boolean)
-        .or_else(|| date(text, reading))
+        .or_else(|| date(text, reading, release))
         .or_else(|| Some(dates::time(text)?.to_string()))
 }
 
@@ -127,8 +157,9 @@ fn number(text: &str, preferred: DecimalMark) -> Option<String> {
     Some(numbers::without_last_zeros(&plain).to_owned())
 }
 
-fn date(text: &str, reading: Dates) -> Option<String> {
-    let parse = |order| dates::parse(text, order).or_else(|| dates::parse(&with_century(text)?, order));
+fn date(text: &str, reading: Dates, release: Release) -> Option<String> {
+    let parse =
+        |order| dates::parse(text, order).or_else(|| dates::parse(&with_century(text, release)?, order));
     let month_first = parse(DateOrder::MonthFirst).filter(|_| dates::separator(text) != '.');
     let time = parse(DateOrder::DayFirst).or(month_first)?;
     let is_ambiguous = month_first.is_some_and(|other| other != time);
@@ -155,9 +186,14 @@ fn with_slashes(time: DateTime, order: DateOrder) -> String {
 }
 
 /// `1/31/2024 9:00` for `1/31/24 9:00`. As in spreadsheets, the years are 1930 to 2029.
-fn with_century(text: &str) -> Option<String> {
-    let end = text.find(' ').unwrap_or(text.len());
-    let start = text[..end].rfind(['/', '.', '-'])? + 1;
+fn with_century(text: &str, release: Release) -> Option<String> {
+    let end = match (release, text.split_once(':')) {
+        (Release::Earlier, _) => text.find(' ').unwrap_or(text.len()),
+        (Release::Current, Some((before_colon, _))) => before_colon.rsplit_once(' ')?.0.trim_end().len(),
+        (Release::Current, None) => text.len(),
+    };
+
+    let start = text[..end].rfind(['/', '.', '-', ' '])? + 1;
     let century = if &text[start..end] < "30" { "20" } else { "19" };
     Some(format!("{}{century}{}", &text[..start], &text[start..]))
 }

@@ -9,7 +9,11 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
-pub struct Rejects(Form);
+pub struct Rejects {
+    form: Form,
+    /// Ends each key.
+    tag: String,
+}
 
 enum Form {
     /// `replaced` are the positions of the reason and the key, if the original is such a file itself.
@@ -22,13 +26,14 @@ enum Form {
 }
 
 impl Rejects {
-    pub(crate) fn of_table(Table { header, columns, .. }: &Table) -> Self {
+    pub(crate) fn of_table(Table { header, columns, .. }: &Table, tag: String) -> Self {
         let replaced = [columns.reason, columns.key];
-        Self(Form::Table { delimiter: header.delimiter.into(), names: columns.names.clone(), replaced })
+        let form = Form::Table { delimiter: header.delimiter.into(), names: columns.names.clone(), replaced };
+        Self { form, tag }
     }
 
-    pub(crate) const fn of_lines() -> Self {
-        Self(Form::Lines)
+    pub(crate) const fn of_lines(tag: String) -> Self {
+        Self { form: Form::Lines, tag }
     }
 
     /// Whether a file with this start is one of rejected rows.
@@ -40,7 +45,7 @@ impl Rejects {
     /// The text before the first row. With the byte order mark, Excel recognises UTF-8.
     #[must_use]
     pub fn header(&self) -> String {
-        match &self.0 {
+        match &self.form {
             Form::Table { delimiter, names, replaced } => {
                 format!("\u{feff}{}", table_row([REASON_COLUMN, KEY_COLUMN], names, *replaced, *delimiter))
             }
@@ -52,11 +57,13 @@ impl Rejects {
     #[must_use]
     pub fn row(&self, row: &Row, reason: &str) -> String {
         let reason = format!("line {}: {reason}", row.line);
-        match &self.0 {
+        let key = if row.key.is_empty() { String::new() } else { format!("{}{}", row.key, self.tag) };
+
+        match &self.form {
             Form::Table { delimiter, replaced, .. } => {
-                table_row([&protected(&reason), &row.key], &row.cells, *replaced, *delimiter)
+                table_row([&protected(&reason), &key], &row.cells, *replaced, *delimiter)
             }
-            Form::Lines => json_line(&reason, &row.key, &row.cells[0]),
+            Form::Lines => json_line(&reason, &key, &row.cells[0]),
         }
     }
 }

@@ -265,6 +265,12 @@ fn a_string_that_a_spreadsheet_has_saved_again_knows_the_id_of_its_original() {
         ("-1.234", "-1234"),
         ("1.234", "1.234,00"),
         ("5%", "5.00%"),
+        ("0.05", "5%"),
+        ("12,5 %", "0.125"),
+        ("1,500", "1,5"),
+        ("1,000", "1"),
+        ("2024-01-31", "31 Jan 24"),
+        ("Jan 31, 24 14:05", "31.01.2024 14:05"),
         ("9:05", "09:05:00 AM"),
         ("2024-01-02", "02.01.2024"),
         ("2024-01-02", "1/2/2024"),
@@ -287,6 +293,46 @@ fn a_number_that_has_lost_its_point_is_recognised_beside_a_postal_code() {
 
     let row = |cells| rows(&format!("id;note;barcode\nx;{cells}"), &Options::default()).remove(0);
     assert!(row("1234;01/02/2024").other_keys.contains(&row("1.234;2024-02-01").key));
+    assert!(row("1234;1,5").other_keys.contains(&row("1.234;1,500").key));
+}
+
+#[test]
+fn a_row_knows_the_id_that_an_earlier_release_gave_it() {
+    let row = rows("id;note;barcode\nx;5.0%;TRUE\nx;31 Jan 24;TRUE", &Options::default());
+    assert!(
+        row[0].other_keys.contains(&"import-be619c1cd57dec22098654f035da0a49-1".to_owned()),
+        "{:?}",
+        row[0].other_keys
+    );
+    assert!(
+        row[1].other_keys.contains(&"import-464c6d6f282d8859ae92724b56d8e865-1".to_owned()),
+        "{:?}",
+        row[1].other_keys
+    );
+}
+
+#[test]
+fn a_rejected_row_is_an_attempt_at_its_original_unless_its_key_is_copied_or_of_another_import() {
+    let file = "id,qty\na,1O";
+    let original = rows(file, &Options::default()).remove(0);
+    let rejects = open(file, &Options::default()).expect("a file").rejects();
+    let corrected = |qty| rejects.row(&original, "why").replace("1O", qty);
+    let is_attempt = |key: &String| key.starts_with(&format!("{}-", original.key));
+
+    let one = rejects.header() + &corrected("10");
+    let attempt = rows(&one, &Options::default()).remove(0);
+    assert!(is_attempt(&attempt.key));
+
+    let (before_tag, tag) = one.split_once('~').expect("a tag");
+    let of_earlier_release = first_key(&format!("{before_tag}{}", &tag[8..]));
+    assert!(attempt.other_keys.contains(&of_earlier_release));
+
+    let june = Options { import_id: "june".to_owned(), ..Options::default() };
+    assert!(!is_attempt(&rows(&one, &june)[0].key));
+
+    for half in rows(&(rejects.header() + &corrected("4") + &corrected("6")), &Options::default()) {
+        assert!(!is_attempt(&half.key) && half.other_keys.iter().any(is_attempt));
+    }
 }
 
 #[test]

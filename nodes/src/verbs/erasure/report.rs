@@ -19,7 +19,7 @@ const UNCHECKED: [&str; 14] = [
     "ids, and the views, tables, sagas and aggregates that have copied it under another id: `cloudlysis simulate` finds those of personal fields",
     "the views in other replicas and in sinks, if they have lag, dead letters or versions that do not serve: `cloudlysis view ls` at each one",
     "tables and mirrors that only an earlier release has written",
-    "signals, effects and results in the workflow streams, on their way there, and in runners with `--mode effect`, until they expire",
+    "signals, effects and results in the workflow streams, and in runners with `--mode effect`, until they expire",
     "parked effects of removed sagas that an earlier release had started: `cloudlysis effect ls --stage parked`",
     "sagas that an earlier release has started, unless their history has one of its events",
     "without `personal`: errors of programs, responses of earlier runs, and sagas that have only sent it commands",

@@ -77,8 +77,8 @@ impl Report {
                 row.key.clear();
                 self.reject(
                     &row,
-                    "command_id_reused: this row may have been sent before in another notation, such as 007 for 7; \
-                     if the events of its aggregate lack it, import it with a new --id",
+                    "command_id_reused: this row may have been sent before in another form: corrected in a file of rejected rows, \
+                     or in another notation, such as 007 for 7; if the events of its aggregate lack it, import it with a new --id",
                 )?;
             }
         }

@@ -30,7 +30,7 @@ pub(super) enum Outcome {
     /// In a dry run: the row matches the schema.
     Valid,
     Rejected(String),
-    /// An earlier import has sent the row in another notation. It may have been accepted or refused.
+    /// An earlier import has sent the row in another notation, or with a correction. It may have been accepted or refused.
     SentInOtherForm,
 }
 

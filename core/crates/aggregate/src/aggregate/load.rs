@@ -217,6 +217,10 @@ impl Aggregate {
         if key.is_claim() {
             record.version = record.version.max(decoded.version.saturating_sub(1));
         }
+        if message.headers.get(COMMAND_FINGERPRINT).is_some() {
+            record.pass_conflict(decoded.version);
+        }
+
         match record.position_of(&decoded) {
             Position::Next => {}
             Position::AfterGap(gap) if self.config.faults.has(faults::AGGREGATE_SKIPS_GAP) => {

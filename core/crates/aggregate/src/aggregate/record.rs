@@ -207,6 +207,23 @@ impl Record {
         self.tip().last_seq = seq;
     }
 
+    /// Drops a conflict that a node has passed: it has appended a message with this version after it. Earlier releases took a
+    /// repetition with more events for a copy, and the commands that they accepted afterwards must stay.
+    pub(super) fn pass_conflict(&mut self, own_version: u64) {
+        let version = self.version;
+        let was_passed = |AfterGaps { gaps, record, .. }: &AfterGaps| {
+            let has_later_events = gaps.iter().all(|gap| gap.to < record.version);
+            own_version == version + 1
+                && own_version <= record.version
+                && !has_later_events
+                && gaps.iter().all(|gap| gap.from <= version)
+        };
+
+        if let Some(after_gaps) = self.behind.take_if(|after_gaps| was_passed(after_gaps)) {
+            *self = Self { version, ..after_gaps.record };
+        }
+    }
+
     /// An operator accepts gaps. If these are all gaps of the record, it continues after them.
     pub(super) fn accept(&mut self, accepted: &GapsAccepted) -> AcceptedGaps {
         let missing = self.behind.as_ref().map_or(&[][..], |after_gaps| after_gaps.gaps.as_slice());

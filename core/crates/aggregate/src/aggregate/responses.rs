@@ -8,6 +8,9 @@
 //!
 //! So does a row of an import, whose id is a hash of that row. Otherwise an import with another API key would book it twice. With
 //! another payload, it may be the same row in another notation, so it is refused as a reused id.
+//!
+//! A rejected row is sent again with a suffix after its id. Each suffix has its own refusal, so the row is decided again. But all
+//! share the row of the accepted command, so only one of them is carried out.
 
 use super::{AggregateKey, keys};
 use cloudlysis_machine::cx::Cx;
@@ -34,7 +37,13 @@ pub(super) fn second_key(id: &CommandId, caller: Option<&str>) -> Option<Command
     client(id, caller).map(|caller| id.for_caller(caller))
 }
 
-/// Whether an id has the form `import-HASH-COUNT`.
+/// `import-HASH-COUNT` for `import-HASH-COUNT-ATTEMPT`.
+fn without_attempt(id: &CommandId) -> Option<CommandId> {
+    let (end, _) = id.as_str().match_indices('-').nth(2).filter(|_| is_of_import(id))?;
+    CommandId::parse(&id.as_str()[..end]).ok()
+}
+
+/// Whether an id begins with `import-HASH-`.
 pub(super) fn is_of_import(id: &CommandId) -> bool {
     let hash = id.as_str().strip_prefix("import-").and_then(|rest| rest.split_once('-'));
     hash.is_some_and(|(hash, _)| hash.len() == 32 && hash.bytes().all(|digit| digit.is_ascii_hexdigit()))
@@ -102,8 +111,13 @@ impl CommandRow {
         command: &CommandId,
         txn: &dyn ReadTxn,
     ) -> Result<Option<Self>, Halt> {
-        let row = txn.get(Table::Command, &keys::command(&key.tenant, &key.kind, &key.id, command))?;
-        row.map(Self::decode).transpose()
+        // A node of an earlier release has stored an attempt under its whole id.
+        for id in [Some(command), without_attempt(command).as_ref()].into_iter().flatten() {
+            if let Some(row) = txn.get(Table::Command, &keys::command(&key.tenant, &key.kind, &key.id, id))? {
+                return Self::decode(row).map(Some);
+            }
+        }
+        Ok(None)
     }
 
     /// The row that a command repeats; `None` if its id is new for its caller.
@@ -138,7 +152,7 @@ impl CommandRow {
     ) -> Result<(), Halt> {
         self.caller = client(id, self.caller.as_deref()).map(str::to_owned);
 
-        let mut id = id.clone();
+        let mut id = without_attempt(id).unwrap_or_else(|| id.clone());
         if let Some(second) = second_key(&id, self.caller.as_deref()) {
             let first_seq =
                 Self::read(key, &id, cx.txn())?.map(|first| first.seq).or_else(|| earlier.get(&id).copied());

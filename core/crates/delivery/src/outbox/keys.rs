@@ -16,6 +16,11 @@ pub fn outbox(tenant: &TenantId, position: u64) -> Vec<u8> {
     key
 }
 
+/// The common prefix of the entries of a tenant.
+pub(super) fn of_tenant(tenant: &TenantId) -> Vec<u8> {
+    [tenant.token().as_bytes(), b":"].concat()
+}
+
 /// The tenant's token and the position of an outbox entry; `None` if the key is not one of an outbox entry.
 #[must_use]
 pub fn parse_outbox(key: &[u8]) -> Option<(&str, u64)> {

@@ -57,6 +57,7 @@ mod given_up;
 pub mod keys;
 pub mod registry;
 mod relay;
+mod repeats;
 #[cfg(test)]
 pub(crate) mod tests;
 mod waiting;
@@ -65,6 +66,7 @@ pub use cloudlysis_manifest::program::contract::{CommandAccepted, CommandRefused
 pub use delays::{SendDelay, SendDelays, SendError};
 pub use entry::{Body, Destination, Entry, Origin, Row, Target, WorkRef, instance_of_lane, lane_of_instance};
 pub use given_up::{COMMAND_FAILED, GivenUp};
+pub use repeats::{last_position, may_repeat_message};
 
 use cloudlysis_consumer::consumer::MessageFingerprint;
 use cloudlysis_machine::attempts::Attempts;

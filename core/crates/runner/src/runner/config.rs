@@ -42,6 +42,8 @@ pub struct Config {
     pub retention_ms: u64,
     /// Gas limit of one program run.
     pub gas_max: u64,
+    /// The most sources in the row of an instance: at most [`LISTED_SOURCES_MAX`](crate::saga::LISTED_SOURCES_MAX).
+    pub listed_sources_max: usize,
     /// How much one tenant can delay others.
     pub fairness: fairness::Limits,
     /// For the jitter of the pauses.

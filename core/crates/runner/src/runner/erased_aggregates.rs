@@ -23,6 +23,7 @@ use super::registry::faults;
 use super::route::correlate::deliver_stored_to_saga;
 use crate::runner::Cx;
 use crate::saga::index::lookup::{Found, Lookup};
+use crate::saga::instance::source_rows;
 use crate::saga::instance::sources::{Source, Sources};
 use crate::saga::recovery::erase_kept_messages;
 use crate::saga::store::{compressed, earlier_runs, erase};
@@ -244,9 +245,9 @@ impl Pass {
     }
 
     /// Its aggregates of these types.
-    fn of_types(&self, tenant: &TenantId, types: &[Name]) -> Vec<Source> {
+    fn of_types<'t>(&self, tenant: &TenantId, types: impl IntoIterator<Item = &'t Name>) -> Vec<Source> {
         let mut found = Vec::new();
-        for prefix in types.iter().map(|kind| keys::erased_of_type(tenant, kind)) {
+        for prefix in types.into_iter().map(|kind| keys::erased_of_type(tenant, kind)) {
             let keys = self.aggregates.range(prefix.clone()..).take_while(|key| key.starts_with(&prefix));
             found.extend(
                 keys.filter_map(|key| parse_named(keys::ERASED, key)).map(|(_, kind, id)| (kind, id)),
@@ -255,10 +256,19 @@ impl Pass {
         found
     }
 
-    /// Its aggregates among these sources, without those in rows.
-    fn among(&self, tenant: &TenantId, sources: &Sources) -> Vec<Source> {
-        let listed = sources.ids().filter(|source| self.is_erased(tenant, source)).cloned();
-        listed.chain(self.of_types(tenant, &sources.types)).collect()
+    /// Its aggregates among these sources.
+    fn among(&self, tenant: &TenantId, sources: &Sources, txn: &dyn ReadTxn) -> Result<Vec<Source>> {
+        let mut found = self.of_types(tenant, &sources.types);
+        found.extend(sources.ids().filter(|source| self.is_erased(tenant, source)).cloned());
+
+        for reference in &sources.references {
+            for source in self.of_types(tenant, &reference.types) {
+                if reference.may_have(tenant, &keys::source_hash(&source), txn)? {
+                    found.push(source);
+                }
+            }
+        }
+        Ok(found)
     }
 
     /// Its aggregates are no longer pending.
@@ -266,7 +276,7 @@ impl Pass {
         for key in &self.aggregates {
             cx.delete(Table::Erasure, key);
             if let Some((tenant, kind, id)) = parse_named(keys::ERASED, key) {
-                Times::note_change(now, &keys::holders(&tenant, &(kind, id)), cx)?;
+                Times::note_change(now, &tenant, &keys::holders(&tenant, &(kind, id)), cx)?;
             }
         }
         Ok(())
@@ -276,16 +286,32 @@ impl Pass {
     fn search_instances(&mut self, now: Now, sagas: &mut Sagas, cx: &mut StoreCx<'_>) -> Result<bool> {
         let mut bytes = 0;
         for _ in 0..ROWS_MAX {
-            let Some((tenant, lookup)) = self.lookups.first() else { return Ok(false) };
-            let Some(Found { position, saga, correlation }) = lookup.next(tenant, &self.after, cx.txn())?
+            let Some((tenant, lookup)) = self.lookups.first().cloned() else { return Ok(false) };
+            let Some(Found { position, saga, correlation }) = lookup.next(&tenant, &self.after, cx.txn())?
             else {
                 self.lookups.pop_first();
                 self.after.clear();
                 continue;
             };
-
-            bytes += self.examine_instance(now, (tenant, &saga, &correlation), sagas, cx)?;
             self.after = position;
+
+            let Some(row) = cx.txn().get(Table::Saga, &keys::saga(&tenant, &saga, &correlation))? else {
+                continue;
+            };
+            let key = (&tenant, &saga, &correlation);
+            let instance = Instance::decode(row)?;
+            self.examine_instance(now, key, &instance, sagas, cx)?;
+
+            // A lookup by type finds each instance with rows. It is sorted before the new lookup, so it stays the first.
+            // Injected fault: the receivers are not looked for.
+            if matches!(lookup, Lookup::Type(_))
+                && self.examine_source_rows(key, &instance, cx)?
+                && !sagas.settings.faults.has(faults::RUNNER_ERASURE_SKIPS_RECEIVERS)
+            {
+                self.lookups.insert((tenant, Lookup::Receivers(saga, correlation)));
+            }
+
+            bytes += compressed::content_bytes(row).unwrap_or(row.len());
             if bytes > BYTES_MAX {
                 break;
             }
@@ -293,38 +319,46 @@ impl Pass {
         Ok(true)
     }
 
-    /// Makes an instance a holder of its erased sources, and removes their earlier results. Returns the size of its row.
+    /// Makes an instance a holder of its erased sources, and removes their earlier results.
     fn examine_instance(
         &self,
         now: Now,
         key: InstanceKey<'_>,
+        instance: &Instance,
         sagas: &mut Sagas,
         cx: &mut StoreCx<'_>,
-    ) -> Result<usize> {
+    ) -> Result<()> {
         let (tenant, saga, correlation) = key;
-        let row_key = keys::saga(tenant, saga, correlation);
-        let Some(row) = cx.txn().get(Table::Saga, &row_key)? else { return Ok(0) };
-        let instance = Instance::decode(row)?;
+        let txn = cx.txn();
 
-        let mut sources = erase::sources(key, &instance, &sagas.definitions, cx.txn())?;
+        let mut sources = erase::sources(key, instance, &sagas.definitions, txn)?;
         if instance.earlier_runs() > 0 {
-            sources.add_all(&earlier_runs::erase(now, key, |run| !self.among(tenant, run).is_empty(), cx)?);
+            let has_erased = |run: &Sources| Ok(!self.among(tenant, run, txn)?.is_empty());
+            sources.add_all(&earlier_runs::erase(now, key, has_erased, cx)?);
         }
+        self.among(tenant, &sources, txn)?.iter().for_each(|source| erase::add_holder(key, source, cx));
 
-        let mut erased = self.among(tenant, &sources);
-        for source in self.of_types(tenant, &sources.in_rows) {
-            if Sources::has_row(&row_key, &source, cx.txn())? {
-                erased.push(source);
-            }
-        }
-        erased.iter().for_each(|source| erase::add_holder(key, source, cx));
-
-        let is_listed = |source: &Source| sources.ids().any(|listed| listed == source);
-        if let Some(unlisted) = erased.iter().find(|source| !instance.status.is_final() && !is_listed(source))
+        if let Some(unlisted) = self.of_types(tenant, &sources.types).first()
+            && !instance.status.is_final()
         {
-            sagas.instances.name_erased(&row_key, unlisted, cx)?;
+            sagas.instances.name_erased(&keys::saga(tenant, saga, correlation), unlisted, cx)?;
         }
-        Ok(compressed::content_bytes(row).unwrap_or(row.len()))
+        Ok(())
+    }
+
+    /// Records which of the sources that an instance has in rows are erased. Returns whether there are any.
+    fn examine_source_rows(
+        &self,
+        (tenant, saga, correlation): InstanceKey<'_>,
+        instance: &Instance,
+        cx: &mut StoreCx<'_>,
+    ) -> Result<bool> {
+        let row_key = keys::saga(tenant, saga, correlation);
+        let mut has_erased = false;
+        for source in self.of_types(tenant, &instance.types_in_rows()) {
+            has_erased |= source_rows::note_erased(&row_key, &source, cx)?;
+        }
+        Ok(has_erased)
     }
 
     /// Reads the next blocked keys. Returns whether there may be more.
@@ -376,7 +410,7 @@ impl Pass {
                 let has_started =
                     cx.txn().get(Table::Saga, &keys::saga(&tenant, &saga, &correlation))?.is_some();
                 if has_started || has_others {
-                    for source in self.among(&tenant, &sources) {
+                    for source in self.among(&tenant, &sources, cx.txn())? {
                         erase::add_holder((&tenant, &saga, &correlation), &source, cx);
                     }
                 }
@@ -393,16 +427,16 @@ impl Pass {
             self.after.clone_from(position);
 
             let key = (tenant, saga, correlation);
-            let is_erased = |source: &Source| keys::holder(key, source) == *position;
+            let hash = keys::source_hash_in(position);
             let is_blocked = DeadLetters::of_instance(cx.txn(), key)?.is_some();
-            if !is_blocked && sagas.instances.erase_source(now, key, &sagas.definitions, is_erased, cx)? {
+            if !is_blocked && sagas.instances.erase_source(now, key, &sagas.definitions, hash, cx)? {
                 cx.delete(Table::Erasure, position);
-                Times::note_change(now, position, cx)?;
+                Times::note_change(now, tenant, position, cx)?;
                 continue;
             }
 
             if erased_at.is_none() {
-                Times::note_change(now, position, cx)?;
+                Times::note_change(now, tenant, position, cx)?;
             }
             let erased_at = erased_at.unwrap_or(now.wall);
             self.held_since = Some(self.held_since.map_or(erased_at, |oldest| oldest.min(erased_at)));

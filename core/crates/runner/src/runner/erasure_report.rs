@@ -5,6 +5,7 @@
 use super::compression::expand_row;
 use crate::saga::instance::sources::Source;
 use crate::saga::keys;
+use cloudlysis_delivery::outbox;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_machine::{Now, ReadTxn, Result, StoreCx, Table, Wall, Write, WriteBatch, json};
 use serde::{Deserialize, Serialize};
@@ -12,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// What a runner still has of an erased aggregate.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Remains {
-    /// Its instances are still searched for.
+    /// Its instances are still searched for, or the outbox may still repeat one of their messages.
     pub is_pending: bool,
     /// The sagas and correlation ids of instances that are open, have a step in flight, or have dead letters.
     pub instances: Vec<(Name, EntityId)>,
@@ -33,6 +34,9 @@ pub struct Holder {
 pub(super) struct Times {
     pub(super) began_at: Wall,
     changed_at: Wall,
+    /// The position of the last entry that the outbox had then for the tenant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    last_entry: Option<u64>,
 }
 
 impl Times {
@@ -43,9 +47,15 @@ impl Times {
     }
 
     /// Records that the runner has worked on an erasure, and asks the store to leave no copies. Both have the same time.
-    pub(super) fn note_change(now: Now, holder: &[u8], cx: &mut StoreCx<'_>) -> Result<()> {
+    pub(super) fn note_change(
+        now: Now,
+        tenant: &TenantId,
+        holder: &[u8],
+        cx: &mut StoreCx<'_>,
+    ) -> Result<()> {
         let began_at = Self::read(holder, cx.txn())?.map_or(now.wall, |times| times.began_at);
-        let times = Self { began_at, changed_at: now.wall };
+        let last_entry = outbox::last_position(cx.txn(), tenant)?;
+        let times = Self { began_at, changed_at: now.wall, last_entry };
 
         cx.put(Table::SagaForgotten, &keys::erasure_times(holder), &json::encode(&times));
         cx.remove_copies(now);
@@ -57,13 +67,19 @@ impl Times {
 pub fn remains(txn: &dyn ReadTxn, tenant: &TenantId, source: &Source, max: usize) -> Result<Remains> {
     let prefix = keys::holders(tenant, source);
     let holders = holders_with(txn, &prefix, b"", max)?.into_iter();
+    let times = Times::read(&prefix, txn)?;
+
+    let mut is_pending = txn.get(Table::Erasure, &keys::erased(tenant, source))?.is_some();
+    if let Some(last_entry) = times.and_then(|times| times.last_entry) {
+        is_pending |= outbox::may_repeat_message(txn, tenant, last_entry)?;
+    }
 
     Ok(Remains {
-        is_pending: txn.get(Table::Erasure, &keys::erased(tenant, source))?.is_some(),
+        is_pending,
         instances: holders
             .map(|Holder { instance: (_, saga, correlation), .. }| (saga, correlation))
             .collect(),
-        changed_at: Times::read(&prefix, txn)?.map(|times| times.changed_at),
+        changed_at: times.map(|times| times.changed_at),
     })
 }
 

@@ -325,6 +325,7 @@ impl Machine for Runner {
             natives: config.natives.clone(),
             dispatch: config.mode.dispatch(),
             gas_max: config.gas_max,
+            listed_sources_max: config.listed_sources_max,
             faults: config.faults,
         };
         let mut sagas = Sagas::recover(&sagas, txn)?;

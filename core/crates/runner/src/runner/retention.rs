@@ -3,7 +3,7 @@
 //! ```text
 //! instance finishes, effect settles ─► indexed by the wall clock ─── retention is over ─► row and index entry removed
 //!                                                 ▲                      │
-//!                                                 └── retention again ───┘ it has dead letters, holds or calls
+//!                                                 └──── indexed again ───┘ it is still needed
 //! ```
 //!
 //! As long as a finished instance is kept, it ignores later messages. As long as a settled effect is kept, the ledger
@@ -14,7 +14,8 @@
 //! The wall clock decides: if it is set forward, rows are removed earlier; if it is set back, later.
 //!
 //! An erasure finds an effect only through its instance. So an instance stays while a call or a command of it is in flight, and
-//! the responses to its calls are removed with it.
+//! the responses to its calls are removed with it. It also stays while another instance refers to its sources. With dead letters
+//! or holds, its retention begins again.
 //!
 //! With an instance, every trace of it is removed. The sequence up to which its saga had read the events is recorded,
 //! for a replay.
@@ -53,6 +54,9 @@ const _: () = assert!(REMOVED_MAX as u64 * 1_000 / CHECK_MS_MIN >= 50_000);
 /// Longest time between two checks: the wall clock may have been changed.
 const CHECK_MS_MAX: u64 = 60_000;
 
+/// An instance that an erasure may need is checked this many times in one retention.
+const RECHECKS_PER_RETENTION: u64 = 32;
+
 /// A check is brought forward when this many instances have finished, so that they are compressed.
 const FINISHED_PER_CHECK: usize = 32;
 
@@ -80,8 +84,8 @@ enum Removal {
     Complete,
     /// There are more rows of it.
     Partial,
-    /// It is still needed.
-    StillNeeded,
+    /// It is still needed, and stays for this many milliseconds.
+    StillNeeded(u64),
 }
 
 impl Retention {
@@ -141,10 +145,10 @@ impl Retention {
                 // A step does not see its own writes, so the time of the next check is computed here for rows that
                 // stay.
                 let next_ms =
-                    match Self::remove(now, instances, kind, &ended, &mut forgotten, &mut capacity, cx)? {
+                    match self.remove(now, instances, kind, &ended, &mut forgotten, &mut capacity, cx)? {
                         Removal::Complete => None,
                         Removal::Partial => Some(0),
-                        Removal::StillNeeded => Some(self.retention_ms),
+                        Removal::StillNeeded(ms) => Some(ms),
                     };
                 next = next.into_iter().chain(next_ms).min();
             }
@@ -211,10 +215,12 @@ impl Retention {
         Ok((due, None))
     }
 
-    /// Removes an instance or effect. If it is still needed, its retention starts again.
+    /// Removes an instance or effect, unless it is still needed.
     /// The saga of a removed instance is added to `forgotten`. `capacity` is how many more rows of old work items and
     /// histories this check may delete.
+    #[expect(clippy::too_many_arguments, reason = "one check shares the last three")]
     fn remove(
+        self,
         now: Now,
         instances: &mut Instances,
         kind: FinishedKind,
@@ -231,11 +237,10 @@ impl Retention {
 
                 // A damaged row must be removed too.
                 let instance = cx.txn().get(Table::Saga, row)?.and_then(|row| Instance::decode(row).ok());
-                if instance.as_ref().is_some_and(awaits_call)
-                    || is_needed((&tenant, &saga, &correlation), row, cx.txn())?
-                {
-                    Self::restart_retention(now, ended, cx)?;
-                    return Ok(Removal::StillNeeded);
+                let key = (&tenant, &saga, &correlation);
+                if let Some(ms) = self.needed_for_ms(key, instance.as_ref(), instances, cx.txn())? {
+                    self.postpone(now, ended, ms, cx)?;
+                    return Ok(Removal::StillNeeded(ms));
                 }
 
                 // The row of the instance is removed last, so that no part of it is left without an owner.
@@ -268,11 +273,33 @@ impl Retention {
         Ok(Removal::Complete)
     }
 
-    /// Indexes a finished instance again, as if it had finished now.
-    fn restart_retention(now: Now, ended: &EndedRow, cx: &mut Cx<'_>) -> Result<()> {
+    /// How long a finished instance must stay at least, if other rows still refer to it. `instance` is `None` if its row is damaged.
+    fn needed_for_ms(
+        self,
+        key: InstanceKey<'_>,
+        instance: Option<&Instance>,
+        instances: &Instances,
+        txn: &dyn ReadTxn,
+    ) -> Result<Option<u64>> {
+        let (tenant, saga, correlation) = key;
+        let row_key = keys::saga(tenant, saga, correlation);
+        if DeadLetters::of_instance(txn, key)?.is_some() || holds::exist(txn, &row_key)? {
+            return Ok(Some(self.retention_ms));
+        }
+
+        let mut is_needed = earlier_runs::has_open_steps(&row_key, txn)?;
+        if let Some(instance) = instance {
+            is_needed |= awaits_call(instance) || instances.index.may_have_receivers(key, instance, txn)?;
+        }
+        Ok(is_needed.then_some(self.retention_ms / RECHECKS_PER_RETENTION))
+    }
+
+    /// Indexes a finished instance again, so that its retention is over after this many milliseconds.
+    fn postpone(self, now: Now, ended: &EndedRow, by_ms: u64, cx: &mut Cx<'_>) -> Result<()> {
         let EndedRow { index, at, row } = ended;
+        let ended_at = now.wall.as_ms().saturating_sub(self.retention_ms - by_ms);
         // The new index entry must differ from the removed one, even if the clock was set back.
-        let ended_at = Wall::from_ms(now.wall.as_ms().max(at.as_ms() + 1));
+        let ended_at = Wall::from_ms(ended_at.max(at.as_ms() + 1));
         cx.delete(Table::Ended, index);
         cx.put(Table::Ended, &retention::finished(FinishedKind::Instance, ended_at, row), b"");
 
@@ -286,11 +313,4 @@ impl Retention {
 /// A child does not count: it has its own sources. An earlier release may not have recorded the end of a call.
 fn awaits_call(instance: &Instance) -> bool {
     !instance.sources.is_partial && instance.in_flight().any(|work| work.child.is_none())
-}
-
-/// Whether other rows still refer to a finished instance.
-fn is_needed(key: InstanceKey<'_>, row_key: &[u8], txn: &dyn ReadTxn) -> Result<bool> {
-    Ok(earlier_runs::has_open_steps(row_key, txn)?
-        || DeadLetters::of_instance(txn, key)?.is_some()
-        || holds::exist(txn, row_key)?)
 }

@@ -121,9 +121,29 @@ fn part_of(instance: &[u8], part: u8) -> Vec<u8> {
     [b"done", instance.strip_prefix(b"saga").unwrap_or(instance), b":", &[part]].concat()
 }
 
-/// A source of the instance that has this key, if its row has no room for it.
-pub(crate) fn source(instance: &[u8], (kind, id): &Source) -> Vec<u8> {
-    [&part_of(instance, 0xFD), derive_hex(&[kind.as_str(), id.as_str()]).as_bytes()].concat()
+/// Stands for a source in keys. Two ids are too long for a key.
+pub(crate) fn source_hash((kind, id): &Source) -> Vec<u8> {
+    derive_hex(&[kind.as_str(), id.as_str()]).into_bytes()
+}
+
+/// The common prefix of the sources of the instance that has this key, if its row has no room for them.
+pub(crate) fn sources(instance: &[u8]) -> Vec<u8> {
+    part_of(instance, 0xFD)
+}
+
+/// One of these sources.
+pub(crate) fn source(instance: &[u8], hash: &[u8]) -> Vec<u8> {
+    [&sources(instance), hash].concat()
+}
+
+/// The common prefix of those of them that are erased.
+pub(crate) fn erased_sources(instance: &[u8]) -> Vec<u8> {
+    part_of(instance, 0xFA)
+}
+
+/// The prefixes of the rows that outlast both the erasure and the end of a run.
+pub(crate) fn lasting_parts(instance: &[u8]) -> [Vec<u8>; 3] {
+    [open_steps(instance), sources(instance), erased_sources(instance)]
 }
 
 /// The common prefix of the effects whose responses are in the ledger, and that the history of their instance does not name.
@@ -162,9 +182,14 @@ pub(crate) fn erased_of_type(tenant: &TenantId, kind: &Name) -> Vec<u8> {
 /// The common prefix of all [`holder`] keys.
 pub(crate) const HOLDERS: &[u8] = b"holder:";
 
-/// The prefix of the holders of an aggregate. Two ids are too long for a key, so it has a hash.
-pub(crate) fn holders(tenant: &TenantId, (kind, id): &Source) -> Vec<u8> {
-    [compose("holder", &[tenant.as_str(), &derive_hex(&[kind.as_str(), id.as_str()])]), vec![b':']].concat()
+/// The prefix of the holders of an aggregate.
+pub(crate) fn holders(tenant: &TenantId, source: &Source) -> Vec<u8> {
+    [holders_in(tenant), source_hash(source), vec![b':']].concat()
+}
+
+/// The [`source_hash`] in the key of a holder.
+pub(crate) fn source_hash_in(holder: &[u8]) -> &[u8] {
+    holder.split(|byte| *byte == b':').nth(2).unwrap_or_default()
 }
 
 /// The common prefix of the holders of a tenant.

@@ -92,7 +92,7 @@ pub use index::{Group, StatusKind};
 pub use instance::child::{Child, Parent};
 pub use instance::ids::Steps;
 pub use instance::moved_work::WORKS_KEPT;
-pub use instance::sources::Sources;
+pub use instance::sources::{LISTED_SOURCES_MAX, Sources};
 pub use instance::starts::IgnoredStart;
 pub use instance::{
     BeganWith, ForcedEnd, Instance, InstanceKey, Intervention, PendingTimer, Status, Undoes, Work, WorkState,

@@ -10,6 +10,7 @@
 use super::definitions::Definitions;
 use super::history::Received;
 use super::inbox::{self, InboxWait, is_long_ago};
+use super::instance::sources::Sources;
 use super::instance::{Instance, Status, WorkState, child};
 use super::message::{CompensationStep, Incoming, InstanceEvent, TimerFired, WorkEnded, timer_event};
 use super::operate::dropped::ByOperator;
@@ -38,6 +39,8 @@ pub struct SagaConfig {
     pub dispatch: Dispatch,
     /// Maximum cost of one program run.
     pub gas_max: u64,
+    /// The most sources in the row of an instance.
+    pub listed_sources_max: usize,
     pub faults: InjectedFaults,
 }
 
@@ -67,13 +70,13 @@ impl Sagas {
     /// # Errors
     /// [`Fence`](cloudlysis_machine::halt::Fence) when a definition cannot be read, or when there are too many.
     pub fn recover(config: &SagaConfig, txn: &dyn ReadTxn) -> Result<Self> {
-        let SagaConfig { dispatch, gas_max, faults, .. } = *config;
-        let settings = Settings { dispatch, gas_max, faults };
+        let SagaConfig { dispatch, gas_max, listed_sources_max, faults, .. } = *config;
+        let settings = Settings { dispatch, gas_max, listed_sources_max, faults };
         let definitions = Arc::new(Definitions::recover(config, txn)?);
 
         Ok(Self {
             settings,
-            instances: Instances::new(Arc::clone(&definitions), faults),
+            instances: Instances::new(Arc::clone(&definitions), settings),
             past: Past::recover(Arc::clone(&definitions), gas_max, faults, txn)?,
             definitions,
             ready: BTreeSet::new(),
@@ -126,8 +129,11 @@ impl Sagas {
     ) -> Result<ReactionOutcome> {
         cx.mark(marks::SAGA_HELD);
         if instance.paused.as_mut().is_some_and(|paused| paused.hold(incoming, cx)) {
-            incoming.add_sources_to(&mut instance.sources);
-            self.instances.store_sources(incoming.subject(), key, &mut instance, cx)?;
+            let mut sources = Sources::default();
+            incoming.add_sources_to(&mut sources);
+            instance.sources.copy_all(&sources, instance.run_of(incoming.subject()), cx.txn())?;
+
+            self.instances.store_sources(incoming.subject(), &mut instance, cx)?;
             self.instances.put(key, &instance, cx)?;
             return Ok(ReactionOutcome::Held);
         }
@@ -361,7 +367,7 @@ impl Sagas {
         if let Some(passed) =
             ended.sources.as_ref().filter(|_| !self.settings.faults.has(faults::SAGA_RESULT_LACKS_SOURCES))
         {
-            instance.sources.add_all(passed);
+            instance.sources.copy_all(passed, instance.run_of(transition.subject()), cx.txn())?;
         }
 
         let at = instance.end_work(ended);

@@ -129,12 +129,7 @@ impl Sagas {
         finished.record_at(now, key, Received::message(trigger, event), cx);
 
         happened.add_sources_to(&mut finished.sources);
-        self.instances.store_sources(
-            (&happened.tenant, saga, &happened.correlation),
-            key,
-            &mut finished,
-            cx,
-        )?;
+        self.instances.store_sources((&happened.tenant, saga, &happened.correlation), &mut finished, cx)?;
         self.instances.put(key, &finished, cx)?;
         Ok(Requests { ignored: Some(ignored), ..Requests::default() })
     }
@@ -172,7 +167,7 @@ impl Sagas {
 
         // Injected fault: its steps in flight are not recorded.
         if !self.settings.faults.has(faults::SAGA_RUN_FORGETS_CALLS) {
-            earlier_runs::keep_open_steps(key, finished, cx)?;
+            earlier_runs::keep_open_steps(&transition, finished, cx)?;
         }
 
         transition.remember_cause(&instance, cx);
@@ -193,7 +188,7 @@ fn remove_finished_run(transition: &Transition<'_>, finished: &Instance, cx: &mu
         responses::remove((tenant, saga, correlation), finished, cx)?;
     }
 
-    let kept = [keys::earlier_runs(transition.subject()), keys::open_steps(key)];
+    let kept = [&keys::lasting_parts(key)[..], &[keys::earlier_runs(transition.subject())]].concat();
     let is_kept = |part: &&Vec<u8>| kept.iter().any(|prefix| part.starts_with(prefix));
     let parts =
         Table::SagaDone.keys(cx.txn(), &keys::saga_done_prefix(tenant, saga, correlation), usize::MAX)?;

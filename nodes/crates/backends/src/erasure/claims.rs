@@ -2,7 +2,7 @@
 //!
 //! No subject leads from a holder to its claims. So the first search after a start reads all claims, and later ones read the new ones.
 //!
-//! Limit: the index needs about 32 bytes of memory for each claim.
+//! Limit: the index needs about 32 bytes of memory for each claim, and about 200 for each erased aggregate that it watches.
 
 use crate::admin::aggregates::Aggregates;
 use crate::aggregate::load;
@@ -15,7 +15,7 @@ use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient, MessageSelector};
 use cloudlysis_io_nats::erasure::ErasureError;
 use serde::Deserialize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 const READ_AT_ONCE: usize = 2_048;
@@ -25,6 +25,10 @@ const READ_AT_ONCE: usize = 2_048;
 pub(super) struct ClaimIndex {
     read_up_to: u64,
     entries: BTreeSet<(u64, u64)>,
+    /// The erased aggregates, by the same hash.
+    watched: BTreeMap<u64, BTreeSet<AggregateKey>>,
+    /// Those of them that may have claims in the stream.
+    suspects: BTreeSet<AggregateKey>,
 }
 
 /// The part of a claim's message that the index needs.
@@ -63,7 +67,9 @@ impl ClaimIndex {
             for message in messages {
                 self.read_up_to = message.seq;
                 if let Ok(Body { tenant_id, payload }) = serde_json::from_slice(&message.payload) {
-                    self.entries.insert((hash(&tenant_id, &payload.holder), message.seq));
+                    let hash = hash(&tenant_id, &payload.holder);
+                    self.entries.insert((hash, message.seq));
+                    self.suspects.extend(self.watched.get(&hash).into_iter().flatten().cloned());
                 }
             }
             if complete {
@@ -73,8 +79,31 @@ impl ClaimIndex {
         Ok(())
     }
 
+    /// From now on, [`late_holders`](Self::late_holders) has this erased aggregate whenever it has a claim.
+    pub(super) fn watch(&mut self, holder: AggregateKey) {
+        self.watched.entry(hash(holder.tenant.as_str(), &holder.id)).or_default().insert(holder.clone());
+        self.suspects.insert(holder);
+    }
+
+    /// The watched aggregates that have claims in the stream.
+    pub(super) async fn late_holders(
+        &mut self,
+        aggregates: &Aggregates,
+    ) -> Result<BTreeSet<AggregateKey>, ErasureError> {
+        if !self.watched.is_empty() {
+            self.update_to_end(&aggregates.broker).await?;
+        }
+
+        for suspect in self.suspects.clone() {
+            if self.claims_of(&suspect, aggregates).await?.is_empty() {
+                self.suspects.remove(&suspect);
+            }
+        }
+        Ok(self.suspects.clone())
+    }
+
     /// Reads all claims that the stream has by now.
-    pub(super) async fn update_to_end(&mut self, broker: &JetStreamClient) -> Result<(), ErasureError> {
+    async fn update_to_end(&mut self, broker: &JetStreamClient) -> Result<(), ErasureError> {
         let stream = broker.stream(PlatformStream::AggregateEvents);
         let ApiResponse::Ok(last) = broker.message(stream, MessageSelector::LastOn(&filter())).await else {
             return Err(ErasureError::NoResponse);

@@ -187,6 +187,7 @@ pub(super) fn config(
             dead_letters_max: settings.number(Key::DeadLettersMax),
             retention_ms: settings.number(Key::RetentionMs),
             gas_max: settings.number(Key::GasMax),
+            listed_sources_max: cloudlysis_core::defaults::LISTED_SOURCES_MAX,
             fairness: fairness::Limits::default(),
             seed,
             faults: InjectedFaults::NONE,

@@ -110,6 +110,7 @@ pub(super) fn runner(app: &App, tenants: &[TenantId], faults: InjectedFaults) ->
         dead_letters_max: defaults::DEAD_LETTERS_MAX,
         retention_ms: defaults::RETENTION_MS,
         gas_max: GAS_MAX_DEFAULT,
+        listed_sources_max: defaults::LISTED_SOURCES_MAX,
         fairness: fairness::Limits::default(),
         seed: SEED,
         faults,

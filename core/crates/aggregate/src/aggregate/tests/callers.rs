@@ -49,6 +49,36 @@ fn the_refusals_of_a_stranger_do_not_replace_those_of_others() {
 }
 
 #[test]
+fn a_refused_row_of_an_import_is_decided_in_each_attempt_and_carried_out_once() {
+    let row = |attempt: &str, qty| {
+        let command_id = format!("import-{}-1{attempt}", "a".repeat(32)).parse().expect("an id");
+        Command { command_id, ..reserve("tea", "o-1", qty) }
+    };
+    let commands = [
+        (0, from("anna", row("", 2))),
+        (0, add("tea", "c-1", 9)),
+        (0, from("anna", row("", 2))),
+        (0, from("anna", row("-b1", 2))),
+        (0, from("ben", row("", 2))),
+        (1, from("anna", row("", 2))),
+        (1, from("anna", row("-b2", 1))),
+    ];
+
+    assert_eq!(
+        responses(commands.into_iter()),
+        [
+            "1: refused out_of_stock",
+            "2: accepted 1 v1",
+            "3: refused out_of_stock",
+            "4: accepted 2 v2",
+            "5: accepted 2 v2 again",
+            "6: accepted 2 v2 again",
+            "7: invalid command_id_reused",
+        ]
+    );
+}
+
+#[test]
 pub(super) fn only_a_row_of_an_import_and_a_command_without_a_caller_count_for_all_callers() {
     let id = format!("import-{}-1", "a".repeat(32));
     let commands = [

@@ -9,6 +9,7 @@ use crate::aggregate::{Aggregate, Inspection, Record, Reply, Tail};
 use cloudlysis_machine::operator::Reason;
 use cloudlysis_machine::testkit::injected_faults;
 use cloudlysis_machine::wire::envelope::{EventMessage, Gap, GapsAccepted};
+use cloudlysis_machine::wire::headers::{COMMAND_FINGERPRINT, Headers};
 use cloudlysis_manifest::program::contract::CommandRefused;
 use serde_json::Value;
 
@@ -147,6 +148,25 @@ fn a_repetition_with_more_events_is_no_copy() {
     assert!(submit(&mut node, &mut log, 1, add("tea", "c-1", 1)).concat().starts_with("1: unreadable"));
     accept(&mut node, &mut log, 2);
     assert_eq!(submit(&mut node, &mut log, 3, add("tea", "c-1", 1)), ["3: accepted 4 v4"]);
+}
+
+#[test]
+fn commands_that_an_earlier_release_has_accepted_after_such_a_repetition_stay() {
+    let mut log = EventLog::new(Style::Single);
+    let added = serde_json::json!({ "event_type": "stock_added", "payload": { "qty": 1 }, "version": 1, "command_id": "x" });
+    let mut longer = added.clone();
+    longer["further_events"] = serde_json::json!([added, added]);
+    let own = serde_json::json!({ "event_type": "stock_added", "payload": { "qty": 5 }, "version": 2, "command_id": "c-1" });
+
+    let tea = subject(&add("tea", "x", 1));
+    let mut of_node = Headers::default();
+    of_node.append(COMMAND_FINGERPRINT, "any");
+    for (headers, body) in [(Headers::default(), added), (Headers::default(), longer), (of_node, own)] {
+        log.store_message(&tea, headers, body.to_string());
+    }
+
+    let mut node = harness(&mut log);
+    assert_eq!(submit(&mut node, &mut log, 1, reserve("tea", "c-2", 6)), ["1: accepted 4 v3"]);
 }
 
 #[test]

@@ -1,10 +1,10 @@
 //! Several tenants share a relay: many entries of one tenant do not delay those of another.
 
 use super::{
-    Config, Entry, Harness, LIMITS, Output, Relay, config, done, enqueued, result, result_of, summary,
-    unknown, waiting,
+    Config, Entry, Harness, LIMITS, Output, Relay, command, config, done, enqueued, message, result,
+    result_of, summary, unknown, waiting,
 };
-use crate::outbox::Limits;
+use crate::outbox::{Limits, last_position, may_repeat_message};
 use cloudlysis_machine::time::Wall;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -30,6 +30,30 @@ fn leave(harness: &mut Harness<Relay>, mut in_flight: Vec<Output>) -> Vec<String
         in_flight.extend(harness.turn([done(&attempt, 1)]));
     }
     order.into_iter().map(|summary| summary.replace("publish ", "")).collect()
+}
+
+#[test]
+fn only_an_earlier_message_of_the_tenant_at_the_head_of_its_lane_may_be_repeated() {
+    let mut harness = harness(Limits {
+        in_flight_max: 8,
+        in_flight_tenant_max: 8,
+        tracked_max: 8,
+        tracked_tenant_max: 8,
+        ..LIMITS
+    });
+    let acme = "acme".parse().expect("a tenant");
+    let may_repeat = |harness: &Harness<Relay>, up_to| may_repeat_message(&harness.store, &acme, up_to);
+    let last =
+        |harness: &Harness<Relay>| last_position(&harness.store, &acme).expect("reads").expect("an entry");
+
+    enqueue(&mut harness, vec![command("o-1", "w-1"), message("o-1", "w-2"), result_of("beta", "w-3")]);
+    let before = last(&harness);
+    let sent = enqueue(&mut harness, vec![result("w-4")]);
+    let after = last(&harness);
+    assert_eq!([may_repeat(&harness, before), may_repeat(&harness, after)], [Ok(false), Ok(true)]);
+
+    harness.turn([done(&sent[0], 1)]);
+    assert_eq!(may_repeat(&harness, after), Ok(false));
 }
 
 #[test]

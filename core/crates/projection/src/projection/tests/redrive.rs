@@ -59,10 +59,11 @@ fn an_erasure_that_a_view_cannot_apply_stays_until_the_view_is_corrected() {
 
     let blocked = blocked_keys(&harness).remove(0).key;
     let key = DeadLetterKey::parse(&blocked).expect("a key");
-    assert!(matches!(
-        request(&mut harness, Verb::Skip { key, position: 0, reason: reason() }),
-        Err(Refusal::Conflict { .. })
-    ));
+    let payload = message("acme", "tea", 2, vec![added(1)]).encode().to_vec();
+    let edit = Verb::Edit { key: key.clone(), position: 0, payload, reason: reason() };
+    for verb in [edit, Verb::Skip { key, position: 0, reason: reason() }] {
+        assert!(matches!(request(&mut harness, verb), Err(Refusal::Conflict { .. })));
+    }
 
     let selection = select_all(&mut harness);
     request(&mut harness, Verb::Discard { selection }).expect("it begins");

@@ -28,7 +28,8 @@ impl Runner {
 
         // The message may wait for a long time before its instance records these sources.
         if let Some(sources) = incoming.passed_sources() {
-            self.sagas.instances.hold_if_erased(incoming.subject(), sources.ids(), cx)?;
+            let sources = sources.maybe_erased(tenant, cx.txn())?;
+            self.sagas.instances.hold_if_erased(incoming.subject(), &sources, cx)?;
         }
 
         // Usually no key is blocked. Then the key of the instance need not be built.

@@ -125,7 +125,7 @@ impl World {
         rows.any(|(_, row)| LedgerRow::decode(row).expect("a row").last.is_some())
     }
 
-    fn holders(&self, order: &str) -> Vec<String> {
+    pub(super) fn holders(&self, order: &str) -> Vec<String> {
         let source = ("order".parse().expect("a name"), order.parse().expect("an id"));
         let remains = remains(&self.harness.store, &tenant("acme"), &source, 10).expect("reads");
         assert!(!remains.is_pending);

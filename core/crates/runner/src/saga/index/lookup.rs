@@ -1,7 +1,8 @@
 //! Finds the instances that may have a source, without reading any others.
 //!
 //! Most instances have the id of their only source. They are found by their own keys, so they need no entry. Each other
-//! source is a term of the index. So is each type of which an instance does not list all its sources.
+//! source is a term of the index. So is each type of which an instance does not list all its sources, and each instance to whose
+//! rows of sources it refers.
 //!
 //! Limit: a lookup reads a few keys for each saga of the tenant.
 
@@ -24,6 +25,8 @@ pub(crate) enum Lookup {
     Type(Name),
     /// An earlier release has written them.
     Partial,
+    /// They refer to the rows of sources that this instance has.
+    Receivers(Name, EntityId),
 }
 
 /// An instance that a lookup has found.
@@ -44,13 +47,20 @@ pub(super) fn terms(key: InstanceKey<'_>, instance: &Instance) -> Vec<String> {
         let others = sources.ids().filter(|(_, id)| !key.has_id(id));
         terms.extend(others.map(|(kind, id)| source_term(kind.as_str(), id.as_str())));
         terms.extend(sources.types.iter().chain(&sources.in_rows).map(|kind| source_term(kind.as_str(), "")));
+        terms
+            .extend(sources.references.iter().map(|reference| receiver_term(&reference.saga, &reference.id)));
         terms.extend(sources.is_partial.then(|| source_term("", "")));
     }
     terms
 }
 
+/// No type of an aggregate has a colon.
+fn receiver_term(saga: &Name, correlation: &EntityId) -> String {
+    source_term(&format!("{saga}:"), correlation.as_str())
+}
+
 impl Lookup {
-    /// Together, these find all instances that have a source.
+    /// Together, these find all instances that have a source, except the receivers of those that have it in a row.
     pub(crate) fn all_for(source: &Source) -> [Self; 4] {
         let (kind, id) = source.clone();
         [Self::Id(id), Self::Source(source.clone()), Self::Type(kind), Self::Partial]
@@ -93,6 +103,7 @@ impl Lookup {
             Self::Source((kind, id)) => source_term(kind.as_str(), id.as_str()),
             Self::Type(kind) => source_term(kind.as_str(), ""),
             Self::Partial => source_term("", ""),
+            Self::Receivers(saga, correlation) => receiver_term(saga, correlation),
         };
 
         let range = any.scope.range_of_term(&term);
@@ -106,5 +117,20 @@ impl Index {
     /// Whether lookups find all instances.
     pub(crate) const fn is_complete(&self) -> bool {
         self.rebuild_deadline().is_none()
+    }
+
+    /// Whether another instance may refer to the rows of sources that this one has.
+    pub(crate) fn may_have_receivers(
+        &self,
+        (tenant, saga, correlation): crate::saga::InstanceKey<'_>,
+        instance: &Instance,
+        txn: &dyn ReadTxn,
+    ) -> Result<bool> {
+        if instance.types_in_rows().is_empty() {
+            return Ok(false);
+        }
+
+        let receivers = Lookup::Receivers(saga.clone(), correlation.clone());
+        Ok(!self.is_complete() || receivers.next(tenant, b"", txn)?.is_some())
     }
 }

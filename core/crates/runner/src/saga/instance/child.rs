@@ -16,12 +16,12 @@
 //!
 //! - INV-SAGA-1 holds for a start too: it never goes to an instance that another step has started.
 
-use super::sources::Sources;
+use super::sources::{LISTED_SOURCES_MAX, Sources};
 use super::{Instance, Status};
-use crate::saga::Requests;
 use crate::saga::message::{Incoming, InstanceEvent, WorkEnded, event};
 use crate::saga::registry::faults;
-use crate::saga::transition::Transition;
+use crate::saga::transition::{Settings, Transition};
+use crate::saga::{InstanceKey, Requests};
 use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_delivery::outbox::WorkRef;
 use cloudlysis_machine::wire::envelope::SagaRef;
@@ -100,10 +100,7 @@ impl Instance {
             starts: what == ParentEvent::Started,
             first_sent_after: self.earliest_time_of(at),
             follows_read: self.has_read_again,
-            // Injected fault: the child does not learn where its payload is from.
-            sources: self
-                .sources_of(payload)
-                .filter(|_| !transition.settings.faults.has(faults::SAGA_CHILD_LACKS_SOURCES)),
+            sources: self.sources_for_child(transition, payload),
             ..InstanceEvent::new(
                 (tenant, &child.saga, &child.id),
                 own_cause,
@@ -114,9 +111,24 @@ impl Instance {
         }
     }
 
-    /// The sources that a message with this payload has.
-    fn sources_of(&self, payload: &Value) -> Option<Box<Sources>> {
-        (!payload.is_null()).then(|| Box::new(self.sources.summary())).filter(|sources| !sources.is_empty())
+    fn sources_for_child(&self, transition: &Transition<'_>, payload: &Value) -> Option<Box<Sources>> {
+        let Settings { listed_sources_max, faults: injected, .. } = transition.settings;
+        let sources = self.sources_of(transition.subject(), payload, listed_sources_max)?;
+
+        // Injected faults: the child does not learn where its payload is from, or only the types.
+        if injected.has(faults::SAGA_CHILD_LACKS_SOURCES) {
+            None
+        } else if injected.has(faults::SAGA_CHILD_GETS_TYPES) {
+            Some(Box::new(sources.by_type()))
+        } else {
+            Some(sources)
+        }
+    }
+
+    /// The sources that a message with this payload has. `key` is that of its sender.
+    fn sources_of(&self, key: InstanceKey<'_>, payload: &Value, listed_max: usize) -> Option<Box<Sources>> {
+        let sources = (!payload.is_null()).then(|| self.sources.for_message(self.run_of(key), listed_max));
+        sources.filter(|sources| !sources.is_empty()).map(Box::new)
     }
 
     /// Whether it is a finished child, and the same step of the same parent starts it again: after a failure, or a restart.
@@ -134,10 +146,11 @@ impl Instance {
     }
 
     /// How the step of its parent ends. `None` if it has no parent, or has not finished.
-    pub(crate) fn end_for_parent(&self, tenant: &TenantId) -> Option<WorkEnded> {
+    pub(crate) fn end_for_parent(&self, key: InstanceKey<'_>, listed_max: usize) -> Option<WorkEnded> {
+        let (tenant, ..) = key;
         let parent = self.parent.as_deref()?.clone();
         let result = self.result.clone().unwrap_or_default();
-        let sources = self.sources_of(&result);
+        let sources = self.sources_of(key, &result, listed_max);
         let (outcome, payload) = match self.status {
             Status::Running | Status::Compensating { .. } => return None,
             Status::Completed => (WorkOutcome::Succeeded, result),
@@ -179,7 +192,8 @@ pub(crate) fn intercept(
         }
         Some(instance) if is_own && !instance.status.is_final() => return None,
         // A parent from a backup starts its child again, and must learn the result again.
-        Some(instance) if is_own && is_start => instance.end_for_parent(&happened.tenant),
+        Some(instance) if is_own && is_start => instance
+            .end_for_parent((&happened.tenant, &happened.saga, &happened.correlation), LISTED_SOURCES_MAX),
         Some(finished) if can_start && finished.is_replaced_by(happened) => return None,
         Some(_) if is_start => Some(parent.instance_exists(&happened.tenant)),
         // The step has ended already.

@@ -4,6 +4,7 @@ pub(crate) mod child;
 pub(crate) mod ids;
 pub(crate) mod long_lists;
 pub(crate) mod moved_work;
+pub(crate) mod source_rows;
 pub(crate) mod sources;
 pub(crate) mod starts;
 pub(crate) mod stuck;

@@ -5,21 +5,24 @@
 //! | receives an event | its aggregate |
 //! | sends a command, or reads a state | that aggregate |
 //! | reads a row | the aggregates with the id of the row, of all types that the view reads |
-//! | gets the payload of its parent, or the result of a child | the sources of the sender |
+//! | gets the payload of its parent, or the result of a child | the sources that the sender had then |
 //!
-//! Durable: the first [`LISTED_MAX`] sources are in the row of the instance, and each further one has a row in `saga_done`.
+//! Durable: the row of the instance lists up to [`LISTED_SOURCES_MAX`] sources. With more, each one has a [row of its
+//! own](super::source_rows), and messages refer to these rows. A child keeps such a reference, because there can be many
+//! children. A parent copies the rows.
 //!
-//! Limit: a message has only the types of those further sources. So the erasure of any aggregate of such a type reaches its receiver.
+//! - INV-ERS-3: after the erasure of an aggregate, no store has its data, and other aggregates keep theirs.
 
+use super::source_rows::{self, Reference, Run};
 use crate::saga::keys;
-use cloudlysis_machine::wire::id::{EntityId, Name};
-use cloudlysis_machine::{ReadTxn, Result, StoreCx, Table};
+use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
+use cloudlysis_machine::{ReadTxn, Result, StoreCx};
 use cloudlysis_manifest::manifest::SagaDef;
 use cloudlysis_manifest::program::contract::{ReadTarget, Target};
 use serde::{Deserialize, Serialize};
 
 /// The most sources in the row of an instance, and in a message.
-pub(crate) const LISTED_MAX: usize = 64;
+pub const LISTED_SOURCES_MAX: usize = 64;
 
 /// The type and the id of an aggregate.
 pub(crate) type Source = (Name, EntityId);
@@ -29,13 +32,19 @@ pub(crate) type Source = (Name, EntityId);
 pub struct Sources {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     ids: Vec<Source>,
-    /// Any aggregate of these types may be a source.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) types: Vec<Name>,
-    /// The types of the sources that have rows of their own.
+    /// The types of the sources that this run has in rows.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) in_rows: Vec<Name>,
-    /// An erased source that may be missing in `ids`. Messages name it, so that their receivers lose their data too.
+    /// How often this run has written such rows.
+    #[serde(skip_serializing_if = "is_zero")]
+    writes: u64,
+    /// The rows of other runs. An instance has at most one reference for each ancestor, and no saga can start itself.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) references: Vec<Reference>,
+    /// Any aggregate of these types may be a source: earlier releases have sent no references.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) types: Vec<Name>,
+    /// An erased aggregate of those types. Messages name it, so that their receivers lose their data too.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) erased: Option<Source>,
     /// An earlier release has written the instance, so only its history shows all its sources.
@@ -44,6 +53,10 @@ pub struct Sources {
     /// What the current step has added, until it is stored.
     #[serde(skip)]
     added: Vec<Source>,
+}
+
+const fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 fn insert<T: PartialEq + Clone>(list: &mut Vec<T>, item: &T) {
@@ -66,13 +79,30 @@ impl Sources {
         self.ids.iter().chain(&self.added).chain(&self.erased)
     }
 
-    /// Whether a source for which `is_wanted` holds may be among them.
-    pub(crate) fn may_have(&self, is_wanted: impl Fn(&Source) -> bool) -> bool {
-        self.ids().any(is_wanted) || !self.types.is_empty() || !self.in_rows.is_empty() || self.is_partial
+    /// Whether the source with this [hash](keys::source_hash) may be among them.
+    pub(crate) fn may_have(&self, tenant: &TenantId, hash: &[u8], txn: &dyn ReadTxn) -> Result<bool> {
+        for reference in &self.references {
+            if reference.may_have(tenant, hash, txn)? {
+                return Ok(true);
+            }
+        }
+
+        let is_listed = self.ids().any(|source| keys::source_hash(source) == hash);
+        Ok(is_listed || !self.types.is_empty() || !self.in_rows.is_empty() || self.is_partial)
+    }
+
+    /// Those that may be erased already: the listed ones, and the erased ones in the rows of other runs.
+    pub(crate) fn maybe_erased(&self, tenant: &TenantId, txn: &dyn ReadTxn) -> Result<Vec<Source>> {
+        let mut found = Vec::from_iter(self.ids().cloned());
+        for reference in &self.references {
+            found.extend(reference.erased(tenant, txn)?);
+        }
+        Ok(found)
     }
 
     pub(crate) fn add(&mut self, source: Source) {
-        if !self.ids.contains(&source) {
+        // In rows, a repetition does no harm. So a long list is not searched.
+        if !self.ids.iter().chain(&self.added).take(LISTED_SOURCES_MAX + 1).any(|known| *known == source) {
             self.added.push(source);
         }
     }
@@ -88,47 +118,114 @@ impl Sources {
         }
     }
 
-    /// Adds the sources of another instance or run.
+    /// Adds the sources of another instance or run, and keeps its references.
     pub(crate) fn add_all(&mut self, other: &Self) {
+        self.add_ids_and_types(other);
+        other.references.iter().for_each(|reference| insert(&mut self.references, reference));
+    }
+
+    /// The same, but it copies the rows behind new references. `run` is the one that has these sources.
+    pub(crate) fn copy_all(&mut self, other: &Self, run: Run<'_>, txn: &dyn ReadTxn) -> Result<()> {
+        self.add_ids_and_types(other);
+        for reference in &other.references {
+            if reference.is_to(run) || self.references.contains(reference) {
+                continue;
+            }
+
+            match reference.read(run.tenant(), txn)? {
+                Some(sources) => sources.into_iter().for_each(|source| self.add(source)),
+                None => reference.types.iter().for_each(|kind| insert(&mut self.types, kind)),
+            }
+        }
+        Ok(())
+    }
+
+    fn add_ids_and_types(&mut self, other: &Self) {
         other.ids().for_each(|source| self.add(source.clone()));
         other.types.iter().chain(&other.in_rows).for_each(|kind| insert(&mut self.types, kind));
     }
 
-    /// The form for a message, which has no rows.
-    pub(crate) fn summary(&self) -> Self {
-        let mut summary = Self { ids: self.ids.clone(), erased: self.erased.clone(), ..Self::default() };
-        self.types.iter().chain(&self.in_rows).for_each(|kind| insert(&mut summary.types, kind));
+    /// Replaces its own rows by a reference to them, so that it can be read without its run.
+    pub(crate) fn detached(mut self, run: Run<'_>) -> Self {
+        let types = std::mem::take(&mut self.in_rows);
+        let writes = std::mem::take(&mut self.writes);
+        if !types.is_empty() {
+            self.references.push(Reference::new(run, writes, types));
+        }
+        self
+    }
 
-        for source in &self.added {
-            if !summary.try_list(source) {
-                insert(&mut summary.types, &source.0);
+    /// The form for a message: what [`store`](Self::store) will make of it.
+    pub(crate) fn for_message(&self, run: Run<'_>, listed_max: usize) -> Self {
+        let Self { ids, in_rows, writes, references, types, erased, is_partial: _, added } = self;
+        let mut message = Self {
+            ids: ids.clone(),
+            in_rows: in_rows.clone(),
+            writes: *writes,
+            references: references.clone(),
+            types: types.clone(),
+            erased: erased.clone(),
+            ..Self::default()
+        };
+
+        if self.needs_rows(listed_max) {
+            message.move_to_rows(added);
+        } else {
+            message.ids.extend_from_slice(added);
+        }
+        message.detached(run)
+    }
+
+    /// Only types stand for the sources that are not listed. That is enough to find an instance.
+    pub(crate) fn by_type(&self) -> Self {
+        let mut by_type = Self::default();
+        for source in self.ids() {
+            if by_type.ids.len() < LISTED_SOURCES_MAX {
+                insert(&mut by_type.ids, source);
+            } else {
+                insert(&mut by_type.types, &source.0);
             }
         }
-        summary
-    }
 
-    /// Returns whether `ids` has the source afterwards.
-    fn try_list(&mut self, source: &Source) -> bool {
-        if self.ids.len() < LISTED_MAX {
-            insert(&mut self.ids, source);
+        let of_references = self.references.iter().flat_map(|reference| &reference.types);
+        for kind in self.types.iter().chain(&self.in_rows).chain(of_references) {
+            insert(&mut by_type.types, kind);
         }
-        self.ids.contains(source)
+        by_type
     }
 
-    /// Lists the added sources, or stages their rows. Returns them. `key` is that of the instance.
-    pub(crate) fn store(&mut self, key: &[u8], cx: &mut StoreCx<'_>) -> Vec<Source> {
+    /// Forgets all but its rows, which other instances may refer to.
+    pub(crate) fn clear(&mut self) {
+        *self = Self { in_rows: std::mem::take(&mut self.in_rows), writes: self.writes, ..Self::default() };
+    }
+
+    fn needs_rows(&self, listed_max: usize) -> bool {
+        !self.added.is_empty() && (!self.in_rows.is_empty() || self.ids.len() + self.added.len() > listed_max)
+    }
+
+    /// Counts the listed sources and these among those in rows. Returns the listed ones.
+    fn move_to_rows(&mut self, added: &[Source]) -> Vec<Source> {
+        let listed = std::mem::take(&mut self.ids);
+        listed.iter().chain(added).for_each(|(kind, _)| insert(&mut self.in_rows, kind));
+        self.writes += 1;
+        listed
+    }
+
+    /// Lists the added sources, or stages their rows. Returns them.
+    pub(crate) fn store(
+        &mut self,
+        run: Run<'_>,
+        listed_max: usize,
+        cx: &mut StoreCx<'_>,
+    ) -> Result<Vec<Source>> {
+        let needs_rows = self.needs_rows(listed_max);
         let added = std::mem::take(&mut self.added);
-        for source in &added {
-            if !self.try_list(source) {
-                insert(&mut self.in_rows, &source.0);
-                cx.put(Table::SagaDone, &keys::source(key, source), b"");
-            }
+        if needs_rows {
+            let listed = self.move_to_rows(&added);
+            source_rows::write(run, self.writes, listed.iter().chain(&added), cx)?;
+        } else {
+            self.ids.extend_from_slice(&added);
         }
-        added
-    }
-
-    /// Whether the instance with this key has a row for a source.
-    pub(crate) fn has_row(key: &[u8], source: &Source, txn: &dyn ReadTxn) -> Result<bool> {
-        Ok(txn.get(Table::SagaDone, &keys::source(key, source))?.is_some())
+        Ok(added)
     }
 }

@@ -15,8 +15,11 @@
 
 use super::Instance;
 use super::ids::Steps;
+use super::source_rows::Run;
 use super::sources::Sources;
+use crate::saga::InstanceKey;
 use crate::saga::message::InstanceEvent;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_machine::{InjectedFaults, Wall};
@@ -172,6 +175,16 @@ impl Instance {
         self.earlier_runs() + 1
     }
 
+    /// Its current run. `instance` is its own key.
+    pub(crate) const fn run_of<'k>(&self, instance: InstanceKey<'k>) -> Run<'k> {
+        Run { instance, number: self.run() }
+    }
+
+    /// The types of the sources that any of its runs may have in rows.
+    pub(crate) fn types_in_rows(&self) -> BTreeSet<Name> {
+        self.sources.in_rows.iter().chain(&self.starts.sources.types).cloned().collect_tree()
+    }
+
     /// Takes over what an earlier row knew about start events. `cause` is the one with which this row starts.
     /// If this run starts no later than an earlier one, the time does not tell their ids apart, so `cause` becomes part of
     /// them.
@@ -200,9 +213,9 @@ impl Instance {
         starts.latest_start = starts.latest_start.max(self.began_at);
         starts.reacted_to = starts.reacted_to.max(self.reacted_to);
 
-        if self.leaves_data() {
+        if self.leaves_data() || !self.sources.in_rows.is_empty() {
             starts.sources.add_all(&self.sources);
-            starts.sources = starts.sources.summary();
+            starts.sources = starts.sources.by_type();
         }
         starts.sources.is_partial = self.starts.sources.is_partial || self.sources.is_partial;
         starts

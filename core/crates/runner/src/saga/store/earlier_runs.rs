@@ -9,9 +9,11 @@
 use super::{erase, responses};
 use crate::saga::definitions::Definitions;
 use crate::saga::inbox::WAITING_MAX;
+use crate::saga::instance::source_rows::Reference;
 use crate::saga::instance::sources::{Source, Sources};
 use crate::saga::instance::{Instance, Status, WorkState};
 use crate::saga::recovery::holds;
+use crate::saga::transition::Transition;
 use crate::saga::{InstanceKey, keys};
 use cloudlysis_machine::typed::TypedTable;
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
@@ -34,16 +36,19 @@ pub(crate) struct EarlierRun {
     pub(crate) result: Option<Value>,
     /// The aggregates whose data may be in the result, or in its held commands.
     sources: BTreeSet<Source>,
-    /// Any aggregate of these types may be one too.
+    /// Further ones, as in [`Sources`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    references: Vec<Reference>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     types: Vec<Name>,
 }
 
 impl EarlierRun {
-    fn sources(&self) -> Sources {
+    fn into_sources(self) -> Sources {
         let mut sources = Sources::default();
-        self.sources.iter().for_each(|source| sources.add(source.clone()));
-        sources.types.clone_from(&self.types);
+        self.sources.into_iter().for_each(|source| sources.add(source));
+        sources.references = self.references;
+        sources.types = self.types;
         sources
     }
 }
@@ -73,21 +78,28 @@ pub(crate) fn keep(
         status: finished.status.clone(),
         result: finished.result.clone(),
         sources: sources.ids().cloned().collect_tree(),
+        references: sources.references,
         types: sources.types,
     };
     RUNS.put(&key_of(key, finished.run()), &run, cx);
     Ok(())
 }
 
-/// Stages the steps in flight of a run that the next one replaces. `key` is that of its row.
-pub(crate) fn keep_open_steps(key: &[u8], finished: &Instance, cx: &mut StoreCx<'_>) -> Result<()> {
+/// Stages the steps in flight of a run that the next one replaces.
+pub(crate) fn keep_open_steps(
+    transition: &Transition<'_>,
+    finished: &Instance,
+    cx: &mut StoreCx<'_>,
+) -> Result<()> {
     if !finished.has_work_in_flight() {
         return Ok(());
     }
 
-    // A child has the sources itself.
-    let sources = finished.sources.summary();
+    let key = transition.key;
+    let sources = finished.sources.clone().detached(finished.run_of(transition.subject()));
     let works = finished.clone().with_list_items(cx.txn(), key)?.works;
+
+    // A child has the sources itself.
     for work in works.iter().filter(|work| work.state == WorkState::InFlight && work.child.is_none()) {
         OPEN_STEPS.put(&keys::open_step(key, &work.id), &sources, cx);
     }
@@ -137,7 +149,7 @@ pub(crate) fn find(
 pub(crate) fn erase(
     now: Now,
     key: InstanceKey<'_>,
-    has_erased: impl Fn(&Sources) -> bool,
+    has_erased: impl Fn(&Sources) -> Result<bool>,
     cx: &mut StoreCx<'_>,
 ) -> Result<Sources> {
     let (tenant, saga, correlation) = key;
@@ -147,15 +159,16 @@ pub(crate) fn erase(
     let mut held = Sources::default();
     for row in OPEN_STEPS.rows(cx.txn(), &keys::open_steps(&instance)) {
         let (_, sources) = row?;
-        if has_erased(&sources) {
+        if has_erased(&sources)? {
             held.add_all(&sources);
         }
     }
     for row in RUNS.rows(cx.txn(), &keys::earlier_runs(key)) {
         let (row_key, run) = row?;
+        let sources = run.into_sources();
         if has_holds {
-            held.add_all(&run.sources());
-        } else if has_erased(&run.sources()) {
+            held.add_all(&sources);
+        } else if has_erased(&sources)? {
             cx.delete(Table::SagaDone, &row_key);
             cx.remove_copies(now);
         }

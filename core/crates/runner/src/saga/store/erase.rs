@@ -24,7 +24,7 @@ use serde_json::Value;
 /// What the erasure of an aggregate does with the rows of a table.
 #[derive(Clone, Copy, Debug)]
 enum Treatment {
-    /// The rows of a finished holder are deleted. The function gives their prefix. The open steps of earlier runs stay.
+    /// The rows of a finished holder are deleted. The function gives their prefix. The [lasting ones](keys::lasting_parts) stay.
     Deleted(fn(InstanceKey<'_>) -> Vec<u8>),
     /// [`Instances::erase_source`] removes the data from the rows of a finished holder, and from their index.
     Rewritten,
@@ -100,7 +100,7 @@ pub(crate) fn sources(
     definitions: &Definitions,
     txn: &dyn ReadTxn,
 ) -> Result<Sources> {
-    let mut sources = instance.sources.clone();
+    let mut sources = instance.sources.clone().detached(instance.run_of(key));
     instance.inbox.messages().for_each(|message| message.add_sources_to(&mut sources));
     if sources.is_partial {
         add_unrecorded(key, instance, definitions, &mut sources, txn)?;
@@ -193,7 +193,7 @@ impl Instance {
 
         // A step in flight still has its payload.
         if works.iter().all(|work| work.state != WorkState::InFlight) {
-            *sources = Sources::default();
+            sources.clear();
         }
 
         // Injected faults: the state stays, or the result, or the history in a compressed row.
@@ -231,45 +231,40 @@ impl Work {
 }
 
 impl Instances {
-    /// Stages the sources that an instance has got in this step. `row_key` is the key of its row.
+    /// Stages the sources that an instance has got in this step.
     pub(crate) fn store_sources(
         &mut self,
         key: InstanceKey<'_>,
-        row_key: &[u8],
         instance: &mut Instance,
         cx: &mut StoreCx<'_>,
     ) -> Result<()> {
-        let added = instance.sources.store(row_key, cx);
-        if let Some(erased) = self.hold_if_erased(key, added.iter(), cx)? {
-            instance.sources.erased = Some(erased.clone());
-        }
-        Ok(())
+        let run = instance.run_of(key);
+        let added = instance.sources.store(run, self.listed_sources_max, cx)?;
+        self.hold_if_erased(key, &added, cx)
     }
 
-    /// Makes an instance a holder of those sources that are erased already, and returns one of them. Their data can still
-    /// arrive: from a relative, from a view that lags, or in a replay.
-    pub(crate) fn hold_if_erased<'s>(
+    /// Makes an instance a holder of those sources that are erased already. Their data can still arrive: from a relative, from a
+    /// view that lags, or in a replay.
+    pub(crate) fn hold_if_erased(
         &mut self,
         key: InstanceKey<'_>,
-        sources: impl Iterator<Item = &'s Source>,
+        sources: &[Source],
         cx: &mut StoreCx<'_>,
-    ) -> Result<Option<&'s Source>> {
-        let mut found = None;
+    ) -> Result<()> {
         for source in sources {
             if cx.txn().get(Table::SagaForgotten, &keys::erased(key.0, source))?.is_some() {
                 add_holder(key, source, cx);
                 self.has_new_holders = true;
-                found = Some(source);
             }
         }
-        Ok(found)
+        Ok(())
     }
 
     pub(crate) fn take_has_new_holders(&mut self) -> bool {
         std::mem::take(&mut self.has_new_holders)
     }
 
-    /// Records an erased source that the row of an open instance does not list, so that its later children learn of it.
+    /// Records an erased source of which an open instance knows only the type, so that its later children learn of it.
     pub(crate) fn name_erased(
         &mut self,
         row_key: &[u8],
@@ -281,13 +276,13 @@ impl Instances {
         self.put(row_key, &instance, cx)
     }
 
-    /// Removes what an instance has of the aggregate for which `is_erased` holds, as far as it can. Returns whether nothing is left.
+    /// Removes what an instance has of the source with this hash, as far as it can. Returns whether nothing is left.
     pub(crate) fn erase_source(
         &mut self,
         now: Now,
         key: InstanceKey<'_>,
         definitions: &Definitions,
-        is_erased: impl Fn(&Source) -> bool,
+        hash: &[u8],
         cx: &mut StoreCx<'_>,
     ) -> Result<bool> {
         let (tenant, saga, correlation) = key;
@@ -299,11 +294,12 @@ impl Instances {
         }
 
         // The current run may be that of another person.
-        let has_erased = |sources: &Sources| sources.may_have(&is_erased);
+        let txn = cx.txn();
+        let has_erased = |sources: &Sources| sources.may_have(tenant, hash, txn);
         let of_earlier_runs = earlier_runs::erase(now, key, has_erased, cx)?;
-        let is_affected = has_erased(&sources(key, &instance, definitions, cx.txn())?);
+        let is_affected = has_erased(&sources(key, &instance, definitions, txn)?)?;
         let is_run_clean = !is_affected || self.erase_data(key, cx)?;
-        Ok(is_run_clean && !has_erased(&of_earlier_runs))
+        Ok(is_run_clean && !has_erased(&of_earlier_runs)?)
     }
 
     /// Removes the data of an instance, if it has finished. Returns whether nothing is left: a step in flight still has its
@@ -324,12 +320,12 @@ impl Instances {
             responses::remove(key, &instance, cx)?;
         }
 
-        let open_steps = keys::open_steps(&row_key);
+        let lasting = keys::lasting_parts(&row_key);
         for table in Table::ALL {
             if let Treatment::Deleted(prefix_of) = treatment(*table) {
                 let rows = table.keys(cx.txn(), &prefix_of(key), usize::MAX)?;
                 rows.iter()
-                    .filter(|row| !row.starts_with(&open_steps))
+                    .filter(|row| !lasting.iter().any(|prefix| row.starts_with(prefix)))
                     .for_each(|row| cx.delete(*table, row));
             }
         }

@@ -16,7 +16,7 @@ use super::instance::long_lists::ListItem;
 use super::instance::moved_work::{self, WORKS_KEPT};
 use super::instance::{INSTANCES, Instance};
 use super::message::WorkEnded;
-use super::transition::Transition;
+use super::transition::{Settings, Transition};
 use crate::saga::keys;
 use crate::saga::registry::{faults, marks};
 use cache::InstanceCache;
@@ -34,6 +34,7 @@ pub(crate) struct Instances {
     at_rest: AtRest,
     /// Whether the current step has found an instance that has data of an erased aggregate.
     has_new_holders: bool,
+    listed_sources_max: usize,
     faults: InjectedFaults,
 }
 
@@ -52,7 +53,10 @@ impl PriorState {
 }
 
 impl Instances {
-    pub(crate) fn new(definitions: Arc<Definitions>, faults: InjectedFaults) -> Self {
+    pub(crate) fn new(
+        definitions: Arc<Definitions>,
+        Settings { listed_sources_max, faults, .. }: Settings,
+    ) -> Self {
         let index = Index::new(Arc::clone(&definitions), faults);
         Self {
             definitions,
@@ -60,6 +64,7 @@ impl Instances {
             index,
             at_rest: AtRest::new(),
             has_new_holders: false,
+            listed_sources_max,
             faults,
         }
     }
@@ -100,7 +105,7 @@ impl Instances {
         let Transition { tenant, saga, correlation, key, definition, .. } = *transition;
         instance.store_long_lists(key, cx)?;
         moved_work::move_out(transition, &mut instance, cx);
-        self.store_sources(transition.subject(), key, &mut instance, cx)?;
+        self.store_sources(transition.subject(), &mut instance, cx)?;
 
         let row = instance.encode();
         // Injected fault: the new state is only in the cache.

@@ -39,6 +39,7 @@ fn config(editions: &[&str]) -> SagaConfig {
         natives: Natives::default(),
         dispatch: Dispatch::Broker,
         gas_max: 100_000,
+        listed_sources_max: crate::saga::LISTED_SOURCES_MAX,
         faults: injected_faults(),
     }
 }

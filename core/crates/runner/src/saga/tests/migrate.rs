@@ -21,6 +21,7 @@ fn config(change: &dyn Fn(&str) -> String) -> SagaConfig {
         natives: Natives::default(),
         dispatch: Dispatch::Broker,
         gas_max: 100_000,
+        listed_sources_max: crate::saga::LISTED_SOURCES_MAX,
         faults: injected_faults(),
     }
 }

@@ -334,6 +334,7 @@ fn harness_with(dispatch: Dispatch) -> Harness<TestMachine> {
         natives: Natives::default(),
         dispatch,
         gas_max: 100_000,
+        listed_sources_max: crate::saga::LISTED_SOURCES_MAX,
         faults: injected_faults(),
     })
 }

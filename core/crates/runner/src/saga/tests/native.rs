@@ -66,6 +66,7 @@ fn config(natives: Natives) -> SagaConfig {
         natives,
         dispatch: Dispatch::Broker,
         gas_max: 100_000,
+        listed_sources_max: crate::saga::LISTED_SOURCES_MAX,
         faults: injected_faults(),
     }
 }

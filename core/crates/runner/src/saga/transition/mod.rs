@@ -23,6 +23,7 @@ use cloudlysis_manifest::program::ProgramError;
 pub(crate) struct Settings {
     pub(crate) dispatch: Dispatch,
     pub(crate) gas_max: u64,
+    pub(crate) listed_sources_max: usize,
     pub(crate) faults: InjectedFaults,
 }
 
@@ -136,7 +137,9 @@ impl<'s> Transition<'s> {
             saga: self.saga.clone(),
             correlation: self.correlation.clone(),
             ending,
-            for_parent: instance.end_for_parent(self.tenant).map(Box::new),
+            for_parent: instance
+                .end_for_parent(self.subject(), self.settings.listed_sources_max)
+                .map(Box::new),
         })
     }
 }
