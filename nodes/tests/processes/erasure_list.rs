@@ -5,6 +5,7 @@ use crate::erased_aggregates::{ADDRESS, APP, erase, register, row_becomes, stop}
 use crate::world::{Node, World, copy_folder};
 use cloudlysis_core::manifest::CLAIMS;
 use cloudlysis_core::wire::headers::Headers;
+use cloudlysis_core::wire::response::PublishResponse;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::MessageSelector;
 use cloudlysis_testkit::eventually;
@@ -42,7 +43,7 @@ pub(crate) async fn a_claim_that_follows_its_erasure_is_deleted(world: World) {
     // Without a restart, the node stands for another one that has kept running.
     for restarts in [false, true] {
         let stored = broker.publish(claim.subject.clone(), &Headers::default(), claim.payload.clone()).await;
-        assert!(matches!(stored, cloudlysis_core::Outcome::Done(_)), "{stored:?}");
+        assert!(matches!(stored, PublishResponse::Acked { .. }), "{stored:?}");
         if restarts {
             node.kill();
             node.restart().await;

@@ -9,13 +9,16 @@
 //! | the id of the import | the user can send the same rows again |
 //!
 //! A row in a file of rejected rows is another attempt at its original: it has the id of that, and a suffix. An aggregate decides
-//! each attempt, and carries out only one. A key of another import, or one that the user has copied, is only part of the content.
+//! each attempt, and carries out only one. Its [`Key`] names the original. A key of another import, or one that the user has
+//! copied, is only part of the content.
 //!
 //! Changing this derivation would double the rows of an import that continues after an upgrade. Earlier releases derived it
-//! from the strings as they are written. So a row that is not plain also knows its earlier id.
+//! from the strings as they are written, or from fewer plain forms. So a row also knows its earlier ids.
 
+use crate::key::{Key, RowId, Tags};
 use crate::options::Options;
 use crate::plain::{self, Locale};
+use crate::rejects::MAY_BE_SENT;
 use crate::row::{Command, Reading, Row};
 use crate::schema::Schema;
 use crate::{canonical, dates, numbers};
@@ -29,21 +32,16 @@ use std::os::unix::fs::FileExt;
 /// A slot has a hash of 16 bytes, and a count of 8. The count of a free slot is 0.
 const SLOT_BYTES: usize = 24;
 
-/// The start of the key of a row that was rejected only for its position.
-const UNSENT: &str = "unsent-";
-
-/// Ends each key in a file of rejected rows. It stands for the command, and for the id of the import.
-fn tag(options: &Options) -> String {
-    format!("~{:08x}", hash([options.import_id.as_str(), &options.command]) as u32)
-}
+const MAY_BE_TOTAL: &str = "it has the sums of the rows above it, so it may be a total: remove the row. If it is none, import the \
+rejected rows, or add --as-written";
 
 /// Gives rows their command ids.
 pub(crate) struct Identities {
     schema: Schema,
     command: String,
     import_id: String,
-    pub(crate) tag: String,
-    /// The rows so far.
+    tags: Tags,
+    /// The rows so far, by each of their identities.
     counts: Counts,
     /// All rows, and the originals of rejected ones.
     in_file: Counts,
@@ -52,76 +50,154 @@ pub(crate) struct Identities {
 impl Identities {
     /// It must not get more than this many rows.
     pub(crate) fn new(schema: &Schema, options: &Options, rows: u64) -> io::Result<Self> {
+        let tag = |text: &str| hash([text]) as u32;
         Ok(Self {
             schema: schema.clone(),
             command: options.command.clone(),
             import_id: options.import_id.clone(),
-            tag: tag(options),
-            counts: Counts::new(2 * rows)?,
+            tags: Tags { command: tag(&options.command), import: tag(&options.import_id) },
+            counts: Counts::new(3 * rows)?,
             in_file: Counts::new(2 * rows)?,
         })
     }
 
-    /// Gives the next row its command id, and its other readings theirs. `row.key` is still the key that the file has for it.
+    /// Notes a row before the import begins.
+    pub(crate) fn note(&mut self, row: &Row) -> io::Result<()> {
+        if let Some(original) = self.original_of(row) {
+            self.in_file.add(in_aggregate(original, row))?;
+        }
+        self.in_file.add(self.of_row(&row.key_in_file.id, row)).map(drop)
+    }
+
+    /// Gives the next row its command id, its other ids, and its key for the file of rejected rows.
     pub(crate) fn assign(&mut self, row: &mut Row) -> io::Result<()> {
-        let readings = std::mem::take(&mut row.other_readings);
         let original = self.original_of(row);
-        row.key.truncate(untagged(&row.key).len());
-        if let Some(key) = self.reserved_key(row) {
-            row.key = key;
-            return Ok(());
-        }
+        let own = self.derive_ids(row)?;
 
-        let Forms { written, plain } = self.of_row(row);
-        let mut count = self.counts.add(written)?;
-        if written != plain {
-            row.other_keys.push(key(written, count));
-            count = self.counts.add(plain)?;
-        }
-
-        if let Ok(command) = &row.command {
-            for other in self.of_originals(&row.key, command) {
-                row.other_keys.extend(self.unused_key(other, count)?);
+        match original {
+            Some(_) if row.key_in_file.is_sent => row.command = Err(MAY_BE_SENT.to_owned()),
+            Some(original) if self.in_file.get(in_aggregate(original, row))? == 1 => {
+                self.make_attempt(original, row);
             }
-        }
-
-        for Reading { command, .. } in readings {
-            for other in self.of_command(&row.key, &command).distinct() {
-                let key = self.unused_key(other, count)?;
-                row.other_readings.extend(key.map(|key| Reading { key, command: command.clone() }));
+            // One row with this key may have been sent before the user copied it.
+            Some(original) => {
+                row.other_keys.extend((own.count == 1).then(|| original.attempt(0)));
+                self.make_original(own, row);
             }
-        }
-
-        let key_in_file = std::mem::replace(&mut row.key, key(plain, count));
-        if let Some(original) = original {
-            let attempt = original.attempt(&key_in_file, row);
-            if self.in_file.get(original.identity)? == 1 {
-                row.other_keys.push(std::mem::replace(&mut row.key, attempt));
-            } else if count == 1 {
-                row.other_keys.push(attempt);
-            }
-        }
-
-        row.equals = (self.in_file.get(plain)? > 1).then_some(plain);
-        if row.may_be_total && row.command.is_ok() {
-            row.key.insert_str(0, UNSENT);
-            row.command = Err("it has the sums of the rows above it, so it may be a total: remove the row. If it is none, import the rejected rows, or add --as-written".to_owned());
+            None => self.make_original(own, row),
         }
         Ok(())
     }
 
-    /// The row of this import that the key of a row names.
-    fn original_of(&self, row: &Row) -> Option<Original> {
-        let key = row.key.strip_suffix(&self.tag)?;
-        let mut parts = key.strip_prefix(UNSENT).unwrap_or(key).strip_prefix("import-")?.split('-');
-        let key = self::key(u128::from_str_radix(parts.next()?, 16).ok()?, parts.next()?.parse().ok()?);
+    /// Gives a row the ids that follow from its content. Returns the current one.
+    fn derive_ids(&mut self, row: &mut Row) -> io::Result<RowId> {
+        let key = row.key_in_file.id.clone();
+        let identity = self.of_row(&key, row);
+        let own = RowId { identity, count: self.counts.add(identity)? };
+        row.key = own.to_string();
+        row.equals = (self.in_file.get(identity)? > 1).then_some(identity);
 
-        let aggregate = row.command.as_ref().map_or("", |command| &command.id);
-        Some(Original { identity: hash([aggregate, &key]), key })
+        for identity in self.in_earlier_releases(&key, row).into_iter().filter(|other| *other != identity) {
+            row.other_keys.push(RowId { identity, count: self.counts.add(identity)? }.to_string());
+        }
+        if let Ok(command) = &row.command {
+            for other in self.before_spreadsheet(&key, command) {
+                row.other_keys.extend(self.unused_id(other, own.count)?);
+            }
+        }
+
+        for Reading { command, .. } in std::mem::take(&mut row.other_readings) {
+            for other in self.in_all_releases(&key, &command) {
+                let key = self.unused_id(other, own.count)?;
+                row.other_readings.extend(key.map(|key| Reading { key, command: command.clone() }));
+            }
+        }
+        Ok(own)
+    }
+
+    /// The row is sent under its own id.
+    fn make_original(&self, own: RowId, row: &mut Row) {
+        // The only other id of a row without a command is that of earlier releases.
+        let id = row.other_keys.first().filter(|_| row.command.is_err()).unwrap_or(&row.key).clone();
+        row.key_in_file = Key { is_sent: false, id, tags: Some(self.tags), original: Some(own) };
+
+        if row.may_be_total && row.command.is_ok() {
+            row.command = Err(MAY_BE_TOTAL.to_owned());
+        }
+    }
+
+    /// The row is sent as an attempt at its original. Each file of rejected rows, and each correction, makes a new attempt.
+    fn make_attempt(&self, named: RowId, row: &mut Row) {
+        let mut original = named;
+        // Other options can make the same cells readable. With those, the original file has another id for them.
+        if let Ok(command) = &row.command
+            && self.of_fields("", row) == named.identity
+        {
+            original.identity = self.of_command("", command, Locale::FIRST);
+        }
+
+        let key = &mut row.key_in_file;
+        let others = [Some(named), RowId::parse(&key.id)].into_iter().flatten();
+        row.other_keys.extend(others.filter(|other| *other != original).map(|other| other.attempt(0)));
+
+        let attempt = original.attempt(hash([key.id.as_str(), &row.fields.to_string()]) as u64);
+        row.other_keys.push(std::mem::replace(&mut row.key, attempt.clone()));
+        *key =
+            Key { is_sent: false, id: attempt, tags: key.tags.or(Some(self.tags)), original: Some(original) };
+    }
+
+    /// The row that the key of a row names, unless the user has given another command or another id of the import.
+    fn original_of(&self, row: &Row) -> Option<RowId> {
+        let Key { tags, original, .. } = row.key_in_file;
+        let original = original?;
+
+        let is_same_import = match (tags, &row.command) {
+            (Some(tags), _) if tags.command != self.tags.command => false,
+            _ if self.import_id.is_empty() => true,
+            (Some(tags), _) => tags == self.tags,
+            (None, Ok(command)) => self.in_all_releases("", command).contains(&original.identity),
+            (None, Err(_)) => false,
+        };
+        is_same_import.then_some(original)
+    }
+
+    /// `None` if a row of this file has this id: then the import itself sends it.
+    fn unused_id(&self, identity: u128, count: u64) -> io::Result<Option<String>> {
+        Ok((self.in_file.get(identity)? < count).then(|| RowId { identity, count }.to_string()))
+    }
+
+    /// The identity of a row. `key` is the id in its [`Key`], here and below.
+    fn of_row(&self, key: &str, row: &Row) -> u128 {
+        match &row.command {
+            Ok(command) => self.of_command(key, command, Locale::FIRST),
+            Err(_) => self.of_fields(key, row),
+        }
+    }
+
+    fn in_earlier_releases(&self, key: &str, row: &Row) -> BTreeSet<u128> {
+        let Ok(command) = &row.command else {
+            let cells = hash(["", "rejected"].into_iter().chain(row.cells.iter().map(String::as_str)));
+            return [self.of_content(key, cells)].into();
+        };
+        self.of_earlier_forms(key, command).into()
+    }
+
+    fn in_all_releases(&self, key: &str, command: &Command) -> BTreeSet<u128> {
+        self.of_earlier_forms(key, command)
+            .into_iter()
+            .chain([self.of_command(key, command, Locale::FIRST)])
+            .collect()
+    }
+
+    fn of_earlier_forms(&self, key: &str, command: &Command) -> [u128; 2] {
+        [
+            self.of_payload(key, command, command.payload.clone()),
+            self.of_command(key, command, Locale::EARLIER),
+        ]
     }
 
     /// The identities of the rows from which a spreadsheet with other settings may have made this one.
-    fn of_originals(&self, key_in_file: &str, command: &Command) -> BTreeSet<u128> {
+    fn before_spreadsheet(&self, key: &str, command: &Command) -> BTreeSet<u128> {
         let schema = self.schema.payload();
         let may_vary = plain::may_vary(&command.payload);
         let locales = if may_vary { Vec::from_iter(Locale::all()) } else { vec![Locale::FIRST] };
@@ -131,98 +207,34 @@ impl Identities {
             let plain = plain::of(&command.payload, &schema, locale);
             let mut originals = plain::with_other_marks(&plain, &schema);
             originals.extend(may_vary.then_some(plain));
-            identities
-                .extend(originals.into_iter().map(|payload| self.of_payload(key_in_file, command, payload)));
+            identities.extend(originals.into_iter().map(|payload| self.of_payload(key, command, payload)));
         }
         identities
     }
 
-    /// The id of an unchanged row that was rejected as a possible total. In another order, the first file would send it with that.
-    fn reserved_key(&self, row: &Row) -> Option<String> {
-        let key = row.key.strip_prefix(UNSENT)?;
-        let command = row.command.as_ref().ok()?;
-        let mut identities = self.of_command("", command).distinct().into_iter();
-        identities
-            .any(|identity| key.starts_with(&format!("import-{identity:032x}-")))
-            .then(|| key.to_owned())
+    /// The identity of a row that cannot be read as a command.
+    fn of_fields(&self, key: &str, row: &Row) -> u128 {
+        let fields = plain::of(&row.fields, &Schema(Value::Null).payload(), Locale::FIRST);
+        self.of_content(key, hash(["", "fields", &content(fields)]))
     }
 
-    /// `None` if a row of this file has this id: then the import itself sends it.
-    fn unused_key(&self, identity: u128, count: u64) -> io::Result<Option<String>> {
-        Ok((self.in_file.get(identity)? < count).then(|| key(identity, count)))
-    }
-
-    /// Notes a row before the import begins.
-    pub(crate) fn note(&mut self, row: &Row) -> io::Result<()> {
-        if let Some(original) = self.original_of(row) {
-            self.in_file.add(original.identity)?;
-        }
-        self.in_file.add(self.of_row(row).plain).map(drop)
-    }
-
-    fn of_row(&self, row: &Row) -> Forms {
-        if let Ok(command) = &row.command {
-            return self.of_command(&row.key, command);
-        }
-
-        let cells = hash(["", "rejected"].into_iter().chain(row.cells.iter().map(String::as_str)));
-        let written = self.of_content(&row.key, cells);
-        Forms { written, plain: written }
-    }
-
-    fn of_command(&self, key_in_file: &str, command: &Command) -> Forms {
-        let plain = plain::of(&command.payload, &self.schema.payload(), Locale::FIRST);
-        Forms {
-            written: self.of_payload(key_in_file, command, command.payload.clone()),
-            plain: self.of_payload(key_in_file, command, plain),
-        }
+    fn of_command(&self, key: &str, command: &Command, locale: Locale) -> u128 {
+        self.of_payload(key, command, plain::of(&command.payload, &self.schema.payload(), locale))
     }
 
     /// The identity of a command with this form of its payload.
-    fn of_payload(&self, key_in_file: &str, command: &Command, payload: Value) -> u128 {
-        self.of_content(key_in_file, hash([command.id.as_str(), &content(payload)]))
+    fn of_payload(&self, key: &str, command: &Command, payload: Value) -> u128 {
+        self.of_content(key, hash([command.id.as_str(), &content(payload)]))
     }
 
-    fn of_content(&self, key_in_file: &str, content: u128) -> u128 {
-        hash([self.import_id.as_str(), &self.command, untagged(key_in_file), &format!("{content:032x}")])
-    }
-}
-
-/// The row of which a rejected row is another attempt.
-struct Original {
-    key: String,
-    /// Stands for that key in one aggregate.
-    identity: u128,
-}
-
-impl Original {
-    /// The command id of an attempt. It is new for each file of rejected rows, and for each correction.
-    fn attempt(&self, key_in_file: &str, row: &Row) -> String {
-        let payload = row.command.as_ref().map(|command| command.payload.to_string()).unwrap_or_default();
-        format!("{}-{:016x}", self.key, hash([key_in_file, &payload]) as u64)
+    fn of_content(&self, key: &str, content: u128) -> u128 {
+        hash([self.import_id.as_str(), &self.command, key, &format!("{content:032x}")])
     }
 }
 
-/// A key without its [`tag`], as earlier releases have written it.
-fn untagged(key: &str) -> &str {
-    let is_own = key.strip_prefix(UNSENT).unwrap_or(key).starts_with("import-");
-    key.rsplit_once('~').filter(|_| is_own).map_or(key, |(key, _)| key)
-}
-
-/// The identity of a row with its strings as they are written, and in their plain form.
-struct Forms {
-    written: u128,
-    plain: u128,
-}
-
-impl Forms {
-    fn distinct(self) -> BTreeSet<u128> {
-        BTreeSet::from([self.written, self.plain])
-    }
-}
-
-fn key(identity: u128, count: u64) -> String {
-    format!("import-{identity:032x}-{count}")
+/// Stands for an original in the aggregate of a row.
+fn in_aggregate(original: RowId, row: &Row) -> u128 {
+    hash([row.command.as_ref().map_or("", |command| &command.id), &original.to_string()])
 }
 
 /// Counts equal rows in a hash table with linear probing. It is in a temporary file, so that memory does not grow.

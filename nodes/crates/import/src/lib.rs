@@ -19,6 +19,7 @@ mod error;
 mod evidence;
 mod header;
 mod identity;
+mod key;
 mod lines;
 mod numbers;
 mod options;
@@ -35,7 +36,7 @@ mod values;
 
 pub use error::FileError;
 pub use options::{DateOrder, DecimalMark, Format, Kind, Options};
-pub use rejects::Rejects;
+pub use rejects::{MAY_BE_SENT, Rejects};
 pub use row::{Command, Reading, Row};
 pub use rows::Import;
 pub use schema::Schema;

@@ -5,6 +5,7 @@
 use crate::canonical;
 use crate::error::FileError;
 use crate::options::Options;
+use crate::rejects::split_key;
 use crate::row::{Command, KEY_COLUMN, REASON_COLUMN, ROW_BYTES_MAX, Row};
 use crate::schema::Schema;
 use crate::text::Text;
@@ -51,7 +52,10 @@ impl Lines {
         let Some((line, json)) = next_line(text)? else { return Ok(None) };
 
         let fields = serde_json::from_str::<Map<String, Value>>(&json);
-        let key = fields.as_ref().ok().and_then(|fields| fields.get(KEY_COLUMN)?.as_str());
+        let key = match &fields {
+            Ok(fields) => fields.get(KEY_COLUMN).and_then(Value::as_str),
+            Err(_) => split_key(&json).map(|(key, _)| key),
+        };
         let key = key.unwrap_or_default().to_owned();
         let fields = fields.map_err(|error| {
             format!(
@@ -61,20 +65,22 @@ impl Lines {
         });
 
         let command = fields.and_then(|fields| self.command(fields, &json));
-        Ok(Some(Row {
-            other_readings: Vec::new(),
-            other_keys: Vec::new(),
-            equals: None,
-            may_be_total: false,
-            line,
-            key,
-            command,
-            cells: vec![json],
-        }))
+        Ok(Some(Row::new(line, &key, command, vec![json], |cells| self.fields(&cells[0]))))
+    }
+
+    /// The fields that count, or the whole line if it is no object.
+    fn fields(&self, json: &str) -> Value {
+        let Ok(mut fields) = serde_json::from_str::<Map<String, Value>>(json) else { return json.into() };
+        fields.retain(|name, _| self.counts(name));
+        fields.into()
+    }
+
+    fn counts(&self, name: &String) -> bool {
+        name != KEY_COLUMN && name != REASON_COLUMN && !self.options.ignored.contains(name)
     }
 
     fn command(&self, mut fields: Map<String, Value>, json: &str) -> Result<Command, String> {
-        let Options { id_column, ignored, check_numbers, .. } = &self.options;
+        let Options { id_column, check_numbers, .. } = &self.options;
         check_numbers(json)?;
 
         let id = match fields.get(id_column) {
@@ -88,10 +94,7 @@ impl Lines {
             }
         };
 
-        fields.retain(|name, _| {
-            let is_own = name == KEY_COLUMN || name == REASON_COLUMN;
-            !is_own && !ignored.contains(name) && (self.keeps_id || name != id_column)
-        });
+        fields.retain(|name, _| self.counts(name) && (self.keeps_id || name != id_column));
         let mut payload = fields.into();
         canonical::apply(&mut payload, &self.schema.payload());
         Ok(Command { id, payload })

@@ -36,14 +36,14 @@ enum Dates {
 impl Locale {
     /// The id of a row derives from this one.
     pub(crate) const FIRST: Self = Self(DecimalMark::Point, Dates::Kept, Release::Current);
-    const EARLIER: Self = Self(DecimalMark::Point, Dates::Kept, Release::Earlier);
+    pub(crate) const EARLIER: Self = Self(DecimalMark::Point, Dates::Kept, Release::Earlier);
 
     pub(crate) fn all() -> impl Iterator<Item = Self> {
         let changed = values::ORDERS
             .into_iter()
             .flat_map(|order| [Dates::WereCertain(order), Dates::WereAmbiguous(order)]);
         let with_marks = |dates| numbers::MARKS.map(|mark| Self(mark, dates, Release::Current));
-        changed.chain([Dates::Kept]).flat_map(with_marks).chain([Self::EARLIER])
+        changed.chain([Dates::Kept]).flat_map(with_marks)
     }
 }
 
@@ -127,7 +127,6 @@ pub(crate) fn may_vary(value: &Value) -> bool {
     match value {
         Value::String(text) => {
             date(text, Dates::Kept, Release::Current).is_some()
-                || text.ends_with('%')
                 || number(text, DecimalMark::Point) != number(text, DecimalMark::Comma)
         }
         Value::Array(items) => items.iter().any(may_vary),
@@ -189,7 +188,9 @@ fn with_slashes(time: DateTime, order: DateOrder) -> String {
 fn with_century(text: &str, release: Release) -> Option<String> {
     let end = match (release, text.split_once(':')) {
         (Release::Earlier, _) => text.find(' ').unwrap_or(text.len()),
-        (Release::Current, Some((before_colon, _))) => before_colon.rsplit_once(' ')?.0.trim_end().len(),
+        (Release::Current, Some((before_colon, _))) => {
+            before_colon.rsplit_once([' ', 'T'])?.0.trim_end().len()
+        }
         (Release::Current, None) => text.len(),
     };
 

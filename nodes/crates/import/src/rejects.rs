@@ -9,11 +9,11 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
-pub struct Rejects {
-    form: Form,
-    /// Ends each key.
-    tag: String,
-}
+/// The reason for a row that is [marked as sent](Row::mark_as_sent).
+pub const MAY_BE_SENT: &str = "command_id_reused: this row may have been sent before in another form: corrected in a file of rejected \
+rows, or in another notation, such as 007 for 7; if the events of its aggregate lack it, import it with a new --id";
+
+pub struct Rejects(Form);
 
 enum Form {
     /// `replaced` are the positions of the reason and the key, if the original is such a file itself.
@@ -26,14 +26,13 @@ enum Form {
 }
 
 impl Rejects {
-    pub(crate) fn of_table(Table { header, columns, .. }: &Table, tag: String) -> Self {
+    pub(crate) fn of_table(Table { header, columns, .. }: &Table) -> Self {
         let replaced = [columns.reason, columns.key];
-        let form = Form::Table { delimiter: header.delimiter.into(), names: columns.names.clone(), replaced };
-        Self { form, tag }
+        Self(Form::Table { delimiter: header.delimiter.into(), names: columns.names.clone(), replaced })
     }
 
-    pub(crate) const fn of_lines(tag: String) -> Self {
-        Self { form: Form::Lines, tag }
+    pub(crate) const fn of_lines() -> Self {
+        Self(Form::Lines)
     }
 
     /// Whether a file with this start is one of rejected rows.
@@ -45,7 +44,7 @@ impl Rejects {
     /// The text before the first row. With the byte order mark, Excel recognises UTF-8.
     #[must_use]
     pub fn header(&self) -> String {
-        match &self.form {
+        match &self.0 {
             Form::Table { delimiter, names, replaced } => {
                 format!("\u{feff}{}", table_row([REASON_COLUMN, KEY_COLUMN], names, *replaced, *delimiter))
             }
@@ -57,9 +56,9 @@ impl Rejects {
     #[must_use]
     pub fn row(&self, row: &Row, reason: &str) -> String {
         let reason = format!("line {}: {reason}", row.line);
-        let key = if row.key.is_empty() { String::new() } else { format!("{}{}", row.key, self.tag) };
+        let key = row.key_in_file.to_string();
 
-        match &self.form {
+        match &self.0 {
             Form::Table { delimiter, replaced, .. } => {
                 table_row([&protected(&reason), &key], &row.cells, *replaced, *delimiter)
             }
@@ -80,10 +79,18 @@ fn json_line(reason: &str, key: &str, line: &str) -> String {
     let start =
         format!("{{\"{REASON_COLUMN}\":{},\"{KEY_COLUMN}\":{}", Value::from(reason), Value::from(key));
     let Ok(fields) = serde_json::from_str::<BTreeMap<String, &RawValue>>(line) else {
-        return format!("{start},{}\n", line.strip_prefix('{').unwrap_or(line));
+        let rest = split_key(line).map(|(_, rest)| rest).or_else(|| line.strip_prefix('{'));
+        return format!("{start},{}\n", rest.unwrap_or(line));
     };
 
     let kept = fields.into_iter().filter(|(name, _)| name != REASON_COLUMN && name != KEY_COLUMN);
     let rest: String = kept.map(|(name, value)| format!(",{}:{value}", Value::from(name))).collect();
     format!("{start}{rest}}}\n")
+}
+
+/// The key with which such a line begins, and the text after it. That need not be JSON.
+pub(crate) fn split_key(line: &str) -> Option<(&str, &str)> {
+    let after_name = line.strip_prefix("{\"")?.strip_prefix(REASON_COLUMN)?;
+    let (_, after_reason) = after_name.split_once(&format!(",\"{KEY_COLUMN}\":\""))?;
+    after_reason.split_once("\",")
 }

@@ -1,12 +1,13 @@
 //! One row of a file.
 
+use crate::key::Key;
 use serde_json::Value;
 
 /// The size of a row in the file: four times that of the largest payload.
 pub(crate) const ROW_BYTES_MAX: usize = 1 << 20;
 /// The column that a file of rejected rows has for the reason. An import ignores it.
 pub(crate) const REASON_COLUMN: &str = "import_reason";
-/// The column that a file of rejected rows has for [`Row::key`].
+/// The column that a file of rejected rows has for the [`Key`].
 pub(crate) const KEY_COLUMN: &str = "import_key";
 
 #[derive(Clone, PartialEq, Debug)]
@@ -39,11 +40,42 @@ pub struct Row {
     pub equals: Option<u128>,
     /// Whether it has the sums of other rows. It gets its id like any other, and is then rejected.
     pub(crate) may_be_total: bool,
+    /// The key that its file has for it. Once it has its id: the key for the file of rejected rows.
+    pub(crate) key_in_file: Key,
+    /// The cells that count, by their fields. It is null if the row has a command and no key.
+    pub(crate) fields: Value,
     /// The cells as they are written; for JSON Lines, the line.
     pub(crate) cells: Vec<String>,
 }
 
 impl Row {
+    /// A row that has no id yet. `fields` is called only if its id may depend on them.
+    pub(crate) fn new(
+        line: u64,
+        key: &str,
+        command: Result<Command, String>,
+        cells: Vec<String>,
+        fields: impl FnOnce(&[String]) -> Value,
+    ) -> Self {
+        Self {
+            line,
+            key: String::new(),
+            fields: if command.is_ok() && key.is_empty() { Value::Null } else { fields(&cells) },
+            command,
+            other_readings: Vec::new(),
+            other_keys: Vec::new(),
+            equals: None,
+            may_be_total: false,
+            key_in_file: Key::parse(key),
+            cells,
+        }
+    }
+
+    /// Records that it may have been carried out in another form. Its file of rejected rows then does not send it.
+    pub const fn mark_as_sent(&mut self) {
+        self.key_in_file.is_sent = true;
+    }
+
     /// About its size in the file.
     #[must_use]
     pub fn bytes(&self) -> usize {

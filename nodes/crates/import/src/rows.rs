@@ -80,10 +80,9 @@ impl<R: Read + Seek> Import<R> {
 
     /// The form of the file for its rejected rows.
     pub fn rejects(&self) -> Rejects {
-        let tag = self.identities.tag.clone();
         match &self.reader {
-            Reader::Table(table) => Rejects::of_table(table, tag),
-            Reader::Lines(_) => Rejects::of_lines(tag),
+            Reader::Table(table) => Rejects::of_table(table),
+            Reader::Lines(_) => Rejects::of_lines(),
         }
     }
 

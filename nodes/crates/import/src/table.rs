@@ -191,8 +191,9 @@ impl Table {
         let Some((line, value)) = findings.ambiguous.clone() else { return Ok(None) };
         let column = self.columns.names[self.columns.fields[index].position].clone();
 
+        // In a file of rejected rows, corrections can have another notation than the cells of the original.
         let mut note = None;
-        if let Some((notation, text)) = findings.conclusion(group) {
+        if let Some((notation, text)) = findings.conclusion(group).filter(|_| self.columns.key.is_none()) {
             self.concluded.insert((index, group), notation);
             note = Some(format!("column `{column}` has {text}"));
         }
@@ -209,23 +210,34 @@ impl Table {
     pub(crate) fn next(&mut self, text: &mut Text<impl Read + Seek>) -> Result<Option<Row>, FileError> {
         while let Some(record) = self.records.next(text)? {
             if !self.repeats_header(&record) && self.totals.as_ref() != Some(&record) {
-                let key = self.columns.key.and_then(|at| record.cells.get(at)).cloned().unwrap_or_default();
-                let command = self.command(&record, &self.concluded);
-                let other_readings =
-                    command.as_ref().map(|command| self.other_readings(&record, command)).unwrap_or_default();
-                return Ok(Some(Row {
-                    line: record.line,
-                    key,
-                    command,
-                    other_readings,
-                    other_keys: Vec::new(),
-                    equals: None,
-                    may_be_total: self.suspect_lines.contains(&record.line),
-                    cells: record.cells,
-                }));
+                return Ok(Some(self.row(record)));
             }
         }
         Ok(None)
+    }
+
+    fn row(&self, record: Record) -> Row {
+        let key = self.columns.key.and_then(|at| record.cells.get(at)).cloned().unwrap_or_default();
+        let command = self.command(&record, &self.concluded);
+        let other_readings =
+            command.as_ref().map(|command| self.other_readings(&record, command)).unwrap_or_default();
+
+        Row {
+            other_readings,
+            may_be_total: self.suspect_lines.contains(&record.line),
+            ..Row::new(record.line, &key, command, record.cells, |cells| self.fields(cells))
+        }
+    }
+
+    /// The id, the cells of the payload, and those that have no column.
+    fn fields(&self, cells: &[String]) -> Value {
+        let Columns { names, id, fields, .. } = &self.columns;
+        let named = fields.iter().map(|field| (field.path.join("."), field.position));
+        let surplus = (names.len()..cells.len()).map(|at| (format!(".{}", at - names.len()), at));
+
+        let all = named.chain(surplus).chain([(String::new(), *id)]);
+        all.filter_map(|(name, at)| Some((name, cells.get(at).filter(|cell| !cell.is_empty())?.clone())))
+            .collect()
     }
 
     /// What a row would mean if a concluded notation were the opposite one, or if all were. The keys are still empty.

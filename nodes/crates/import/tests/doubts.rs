@@ -42,6 +42,22 @@ fn first_key(file: &str) -> String {
     rows(file, &Options::default()).remove(0).key
 }
 
+/// The file with the rows that cannot be read.
+fn rejects_with(file: &str, options: &Options) -> String {
+    let rejects = open(file, options).expect("a file").rejects();
+    let unreadable = rows(file, options).into_iter().filter(|row| row.command.is_err());
+    rejects.header() + &String::from_iter(unreadable.map(|row| rejects.row(&row, "why")))
+}
+
+fn rejects_of(file: &str) -> String {
+    rejects_with(file, &Options::default())
+}
+
+/// The id under which an aggregate remembers the first row of a file.
+fn first_original(file: &str, options: &Options) -> String {
+    Vec::from_iter(rows(file, options)[0].key.split('-').take(3)).join("-")
+}
+
 fn assert_one_command(files: &[&str], payload: &Value) {
     for file in files {
         assert_eq!(&first_payload(file, &Options::default()), payload, "{file}");
@@ -209,11 +225,8 @@ fn a_row_with_the_sums_and_an_unknown_label_is_rejected() {
 
 #[test]
 fn a_possible_total_has_one_id_in_the_file_of_rejected_rows_and_in_another_position() {
-    let rejected = rows("id,qty\na,1\nb,2\nc,3\nd,6", &Options::default()).remove(3);
-    assert!(rejected.command.is_err());
-
-    let confirmed = first_key(&format!("id,qty,import_reason,import_key\nd,6,,{}", rejected.key));
-    assert_eq!(confirmed, first_key("id,qty\nd,6\na,1\nb,2\nc,3"));
+    let confirmed = first_key(&rejects_of("id,qty\na,1\nb,2\nc,3\nd,6"));
+    assert!(confirmed.starts_with(&first_key("id,qty\nd,6\na,1\nb,2\nc,3")));
 }
 
 #[test]
@@ -269,6 +282,7 @@ fn a_string_that_a_spreadsheet_has_saved_again_knows_the_id_of_its_original() {
         ("12,5 %", "0.125"),
         ("1,500", "1,5"),
         ("1,000", "1"),
+        ("31-01-24T09:00", "31.01.2024 09:00"),
         ("2024-01-31", "31 Jan 24"),
         ("Jan 31, 24 14:05", "31.01.2024 14:05"),
         ("9:05", "09:05:00 AM"),
@@ -298,7 +312,8 @@ fn a_number_that_has_lost_its_point_is_recognised_beside_a_postal_code() {
 
 #[test]
 fn a_row_knows_the_id_that_an_earlier_release_gave_it() {
-    let row = rows("id;note;barcode\nx;5.0%;TRUE\nx;31 Jan 24;TRUE", &Options::default());
+    let row =
+        rows("id;note;barcode\nx;0.05;TRUE\nx;5.0%;TRUE\nx;31 Jan 24;TRUE", &Options::default()).split_off(1);
     assert!(
         row[0].other_keys.contains(&"import-be619c1cd57dec22098654f035da0a49-1".to_owned()),
         "{:?}",
@@ -313,26 +328,69 @@ fn a_row_knows_the_id_that_an_earlier_release_gave_it() {
 
 #[test]
 fn a_rejected_row_is_an_attempt_at_its_original_unless_its_key_is_copied_or_of_another_import() {
+    let [none, june, july] =
+        ["", "june", "july"].map(|id| Options { import_id: id.to_owned(), ..Options::default() });
     let file = "id,qty\na,1O";
-    let original = rows(file, &Options::default()).remove(0);
-    let rejects = open(file, &Options::default()).expect("a file").rejects();
-    let corrected = |qty| rejects.row(&original, "why").replace("1O", qty);
-    let is_attempt = |key: &String| key.starts_with(&format!("{}-", original.key));
+    let original = first_original(file, &june);
+    let corrected = rejects_with(file, &june).replace("1O", "10");
 
-    let one = rejects.header() + &corrected("10");
-    let attempt = rows(&one, &Options::default()).remove(0);
-    assert!(is_attempt(&attempt.key));
+    let is_attempt = |options| first_original(&corrected, options) == original;
+    assert_eq!([&none, &june, &july].map(is_attempt), [true, true, false]);
 
-    let (before_tag, tag) = one.split_once('~').expect("a tag");
-    let of_earlier_release = first_key(&format!("{before_tag}{}", &tag[8..]));
-    assert!(attempt.other_keys.contains(&of_earlier_release));
-
-    let june = Options { import_id: "june".to_owned(), ..Options::default() };
-    assert!(!is_attempt(&rows(&one, &june)[0].key));
-
-    for half in rows(&(rejects.header() + &corrected("4") + &corrected("6")), &Options::default()) {
-        assert!(!is_attempt(&half.key) && half.other_keys.iter().any(is_attempt));
+    let copy = corrected.lines().last().expect("a row").replace(",10", ",6");
+    for half in rows(&(corrected + &copy), &june) {
+        assert!(!half.key.starts_with(&original));
+        assert!(half.other_keys.iter().any(|other| other.starts_with(&original)));
     }
+}
+
+#[test]
+fn a_correction_knows_the_ids_that_the_key_of_an_earlier_release_gives_it() {
+    let corrected = rejects_of("id,qty\na,1O").replace("1O", "10");
+    let (before_tags, _) = corrected.split_once('~').expect("tags");
+    let with_earlier_key = rows(&format!("{before_tags},a,10"), &Options::default()).remove(0);
+
+    let other_keys = rows(&corrected, &Options::default()).remove(0).other_keys;
+    let (original, _) = with_earlier_key.key.rsplit_once('-').expect("an attempt");
+    assert!(other_keys.iter().any(|other| other.starts_with(original)));
+    assert!(with_earlier_key.other_keys.iter().all(|other| other_keys.contains(other)));
+}
+
+#[test]
+fn an_unreadable_row_keeps_its_id_if_its_file_is_saved_again_or_read_with_other_options() {
+    let ignoring = Options { ignored: ["ref".to_owned()].into(), ..Options::default() };
+    let original = |file| first_original(file, &ignoring);
+    assert_eq!(original("id,qty,amount,ref\na,many,1.50,x"), original("ref;Amount;qty;id\ny;1,5;many;a"));
+    assert_ne!(original("id,qty,ref\na,many,x"), original("id,qty,ref\nb,many,x"));
+
+    let file = "id,barcode\na,1.23E+15";
+    assert_eq!(first_original(&rejects_of(file), &as_written()), first_original(file, &as_written()));
+
+    let broken = r#"{"id": "a", "qty": 1O}"#;
+    let repaired = rejects_of(&rejects_of(broken)).replace("1O", "10");
+    assert_eq!(repaired.matches("import_key").count(), 1);
+    assert!(first_key(&repaired).starts_with(&first_key(broken)));
+}
+
+#[test]
+fn a_row_that_may_have_been_sent_needs_a_new_id_of_the_import() {
+    let file = "id,qty\na,1";
+    let rejects = open(file, &Options::default()).expect("a file").rejects();
+    let mut row = rows(file, &Options::default()).remove(0);
+    row.mark_as_sent();
+
+    let second_file = rejects_of(&(rejects.header() + &rejects.row(&row, "why")));
+    assert!(commands(&second_file)[0].is_err());
+    assert!(
+        rows(&second_file, &Options { import_id: "new".to_owned(), ..Options::default() })[0].command.is_ok()
+    );
+}
+
+#[test]
+fn corrections_do_not_decide_how_other_rejected_rows_are_read() {
+    let rejects = rejects_of("id;amount;qty\na;1.234;x\nb;y;1\nc;z;1\nd;2,5;1\ne;3,5;1");
+    let corrected = rejects.replace(";x", ";1").replace(";y", ";3.5").replace(";z", ";4.5");
+    assert!(error(&corrected).contains("--decimal-mark"));
 }
 
 #[test]

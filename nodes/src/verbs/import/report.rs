@@ -7,7 +7,7 @@ use super::ImportError;
 use super::submit::Outcome;
 use crate::cli::ImportArguments;
 use crate::verbs::{print, progress};
-use cloudlysis_import::{Import, Rejects, Row};
+use cloudlysis_import::{Import, MAY_BE_SENT, Rejects, Row};
 use serde::Serialize;
 use serde_json::json;
 use std::ffi::OsString;
@@ -73,13 +73,8 @@ impl Report {
             Outcome::Valid => self.counts.valid += 1,
             Outcome::Rejected(reason) => self.reject(&row, &reason)?,
             Outcome::SentInOtherForm => {
-                // With a key, importing the rejected rows would send it as a new command.
-                row.key.clear();
-                self.reject(
-                    &row,
-                    "command_id_reused: this row may have been sent before in another form: corrected in a file of rejected rows, \
-                     or in another notation, such as 007 for 7; if the events of its aggregate lack it, import it with a new --id",
-                )?;
+                row.mark_as_sent();
+                self.reject(&row, MAY_BE_SENT)?;
             }
         }
 

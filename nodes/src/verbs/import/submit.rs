@@ -1,7 +1,7 @@
 //! Sends the command of one row until its outcome is known.
 //!
 //! A row is rejected only if its command was certainly not carried out, and if the cause is in the row. Any other failure stops
-//! the import: a row with an unknown outcome must not get into the file of rejected rows, where it would get a new id.
+//! the import: a row with an unknown outcome must not get into the file of rejected rows, where the user would change it.
 
 use super::ImportError;
 use crate::cli::NodeArguments;
@@ -103,11 +103,7 @@ impl<'a> Target<'a> {
         }
 
         let (response, is_repeated) = self.repeat(id, body, &[]).await?;
-        let outcome = outcome(&response, is_repeated)?;
-        if outcome == Outcome::SentInOtherForm {
-            self.renumbered().extend(group);
-        }
-        Ok(outcome)
+        outcome(&response, is_repeated)
     }
 
     fn renumbered(&self) -> MutexGuard<'_, BTreeSet<u128>> {

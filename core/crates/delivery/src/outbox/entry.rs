@@ -4,12 +4,14 @@ use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::context::Context;
+use cloudlysis_machine::wire::envelope::Read;
 use cloudlysis_machine::wire::envelope::{Command, EffectCommand, EffectResult, SagaRef, WorkflowEvent};
 use cloudlysis_machine::wire::headers::{self, Headers};
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_machine::wire::keys::parse_named;
 use cloudlysis_machine::wire::stream::PlatformStream;
 use cloudlysis_machine::wire::subject::Route;
+use cloudlysis_manifest::program::contract::{ReadSource, ReadTarget};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -193,6 +195,15 @@ impl Entry {
             Origin::Reminder { tenant, timer_id } => format!("t:{}:{}", tenant.token(), timer_id.token()),
             Origin::Signal { tenant, id } => format!("g:{}:{}", tenant.token(), id.token()),
         }
+    }
+
+    pub(super) fn read_target(&self) -> Option<ReadTarget> {
+        let Body::Command(Command { aggregate, id, read, .. }) = &self.body else { return None };
+        let source = match (*read)? {
+            Read::State => ReadSource::Aggregate(aggregate.clone()),
+            Read::Row => ReadSource::View(aggregate.clone()),
+        };
+        Some(ReadTarget { source, id: id.clone() })
     }
 
     /// The subject it is sent to, for operators.

@@ -82,7 +82,7 @@ use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_machine::wire::response::{PublishRefused, Published};
 use cloudlysis_machine::wire::stream::PlatformStream;
 use cloudlysis_machine::{CollectTree, invariant};
-use cloudlysis_manifest::program::contract::Refusal;
+use cloudlysis_manifest::program::contract::{ReadTarget, Refusal};
 use delays::Denials;
 use entry::corrupt;
 use fair_queue::FairQueue;
@@ -198,6 +198,8 @@ pub enum Timer {
 pub struct Settlement {
     pub origin: Origin,
     pub end: End,
+    /// What it has asked for, if it is a read.
+    pub read: Option<ReadTarget>,
     /// The stored message, or the stored events of the command.
     pub stored: Option<Stored>,
     pub waited: EntryStats,

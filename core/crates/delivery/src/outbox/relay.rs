@@ -167,7 +167,14 @@ impl Outbox {
         let stored = entry.stored(&end);
         let took_ms = now.wall.as_ms().saturating_sub(enqueued_at.as_ms());
         let waited = EntryStats { target: entry.target(), took_ms };
-        Ok(Some(Settlement { origin: entry.origin, end, stored, waited, was_dead_letter }))
+        Ok(Some(Settlement {
+            read: entry.read_target(),
+            origin: entry.origin,
+            end,
+            stored,
+            waited,
+            was_dead_letter,
+        }))
     }
 
     /// Handles what is due: entries whose pause is over can be sent again; attempts without a response count as unknown.

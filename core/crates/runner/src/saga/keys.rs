@@ -141,9 +141,14 @@ pub(crate) fn erased_sources(instance: &[u8]) -> Vec<u8> {
     part_of(instance, 0xFA)
 }
 
+/// The common prefix of the instances for which a message has waited that refers to these sources.
+pub(crate) fn waiting_receivers(instance: &[u8]) -> Vec<u8> {
+    part_of(instance, 0xF9)
+}
+
 /// The prefixes of the rows that outlast both the erasure and the end of a run.
-pub(crate) fn lasting_parts(instance: &[u8]) -> [Vec<u8>; 3] {
-    [open_steps(instance), sources(instance), erased_sources(instance)]
+pub(crate) fn lasting_parts(instance: &[u8]) -> [Vec<u8>; 4] {
+    [open_steps(instance), sources(instance), erased_sources(instance), waiting_receivers(instance)]
 }
 
 /// The common prefix of the effects whose responses are in the ledger, and that the history of their instance does not name.

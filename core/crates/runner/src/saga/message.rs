@@ -81,7 +81,7 @@ pub struct WorkEnded {
     pub follows_read: bool,
     /// The data in the reply.
     pub payload: Value,
-    /// The sources of that data, if it is the result of a child.
+    /// The sources of that data, if it is the result of a child or of a read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sources: Option<Box<Sources>>,
     /// The timestamp in the message that has the outcome, RFC 3339. The response to a command has none.
@@ -160,7 +160,7 @@ impl Incoming {
         }
     }
 
-    /// The sources that a parent or a child has sent with it.
+    /// The sources that came with it from a parent, a child or a read.
     pub(crate) fn passed_sources(&self) -> Option<&Sources> {
         match self {
             Self::Happened(happened) => happened.sources.as_deref(),
@@ -169,7 +169,7 @@ impl Incoming {
         }
     }
 
-    /// Adds the aggregates whose data it may have. That of a command or a read was recorded with the request.
+    /// Adds the aggregates whose data it may have. That of a command was recorded with the request.
     pub(crate) fn add_sources_to(&self, sources: &mut Sources) {
         match self {
             Self::Happened(happened) => happened.add_sources_to(sources),

@@ -10,6 +10,7 @@
 use super::definitions::Definitions;
 use super::history::Received;
 use super::inbox::{self, InboxWait, is_long_ago};
+use super::instance::source_rows;
 use super::instance::sources::Sources;
 use super::instance::{Instance, Status, WorkState, child};
 use super::message::{CompensationStep, Incoming, InstanceEvent, TimerFired, WorkEnded, timer_event};
@@ -131,6 +132,7 @@ impl Sagas {
         if instance.paused.as_mut().is_some_and(|paused| paused.hold(incoming, cx)) {
             let mut sources = Sources::default();
             incoming.add_sources_to(&mut sources);
+            source_rows::note_waiting(incoming, cx)?;
             instance.sources.copy_all(&sources, instance.run_of(incoming.subject()), cx.txn())?;
 
             self.instances.store_sources(incoming.subject(), &mut instance, cx)?;
@@ -363,7 +365,7 @@ impl Sagas {
         let transition =
             Transition::new((tenant, saga, correlation), key, &definition, cause, time, self.settings);
 
-        // Injected fault: the parent does not record where the result of its child is from.
+        // Injected fault: the instance does not record where a result is from.
         if let Some(passed) =
             ended.sources.as_ref().filter(|_| !self.settings.faults.has(faults::SAGA_RESULT_LACKS_SOURCES))
         {

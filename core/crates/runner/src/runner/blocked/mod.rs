@@ -9,6 +9,7 @@ mod redrive;
 
 use super::{Input, Output, Runner, Source};
 use crate::runner::Cx;
+use crate::saga::instance::source_rows;
 use crate::saga::{self, Incoming};
 use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, KeyBlocked, NewDeadLetter};
 use cloudlysis_machine::wire::context::Context;
@@ -93,6 +94,8 @@ impl Runner {
         let Some(first) = incoming.first() else { return Ok(()) };
         let (tenant, saga, correlation) = first.subject();
         let Some(key) = &DeadLetterKey::instance(tenant, saga, correlation) else { return Ok(()) };
+        incoming.iter().try_for_each(|message| source_rows::note_waiting(message, cx))?;
+
         let definition = self.definition_hash(first, cx.txn())?;
         let headers = Headers::default();
         let payloads: Vec<_> = incoming.iter().map(Incoming::encode).collect();

@@ -3,7 +3,8 @@
 use super::occurrence::{self, OccurrenceEnded};
 use crate::runner::{Cx, Input, Output, Runner, consumer_cx};
 use crate::saga::message::accepted_payload;
-use crate::saga::{Incoming, WorkEnded};
+use crate::saga::registry::faults;
+use crate::saga::{Incoming, Sources, WorkEnded};
 use cloudlysis_delivery::effect::registry::marks;
 use cloudlysis_delivery::effect::{Arrival, Ended};
 use cloudlysis_delivery::outbox::{End, Entry, Origin, Settlement, WorkRef};
@@ -56,7 +57,23 @@ impl Runner {
         };
         // A command that was a dead letter is only late because of that. So its instance continues as if it had not waited.
         let stream_seq = stream_seq.filter(|_| !settlement.was_dead_letter);
-        work_ended(settlement).map_or(Ok(()), |ended| self.on_outbox_work_ended(now, ended, stream_seq, cx))
+
+        let sources = self.sources_of_read(&settlement);
+        let Some(ended) = work_ended(settlement) else { return Ok(()) };
+        self.on_outbox_work_ended(now, WorkEnded { sources, ..ended }, stream_seq, cx)
+    }
+
+    /// A read that has found nothing has no sources. So an erased id in a list does not erase the others.
+    fn sources_of_read(&self, Settlement { origin, end, read, .. }: &Settlement) -> Option<Box<Sources>> {
+        // Injected fault: the instance does not record what it reads.
+        if !matches!(end, End::Accepted(_)) || self.sagas.settings.faults.has(faults::SAGA_READ_LACKS_SOURCE)
+        {
+            return None;
+        }
+
+        let read = read.as_ref()?;
+        let definition = self.sagas.definitions.of_saga(&origin.work()?.saga.saga).next()?;
+        Some(Box::new(Sources::of_read(read, definition)))
     }
 }
 

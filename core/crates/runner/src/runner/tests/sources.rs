@@ -211,3 +211,45 @@ fn a_grandchild_refers_to_the_sources_of_both_ancestors() {
         assert_eq!(!world.member("last").state.is_null(), is_kept, "{erased}");
     }
 }
+
+#[test]
+fn a_read_of_an_erased_aggregate_erases_nothing() {
+    // The aggregates of this world refuse a request with these words.
+    const MISSING: &str = "soldout reserve";
+    let parent =
+        PARENT.replace("WORK", &format!("{{ name: step, read: {{ aggregate: order, id: {MISSING} }} }}"));
+    let mut world = World::of_family(&[&parent, CHILD], config());
+    world.publish(&erasure(MISSING));
+    world.publish(&placed("o-1", SECRET, 1));
+    world.live(5_000);
+
+    assert_eq!(world.member("parent").status, Status::Completed);
+    assert!(world.has_text(SECRET) && world.holders(MISSING).is_empty());
+}
+
+#[test]
+fn a_run_that_lacks_a_source_of_the_runs_around_it_keeps_its_children() {
+    let mut world = World::of_family(&[BATCH, ITEM], Config { listed_sources_max: 0, ..config() });
+    for (run, begin) in ["twice", "once", "twice"].into_iter().enumerate() {
+        world.publish(&order_events("acme", begin, run as u64 / 2 + 1, &["order_confirmed"]));
+        world.publish(&placed(&format!("o-{run}"), "ben", 1));
+        world.live(2_000);
+        world.publish(&placed(&format!("end-{run}"), "ben", 9));
+        world.live(2_000);
+    }
+    assert_eq!(world.erase_among("twice", 3), [0, 2]);
+}
+
+#[test]
+fn retention_keeps_a_parent_whose_message_for_a_child_is_a_dead_letter() {
+    let child = ITEM.replace("got: = event.payload.email", "got: = int(event.payload.email)");
+    let config = Config { listed_sources_max: 0, retention_ms: 32_000, ..config() };
+    let mut world = World::of_family(&[BATCH, &child], config);
+    world.run_parent(0..1, 1);
+    world.live(70_000);
+    assert_eq!(world.blocked_keys().len(), 1);
+
+    world.publish(&erasure("stranger"));
+    world.live(5_000);
+    assert!(world.instance("parent", "acme", "all").is_some() && world.holders("stranger").is_empty());
+}

@@ -8,8 +8,8 @@
 
 use super::keys::{InstanceKey, id_in, source_term};
 use super::{Index, TABLE};
-use crate::saga::instance::Instance;
 use crate::saga::instance::sources::{Source, Sources};
+use crate::saga::instance::{Instance, source_rows};
 use crate::saga::keys;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_machine::{ReadTxn, Result, Table};
@@ -119,7 +119,7 @@ impl Index {
         self.rebuild_deadline().is_none()
     }
 
-    /// Whether another instance may refer to the rows of sources that this one has.
+    /// Whether another instance, or a message that waits, may refer to the rows of sources that this one has.
     pub(crate) fn may_have_receivers(
         &self,
         (tenant, saga, correlation): crate::saga::InstanceKey<'_>,
@@ -131,6 +131,8 @@ impl Index {
         }
 
         let receivers = Lookup::Receivers(saga.clone(), correlation.clone());
-        Ok(!self.is_complete() || receivers.next(tenant, b"", txn)?.is_some())
+        Ok(!self.is_complete()
+            || receivers.next(tenant, b"", txn)?.is_some()
+            || source_rows::may_have_waiting(&keys::saga(tenant, saga, correlation), txn)?)
     }
 }

@@ -6,18 +6,22 @@
 //! child:   Reference { parent, run, writes }   has the rows that this run had after so many writes
 //! ```
 //!
-//! Durable: the rows in `saga_done`, and a second row for each erased source. They have only ids, so they outlast an erasure and
-//! the end of a run. Retention keeps their instance while another one refers to them.
+//! Durable: the rows in `saga_done`, a second row for each erased source, and one for each receiver whose message had to wait. They
+//! have only ids, so they outlast an erasure and the end of a run. Retention keeps their instance while another one refers to
+//! them, or a message that waits.
 //!
-//! Limits: a source counts for all runs between its first and its last one. If a message outlasts the instance that it refers to,
-//! any aggregate of the types in those rows counts as its source.
+//! Limit: a row names the last [`RUNS_MAX`] runs that had its source. It counts for all runs before these.
 
+use super::INSTANCES;
 use super::sources::Source;
-use crate::saga::{InstanceKey, keys};
+use crate::saga::{Incoming, InstanceKey, keys};
+use cloudlysis_consumer::dead_letters::DeadLetters;
 use cloudlysis_machine::typed::TypedTable;
-use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
+use cloudlysis_machine::wire::id::{EntityId, Name, TenantId, derive_hex};
 use cloudlysis_machine::{ReadTxn, Result, StoreCx, Table, json};
 use serde::{Deserialize, Serialize};
+
+const RUNS_MAX: usize = 64;
 
 const TABLE: Table = Table::SagaDone;
 const ERASED: TypedTable<Source> = TypedTable::json(TABLE);
@@ -38,12 +42,22 @@ impl<'k> Run<'k> {
 #[derive(Serialize, Deserialize)]
 struct Row {
     source: Source,
-    /// The run that has added it, and the number of that write in the run.
-    since: (u64, u64),
-    last_run: u64,
+    /// The runs that have it, in order, each with the number of the write that has added it.
+    runs: Vec<(u64, u64)>,
+    /// All runs up to this one count too.
+    all_up_to: u64,
 }
 
 impl Row {
+    fn add(&mut self, run: u64, write: u64) {
+        if self.runs.last().is_none_or(|(last, _)| *last < run) {
+            self.runs.push((run, write));
+        }
+        if self.runs.len() > RUNS_MAX {
+            (self.all_up_to, _) = self.runs.remove(0);
+        }
+    }
+
     /// `None` for the empty row of an earlier release. It counts for all runs.
     fn decode(row: &[u8]) -> Result<Option<Self>> {
         (!row.is_empty()).then(|| json::decode(row)).transpose().map_err(|error| TABLE.corrupt(error))
@@ -78,7 +92,8 @@ impl Reference {
     }
 
     fn covers(&self, row: &Row) -> bool {
-        row.since <= (self.run, self.writes) && self.run <= row.last_run
+        self.run <= row.all_up_to
+            || row.runs.iter().any(|(run, write)| *run == self.run && *write <= self.writes)
     }
 
     /// Whether it may have the source with this [hash](keys::source_hash).
@@ -127,11 +142,13 @@ pub(super) fn write<'s>(
 
     for source in sources {
         let key = keys::source(&instance, &keys::source_hash(source));
-        let since = match cx.txn().get(TABLE, &key)? {
-            Some(row) => Row::decode(row)?.map_or((0, 0), |row| row.since),
-            None => (run.number, nth),
-        };
-        cx.put(TABLE, &key, &json::encode(&Row { source: source.clone(), since, last_run: run.number }));
+        let stored = cx.txn().get(TABLE, &key)?;
+        let all_up_to = if stored.is_some() { run.number } else { 0 };
+        let known = stored.map(Row::decode).transpose()?.flatten();
+
+        let mut row = known.unwrap_or_else(|| Row { source: source.clone(), runs: Vec::new(), all_up_to });
+        row.add(run.number, nth);
+        cx.put(TABLE, &key, &json::encode(&row));
 
         if cx.txn().get(Table::SagaForgotten, &keys::erased(tenant, source))?.is_some() {
             stage_erased(&instance, source, cx);
@@ -151,4 +168,35 @@ pub(crate) fn note_erased(instance: &[u8], source: &Source, cx: &mut StoreCx<'_>
 
 fn stage_erased(instance: &[u8], source: &Source, cx: &mut StoreCx<'_>) {
     ERASED.put(&[keys::erased_sources(instance), keys::source_hash(source)].concat(), source, cx);
+}
+
+/// Records the receiver of a message at the rows that the message refers to, because it waits behind a pause or as a dead letter.
+pub(crate) fn note_waiting(message: &Incoming, cx: &mut StoreCx<'_>) -> Result<()> {
+    let (tenant, saga, correlation) = message.subject();
+    for reference in message.passed_sources().iter().flat_map(|sources| &sources.references) {
+        let instance = reference.instance(tenant);
+        if cx.txn().get(Table::Saga, &instance)?.is_some() {
+            let hash = derive_hex(&[saga.as_str(), correlation.as_str()]);
+            cx.put(
+                TABLE,
+                &[&keys::waiting_receivers(&instance), hash.as_bytes()].concat(),
+                &message.instance_key(),
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Whether such a message may still wait for the rows of the instance with this key.
+pub(crate) fn may_have_waiting(instance: &[u8], txn: &dyn ReadTxn) -> Result<bool> {
+    for row in TABLE.rows(txn, &keys::waiting_receivers(instance)) {
+        let (_, receiver) = row?;
+        let Some((tenant, saga, correlation)) = keys::parse_saga(&receiver) else { continue };
+
+        let is_paused = INSTANCES.get(txn, &receiver)?.is_some_and(|receiver| receiver.paused.is_some());
+        if is_paused || DeadLetters::of_instance(txn, (&tenant, &saga, &correlation))?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

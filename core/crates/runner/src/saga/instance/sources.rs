@@ -3,8 +3,8 @@
 //! | an instance | records |
 //! |---|---|
 //! | receives an event | its aggregate |
-//! | sends a command, or reads a state | that aggregate |
-//! | reads a row | the aggregates with the id of the row, of all types that the view reads |
+//! | sends a command, or has found a state | that aggregate |
+//! | has found a row | the aggregates with the id of the row, of all types that the view reads |
 //! | gets the payload of its parent, or the result of a child | the sources that the sender had then |
 //!
 //! Durable: the row of the instance lists up to [`LISTED_SOURCES_MAX`] sources. With more, each one has a [row of its
@@ -18,7 +18,7 @@ use crate::saga::keys;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_machine::{ReadTxn, Result, StoreCx};
 use cloudlysis_manifest::manifest::SagaDef;
-use cloudlysis_manifest::program::contract::{ReadTarget, Target};
+use cloudlysis_manifest::program::contract::ReadTarget;
 use serde::{Deserialize, Serialize};
 
 /// The most sources in the row of an instance, and in a message.
@@ -70,6 +70,12 @@ impl Sources {
         Self { is_partial: true, ..Self::default() }
     }
 
+    /// The sources of what a read has found.
+    pub(crate) fn of_read(ReadTarget { source, id }: &ReadTarget, definition: &SagaDef) -> Self {
+        let ids = definition.types_behind(source).iter().map(|kind| (kind.clone(), id.clone())).collect();
+        Self { ids, ..Self::default() }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -107,17 +113,6 @@ impl Sources {
         }
     }
 
-    /// Adds the aggregates that a work item sends data to, or gets data from.
-    pub(crate) fn add_target(&mut self, target: &Target, definition: &SagaDef) {
-        match target {
-            Target::Command(command) => self.add((command.aggregate.clone(), command.id.clone())),
-            Target::Read(ReadTarget { source, id }) => {
-                definition.types_behind(source).iter().for_each(|kind| self.add((kind.clone(), id.clone())));
-            }
-            Target::Effect { .. } | Target::Saga(_) => {}
-        }
-    }
-
     /// Adds the sources of another instance or run, and keeps its references.
     pub(crate) fn add_all(&mut self, other: &Self) {
         self.add_ids_and_types(other);
@@ -134,7 +129,10 @@ impl Sources {
 
             match reference.read(run.tenant(), txn)? {
                 Some(sources) => sources.into_iter().for_each(|source| self.add(source)),
-                None => reference.types.iter().for_each(|kind| insert(&mut self.types, kind)),
+                None => {
+                    reference.types.iter().for_each(|kind| insert(&mut self.types, kind));
+                    reference.erased(run.tenant(), txn)?.into_iter().for_each(|source| self.add(source));
+                }
             }
         }
         Ok(())

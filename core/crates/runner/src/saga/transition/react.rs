@@ -211,11 +211,8 @@ impl Transition<'_> {
             let id = instance.next_id(self, Step::Work(&item.name), at);
             instance.note_request(self, &item);
 
-            // Injected fault: the instance does not record what it reads.
-            if !(matches!(item.target, Target::Read(_))
-                && self.settings.faults.has(faults::SAGA_READ_LACKS_SOURCE))
-            {
-                instance.sources.add_target(&item.target, self.definition);
+            if let Target::Command(command) = &item.target {
+                instance.sources.add((command.aggregate.clone(), command.id.clone()));
             }
 
             let WorkItem { name, target, item } = item;

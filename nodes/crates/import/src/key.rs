@@ -1,0 +1,119 @@
+//! The key of a row in a file of rejected rows. It ties the row to its original, so that only one of them is carried out.
+//!
+//! ```text
+//! [sent-]ID~TAGS[~ORIGINAL]
+//! ```
+//!
+//! | part | meaning |
+//! |---|---|
+//! | `sent-` | the row may have been carried out in another form, so this import never sends it |
+//! | `ID` | all that earlier releases have written. They derived the next command id from it |
+//! | `TAGS` | stand for the command, and for the id of the import |
+//! | `ORIGINAL` | the command id of the original row, unless `ID` begins with it |
+
+use std::fmt;
+
+const SENT: &str = "sent-";
+/// Earlier releases have marked a possible total with this.
+const UNSENT: &str = "unsent-";
+
+/// The command id of a row in an original file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct RowId {
+    pub(crate) identity: u128,
+    /// 1 for the first of several equal rows.
+    pub(crate) count: u64,
+}
+
+impl RowId {
+    /// It ignores the suffix of an attempt.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let mut parts = text.strip_prefix(UNSENT).unwrap_or(text).strip_prefix("import-")?.split('-');
+        let identity = u128::from_str_radix(parts.next()?, 16).ok()?;
+        Some(Self { identity, count: parts.next()?.parse().ok()? })
+    }
+
+    /// The command id of one attempt at this row.
+    pub(crate) fn attempt(self, hash: u64) -> String {
+        format!("{self}-{hash:016x}")
+    }
+}
+
+impl fmt::Display for RowId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "import-{:032x}-{}", self.identity, self.count)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Tags {
+    pub(crate) command: u32,
+    pub(crate) import: u32,
+}
+
+impl Tags {
+    fn parse(text: &str) -> Option<Self> {
+        let (command, import) = text.split_at_checked(8)?;
+        let number = |digits| u32::from_str_radix(digits, 16).ok();
+        Some(Self { command: number(command)?, import: number(import)? })
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Key {
+    pub(crate) is_sent: bool,
+    /// Any text, if the user has written the key. It is empty in an original file.
+    pub(crate) id: String,
+    pub(crate) tags: Option<Tags>,
+    pub(crate) original: Option<RowId>,
+}
+
+impl Key {
+    pub(crate) fn parse(text: &str) -> Self {
+        Self::parse_with_tags(text).unwrap_or_else(|| Self {
+            id: text.to_owned(),
+            original: RowId::parse(text),
+            ..Self::default()
+        })
+    }
+
+    fn parse_with_tags(text: &str) -> Option<Self> {
+        let mut parts = text.strip_prefix(SENT).unwrap_or(text).split('~');
+        let id = parts.next()?;
+        let tags = Tags::parse(parts.next()?)?;
+        let original = RowId::parse(parts.next().unwrap_or(id))?;
+
+        let is_sent = text.starts_with(SENT);
+        Some(Self { is_sent, id: id.to_owned(), tags: Some(tags), original: Some(original) })
+    }
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { is_sent, id, tags, original } = self;
+        write!(f, "{}{id}", if *is_sent { SENT } else { "" })?;
+
+        let Some(Tags { command, import }) = tags else { return Ok(()) };
+        write!(f, "~{command:08x}{import:08x}")?;
+        match original.filter(|_| *original != RowId::parse(id)) {
+            Some(original) => write!(f, "~{original}"),
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn any_text_is_a_key_that_can_be_written_and_read_again(
+            text in "(sent-|unsent-)?(import-[0-9a-f]{1,33}-[0-9]{1,21})?(-[a-f]|ä)?(~[0-9a-fä]{0,17})?(~import-[0-9a-f]{2}-1)?",
+        ) {
+            let key = Key::parse(&text);
+            prop_assert_eq!(Key::parse(&key.to_string()), key);
+        }
+    }
+}
