@@ -205,6 +205,7 @@ impl World {
 fn config(app: &App) -> Config {
     Config {
         sagas: app.sagas.clone(),
+        view_sources: app.view_sources(),
         natives: app.natives.clone(),
         effects: app.effects.clone(),
         schedules: BTreeMap::new(),

@@ -19,7 +19,7 @@ use crate::key::{Key, RowId, Tags};
 use crate::options::Options;
 use crate::plain::{self, Locale};
 use crate::rejects::MAY_BE_SENT;
-use crate::row::{Command, Reading, Row};
+use crate::row::{Command, Fields, Reading, Row};
 use crate::schema::Schema;
 use crate::{canonical, dates, numbers};
 use serde_json::Value;
@@ -41,6 +41,8 @@ pub(crate) struct Identities {
     command: String,
     import_id: String,
     tags: Tags,
+    /// The options may make a row readable that a run without them has rejected.
+    reads_more: bool,
     /// The rows so far, by each of their identities.
     counts: Counts,
     /// All rows, and the originals of rejected ones.
@@ -56,7 +58,11 @@ impl Identities {
             command: options.command.clone(),
             import_id: options.import_id.clone(),
             tags: Tags { command: tag(&options.command), import: tag(&options.import_id) },
-            counts: Counts::new(3 * rows)?,
+            reads_more: options.is_as_written
+                || options.decimal_mark.is_some()
+                || options.date_order.is_some()
+                || options.time_zone.is_some(),
+            counts: Counts::new(4 * rows)?,
             in_file: Counts::new(2 * rows)?,
         })
     }
@@ -86,6 +92,8 @@ impl Identities {
             }
             None => self.make_original(own, row),
         }
+
+        row.fields = Fields::default();
         Ok(())
     }
 
@@ -97,7 +105,9 @@ impl Identities {
         row.key = own.to_string();
         row.equals = (self.in_file.get(identity)? > 1).then_some(identity);
 
-        for identity in self.in_earlier_releases(&key, row).into_iter().filter(|other| *other != identity) {
+        let mut others = self.in_earlier_releases(&key, row);
+        others.extend(self.reads_more.then(|| self.of_fields(&key, row)));
+        for identity in others.into_iter().filter(|other| *other != identity) {
             row.other_keys.push(RowId { identity, count: self.counts.add(identity)? }.to_string());
         }
         if let Ok(command) = &row.command {
@@ -127,20 +137,13 @@ impl Identities {
     }
 
     /// The row is sent as an attempt at its original. Each file of rejected rows, and each correction, makes a new attempt.
-    fn make_attempt(&self, named: RowId, row: &mut Row) {
-        let mut original = named;
-        // Other options can make the same cells readable. With those, the original file has another id for them.
-        if let Ok(command) = &row.command
-            && self.of_fields("", row) == named.identity
-        {
-            original.identity = self.of_command("", command, Locale::FIRST);
-        }
-
+    fn make_attempt(&self, original: RowId, row: &mut Row) {
         let key = &mut row.key_in_file;
-        let others = [Some(named), RowId::parse(&key.id)].into_iter().flatten();
-        row.other_keys.extend(others.filter(|other| *other != original).map(|other| other.attempt(0)));
+        let in_earlier_release = RowId::parse(&key.id).filter(|other| *other != original);
+        row.other_keys.extend(in_earlier_release.map(|other| other.attempt(0)));
 
-        let attempt = original.attempt(hash([key.id.as_str(), &row.fields.to_string()]) as u64);
+        let attempt =
+            original.attempt(hash([key.id.as_str(), &row.fields.id, &row.fields.values.to_string()]) as u64);
         row.other_keys.push(std::mem::replace(&mut row.key, attempt.clone()));
         *key =
             Key { is_sent: false, id: attempt, tags: key.tags.or(Some(self.tags)), original: Some(original) };
@@ -214,8 +217,9 @@ impl Identities {
 
     /// The identity of a row that cannot be read as a command.
     fn of_fields(&self, key: &str, row: &Row) -> u128 {
-        let fields = plain::of(&row.fields, &Schema(Value::Null).payload(), Locale::FIRST);
-        self.of_content(key, hash(["", "fields", &content(fields)]))
+        let Fields { id, values } = &row.fields;
+        let values = plain::of(values, &Schema(Value::Null).payload(), Locale::FIRST);
+        self.of_content(key, hash(["", id, &content(values)]))
     }
 
     fn of_command(&self, key: &str, command: &Command, locale: Locale) -> u128 {

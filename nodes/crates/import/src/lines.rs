@@ -6,7 +6,7 @@ use crate::canonical;
 use crate::error::FileError;
 use crate::options::Options;
 use crate::rejects::split_key;
-use crate::row::{Command, KEY_COLUMN, REASON_COLUMN, ROW_BYTES_MAX, Row};
+use crate::row::{Command, Fields, KEY_COLUMN, REASON_COLUMN, ROW_BYTES_MAX, Row};
 use crate::schema::Schema;
 use crate::text::Text;
 use serde_json::{Map, Value};
@@ -65,14 +65,18 @@ impl Lines {
         });
 
         let command = fields.and_then(|fields| self.command(fields, &json));
-        Ok(Some(Row::new(line, &key, command, vec![json], |cells| self.fields(&cells[0]))))
+        Ok(Some(Row::new(line, &key, command, self.fields(&json), vec![json])))
     }
 
     /// The fields that count, or the whole line if it is no object.
-    fn fields(&self, json: &str) -> Value {
-        let Ok(mut fields) = serde_json::from_str::<Map<String, Value>>(json) else { return json.into() };
-        fields.retain(|name, _| self.counts(name));
-        fields.into()
+    fn fields(&self, json: &str) -> Fields {
+        let Ok(mut values) = serde_json::from_str::<Map<String, Value>>(json) else {
+            return Fields { id: String::new(), values: json.trim_end().into() };
+        };
+
+        let id = values.remove(&self.options.id_column).unwrap_or_default().to_string();
+        values.retain(|name, _| self.counts(name));
+        Fields { id, values: values.into() }
     }
 
     fn counts(&self, name: &String) -> bool {

@@ -1,6 +1,6 @@
 //! The text of a file of rejected rows. It has the format of its original, in UTF-8, and can be corrected and imported itself.
 //!
-//! Each row keeps its cells. The reason and the key come first, so that they are in their columns also if a row has too many cells.
+//! Each row keeps its cells, unless they would be ambiguous without the other rows. The reason and the key come first, so that they are in their columns also if a row has too many cells.
 
 use crate::cells::{append_row, protected};
 use crate::row::{KEY_COLUMN, REASON_COLUMN, Row};
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 /// The reason for a row that is [marked as sent](Row::mark_as_sent).
 pub const MAY_BE_SENT: &str = "command_id_reused: this row may have been sent before in another form: corrected in a file of rejected \
-rows, or in another notation, such as 007 for 7; if the events of its aggregate lack it, import it with a new --id";
+rows, or in another notation, such as 007 for 7; if the events of its aggregate lack it, import it alone with a new --id";
 
 pub struct Rejects(Form);
 
@@ -60,7 +60,9 @@ impl Rejects {
 
         match &self.0 {
             Form::Table { delimiter, replaced, .. } => {
-                table_row([&protected(&reason), &key], &row.cells, *replaced, *delimiter)
+                let mut cells = row.cells.clone();
+                row.settled.iter().for_each(|(at, cell)| cells[*at].clone_from(cell));
+                table_row([&protected(&reason), &key], &cells, *replaced, *delimiter)
             }
             Form::Lines => json_line(&reason, &key, &row.cells[0]),
         }

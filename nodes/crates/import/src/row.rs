@@ -24,6 +24,13 @@ pub struct Reading {
     pub command: Command,
 }
 
+/// The cells of a row that count, also if they cannot be read as a command.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(crate) struct Fields {
+    pub(crate) id: String,
+    pub(crate) values: Value,
+}
+
 #[derive(Clone, PartialEq, Debug)]
 pub struct Row {
     /// The line on which it begins.
@@ -42,25 +49,28 @@ pub struct Row {
     pub(crate) may_be_total: bool,
     /// The key that its file has for it. Once it has its id: the key for the file of rejected rows.
     pub(crate) key_in_file: Key,
-    /// The cells that count, by their fields. It is null if the row has a command and no key.
-    pub(crate) fields: Value,
+    /// Empty once it has its id.
+    pub(crate) fields: Fields,
+    /// The cells that only other rows make unambiguous, by their positions, in a notation that needs no others.
+    pub(crate) settled: Vec<(usize, String)>,
     /// The cells as they are written; for JSON Lines, the line.
     pub(crate) cells: Vec<String>,
 }
 
 impl Row {
-    /// A row that has no id yet. `fields` is called only if its id may depend on them.
+    /// A row that has no id yet.
     pub(crate) fn new(
         line: u64,
         key: &str,
         command: Result<Command, String>,
+        fields: Fields,
         cells: Vec<String>,
-        fields: impl FnOnce(&[String]) -> Value,
     ) -> Self {
         Self {
             line,
             key: String::new(),
-            fields: if command.is_ok() && key.is_empty() { Value::Null } else { fields(&cells) },
+            fields,
+            settled: Vec::new(),
             command,
             other_readings: Vec::new(),
             other_keys: Vec::new(),

@@ -10,13 +10,13 @@ use crate::evidence::{self, Findings, Group};
 use crate::header::{self, Header, OtherHeaders};
 use crate::options::{Kind, Options};
 use crate::records::{Record, Records};
-use crate::row::{Command, Reading, Row};
+use crate::row::{Command, Fields, Reading, Row};
 use crate::schema::Schema;
 use crate::text::Text;
 use crate::totals::{Doubt, Totals};
 use crate::values::{CellError, Converter, Notation};
 use jiff::tz::TimeZone;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Seek};
 
@@ -225,19 +225,45 @@ impl Table {
         Row {
             other_readings,
             may_be_total: self.suspect_lines.contains(&record.line),
-            ..Row::new(record.line, &key, command, record.cells, |cells| self.fields(cells))
+            settled: self.settled_cells(&record),
+            ..Row::new(record.line, &key, command, self.fields(&record.cells), record.cells)
         }
     }
 
-    /// The id, the cells of the payload, and those that have no column.
-    fn fields(&self, cells: &[String]) -> Value {
+    /// The cells of the payload by their fields, and those that have no column.
+    fn fields(&self, cells: &[String]) -> Fields {
         let Columns { names, id, fields, .. } = &self.columns;
-        let named = fields.iter().map(|field| (field.path.join("."), field.position));
-        let surplus = (names.len()..cells.len()).map(|at| (format!(".{}", at - names.len()), at));
+        let cell = |at: usize| cells.get(at).filter(|cell| !cell.is_empty());
+        let mut values: Map<_, _> = fields
+            .iter()
+            .filter_map(|field| Some((field.path.join("."), json!(cell(field.position)?))))
+            .collect();
 
-        let all = named.chain(surplus).chain([(String::new(), *id)]);
-        all.filter_map(|(name, at)| Some((name, cells.get(at).filter(|cell| !cell.is_empty())?.clone())))
-            .collect()
+        let unnamed = (0..cells.len()).filter(|at| names.get(*at).is_none_or(String::is_empty));
+        values.insert(String::new(), json!(Vec::from_iter(unnamed.filter_map(cell))));
+        Fields { id: cell(*id).cloned().unwrap_or_default(), values: values.into() }
+    }
+
+    /// A file of rejected rows lacks the rows that have shown a notation. So it gets the ambiguous cells in a certain one.
+    fn settled_cells(&self, record: &Record) -> Vec<(usize, String)> {
+        let settled = |(index, _): &(usize, Group)| {
+            let position = self.columns.fields[*index].position;
+            let cell = record.cells.get(position)?;
+            let Err(CellError::Ambiguous(_)) = self.value(*index, cell, &Notations::new()) else {
+                return None;
+            };
+
+            let value = self.value(*index, cell, &self.concluded).ok()??;
+            let mut text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+            // A number such as `1.234` is certain only with an exponent.
+            if let Err(CellError::Ambiguous(_)) = self.value(*index, &text, &Notations::new()) {
+                text.push_str("E+00");
+            }
+            Some((position, text))
+        };
+
+        // The cells of a row with a wrong length may be in other columns.
+        self.concluded.keys().filter(|_| self.id(record).is_ok()).filter_map(settled).collect()
     }
 
     /// What a row would mean if a concluded notation were the opposite one, or if all were. The keys are still empty.

@@ -364,7 +364,9 @@ fn an_unreadable_row_keeps_its_id_if_its_file_is_saved_again_or_read_with_other_
     assert_ne!(original("id,qty,ref\na,many,x"), original("id,qty,ref\nb,many,x"));
 
     let file = "id,barcode\na,1.23E+15";
-    assert_eq!(first_original(&rejects_of(file), &as_written()), first_original(file, &as_written()));
+    assert!(first_key(&rejects_of(file)).starts_with(&first_key(file)));
+    assert!(rows(file, &as_written())[0].other_keys.contains(&first_key(file)));
+    assert_ne!(first_key("id,qty\n007,many"), first_key("id,qty\n7,many"));
 
     let broken = r#"{"id": "a", "qty": 1O}"#;
     let repaired = rejects_of(&rejects_of(broken)).replace("1O", "10");
@@ -388,9 +390,22 @@ fn a_row_that_may_have_been_sent_needs_a_new_id_of_the_import() {
 
 #[test]
 fn corrections_do_not_decide_how_other_rejected_rows_are_read() {
-    let rejects = rejects_of("id;amount;qty\na;1.234;x\nb;y;1\nc;z;1\nd;2,5;1\ne;3,5;1");
-    let corrected = rejects.replace(";x", ";1").replace(";y", ";3.5").replace(";z", ";4.5");
-    assert!(error(&corrected).contains("--decimal-mark"));
+    let file =
+        "id;amount;day;qty\na;1.234;1/2/2024;x\nb;1,500;05.03.2024;x\nc;2,5;1/13/2024;1\nd;3,5;1/14/2024;1";
+    let file = format!("{file}\ne;y;13.01.2024;1\nf;z;14.01.2024;1");
+    let corrected = rejects_of(&file).replace(";x", ";1").replace(";y", ";3.5").replace(";z", ";4.5");
+
+    let payloads =
+        Vec::from_iter(commands(&corrected).into_iter().map(|row| row.expect("a command").payload));
+    assert_eq!(payloads[0], json!({ "amount": "1234", "day": "2024-01-02", "qty": 1 }));
+    assert_eq!(payloads[1], json!({ "amount": "1.500", "day": "2024-03-05", "qty": 1 }));
+    assert!(error(&corrected.replace(";1234;", ";1.234;")).contains("--decimal-mark"));
+}
+
+#[test]
+fn a_correction_of_the_notation_alone_is_not_taken_for_an_equal_accepted_row() {
+    let file = "id,day\na,2024-01-31\na,1/31/24";
+    assert!(!first_key(&rejects_of(file).replace("1/31/24", "2024-01-31")).starts_with(&first_key(file)));
 }
 
 #[test]

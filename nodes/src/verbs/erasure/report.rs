@@ -204,7 +204,7 @@ impl Report {
         let name = if instances.is_empty() { "sagas" } else { "other sagas" };
         let mut places: Vec<Place> = instances.iter().map(holder).collect();
         let remedy = if *is_searching {
-            "the runner has not searched its sagas yet, or does not respond"
+            "the runner has not searched its sagas yet, waits for an earlier read or message, or does not respond"
         } else {
             AFTER_EVENTS
         };

@@ -57,16 +57,16 @@ mod given_up;
 pub mod keys;
 pub mod registry;
 mod relay;
-mod repeats;
 #[cfg(test)]
 pub(crate) mod tests;
+mod unsettled;
 mod waiting;
 
 pub use cloudlysis_manifest::program::contract::{CommandAccepted, CommandRefused};
 pub use delays::{SendDelay, SendDelays, SendError};
 pub use entry::{Body, Destination, Entry, Origin, Row, Target, WorkRef, instance_of_lane, lane_of_instance};
 pub use given_up::{COMMAND_FAILED, GivenUp};
-pub use repeats::{last_position, may_repeat_message};
+pub use unsettled::{has_unsettled, last_position};
 
 use cloudlysis_consumer::consumer::MessageFingerprint;
 use cloudlysis_machine::attempts::Attempts;

@@ -116,6 +116,12 @@ pub fn part_fingerprints(files: &[SourceFile]) -> PartFingerprints {
 }
 
 impl App {
+    /// The types of the aggregates whose events each view reads.
+    #[must_use]
+    pub fn view_sources(&self) -> BTreeMap<Name, Vec<Name>> {
+        self.projections.iter().map(|(name, view)| (name.clone(), view.aggregates())).collect_tree()
+    }
+
     /// Loads an application. `vars` replaces variables of `app.yaml`; it is an error if one of them is not used.
     ///
     /// # Errors

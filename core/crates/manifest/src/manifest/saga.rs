@@ -207,8 +207,7 @@ impl SagaDef {
     }
 
     /// The types of the aggregates whose data a read can return.
-    #[must_use]
-    pub fn types_behind<'d>(&'d self, source: &'d ReadSource) -> &'d [Name] {
+    fn types_behind<'d>(&'d self, source: &'d ReadSource) -> &'d [Name] {
         match source {
             ReadSource::Aggregate(kind) => std::slice::from_ref(kind),
             ReadSource::View(view) => self.step_sources.views.get(view).map_or(&[], Vec::as_slice),

@@ -21,6 +21,8 @@ pub struct Config {
     pub natives: Natives,
     pub effects: BTreeMap<Name, Arc<EffectDef>>,
     pub schedules: BTreeMap<Name, Arc<ScheduleDef>>,
+    /// The types of the aggregates whose events each view reads.
+    pub view_sources: BTreeMap<Name, Vec<Name>>,
     pub mode: Mode,
     pub partition: u32,
     /// The tenants of this partition.

@@ -51,11 +51,13 @@ const DELAY_MS: u64 = 250;
 
 /// Whether another producer has published this message after its aggregate was erased. No saga gets it.
 pub(super) fn follows_erasure(message: &EventMessage, stream_seq: u64, txn: &dyn ReadTxn) -> Result<bool> {
-    let key = keys::erased(&message.tenant, &(message.aggregate.clone(), message.id.clone()));
-    Ok(txn
-        .get(Table::SagaForgotten, &key)?
-        .and_then(keys::parse_position)
-        .is_some_and(|seq| seq < stream_seq))
+    let source = (message.aggregate.clone(), message.id.clone());
+    Ok(erased_at(&message.tenant, &source, txn)?.is_some_and(|seq| seq < stream_seq))
+}
+
+/// The sequence of the event that has erased an aggregate.
+pub(super) fn erased_at(tenant: &TenantId, source: &Source, txn: &dyn ReadTxn) -> Result<Option<u64>> {
+    Ok(txn.get(Table::SagaForgotten, &keys::erased(tenant, source))?.and_then(keys::parse_position))
 }
 
 /// When the next step is due, and the pass that is running.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// What a runner still has of an erased aggregate.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Remains {
-    /// Its instances are still searched for, or the outbox may still repeat one of their messages.
+    /// Its instances are still searched for, or the outbox has an earlier message or read that may have its data.
     pub is_pending: bool,
     /// The sagas and correlation ids of instances that are open, have a step in flight, or have dead letters.
     pub instances: Vec<(Name, EntityId)>,
@@ -71,7 +71,7 @@ pub fn remains(txn: &dyn ReadTxn, tenant: &TenantId, source: &Source, max: usize
 
     let mut is_pending = txn.get(Table::Erasure, &keys::erased(tenant, source))?.is_some();
     if let Some(last_entry) = times.and_then(|times| times.last_entry) {
-        is_pending |= outbox::may_repeat_message(txn, tenant, last_entry)?;
+        is_pending |= outbox::has_unsettled(txn, tenant, &source.1, last_entry)?;
     }
 
     Ok(Remains {

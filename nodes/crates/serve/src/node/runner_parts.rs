@@ -171,6 +171,7 @@ pub(super) fn config(
         Config {
             sagas,
             natives: app.natives.clone(),
+            view_sources: app.view_sources(),
             effects,
             schedules: definitions_if(runs_sagas(mode), &app.schedules),
             mode,

@@ -84,6 +84,7 @@ fn schedules(app: &App, tenants: &[TenantId]) -> BTreeMap<Name, Arc<ScheduleDef>
 pub(super) fn runner(app: &App, tenants: &[TenantId], faults: InjectedFaults) -> runner::Config {
     runner::Config {
         sagas: app.sagas.clone(),
+        view_sources: app.view_sources(),
         natives: app.natives.clone(),
         effects: app.effects.clone(),
         schedules: schedules(app, tenants),

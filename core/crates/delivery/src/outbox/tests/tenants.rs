@@ -4,7 +4,7 @@ use super::{
     Config, Entry, Harness, LIMITS, Output, Relay, command, config, done, enqueued, message, result,
     result_of, summary, unknown, waiting,
 };
-use crate::outbox::{Limits, last_position, may_repeat_message};
+use crate::outbox::{Limits, has_unsettled, last_position};
 use cloudlysis_machine::time::Wall;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -42,7 +42,8 @@ fn only_an_earlier_message_of_the_tenant_at_the_head_of_its_lane_may_be_repeated
         ..LIMITS
     });
     let acme = "acme".parse().expect("a tenant");
-    let may_repeat = |harness: &Harness<Relay>, up_to| may_repeat_message(&harness.store, &acme, up_to);
+    let tea = "tea".parse().expect("an id");
+    let may_repeat = |harness: &Harness<Relay>, up_to| has_unsettled(&harness.store, &acme, &tea, up_to);
     let last =
         |harness: &Harness<Relay>| last_position(&harness.store, &acme).expect("reads").expect("an entry");
 

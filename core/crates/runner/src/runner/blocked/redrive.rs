@@ -19,12 +19,12 @@ use crate::runner::Cx;
 use crate::runner::route::correlate::deliver_stored_to_saga;
 use crate::saga::instance::INSTANCES;
 use crate::saga::registry::invariants;
-use crate::saga::{self, Incoming, Instance, ReactionOutcome, cause_of};
+use crate::saga::{self, Incoming, Instance, ReactionOutcome, Sources, cause_of};
 use cloudlysis_consumer::dead_letters::operate::{DeadLetterResult, Operation, Verb};
 use cloudlysis_consumer::dead_letters::release::{Due, NextMessage, ReleaseResult, ReleasedMessage};
-use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, Subject};
+use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, DeadLetters, Subject};
 use cloudlysis_machine::operator::{Operated, Reason, Refusal, conflict, response_of};
-use cloudlysis_machine::{Broken, Now, ReadTxn, Result};
+use cloudlysis_machine::{Broken, Now, ReadTxn, Result, json};
 
 impl Runner {
     /// Carries out a request about dead letters.
@@ -210,6 +210,20 @@ fn read(key: &DeadLetterKey, payload: &[u8]) -> Result<Incoming, Cause> {
     }
 }
 
+/// Whether an edited message for an instance has the sources of the stored one.
+fn keeps_sources(key: &DeadLetterKey, position: u64, edited: &Incoming, txn: &dyn ReadTxn) -> Result<bool> {
+    let sources_of = |message: &Incoming| {
+        let mut sources = Sources::default();
+        message.add_sources_to(&mut sources);
+        sources
+    };
+
+    let stored =
+        DeadLetters::messages(txn, key, position, 1)?.into_iter().find(|stored| stored.position == position);
+    let stored = stored.and_then(|stored| json::decode_value(&stored.payload).ok());
+    Ok(stored.is_none_or(|stored| sources_of(&stored) == sources_of(edited)))
+}
+
 /// Why a dead letter of this key cannot be given this payload, if so.
 fn why_not_editable(
     key: &DeadLetterKey,
@@ -219,9 +233,14 @@ fn why_not_editable(
 ) -> Result<Option<String>> {
     Ok(match key.subject() {
         // `read` decodes the new payload. It must be a message for the instance of this key.
-        Some(Subject::Instance { .. }) => read(key, payload)
-            .err()
-            .map(|cause| format!("payload: {}; `dlq show` shows the current payload", cause.detail)),
+        Some(Subject::Instance { .. }) => {
+            let detail = match read(key, payload) {
+                Ok(edited) if keeps_sources(key, position, &edited, txn)? => return Ok(None),
+                Ok(_) => "`sources` and the aggregate of an event must stay, because an erasure needs them".to_owned(),
+                Err(cause) => cause.detail,
+            };
+            Some(format!("payload: {detail}; `dlq show` shows the current payload"))
+        }
         Some(Subject::Lane { .. }) if !corrects_failed_command(key, position, payload, txn)? => Some(
             "the original message may already have been sent, and its id must not be used for another message; only \
              `body.command.payload` of a command that failed can be changed"

@@ -1,7 +1,9 @@
 //! Stage 7: the outcomes of commands, reads and effects go back to the instance or the schedule that has requested them.
 
 use super::occurrence::{self, OccurrenceEnded};
+use crate::runner::erased_aggregates::erased_at;
 use crate::runner::{Cx, Input, Output, Runner, consumer_cx};
+use crate::saga::instance::sources::Source;
 use crate::saga::message::accepted_payload;
 use crate::saga::registry::faults;
 use crate::saga::{Incoming, Sources, WorkEnded};
@@ -9,9 +11,9 @@ use cloudlysis_delivery::effect::registry::marks;
 use cloudlysis_delivery::effect::{Arrival, Ended};
 use cloudlysis_delivery::outbox::{End, Entry, Origin, Settlement, WorkRef};
 use cloudlysis_machine::wire::envelope::{EffectOutcome, EffectResult};
-use cloudlysis_machine::{Now, Result, Wall};
+use cloudlysis_machine::{Now, ReadTxn, Result, Wall};
 use cloudlysis_manifest::manifest::WorkOutcome;
-use cloudlysis_manifest::program::contract::Refusal;
+use cloudlysis_manifest::program::contract::{ReadSource, Refusal};
 use serde_json::json;
 
 impl Runner {
@@ -58,22 +60,42 @@ impl Runner {
         // A command that was a dead letter is only late because of that. So its instance continues as if it had not waited.
         let stream_seq = stream_seq.filter(|_| !settlement.was_dead_letter);
 
-        let sources = self.sources_of_read(&settlement);
-        let Some(ended) = work_ended(settlement) else { return Ok(()) };
-        self.on_outbox_work_ended(now, WorkEnded { sources, ..ended }, stream_seq, cx)
+        let found = self.found_by_read(&settlement, cx.txn())?;
+        let Some(mut ended) = work_ended(settlement) else { return Ok(()) };
+        if !found.is_empty() {
+            // The message may be deferred, and an erasure must know of it now.
+            let instance = (&ended.tenant, &ended.saga.saga, &ended.saga.correlation);
+            self.sagas.instances.hold_if_erased(instance, &found, cx)?;
+            ended.sources = Some(Box::new(Sources::of(found)));
+        }
+        self.on_outbox_work_ended(now, ended, stream_seq, cx)
     }
 
-    /// A read that has found nothing has no sources. So an erased id in a list does not erase the others.
-    fn sources_of_read(&self, Settlement { origin, end, read, .. }: &Settlement) -> Option<Box<Sources>> {
+    /// The aggregates whose data a read has found. An erased id in a list must not erase the others, so it does not count if
+    /// the read has found nothing, or the row that its erasure has left.
+    fn found_by_read(&self, settlement: &Settlement, txn: &dyn ReadTxn) -> Result<Vec<Source>> {
+        let Settlement { origin: Origin::Read(work), end: End::Accepted(found), read: Some(read), .. } =
+            settlement
+        else {
+            return Ok(Vec::new());
+        };
         // Injected fault: the instance does not record what it reads.
-        if !matches!(end, End::Accepted(_)) || self.sagas.settings.faults.has(faults::SAGA_READ_LACKS_SOURCE)
-        {
-            return None;
+        if self.config.faults.has(faults::SAGA_READ_LACKS_SOURCE) {
+            return Ok(Vec::new());
         }
 
-        let read = read.as_ref()?;
-        let definition = self.sagas.definitions.of_saga(&origin.work()?.saga.saga).next()?;
-        Some(Box::new(Sources::of_read(read, definition)))
+        let types = match &read.source {
+            ReadSource::Aggregate(kind) => std::slice::from_ref(kind),
+            ReadSource::View(view) => self.config.view_sources.get(view).map_or(&[][..], Vec::as_slice),
+        };
+
+        let mut sources = Vec::new();
+        for source in types.iter().map(|kind| (kind.clone(), read.id.clone())) {
+            if erased_at(&work.tenant, &source, txn)? != Some(found.seq) {
+                sources.push(source);
+            }
+        }
+        Ok(sources)
     }
 }
 

@@ -56,7 +56,7 @@ use cloudlysis_machine::outcome::Outcome;
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::testkit::{Committed, Harness, MutationTests, injected_faults, test_mutations};
 use cloudlysis_machine::wire::context::Context;
-use cloudlysis_machine::wire::envelope::{Command, Event, EventMessage};
+use cloudlysis_machine::wire::envelope::{Command, Event, EventMessage, Read};
 use cloudlysis_machine::wire::headers;
 use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_machine::wire::keys::event_message_id;
@@ -209,10 +209,12 @@ on_event:
 fn config() -> Config {
     let circuit = effect::CircuitLimits { failures_max: 3, pause_ms: 10, pause_ms_max: 100 };
     let app = shop_with(&[("sagas/odd.yaml", ODD)]);
+    let view_sources = app.view_sources();
     let mut sagas = app.sagas;
     sagas.retain(|name, _| name.as_str() == "checkout");
     Config {
         sagas,
+        view_sources,
         natives: app.natives,
         effects: app.effects,
         schedules: app.schedules,
@@ -398,6 +400,7 @@ impl World {
         match output {
             outbox::Output::Submit { token, command } => {
                 let outcome = match self.services.submit(command) {
+                    Outcome::Done(row) if command.read == Some(Read::Row) => Outcome::Done(row),
                     Outcome::Done(accepted) => Outcome::Done(CommandAccepted {
                         seq: self.publish_command_event(command),
                         ..accepted

@@ -201,7 +201,10 @@ fn an_edited_message_must_be_for_the_same_instance() {
     };
     let mut other = messages[0].payload.clone();
     other["happened"]["correlation"] = json!("another");
-    for wrong in [json!("no message"), other] {
+    let mut other_source = messages[0].payload.clone();
+    other_source["happened"]["event"]["aggregate_id"] = json!("another");
+
+    for wrong in [json!("no message"), other, other_source] {
         let refused = world.operate_dead_letters(edit(&wrong));
         assert!(
             matches!(&refused, Err(Refusal::Conflict { detail }) if detail.starts_with("payload: ")),

@@ -1,7 +1,8 @@
 //! An erasure reaches the instances that have got data of its aggregate without one of its events.
 
 use super::erased_aggregates::{SECRET, erasure, placed};
-use super::{Config, Status, World, config, order_events, shop_with};
+use super::{Config, Status, World, config, order_events, shop_with, tenant};
+use crate::runner::erasure_report::remains;
 use crate::saga::LISTED_SOURCES_MAX;
 use std::ops::Range;
 
@@ -252,4 +253,38 @@ fn retention_keeps_a_parent_whose_message_for_a_child_is_a_dead_letter() {
     world.publish(&erasure("stranger"));
     world.live(5_000);
     assert!(world.instance("parent", "acme", "all").is_some() && world.holders("stranger").is_empty());
+}
+
+#[test]
+fn an_erasure_is_not_finished_while_a_read_of_its_aggregate_has_no_response() {
+    let parent = PARENT.replace("WORK", "{ name: step, read: { aggregate: order, id: o-2 } }");
+    let mut world = World::of_family(&[&parent, CHILD], config());
+    world.services.aggregates_are_down = true;
+    world.publish(&placed("o-1", SECRET, 1));
+    world.publish(&erasure("o-2"));
+    world.publish(&erasure("o-3"));
+    world.live(5_000);
+
+    let is_pending = |world: &World, order: &str| {
+        let source = ("order".parse().expect("a name"), order.parse().expect("an id"));
+        remains(&world.harness.store, &tenant("acme"), &source, 1).expect("reads").is_pending
+    };
+    assert_eq!([is_pending(&world, "o-2"), is_pending(&world, "o-3")], [true, false]);
+
+    world.services.aggregates_are_down = false;
+    world.live(30_000);
+    assert!(!is_pending(&world, "o-2") && !world.has_text(SECRET));
+}
+
+#[test]
+fn a_row_is_a_source_unless_the_erasure_has_written_it() {
+    // Each row of this world has the sequence 1.
+    let parent = PARENT.replace("WORK", "{ name: step, read: { view: order_summary, id: o-2 } }");
+    for (erased, is_kept) in [(["o-2", "o-3"], true), (["o-3", "o-2"], false)] {
+        let mut world = World::of_family(&[&parent, CHILD], config());
+        erased.iter().for_each(|order| world.publish(&erasure(order)));
+        world.publish(&placed("o-1", SECRET, 1));
+        world.live(5_000);
+        assert_eq!(world.has_text(SECRET), is_kept);
+    }
 }

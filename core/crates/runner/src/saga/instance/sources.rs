@@ -17,8 +17,6 @@ use super::source_rows::{self, Reference, Run};
 use crate::saga::keys;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_machine::{ReadTxn, Result, StoreCx};
-use cloudlysis_manifest::manifest::SagaDef;
-use cloudlysis_manifest::program::contract::ReadTarget;
 use serde::{Deserialize, Serialize};
 
 /// The most sources in the row of an instance, and in a message.
@@ -70,9 +68,7 @@ impl Sources {
         Self { is_partial: true, ..Self::default() }
     }
 
-    /// The sources of what a read has found.
-    pub(crate) fn of_read(ReadTarget { source, id }: &ReadTarget, definition: &SagaDef) -> Self {
-        let ids = definition.types_behind(source).iter().map(|kind| (kind.clone(), id.clone())).collect();
+    pub(crate) fn of(ids: Vec<Source>) -> Self {
         Self { ids, ..Self::default() }
     }
 

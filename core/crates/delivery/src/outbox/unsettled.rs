@@ -1,12 +1,14 @@
-//! Finds the messages that the relay may still repeat. If an acknowledgement is lost, an entry stays after its receiver has
-//! handled it. So it can outlast the data of its instance.
+//! Finds the entries that an erasure must wait for, although no instance has their data.
 //!
-//! Limit: [`READ_MAX`] entries are read. With more, any of the others may be such a message.
+//! - If an acknowledgement is lost, a message stays after its receiver has handled it.
+//! - The response to a read may be on its way.
+//!
+//! Limit: [`READ_MAX`] entries are read. With more, any of the others may be such an entry.
 
 use super::{Body, Row, keys};
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_machine::wire::id::TenantId;
+use cloudlysis_machine::wire::id::{EntityId, TenantId};
 use std::collections::BTreeSet;
 
 const READ_MAX: usize = 4_096;
@@ -20,11 +22,11 @@ pub fn last_position(txn: &dyn ReadTxn, tenant: &TenantId) -> Result<Option<u64>
     Ok(last.and_then(|key| keys::parse_outbox(&key).map(|(_, position)| position)))
 }
 
-/// Whether an entry of a tenant up to this position is a message that may have been sent already.
+/// Whether an entry of a tenant up to this position may have been sent, and is a message or a read of this id.
 ///
 /// # Errors
 /// When the table cannot be read.
-pub fn may_repeat_message(txn: &dyn ReadTxn, tenant: &TenantId, up_to: u64) -> Result<bool, Halt> {
+pub fn has_unsettled(txn: &dyn ReadTxn, tenant: &TenantId, id: &EntityId, up_to: u64) -> Result<bool, Halt> {
     let last = keys::outbox(tenant, up_to);
     let mut lanes = BTreeSet::new();
 
@@ -37,7 +39,11 @@ pub fn may_repeat_message(txn: &dyn ReadTxn, tenant: &TenantId, up_to: u64) -> R
         // Only the first entry of a lane is sent.
         let entry = Row::decode(&row)?.entry;
         let is_first = lanes.insert(entry.lane());
-        if nth == READ_MAX || (is_first && matches!(entry.body, Body::Message { .. })) {
+        let may_have_data = match entry.body {
+            Body::Message { .. } => true,
+            Body::Command(command) => command.read.is_some() && command.id == *id,
+        };
+        if nth == READ_MAX || (is_first && may_have_data) {
             return Ok(true);
         }
     }
