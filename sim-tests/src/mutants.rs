@@ -191,6 +191,7 @@ const CAUGHT_BY_SEED: &[(InjectedFault, u64)] = &[
     (faults::SAGA_ERASURE_KEEPS_RESPONSES, 21),
     (faults::SAGA_ERASURE_SKIPS_CALLS, 31),
     (faults::SAGA_CHILD_GETS_TYPES, 27),
+    (faults::RUNNER_ERASURE_SKIPS_OUTBOX, 20_819_000_079),
     (faults::RUNNER_ERASURE_SKIPS_RECEIVERS, 60),
 ];
 
@@ -452,6 +453,7 @@ pub const MUTANTS: &[Mutant] = &[
     of_generated(faults::AGGREGATE_SHARES_IDS, Scenario::Calm, &[invariants::AGG_14]),
     of_generated(faults::RUNNER_FORGETS_ERASURE, Scenario::Calm, &[invariants::ERS_3]),
     of_generated(faults::PROJECTION_FORGETS_ERASURE, Scenario::Calm, &[invariants::PRJ_1, invariants::PRJ_2]),
+    of_hotel(faults::RUNNER_ERASURE_SKIPS_OUTBOX, Scenario::Cluster),
     of_generated(faults::SAGA_READ_LACKS_SOURCE, Scenario::Calm, &[invariants::ERS_3]),
     of_generated(faults::SAGA_CHILD_LACKS_SOURCES, Scenario::Calm, &[invariants::ERS_3]),
     of_generated(faults::SAGA_CHILD_GETS_TYPES, Scenario::Calm, &[invariants::ERS_3]),

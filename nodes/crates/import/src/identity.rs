@@ -218,7 +218,8 @@ impl Identities {
     /// The identity of a row that cannot be read as a command.
     fn of_fields(&self, key: &str, row: &Row) -> u128 {
         let Fields { id, values } = &row.fields;
-        let values = plain::of(values, &Schema(Value::Null).payload(), Locale::FIRST);
+        let mut values = values.clone();
+        plain::in_any_locale(&mut values);
         self.of_content(key, hash(["", id, &content(values)]))
     }
 

@@ -64,6 +64,29 @@ pub(crate) fn of(value: &Value, schema: &Part<'_>, locale: Locale) -> Value {
     }
 }
 
+/// Gives all strings a form that is the same in each locale. It can be that of another value: `1234` and `1.234` have one form, and
+/// so have dates whose day and month are swapped.
+pub(crate) fn in_any_locale(value: &mut Value) {
+    match value {
+        Value::String(text) => *text = string_in_any_locale(text),
+        Value::Array(items) => items.iter_mut().for_each(in_any_locale),
+        Value::Object(fields) => fields.values_mut().for_each(in_any_locale),
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    }
+}
+
+fn string_in_any_locale(text: &str) -> String {
+    if let Some(time) = values::ORDERS.into_iter().find_map(|order| parse_date(text, order, Release::Current))
+    {
+        let (day, month) = (time.day(), time.month());
+        return format!("{} {} {} {}", time.year(), day.min(month), day.max(month), time.time());
+    }
+
+    let plain = of_string(text, Locale::FIRST).unwrap_or_else(|| text.to_owned());
+    let whole_digits = |number: &str| number.find('.').unwrap_or(number.len());
+    other_number(&plain).filter(|other| whole_digits(other) < whole_digits(&plain)).unwrap_or(plain)
+}
+
 /// The payloads from which a spreadsheet with the other decimal mark may have made this one: `1234` was `1.234`, and `1.5` was `1,500`.
 pub(crate) fn with_other_marks(payload: &Value, schema: &Part<'_>) -> Vec<Value> {
     let count = change_marks(&mut payload.clone(), schema, &mut std::iter::empty());
@@ -157,8 +180,7 @@ fn number(text: &str, preferred: DecimalMark) -> Option<String> {
 }
 
 fn date(text: &str, reading: Dates, release: Release) -> Option<String> {
-    let parse =
-        |order| dates::parse(text, order).or_else(|| dates::parse(&with_century(text, release)?, order));
+    let parse = |order| parse_date(text, order, release);
     let month_first = parse(DateOrder::MonthFirst).filter(|_| dates::separator(text) != '.');
     let time = parse(DateOrder::DayFirst).or(month_first)?;
     let is_ambiguous = month_first.is_some_and(|other| other != time);
@@ -170,6 +192,10 @@ fn date(text: &str, reading: Dates, release: Release) -> Option<String> {
         Dates::WereAmbiguous(order) if can_be_swapped => with_slashes(time, order),
         Dates::Kept | Dates::WereCertain(_) | Dates::WereAmbiguous(_) => certain(time),
     })
+}
+
+fn parse_date(text: &str, order: DateOrder, release: Release) -> Option<DateTime> {
+    dates::parse(text, order).or_else(|| dates::parse(&with_century(text, release)?, order))
 }
 
 fn certain(time: DateTime) -> String {

@@ -366,6 +366,12 @@ fn an_unreadable_row_keeps_its_id_if_its_file_is_saved_again_or_read_with_other_
     let file = "id,barcode\na,1.23E+15";
     assert!(first_key(&rejects_of(file)).starts_with(&first_key(file)));
     assert!(rows(file, &as_written())[0].other_keys.contains(&first_key(file)));
+    for notations in
+        [["2024-02-01", "2/1/2024", "01.02.24"], ["1.234", "1234", "1,234"], ["1,500", "1,5", "1500"]]
+    {
+        let [one, two, three] = notations.map(|note| first_key(&format!("id;qty;note\na;many;{note}")));
+        assert!(one == two && two == three, "{notations:?}");
+    }
     assert_ne!(first_key("id,qty\n007,many"), first_key("id,qty\n7,many"));
 
     let broken = r#"{"id": "a", "qty": 1O}"#;

@@ -36,7 +36,7 @@ use cloudlysis_machine::wire::headers::Headers;
 use cloudlysis_machine::wire::id::{Name, TenantId};
 use cloudlysis_machine::wire::keys::parse_named;
 use cloudlysis_machine::wire::subject::Route;
-use cloudlysis_machine::{CollectTree, Mono, Now, ReadTxn, Result, StoreCx, Table, Wall};
+use cloudlysis_machine::{CollectTree, InjectedFaults, Mono, Now, ReadTxn, Result, StoreCx, Table, Wall};
 use std::collections::BTreeSet;
 
 const ROWS_MAX: usize = 64;
@@ -186,7 +186,7 @@ impl Erasures {
                 Stage::Instances => Stage::DeadLettersAgain,
                 Stage::DeadLettersAgain => Stage::Holders,
                 Stage::Holders => {
-                    pass.finish(now, cx)?;
+                    pass.finish(now, sagas.settings.faults, cx)?;
                     return self.end_pass(now, &pass, cx.txn());
                 }
             };
@@ -274,11 +274,11 @@ impl Pass {
     }
 
     /// Its aggregates are no longer pending.
-    fn finish(&self, now: Now, cx: &mut StoreCx<'_>) -> Result<()> {
+    fn finish(&self, now: Now, injected: InjectedFaults, cx: &mut StoreCx<'_>) -> Result<()> {
         for key in &self.aggregates {
             cx.delete(Table::Erasure, key);
             if let Some((tenant, kind, id)) = parse_named(keys::ERASED, key) {
-                Times::note_change(now, &tenant, &keys::holders(&tenant, &(kind, id)), cx)?;
+                Times::note_change(now, &tenant, &keys::holders(&tenant, &(kind, id)), injected, cx)?;
             }
         }
         Ok(())
@@ -433,12 +433,12 @@ impl Pass {
             let is_blocked = DeadLetters::of_instance(cx.txn(), key)?.is_some();
             if !is_blocked && sagas.instances.erase_source(now, key, &sagas.definitions, hash, cx)? {
                 cx.delete(Table::Erasure, position);
-                Times::note_change(now, tenant, position, cx)?;
+                Times::note_change(now, tenant, position, sagas.settings.faults, cx)?;
                 continue;
             }
 
             if erased_at.is_none() {
-                Times::note_change(now, tenant, position, cx)?;
+                Times::note_change(now, tenant, position, sagas.settings.faults, cx)?;
             }
             let erased_at = erased_at.unwrap_or(now.wall);
             self.held_since = Some(self.held_since.map_or(erased_at, |oldest| oldest.min(erased_at)));

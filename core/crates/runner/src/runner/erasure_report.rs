@@ -3,11 +3,14 @@
 //! Durable: the times of each erasure in `saga_forgotten`. Erasures of earlier releases have none.
 
 use super::compression::expand_row;
+use super::registry::faults;
 use crate::saga::instance::sources::Source;
 use crate::saga::keys;
 use cloudlysis_delivery::outbox;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
-use cloudlysis_machine::{Now, ReadTxn, Result, StoreCx, Table, Wall, Write, WriteBatch, json};
+use cloudlysis_machine::{
+    InjectedFaults, Now, ReadTxn, Result, StoreCx, Table, Wall, Write, WriteBatch, json,
+};
 use serde::{Deserialize, Serialize};
 
 /// What a runner still has of an erased aggregate.
@@ -51,10 +54,13 @@ impl Times {
         now: Now,
         tenant: &TenantId,
         holder: &[u8],
+        injected: InjectedFaults,
         cx: &mut StoreCx<'_>,
     ) -> Result<()> {
         let began_at = Self::read(holder, cx.txn())?.map_or(now.wall, |times| times.began_at);
-        let last_entry = outbox::last_position(cx.txn(), tenant)?;
+        // Injected fault: the outbox is not awaited.
+        let last_entry = outbox::last_position(cx.txn(), tenant)?
+            .filter(|_| !injected.has(faults::RUNNER_ERASURE_SKIPS_OUTBOX));
         let times = Self { began_at, changed_at: now.wall, last_entry };
 
         cx.put(Table::SagaForgotten, &keys::erasure_times(holder), &json::encode(&times));

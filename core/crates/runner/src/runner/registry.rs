@@ -12,6 +12,7 @@ cloudlysis_machine::register! {
     faults: InjectedFault {
         RUNNER_TICK_FOLLOWS_TICK = "RunnerTickFollowsTick", "a tick asks for the next tick as a follow-up, instead of waiting for its deadline";
         RUNNER_ERASURE_SKIPS_RECEIVERS = "RunnerErasureSkipsReceivers", "an erasure misses the children of a parent with many sources";
+        RUNNER_ERASURE_SKIPS_OUTBOX = "RunnerErasureSkipsOutbox", "an erasure counts as clean while the outbox repeats a message or awaits a read";
         RUNNER_ERASURE_KEEPS_DEAD_LETTERS = "RunnerErasureKeepsDeadLetters", "the events of an erased aggregate stay as dead letters";
         RUNNER_FORGETS_ERASURE = "RunnerForgetsErasure", "sagas get the events that another producer publishes for an erased aggregate";
         RUNNER_FORGETS_VERSIONS = "RunnerForgetsVersions", "sagas get a message of another producer whose version is taken";

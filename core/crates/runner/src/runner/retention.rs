@@ -79,6 +79,14 @@ struct EndedRow {
     row: Vec<u8>,
 }
 
+/// What the removals of one check share.
+struct Check {
+    /// The sagas that have lost an instance.
+    forgotten: BTreeSet<(TenantId, Name)>,
+    /// How many more rows of old work items and histories it may delete.
+    capacity: usize,
+}
+
 /// The result of removing an instance or effect.
 enum Removal {
     Complete,
@@ -137,25 +145,23 @@ impl Retention {
         }
 
         let mut next: Option<u64> = None;
-        let mut forgotten = BTreeSet::new();
+        let mut check = Check { forgotten: BTreeSet::new(), capacity: PARTS_REMOVED_MAX };
         for kind in FinishedKind::ALL {
             let (due, later_ms) = self.expired(now, kind, cx.txn())?;
-            let mut capacity = PARTS_REMOVED_MAX;
             for ended in due {
                 // A step does not see its own writes, so the time of the next check is computed here for rows that
                 // stay.
-                let next_ms =
-                    match self.remove(now, instances, kind, &ended, &mut forgotten, &mut capacity, cx)? {
-                        Removal::Complete => None,
-                        Removal::Partial => Some(0),
-                        Removal::StillNeeded(ms) => Some(ms),
-                    };
+                let next_ms = match self.remove(now, instances, kind, &ended, &mut check, cx)? {
+                    Removal::Complete => None,
+                    Removal::Partial => Some(0),
+                    Removal::StillNeeded(ms) => Some(ms),
+                };
                 next = next.into_iter().chain(next_ms).min();
             }
             next = next.into_iter().chain(later_ms).min();
         }
 
-        self.record_removed_instances(streams, forgotten, cx)?;
+        self.record_removed_instances(streams, check.forgotten, cx)?;
         self.check_at = next.map(|ms| now.mono.plus_ms(ms.clamp(CHECK_MS_MIN, self.check_ms_max)));
 
         // Compression must see the removals, so it has a step of its own.
@@ -216,17 +222,13 @@ impl Retention {
     }
 
     /// Removes an instance or effect, unless it is still needed.
-    /// The saga of a removed instance is added to `forgotten`. `capacity` is how many more rows of old work items and
-    /// histories this check may delete.
-    #[expect(clippy::too_many_arguments, reason = "one check shares the last three")]
     fn remove(
         self,
         now: Now,
         instances: &mut Instances,
         kind: FinishedKind,
         ended: &EndedRow,
-        forgotten: &mut BTreeSet<(TenantId, Name)>,
-        capacity: &mut usize,
+        Check { forgotten, capacity }: &mut Check,
         cx: &mut Cx<'_>,
     ) -> Result<Removal> {
         let EndedRow { index, row, .. } = ended;

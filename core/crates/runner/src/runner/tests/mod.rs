@@ -139,6 +139,10 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
         faults::RUNNER_ERASURE_SKIPS_RECEIVERS,
         sources::an_erasure_reaches_exactly_the_relatives_that_have_got_its_data,
     ),
+    (
+        faults::RUNNER_ERASURE_SKIPS_OUTBOX,
+        sources::an_erasure_is_not_finished_while_a_read_of_its_aggregate_has_no_response,
+    ),
     (SAGA_RESULT_LACKS_SOURCES, sources::a_parent_loses_its_data_with_the_child_whose_result_it_has),
     (SAGA_ERASURE_KEEPS_RESULT, erased_aggregates::the_result_of_an_instance_is_erased),
     (SAGA_ERASURE_KEEPS_STATE, erased_aggregates::the_instances_of_a_removed_saga_lose_their_data),

@@ -256,7 +256,7 @@ fn retention_keeps_a_parent_whose_message_for_a_child_is_a_dead_letter() {
 }
 
 #[test]
-fn an_erasure_is_not_finished_while_a_read_of_its_aggregate_has_no_response() {
+pub(super) fn an_erasure_is_not_finished_while_a_read_of_its_aggregate_has_no_response() {
     let parent = PARENT.replace("WORK", "{ name: step, read: { aggregate: order, id: o-2 } }");
     let mut world = World::of_family(&[&parent, CHILD], config());
     world.services.aggregates_are_down = true;
