@@ -142,6 +142,22 @@ impl JetStreamClient {
 
     /// Sends a request to the JetStream API.
     pub async fn api<T: DeserializeOwned>(&self, endpoint: &str, body: &impl Serialize) -> ApiResponse<T> {
+        self.api_within(endpoint, body, REQUEST_TIMEOUT).await
+    }
+
+    /// Whether the connected server names a cluster. A single leaf node does that too.
+    #[must_use]
+    pub fn is_cluster(&self) -> bool {
+        self.connection.client().server_info().cluster.is_some()
+    }
+
+    /// Like [`api`](Self::api), with another timeout.
+    pub(crate) async fn api_within<T: DeserializeOwned>(
+        &self,
+        endpoint: &str,
+        body: &impl Serialize,
+        timeout: Duration,
+    ) -> ApiResponse<T> {
         #[derive(Deserialize)]
         struct Failure {
             error: Option<ApiError>,
@@ -156,7 +172,7 @@ impl JetStreamClient {
 
         // Callers pass `null` for a request without a body.
         let body = if body == b"null" { Bytes::new() } else { Bytes::from(body) };
-        let request = Request::new().payload(body).timeout(Some(REQUEST_TIMEOUT));
+        let request = Request::new().payload(body).timeout(Some(timeout));
         let reply = self.connection.client().send_request(self.names().api(endpoint), request).await;
         let is_unheard = reply.as_ref().is_err_and(|error| error.kind() == RequestErrorKind::NoResponders);
         self.connection.record_jetstream(!is_unheard);

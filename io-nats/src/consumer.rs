@@ -12,7 +12,7 @@
 use crate::client::{
     ApiResponse, JetStreamClient, MessageSelector, REQUEST_TIMEOUT, StoredMessage, core_headers,
 };
-use crate::erasure;
+use crate::erasure::{self, aggregates::is_replica_away};
 use crate::task;
 use async_nats::StatusCode;
 use bytes::Bytes;
@@ -33,11 +33,13 @@ use std::future::Future;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
-use tokio::time::{interval, timeout};
+use tokio::time::{interval, sleep, timeout};
 
-/// The attempts to create a consumer on a cluster whose requests wait only for [`QUICK_TIMEOUT`].
-const QUICK_ATTEMPTS: usize = 6;
-const QUICK_TIMEOUT: Duration = Duration::from_millis(700);
+/// While a server is away, the first attempts to create a consumer wait only so long.
+const QUICK_TIMEOUTS: [Duration; 3] =
+    [Duration::from_millis(700), Duration::from_millis(1_400), Duration::from_millis(2_800)];
+/// A busy cluster can need this long to create a consumer. It is below the timeout of the consumer's machine.
+const CREATE_WITHIN: Duration = Duration::from_secs(25);
 const REPEAT_AFTER: Duration = Duration::from_millis(300);
 
 /// What an adapter reports to its consumer.
@@ -97,7 +99,7 @@ impl<S: ReportSink> ConsumerAdapter<S> {
                         losses,
                         losses_if_missing: true,
                     };
-                    let outcome = if may_repeat && is_cluster(&broker) {
+                    let outcome = if may_repeat && broker.is_cluster() {
                         inspect_by(stream, wanted, |request| send_repeatedly(&broker, request)).await
                     } else {
                         inspect(&broker, stream, wanted).await
@@ -210,22 +212,22 @@ async fn inspect_by<F: Future<Output = Reply>>(
     }
 }
 
-fn is_cluster(client: &JetStreamClient) -> bool {
-    client.connection().client().server_info().cluster.is_some()
-}
-
 /// Sends a request that only reads, and repeats it while a cluster has no leader for it.
 async fn send_repeatedly(client: &JetStreamClient, request: Request) -> Reply {
     // This one consists of many requests, so it can be slow although there is a leader.
     if matches!(request, Request::ErasedMessages(..)) {
         return send(client, request).await;
     }
-    first_reply_of_leader(|| send(client, request.clone())).await
+    first_reply_of_leader(REPEAT_AFTER, REQUEST_TIMEOUT, || send(client, request.clone())).await
 }
 
-/// Calls `send` every [`REPEAT_AFTER`], for [`REQUEST_TIMEOUT`]. Earlier requests stay open, so a slow reply counts too.
-async fn first_reply_of_leader<F: Future<Output = Reply>>(send: impl Fn() -> F) -> Reply {
-    let mut ticks = interval(REPEAT_AFTER);
+/// Calls `send` at an interval, for at most `within`. Earlier requests stay open, so a slow reply counts too.
+async fn first_reply_of_leader<F: Future<Output = Reply>>(
+    every: Duration,
+    within: Duration,
+    send: impl Fn() -> F,
+) -> Reply {
+    let mut ticks = interval(every);
     let mut open = FuturesUnordered::new();
 
     let first = async {
@@ -245,47 +247,65 @@ async fn first_reply_of_leader<F: Future<Output = Reply>>(send: impl Fn() -> F) 
             }
         }
     };
-    timeout(REQUEST_TIMEOUT, first).await.unwrap_or(Reply::NoReply)
+    timeout(within, first).await.unwrap_or(Reply::NoReply)
 }
 
 /// Replaces the durable consumer.
 ///
 /// A cluster picks the first leader of a consumer at random, also a server that has just failed. Then it responds only after an
-/// election of 4 to 9 seconds. A new attempt is faster, so the first attempts wait only briefly.
+/// election of 4 to 9 seconds, and a new attempt is faster. But each attempt begins with a deletion, and adds to the queue of a
+/// cluster that is only busy. So an attempt is given up early only while a server is away.
 async fn create(
     client: &JetStreamClient,
     stream: PlatformStream,
     config: ConsumerConfig,
 ) -> Outcome<u64, PositionRefused> {
-    for _ in 0..if is_cluster(client) { QUICK_ATTEMPTS } else { 0 } {
-        match create_once(client, stream, config.clone(), QUICK_TIMEOUT).await {
-            Outcome::Unknown => {}
-            outcome @ (Outcome::Done(_) | Outcome::Refused(_)) => return outcome,
+    let consumer = config.durable_name.clone();
+    let mut quick_timeouts = QUICK_TIMEOUTS.into_iter();
+    let begin = || Creation::begin(stream, Box::new(config.clone()));
+
+    let (mut creation, mut request) = begin();
+    let outcome = loop {
+        let reply = if matches!(request, Request::CreateConsumer(..)) && client.is_cluster() {
+            create_on_cluster(client, &request, quick_timeouts.next()).await
+        } else {
+            Some(send(client, request).await)
+        };
+
+        match reply.map(|reply| creation.on_reply(reply)) {
+            None => (creation, request) = begin(),
+            Some(Next::Send(next)) => request = next,
+            Some(Next::Done(outcome)) => break outcome,
+        }
+    };
+
+    match &outcome {
+        Outcome::Done(_) => {}
+        Outcome::Refused(refused) => {
+            tracing::warn!(%stream, consumer, "the consumer cannot be created: {}", refused.detail);
+        }
+        Outcome::Unknown => {
+            tracing::warn!(%stream, consumer, "the broker has not created the consumer in time; will retry")
         }
     }
-    create_once(client, stream, config, REQUEST_TIMEOUT).await
+    outcome
 }
 
-/// `patience` is the timeout of each request.
-async fn create_once(
+/// Sends the request that creates a consumer, and repeats it in case it is lost. `None` if a server is away after `quick_timeout`.
+async fn create_on_cluster(
     client: &JetStreamClient,
-    stream: PlatformStream,
-    config: ConsumerConfig,
-    patience: Duration,
-) -> Outcome<u64, PositionRefused> {
-    let consumer = config.durable_name.clone();
-    let (mut creation, mut request) = Creation::begin(stream, Box::new(config));
-    loop {
-        let reply = timeout(patience, send(client, request)).await.unwrap_or(Reply::NoReply);
-        match creation.on_reply(reply) {
-            Next::Send(next) => request = next,
-            Next::Done(outcome) => {
-                if let Outcome::Refused(refused) = &outcome {
-                    tracing::warn!(%stream, consumer, "the consumer cannot be created: {}", refused.detail);
-                }
-                return outcome;
-            }
-        }
+    request: &Request,
+    quick_timeout: Option<Duration>,
+) -> Option<Reply> {
+    let has_bad_leader = async {
+        let Some(quick_timeout) = quick_timeout else { return false };
+        sleep(quick_timeout).await;
+        is_replica_away(client).await.unwrap_or(false)
+    };
+
+    tokio::select! {
+        reply = first_reply_of_leader(REQUEST_TIMEOUT, CREATE_WITHIN, || send(client, request.clone())) => Some(reply),
+        true = has_bad_leader => None,
     }
 }
 
@@ -355,10 +375,9 @@ async fn send(client: &JetStreamClient, request: Request) -> Reply {
             config.durable_name.clone_from(&config.name);
 
             let body = Create { stream_name: names.stream(stream), config, action: "create" };
-            reply(
-                client.api(&names.consumer_endpoint("CREATE", stream, &consumer), &body).await,
-                consumer_info,
-            )
+            let endpoint = names.consumer_endpoint("CREATE", stream, &consumer);
+            let within = if client.is_cluster() { CREATE_WITHIN } else { REQUEST_TIMEOUT };
+            reply(client.api_within(&endpoint, &body, within).await, consumer_info)
         }
     }
 }
@@ -437,14 +456,14 @@ fn parse_ack(ack: &str) -> Option<AckTokens> {
 mod tests {
     use super::*;
     use cloudlysis_core::wire::jetstream::ApiError;
-    use tokio::time::{Instant, sleep};
+    use tokio::time::Instant;
 
     #[tokio::test(start_paused = true)]
     async fn a_request_is_repeated_until_a_leader_replies() {
         // Returns the reply and its time. Requests from before the election get the refusal.
         let after_election = async |election_ms: u64, refusal: Reply, latency_ms: u64| {
             let began = Instant::now();
-            let reply = first_reply_of_leader(|| async {
+            let reply = first_reply_of_leader(REPEAT_AFTER, REQUEST_TIMEOUT, || async {
                 let has_leader = began.elapsed() >= Duration::from_millis(election_ms);
                 sleep(Duration::from_millis(latency_ms)).await;
                 if has_leader { Reply::Deleted } else { refusal.clone() }
