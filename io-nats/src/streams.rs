@@ -85,6 +85,10 @@ const fn advice(error: &ApiError) -> &'static str {
         err_code::STREAM_SUBJECT_OVERLAP => {
             "another stream has its subjects: name that one in the settings `streams.…`, or use another account"
         }
+        err_code::NO_SUITABLE_PEERS => {
+            "each replica needs a running server with room for the whole stream: start all servers, or lower --replicas, \
+             `events_gib` or `workflow_gib`"
+        }
         err_code::MAX_STREAM_BYTES_EXCEEDED => {
             "lower `events_gib` or `workflow_gib`, or raise the limit of the account"
         }
@@ -132,6 +136,17 @@ pub const COMPRESSION_RISK: &str = "nats-server 2.15 with `sync_interval: always
 #[must_use]
 pub const fn may_compress(replicas: u64) -> bool {
     replicas <= 1
+}
+
+/// The numbers of replicas with which a new stream is requested. The second one is for a server that refuses the first with
+/// [`NOT_CLUSTERED`](err_code::NOT_CLUSTERED).
+#[must_use]
+pub fn replicas_to_try(broker: &JetStreamClient, given: Option<u8>) -> (u8, Option<u8>) {
+    match given {
+        Some(given) => (given, None),
+        None if broker.is_cluster() => (3, Some(1)),
+        None => (1, None),
+    }
 }
 
 /// Checks that every platform stream exists with a valid configuration, and creates missing ones on request. `known` says

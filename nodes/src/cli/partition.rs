@@ -19,6 +19,9 @@ pub enum Partition {
     Split {
         /// Number of the partition.
         partition: u32,
+        /// Number of the new partition. If that split exists, nothing changes. A partition that was split before needs it.
+        #[arg(long, value_name = "NUMBER")]
+        into: Option<u32>,
         #[command(flatten)]
         new: NewPartition,
     },

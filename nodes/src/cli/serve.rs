@@ -85,7 +85,7 @@ pub struct PartitionFlags {
     /// Create missing streams.
     #[arg(long)]
     pub bootstrap: bool,
-    /// Number of replicas of each stream that --bootstrap creates.
+    /// Number of replicas of each stream that --bootstrap creates; by default 3 on a cluster, and otherwise 1.
     #[arg(long, value_name = "NUMBER")]
     pub replicas: Option<String>,
     /// Maximum size of the stream of events that --bootstrap creates, in GiB.
@@ -173,7 +173,7 @@ pub struct ReaderFlags {
 pub struct RunnerFlags {
     #[command(flatten)]
     pub reader: ReaderFlags,
-    /// Address of the gateway that receives the commands of sagas.
+    /// Address of the gateway that receives the commands of sagas; several are separated by commas.
     #[arg(long, value_name = "URL")]
     pub gateway: Option<String>,
     /// File with the runner's API key for the gateway.
@@ -220,7 +220,7 @@ pub struct GatewayFlags {
     /// `enforce` (default), or `report`: log what the rules deny, but carry it out.
     #[arg(long, value_name = "MODE")]
     pub access_mode: Option<String>,
-    /// Address of the aggregate node.
+    /// Address of the aggregate node; several are separated by commas.
     #[arg(long, value_name = "URL")]
     pub aggregate: Option<String>,
     /// Address of the projection node; with several partitions, all their addresses, separated by commas.

@@ -1,7 +1,7 @@
 //! `cloudlysis audit`: reports which effects were carried out, and which saga instances are affected by lost events.
 
 use super::output::{cell, tenant};
-use super::request::{call, for_each};
+use super::request::{call, for_each, on_each_partition};
 use super::response::NodeResponse;
 use super::{VerbError, print};
 use crate::cli::{Audit, NodeArguments};
@@ -84,21 +84,28 @@ const fn verdict_text(verdict: Verdict) -> &'static str {
 async fn effects(node: &NodeArguments) -> Result<(), VerbError> {
     let mut counts: BTreeMap<Name, Counts> = BTreeMap::new();
     let mut doubtful = Vec::new();
-    let mut after = String::new();
-    loop {
-        let page: NodeResponse<AuditPage<NodeResponse<Doubtful>>> =
-            call(node, Operation::AuditEffects, &[], &AuditQuery { after }).await?;
-        let page = page.read()?;
-        for (effect, page_counts) in page.counts {
-            add(counts.entry(effect).or_default(), &page_counts);
+    let of_partition = async |node: &NodeArguments| {
+        let mut after = String::new();
+        loop {
+            let page: NodeResponse<AuditPage<NodeResponse<Doubtful>>> =
+                call(node, Operation::AuditEffects, &[], &AuditQuery { after }).await?;
+            let page = page.read()?;
+            for (effect, page_counts) in page.counts {
+                add(counts.entry(effect).or_default(), &page_counts);
+            }
+            doubtful.extend(page.doubtful);
+            match page.next {
+                Some(next) => after = next,
+                None => break,
+            }
         }
-        doubtful.extend(page.doubtful);
-        match page.next {
-            Some(next) => after = next,
-            None => break,
-        }
-    }
-    let unknown: NodeResponse<UnknownCommands> = call(node, Operation::AuditUnknownEffects, &[], &()).await?;
+        call::<UnknownCommands>(node, Operation::AuditUnknownEffects, &[], &()).await
+    };
+    let unknown = NodeResponse::merged(on_each_partition(node, of_partition).await?, |all, one| {
+        all.stored += one.stored;
+        all.unknown += one.unknown;
+        all.subjects.extend(one.subjects);
+    })?;
 
     if node.json {
         print(&json!({ "counts": counts, "doubtful": doubtful, "stream": unknown }).to_string());

@@ -4,7 +4,7 @@
 
 use super::output::Table;
 use super::redrive::Client;
-use super::request::{RequestError, call, for_each};
+use super::request::{RequestError, call, for_each, on_each_partition};
 use super::response::NodeResponse;
 use super::{VerbError, print};
 use crate::cli::{Dlq, DlqNode, NodeArguments};
@@ -129,9 +129,15 @@ where
 async fn show(node: &NodeArguments, node_kind: Option<DlqNode>, key: &str) -> Result<(), VerbError> {
     let mut missing = None;
     for kind in kinds(node_kind) {
-        match show_at(node, kind, key).await {
-            Err(refused @ RequestError::Refused { status: 404, .. }) => missing = Some(refused),
-            shown => return Ok(shown?),
+        let is_shown_at = async |node: &NodeArguments| match show_at(node, kind, key).await {
+            Err(refused @ RequestError::Refused { status: 404, .. }) => {
+                missing = Some(refused);
+                Ok(false)
+            }
+            shown => shown.map(|()| true),
+        };
+        if on_each_partition(node, is_shown_at).await?.contains(&true) {
+            return Ok(());
         }
     }
     missing.map_or(Ok(()), |refused| Err(refused.into()))

@@ -111,7 +111,7 @@ fn warn_if_open(settings: &Settings) {
 
 pub(super) fn audit_stream(settings: &Settings, broker: JetStreamClient) -> AuditStream {
     let bytes_max = settings.number(Key::AuditStreamMib) << 20;
-    AuditStream::start(broker, bytes_max, settings.number(Key::Replicas))
+    AuditStream::start(broker, bytes_max, settings.replicas())
 }
 
 fn pool(settings: &Settings, bearer: Option<Bearer>) -> Result<Arc<Pool>, VerbError> {

@@ -13,9 +13,29 @@ const RESPOND_WITHIN: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Deserialize)]
-struct Readiness {
-    ready: bool,
-    reasons: Vec<String>,
+#[serde(untagged)]
+enum Response {
+    Readiness { ready: bool, reasons: Vec<String> },
+    Problem { code: String, detail: String },
+}
+
+#[derive(PartialEq, Eq, Debug)]
+enum State {
+    Ready,
+    NotReady(String),
+    NoNode,
+}
+
+impl State {
+    fn of(response: Response) -> Self {
+        match response {
+            Response::Readiness { ready: true, .. } => Self::Ready,
+            Response::Readiness { reasons, .. } => Self::NotReady(reasons.join("; ")),
+            // A supervisor must not replace a node because it is busy.
+            Response::Problem { code, detail } if code == "too_many_connections" => Self::NotReady(detail),
+            Response::Problem { .. } => Self::NoNode,
+        }
+    }
 }
 
 pub(super) async fn run(arguments: &HealthArguments) -> Result<(), VerbError> {
@@ -30,13 +50,14 @@ pub(super) async fn run(arguments: &HealthArguments) -> Result<(), VerbError> {
     };
 
     loop {
-        let response: reqwest::Result<Readiness> = ask().await;
-        let problem = match response {
-            Ok(Readiness { ready: true, .. }) => break print("ready"),
-            Ok(Readiness { reasons, .. }) if !arguments.ready => {
-                break print(&format!("running, but not ready: {}", reasons.join("; ")));
+        let response: reqwest::Result<Response> = ask().await;
+        let problem = match response.map(State::of) {
+            Ok(State::Ready) => break print("ready"),
+            Ok(State::NotReady(why)) if !arguments.ready => {
+                break print(&format!("running, but not ready: {why}"));
             }
-            Ok(Readiness { reasons, .. }) => format!("{node} is not ready: {}", reasons.join("; ")),
+            Ok(State::NotReady(why)) => format!("{node} is not ready: {why}"),
+            Ok(State::NoNode) => format!("{node} responds, but it is not a node"),
             Err(error) if error.is_builder() => {
                 return Err(VerbError::Unhealthy(format!(
                     "--node: invalid address `{node}`; use http://host:port"
@@ -52,4 +73,21 @@ pub(super) async fn run(arguments: &HealthArguments) -> Result<(), VerbError> {
         tokio::time::sleep(PAUSE).await;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_node_whose_listener_is_full_is_running() {
+        let state = |code| {
+            State::of(Response::deserialize(json!({ "code": code, "detail": "full" })).expect("a problem"))
+        };
+        assert_eq!(
+            ["too_many_connections", "not_found"].map(state),
+            [State::NotReady("full".to_owned()), State::NoNode]
+        );
+    }
 }

@@ -1,7 +1,9 @@
 //! A client for the HTTP interface `/admin` of a running node.
 
+mod partitions;
 mod response;
 
+pub(super) use partitions::on_each_partition;
 pub(super) use response::{Response, download, download_with, exchange};
 
 use super::exit;
@@ -61,6 +63,14 @@ pub enum RequestError {
         "the response of the node cannot be read ({0}): the node and the command line may have different versions"
     )]
     Unreadable(serde_json::Error),
+    /// Several nodes could serve the request.
+    #[error("node_required: {detail}")]
+    SeveralNodes {
+        detail: String,
+        names: Vec<String>,
+        /// The nodes that have not responded.
+        missing: Vec<String>,
+    },
     /// The node refused the request with a problem document.
     #[error("{code}: {detail}")]
     Refused {
@@ -89,6 +99,7 @@ impl RequestError {
             | Self::Payload(_)
             | Self::Inexact(_)
             | Self::TooLarge { .. }
+            | Self::SeveralNodes { .. }
             | Self::Refused { status: 400, .. } => exit::INVALID,
             Self::Http(_) | Self::Unreadable(_) => exit::FAILED,
             Self::Refused { status: 404, .. } => exit::NOT_FOUND,
@@ -235,7 +246,8 @@ pub(super) fn with_idempotency_key(request: RequestBuilder, key: Option<&str>) -
     }
 }
 
-/// Requests a list page by page, and calls `visit` for each item. `query` returns the query for the page after another one.
+/// Requests a list of all partitions page by page, and calls `visit` for each item. `query` returns the query for the page after
+/// another one.
 pub(super) async fn for_each<P: Page + DeserializeOwned, Q: Serialize>(
     node: &NodeArguments,
     operation: Operation,
@@ -243,16 +255,19 @@ pub(super) async fn for_each<P: Page + DeserializeOwned, Q: Serialize>(
     query: impl Fn(String) -> Q,
     mut visit: impl FnMut(P::Item) -> Result<(), RequestError>,
 ) -> Result<(), RequestError> {
-    let mut after = String::new();
-    loop {
-        let page: NodeResponse<P> = call(node, operation, arguments, &query(after)).await?;
-        let (items, next) = page.read()?.into_parts();
-        items.into_iter().try_for_each(&mut visit)?;
-        match next {
-            Some(next) => after = next,
-            None => return Ok(()),
+    let of_partition = async |node: &NodeArguments| {
+        let mut after = String::new();
+        loop {
+            let page: NodeResponse<P> = call(node, operation, arguments, &query(after)).await?;
+            let (items, next) = page.read()?.into_parts();
+            items.into_iter().try_for_each(&mut visit)?;
+            match next {
+                Some(next) => after = next,
+                None => return Ok(()),
+            }
         }
-    }
+    };
+    on_each_partition(node, of_partition).await.map(drop)
 }
 
 /// The part of `/info` that says what a runner executes.

@@ -65,6 +65,23 @@ impl<T: DeserializeOwned> NodeResponse<T> {
     }
 }
 
+impl<T: DeserializeOwned + Serialize> NodeResponse<T> {
+    /// One response for those of all partitions. A single one stays as the node sent it.
+    pub(super) fn merged(responses: Vec<Self>, add: impl Fn(&mut T, T)) -> Result<Self, RequestError> {
+        let mut responses = responses.into_iter();
+        let first = responses.next().unwrap_or(Self::new(Value::Null));
+        if responses.len() == 0 {
+            return Ok(first);
+        }
+
+        let mut all = first.read()?;
+        for response in responses {
+            add(&mut all, response.read()?);
+        }
+        serde_json::to_value(all).map(Self::new).map_err(RequestError::Unreadable)
+    }
+}
+
 impl<T> fmt::Display for NodeResponse<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.json.fmt(f)

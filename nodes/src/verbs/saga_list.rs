@@ -1,7 +1,7 @@
 //! `cloudlysis saga ls|totals|causes`: many saga instances at once.
 
 use super::output::{Table, cell, tenant};
-use super::request::{self, Kind, PAGE, RequestError, call};
+use super::request::{self, Kind, PAGE, RequestError, call, on_each_partition};
 use super::response::NodeResponse;
 use super::saga_why::{details, run_text, state};
 use super::{VerbError, print, progress};
@@ -11,9 +11,10 @@ use cloudlysis_backends::admin::messages::sagas::{
 };
 use cloudlysis_backends::admin::verbs::Operation;
 use cloudlysis_core::CollectTree;
-use cloudlysis_core::saga::queries::{ListedInstance, Total, WaitCause, WaitingGroup};
+use cloudlysis_core::saga::queries::{ListedInstance, Order, Total, WaitCause, WaitingGroup};
 use cloudlysis_core::wire::id::Name;
-use std::collections::BTreeSet;
+use std::cmp::Ordering;
+use std::collections::{BTreeSet, VecDeque};
 
 const NONE: &str = "-";
 
@@ -50,27 +51,65 @@ fn row(item: ListItem) -> String {
     ])
 }
 
+/// The instances of one partition that are not printed yet.
+struct Pages {
+    node: NodeArguments,
+    query: InstancesQuery,
+    read: VecDeque<(ListedInstance, NodeResponse<ListItem>)>,
+    has_more: bool,
+}
+
+impl Pages {
+    async fn open(node: &NodeArguments, query: &InstancesQuery) -> Result<Self, RequestError> {
+        let mut pages =
+            Self { node: node.clone(), query: query.clone(), read: VecDeque::new(), has_more: true };
+        pages.fill().await?;
+        Ok(pages)
+    }
+
+    /// Reads pages until it has an instance, or the list has ended.
+    async fn fill(&mut self) -> Result<(), RequestError> {
+        while self.read.is_empty() && self.has_more {
+            let page: NodeResponse<InstancesPage<NodeResponse<ListItem>>> =
+                call(&self.node, Operation::SagaList, &[], &self.query).await?;
+            let InstancesPage { instances, next } = page.read()?;
+
+            for instance in instances {
+                self.read.push_back((instance.read()?.listed, instance));
+            }
+            self.has_more = next.is_some();
+            self.query.after = next.unwrap_or_default();
+        }
+        Ok(())
+    }
+}
+
+/// The order in which the lists of the partitions are merged. Without `sort`, each has the order that its filter allows.
+fn compare(sort: Option<Order>, one: &ListedInstance, other: &ListedInstance) -> Ordering {
+    match sort {
+        None | Some(Order::Newest) => other.started_at.cmp(&one.started_at),
+        Some(Order::Oldest) => one.started_at.cmp(&other.started_at),
+        Some(Order::Id) => one.tenant_id.cmp(&other.tenant_id),
+    }
+}
+
 /// Prints the first `limit` instances.
-pub(super) async fn list(
-    node: &NodeArguments,
-    mut query: InstancesQuery,
-    limit: usize,
-) -> Result<(), VerbError> {
+pub(super) async fn list(node: &NodeArguments, query: InstancesQuery, limit: usize) -> Result<(), VerbError> {
+    let query = InstancesQuery { limit: Some(PAGE.min(limit)), ..query };
+    let mut partitions = on_each_partition(node, async |node| Pages::open(node, &query).await).await?;
+
     let mut table = Table::new(columns(["TENANT", "SAGA", "INSTANCE", "STATUS", "STEP", "CAUSE", "STARTED"]));
     let mut printed = 0;
-
     while printed < limit {
-        query.limit = Some(PAGE.min(limit - printed));
-        let page: NodeResponse<InstancesPage<NodeResponse<ListItem>>> =
-            call(node, Operation::SagaList, &[], &query).await?;
-        let InstancesPage { instances, next } = page.read()?;
-
-        printed += instances.len();
-        for instance in instances {
-            instance.print_row(node, &mut table, row)?;
+        for pages in &mut partitions {
+            pages.fill().await?;
         }
-        let Some(next) = next else { break };
-        query.after = next;
+
+        let lists = partitions.iter_mut().map(|pages| &mut pages.read).filter(|read| !read.is_empty());
+        let first = lists.min_by(|one, other| compare(query.sort, &one[0].0, &other[0].0));
+        let Some((_, instance)) = first.and_then(VecDeque::pop_front) else { break };
+        instance.print_row(node, &mut table, row)?;
+        printed += 1;
     }
 
     // The list may be empty because the name is mistyped.
@@ -89,8 +128,7 @@ pub(super) async fn list(
 
 /// Names the steps that have instances, if this one has none. It is only a hint, because the step can be valid.
 async fn hint_at_steps(node: &NodeArguments, step: &str) -> Result<(), RequestError> {
-    let response: NodeResponse<Totals> = call(node, Operation::SagaTotals, &[], &()).await?;
-    let Totals { totals, .. } = response.read()?;
+    let Totals { totals, .. } = all_totals(node).await?.read()?;
 
     let steps: BTreeSet<&str> =
         totals.iter().filter_map(|total| total.group.step.as_ref()).map(Name::as_str).collect_tree();
@@ -103,8 +141,14 @@ async fn hint_at_steps(node: &NodeArguments, step: &str) -> Result<(), RequestEr
     Ok(())
 }
 
+async fn all_totals(node: &NodeArguments) -> Result<NodeResponse<Totals>, RequestError> {
+    let responses =
+        on_each_partition(node, async |node| call(node, Operation::SagaTotals, &[], &()).await).await?;
+    NodeResponse::merged(responses, Totals::merge)
+}
+
 pub(super) async fn totals(node: &NodeArguments) -> Result<(), VerbError> {
-    let response: NodeResponse<Totals> = call(node, Operation::SagaTotals, &[], &()).await?;
+    let response = all_totals(node).await?;
     if node.json {
         print(&response.to_string());
         return Ok(());
@@ -130,7 +174,9 @@ pub(super) async fn totals(node: &NodeArguments) -> Result<(), VerbError> {
 }
 
 pub(super) async fn causes(node: &NodeArguments) -> Result<(), VerbError> {
-    let response: NodeResponse<Causes> = call(node, Operation::SagaCauses, &[], &()).await?;
+    let responses =
+        on_each_partition(node, async |node| call(node, Operation::SagaCauses, &[], &()).await).await?;
+    let response = NodeResponse::merged(responses, Causes::merge)?;
     if node.json {
         print(&response.to_string());
         return Ok(());

@@ -140,14 +140,22 @@ async fn doctor_names_the_nodes_that_use_outdated_manifests() {
 
 mod slow {
     use super::*;
+    use cloudlysis_io_nats::streams;
 
     #[tokio::test(flavor = "multi_thread")]
     #[ignore = "slow: a leader needs many seconds to notice that it is alone; needs nats-server"]
     async fn a_cluster_without_a_majority_shows_in_a_metric_and_in_doctor() {
         let mut world = World::on_cluster().await;
-        let bootstrap = [&["--bootstrap", "--replicas", "3"][..], &STREAM_SIZES].concat();
+        let bootstrap = [&["--bootstrap"][..], &STREAM_SIZES].concat();
         let mut node = world.serve("aggregate", "data", &bootstrap).await;
         node.ready().await;
+
+        let events = streams::describe(&world.broker().await, PlatformStream::AggregateEvents).await;
+        assert_eq!(
+            events.ok().flatten().map(|info| info.config.num_replicas),
+            Some(3),
+            "the default on a cluster"
+        );
 
         let shop = node.shop();
         let availability_becomes = async |expected: f64| {

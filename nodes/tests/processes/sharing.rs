@@ -118,8 +118,10 @@ pub(crate) async fn runners_share_partitions_that_are_split_under_load(world: Wo
 
         let (code, output) = run(&world, &["tenant", "move", "acme", "--broker", &broker]).await;
         assert!(code == 0 && output.contains("partition 2 has acme"), "{output}");
-        let (code, output) = partition(&world, &["split", "0"]).await;
-        assert!(code == 0 && output.contains("partition 3 has 1/4 of the tenants"), "{output}");
+        for _ in 0..2 {
+            let (code, output) = partition(&world, &["split", "0", "--into", "3"]).await;
+            assert!(code == 0 && output.contains("partition 3 has 1/4 of the tenants"), "{output}");
+        }
         owners_become(&world, &[1, 1, 2]).await;
 
         stop(&mut runners.remove(0)).await;
@@ -132,7 +134,7 @@ pub(crate) async fn runners_share_partitions_that_are_split_under_load(world: Wo
     assert_each_once(&world, &gateway, &STORES, orders).await;
     operators_reach_each_partition(&world, &gateway, &runners).await;
 
-    for (arguments, expected) in [(&["split", "2"], 4), (&["split", "9"], 3)] {
+    for (arguments, expected) in [(&["split", "0"], 4), (&["split", "2"], 4), (&["split", "9"], 3)] {
         let (code, output) = partition(&world, arguments).await;
         assert_eq!(code, expected, "{output}");
     }
@@ -150,10 +152,7 @@ async fn operators_reach_each_partition(world: &World, gateway: &Node, runners: 
         let refusal = gateway.shop().post_with(path, &[("x-tenant-id", tenant)], &json!({})).await;
         assert_eq!(refusal.problem(), "unknown_signal");
     }
-    for node in [gateway, &runners[0]] {
-        let (code, output) = run(world, &["saga", "ls", "--node", &node.url()]).await;
-        assert!(code == 2 && output.contains("runner, runner-p1, runner-p2, runner-p3"), "{output}");
-    }
+    lists_cover_all_partitions(world, gateway).await;
 
     let (code, output) = run(world, &["node", "reload", "--node", &runners[0].url()]).await;
     assert_eq!(code, 0, "{output}");
@@ -166,6 +165,31 @@ async fn operators_reach_each_partition(world: &World, gateway: &Node, runners: 
         2,
         "one for each partition that it owns"
     );
+}
+
+async fn lists_cover_all_partitions(world: &World, gateway: &Node) {
+    let url = gateway.url();
+    let lines = async |verb: &[&str]| {
+        let (code, output) = run(world, &[verb, &["--json", "--node", &url]].concat()).await;
+        assert_eq!(code, 0, "{verb:?}: {output}");
+        Vec::from_iter(output.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()))
+    };
+
+    let instances = lines(&["saga", "ls", "--sort", "oldest"]).await;
+    assert!(TENANTS.iter().all(|tenant| instances.iter().any(|instance| instance["tenant_id"] == *tenant)));
+    assert!(instances.is_sorted_by_key(|instance| instance["started_at"].to_string()));
+    assert_eq!(lines(&["saga", "ls", "--sort", "oldest", "--limit", "3"]).await, instances[..3]);
+
+    let totals = lines(&["saga", "totals"]).await.remove(0);
+    let counts = totals["totals"].as_array().expect("totals").iter().map(|total| total["instances"].as_u64());
+    assert_eq!(counts.sum::<Option<u64>>(), Some(instances.len() as u64));
+
+    let effects = lines(&["effect", "ls"]).await;
+    assert!(TENANTS.iter().all(|tenant| effects.iter().any(|effect| effect["tenant_id"] == *tenant)));
+    for verb in [["saga", "causes"], ["dlq", "ls"], ["audit", "effects"], ["schedule", "ls"], ["batch", "ls"]]
+    {
+        lines(&verb).await;
+    }
 }
 
 /// All runners and all journals are lost.

@@ -88,7 +88,7 @@ pub struct Local {
     pub router: Router,
 }
 
-/// A node, or several equal nodes with one host name.
+/// A node, or several equal nodes.
 #[derive(Clone, Debug)]
 pub struct Upstream(Kind);
 
@@ -99,9 +99,9 @@ enum Kind {
 }
 
 impl Upstream {
-    /// `name` is for logs and metrics.
-    pub fn remote(name: String, url: &str, pool: &Arc<Pool>) -> Result<Self, UpstreamError> {
-        Ok(Self(Kind::Remote(Remote::start(name, url, pool)?, Route::default())))
+    /// `name` is for logs and metrics. `urls` are separated by commas.
+    pub fn remote(name: String, urls: &str, pool: &Arc<Pool>) -> Result<Self, UpstreamError> {
+        Ok(Self(Kind::Remote(Remote::start(name, urls, pool)?, Route::default())))
     }
 
     pub fn local(nodes: Local) -> Self {
@@ -121,7 +121,7 @@ impl Upstream {
         }
     }
 
-    /// One node for each address of its host name.
+    /// One node for each of its addresses.
     pub fn each_address(&self) -> Vec<Self> {
         let Kind::Remote(remote, route) = &self.0 else { return vec![self.clone()] };
         remote.each_address(route).map(|route| Self(Kind::Remote(Arc::clone(remote), route))).collect()

@@ -479,10 +479,18 @@ fn backlog(facts: &Facts, out: &mut Findings) {
     let metrics: Vec<_> = facts.nodes.iter().map(|node| (node, exposition::all(&node.metrics))).collect();
     for (gauge, limit, problem, advice) in GAUGES {
         for (node, metrics) in &metrics {
-            let values = metrics.iter().filter(|series| series.name == gauge).map(|series| series.value);
-            let highest = values.fold(0.0, f64::max);
-            if highest > limit {
-                out.add(Warning, &node.name, problem.replace("{}", &format!("{highest:.0}")), advice);
+            let mut highest = BTreeMap::<Option<&String>, f64>::new();
+            for series in metrics.iter().filter(|series| series.name == gauge && series.value > limit) {
+                let value = highest.entry(series.labels.get("partition")).or_default();
+                *value = value.max(series.value);
+            }
+
+            for (partition, value) in highest {
+                let subject = partition.map_or_else(
+                    || node.name.clone(),
+                    |number| format!("partition {number} of {}", node.name),
+                );
+                out.add(Warning, &subject, problem.replace("{}", &format!("{value:.0}")), advice);
             }
         }
     }

@@ -31,7 +31,9 @@ const LISTEN_FOR: Duration = Duration::from_millis(PRESENCE_MS * 5 / 2);
 pub(super) async fn run(verb: Partition) -> Result<(), VerbError> {
     match verb {
         Partition::Ls { at } => list(&at).await,
-        Partition::Split { partition, new } => split::run(&split::Wanted::HalfOf(partition), &new).await,
+        Partition::Split { partition, into, new } => {
+            split::run(&split::Wanted::Half { parent: partition, child: into }, &new).await
+        }
         Partition::Detach(replica) => stopped::detach(&replica).await,
         Partition::Reseed { replica, yes } => stopped::reseed(&replica, yes).await,
     }

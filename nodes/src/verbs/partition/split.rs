@@ -1,6 +1,7 @@
 //! `partition split` and `tenant move`: create the journal of a new partition, and wait until the runners have filled it.
 //!
-//! The runners do all the work, so it goes on if the command is interrupted. If it is repeated meanwhile, it only waits.
+//! The runners do all the work, so it goes on if the command is interrupted. A repetition never splits again: it waits, or
+//! asks for the number of the new partition.
 
 use crate::cli::NewPartition;
 use crate::verbs::{VerbError, installation, print, progress};
@@ -16,10 +17,15 @@ use std::time::{Duration, Instant};
 const POLL_EVERY: Duration = Duration::from_millis(250);
 
 pub(in crate::verbs) enum Wanted {
-    HalfOf(u32),
+    /// `child` is the number of the new partition, if the operator has given it.
+    Half {
+        parent: u32,
+        child: Option<u32>,
+    },
     Tenant(TenantId),
 }
 
+#[derive(PartialEq, Eq, Debug)]
 enum Step {
     Request(Request),
     /// The partition with this number is the wanted one.
@@ -27,23 +33,42 @@ enum Step {
 }
 
 impl Wanted {
-    fn step(&self, layout: &Layout) -> Result<Step, SplitError> {
-        let request = match self {
-            Self::HalfOf(parent) => layout.halve(*parent),
-            Self::Tenant(tenant) => layout.separate(tenant),
-        };
-
-        let is_half_of = |child: u32, parent: u32| {
-            let origin = &layout.0[&child].origin;
-            origin.parent == Some(parent) && origin.tenants.hashes() > 0
-        };
-        match (request, self) {
-            (Err(SplitError::Unfinished(child)), Self::HalfOf(parent)) if is_half_of(child, *parent) => {
-                Ok(Step::Exists(child))
-            }
-            (Err(SplitError::OneTenant(partition)), Self::Tenant(_)) => Ok(Step::Exists(partition)),
-            (request, _) => request.map(Step::Request),
+    fn step(&self, layout: &Layout) -> Result<Step, VerbError> {
+        match self {
+            Self::Half { parent, child } => halve(layout, *parent, *child),
+            Self::Tenant(tenant) => match layout.separate(tenant) {
+                Err(SplitError::OneTenant(partition)) => Ok(Step::Exists(partition)),
+                request => Ok(Step::Request(request?)),
+            },
         }
+    }
+}
+
+fn halve(layout: &Layout, parent: u32, child: Option<u32>) -> Result<Step, VerbError> {
+    let mut halves = layout
+        .0
+        .iter()
+        .filter(|(_, other)| other.origin.parent == Some(parent) && other.origin.tenants.hashes() > 0);
+    let earlier = match child {
+        Some(child) => halves.find(|(number, _)| **number == child),
+        None => halves.next_back(),
+    };
+    if let Some((number, half)) = earlier
+        && (child.is_some() || half.splits_from().is_some())
+    {
+        return Ok(Step::Exists(*number));
+    }
+
+    let request = layout.halve(parent)?;
+    let next = request.child;
+    match (child, earlier) {
+        (None, Some((number, _))) => Err(VerbError::Conflict(format!(
+            "partition {parent} was split into partition {number} before, and a split cannot be undone: to split it again, add --into {next}"
+        ))),
+        (Some(child), _) if child != next => {
+            Err(VerbError::Conflict(format!("--into {child}: the next partition has the number {next}")))
+        }
+        (Some(_) | None, _) => Ok(Step::Request(request)),
     }
 }
 
@@ -56,9 +81,12 @@ pub(in crate::verbs) async fn run(wanted: &Wanted, arguments: &NewPartition) -> 
         return Err(VerbError::Conflict(advice.to_owned()));
     }
 
+    // Nothing is split unless all parts can be.
+    let steps = layouts.values().map(|layout| wanted.step(layout)).collect::<Result<Vec<_>, _>>()?;
+
     let mut children = Vec::new();
-    for (part, layout) in layouts {
-        let (partition, is_new) = match wanted.step(&layout)? {
+    for ((part, layout), step) in layouts.into_iter().zip(steps) {
+        let (partition, is_new) = match step {
             Step::Exists(partition) => (partition, false),
             Step::Request(request) => (create(&broker, part, &layout, &request, arguments).await?, true),
         };
@@ -132,5 +160,29 @@ async fn wait_for(child: &Journal, deadline: Instant) -> Result<Tenants, VerbErr
             return Err(VerbError::StillSplitting(child.name()));
         }
         tokio::time::sleep(POLL_EVERY).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cloudlysis_core::partitions::{Origin, Partition};
+
+    #[test]
+    fn a_repeated_split_does_not_split_again() {
+        let partition = |origin, is_purged| Partition { journal: String::new(), origin, is_purged };
+        let mut layout = Layout([(0, partition(Origin::default(), true))].into());
+        let Ok(Step::Request(first)) = halve(&layout, 0, None) else {
+            panic!("the first split needs no number")
+        };
+
+        layout.0.insert(1, partition(first.origin(), false));
+        assert_eq!(halve(&layout, 0, None).ok(), Some(Step::Exists(1)));
+
+        layout.0.insert(1, partition(first.origin(), true));
+        assert!(halve(&layout, 0, None).is_err_and(|error| error.to_string().ends_with("--into 2")));
+        assert_eq!(halve(&layout, 0, Some(1)).ok(), Some(Step::Exists(1)));
+        assert!(matches!(halve(&layout, 0, Some(2)), Ok(Step::Request(Request { child: 2, .. }))));
+        assert!(halve(&layout, 0, Some(3)).is_err());
     }
 }

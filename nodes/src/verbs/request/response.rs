@@ -29,17 +29,24 @@ pub(in crate::verbs) struct Response {
 struct Refusal {
     code: Option<String>,
     detail: Option<String>,
+    #[serde(default)]
+    nodes: Vec<String>,
+    #[serde(default)]
+    missing_nodes: Vec<String>,
 }
 
 impl Response {
     /// The error that the node has returned.
     pub(in crate::verbs) fn refusal(&self) -> RequestError {
-        let Refusal { code, detail } = Refusal::deserialize(&self.body).unwrap_or_default();
-        RequestError::Refused {
-            status: self.status.as_u16(),
-            code: code.unwrap_or_else(|| self.status.to_string()),
-            detail: detail.unwrap_or_else(|| "the node gave no reason".to_owned()),
+        let Refusal { code, detail, nodes, missing_nodes } =
+            Refusal::deserialize(&self.body).unwrap_or_default();
+        let code = code.unwrap_or_else(|| self.status.to_string());
+        let detail = detail.unwrap_or_else(|| "the node gave no reason".to_owned());
+
+        if code == "node_required" {
+            return RequestError::SeveralNodes { detail, names: nodes, missing: missing_nodes };
         }
+        RequestError::Refused { status: self.status.as_u16(), code, detail }
     }
 }
 

@@ -16,6 +16,7 @@ use crate::cli::{ApplicationArguments, Flags, NodeFlags, Serve};
 use cloudlysis_backends::admin::reload::Read;
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::manifest::App;
+use cloudlysis_core::wire::jetstream::err_code;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::connect::{Connection, Options};
@@ -378,7 +379,21 @@ async fn ensure_streams_once(
     }
 
     let if_missing = if settings.is_on(Key::Bootstrap) { IfMissing::Create } else { IfMissing::Fail };
-    streams::ensure(broker, application, settings.stream_capacity(), if_missing, |_| has_checkpoints).await?;
+    let ensure = |replicas| {
+        streams::ensure(broker, application, settings.stream_capacity(replicas), if_missing, move |_| {
+            has_checkpoints
+        })
+    };
+
+    let (replicas, fallback) = streams::replicas_to_try(broker, settings.replicas());
+    match (ensure(replicas).await, fallback) {
+        (Err(StreamsError::Refused { error, .. }), Some(fallback))
+            if error.err_code == err_code::NOT_CLUSTERED =>
+        {
+            ensure(fallback).await?;
+        }
+        (result, _) => result?,
+    }
     Ok(false)
 }
 

@@ -57,6 +57,8 @@ pub struct ApiError {
 pub mod err_code {
     /// Account resources exceeded.
     pub const RESOURCES_EXCEEDED: u32 = 10_002;
+    /// Too few servers of the cluster can take a replica.
+    pub const NO_SUITABLE_PEERS: u32 = 10_005;
     /// No leader: not available now.
     pub const NOT_AVAILABLE: u32 = 10_008;
     /// An immutable field of a consumer would change.
@@ -91,6 +93,8 @@ pub mod err_code {
     pub const WRONG_LAST_MSG_ID: u32 = 10_070;
     /// The last sequence is another one.
     pub const WRONG_LAST_SEQUENCE: u32 = 10_071;
+    /// A stream has several replicas, but JetStream is not clustered.
+    pub const NOT_CLUSTERED: u32 = 10_074;
     /// JetStream is off.
     pub const NOT_ENABLED: u32 = 10_076;
     /// The stream is full.

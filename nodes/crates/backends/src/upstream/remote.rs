@@ -1,6 +1,6 @@
 //! A node in another process: chooses one of its addresses for each attempt, and repeats calls.
 //!
-//! If a host name has several addresses, the calls go to them in turn. Names are resolved every few seconds, because
+//! If it has several URLs, or a host name has several addresses, the calls go to them in turn. Names are resolved every few seconds, because
 //! containers are started and stopped. Only one family (IPv4 or IPv6) is used: `localhost` often has an address of each.
 
 use super::circuit::{Circuit, RetryBudget};
@@ -45,14 +45,34 @@ pub enum UpstreamError {
 
 #[derive(Debug)]
 struct Endpoint {
+    uri: Uri,
     target: Target,
     circuit: Mutex<Circuit>,
+}
+
+impl Endpoint {
+    fn new(uri: Uri, target: Target) -> Arc<Self> {
+        Arc::new(Self { uri, target, circuit: Mutex::default() })
+    }
+
+    fn parse(url: &str, pool: &Pool) -> Result<Arc<Self>, UpstreamError> {
+        let uri = url.parse::<Uri>().ok().filter(|uri| uri.scheme().is_some());
+        let uri = uri.ok_or_else(|| UpstreamError::Address(url.into()))?;
+        let has_tls = uri.scheme_str() == Some("https");
+        if has_tls && !pool.has_tls() {
+            return Err(UpstreamError::NoAuthority(url.into()));
+        }
+
+        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
+        let port = uri.port_u16().unwrap_or(if has_tls { 443 } else { 80 });
+        let address = host.parse::<IpAddr>().ok().map(|ip| (ip, port).into());
+        Ok(Self::new(uri, Target { port, host, address, has_tls }))
+    }
 }
 
 #[derive(Debug)]
 pub(super) struct Remote {
     pub(super) name: String,
-    uri: Uri,
     pool: Arc<Pool>,
     /// Never empty.
     endpoints: Mutex<Vec<Arc<Endpoint>>>,
@@ -80,34 +100,22 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Remote {
-    /// Checks the URL, but does not connect yet. For a host name, it starts the task that resolves it. `name` is for logs.
-    pub(super) fn start(name: String, url: &str, pool: &Arc<Pool>) -> Result<Arc<Self>, UpstreamError> {
-        let uri = url.parse::<Uri>().ok().filter(|uri| uri.scheme().is_some());
-        let uri = uri.ok_or_else(|| UpstreamError::Address(url.into()))?;
-        let has_tls = uri.scheme_str() == Some("https");
-        if has_tls && !pool.has_tls() {
-            return Err(UpstreamError::NoAuthority(url.into()));
-        }
-
-        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
-        let port = uri.port_u16().unwrap_or(if has_tls { 443 } else { 80 });
-        let address = host.parse::<IpAddr>().ok().map(|ip| (ip, port).into());
-        let target = Target { port, host, address, has_tls };
+    /// Checks the URLs, but does not connect yet. For each host name, it starts the task that resolves it. `name` is for logs.
+    pub(super) fn start(name: String, urls: &str, pool: &Arc<Pool>) -> Result<Arc<Self>, UpstreamError> {
+        let endpoints =
+            urls.split(',').map(|url| Endpoint::parse(url.trim(), pool)).collect::<Result<Vec<_>, _>>()?;
 
         metrics::open_circuits(&name, 0);
-        let endpoints =
-            Mutex::new(vec![Arc::new(Endpoint { target: target.clone(), circuit: Mutex::default() })]);
         let remote = Arc::new(Self {
             name,
-            uri,
             pool: Arc::clone(pool),
-            endpoints,
+            endpoints: Mutex::new(endpoints.clone()),
             calls: AtomicUsize::new(0),
             budget: RetryBudget::default(),
             last_logged: Mutex::default(),
         });
-        if address.is_none() {
-            task::spawn(resolve(Arc::downgrade(&remote), target));
+        for named in endpoints.into_iter().filter(|endpoint| endpoint.target.address.is_none()) {
+            task::spawn(resolve(Arc::downgrade(&remote), named));
         }
         Ok(remote)
     }
@@ -139,7 +147,7 @@ impl Remote {
             }
             let Some(endpoint) = self.choose(route, &mut turn, started) else { break };
 
-            let result = self.attempt(&endpoint.target, route, path, body.clone(), call).await;
+            let result = self.attempt(&endpoint, route, path, body.clone(), call).await;
             // A short deadline that the client has chosen says nothing about the node.
             let is_timeout_of_client =
                 result.is_err() && call.is_shortened && Instant::now() >= call.deadline;
@@ -157,7 +165,10 @@ impl Remote {
                 Ok(Err(status))
                     if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) =>
                 {
-                    self.log(format!("it refuses the credentials of this node: {}", status.message()));
+                    self.log(
+                        &endpoint,
+                        format!("it refuses the credentials of this node: {}", status.message()),
+                    );
                     if after_lost_attempt {
                         break;
                     }
@@ -200,18 +211,18 @@ impl Remote {
     /// Makes one attempt at one address. The outer error means that the node has not answered.
     async fn attempt(
         &self,
-        target: &Target,
+        endpoint: &Endpoint,
         route: &Route,
         path: &'static str,
         body: Bytes,
         call: Call<'_>,
     ) -> Result<Reply, Failure> {
-        let connection = timeout_at(call.deadline, self.pool.connection(target)).await;
+        let connection = timeout_at(call.deadline, self.pool.connection(&endpoint.target)).await;
         let connection = connection
             .unwrap_or_else(|_| Err("no connection in time".to_owned()))
             .map_err(Failure::NotSent)?;
 
-        let mut uri = self.uri.clone().into_parts();
+        let mut uri = endpoint.uri.clone().into_parts();
         uri.path_and_query = Some(PathAndQuery::from_static(path));
         let mut head = exchange::head(Uri::from_parts(uri).expect("it has a scheme and a host"), call);
         head.headers_mut().extend(self.pool.authorization().map(|value| (header::AUTHORIZATION, value)));
@@ -238,7 +249,7 @@ impl Remote {
         drop(circuit);
 
         if let Some(failure) = failure {
-            self.log(failure.to_string());
+            self.log(endpoint, failure.to_string());
         }
         if is_open != was_open {
             tracing::info!(
@@ -256,10 +267,10 @@ impl Remote {
     }
 
     /// Logs a failure, unless the same one was logged within [`LOG_EVERY`].
-    fn log(&self, error: String) {
+    fn log(&self, endpoint: &Endpoint, error: String) {
         let mut last = lock(&self.last_logged);
         if last.as_ref().is_none_or(|(logged, at)| *logged != error || at.elapsed() >= LOG_EVERY) {
-            tracing::warn!(upstream = self.name, address = %Address::from(self.uri.to_string()), error, "a call to another node failed");
+            tracing::warn!(upstream = self.name, address = %Address::from(endpoint.uri.to_string()), error, "a call to another node failed");
             *last = Some((error, Instant::now()));
         }
     }
@@ -271,10 +282,12 @@ impl Remote {
         let probes = endpoints.into_iter().map(|endpoint| async move {
             let request = exchange::encode(&HealthCheckRequest::default());
             let reply = self
-                .attempt(&endpoint.target, &Route::default(), "/grpc.health.v1.Health/Check", request, call)
+                .attempt(&endpoint, &Route::default(), "/grpc.health.v1.Health/Check", request, call)
                 .await;
-            let health =
-                reply.map_err(|failure| self.log(failure.to_string())).ok()?.and_then(exchange::decode);
+            let health = reply
+                .map_err(|failure| self.log(&endpoint, failure.to_string()))
+                .ok()?
+                .and_then(exchange::decode);
             Some(health.is_ok_and(|health: HealthCheckResponse| health.status() == ServingStatus::Serving))
         });
         // `true` is greater than `false`, so one ready endpoint is enough.
@@ -299,23 +312,20 @@ pub fn addresses(resolved: &[SocketAddr]) -> BTreeSet<Option<SocketAddr>> {
         .unwrap_or_else(|| [None].collect_tree())
 }
 
-/// Updates the endpoints until the upstream is dropped. If the name cannot be resolved, the known ones are kept.
-async fn resolve(remote: Weak<Remote>, name: Target) {
+/// Updates the endpoints of one URL until the upstream is dropped. If its name cannot be resolved, the known ones are kept.
+async fn resolve(remote: Weak<Remote>, named: Arc<Endpoint>) {
+    let Endpoint { uri, target: name, .. } = &*named;
     while let Some(remote) = remote.upgrade() {
         if let Ok(resolved) = tokio::net::lookup_host((name.host.as_str(), name.port)).await {
             let mut endpoints = lock(&remote.endpoints);
+            let known = Vec::from_iter(endpoints.extract_if(.., |endpoint| endpoint.uri == *uri));
 
             // An address that is known already keeps its circuit.
             let endpoint = |address| {
-                let known = endpoints.iter().find(|endpoint| endpoint.target.address == address).cloned();
-                known.unwrap_or_else(|| {
-                    Arc::new(Endpoint {
-                        target: Target { address, ..name.clone() },
-                        circuit: Mutex::default(),
-                    })
-                })
+                let known = known.iter().find(|endpoint| endpoint.target.address == address).cloned();
+                known.unwrap_or_else(|| Endpoint::new(uri.clone(), Target { address, ..name.clone() }))
             };
-            *endpoints = addresses(&resolved.collect::<Vec<_>>()).into_iter().map(endpoint).collect();
+            endpoints.extend(addresses(&resolved.collect::<Vec<_>>()).into_iter().map(endpoint));
         }
         remote.report_circuits();
         tokio::time::sleep(RESOLVE_EVERY).await;

@@ -36,6 +36,12 @@ fn pool(connections_max: usize, idle_max: Duration) -> Arc<Pool> {
 
 /// A node that takes one step for each call. It repeats the last one.
 async fn node(pool: &Arc<Pool>, script: &'static [Step]) -> (Upstream, watch::Receiver<Seen>) {
+    let (url, seen) = listen(script).await;
+    (Upstream::remote("node".into(), &url, pool).expect("a URL"), seen)
+}
+
+/// The same, with its URL.
+async fn listen(script: &'static [Step]) -> (String, watch::Receiver<Seen>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     let (seen, receiver) = watch::channel(Seen::default());
@@ -73,7 +79,7 @@ async fn node(pool: &Arc<Pool>, script: &'static [Step]) -> (Upstream, watch::Re
             seen.send_modify(|seen| seen.closed += 1);
         }
     });
-    (Upstream::remote("node".into(), &url, pool).expect("a URL"), receiver)
+    (url, receiver)
 }
 
 async fn submit(node: &Upstream, call: Call<'_>) -> &'static str {
@@ -102,6 +108,19 @@ async fn only_an_acceptance_ends_the_doubt_after_a_lost_response() {
             "{script:?}"
         );
     }
+}
+
+#[tokio::test]
+async fn the_next_node_of_a_list_gets_what_one_has_not_processed() {
+    let (refusing, refused) = listen(&[REFUSE]).await;
+    let (accepting, accepted) = listen(&[Step::Accept]).await;
+    let nodes =
+        Upstream::remote("nodes".into(), &format!("{refusing},{accepting}"), &pool(1, LONG)).expect("URLs");
+
+    for _ in 0..4 {
+        assert_eq!(submit(&nodes, Call::within(LONG)).await, "accepted");
+    }
+    assert_eq!([&refused, &accepted].map(|seen| seen.borrow().calls.len()), [2, 4]);
 }
 
 #[tokio::test]

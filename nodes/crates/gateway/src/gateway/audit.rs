@@ -7,9 +7,11 @@ use super::admission::Ids;
 use bytes::Bytes;
 use cloudlysis_core::wire::headers::{Headers, NATS_EXPECTED_STREAM, NATS_MSG_ID};
 use cloudlysis_core::wire::id::TenantId;
+use cloudlysis_core::wire::jetstream::err_code;
 use cloudlysis_core::wire::response::PublishResponse;
 use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient};
 use cloudlysis_io_nats::clock::Clock;
+use cloudlysis_io_nats::streams::replicas_to_try;
 use cloudlysis_io_nats::task;
 use cloudlysis_process::context::{RequestContext, new_id};
 use cloudlysis_process::telemetry::gateway as metrics;
@@ -128,11 +130,8 @@ pub struct AuditStream {
 
 impl AuditStream {
     /// The stream is created if it is missing. An existing one is not changed.
-    pub fn start(broker: JetStreamClient, bytes_max: u64, replicas: u64) -> Self {
-        let config = json!({
-            "name": STREAM, "subjects": ["access_audit.*"], "storage": "file", "retention": "limits",
-            "discard": "old", "max_bytes": bytes_max, "num_replicas": replicas,
-        });
+    pub fn start(broker: JetStreamClient, bytes_max: u64, replicas: Option<u8>) -> Self {
+        let config = NewStream { bytes_max, replicas };
         let (queue, queued) = mpsc::unbounded_channel();
         let room = Arc::new(Semaphore::new(QUEUED_MAX as usize));
         task::spawn(publish(broker, config, queued, Arc::clone(&room)));
@@ -149,11 +148,34 @@ impl AuditStream {
     }
 }
 
-async fn create(broker: &JetStreamClient, config: &Value) {
-    if let ApiResponse::Error(_) = broker.api::<Value>(&format!("STREAM.INFO.{STREAM}"), &Value::Null).await
-        && let ApiResponse::Error(error) =
-            broker.api::<Value>(&format!("STREAM.CREATE.{STREAM}"), config).await
-    {
+#[derive(Clone, Copy)]
+struct NewStream {
+    bytes_max: u64,
+    /// `None` for the default.
+    replicas: Option<u8>,
+}
+
+async fn create(broker: &JetStreamClient, NewStream { bytes_max, replicas }: NewStream) {
+    let ApiResponse::Error(_) = broker.api::<Value>(&format!("STREAM.INFO.{STREAM}"), &Value::Null).await
+    else {
+        return;
+    };
+    let create_with = async |replicas: u8| {
+        let config = json!({
+            "name": STREAM, "subjects": ["access_audit.*"], "storage": "file", "retention": "limits",
+            "discard": "old", "max_bytes": bytes_max, "num_replicas": replicas,
+        });
+        broker.api::<Value>(&format!("STREAM.CREATE.{STREAM}"), &config).await
+    };
+
+    let (replicas, fallback) = replicas_to_try(broker, replicas);
+    let response = match (create_with(replicas).await, fallback) {
+        (ApiResponse::Error(error), Some(fallback)) if error.err_code == err_code::NOT_CLUSTERED => {
+            create_with(fallback).await
+        }
+        (response, _) => response,
+    };
+    if let ApiResponse::Error(error) = response {
         tracing::error!(error = error.description, "cannot create the stream {STREAM}");
     }
 }
@@ -169,13 +191,13 @@ async fn publish_one(broker: &JetStreamClient, record: QueuedRecord) -> (Publish
 /// Stores the queued records in batches, until the queue is closed.
 async fn publish(
     broker: JetStreamClient,
-    config: Value,
+    config: NewStream,
     mut queued: mpsc::UnboundedReceiver<QueuedRecord>,
     room: Arc<Semaphore>,
 ) {
     // After an error, publishing fails and is reported.
     drop(broker.connection().established().await);
-    create(&broker, &config).await;
+    create(&broker, config).await;
 
     // Records that were not stored stay in the batch, and no new ones are taken until they are.
     let mut batch = Vec::new();
@@ -201,7 +223,7 @@ async fn publish(
             tokio::time::sleep(RETRY_PAUSE).await;
 
             // The stream may have been deleted.
-            create(&broker, &config).await;
+            create(&broker, config).await;
         }
     }
 }

@@ -44,12 +44,9 @@ where
     R: Report + Serialize + DeserializeOwned,
 {
     let nodes = permit.nodes();
-    let mut others = [
-        std::slice::from_ref(&nodes.aggregate),
-        &nodes.projections.each_address(),
-        &nodes.runners.each_address(),
-    ]
-    .concat();
+    let mut others =
+        [nodes.aggregate.each_address(), nodes.projections.each_address(), nodes.runners.each_address()]
+            .concat();
     // The report of this process includes the nodes in it.
     others.retain(|node| node.name().is_some());
 

@@ -202,15 +202,15 @@ keys! {
     StoreGib = "store_gib", OWNERS, number((1, 1 << 16)), "1024", "The size limit in GiB of the node's store. Its file takes only the space that it needs.";
     CacheMib = "cache_mib", AGGREGATE, number((1, 1 << 26)), "1024", "When its rows have this size in MiB, the node removes the less recently changed half of its aggregates. It reads them from the stream when it needs them again.";
     Bootstrap = "bootstrap", OWNERS, Kind::Switch, "false", "Creates missing streams.";
-    Replicas = "replicas", EVERY, number((1, 5)), "1", "The number of replicas of a stream that `bootstrap` or `audit.stream` creates.";
+    Replicas = "replicas", EVERY, number((1, 5)), "1", "The number of replicas of a stream that `bootstrap` or `audit.stream` creates. On a cluster, the default is 3.";
     EventsGib = "events_gib", OWNERS, number((1, 1 << 20)), "16", "The size limit in GiB of the stream of events that `bootstrap` creates, before compression. The NATS server reserves this space.";
     WorkflowGib = "workflow_gib", OWNERS, number((1, 1 << 20)), "4", "The size limit in GiB of each workflow stream that `bootstrap` creates, before compression. The NATS server reserves this space.";
     Partition = "partition", READERS, number((0, PARTITION_MAX as u64)), "0", "The number of the node's partition.";
     Placement = "placement", READERS, Kind::Text, "all", "Which partition has which tenants. `all`: partition 0 has all of them. `bucket`: as the key-value bucket TENANT_PLACEMENT says. Or a list, `TENANT=PARTITION,…`; the default tenant is `_`.";
     SubjectFilters = "subject_filters", READERS, Kind::List, "", "The subjects that the node reads, such as `tenant.acme.>`. Each filter names a tenant, which is then placed in the node's partition.";
     Adopt = "adopt", READERS, Kind::Switch, "false", "Takes over consumers that belong to another data directory.";
-    Gateway = "gateway", RUNNER, Kind::Node, "http://127.0.0.1:8080", "The address of the gateway, which receives the commands of sagas.";
-    Aggregate = "aggregate", GATEWAY, Kind::Node, "http://127.0.0.1:8081", "The address of the aggregate node.";
+    Gateway = "gateway", RUNNER, Kind::Nodes, "http://127.0.0.1:8080", "The address of the gateway, which receives the commands of sagas. Several gateways are separated by commas.";
+    Aggregate = "aggregate", GATEWAY, Kind::Nodes, "http://127.0.0.1:8081", "The address of the aggregate node. Several nodes are separated by commas.";
     Projection = "projection", GATEWAY, Kind::Nodes, "http://127.0.0.1:8082", "The address of the projection node. With several partitions or replicas, the addresses of all of them, separated by commas.";
     Runner = "runner", GATEWAY, Kind::Nodes, "http://127.0.0.1:8083", "The address of the runner, which receives signals and operator verbs. With several partitions, the addresses of all of them, separated by commas.";
     Mode = "mode", RUNNER, Kind::Choice(MODES), "combined", "What the runner does: sagas and effects, or one of the two. In the second case another runner does the rest.";

@@ -23,8 +23,6 @@ pub enum Kind {
     Text,
     /// One or more addresses of the broker, separated by commas.
     Broker,
-    /// The address of a node.
-    Node,
     /// Addresses of nodes, separated by commas.
     Nodes,
     /// The path of a file, or empty.
@@ -55,7 +53,6 @@ impl fmt::Display for Kind {
             Self::Broker => f.write_str(
                 "nats://host:port, several separated by commas, all with the same user and password, or token",
             ),
-            Self::Node => f.write_str("http://host:port or https://host:port"),
             Self::Nodes => f.write_str("http://host:port or https://host:port, several separated by commas"),
             Self::File => write!(f, "the path of a file, or nothing"),
             Self::List => f.write_str("names separated by commas, or nothing"),
@@ -83,7 +80,6 @@ impl Kind {
             Self::Number { .. } => Value::from(text.parse::<u64>().ok()?),
             Self::Text
             | Self::Broker
-            | Self::Node
             | Self::Nodes
             | Self::File
             | Self::List
@@ -103,7 +99,6 @@ impl Kind {
             Self::Switch => value.is_boolean(),
             Self::Text => value.as_str().is_some_and(|text| (1..=TEXT_BYTES_MAX).contains(&text.len())),
             Self::Broker => bounded(value).is_some_and(|text| servers::is_usable(&text.into())),
-            Self::Node => bounded(value).is_some_and(is_node),
             Self::Nodes => bounded(value).is_some_and(|text| text.split(',').all(is_node)),
             Self::Origins => bounded(value).is_some_and(|text| items(text).all(is_origin)),
             Self::Replica => {
@@ -123,7 +118,7 @@ impl Kind {
     #[must_use]
     pub fn without_secrets(self, value: &Value) -> Value {
         match self {
-            Self::Broker | Self::Node | Self::Nodes => match value {
+            Self::Broker | Self::Nodes => match value {
                 Value::String(text) => Value::from(Address::from(text.as_str()).to_string()),
                 // The address was written as a list or an object. Any part of it may be the password.
                 Value::Array(_) | Value::Object(_) => Value::from(Address::HIDDEN),
@@ -149,7 +144,7 @@ impl Kind {
     pub fn is_hidden(self, value: &Value) -> bool {
         let text = value.as_str().unwrap_or_default();
         match self {
-            Self::Broker | Self::Node | Self::Nodes => text.contains(&format!("{}@", Address::HIDDEN)),
+            Self::Broker | Self::Nodes => text.contains(&format!("{}@", Address::HIDDEN)),
             Self::Secret => text == Address::HIDDEN,
             Self::Switch
             | Self::Replica

@@ -1,5 +1,6 @@
 //! Converts settings to the limits and options of the machines.
 
+use super::layers::Origin;
 use super::{Key, NodeKind, PlacementFrom, Settings, key};
 use cloudlysis_core::journal::stream::{JournalName, Part};
 use cloudlysis_core::runner::Mode;
@@ -141,11 +142,18 @@ impl Settings {
         others.iter().map(|name| of_partition(name, self.partition())).collect()
     }
 
-    /// The size and the replicas of new streams.
+    /// The number of replicas of new streams, if the operator has given one.
     #[must_use]
-    pub fn stream_capacity(&self) -> StreamCapacity {
+    pub fn replicas(&self) -> Option<u8> {
+        let is_given = self.values[&Key::Replicas].1 != Origin::Default;
+        is_given.then(|| u8::try_from(self.number(Key::Replicas)).unwrap_or(u8::MAX))
+    }
+
+    /// The size of new streams with so many replicas.
+    #[must_use]
+    pub fn stream_capacity(&self, replicas: u8) -> StreamCapacity {
         StreamCapacity {
-            replicas: u8::try_from(self.number(Key::Replicas)).unwrap_or(u8::MAX),
+            replicas,
             events_bytes_max: self.number(Key::EventsGib).saturating_mul(GIB),
             workflow_bytes_max: self.number(Key::WorkflowGib).saturating_mul(GIB),
         }

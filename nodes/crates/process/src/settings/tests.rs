@@ -201,7 +201,6 @@ fn invalid_addresses_are_refused() {
         (NodeKind::Runner, "gateway", "ftp://x", node),
         (NodeKind::Runner, "gateway", "http://", node),
         (NodeKind::Runner, "gateway", "http://host:port", node),
-        (NodeKind::Gateway, "aggregate", "http://a,http://b", node),
         (NodeKind::Gateway, "aggregate", "http://a,b", node),
         // A path would be ignored.
         (NodeKind::Runner, "gateway", "http://a/shop", node),
@@ -218,7 +217,7 @@ fn invalid_addresses_are_refused() {
         let expected = format!("setting `{name}` is \"{value}\" (flag); {allowed}");
         assert!(diagnostic.starts_with(&expected), "{diagnostic}");
     }
-    let valid = flags(&[("projection", "http://a:1,https://b"), ("aggregate", "http://[::1]:80")]);
+    let valid = flags(&[("projection", "http://a:1,https://b"), ("aggregate", "http://[::1]:80,http://b")]);
     assert!(Settings::load(NodeKind::Gateway, &valid).is_ok());
 }
 

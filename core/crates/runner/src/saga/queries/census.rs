@@ -67,6 +67,22 @@ struct GroupKey {
 }
 
 impl WaitingGroup {
+    /// What its instances have in common. The most urgent cause is sorted first.
+    #[must_use]
+    pub fn key(&self) -> impl Ord + use<> {
+        let Self { cause, saga, step, effect, dead_letter_group, .. } = self.clone();
+        GroupKey { cause, saga, step, effect, dead_letter_group }
+    }
+
+    /// Adds the group with the same key from another partition.
+    pub fn merge(&mut self, other: &Self) {
+        let earliest = |one: Option<Wall>, other: Option<Wall>| one.into_iter().chain(other).min();
+        self.instances += other.instances;
+        self.tenants.merge(&other.tenants);
+        self.since = earliest(self.since, other.since);
+        self.next_attempt_at = earliest(self.next_attempt_at, other.next_attempt_at);
+    }
+
     fn new(GroupKey { cause, saga, step, effect, dead_letter_group }: GroupKey) -> Self {
         let tenants = SomeTenants::default();
         Self {

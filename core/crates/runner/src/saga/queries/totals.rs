@@ -30,6 +30,11 @@ impl SomeTenants {
             self.has_more_tenants = true;
         }
     }
+
+    pub(super) fn merge(&mut self, other: &Self) {
+        other.tenants.iter().for_each(|tenant| self.add(tenant));
+        self.has_more_tenants |= other.has_more_tenants;
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -50,6 +55,27 @@ pub struct Totals {
     pub complete: bool,
     /// The searchable fields of each saga that has some.
     pub searchable: BTreeMap<Name, Vec<String>>,
+}
+
+impl Totals {
+    /// Adds the totals of another partition.
+    pub fn merge(&mut self, other: Self) {
+        let mut counts = BTreeMap::<(Name, Group), u64>::new();
+        for Total { saga, group, instances } in self.totals.drain(..).chain(other.totals) {
+            *counts.entry((saga, group)).or_default() += instances;
+        }
+
+        self.complete &= other.complete;
+        if self.complete {
+            self.totals.extend(counts.into_iter().map(|((saga, group), instances)| Total {
+                saga,
+                group,
+                instances,
+            }));
+        }
+        self.tenants.merge(&other.tenants);
+        self.searchable.extend(other.searchable);
+    }
 }
 
 /// Calls `visit` for each total of one tenant, or of all.

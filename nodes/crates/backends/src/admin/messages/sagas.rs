@@ -124,6 +124,22 @@ pub struct Causes {
     pub complete: bool,
 }
 
+impl Causes {
+    /// Adds the causes of another partition.
+    pub fn merge(&mut self, other: Self) {
+        self.complete &= other.complete;
+        self.causes.extend(other.causes);
+        self.causes.sort_by_cached_key(|cause| cause.group.key());
+        self.causes.dedup_by(|later, first| {
+            let is_same = later.group.key() == first.group.key();
+            if is_same {
+                first.group.merge(&later.group);
+            }
+            is_same
+        });
+    }
+}
+
 /// An instance, and what it waits for.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ShownInstance {
