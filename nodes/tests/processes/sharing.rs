@@ -186,8 +186,8 @@ async fn lists_cover_all_partitions(world: &World, gateway: &Node) {
 
     let effects = lines(&["effect", "ls"]).await;
     assert!(TENANTS.iter().all(|tenant| effects.iter().any(|effect| effect["tenant_id"] == *tenant)));
-    for verb in [["saga", "causes"], ["dlq", "ls"], ["audit", "effects"], ["schedule", "ls"], ["batch", "ls"]]
-    {
+    lines(&["dlq", "ls", "--of", "runner"]).await;
+    for verb in [["saga", "causes"], ["audit", "effects"], ["schedule", "ls"], ["batch", "ls"]] {
         lines(&verb).await;
     }
 }

@@ -6,8 +6,9 @@ use cloudlysis_testkit::audit::ask;
 use cloudlysis_testkit::process::{Process, Signal};
 use cloudlysis_testkit::{eventually, needs};
 use serde_json::Value;
-use std::net::TcpListener;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+use tokio::net::TcpSocket;
 
 pub(crate) const SERVERS: usize = 3;
 
@@ -211,12 +212,20 @@ impl Cluster {
     }
 }
 
-/// Free addresses. The servers must know each other's addresses before they start. The operating system chooses the ports
-/// and does not give them to another process soon.
+/// Free addresses. The servers must know each other's addresses before they start.
+///
+/// Each port stays bound until the tests end, so no other test gets it. A socket that is only bound lets a server listen there.
 pub(crate) fn free_ports(count: usize) -> Vec<String> {
-    let listeners: Vec<TcpListener> =
-        (0..count).map(|_| TcpListener::bind("127.0.0.1:0").expect("a port")).collect();
-    listeners.iter().map(|listener| listener.local_addr().expect("an address").to_string()).collect()
+    let reserve = |_| {
+        let socket = TcpSocket::new_v4().expect("a socket");
+        socket.set_reuseaddr(true).expect("an option");
+        socket.bind((Ipv4Addr::LOCALHOST, 0).into()).expect("a port");
+
+        let address = socket.local_addr().expect("an address").to_string();
+        std::mem::forget(socket);
+        address
+    };
+    (0..count).map(reserve).collect()
 }
 
 async fn info(broker: &JetStreamClient, stream: PlatformStream) -> Result<Value, String> {
