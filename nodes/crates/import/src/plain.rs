@@ -78,8 +78,9 @@ pub(crate) fn in_any_locale(value: &mut Value) {
 fn string_in_any_locale(text: &str) -> String {
     if let Some(time) = values::ORDERS.into_iter().find_map(|order| parse_date(text, order, Release::Current))
     {
-        let (day, month) = (time.day(), time.month());
-        return format!("{} {} {} {}", time.year(), day.min(month), day.max(month), time.time());
+        let lower = time.day().min(time.month());
+        let higher = time.day().max(time.month());
+        return format!("{} {lower} {higher} {}", time.year(), time.time());
     }
 
     let plain = of_string(text, Locale::FIRST).unwrap_or_else(|| text.to_owned());

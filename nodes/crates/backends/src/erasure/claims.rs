@@ -2,7 +2,7 @@
 //!
 //! No subject leads from a holder to its claims. So the first search after a start reads all claims, and later ones read the new ones.
 //!
-//! Limit: the index needs about 32 bytes of memory for each claim, and about 200 for each erased aggregate that it watches.
+//! Limit: the index needs about 32 bytes of memory for each claim, and up to 1 kB for each erased aggregate that it watches.
 
 use crate::admin::aggregates::Aggregates;
 use crate::aggregate::load;
