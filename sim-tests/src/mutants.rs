@@ -451,6 +451,7 @@ pub const MUTANTS: &[Mutant] = &[
     of_generated(faults::SAGA_STARTS_CHILD_TWICE, Scenario::Calm, &[invariants::SAGA_22]),
     of_generated(faults::BATCH_DRY_RUN_GUESSES, Scenario::Calm, &[invariants::BATCH_4]),
     of_generated(faults::AGGREGATE_SHARES_IDS, Scenario::Calm, &[invariants::AGG_14]),
+    of_generated(faults::AGGREGATE_ATTEMPT_IS_NEW, Scenario::Calm, &[invariants::AGG_15]),
     of_generated(faults::RUNNER_FORGETS_ERASURE, Scenario::Calm, &[invariants::ERS_3]),
     of_generated(faults::PROJECTION_FORGETS_ERASURE, Scenario::Calm, &[invariants::PRJ_1, invariants::PRJ_2]),
     of_hotel(faults::RUNNER_ERASURE_SKIPS_OUTBOX, Scenario::Cluster),

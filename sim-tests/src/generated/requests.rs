@@ -90,12 +90,21 @@ pub fn draw(shape: &Shape, tenants: u64) -> Vec<Request> {
             });
         }
 
+        // The callers of every other entity import one row.
+        let mut attempts = attempts_at_row().into_iter().filter(|_| number % 2 == 1);
         for (at_ms, message) in draw_other_senders(shape, (&tenant, &entity), at_ms) {
-            let key = "shared".to_owned();
+            let attempt = matches!(message, Message::FromCaller(_)).then(|| attempts.next()).flatten();
+            let key = attempt.unwrap_or_else(|| "shared".to_owned());
             requests.push(Request { at_ms, tenant: tenant.clone(), entity: entity.clone(), key, message });
         }
     }
     requests
+}
+
+/// The command ids of a row: in a file of rejected rows, in such a file of an earlier release, and in its own file.
+fn attempts_at_row() -> [String; 3] {
+    let [current, earlier] = ["a", "b"].map(|digit| format!("import-{}-1", digit.repeat(32)));
+    [format!("{current}-a1-ee"), format!("{earlier}-b1-ee"), current]
 }
 
 /// The messages of named callers and of another producer, with their times. The last round of the entity begins at `last_ms`.

@@ -265,8 +265,21 @@ impl Logs {
         let Some((timeline, id)) = self.timelines.get_mut(subject).zip(message.command_id.as_ref()) else {
             return Ok(());
         };
-        let own_id = id_of_caller(id, message.caller.as_deref());
+        let stored_at = (seq, message.last_version());
+        let rows = imported_rows(id);
+        for row in &rows {
+            if let Some((earlier, _)) = timeline.commands.insert(row.clone(), stored_at) {
+                let detail = format!("{subject}: row {row} is carried out at {earlier} and at {seq}");
+                return Err(broken(invariants::AGG_15, detail));
+            }
+            self.command_rows
+                .insert(keys::command(&message.tenant, &message.aggregate, &message.id, row), stored_at);
+        }
+        if !rows.is_empty() {
+            return Ok(());
+        }
 
+        let own_id = id_of_caller(id, message.caller.as_deref());
         let accepted_at = timeline.commands.get(&own_id).map(|(seq, _)| *seq);
         if let Some(earlier) = accepted_at.or_else(|| timeline.refused.get(&own_id).copied()) {
             return Err(broken(
@@ -281,7 +294,6 @@ impl Logs {
         }
 
         // The first caller has its row under the id itself.
-        let stored_at = (seq, message.last_version());
         for id in [id, &own_id] {
             let key = keys::command(&message.tenant, &message.aggregate, &message.id, id);
             self.command_rows.entry(key).or_insert(stored_at);
@@ -435,6 +447,18 @@ pub(super) fn id_of_caller(id: &CommandId, caller: Option<&str>) -> CommandId {
     caller
         .filter(|caller| caller.starts_with("key:"))
         .map_or_else(|| id.clone(), |client| id.for_caller(client))
+}
+
+/// The rows of an import that a command id names.
+pub(super) fn imported_rows(id: &CommandId) -> Vec<CommandId> {
+    let rows = match Vec::from_iter(id.as_str().split('-'))[..] {
+        ["import", _, _] => vec![id.to_string()],
+        ["import", hash, count, _, alias] => {
+            vec![format!("import-{hash}-{count}"), format!("import-{alias}")]
+        }
+        _ => Vec::new(),
+    };
+    rows.iter().map(|row| CommandId::parse(row).expect("an id")).collect()
 }
 
 fn last_point(timeline: &Timeline) -> &Point {

@@ -3,7 +3,7 @@
 //! | file | checks | invariants |
 //! |---|---|---|
 //! | [`logs`] | every message that the broker stores | INV-AGG-1, 2, 13, INV-ONCE-1, INV-TEN-1 |
-//! | [`responses`] | every response to a command | INV-AGG-2, INV-AGG-7, INV-AGG-10, INV-AGG-14 |
+//! | [`responses`] | every response to a command | INV-AGG-2, INV-AGG-7, INV-AGG-10, INV-AGG-14, INV-AGG-15 |
 //! | [`rows`] | every row that a node commits | INV-AGG-6, INV-CONSUMER-1, INV-CONSUMER-2, INV-CONSUMER-8, INV-DRN-1 |
 //! | | | INV-EFF-1, 2, 4, INV-OUT-2, INV-DEAD-1 |
 //! | `sagas` | every row of a saga instance | INV-SAGA-1 to 3, 6 to 8, 13 |

@@ -1,7 +1,7 @@
 //! Checks answers to commands: they are correct, and repeated answers are equal.
 
 use super::Violation;
-use super::logs::{Logs, id_of_caller, subject_of};
+use super::logs::{Logs, id_of_caller, imported_rows, subject_of};
 use crate::plan::Plan;
 use cloudlysis_core::Invariant;
 use cloudlysis_core::aggregate::{AggregateKey, Reply};
@@ -144,7 +144,18 @@ impl Responses {
 
         let name = name_of(command);
         let timeline = logs.timeline(&subject_of(&aggregate_of(command)));
-        let stored = timeline.and_then(|timeline| timeline.commands.get(&id_of(command)).copied());
+        let stored_under = |id: &CommandId| timeline?.commands.get(id).copied();
+        let stored = stored_under(&id_of(command));
+
+        // Another attempt can be carried out after this one was refused.
+        let rows = imported_rows(&command.command_id);
+        if let (false, Some(Definite::Accepted { seq, version })) = (rows.is_empty(), of_definite(reply)) {
+            if !rows.iter().any(|row| stored_under(row) == Some((seq, version))) {
+                return Err(broken(invariants::AGG_15, command, &format!("no attempt is stored at {seq}")));
+            }
+            self.responded.insert(name);
+            return Ok(());
+        }
 
         match of_definite(reply) {
             None if matches!(reply, Reply::Unreadable { .. }) => {

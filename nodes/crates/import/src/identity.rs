@@ -9,13 +9,14 @@
 //! | the id of the import | the user can send the same rows again |
 //!
 //! A row in a file of rejected rows is another attempt at its original: it has the id of that, and a suffix. An aggregate decides
-//! each attempt, and carries out only one. Its [`Key`] names the original. A key of another import, or one that the user has
+//! each attempt, and carries out only one (INV-AGG-15). Its [`Key`] names the original. A key of another import, or one that the user has
 //! copied, is only part of the content.
 //!
 //! Changing this derivation would double the rows of an import that continues after an upgrade. Earlier releases derived it
 //! from the strings as they are written, or from fewer plain forms. So a row also knows its earlier ids.
 
-use crate::key::{Key, RowId, Tags};
+use crate::hash::hash;
+use crate::key::{Alias, Key, RowId, Tags};
 use crate::options::Options;
 use crate::plain::{self, Locale};
 use crate::rejects::MAY_BE_SENT;
@@ -23,7 +24,6 @@ use crate::row::{Command, Fields, Reading, Row};
 use crate::schema::Schema;
 use crate::{canonical, dates, numbers};
 use serde_json::Value;
-use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
@@ -47,6 +47,7 @@ pub(crate) struct Identities {
     counts: Counts,
     /// All rows, and the originals of rejected ones.
     in_file: Counts,
+    pub(crate) has_attempts: bool,
 }
 
 impl Identities {
@@ -64,12 +65,14 @@ impl Identities {
                 || options.time_zone.is_some(),
             counts: Counts::new(4 * rows)?,
             in_file: Counts::new(2 * rows)?,
+            has_attempts: false,
         })
     }
 
     /// Notes a row before the import begins.
     pub(crate) fn note(&mut self, row: &Row) -> io::Result<()> {
         if let Some(original) = self.original_of(row) {
+            self.has_attempts = true;
             self.in_file.add(in_aggregate(original, row))?;
         }
         self.in_file.add(self.of_row(&row.key_in_file.id, row)).map(drop)
@@ -87,12 +90,15 @@ impl Identities {
             }
             // One row with this key may have been sent before the user copied it.
             Some(original) => {
-                row.other_keys.extend((own.count == 1).then(|| original.attempt(0)));
+                row.other_keys.extend((own.count == 1).then(|| original.probe()));
                 self.make_original(own, row);
             }
             None => self.make_original(own, row),
         }
 
+        if let Some(fault) = row.fault.take().filter(|_| row.command.is_ok()) {
+            row.command = Err(fault);
+        }
         row.fields = Fields::default();
         Ok(())
     }
@@ -127,9 +133,18 @@ impl Identities {
 
     /// The row is sent under its own id.
     fn make_original(&self, own: RowId, row: &mut Row) {
-        // The only other id of a row without a command is that of earlier releases.
-        let id = row.other_keys.first().filter(|_| row.command.is_err()).unwrap_or(&row.key).clone();
-        row.key_in_file = Key { is_sent: false, id, tags: Some(self.tags), original: Some(own) };
+        let key = &mut row.key_in_file;
+        let oldest = match &row.command {
+            Ok(command) => self.of_payload(&key.id, command, command.payload.clone()),
+            Err(_) => self.of_cells(&key.id, &row.cells),
+        };
+        let oldest = row.other_keys.iter().filter_map(|id| RowId::parse(id)).find(|id| id.identity == oldest);
+
+        key.is_sent = false;
+        key.id = oldest.filter(|_| row.command.is_err()).unwrap_or(own).to_string();
+        key.tags = Some(self.tags);
+        key.original = Some(own);
+        key.alias = oldest.map(Alias::of);
 
         if row.may_be_total && row.command.is_ok() {
             row.command = Err(MAY_BE_TOTAL.to_owned());
@@ -139,14 +154,15 @@ impl Identities {
     /// The row is sent as an attempt at its original. Each file of rejected rows, and each correction, makes a new attempt.
     fn make_attempt(&self, original: RowId, row: &mut Row) {
         let key = &mut row.key_in_file;
-        let in_earlier_release = RowId::parse(&key.id).filter(|other| *other != original);
-        row.other_keys.extend(in_earlier_release.map(|other| other.attempt(0)));
+        let in_file = RowId::parse(&key.id).unwrap_or(original);
+        let alias = *key.alias.get_or_insert(Alias::of(in_file));
+        row.other_keys.extend((in_file != original).then(|| in_file.probe()));
 
         let attempt =
-            original.attempt(hash([key.id.as_str(), &row.fields.id, &row.fields.values.to_string()]) as u64);
+            original.attempt(hash([key.id.as_str(), &row.fields.id, &row.fields.values.to_string()]), alias);
         row.other_keys.push(std::mem::replace(&mut row.key, attempt.clone()));
-        *key =
-            Key { is_sent: false, id: attempt, tags: key.tags.or(Some(self.tags)), original: Some(original) };
+        key.id = attempt;
+        key.tags = key.tags.or(Some(self.tags));
     }
 
     /// The row that the key of a row names, unless the user has given another command or another id of the import.
@@ -178,11 +194,15 @@ impl Identities {
     }
 
     fn in_earlier_releases(&self, key: &str, row: &Row) -> BTreeSet<u128> {
-        let Ok(command) = &row.command else {
-            let cells = hash(["", "rejected"].into_iter().chain(row.cells.iter().map(String::as_str)));
-            return [self.of_content(key, cells)].into();
-        };
-        self.of_earlier_forms(key, command).into()
+        match &row.command {
+            Ok(command) => self.of_earlier_forms(key, command).into(),
+            Err(_) => [self.of_cells(key, &row.cells)].into(),
+        }
+    }
+
+    /// The identity that earlier releases gave a row that cannot be read.
+    fn of_cells(&self, key: &str, cells: &[String]) -> u128 {
+        self.of_content(key, hash(["", "rejected"].into_iter().chain(cells.iter().map(String::as_str))))
     }
 
     fn in_all_releases(&self, key: &str, command: &Command) -> BTreeSet<u128> {
@@ -284,15 +304,6 @@ impl Counts {
             .write_all_at(&[&identity.to_le_bytes()[..], &(before + 1).to_le_bytes()].concat(), offset)?;
         Ok(before + 1)
     }
-}
-
-fn hash<'p>(parts: impl IntoIterator<Item = &'p str>) -> u128 {
-    let mut hash = Sha256::new();
-    for part in parts {
-        hash.update((part.len() as u64).to_be_bytes());
-        hash.update(part);
-    }
-    u128::from_be_bytes(hash.finalize()[..16].try_into().expect("16 bytes"))
 }
 
 /// JSON with sorted fields, and without the notation of values that look like numbers or times, whatever their type.

@@ -1,7 +1,7 @@
 //! The key of a row in a file of rejected rows. It ties the row to its original, so that only one of them is carried out.
 //!
 //! ```text
-//! [sent-]ID~TAGS[~ORIGINAL]
+//! [sent-]ID~TAGS[~ORIGINAL[~ALIAS~SPELLINGS]]
 //! ```
 //!
 //! | part | meaning |
@@ -10,7 +10,11 @@
 //! | `ID` | all that earlier releases have written. They derived the next command id from it |
 //! | `TAGS` | stand for the command, and for the id of the import |
 //! | `ORIGINAL` | the command id of the original row, unless `ID` begins with it |
+//! | `ALIAS` | stands for the original in the first release |
+//! | `SPELLINGS` | show whether a spreadsheet has changed a string |
 
+use crate::hash::hash;
+use crate::spelling::Spellings;
 use std::fmt;
 
 const SENT: &str = "sent-";
@@ -33,15 +37,41 @@ impl RowId {
         Some(Self { identity, count: parts.next()?.parse().ok()? })
     }
 
-    /// The command id of one attempt at this row.
-    pub(crate) fn attempt(self, hash: u64) -> String {
-        format!("{self}-{hash:016x}")
+    /// The command id of one attempt at this row. It must fit into 64 bytes.
+    pub(crate) fn attempt(self, hash: u128, alias: Alias) -> String {
+        format!("{self}-{:05x}-{alias}", hash & 0xf_ffff)
+    }
+
+    /// A command id that asks whether an attempt at this row was carried out.
+    pub(crate) fn probe(self) -> String {
+        format!("{self}-0")
     }
 }
 
 impl fmt::Display for RowId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "import-{:032x}-{}", self.identity, self.count)
+    }
+}
+
+/// A short hash of the id that a row had in the first release. An aggregate remembers an attempt under it too. So the attempts
+/// from a file of that release and from a current one count as one command.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Alias(u64);
+
+impl Alias {
+    pub(crate) fn of(id: RowId) -> Self {
+        Self(hash([id.to_string().as_str()]) as u64 >> 24)
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        u64::from_str_radix(text, 16).ok().filter(|_| text.len() == 10).map(Self)
+    }
+}
+
+impl fmt::Display for Alias {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:010x}", self.0)
     }
 }
 
@@ -66,6 +96,8 @@ pub(crate) struct Key {
     pub(crate) id: String,
     pub(crate) tags: Option<Tags>,
     pub(crate) original: Option<RowId>,
+    pub(crate) alias: Option<Alias>,
+    pub(crate) spellings: Spellings,
 }
 
 impl Key {
@@ -82,22 +114,35 @@ impl Key {
         let id = parts.next()?;
         let tags = Tags::parse(parts.next()?)?;
         let original = RowId::parse(parts.next().unwrap_or(id))?;
+        let alias = parts.next().and_then(Alias::parse);
+        let spellings = Spellings::parse(parts.next().unwrap_or_default());
 
         let is_sent = text.starts_with(SENT);
-        Some(Self { is_sent, id: id.to_owned(), tags: Some(tags), original: Some(original) })
+        Some(Self {
+            is_sent,
+            id: id.to_owned(),
+            tags: Some(tags),
+            original: Some(original),
+            alias,
+            spellings,
+        })
     }
 }
 
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { is_sent, id, tags, original } = self;
+        let Self { is_sent, id, tags, original, alias, spellings } = self;
         write!(f, "{}{id}", if *is_sent { SENT } else { "" })?;
 
         let Some(Tags { command, import }) = tags else { return Ok(()) };
         write!(f, "~{command:08x}{import:08x}")?;
-        match original.filter(|_| *original != RowId::parse(id)) {
-            Some(original) => write!(f, "~{original}"),
-            None => Ok(()),
+        match original {
+            Some(original) if alias.is_some() || !spellings.is_empty() => {
+                let alias = alias.as_ref().map(Alias::to_string).unwrap_or_default();
+                write!(f, "~{original}~{alias}~{spellings}")
+            }
+            Some(original) if Some(*original) != RowId::parse(id) => write!(f, "~{original}"),
+            Some(_) | None => Ok(()),
         }
     }
 }
@@ -110,7 +155,7 @@ mod tests {
     proptest! {
         #[test]
         fn any_text_is_a_key_that_can_be_written_and_read_again(
-            text in "(sent-|unsent-)?(import-[0-9a-f]{1,33}-[0-9]{1,21})?(-[a-f]|ä)?(~[0-9a-fä]{0,17})?(~import-[0-9a-f]{2}-1)?",
+            text in "(sent-|unsent-)?(import-[0-9a-f]{1,33}-[0-9]{1,21})?(-[a-f]|ä)?(~[0-9a-fä]{0,17})?(~import-[0-9a-f]{2}-1)?(~[0-9a-f]{9,10})?(~[0-9a-fä]{0,21})?",
         ) {
             let key = Key::parse(&text);
             prop_assert_eq!(Key::parse(&key.to_string()), key);

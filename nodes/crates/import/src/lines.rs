@@ -4,6 +4,7 @@
 
 use crate::canonical;
 use crate::error::FileError;
+use crate::members;
 use crate::options::Options;
 use crate::rejects::split_key;
 use crate::row::{Command, Fields, KEY_COLUMN, REASON_COLUMN, ROW_BYTES_MAX, Row};
@@ -65,7 +66,8 @@ impl Lines {
         });
 
         let command = fields.and_then(|fields| self.command(fields, &json));
-        Ok(Some(Row::new(line, &key, command, self.fields(&json), vec![json])))
+        let fault = members::check(&json).err().map(|twice| format!("the line {twice}"));
+        Ok(Some(Row { fault, ..Row::new(line, &key, command, self.fields(&json), vec![json]) }))
     }
 
     /// The fields that count, or the whole line if it is no object.

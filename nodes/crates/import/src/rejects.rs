@@ -3,6 +3,7 @@
 //! Each row keeps its cells, unless they would be ambiguous without the other rows. The reason and the key come first, so that they are in their columns also if a row has too many cells.
 
 use crate::cells::{append_row, protected};
+use crate::members;
 use crate::row::{KEY_COLUMN, REASON_COLUMN, Row};
 use crate::table::Table;
 use serde_json::Value;
@@ -76,11 +77,13 @@ fn table_row(first: [&str; 2], cells: &[String], replaced: [Option<usize>; 2], d
     text
 }
 
-/// Values are copied as text, so that no number is rounded. A line that is no object follows as it is, for the user to repair.
+/// Values are copied as text, so that no number is rounded. A line that is no object, or has a field twice, follows as it is,
+/// for the user to repair.
 fn json_line(reason: &str, key: &str, line: &str) -> String {
     let start =
         format!("{{\"{REASON_COLUMN}\":{},\"{KEY_COLUMN}\":{}", Value::from(reason), Value::from(key));
-    let Ok(fields) = serde_json::from_str::<BTreeMap<String, &RawValue>>(line) else {
+    let fields = serde_json::from_str::<BTreeMap<String, &RawValue>>(line);
+    let (Ok(fields), Ok(())) = (fields, members::check(line)) else {
         let rest = split_key(line).map(|(_, rest)| rest).or_else(|| line.strip_prefix('{'));
         return format!("{start},{}\n", rest.unwrap_or(line));
     };

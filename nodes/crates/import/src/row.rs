@@ -47,6 +47,8 @@ pub struct Row {
     pub equals: Option<u128>,
     /// Whether it has the sums of other rows. It gets its id like any other, and is then rejected.
     pub(crate) may_be_total: bool,
+    /// Rejects it once it has its id. That id is of its command, because an earlier release may have sent it.
+    pub(crate) fault: Option<String>,
     /// The key that its file has for it. Once it has its id: the key for the file of rejected rows.
     pub(crate) key_in_file: Key,
     /// Empty once it has its id.
@@ -76,6 +78,7 @@ impl Row {
             other_keys: Vec::new(),
             equals: None,
             may_be_total: false,
+            fault: None,
             key_in_file: Key::parse(key),
             cells,
         }

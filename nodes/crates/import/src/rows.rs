@@ -78,6 +78,11 @@ impl<R: Read + Seek> Import<R> {
         &self.survey.notes
     }
 
+    /// Whether it has rows from a file of rejected rows.
+    pub const fn has_attempts(&self) -> bool {
+        self.identities.has_attempts
+    }
+
     /// The form of the file for its rejected rows.
     pub fn rejects(&self) -> Rejects {
         match &self.reader {

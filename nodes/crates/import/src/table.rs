@@ -8,10 +8,12 @@ use crate::columns::{Columns, Field};
 use crate::error::FileError;
 use crate::evidence::{self, Findings, Group};
 use crate::header::{self, Header, OtherHeaders};
+use crate::members;
 use crate::options::{Kind, Options};
 use crate::records::{Record, Records};
 use crate::row::{Command, Fields, Reading, Row};
 use crate::schema::Schema;
+use crate::spelling::Spellings;
 use crate::text::Text;
 use crate::totals::{Doubt, Totals};
 use crate::values::{CellError, Converter, Notation};
@@ -22,6 +24,9 @@ use std::io::{Read, Seek};
 
 /// A note names this many skipped rows.
 const NOTED_LINES_MAX: usize = 10;
+
+const RESPELLED: &str = "had another notation when the row was rejected, such as 007 for 7, so a spreadsheet may have changed it: \
+write it as in the original file, or add --as-written";
 
 type Notations = BTreeMap<(usize, Group), Notation>;
 
@@ -222,12 +227,57 @@ impl Table {
         let other_readings =
             command.as_ref().map(|command| self.other_readings(&record, command)).unwrap_or_default();
 
-        Row {
+        let mut row = Row {
             other_readings,
             may_be_total: self.suspect_lines.contains(&record.line),
             settled: self.settled_cells(&record),
-            ..Row::new(record.line, &key, command, self.fields(&record.cells), record.cells)
+            ..Row::new(record.line, &key, command, self.fields(&record.cells), Vec::new())
+        };
+        let respelled = self.check_spellings(&record.cells, &mut row.key_in_file.spellings);
+        row.fault = respelled.and_then(|()| self.check_members(&record.cells)).err();
+        Row { cells: record.cells, ..row }
+    }
+
+    /// Compares the strings of a row with those that it had when it was rejected.
+    fn check_spellings(&self, cells: &[String], spellings: &mut Spellings) -> Result<(), String> {
+        let strings = self.strings(cells);
+        if self.options.is_as_written {
+            *spellings = Spellings::of(&strings);
         }
+
+        let Some(at) = spellings.update(&strings) else { return Ok(()) };
+        let column = self.columns.names.get(at).map_or("", String::as_str);
+        Err(reason(column, &cells[at], CellError::Invalid(RESPELLED.to_owned())))
+    }
+
+    /// The cells that are sent as they are written, with their positions. In a row of a wrong length, any cell may be one.
+    fn strings<'c>(&self, cells: &'c [String]) -> Vec<(usize, &'c str)> {
+        let Columns { names, id, fields, .. } = &self.columns;
+        let are_in_columns = cells.len() == names.len();
+        let is_string = |at: usize, cell: &str| {
+            let converter = self.converter(at, Notation::default());
+            let field = fields.iter().find(|field| field.position == at);
+            match field {
+                _ if at == *id => converter.id(cell).is_ok(),
+                Some(Field { kind: kind @ (None | Some(Kind::String)), .. }) => {
+                    converter.value(cell, *kind).is_ok_and(|value| value.is_string())
+                }
+                Some(_) | None => false,
+            }
+        };
+
+        let all = cells.iter().map(String::as_str).enumerate();
+        all.filter(|(at, cell)| !are_in_columns || is_string(*at, cell)).collect()
+    }
+
+    fn check_members(&self, cells: &[String]) -> Result<(), String> {
+        for Field { position, kind, .. } in &self.columns.fields {
+            if let (Some(Kind::Json), Some(cell)) = (kind, cells.get(*position)) {
+                let column = &self.columns.names[*position];
+                members::check(cell).map_err(|twice| reason(column, cell, CellError::Invalid(twice)))?;
+            }
+        }
+        Ok(())
     }
 
     /// The cells of the payload by their fields, and those that have no column.

@@ -351,8 +351,8 @@ fn a_correction_knows_the_ids_that_the_key_of_an_earlier_release_gives_it() {
     let with_earlier_key = rows(&format!("{before_tags},a,10"), &Options::default()).remove(0);
 
     let other_keys = rows(&corrected, &Options::default()).remove(0).other_keys;
-    let (original, _) = with_earlier_key.key.rsplit_once('-').expect("an attempt");
-    assert!(other_keys.iter().any(|other| other.starts_with(original)));
+    let original = first_original(&format!("{before_tags},a,10"), &Options::default());
+    assert!(other_keys.iter().any(|other| other.starts_with(&original)));
     assert!(with_earlier_key.other_keys.iter().all(|other| other_keys.contains(other)));
 }
 
@@ -432,5 +432,76 @@ fn a_date_with_day_and_month_swapped_is_another_row() {
         let [one, other] =
             [one, other].map(|note| rows(&format!("id;note\nx;{note}"), &Options::default()).remove(0));
         assert!(one.key != other.key && !other.other_keys.contains(&one.key));
+    }
+}
+
+#[test]
+fn a_string_that_a_spreadsheet_has_changed_is_no_correction() {
+    for (written, saved) in [
+        ("007", "7"),
+        ("0042", "42"),
+        ("01234", "1234"),
+        ("+4930123", "4930123"),
+        ("1,50", "1,5"),
+        ("2024-02-01", "2/1/24"),
+        ("true", "WAHR"),
+        ("1234567890123456", "1234567890123450"),
+    ] {
+        for row in ["a;many;CELL;7", "a;many;;CELL;7"] {
+            let rejected = rejects_of(&format!("id;qty;barcode;note\n{}", row.replace("CELL", written)));
+            let corrected = rejected.replace("many;;", "many;").replace("many", "1");
+            assert!(commands(&corrected)[0].is_ok(), "{corrected}");
+
+            let damaged = corrected.replace(&format!(";{written};"), &format!(";{saved};"));
+            for file in [&damaged, &rejects_of(&damaged)] {
+                let reason = commands(file).remove(0).expect_err(file);
+                assert!(reason.contains("`barcode`") && reason.contains("--as-written"), "{reason}");
+                assert!(rows(file, &as_written())[0].command.is_ok());
+                assert!(
+                    commands(&file.replace(&format!(";1;{saved};"), &format!(";1;{written};")))[0].is_ok()
+                );
+            }
+        }
+    }
+
+    let file = rejects_of("id,qty,barcode\n007,many,1.23E+15").replace("many", "1");
+    let corrected = file.replace("1.23E+15", "1230000000000000");
+    assert!(commands(&corrected)[0].is_ok() && commands(&corrected.replace(",007,", ",008,"))[0].is_ok());
+    assert!(commands(&corrected.replace(",007,", ",7,"))[0].is_err());
+}
+
+#[test]
+fn an_object_with_a_field_twice_is_rejected_until_it_is_corrected() {
+    let line = r#"{"id": "a", "qty": 1, "qty": 2}"#;
+    let rejected = rejects_of(&rejects_of(line));
+    for file in [line, &rejected, r#"{"id": "a", "parts": [{"qty": 1, "q\u0074y": 2}]}"#] {
+        assert!(commands(file).remove(0).expect_err(file).contains("`qty` twice"));
+    }
+    assert!(
+        commands(
+            r#"id;parts
+a;[{"n": 1, "n": 2}]"#
+        )[0]
+        .is_err()
+    );
+
+    // Earlier releases have sent the last one.
+    let corrected = rejected.replace(r#", "qty": 2"#, "");
+    assert_eq!(first_payload(&corrected, &Options::default()), json!({ "qty": 1 }));
+    assert!(first_key(&corrected).starts_with(&first_key(r#"{"id": "a", "qty": 2}"#)));
+}
+
+#[test]
+fn attempts_from_the_files_of_two_releases_have_one_alias() {
+    for file in ["id,qty,note\na,1O,x", "id,qty,note\na,10,TRUE"] {
+        let rejects = open(file, &Options::default()).expect("a file").rejects();
+        let row = rows(file, &Options::default()).remove(0);
+        let current = rejects.header() + &rejects.row(&row, "why");
+        let earlier = format!("import_key,id,qty,note\n{},a,11,x", row.other_keys[0]);
+
+        let ids =
+            [&current, &rejects_of(&current.replace(",10,", ",1O,")), &earlier].map(|file| first_key(file));
+        assert!(ids.iter().all(|id| id.len() == 58 && id[48..] == ids[0][48..]), "{ids:?}");
+        assert_ne!(ids[0][..40], ids[2][..40]);
     }
 }

@@ -19,11 +19,13 @@ use cloudlysis_core::source::exact;
 use cloudlysis_core::source::suggest::proposal;
 use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
 use cloudlysis_core::wire::id::EntityId;
+use cloudlysis_gateway::openapi::IMPORT_ATTEMPTS;
 use cloudlysis_import::{Command, DateOrder, DecimalMark, FileError, Format, Import, Options, Row, Schema};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use report::Report;
 use reqwest::Method;
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -56,6 +58,11 @@ pub enum ImportError {
 notation of that import with --decimal-mark or --date-order, or remove the row; with the other notation, it is a new row"
     )]
     OtherReading { line: u64 },
+    #[error(
+        "the installation has an earlier release, which could carry out both a rejected row and its original: replace its nodes, \
+and then import the file"
+    )]
+    EarlierRelease,
     #[error("the import was interrupted; the same command continues it")]
     Interrupted,
     #[error("{rejected} of {rows} rows are rejected{hint}")]
@@ -66,7 +73,9 @@ impl ImportError {
     pub(super) const fn exit_code(&self) -> u8 {
         match self {
             Self::File { .. } | Self::NotAFile(_) | Self::RejectsExist(_) => exit::INVALID,
-            Self::Rejects { .. } | Self::Schema(_) | Self::OtherReading { .. } => exit::FAILED,
+            Self::Rejects { .. } | Self::Schema(_) | Self::OtherReading { .. } | Self::EarlierRelease => {
+                exit::FAILED
+            }
             Self::Description(source) | Self::Stopped { source, .. } => source.exit_code(),
             Self::UnknownCommand(_) => exit::NOT_FOUND,
             Self::Interrupted => exit::UNAVAILABLE,
@@ -120,8 +129,13 @@ pub(super) async fn run(arguments: CommandArguments) -> Result<(), VerbError> {
     let path = arguments.from.as_deref().expect("an import has a file");
     let options = options(&arguments, path, &command, command_id);
 
-    let schema = schema(&node, &aggregate, &command).await?;
+    let description = description(&node).await?;
+    let schema = schema(&description, &aggregate, &command)?;
     let mut source = Source::open(path, &schema, &options)?;
+    if source.import.has_attempts() && description["info"][IMPORT_ATTEMPTS] != true {
+        return Err(ImportError::EarlierRelease.into());
+    }
+
     let mut report = Report::begin(&source.import, path, &arguments)?;
     source.import.notes().iter().for_each(|note| progress(note));
 
@@ -162,15 +176,19 @@ fn options(arguments: &ImportArguments, path: &Path, command: &str, import_id: O
     }
 }
 
-/// The schema of the command's payload, from the gateway.
-async fn schema(node: &NodeArguments, aggregate: &str, command: &str) -> Result<Schema, ImportError> {
+/// The OpenAPI description of the application.
+async fn description(node: &NodeArguments) -> Result<Value, ImportError> {
     let response = exchange(node, Method::GET, &["v1", "openapi.json"], |request| request).await;
     let response = response.map_err(ImportError::Description)?;
     if !response.status.is_success() {
         return Err(ImportError::Description(response.refusal()));
     }
+    Ok(response.body)
+}
 
-    Schema::of_command(&response.body, aggregate, command).map_err(|commands| {
+/// The schema of the command's payload.
+fn schema(description: &Value, aggregate: &str, command: &str) -> Result<Schema, ImportError> {
+    Schema::of_command(description, aggregate, command).map_err(|commands| {
         ImportError::UnknownCommand(if commands.is_empty() {
             format!("unknown_aggregate: the application has no aggregate `{aggregate}` with commands")
         } else {

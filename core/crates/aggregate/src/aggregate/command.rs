@@ -295,6 +295,8 @@ impl Aggregate {
         let definition = self.config.definitions.get(&key.kind);
         let accepted = if self.config.faults.has(faults::AGGREGATE_SHARES_IDS) {
             CommandRow::read(key, command_id, cx.txn())?
+        } else if self.config.faults.has(faults::AGGREGATE_ATTEMPT_IS_NEW) && is_of_import(command_id) {
+            CommandRow::repeated_by(key, command, cx.txn())?.filter(|row| row.caller == command.caller)
         } else {
             CommandRow::repeated_by(key, command, cx.txn())?
         };

@@ -54,6 +54,7 @@
 //! - INV-AGG-12: the rows of an aggregate's commands are removed only after its own row (`eviction`).
 //! - INV-AGG-13: no two aggregates of a type and a tenant get the same unique value (`unique`).
 //! - INV-AGG-14: the id of a command belongs to its caller: no caller gets the response to another one (`responses`).
+//! - INV-AGG-15: only one attempt at a row of an import is carried out, whoever sends it (`responses`).
 //!
 //! Not here: who may send a command, and what it means. Which command starts next: `scheduler`. Erased aggregates: `erase`.
 //! Requests that only read: `read`.

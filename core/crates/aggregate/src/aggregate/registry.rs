@@ -16,6 +16,7 @@ cloudlysis_machine::register! {
         AGG_12 = "INV-AGG-12", "the rows of an aggregate's commands are removed only after its own row";
         AGG_13 = "INV-AGG-13", "no two aggregates of a type and a tenant get the same unique value";
         AGG_14 = "INV-AGG-14", "the id of a command belongs to its caller: no caller gets the response to another one";
+        AGG_15 = "INV-AGG-15", "only one attempt at a row of an import is carried out, whoever sends it";
     }
 
     faults: InjectedFault {
@@ -40,6 +41,7 @@ cloudlysis_machine::register! {
         AGGREGATE_REPEAT_IS_NEW = "AggregateRepeatIsNew", "after an append, the events of an earlier request with the same command id count as our own";
         AGGREGATE_FAILURE_IS_REFUSAL = "AggregateFailureIsRefusal", "a saga is told that a command was refused, although its program failed";
         AGGREGATE_SHARES_IDS = "AggregateSharesIds", "a command counts as repeated because another caller has used its id";
+        AGGREGATE_ATTEMPT_IS_NEW = "AggregateAttemptIsNew", "a row of an import is decided again, although the attempt of another caller was carried out";
         AGGREGATE_TAKES_OPEN_CLAIM = "AggregateTakesOpenClaim", "a unique value counts as free while the append of its holder is on its way";
     }
 

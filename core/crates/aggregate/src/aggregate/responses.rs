@@ -10,7 +10,8 @@
 //! another payload, it may be the same row in another notation, so it is refused as a reused id.
 //!
 //! A rejected row is sent again with a suffix after its id. Each suffix has its own refusal, so the row is decided again. But all
-//! share the row of the accepted command, so only one of them is carried out.
+//! share the row of the accepted command, so only one of them is carried out (INV-AGG-15). A second suffix is an alias of the
+//! row. It joins attempts whose originals have different ids, because different releases have read them.
 
 use super::{AggregateKey, keys};
 use cloudlysis_machine::cx::Cx;
@@ -37,10 +38,16 @@ pub(super) fn second_key(id: &CommandId, caller: Option<&str>) -> Option<Command
     client(id, caller).map(|caller| id.for_caller(caller))
 }
 
-/// `import-HASH-COUNT` for `import-HASH-COUNT-ATTEMPT`.
-fn without_attempt(id: &CommandId) -> Option<CommandId> {
-    let (end, _) = id.as_str().match_indices('-').nth(2).filter(|_| is_of_import(id))?;
-    CommandId::parse(&id.as_str()[..end]).ok()
+/// `import-HASH-COUNT` and `import-ALIAS` for `import-HASH-COUNT-ATTEMPT[-ALIAS]`. Other ids have none.
+fn rows_attempted_by(id: &CommandId) -> Vec<CommandId> {
+    if !is_of_import(id) {
+        return Vec::new();
+    }
+
+    let parts = Vec::from_iter(id.as_str().split('-'));
+    let original = (parts.len() > 3).then(|| parts[..3].join("-"));
+    let alias = parts.get(4).map(|alias| format!("import-{alias}"));
+    original.iter().chain(&alias).filter_map(|row| CommandId::parse(row).ok()).collect()
 }
 
 /// Whether an id begins with `import-HASH-`.
@@ -112,7 +119,7 @@ impl CommandRow {
         txn: &dyn ReadTxn,
     ) -> Result<Option<Self>, Halt> {
         // A node of an earlier release has stored an attempt under its whole id.
-        for id in [Some(command), without_attempt(command).as_ref()].into_iter().flatten() {
+        for id in [command].into_iter().chain(&rows_attempted_by(command)) {
             if let Some(row) = txn.get(Table::Command, &keys::command(&key.tenant, &key.kind, &key.id, id))? {
                 return Self::decode(row).map(Some);
             }
@@ -152,7 +159,20 @@ impl CommandRow {
     ) -> Result<(), Halt> {
         self.caller = client(id, self.caller.as_deref()).map(str::to_owned);
 
-        let mut id = without_attempt(id).unwrap_or_else(|| id.clone());
+        let rows = rows_attempted_by(id);
+        if rows.is_empty() {
+            return self.stage_under(key, id.clone(), earlier, cx);
+        }
+        rows.into_iter().try_for_each(|row| self.stage_under(key, row, earlier, cx))
+    }
+
+    fn stage_under<I, O>(
+        &self,
+        key: &AggregateKey,
+        mut id: CommandId,
+        earlier: &BTreeMap<CommandId, u64>,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<(), Halt> {
         if let Some(second) = second_key(&id, self.caller.as_deref()) {
             let first_seq =
                 Self::read(key, &id, cx.txn())?.map(|first| first.seq).or_else(|| earlier.get(&id).copied());

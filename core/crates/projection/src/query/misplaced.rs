@@ -4,8 +4,7 @@
 //! The entries beside a [`Mark`] are compared with it: beside a time in the filter, and after the last row of a page. A row is read
 //! only if its key is misplaced. An offset is less than a day, so only three dates are near a time. A number can be anywhere.
 //!
-//! Limit: [`COMPARED_MAX`] entries for the filter, and as many for the order. With more, the query is refused, unless the mark has
-//! only digits: so many strings of digits that are in order are codes.
+//! Limit: [`COMPARED_MAX`] entries for the filter, and as many for the order. With more, the query is refused.
 
 use super::plan::{Mark, Plan, keys_under};
 use super::{QueryError, Row, Search, SortField};
@@ -140,12 +139,7 @@ impl Search<'_> {
             let Some(key) = mark.key_in(entry).filter(is_near) else { return Ok(ControlFlow::Break(())) };
             scan.compared += 1;
             if scan.compared > COMPARED_MAX {
-                let is_code = SortField::reading_of(&mark.key) == Reading::Digits;
-                return if is_code {
-                    Ok(ControlFlow::Break(()))
-                } else {
-                    Err(QueryError::two_orders(scan.argument, mark.field))
-                };
+                return Err(QueryError::two_orders(scan.argument, mark.field));
             }
 
             let is_misplaced = SortField::misplaces(&mark.key, &key, true);

@@ -30,6 +30,9 @@ use names::Names;
 use schemas::Components;
 use serde_json::{Map, Value, json};
 
+/// Says in `info` that the aggregates keep INV-AGG-15. Gateways are replaced last in an upgrade, so they can answer for them.
+pub const IMPORT_ATTEMPTS: &str = "x-cloudlysis-import-attempts";
+
 /// The version of the OpenAPI specification. Many tools know only the first release of 3.1.
 const SPECIFICATION: &str = "3.1.0";
 
@@ -71,7 +74,7 @@ pub fn document(app: &App) -> Value {
 
     let mut document = json!({
         "openapi": SPECIFICATION,
-        "info": { "title": app.name, "version": env!("CARGO_PKG_VERSION") },
+        "info": { "title": app.name, "version": env!("CARGO_PKG_VERSION"), IMPORT_ATTEMPTS: true },
         "paths": document.paths,
         "components": {
             "schemas": document.components.finish(),

@@ -104,3 +104,20 @@ pub(super) fn only_a_row_of_an_import_and_a_command_without_a_caller_count_for_a
         ]
     );
 }
+
+#[test]
+pub(super) fn an_attempt_counts_for_its_original_and_its_alias() {
+    let [current, earlier] = ["a", "b"].map(|digit| format!("import-{}-1", digit.repeat(32)));
+    let with_both = from("anna", add("tea", &format!("{current}-a1-ee"), 1));
+
+    for other in [format!("{earlier}-b1-ee"), current] {
+        let other = from("ben", add("tea", &other, 1));
+        for (first, second) in [(&with_both, &other), (&other, &with_both)] {
+            let commands = [(0, first.clone()), (0, second.clone()), (1, second.clone())];
+            assert_eq!(
+                responses(commands.into_iter()),
+                ["1: accepted 1 v1", "2: accepted 1 v1 again", "3: accepted 1 v1 again"]
+            );
+        }
+    }
+}

@@ -72,6 +72,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
         faults::AGGREGATE_SHARES_IDS,
         callers::only_a_row_of_an_import_and_a_command_without_a_caller_count_for_all_callers,
     ),
+    (faults::AGGREGATE_ATTEMPT_IS_NEW, callers::an_attempt_counts_for_its_original_and_its_alias),
     (faults::AGGREGATE_TAKES_OPEN_CLAIM, unique::a_claim_is_respected_until_it_is_expired),
 ];
 
