@@ -15,6 +15,7 @@ use cloudlysis_core::wire::headers::{Headers, NATS_EXPECTED_STREAM};
 use cloudlysis_core::wire::jetstream::{ApiError, err_code};
 use cloudlysis_core::wire::response::PublishResponse;
 use cloudlysis_core::wire::stream::PlatformStream;
+use futures_util::{Stream, StreamExt};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -122,6 +123,15 @@ impl JetStreamClient {
             // An error means that the connection is closed. Its owner notices that separately.
             drop(self.connection.client().publish(subject, payload).await);
         }
+    }
+
+    /// The JSON messages on a subject from now on. Others are left out. `None` if the connection is closed.
+    pub async fn listen<T: DeserializeOwned + Send>(
+        &self,
+        subject: String,
+    ) -> Option<impl Stream<Item = T> + Send + use<T>> {
+        let messages = self.connection.client().subscribe(subject).await.ok()?;
+        Some(messages.filter_map(|message| std::future::ready(serde_json::from_slice(&message.payload).ok())))
     }
 
     /// Like [`Self::send`], for the acknowledgement of a delivery. A lost one is counted.

@@ -306,7 +306,7 @@ impl Journal {
 
     /// What all replicas say about themselves from now on. `None` if the connection is closed.
     pub async fn listen(&self) -> Option<impl Stream<Item = Presence> + Send + use<>> {
-        self.subscribe(self.name.presence_subject()).await
+        self.broker.listen(self.name.presence_subject()).await
     }
 
     /// Like [`announce`](Self::announce), for the runners of all partitions.
@@ -315,15 +315,7 @@ impl Journal {
     }
 
     pub async fn listen_to_members(&self) -> Option<impl Stream<Item = Member> + Send + use<>> {
-        self.subscribe(self.name.part.members_subject()).await
-    }
-
-    async fn subscribe<T: DeserializeOwned + Send>(
-        &self,
-        subject: String,
-    ) -> Option<impl Stream<Item = T> + Send + use<T>> {
-        let messages = self.broker.connection().client().subscribe(subject).await.ok()?;
-        Some(messages.filter_map(|message| std::future::ready(serde_json::from_slice(&message.payload).ok())))
+        self.broker.listen(self.name.part.members_subject()).await
     }
 }
 

@@ -26,6 +26,13 @@ pub fn is_usable(address: &Address) -> bool {
     Servers::read(address).is_some()
 }
 
+/// The host and the port of each server in a valid address.
+#[must_use]
+pub fn hosts(address: &Address) -> Vec<(String, u16)> {
+    let servers = Servers::read(address).map(|servers| servers.addresses).unwrap_or_default();
+    servers.iter().map(|server| (server.host().to_owned(), server.port())).collect()
+}
+
 impl Servers {
     /// Parses an address; `None` if it is invalid, or if it has different logins for different servers.
     pub(crate) fn read(address: &Address) -> Option<Self> {

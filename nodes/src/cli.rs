@@ -51,14 +51,16 @@ pub use event::{Event, EventsArguments};
 pub use generate::{GenerateArguments, Language};
 pub use graph::{GraphArguments, GraphFormat};
 pub use import::{DateOrder, DecimalMark, ImportArguments};
-pub use installation::{BackupArguments, DoctorArguments, HealthArguments, NodeList, RestoreArguments};
+pub use installation::{
+    BackupArguments, DoctorArguments, HealthArguments, NodeList, RestoreArguments, SetupArguments,
+};
 pub use new::{NewArguments, SchemaArguments, SchemaKind, Template};
 pub use partition::{NewPartition, Partition, StoppedReplica};
 pub use query::{QueryArguments, QueryFormat};
 pub use saga_filter::SagaFilterArguments;
 pub use schedule::Schedule;
 pub use serve::{
-    AggregateFlags, Flags, GatewayFlags, NodeFlags, PartitionFlags, ProjectionFlags, ReaderFlags,
+    AggregateFlags, AllFlags, Flags, GatewayFlags, NodeFlags, PartitionFlags, ProjectionFlags, ReaderFlags,
     RunnerFlags, Serve, SinkFlags,
 };
 pub use simulate::{FaultProfile, SimulateArguments};
@@ -71,6 +73,7 @@ pub use view::{View, ViewChange, ViewSwitch};
 use clap::{Args, Parser, Subcommand};
 use cloudlysis_core::saga::queries::Order;
 use cloudlysis_io_nats::address::Address;
+use cloudlysis_process::settings::NodeKind;
 use cloudlysis_process::telemetry::LogFormat;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -133,7 +136,11 @@ pub enum Verb {
     /// Create API keys.
     #[command(subcommand)]
     Key(KeyVerb),
-    /// Run one node.
+    /// Write the settings, secrets and keys of a new installation.
+    ///
+    /// With --machines, it also writes the configurations of their NATS servers.
+    Setup(SetupArguments),
+    /// Run an application in production: all nodes in one process, or one node.
     #[command(subcommand)]
     Serve(Box<Serve>),
     /// Send a command to an aggregate, or one for each row of a file.
@@ -199,7 +206,7 @@ pub enum Verb {
     Health(HealthArguments),
     /// Save the stores and the streams of a running installation.
     ///
-    /// Name all runners with --node; they need the admin token. Projection nodes are optional: their views can be built again.
+    /// Name one process of `serve all` with --node, or all separate runners; they need the admin token. Projection nodes are optional: their views can be built again.
     Backup(BackupArguments),
     /// Restore streams and stores from a backup.
     ///
@@ -265,12 +272,22 @@ pub struct Credentials {
     /// No token is sent, not even that of the variable.
     #[arg(skip)]
     pub is_anonymous: bool,
+    /// They are for this role, if the address is that of `serve all`.
+    #[arg(skip)]
+    pub role: Option<NodeKind>,
 }
 
 impl NodeArguments {
     #[must_use]
     pub const fn without_token(mut self) -> Self {
         self.credentials.is_anonymous = true;
+        self
+    }
+
+    /// One role at this address, if it is that of `serve all`. It needs the admin token.
+    #[must_use]
+    pub const fn of_role(mut self, role: NodeKind) -> Self {
+        self.credentials.role = Some(role);
         self
     }
 

@@ -48,6 +48,9 @@ pub struct ImportArguments {
     /// Take 1.23E+15, and an id such as 1001.0, Total or ID, as they are written. A row of totals is then imported too.
     #[arg(help_heading = IMPORT, long, conflicts_with = "name")]
     pub as_written: bool,
+    /// In a file of rejected rows, take each changed cell for a correction, even if a spreadsheet may have changed it.
+    #[arg(help_heading = IMPORT, long, conflicts_with = "name")]
+    pub trust_corrections: bool,
     /// Maximum number of commands in flight; with 1, all rows are sent in the order of the file.
     #[arg(help_heading = IMPORT, long, value_name = "NUMBER", default_value_t = 256, conflicts_with = "name")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=512))]

@@ -1,6 +1,6 @@
-//! The arguments of the commands for a whole installation: `backup`, `restore`, `doctor` and `health`.
+//! The arguments of the commands for a whole installation: `setup`, `backup`, `restore`, `doctor` and `health`.
 
-use super::{BrokerAccess, COMMON, Credentials, NodeArguments};
+use super::{ApplicationArguments, BrokerAccess, COMMON, Credentials, NodeArguments};
 use clap::Args;
 use cloudlysis_io_nats::address::Address;
 use std::path::PathBuf;
@@ -27,6 +27,18 @@ impl NodeList {
         let credentials = self.credentials.clone();
         NodeArguments { node: node.clone(), tenant: None, credentials, target: None, json: false }
     }
+}
+
+#[derive(Debug, Args)]
+pub struct SetupArguments {
+    #[command(flatten)]
+    pub application: ApplicationArguments,
+    /// New folder for the files.
+    #[arg(long, value_name = "FOLDER")]
+    pub to: PathBuf,
+    /// Names or IP addresses of three or five machines, separated by commas; by default, there is only one.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    pub machines: Vec<String>,
 }
 
 #[derive(Debug, Args)]
@@ -57,6 +69,9 @@ pub struct RestoreArguments {
     /// Restore the stores in this data directory.
     #[arg(long, value_name = "FOLDER")]
     pub data: Option<PathBuf>,
+    /// Restore the streams into the data directory too, for `serve all` without --broker.
+    #[arg(long, requires = "data", conflicts_with = "replicas")]
+    pub built_in: bool,
     /// Restore only this store, such as `runner-p1`; can be repeated.
     #[arg(long = "store", value_name = "NAME", requires = "data")]
     pub stores: Vec<String>,

@@ -10,6 +10,8 @@ use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
 pub enum Serve {
+    /// Run all nodes in one process: on one machine, or on several with the same --broker.
+    All(AllFlags),
     /// Run an aggregate node: it receives commands and stores events.
     Aggregate(AggregateFlags),
     /// Run a projection node: it updates views and serves queries.
@@ -98,6 +100,38 @@ pub struct PartitionFlags {
     /// The NATS server reserves this space.
     #[arg(long, value_name = "GIB")]
     pub workflow_gib: Option<String>,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    mut_arg("broker", |flag| flag.help("Addresses of the NATS servers, separated by commas; by default, one runs in this process")),
+    mut_arg("listen", |flag| flag.help("Address on which the process listens [default: 127.0.0.1:8080]")),
+    mut_arg("bootstrap", |flag| flag.hide(true))
+)]
+pub struct AllFlags {
+    #[command(flatten)]
+    pub partition: PartitionFlags,
+    /// Grants file: who has which roles for which tenants.
+    #[arg(long, value_name = "FILE")]
+    pub access: Option<String>,
+    /// Directory with one file for each secret of effects and webhooks [default: /run/secrets].
+    #[arg(long, value_name = "DIR")]
+    pub secrets_dir: Option<String>,
+    /// Folder for a backup every day. The newest seven are kept.
+    #[arg(long, value_name = "FOLDER")]
+    pub backup_to: Option<String>,
+    /// With --broker: split the tenants by hash, until there are this many partitions.
+    #[arg(long, value_name = "NUMBER")]
+    pub partitions: Option<String>,
+    /// Size limit in GiB with which the stream of a journal is created.
+    #[arg(long, value_name = "GIB")]
+    pub journal_gib: Option<String>,
+    /// Take over consumers that belong to another data directory.
+    #[arg(long)]
+    pub adopt: bool,
+    /// Accept commands and queries without credentials, also from other machines.
+    #[arg(long)]
+    pub allow_unauthenticated: bool,
 }
 
 #[derive(Debug, Args)]
@@ -311,6 +345,25 @@ impl Flags for ReaderFlags {
             text(Key::Placement, self.placement.as_ref()),
         ];
         self.of_partition.pairs().into_iter().chain(pairs).collect()
+    }
+}
+
+impl Flags for AllFlags {
+    fn node(&self) -> &NodeFlags {
+        self.partition.node()
+    }
+
+    fn pairs(&self) -> Vec<Pair> {
+        let pairs = [
+            text(Key::AccessFile, self.access.as_ref()),
+            text(Key::SecretsDir, self.secrets_dir.as_ref()),
+            text(Key::BackupTo, self.backup_to.as_ref()),
+            text(Key::Partitions, self.partitions.as_ref()),
+            text(Key::JournalGib, self.journal_gib.as_ref()),
+            switch(Key::Adopt, self.adopt),
+            switch(Key::AllowUnauthenticated, self.allow_unauthenticated),
+        ];
+        self.partition.pairs().into_iter().chain(pairs).collect()
     }
 }
 

@@ -1,7 +1,7 @@
 //! `cloudlysis audit`: reports which effects were carried out, and which saga instances are affected by lost events.
 
 use super::output::{cell, tenant};
-use super::request::{call, for_each, on_each_partition};
+use super::request::{call, for_each, on_each_node};
 use super::response::NodeResponse;
 use super::{VerbError, print};
 use crate::cli::{Audit, NodeArguments};
@@ -101,7 +101,7 @@ async fn effects(node: &NodeArguments) -> Result<(), VerbError> {
         }
         call::<UnknownCommands>(node, Operation::AuditUnknownEffects, &[], &()).await
     };
-    let unknown = NodeResponse::merged(on_each_partition(node, of_partition).await?, |all, one| {
+    let unknown = NodeResponse::merged(on_each_node(node, of_partition).await?, |all, one| {
         all.stored += one.stored;
         all.unknown += one.unknown;
         all.subjects.extend(one.subjects);

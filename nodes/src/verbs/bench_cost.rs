@@ -41,7 +41,7 @@ pub(super) async fn run(json: bool) -> Result<(), VerbError> {
     let (aggregate, commands) = node::aggregate_and_commands(&common, aggregate_store)?;
     let (projection, queries) = node::projection_and_queries(&of_kind(NodeKind::Projection)?, view_store)?;
     let router = Router::new().merge(projection.services.clone());
-    let upstream = Upstream::local(Local { commands, queries: Some(queries), router });
+    let upstream = Upstream::local(Local { commands, queries: Some(queries), router, replicas: None });
 
     let sagas = Waiting::default();
     let notified = sagas.clone();

@@ -39,7 +39,7 @@ pub(super) async fn start_embedded_broker(
     sync: SyncPolicy,
 ) -> Result<(JetStreamClient, Running), VerbError> {
     let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    let running = embedded::start_near(any_port, data.join("broker"), sync).await?;
+    let running = embedded::start_near(any_port, data.join(embedded::FOLDER), sync, None).await?;
     let url = Address::from(format!("nats://{}", running.address));
     Ok((connect(url, Access::default()).await?, running))
 }

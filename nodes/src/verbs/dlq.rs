@@ -4,10 +4,10 @@
 
 use super::output::Table;
 use super::redrive::Client;
-use super::request::{RequestError, call, for_each, on_each_partition};
+use super::request::{RequestError, call, each_node, for_each, on_each_node};
 use super::response::NodeResponse;
-use super::{VerbError, print};
-use crate::cli::{Dlq, DlqNode, NodeArguments};
+use super::{VerbError, print, progress};
+use crate::cli::{Dlq, DlqNode, NodeArguments, SelectionArguments};
 use cloudlysis_backends::admin::messages::dead_letters::{
     FailedLine, GroupsPage, KeysPage, KeysQuery, Messages, MessagesQuery, RunBody,
 };
@@ -36,18 +36,18 @@ pub(super) async fn run(command: Dlq) -> Result<(), VerbError> {
         }
         Dlq::Show { node, of: node_kind, key } => show(&node, node_kind, &key).await,
         Dlq::Select { node, of: node_kind, keys, because } => {
-            Client::new(&node, node_kind, keys.key.as_deref()).select(&keys, &because.reason).await
+            let select = async |node: &NodeArguments| {
+                Client::new(node, node_kind, keys.key.as_deref()).select(&keys, &because.reason).await
+            };
+            wherever_found(&node, select).await
         }
         Dlq::Selections { node, of: node_kind } => Client::new(&node, node_kind, None).selections().await,
         Dlq::Replay { node, of: node_kind, what, per_second, migrate } => {
             let options = RunBody { per_second: Some(per_second), migrate };
-            Client::new(&node, node_kind, what.keys.key.as_deref())
-                .run(what, Operation::DlqReplay, options)
-                .await
+            change(&node, node_kind, &what, Operation::DlqReplay, &options).await
         }
         Dlq::Discard { node, of: node_kind, what } => {
-            let client = Client::new(&node, node_kind, what.keys.key.as_deref());
-            client.run(what, Operation::DlqDiscard, RunBody::default()).await
+            change(&node, node_kind, &what, Operation::DlqDiscard, &RunBody::default()).await
         }
 
         // Without `--yes`, a purge only lists what it would discard.
@@ -56,18 +56,67 @@ pub(super) async fn run(command: Dlq) -> Result<(), VerbError> {
             Err(VerbError::NotConfirmed)
         }
         Dlq::Purge { node, of: node_kind, yes: true, because } => {
-            Client::new(&node, node_kind, None).purge(because.reason).await
+            let purge = async |node: &NodeArguments| {
+                Client::new(node, node_kind, None).purge(because.reason.clone()).await
+            };
+            wherever_found(&node, purge).await
         }
         Dlq::Unselect { node, of: node_kind, selection } => {
             Client::new(&node, node_kind, None).unselect(&selection).await
         }
         Dlq::Skip { node, of: node_kind, key, position, because } => {
-            Client::new(&node, node_kind, Some(&key)).skip(key, position, because.reason).await
+            let skip = async |node: &NodeArguments| {
+                Client::new(node, node_kind, Some(&key))
+                    .skip(key.clone(), position, because.reason.clone())
+                    .await
+            };
+            wherever_found(&node, skip).await
         }
         Dlq::Edit { node, of: node_kind, key, position, payload, because } => {
             Client::new(&node, node_kind, Some(&key)).edit(key, position, &payload, because.reason).await
         }
     }
+}
+
+/// Replays or discards dead letters. The id of a selection means something else at each node, so the operator must choose that.
+async fn change(
+    node: &NodeArguments,
+    node_kind: Option<DlqNode>,
+    what: &SelectionArguments,
+    operation: Operation,
+    options: &RunBody,
+) -> Result<(), VerbError> {
+    let change_at = async |node: &NodeArguments| {
+        Client::new(node, node_kind, what.keys.key.as_deref())
+            .run(what.clone(), operation, options.clone())
+            .await
+    };
+    if what.selection.is_some() { change_at(node).await } else { wherever_found(node, change_at).await }
+}
+
+/// Changes dead letters at each node that has some of them. A failure at one node does not spare the others.
+async fn wherever_found(
+    node: &NodeArguments,
+    change: impl AsyncFn(&NodeArguments) -> Result<(), VerbError>,
+) -> Result<(), VerbError> {
+    let nodes = match change(node).await {
+        Err(VerbError::Request(error)) => each_node(node, error)?,
+        result => return result,
+    };
+
+    let mut results = Vec::new();
+    for node in &nodes {
+        progress(&format!("{}:", node.target.as_deref().unwrap_or_default()));
+        results.push(change(node).await);
+    }
+
+    let is_not_found = |result: &Result<_, _>| {
+        matches!(result, Err(VerbError::Request(RequestError::Refused { status: 404, .. })))
+    };
+    if !results.iter().all(is_not_found) {
+        results.retain(|result| !is_not_found(result));
+    }
+    results.into_iter().collect()
 }
 
 /// The kinds of nodes to which requests are sent: both, unless one is selected.
@@ -136,7 +185,7 @@ async fn show(node: &NodeArguments, node_kind: Option<DlqNode>, key: &str) -> Re
             }
             shown => shown.map(|()| true),
         };
-        if on_each_partition(node, is_shown_at).await?.contains(&true) {
+        if on_each_node(node, is_shown_at).await?.contains(&true) {
             return Ok(());
         }
     }

@@ -1,10 +1,10 @@
-//! Starts and stops the embedded broker, for `serve broker`, `dev` and `bench saga`.
+//! Starts and stops the embedded broker, for `serve`, `dev` and `bench saga`.
 
 use super::{VerbError, print};
 use crate::cli::BrokerArguments;
 use cloudlysis_io_nats::connect::Connection;
 use cloudlysis_nats_server::server::options::{
-    HandshakeFirst, JetStream, Listen, Options, SyncPolicy, TlsOptions,
+    Auth, HandshakeFirst, JetStream, Listen, Options, SyncPolicy, TlsOptions,
 };
 use cloudlysis_nats_server::server::{self, Running, StartError};
 use cloudlysis_process::server::ListenError;
@@ -12,6 +12,9 @@ use cloudlysis_process::shutdown::Signals;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
+
+/// The folder of the broker in the data directory of a process with all nodes.
+pub(super) const FOLDER: &str = "broker";
 
 /// How many ports after the requested one are tried.
 const PORTS_MAX: u16 = 100;
@@ -56,10 +59,12 @@ pub(super) async fn start_near(
     listen: SocketAddr,
     data: PathBuf,
     sync: SyncPolicy,
+    token: Option<&str>,
 ) -> Result<Running, StartError> {
     let mut address = listen;
     loop {
-        match server::start(options(address, data.clone(), sync)).await {
+        let auth = token.map_or(Auth::Open, Auth::token);
+        match server::start(Options { auth, ..options(address, data.clone(), sync) }).await {
             Err(StartError::Bind { source, .. })
                 if source.kind() == std::io::ErrorKind::AddrInUse
                     && address.port() < u16::MAX

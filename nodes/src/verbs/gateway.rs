@@ -11,7 +11,7 @@ use cloudlysis_io_nats::task;
 use cloudlysis_process::host::Host;
 use cloudlysis_process::probes::{self, Probes};
 use cloudlysis_process::server::{self, ListenerAccess};
-use cloudlysis_process::settings::{Key, Settings};
+use cloudlysis_process::settings::{Key, NodeKind, Settings};
 use cloudlysis_process::shutdown::{ShutdownSource, Signals};
 use cloudlysis_process::telemetry;
 use cloudlysis_process::tls::{self, ServerTls};
@@ -40,15 +40,7 @@ pub(super) struct GatewayListener {
 impl GatewayListener {
     /// Binds the address in the settings. `admin` is the guard of a process that must serve operators.
     pub(super) async fn bind(settings: &Settings, admin: Option<Guard>) -> Result<Self, VerbError> {
-        let is_open = settings.is_on(Key::AllowUnauthenticated);
-
-        // Access rules authenticate every caller, also operators, so the listener needs no other protection.
-        let access = if settings.enforces_access() {
-            ListenerAccess { unauthenticated: None, admin: None }
-        } else {
-            ListenerAccess { unauthenticated: Some(is_open), admin }
-        };
-
+        let access = listener_access(settings, admin);
         let (listener, address) = super::serve::bind(settings, &access).await?;
         warn_if_open(settings);
         Ok(Self { listener, address, tls: tls::server(settings)?, access, other_routes: Router::new() })
@@ -87,8 +79,18 @@ impl GatewayListener {
     }
 }
 
+/// `admin` is the guard of a process that must serve operators.
+pub(super) fn listener_access(settings: &Settings, admin: Option<Guard>) -> ListenerAccess {
+    // Access rules authenticate every caller, also operators, so the listener needs no other protection.
+    if settings.enforces_access() {
+        ListenerAccess { unauthenticated: None, admin: None }
+    } else {
+        ListenerAccess { unauthenticated: Some(settings.is_on(Key::AllowUnauthenticated)), admin }
+    }
+}
+
 /// Warns if callers can do more than access rules would allow. In the mode `report`, the warning is repeated.
-fn warn_if_open(settings: &Settings) {
+pub(super) fn warn_if_open(settings: &Settings) {
     match (settings.file(Key::AccessFile), settings.is_on(Key::AllowUnauthenticated)) {
         (Some(_), _) if !settings.enforces_access() => drop(task::spawn(async {
             loop {
@@ -114,7 +116,7 @@ pub(super) fn audit_stream(settings: &Settings, broker: JetStreamClient) -> Audi
     AuditStream::start(broker, bytes_max, settings.replicas())
 }
 
-fn pool(settings: &Settings, bearer: Option<Bearer>) -> Result<Arc<Pool>, VerbError> {
+pub(super) fn pool(settings: &Settings, bearer: Option<Bearer>) -> Result<Arc<Pool>, VerbError> {
     let connections_max = settings.count(Key::UpstreamConnectionsMax);
     let idle_max = settings.time(Key::UpstreamIdleMs);
     Ok(Pool::new(PoolOptions { connections_max, idle_max, tls: tls::client(settings)?, bearer }))
@@ -138,13 +140,23 @@ pub(super) fn of_runner(settings: &Settings) -> Result<Upstream, VerbError> {
 /// The nodes to which a gateway forwards requests.
 fn upstreams(settings: &Settings, token: Option<Token>) -> Result<Upstreams, VerbError> {
     let pool = pool(settings, token.map(Bearer::Fixed))?;
-    let nodes = |key: Key| -> Result<Vec<Upstream>, _> {
-        let urls = settings.list(key).enumerate();
-        urls.map(|(at, url)| Upstream::remote(format!("{}[{at}]", key.name()), url, &pool)).collect()
-    };
-
     let aggregate = Upstream::remote("aggregate".to_owned(), settings.text(Key::Aggregate), &pool)?;
-    Ok(Upstreams { aggregate, projections: nodes(Key::Projection)?, runners: nodes(Key::Runner)? })
+    Ok(Upstreams {
+        aggregate: aggregate.of_role(NodeKind::Aggregate),
+        projections: listed(settings, Key::Projection, NodeKind::Projection, &pool)?,
+        runners: listed(settings, Key::Runner, NodeKind::Runner, &pool)?,
+    })
+}
+
+/// One node for each address in a setting.
+pub(super) fn listed(
+    settings: &Settings,
+    key: Key,
+    role: NodeKind,
+    pool: &Arc<Pool>,
+) -> Result<Vec<Upstream>, VerbError> {
+    let node = |(at, url)| Ok(Upstream::remote(format!("{role}[{at}]"), url, pool)?.of_role(role));
+    settings.list(key).enumerate().map(node).collect()
 }
 
 /// `cloudlysis serve gateway`: runs a gateway until a signal.

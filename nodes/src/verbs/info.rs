@@ -19,7 +19,7 @@ use std::sync::Arc;
 /// A gateway has no `names`.
 pub(super) fn of(
     app: &App,
-    nodes: &[Node],
+    nodes: &[&Node],
     arguments: &ApplicationArguments,
     settings: Value,
     host: Host,

@@ -36,6 +36,8 @@ pub(super) struct NodeInfo {
     pub(super) nodes: BTreeMap<String, StoreInfo>,
     /// Those of which a runner with a journal in a stream has a store. Only the ones that it owns have an id.
     partitions: Vec<StoreInfo>,
+    /// The addresses of the other processes of `serve all`.
+    pub(super) peers: Vec<String>,
     pub(super) host: Option<HostReport>,
     /// The API prefix, and the names of the streams.
     pub(super) jetstream: Value,
@@ -78,14 +80,17 @@ impl NodeInfo {
 
     /// The stores in which its nodes work, with the kind of the node.
     pub(super) fn stores(&self) -> Vec<(&str, &StoreInfo)> {
-        if self.partitions.is_empty() {
-            return self.nodes.iter().map(|(kind, store)| (kind.as_str(), store)).collect();
-        }
-        self.partitions
-            .iter()
-            .filter(|store| !store.store.is_empty())
-            .map(|store| ("runner", store))
+        let local = self.nodes.iter().filter(|(kind, _)| *kind != "runner" || self.partitions.is_empty());
+        let owned = self.partitions.iter().filter(|store| !store.store.is_empty());
+        local
+            .map(|(kind, store)| (kind.as_str(), store))
+            .chain(owned.map(|store| ("runner", store)))
             .collect()
+    }
+
+    /// Whether it is a process of `serve all`.
+    pub(super) fn has_all_roles(&self) -> bool {
+        self.settings["node"] == "all"
     }
 
     /// The fingerprints of the manifests of its runner.

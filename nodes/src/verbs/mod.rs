@@ -45,6 +45,7 @@ mod schedule;
 mod schema;
 mod serve;
 mod services;
+mod setup;
 mod simulate;
 mod store;
 mod stream;
@@ -432,6 +433,7 @@ async fn dispatch(verb: Verb) -> Result<(), VerbError> {
         }
         Verb::Access(AccessVerb::Check(arguments)) => access::check(&arguments),
         Verb::Key(verb) => access::key(verb),
+        Verb::Setup(arguments) => setup::run(&arguments),
         Verb::Serve(node) => boxed(|| serve::run(*node)).await,
         Verb::Command(arguments) if arguments.import.from.is_some() => boxed(|| import::run(arguments)).await,
         Verb::Command(arguments) => boxed(|| command::run(arguments)).await,
@@ -476,6 +478,7 @@ fn service_name(verb: &Verb) -> Option<String> {
     let node = match verb {
         Verb::Dev(_) => "dev",
         Verb::Serve(serve) => match **serve {
+            Serve::All(_) => "all",
             Serve::Aggregate(_) => "aggregate",
             Serve::Projection(_) => "projection",
             Serve::Sink(_) => "sink",
@@ -486,6 +489,7 @@ fn service_name(verb: &Verb) -> Option<String> {
         Verb::Validate(_)
         | Verb::Access(_)
         | Verb::Key(_)
+        | Verb::Setup(_)
         | Verb::Command(_)
         | Verb::Query(_)
         | Verb::Event(_)

@@ -1,9 +1,9 @@
 //! A client for the HTTP interface `/admin` of a running node.
 
-mod partitions;
+mod each_node;
 mod response;
 
-pub(super) use partitions::on_each_partition;
+pub(super) use each_node::{each_node, on_each_node};
 pub(super) use response::{Response, download, download_with, exchange};
 
 use super::exit;
@@ -246,7 +246,7 @@ pub(super) fn with_idempotency_key(request: RequestBuilder, key: Option<&str>) -
     }
 }
 
-/// Requests a list of all partitions page by page, and calls `visit` for each item. `query` returns the query for the page after
+/// Requests a list of all partitions and replicas page by page, and calls `visit` for each item. `query` returns the query for the page after
 /// another one.
 pub(super) async fn for_each<P: Page + DeserializeOwned, Q: Serialize>(
     node: &NodeArguments,
@@ -267,7 +267,7 @@ pub(super) async fn for_each<P: Page + DeserializeOwned, Q: Serialize>(
             }
         }
     };
-    on_each_partition(node, of_partition).await.map(drop)
+    on_each_node(node, of_partition).await.map(drop)
 }
 
 /// The part of `/info` that says what a runner executes.

@@ -1,7 +1,7 @@
 //! `cloudlysis saga ls|totals|causes`: many saga instances at once.
 
 use super::output::{Table, cell, tenant};
-use super::request::{self, Kind, PAGE, RequestError, call, on_each_partition};
+use super::request::{self, Kind, PAGE, RequestError, call, on_each_node};
 use super::response::NodeResponse;
 use super::saga_why::{details, run_text, state};
 use super::{VerbError, print, progress};
@@ -96,7 +96,7 @@ fn compare(sort: Option<Order>, one: &ListedInstance, other: &ListedInstance) ->
 /// Prints the first `limit` instances.
 pub(super) async fn list(node: &NodeArguments, query: InstancesQuery, limit: usize) -> Result<(), VerbError> {
     let query = InstancesQuery { limit: Some(PAGE.min(limit)), ..query };
-    let mut partitions = on_each_partition(node, async |node| Pages::open(node, &query).await).await?;
+    let mut partitions = on_each_node(node, async |node| Pages::open(node, &query).await).await?;
 
     let mut table = Table::new(columns(["TENANT", "SAGA", "INSTANCE", "STATUS", "STEP", "CAUSE", "STARTED"]));
     let mut printed = 0;
@@ -143,7 +143,7 @@ async fn hint_at_steps(node: &NodeArguments, step: &str) -> Result<(), RequestEr
 
 async fn all_totals(node: &NodeArguments) -> Result<NodeResponse<Totals>, RequestError> {
     let responses =
-        on_each_partition(node, async |node| call(node, Operation::SagaTotals, &[], &()).await).await?;
+        on_each_node(node, async |node| call(node, Operation::SagaTotals, &[], &()).await).await?;
     NodeResponse::merged(responses, Totals::merge)
 }
 
@@ -175,7 +175,7 @@ pub(super) async fn totals(node: &NodeArguments) -> Result<(), VerbError> {
 
 pub(super) async fn causes(node: &NodeArguments) -> Result<(), VerbError> {
     let responses =
-        on_each_partition(node, async |node| call(node, Operation::SagaCauses, &[], &()).await).await?;
+        on_each_node(node, async |node| call(node, Operation::SagaCauses, &[], &()).await).await?;
     let response = NodeResponse::merged(responses, Causes::merge)?;
     if node.json {
         print(&response.to_string());

@@ -1,7 +1,7 @@
 //! `cloudlysis view`: shows and changes the versions of views through `/admin` of a running node.
 
 use super::output::{Table, cell, tenant};
-use super::request::call;
+use super::request::{RequestError, call, on_each_node};
 use super::response::NodeResponse;
 use super::{VerbError, print};
 use crate::cli::reference::is_on_command_line;
@@ -17,9 +17,12 @@ pub(super) async fn run(command: View) -> Result<(), VerbError> {
     match command {
         View::Ls { node } => list(&node).await,
         View::Diff { node, view, sample } => {
-            let diff: NodeResponse<Diff> =
-                call(&node, Operation::ViewDiff, &[&view], &DiffQuery { sample }).await?;
-            Ok(diff.print(&node, |diff| describe(&diff))?)
+            let compare = async |at: &NodeArguments| {
+                let diff: NodeResponse<Diff> =
+                    call(at, Operation::ViewDiff, &[&view], &DiffQuery { sample }).await?;
+                diff.print(at, |diff| of_node(&node, at, describe(&diff)))
+            };
+            Ok(on_each_node(&node, compare).await.map(drop)?)
         }
         // `CLOUDLYSIS_TENANT` is a default for all commands, so it must not turn a new version into the rebuild of one tenant.
         View::Rebuild { change, from_seq, no_promote } if is_on_command_line("tenant") => {
@@ -67,24 +70,55 @@ async fn operate(
 ) -> Result<(), VerbError> {
     let ViewChange { node, view, reason } = change;
     let body = OperationBody { reason, ..body };
-    let changed: NodeResponse<ChangedVersion> = call(&node, operation, &[&view], &body).await?;
-    Ok(changed.print(&node, |ChangedVersion { version }| format!("version {version} of {view} {result}"))?)
+    let change = async |at: &NodeArguments| {
+        let changed: NodeResponse<ChangedVersion> = call(at, operation, &[&view], &body).await?;
+        changed.print(at, |ChangedVersion { version }| {
+            of_node(&node, at, format!("version {version} of {view} {result}"))
+        })
+    };
+
+    // Each replica numbers its versions itself, so the operator must choose one.
+    if body.version.is_some() {
+        return Ok(change(&node).await?);
+    }
+    Ok(on_each_node(&node, change).await.map(drop)?)
+}
+
+/// Adds the name of the node that has responded, unless the operator has chosen it.
+fn of_node(asked: &NodeArguments, responding: &NodeArguments, text: String) -> String {
+    match &responding.target {
+        Some(name) if asked.target.is_none() => format!("{name}: {text}"),
+        Some(_) | None => text,
+    }
 }
 
 async fn list(node: &NodeArguments) -> Result<(), VerbError> {
+    Ok(on_each_node(node, async |at| list_at(node, at).await).await.map(drop)?)
+}
+
+async fn list_at(asked: &NodeArguments, node: &NodeArguments) -> Result<(), RequestError> {
     let Versions { versions } = call(node, Operation::ViewList, &[], &()).await?.read()?;
+    let name = node.target.as_ref().filter(|_| asked.target.is_none());
+    if let (Some(name), false) = (name, node.json) {
+        print(&format!("{name}:"));
+    }
+
     let width = versions.iter().map(|version| version.view.as_str().len()).fold("VIEW".len(), usize::max);
     let mut table = Table::new(format!(
         "{:width$}  VERSION  STATE     DEFINITION  LAG EVENTS  LAG SECONDS  BLOCKED  NOTE",
         "VIEW"
     ));
-
     for version in &versions {
-        if node.json {
-            print(&json!(version).to_string());
-        } else {
+        if !node.json {
             table.row(row(version, width).trim_end());
+            continue;
         }
+
+        let mut line = json!(version);
+        if let Some(name) = name {
+            line["node"] = json!(name);
+        }
+        print(&line.to_string());
     }
     Ok(())
 }

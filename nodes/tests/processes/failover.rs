@@ -368,3 +368,21 @@ pub(crate) async fn an_erased_tenant_is_gone_from_the_journal(world: World) {
         run(&world, &["stream", "update", "PARTITION_0", "--max-gib", "2", "--broker", &broker]).await;
     assert!(code == 0 && output.contains("2.0 GiB"), "{output}");
 }
+
+pub(crate) async fn an_owner_without_a_gateway_gives_its_partition_up(world: World) {
+    let mut fleet = Fleet::start(&world).await;
+    let mut owner = runner(&world, &fleet, "owner", &IN_STREAM).await;
+    owner.ready().await;
+
+    let upstreams = ["--aggregate", &fleet.aggregate.url(), "--projection", &fleet.projection.url()];
+    let mut lost = std::mem::replace(&mut fleet.gateway, world.serve_gateway(&upstreams).await);
+    let mut standby = runner(&world, &fleet, "standby", &IN_STREAM).await;
+    standby.ready().await;
+    lost.kill();
+
+    let shop = fleet.gateway.shop();
+    shop.accepted(&Command::add_stock("acme", "tea", 10)).await;
+    shop.accepted(&Command::place("acme", "o-1")).await;
+    shop.order_becomes("acme", "o-1", "shipped").await;
+    assert!(is_owner(&standby).await);
+}

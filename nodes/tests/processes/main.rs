@@ -38,6 +38,7 @@
 //! | [`client_verbs`] | `command`, `query` and `event` on the command line |
 //! | [`import_export`] | `command --from`, and views as CSV |
 //! | [`clients`] | async-nats on the broker of a running shop |
+//! | [`serve_all`] | all nodes in one process, alone and with peers; `setup`; scheduled backups |
 //! | [`separate_nodes`] | each node as a separate process |
 //! | [`partitions`] | tenants in two partitions |
 //! | [`tenant_shares`] | tenants that need much of the event stream or of the processor time |
@@ -117,6 +118,7 @@ mod schedules;
 mod schemas;
 mod secrets;
 mod separate_nodes;
+mod serve_all;
 mod sharing;
 mod signals;
 mod slow;

@@ -5,8 +5,10 @@ use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::Command;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Metrics that only schedules, webhooks, jobs, separate nodes and journals in streams have.
-const NOT_IN_THIS_TEST: [&str; 15] = [
+/// Metrics that only schedules, webhooks, jobs, backups, separate nodes and journals in streams have.
+const NOT_IN_THIS_TEST: [&str; 17] = [
+    "cloudlysis_backup_age_seconds",
+    "cloudlysis_backup_interval_seconds",
     "cloudlysis_gateway_webhooks_total",
     "cloudlysis_jobs_queued",
     "cloudlysis_journal_append_duration_seconds",

@@ -3,6 +3,7 @@
 //! - If fewer than `COPIES` runners have a partition, those with the fewest partitions follow it.
 //! - If a runner owns two more than another one, that one follows a partition of it. When it is a standby, the owner hands over.
 //! - If more than `COPIES` runners are current, the standby with the most partitions removes its store.
+//! - An owner that cannot work hands over at once, if a standby can. It gets no further partitions.
 //!
 //! There is no coordinator. Runners that disagree only lose time: the journal decides who owns a partition.
 //!
@@ -27,6 +28,9 @@ pub struct Member {
     pub process: ProcessId,
     /// Its role in each partition of which it has a store.
     pub roles: BTreeMap<u32, Role>,
+    /// It has no node for the commands of its sagas.
+    #[serde(default)]
+    pub cannot_work: bool,
 }
 
 impl Member {
@@ -104,6 +108,16 @@ impl Members {
         self.present(now).any(|member| member.is(Role::Standby, partition))
     }
 
+    /// A partition that this runner gives up, because it cannot work and one of the standbys can.
+    #[must_use]
+    pub fn to_give_up(&self, now: Mono, own: &Member) -> Option<u32> {
+        let has_successor = |partition: &u32| {
+            self.present(now).any(|other| other.is(Role::Standby, *partition) && !other.cannot_work)
+        };
+        let owned = own.roles.keys().copied().filter(|partition| own.is(Role::Owner, *partition));
+        owned.filter(|_| own.cannot_work).find(has_successor)
+    }
+
     /// Whether no runner has come or gone for this time.
     fn is_stable(&self, now: Mono, ms: u64) -> bool {
         let has_left = |(at, _): &(Mono, Member)| (SILENCE_MS..SILENCE_MS + ms).contains(&now.ms_since(*at));
@@ -178,7 +192,7 @@ fn all_have_owners(present: &[&Member]) -> bool {
 
 /// Pairs the runners that own the most with those that own the fewest. Each pair moves one partition.
 fn moves<'m>(present: &[&'m Member], partitions: &BTreeSet<u32>) -> Vec<Move<'m>> {
-    let mut sorted = present.to_vec();
+    let mut sorted = Vec::from_iter(present.iter().copied().filter(|member| !member.cannot_work));
     sorted.sort_by_key(|member| (member.owned(), member.process));
 
     let pairs = sorted.iter().rev().zip(&sorted).take_while(|(from, to)| from.owned() >= to.owned() + 2);
@@ -227,7 +241,7 @@ mod tests {
             self.started += 1;
             let process = ProcessId(self.started.wrapping_mul(0x9e37_79b9_7f4a_7c15));
             let roles = stores.map(|partition| (partition, Role::Loading)).collect();
-            self.all.push((Member { process, roles }, Members::new(process)));
+            self.all.push((Member { process, roles, cannot_work: false }, Members::new(process)));
         }
 
         /// All announce themselves and act. Loading takes one round, and the standby that owns the fewest claims first.
@@ -325,5 +339,31 @@ mod tests {
             runners.run(AWAY_MS + 30_000);
             runners.assert_balanced_and_quiet();
         }
+    }
+
+    #[test]
+    fn an_owner_that_cannot_work_hands_over_only_to_a_standby_that_can() {
+        let member = |process, role, cannot_work| Member {
+            process: ProcessId(process),
+            roles: [(0, role), (1, role)].into(),
+            cannot_work,
+        };
+        let decide = |own: &Member, other: &Member| {
+            let mut members = Members::new(own.process);
+            let mut now = Mono::ZERO;
+            while now.ms_since(Mono::ZERO) <= SILENCE_MS + 2 * STABLE_MS {
+                now = now.plus_ms(PRESENCE_MS);
+                [own, other].into_iter().for_each(|member| members.hear(now, member.clone()));
+            }
+            let plan = members.plan(now, own, &[0, 1].into(), STABLE_MS).expect("a plan");
+            (members.to_give_up(now, own).is_some(), plan.hand_over.is_some())
+        };
+
+        let [owner, idle_owner] = [false, true].map(|cannot_work| member(1, Role::Owner, cannot_work));
+        let [standby, idle_standby] = [false, true].map(|cannot_work| member(2, Role::Standby, cannot_work));
+        assert_eq!(decide(&idle_owner, &standby), (true, false));
+        assert_eq!(decide(&idle_owner, &idle_standby), (false, false));
+        assert_eq!(decide(&owner, &idle_standby), (false, false));
+        assert_eq!(decide(&owner, &standby), (false, true));
     }
 }

@@ -20,19 +20,23 @@ pub use remote::{UpstreamError, addresses};
 use crate::aggregate::Commands;
 use crate::projection::Queries;
 use axum::Router;
+use axum::http::Uri;
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_process::context::{NODE_HEADER, TENANT_HEADER};
+use cloudlysis_process::settings::NodeKind;
 use cloudlysis_proto::command::submit_response::Outcome;
 use cloudlysis_proto::command::{SubmitRequest, SubmitResponse, Unknown};
 use cloudlysis_proto::query::{GetRequest, GetResponse};
 use prost::Message;
 use remote::{Remote, Route};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
-use tonic::Status;
 use tonic::metadata::MetadataValue;
+use tonic::{Code, Status};
 
 /// The metadata key in the responses of [`not_processed`].
 const NOT_TAKEN: &str = "cloudlysis-not-taken";
@@ -86,6 +90,8 @@ pub struct Local {
     pub queries: Option<Queries>,
     /// All other gRPC services.
     pub router: Router,
+    /// They are asked for a row that `queries` cannot give now.
+    pub replicas: Option<Upstream>,
 }
 
 /// A node, or several equal nodes.
@@ -104,13 +110,41 @@ impl Upstream {
         Ok(Self(Kind::Remote(Remote::start(name, urls, pool)?, Route::default())))
     }
 
+    /// One role of this process, which `own` serves, and the same role of the processes at the addresses in `peers`.
+    pub fn of_peers(
+        role: NodeKind,
+        own: Router,
+        peers: watch::Receiver<BTreeSet<String>>,
+        pool: &Arc<Pool>,
+    ) -> Self {
+        Self(Kind::Remote(Remote::follow(role.name().to_owned(), own, peers, pool), Route::default()))
+            .of_role(role)
+    }
+
+    /// This role, if the address is that of a process with all roles.
+    #[must_use]
+    pub fn of_role(mut self, role: NodeKind) -> Self {
+        if let Kind::Remote(_, route) = &mut self.0 {
+            route.role = Some(role);
+        }
+        self
+    }
+
+    /// Names the other process that one of [`Self::each_address`] leads to.
+    pub fn process(&self) -> Option<String> {
+        match &self.0 {
+            Kind::Local(_) => None,
+            Kind::Remote(_, route) => route.process(),
+        }
+    }
+
     pub fn local(nodes: Local) -> Self {
         Self(Kind::Local(Arc::new(nodes)))
     }
 
     /// The aggregate node of this process.
     pub fn of_commands(commands: Commands) -> Self {
-        Self::local(Local { commands, queries: None, router: Router::new() })
+        Self::local(Local { commands, queries: None, router: Router::new(), replicas: None })
     }
 
     /// `None` if the node is in this process.
@@ -167,7 +201,12 @@ impl Upstream {
         let request = exchange::frame(message);
         // Boxed, so that the futures of requests stay small.
         Ok(match &self.0 {
-            Kind::Local(local) => Box::pin(exchange::in_process(&local.router, path, request, call)).await?,
+            Kind::Local(local) => {
+                let head = exchange::head(Uri::from_static(path), call);
+                let reply =
+                    timeout_at(call.deadline, Box::pin(exchange::in_process(&local.router, head, request)));
+                reply.await.map_err(|_| timed_out())??
+            }
             Kind::Remote(remote, route) => {
                 Box::pin(remote.call(route, path, request, retry, call)).await?.body
             }
@@ -200,12 +239,17 @@ impl Upstream {
     }
 
     pub async fn get_row(&self, message: &GetRequest, call: Call<'_>) -> Result<GetResponse, Status> {
+        let mut node = self;
         if let Kind::Local(local) = &self.0
             && let Some(queries) = &local.queries
         {
-            return timeout_at(call.deadline, queries.row(message)).await.map_err(|_| timed_out())?;
+            let row = timeout_at(call.deadline, queries.row(message)).await.map_err(|_| timed_out())?;
+            match (&row, &local.replicas) {
+                (Err(status), Some(replicas)) if status.code() != Code::NotFound => node = replicas,
+                (Ok(_) | Err(_), _) => return row,
+            }
         }
-        self.call("/projection.gateway.v1.QueryService/Get", message, Retry::Idempotent, call).await
+        node.call("/projection.gateway.v1.QueryService/Get", message, Retry::Idempotent, call).await
     }
 
     /// Whether one of the nodes is ready; `None` if none answers.

@@ -35,19 +35,30 @@ const SLOT_BYTES: usize = 24;
 const MAY_BE_TOTAL: &str = "it has the sums of the rows above it, so it may be a total: remove the row. If it is none, import the \
 rejected rows, or add --as-written";
 
+const IS_COPY: &str =
+    "another row has the same key and the same cells: remove one of them, or clear its key if both are meant";
+
+/// Who has written the rows of a file.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Origin {
+    User,
+    /// An import has rejected them.
+    Rejects,
+    /// An import of an earlier release has. Its keys name only the file that it has read, which need not be the original.
+    EarlierRejects,
+}
+
 /// Gives rows their command ids.
 pub(crate) struct Identities {
     schema: Schema,
     command: String,
     import_id: String,
     tags: Tags,
-    /// The options may make a row readable that a run without them has rejected.
-    reads_more: bool,
     /// The rows so far, by each of their identities.
     counts: Counts,
     /// All rows, and the originals of rejected ones.
     in_file: Counts,
-    pub(crate) has_attempts: bool,
+    pub(crate) origin: Origin,
 }
 
 impl Identities {
@@ -59,20 +70,18 @@ impl Identities {
             command: options.command.clone(),
             import_id: options.import_id.clone(),
             tags: Tags { command: tag(&options.command), import: tag(&options.import_id) },
-            reads_more: options.is_as_written
-                || options.decimal_mark.is_some()
-                || options.date_order.is_some()
-                || options.time_zone.is_some(),
             counts: Counts::new(4 * rows)?,
             in_file: Counts::new(2 * rows)?,
-            has_attempts: false,
+            origin: Origin::User,
         })
     }
 
     /// Notes a row before the import begins.
     pub(crate) fn note(&mut self, row: &Row) -> io::Result<()> {
         if let Some(original) = self.original_of(row) {
-            self.has_attempts = true;
+            let origin =
+                if row.key_in_file.tags.is_some() { Origin::Rejects } else { Origin::EarlierRejects };
+            self.origin = self.origin.max(origin);
             self.in_file.add(in_aggregate(original, row))?;
         }
         self.in_file.add(self.of_row(&row.key_in_file.id, row)).map(drop)
@@ -88,6 +97,7 @@ impl Identities {
             Some(original) if self.in_file.get(in_aggregate(original, row))? == 1 => {
                 self.make_attempt(original, row);
             }
+            Some(_) if row.equals.is_some() => row.fault = Some(IS_COPY.to_owned()),
             // One row with this key may have been sent before the user copied it.
             Some(original) => {
                 row.other_keys.extend((own.count == 1).then(|| original.probe()));
@@ -112,7 +122,8 @@ impl Identities {
         row.equals = (self.in_file.get(identity)? > 1).then_some(identity);
 
         let mut others = self.in_earlier_releases(&key, row);
-        others.extend(self.reads_more.then(|| self.of_fields(&key, row)));
+        // With another schema or other options, an earlier import may have rejected it as unreadable.
+        others.insert(self.of_fields(&key, row));
         for identity in others.into_iter().filter(|other| *other != identity) {
             row.other_keys.push(RowId { identity, count: self.counts.add(identity)? }.to_string());
         }
@@ -170,13 +181,10 @@ impl Identities {
         let Key { tags, original, .. } = row.key_in_file;
         let original = original?;
 
-        let is_same_import = match (tags, &row.command) {
-            (Some(tags), _) if tags.command != self.tags.command => false,
-            _ if self.import_id.is_empty() => true,
-            (Some(tags), _) => tags == self.tags,
-            (None, Ok(command)) => self.in_all_releases("", command).contains(&original.identity),
-            (None, Err(_)) => false,
-        };
+        // A key of an earlier release does not name its import.
+        let is_same_import = tags.is_none_or(|tags| {
+            tags == self.tags || (tags.command == self.tags.command && self.import_id.is_empty())
+        });
         is_same_import.then_some(original)
     }
 
@@ -257,9 +265,9 @@ impl Identities {
     }
 }
 
-/// Stands for an original in the aggregate of a row.
+/// Stands for the key of a row in its aggregate.
 fn in_aggregate(original: RowId, row: &Row) -> u128 {
-    hash([row.command.as_ref().map_or("", |command| &command.id), &original.to_string()])
+    hash([row.command.as_ref().map_or("", |command| &command.id), &original.to_string(), &row.key_in_file.id])
 }
 
 /// Counts equal rows in a hash table with linear probing. It is in a temporary file, so that memory does not grow.

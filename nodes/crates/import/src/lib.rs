@@ -38,6 +38,7 @@ mod totals;
 mod values;
 
 pub use error::FileError;
+pub use identity::Origin;
 pub use options::{DateOrder, DecimalMark, Format, Kind, Options};
 pub use rejects::{MAY_BE_SENT, Rejects};
 pub use row::{Command, Reading, Row};

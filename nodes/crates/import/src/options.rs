@@ -85,6 +85,8 @@ pub struct Options {
     pub time_zone: Option<String>,
     /// Whether `1.23E+15`, and an id such as `1001.0` or `Total`, are meant as they are written.
     pub is_as_written: bool,
+    /// Every changed cell in a file of rejected rows counts as a correction.
+    pub trusts_corrections: bool,
     /// Refuses JSON with a number that the platform would not store exactly.
     pub check_numbers: fn(&str) -> Result<(), String>,
 }
@@ -104,6 +106,7 @@ impl Default for Options {
             date_order: None,
             time_zone: None,
             is_as_written: false,
+            trusts_corrections: false,
             check_numbers: |_| Ok(()),
         }
     }

@@ -75,16 +75,9 @@ pub(crate) fn in_any_locale(value: &mut Value) {
     }
 }
 
-/// The same for one cell, also without the zeros at its start and the digits that a spreadsheet drops. `None` if it stays text.
+/// The same for one cell. `None` if it is no number, date or boolean.
 pub(crate) fn in_any_spreadsheet(text: &str) -> Option<String> {
-    const KEPT_DIGITS: usize = 15;
-    let plain = of_string(text, Locale::FIRST)?;
-
-    let digits = plain.trim_start_matches('0');
-    if digits.len() > KEPT_DIGITS && digits.bytes().all(|digit| digit.is_ascii_digit()) {
-        return Some(format!("{digits:.KEPT_DIGITS$} {}", digits.len()));
-    }
-    Some(string_in_any_locale(text))
+    of_string(text, Locale::FIRST).map(|_| string_in_any_locale(text))
 }
 
 fn string_in_any_locale(text: &str) -> String {

@@ -2,8 +2,9 @@
 //!
 //! Each row keeps its cells, unless they would be ambiguous without the other rows. The reason and the key come first, so that they are in their columns also if a row has too many cells.
 
-use crate::cells::{append_row, protected};
+use crate::cells::{append_row, protected, unprotected};
 use crate::members;
+use crate::numbers::{self, MARKS};
 use crate::row::{KEY_COLUMN, REASON_COLUMN, Row};
 use crate::table::Table;
 use serde_json::Value;
@@ -61,13 +62,19 @@ impl Rejects {
 
         match &self.0 {
             Form::Table { delimiter, replaced, .. } => {
-                let mut cells = row.cells.clone();
+                let mut cells = Vec::from_iter(row.cells.iter().map(|cell| without_formula(cell)));
                 row.settled.iter().for_each(|(at, cell)| cells[*at].clone_from(cell));
                 table_row([&protected(&reason), &key], &cells, *replaced, *delimiter)
             }
             Form::Lines => json_line(&reason, &key, &row.cells[0]),
         }
     }
+}
+
+/// A number with a sign is no formula, and its column may not allow an apostrophe.
+fn without_formula(cell: &str) -> String {
+    let is_number = MARKS.into_iter().any(|mark| numbers::parse(cell, mark).is_some());
+    if is_number { cell.to_owned() } else { protected(&unprotected(cell)).into_owned() }
 }
 
 fn table_row(first: [&str; 2], cells: &[String], replaced: [Option<usize>; 2], delimiter: char) -> String {

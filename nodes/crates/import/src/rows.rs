@@ -1,7 +1,7 @@
 //! A file that is being imported: finds its format, and gives each row its command id.
 
 use crate::error::FileError;
-use crate::identity::Identities;
+use crate::identity::{Identities, Origin};
 use crate::lines::Lines;
 use crate::options::{Format, Options};
 use crate::rejects::Rejects;
@@ -78,9 +78,8 @@ impl<R: Read + Seek> Import<R> {
         &self.survey.notes
     }
 
-    /// Whether it has rows from a file of rejected rows.
-    pub const fn has_attempts(&self) -> bool {
-        self.identities.has_attempts
+    pub const fn origin(&self) -> Origin {
+        self.identities.origin
     }
 
     /// The form of the file for its rejected rows.

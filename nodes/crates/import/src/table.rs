@@ -25,8 +25,8 @@ use std::io::{Read, Seek};
 /// A note names this many skipped rows.
 const NOTED_LINES_MAX: usize = 10;
 
-const RESPELLED: &str = "had another notation when the row was rejected, such as 007 for 7, so a spreadsheet may have changed it: \
-write it as in the original file, or add --as-written";
+const RESPELLED: &str = "had another notation when the row was rejected, so a spreadsheet may have changed it, like 007 to 7: write it as \
+in the original file, or add --trust-corrections";
 
 type Notations = BTreeMap<(usize, Group), Notation>;
 
@@ -233,41 +233,51 @@ impl Table {
             settled: self.settled_cells(&record),
             ..Row::new(record.line, &key, command, self.fields(&record.cells), Vec::new())
         };
-        let respelled = self.check_spellings(&record.cells, &mut row.key_in_file.spellings);
+        let respelled = self.check_spellings(&record.cells, &row.settled, &mut row.key_in_file.spellings);
         row.fault = respelled.and_then(|()| self.check_members(&record.cells)).err();
         Row { cells: record.cells, ..row }
     }
 
-    /// Compares the strings of a row with those that it had when it was rejected.
-    fn check_spellings(&self, cells: &[String], spellings: &mut Spellings) -> Result<(), String> {
-        let strings = self.strings(cells);
-        if self.options.is_as_written {
-            *spellings = Spellings::of(&strings);
+    /// Compares the cells of a row with those that it had when it was rejected, and records them for its next rejection.
+    fn check_spellings(
+        &self,
+        cells: &[String],
+        settled: &[(usize, String)],
+        spellings: &mut Spellings,
+    ) -> Result<(), String> {
+        // In a row of a wrong length, any cell may be a string.
+        let are_in_columns = cells.len() == self.columns.names.len();
+        let as_written =
+            |at: usize| settled.iter().find(|(other, _)| *other == at).map_or(&cells[at], |(_, cell)| cell);
+        let all = (0..cells.len()).map(|at| (at, as_written(at).as_str()));
+        let compared =
+            Vec::from_iter(all.filter(|(at, cell)| !are_in_columns || self.needs_its_spelling(*at, cell)));
+        if self.options.trusts_corrections {
+            *spellings = Spellings::of(&compared);
         }
 
-        let Some(at) = spellings.update(&strings) else { return Ok(()) };
+        let suspect = spellings.update(&compared);
+        if !are_in_columns {
+            spellings.remove_short_numbers();
+        }
+
+        let Some(at) = suspect else { return Ok(()) };
         let column = self.columns.names.get(at).map_or("", String::as_str);
         Err(reason(column, &cells[at], CellError::Invalid(RESPELLED.to_owned())))
     }
 
-    /// The cells that are sent as they are written, with their positions. In a row of a wrong length, any cell may be one.
-    fn strings<'c>(&self, cells: &'c [String]) -> Vec<(usize, &'c str)> {
-        let Columns { names, id, fields, .. } = &self.columns;
-        let are_in_columns = cells.len() == names.len();
-        let is_string = |at: usize, cell: &str| {
-            let converter = self.converter(at, Notation::default());
-            let field = fields.iter().find(|field| field.position == at);
-            match field {
-                _ if at == *id => converter.id(cell).is_ok(),
-                Some(Field { kind: kind @ (None | Some(Kind::String)), .. }) => {
-                    converter.value(cell, *kind).is_ok_and(|value| value.is_string())
-                }
-                Some(_) | None => false,
-            }
-        };
+    /// Whether a cell is readable, and another notation would change its value. A spreadsheet rounds numbers with an exponent.
+    fn needs_its_spelling(&self, position: usize, cell: &str) -> bool {
+        let converter = self.converter(position, Notation::default());
+        if position == self.columns.id {
+            return converter.id(cell).is_ok();
+        }
 
-        let all = cells.iter().map(String::as_str).enumerate();
-        all.filter(|(at, cell)| !are_in_columns || is_string(*at, cell)).collect()
+        let Some(field) = self.columns.fields.iter().find(|field| field.position == position) else {
+            return false;
+        };
+        let is_string = matches!(field.kind, None | Some(Kind::String));
+        (is_string || cell.contains("E+") || cell.contains("E-")) && converter.value(cell, field.kind).is_ok()
     }
 
     fn check_members(&self, cells: &[String]) -> Result<(), String> {

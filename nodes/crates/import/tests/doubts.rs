@@ -446,6 +446,18 @@ fn a_string_that_a_spreadsheet_has_changed_is_no_correction() {
         ("2024-02-01", "2/1/24"),
         ("true", "WAHR"),
         ("1234567890123456", "1234567890123450"),
+        ("1234567890123456", "1234567890123460"),
+        ("1-2", "2-Jan"),
+        ("2024-01", "Jan-24"),
+        ("MARCH1", "1-Mar"),
+        ("1.2", "01. Feb"),
+        ("1.2.3", "01.02.2003"),
+        ("(123)", "-123"),
+        ("$5.5", "$5.50"),
+        ("2024-01-31", "45322"),
+        ("2024-01-31 10:00:45", "1/31/2024 10:00"),
+        ("0.123456789012", "0.123456789"),
+        ("'-007", "-7"),
     ] {
         for row in ["a;many;CELL;7", "a;many;;CELL;7"] {
             let rejected = rejects_of(&format!("id;qty;barcode;note\n{}", row.replace("CELL", written)));
@@ -455,8 +467,13 @@ fn a_string_that_a_spreadsheet_has_changed_is_no_correction() {
             let damaged = corrected.replace(&format!(";{written};"), &format!(";{saved};"));
             for file in [&damaged, &rejects_of(&damaged)] {
                 let reason = commands(file).remove(0).expect_err(file);
-                assert!(reason.contains("`barcode`") && reason.contains("--as-written"), "{reason}");
-                assert!(rows(file, &as_written())[0].command.is_ok());
+                assert!(reason.contains("`barcode`") && reason.contains("--trust-corrections"), "{reason}");
+                assert!(rows(file, &as_written())[0].command.is_err());
+                assert!(
+                    rows(file, &Options { trusts_corrections: true, ..Options::default() })[0]
+                        .command
+                        .is_ok()
+                );
                 assert!(
                     commands(&file.replace(&format!(";1;{saved};"), &format!(";1;{written};")))[0].is_ok()
                 );
@@ -493,15 +510,64 @@ a;[{"n": 1, "n": 2}]"#
 
 #[test]
 fn attempts_from_the_files_of_two_releases_have_one_alias() {
-    for file in ["id,qty,note\na,1O,x", "id,qty,note\na,10,TRUE"] {
+    for (file, earlier_key) in [("id,qty,note\na,1O,x", 0), ("id,qty,note\na,10,TRUE", 1)] {
         let rejects = open(file, &Options::default()).expect("a file").rejects();
         let row = rows(file, &Options::default()).remove(0);
         let current = rejects.header() + &rejects.row(&row, "why");
-        let earlier = format!("import_key,id,qty,note\n{},a,11,x", row.other_keys[0]);
+        let earlier = format!("import_key,id,qty,note\n{},a,11,x", row.other_keys[earlier_key]);
 
         let ids =
             [&current, &rejects_of(&current.replace(",10,", ",1O,")), &earlier].map(|file| first_key(file));
         assert!(ids.iter().all(|id| id.len() == 58 && id[48..] == ids[0][48..]), "{ids:?}");
         assert_ne!(ids[0][..40], ids[2][..40]);
     }
+}
+
+#[test]
+fn a_correction_that_keeps_its_shape_is_sent() {
+    for (written, corrected) in [
+        ("10115", "8001"),
+        ("1-2", "1-3"),
+        ("1234567890123456", "1234567890123457"),
+        ("2.5", "two"),
+        ("A-1", "7"),
+    ] {
+        let file = rejects_of(&format!("id;qty;note\na;many;{written}"));
+        assert!(
+            commands(&file.replace(&format!("many;{written}"), &format!("1;{corrected}")))[0].is_ok(),
+            "{written}"
+        );
+    }
+}
+
+#[test]
+fn a_file_of_rejected_rows_has_no_formula_and_notices_a_rounded_exponent() {
+    let file = rejects_of("id,qty,amount,note\nz,1,1.5,\nz,2,2.5,\na,many,1.234,=1+1\nb,many,-5,'=x");
+    assert!(file.contains(",1.234E+00,'=1+1") && file.contains(",-5,'=x"), "{file}");
+
+    let corrected = file.replace("many", "1");
+    assert_eq!(first_payload(&corrected, &Options::default())["note"], "=1+1");
+    assert!(commands(&corrected.replace("1.234E+00", "1.23E+00"))[0].is_err());
+    assert!(commands(&corrected.replace("1.234E+00", "2.5"))[0].is_ok());
+}
+
+#[test]
+fn a_row_knows_the_id_that_it_had_while_it_was_unreadable() {
+    let file = "id,day\na,31/01/2024";
+    let unreadable =
+        rows(file, &Options { date_order: Some(DateOrder::MonthFirst), ..Options::default() }).remove(0);
+    assert!(unreadable.command.is_err());
+    assert!(rows(file, &Options::default())[0].other_keys.contains(&unreadable.key));
+}
+
+#[test]
+fn merged_files_of_rejected_rows_have_one_command_for_each_original() {
+    let original = "id,qty\na,1O";
+    let first = rejects_of(original);
+    let with_last_row_of =
+        |other: &str| format!("{first}{}", other.lines().last().expect("a row")).replace("1O", "10");
+
+    let generations = rows(&with_last_row_of(&rejects_of(&first)), &Options::default());
+    assert!(generations.iter().all(|row| row.command.is_ok() && row.key.starts_with(&first_key(original))));
+    assert!(commands(&with_last_row_of(&first)).iter().all(Result::is_err));
 }

@@ -149,7 +149,7 @@ impl AdminError {
     }
 
     /// Converts the error to a gRPC response, for layers in front of the services.
-    pub(crate) fn into_grpc(self) -> Response {
+    pub fn into_grpc(self) -> Response {
         Status::from(self).into_http()
     }
 }

@@ -42,6 +42,8 @@ pub const CALLER_HEADER: &str = "cloudlysis-caller";
 pub const TENANT_HEADER: &str = "x-tenant-id";
 /// The header with the name of a node, or of the store of one of its partitions.
 pub const NODE_HEADER: &str = "x-node";
+/// The header with the role that a request is for, in a process that has all. A request without it is for the gateway.
+pub const ROLE_HEADER: &str = "cloudlysis-role";
 
 /// The longest request id that a caller can choose.
 const REQUEST_ID_BYTES_MAX: usize = 120;

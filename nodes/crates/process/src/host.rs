@@ -65,7 +65,7 @@ fn not_after(certificate: &CertificateDer<'_>) -> Option<Wall> {
 
 impl Host {
     pub fn new(settings: &Settings, data: Option<&Path>) -> Self {
-        let keys = CERTIFICATE_FILES.into_iter().filter(|key| key.nodes().contains(&settings.node()));
+        let keys = CERTIFICATE_FILES.into_iter().filter(|key| key.is_of(settings.node()));
         let certificates = keys.filter_map(|key| Some((key, settings.file(key)?.to_owned()))).collect();
         Self { process: uuid::Uuid::new_v4().to_string(), data: data.map(Path::to_owned), certificates }
     }

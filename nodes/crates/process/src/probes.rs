@@ -43,7 +43,7 @@ use tokio::sync::watch;
 #[derive(Clone)]
 pub struct Probes {
     inner: Arc<Inner>,
-    findings: Option<Arc<dyn Fn() -> Findings + Send + Sync>>,
+    findings: Vec<Arc<dyn Fn() -> Findings + Send + Sync>>,
     name: Arc<dyn Fn() -> String + Send + Sync>,
     metrics_filter: Option<LineFilter>,
     samples: Arc<Mutex<Samples>>,
@@ -132,7 +132,7 @@ impl Probes {
         };
         Self {
             inner: Arc::new(Inner { started, broker, partitions, streams, draining, metrics, info }),
-            findings: None,
+            findings: Vec::new(),
             name: Arc::new(String::new),
             metrics_filter: None,
             samples: Arc::default(),
@@ -180,8 +180,9 @@ impl Probes {
 
     /// Adds what a gateway or a replica finds to `/ready`.
     #[must_use]
-    pub fn with_findings(self, findings: impl Fn() -> Findings + Send + Sync + 'static) -> Self {
-        Self { findings: Some(Arc::new(findings)), ..self }
+    pub fn with_findings(mut self, findings: impl Fn() -> Findings + Send + Sync + 'static) -> Self {
+        self.findings.push(Arc::new(findings));
+        self
     }
 
     /// Shows only these lines in `/metrics`.
@@ -191,7 +192,12 @@ impl Probes {
     }
 
     fn findings(&self) -> Findings {
-        self.findings.as_ref().map(|findings| findings()).unwrap_or_default()
+        let mut all = Findings::default();
+        for Findings { not_ready, warnings } in self.findings.iter().map(|findings| findings()) {
+            all.not_ready.extend(not_ready);
+            all.warnings.extend(warnings);
+        }
+        all
     }
 
     /// The reasons why the process is not ready; empty if it is.

@@ -10,6 +10,12 @@ pub fn random<const N: usize>() -> [u8; N] {
     bytes
 }
 
+/// A password or a token of 256 bits.
+#[must_use]
+pub fn random_hex() -> String {
+    random::<32>().map(|byte| format!("{byte:02x}")).concat()
+}
+
 /// An id that differs between processes, and is no secret. Unlike [`random`], the network simulation can repeat it.
 #[must_use]
 pub fn unique_id() -> u64 {

@@ -91,6 +91,7 @@ async fn read_usage(broker: &JetStreamClient, found: &mut BTreeSet<String>) -> S
         if let ApiResponse::Ok(info) = broker.api::<StreamInfo>(&endpoint, &Value::Null).await {
             let days = growth::days_until_stream_is_full(&info);
             telemetry::stream(stream, info.state.bytes, info.config.max_bytes, days);
+            telemetry::stream_subjects(stream, info.state.num_subjects);
             telemetry::stream_available(stream, has_leader(&info));
             usage.add(stream, info.state.bytes, &info.config);
             found.insert(stream.to_owned());

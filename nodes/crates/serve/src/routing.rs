@@ -1,4 +1,4 @@
-//! Passes each request to a runner with a journal in a stream on to one of its partitions.
+//! Passes each request on to a part of the process: to one of its roles, or to one of the partitions of a runner.
 //!
 //! | the request | is for |
 //! |---|---|
@@ -22,17 +22,38 @@ use cloudlysis_backends::admin::http;
 use cloudlysis_backends::admin::verbs::Operation;
 use cloudlysis_backends::upstream::{not_owner, several_stores, stores_of};
 use cloudlysis_core::placement::Tenants;
-use cloudlysis_process::context::{self, NODE_HEADER};
+use cloudlysis_process::context::{self, NODE_HEADER, ROLE_HEADER};
 use cloudlysis_process::introspection;
 use cloudlysis_process::probes::Probes;
 use cloudlysis_process::problem::Problem;
+use cloudlysis_process::settings::NodeKind;
 use cloudlysis_process::token::Guard;
 use cloudlysis_proto::node::DescribeResponse;
+use std::sync::Arc;
 use tokio::sync::watch;
 use tonic::Status;
 use tower::ServiceExt;
 
-/// All routes of the process.
+/// All routes of a process with all roles. A request for a role needs the credentials of `guard`, also for its probes.
+pub fn by_role(gateway: Router, roles: Vec<(NodeKind, Router)>, guard: Guard) -> Router {
+    let roles = Arc::new(roles);
+    Router::new().fallback(async move |request: Request| {
+        let Some(name) = request.headers().get(ROLE_HEADER) else {
+            return gateway.oneshot(request).await.into_response();
+        };
+        if let Err(error) = guard.check(request.headers(), request.extensions()) {
+            return if is_grpc(&request) { error.into_grpc() } else { error.into_response() };
+        }
+
+        match roles.iter().find(|(role, _)| name == role.name()) {
+            Some((_, routes)) => routes.clone().oneshot(request).await.into_response(),
+            None => Problem::new(StatusCode::NOT_FOUND, "unknown_node", "this process has no such role")
+                .into_response(),
+        }
+    })
+}
+
+/// All routes of a runner with its journals in streams.
 pub fn router(partitions: Partitions, probes: &Probes, process: Process, guard: &Guard) -> Router {
     let reports = http::nodes(probes.clone());
     let forwarded = Forwarded {

@@ -64,6 +64,11 @@ pub(super) fn file_error(path: &Path) -> impl FnOnce(io::Error) -> BackupError +
     |source| BackupError::File { path, source }
 }
 
+/// Whether a folder has a backup that was not interrupted.
+pub(in crate::verbs) fn is_complete(folder: &Path) -> bool {
+    folder.join(CONTENTS).exists()
+}
+
 pub(super) fn sync(directory: &Path) -> Result<(), BackupError> {
     File::open(directory).and_then(|directory| directory.sync_all()).map_err(file_error(directory))
 }

@@ -8,6 +8,8 @@ mod folder;
 pub(super) mod restore;
 mod streams;
 
+pub(super) use folder::is_complete;
+
 use super::installation::{self, NodeInfo, StoreInfo};
 use super::partition::gaps::Gap;
 use super::request::{self, RequestError};
@@ -20,9 +22,10 @@ use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::journal;
 use cloudlysis_io_nats::store::CopyError;
+use cloudlysis_process::settings::NodeKind;
 use folder::{Contents, FORMAT, Folder, STORES, STREAMS, SavedFile, SavedStore, SavedStream};
 use serde_json::json;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -114,7 +117,7 @@ impl BackupError {
 fn hint(error: &RequestError) -> &'static str {
     let is_unauthenticated = matches!(error, RequestError::Refused { status: 401, .. });
     if is_unauthenticated {
-        "; a backup needs the admin token, and addresses of nodes, not of a gateway"
+        "; a backup needs the admin token, and an address of `serve all` or those of the runners"
     } else {
         ""
     }
@@ -150,9 +153,8 @@ struct Source {
     has_journal_in_stream: bool,
 }
 
-/// Asks a node for its stores, and checks that they can be saved with the streams of `application`. A standby is left out.
-async fn inspect_node(node: NodeArguments, application: &str) -> Result<Vec<Source>, BackupError> {
-    let info = NodeInfo::of(&node).await.map_err(node_error(&node))?;
+/// The stores of a node, if they can be saved with the streams of `application`. A standby is left out.
+fn sources_of(node: &NodeArguments, info: &NodeInfo, application: &str) -> Result<Vec<Source>, BackupError> {
     if info.standby_of.is_some() {
         return Ok(Vec::new());
     }
@@ -165,6 +167,7 @@ async fn inspect_node(node: NodeArguments, application: &str) -> Result<Vec<Sour
     }
 
     match info.nodes.len() {
+        _ if info.has_all_roles() => {}
         1 if info.nodes.contains_key("sink") => {
             return Err(unsuitable("a sink needs no backup: it builds its views and tables again"));
         }
@@ -192,7 +195,12 @@ async fn inspect_node(node: NodeArguments, application: &str) -> Result<Vec<Sour
             has_journal_in_stream,
         })
     };
-    info.stores().into_iter().map(source).collect()
+    // Each process of `serve all` builds its other stores again.
+    info.stores()
+        .into_iter()
+        .filter(|(kind, _)| *kind == "runner" || !info.has_all_roles())
+        .map(source)
+        .collect()
 }
 
 /// The number of journals in streams. During a split, the stores could miss a tenant or have it twice.
@@ -268,21 +276,44 @@ async fn application_of_streams(broker: &JetStreamClient) -> Result<String, Back
     Ok(events.config["metadata"][APPLICATION_METADATA].as_str().unwrap_or_default().to_owned())
 }
 
-/// The stores of the named nodes. Beside the owner of a journal in a stream, a node may be silent: it is probably a lost standby.
+/// The stores of the named nodes and of their peers. Beside the owner of a journal in a stream, a node may be silent: it is probably a lost standby.
 async fn inspect_nodes(arguments: &BackupArguments, application: &str) -> Result<Vec<Source>, BackupError> {
     let mut sources: Vec<Source> = Vec::new();
     let mut silent = Vec::new();
-    for node in &arguments.nodes.nodes {
+    let mut nodes = VecDeque::from(arguments.nodes.nodes.clone());
+    let mut addresses = BTreeSet::from_iter(nodes.iter().map(|node| node.as_str().to_owned()));
+    let mut processes = BTreeSet::new();
+
+    while let Some(node) = nodes.pop_front() {
         let mut found: BTreeMap<String, Source> = BTreeMap::new();
-        for address in installation::each_address(node).await {
-            match inspect_node(arguments.nodes.at(&address), application).await {
-                // Aggregate nodes behind one host name have equal stores, and one is enough.
-                Ok(stores) => found.extend(stores.into_iter().map(|source| (source.folder.clone(), source))),
+        for address in installation::each_address(&node).await {
+            let at = arguments.nodes.at(&address).of_role(NodeKind::Runner);
+            let info = match NodeInfo::of(&at).await.map_err(node_error(&at)) {
                 Err(error @ BackupError::Node { source: RequestError::NoResponse { .. }, .. }) => {
-                    silent.push(error)
+                    silent.push(error);
+                    continue;
                 }
-                Err(error) => return Err(error),
+                info => info?,
+            };
+
+            // The peers name each other, perhaps by other addresses than the user.
+            let process = info.host.as_ref().map(|host| host.process.clone());
+            if info.has_all_roles() && !processes.insert(process) {
+                continue;
             }
+            nodes.extend(
+                info.peers
+                    .iter()
+                    .filter(|peer| addresses.insert((*peer).clone()))
+                    .map(|peer| peer.as_str().into()),
+            );
+
+            // Aggregate nodes behind one host name have equal stores, and one is enough.
+            found.extend(
+                sources_of(&at, &info, application)?
+                    .into_iter()
+                    .map(|source| (source.folder.clone(), source)),
+            );
         }
 
         if let Some(twice) = sources.iter().find(|source| found.contains_key(&source.folder)) {

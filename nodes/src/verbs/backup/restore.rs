@@ -3,17 +3,20 @@
 //! It checks all files and all targets before it changes anything, and it replaces nothing. A store gets its name only when it
 //! is complete. A complete stream is kept, and an unfinished one is restored again, so the verb can be repeated after a failure.
 
-use super::folder::{self, Contents, Folder, STORES, STREAMS, SavedStore};
+use super::folder::{self, Contents, Folder, STORES, STREAMS, SavedStore, SavedStream};
 use super::{BackupError, report};
-use crate::cli::RestoreArguments;
-use crate::verbs::{VerbError, installation, progress};
+use crate::cli::{BrokerAccess, RestoreArguments};
+use crate::verbs::{VerbError, embedded, installation, progress};
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::journal::position::is_local_row;
 use cloudlysis_core::runner::restore::convert_row;
 use cloudlysis_io_nats::store::{HeedStore, MapSize};
+use cloudlysis_nats_server::server::options::SyncPolicy;
+use cloudlysis_process::random::random_hex;
 use cloudlysis_serve::node_store;
 use std::fs::{self, File};
 use std::io::BufReader;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 /// The stores with these names, or all stores if there are no names.
@@ -66,9 +69,9 @@ pub(in crate::verbs) fn finish_store(partial: &Path, target: &Path) -> Result<()
 }
 
 pub(in crate::verbs) async fn run(arguments: RestoreArguments) -> Result<(), VerbError> {
-    let RestoreArguments { from, broker, replicas, data, stores, verify, access, json } = arguments;
+    let RestoreArguments { from, broker, replicas, data, built_in, stores, verify, access, json } = arguments;
     // `--verify` changes nothing, even if the environment names a broker.
-    let broker = if verify { None } else { broker };
+    let broker = if verify || built_in { None } else { broker };
     if broker.is_none() && data.is_none() && !verify {
         return Err(VerbError::Argument(
             "say what to restore: --broker for the streams, --data for the stores, or both".to_owned(),
@@ -87,7 +90,7 @@ pub(in crate::verbs) async fn run(arguments: RestoreArguments) -> Result<(), Ver
     }
 
     // Opening a file compares its checksum. So all files are checked before anything is changed.
-    let streams = if verify || broker.is_some() { &contents.streams[..] } else { &[] };
+    let streams = if verify || built_in || broker.is_some() { &contents.streams[..] } else { &[] };
     let open = |part, file| folder.open(part, file);
     let copies = stores.iter().map(|store| open(STORES, &store.file)).collect::<Result<Vec<_>, _>>()?;
     let archives = streams.iter().map(|stream| open(STREAMS, &stream.file)).collect::<Result<Vec<_>, _>>()?;
@@ -100,6 +103,9 @@ pub(in crate::verbs) async fn run(arguments: RestoreArguments) -> Result<(), Ver
         check_targets(data, &stores)?;
         warn_of_other_runners(&contents, &stores);
     }
+    if built_in && stores.iter().filter(|store| store.node == "runner").count() > 1 {
+        progress("the backup has several partitions, so start `serve all` with --set journal=stream");
+    }
 
     progress(
         "what was erased after this backup comes back: when the nodes run, use `cloudlysis erasure apply`, and repeat `tenant erase`",
@@ -107,6 +113,8 @@ pub(in crate::verbs) async fn run(arguments: RestoreArguments) -> Result<(), Ver
     if let Some(address) = broker {
         let broker = installation::connect(&address, &access).await?;
         super::streams::restore(&broker, streams, archives, replicas, json).await?;
+    } else if let Some(data) = data.as_ref().filter(|_| built_in) {
+        restore_built_in(data, streams, archives, json).await?;
     }
     match data {
         Some(data) => restore_stores(&stores, copies, &data, &contents.application, json),
@@ -115,6 +123,25 @@ pub(in crate::verbs) async fn run(arguments: RestoreArguments) -> Result<(), Ver
             Ok(())
         }
     }
+}
+
+/// Runs the built-in server of this data directory until it has the streams.
+async fn restore_built_in(
+    data: &Path,
+    streams: &[SavedStream],
+    archives: Vec<File>,
+    json: bool,
+) -> Result<(), VerbError> {
+    let token = random_hex();
+    let any_port = (Ipv4Addr::LOCALHOST, 0).into();
+    let server =
+        embedded::start_near(any_port, data.join(embedded::FOLDER), SyncPolicy::Always, Some(&token)).await?;
+
+    let address = format!("nats://{token}@{}", server.address).into();
+    let broker = installation::connect(&address, &BrokerAccess::default()).await?;
+    let restored = super::streams::restore(&broker, streams, archives, Some(1), json).await;
+    embedded::stop(server, Some(broker.connection())).await?;
+    Ok(restored?)
 }
 
 /// Checks that the folder of each store is missing or empty, also under the name that it has with a journal in a stream.

@@ -116,9 +116,9 @@ impl Broker {
         let (url, embedded) = match &arguments.broker {
             Some(url) => (url.clone(), None),
             None => {
-                let data = arguments.data.join("broker");
+                let data = arguments.data.join(embedded::FOLDER);
                 let running =
-                    embedded::start_near(arguments.broker_listen, data, arguments.broker_sync).await?;
+                    embedded::start_near(arguments.broker_listen, data, arguments.broker_sync, None).await?;
                 (Address::from(format!("nats://{}", running.address)), Some(running))
             }
         };
@@ -183,8 +183,12 @@ impl Nodes {
 
         let peers = [&aggregate, &projection].into_iter().filter_map(|node| node.peer.clone()).collect();
         let of_runner = Common { peers, ..common.with_settings(settings.runner.clone()) };
-        let local =
-            Local { commands: commands.clone(), queries: Some(queries.clone()), router: Router::new() };
+        let local = Local {
+            commands: commands.clone(),
+            queries: Some(queries.clone()),
+            router: Router::new(),
+            replicas: None,
+        };
         let runner = node::runner(&of_runner, stores.runner, Upstream::local(local))?;
 
         Ok(Self { all: [aggregate, projection, runner], commands, queries })
@@ -206,7 +210,14 @@ impl Nodes {
         let settings =
             json!({ "broker": broker.url.to_string(), "data": arguments.data.display().to_string() });
         let host = Host::new(gateway, Some(&arguments.data));
-        info::of(app, &self.all, &arguments.application, settings, host, Some(broker.client.names()))
+        info::of(
+            app,
+            &self.all.each_ref(),
+            &arguments.application,
+            settings,
+            host,
+            Some(broker.client.names()),
+        )
     }
 
     pub(super) fn probes(
@@ -235,7 +246,12 @@ impl Nodes {
             router = router.merge(node.services.clone());
         }
 
-        let local = Local { commands: self.commands.clone(), queries: Some(self.queries.clone()), router };
+        let local = Local {
+            commands: self.commands.clone(),
+            queries: Some(self.queries.clone()),
+            router,
+            replicas: None,
+        };
         Upstreams::local(Upstream::local(local))
     }
 

@@ -7,11 +7,14 @@ use crate::verbs::output::{days, size};
 use cloudlysis_core::wire::jetstream::Compression;
 use cloudlysis_io_nats::streams::{COMPRESSION_RISK, may_compress};
 use cloudlysis_process::growth::days_until_stream_is_full;
-use cloudlysis_process::telemetry::exposition;
 use serde::Serialize;
 use std::fmt;
 
 const WARNING_DAYS: f64 = 30.0;
+/// What a subject costs each NATS server, for as long as it has a message.
+const SUBJECT_BYTES: u64 = 400;
+/// From here on, they need a gigabyte.
+const WARNING_SUBJECTS: u64 = 2_500_000;
 
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub(super) struct Capacity {
@@ -39,13 +42,14 @@ fn streams(facts: &Facts) -> impl Iterator<Item = &Stream> {
 
 /// Nodes of earlier releases have no estimate, and are left out.
 fn of_stores(node: &Node) -> Vec<Capacity> {
-    let metrics = exposition::all(&node.metrics);
     let of_store = |(kind, store): (&str, &StoreInfo)| {
         let partition =
             (node.info.has_journal_in_stream() && store.partition > 0).then(|| store.partition.to_string());
         let gauge = |name: &str| {
-            let of_kind =
-                metrics.iter().filter(|series| series.labels.get("node").is_some_and(|node| node == kind));
+            let of_kind = node
+                .gauges
+                .iter()
+                .filter(|series| series.labels.get("node").is_some_and(|node| node == kind));
             let mut all = of_kind.filter(|series| series.labels.get("partition") == partition.as_ref());
             all.find(|series| series.name == name).map(|series| series.value)
         };
@@ -71,7 +75,7 @@ fn of_stream(Stream { name, state, .. }: &Stream) -> Option<Capacity> {
     })
 }
 
-/// Warns about what is full soon, and about streams whose compression should be changed.
+/// Warns about what is full soon, and about streams that have many subjects or whose compression should be changed.
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let warning = |check, subject, problem, advice| Finding {
         severity: Severity::Warning,
@@ -91,6 +95,15 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
 
     for Stream { name, state, .. } in streams(facts) {
         let StreamState::Found(info) = state else { continue };
+        let subjects = info.state.num_subjects;
+        if subjects >= WARNING_SUBJECTS {
+            let memory = size(subjects * SUBJECT_BYTES);
+            let problem =
+                format!("its {subjects} subjects need about {memory} of memory on each NATS server");
+            let advice = "Give the servers twice that. See docs/operations/sizing.md.".to_owned();
+            findings.push(warning("subjects", format!("stream {name}"), problem, advice));
+        }
+
         let (problem, flag) = match (info.config.compression, may_compress(info.config.num_replicas.into())) {
             (Compression::None, true) => {
                 ("it is not compressed, and needs about five times the disk space", "--compress")

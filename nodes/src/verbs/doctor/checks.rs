@@ -13,7 +13,6 @@ use cloudlysis_core::{CollectTree, Wall};
 use cloudlysis_io_nats::links::Receivers;
 use cloudlysis_process::host::{Disk, Expiry};
 use cloudlysis_process::status::is_halt_reason;
-use cloudlysis_process::telemetry::exposition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
@@ -194,8 +193,9 @@ fn links(facts: &Facts, out: &mut Findings) {
 }
 
 fn streams(facts: &Facts, out: &mut Findings) {
-    // Only `dev` has several nodes in one process. It needs no replicas.
-    let is_dev = facts.nodes.iter().any(|node| node.info.nodes.len() > 1);
+    // `dev`, and `serve all` on one machine, need no replicas.
+    let is_one_machine =
+        facts.nodes.iter().any(|node| node.info.nodes.len() > 1 && !node.info.has_journal_in_stream());
     let mut single = Vec::new();
     for Stream { kind, name, state } in facts.broker.iter().flat_map(|broker| &broker.streams) {
         let subject = &format!("stream {name}");
@@ -203,7 +203,7 @@ fn streams(facts: &Facts, out: &mut Findings) {
             StreamState::Found(info) => {
                 stream_configuration(facts, *kind, info, subject, out);
                 stream_replicas(info, subject, out);
-                if info.config.num_replicas < 3 && !is_dev {
+                if info.config.num_replicas < 3 && !is_one_machine {
                     single.push(kind.name());
                 }
             }
@@ -476,11 +476,10 @@ fn consumers(facts: &Facts, out: &mut Findings) {
 
 /// Reports the gauges of [`GAUGES`] that are above their limits.
 fn backlog(facts: &Facts, out: &mut Findings) {
-    let metrics: Vec<_> = facts.nodes.iter().map(|node| (node, exposition::all(&node.metrics))).collect();
     for (gauge, limit, problem, advice) in GAUGES {
-        for (node, metrics) in &metrics {
+        for node in &facts.nodes {
             let mut highest = BTreeMap::<Option<&String>, f64>::new();
-            for series in metrics.iter().filter(|series| series.name == gauge && series.value > limit) {
+            for series in node.gauges.iter().filter(|series| series.name == gauge && series.value > limit) {
                 let value = highest.entry(series.labels.get("partition")).or_default();
                 *value = value.max(series.value);
             }

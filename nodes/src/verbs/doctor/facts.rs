@@ -6,6 +6,8 @@ use crate::verbs::partition::Listed;
 use crate::verbs::partition::gaps::Gap;
 use crate::verbs::request::{self, RequestError};
 use crate::verbs::{VerbError, exit};
+use cloudlysis_backends::admin::nodes::{NodeStatus, Nodes};
+use cloudlysis_backends::admin::verbs::Operation;
 use cloudlysis_core::placement::Placement;
 use cloudlysis_core::wire::jetstream::{ConsumerInfo, StreamInfo, err_code};
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
@@ -15,7 +17,9 @@ use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient};
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::links::{self, Receivers};
 use cloudlysis_io_nats::placement::Bucket;
+use cloudlysis_process::settings::NodeKind;
 use cloudlysis_process::stream_usage::has_leader;
+use cloudlysis_process::telemetry::exposition::{self, Series};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use serde::Deserialize;
@@ -55,14 +59,14 @@ pub(super) struct Node {
     pub(super) at: Option<NodeArguments>,
     pub(super) info: NodeInfo,
     pub(super) readiness: Readiness,
-    pub(super) metrics: String,
+    pub(super) gauges: Vec<Series>,
     pub(super) clock: Option<ClockOffset>,
 }
 
 impl Node {
     /// The name of the node, with the partition of one of its stores if it has several.
     pub(super) fn subject_of(&self, store: &StoreInfo) -> String {
-        let has_several = self.info.has_journal_in_stream() && self.info.stores().len() > 1;
+        let has_several = self.info.stores().iter().filter(|(kind, _)| *kind == "runner").count() > 1;
         if has_several {
             format!("partition {} of {}", store.partition, self.name)
         } else {
@@ -124,6 +128,16 @@ fn offset(asked_at: Wall, time: &str) -> Option<ClockOffset> {
     Some(ClockOffset { at_least: ahead_of(now())?, at_most: ahead_of(asked_at)? })
 }
 
+/// The gateway of `serve all` refuses the admin token if it has access rules. Its roles accept it, and say the same.
+async fn examine_process(at: &NodeArguments) -> Result<Node, RequestError> {
+    match examine_node(at).await {
+        Err(denied) if denied.exit_code() == exit::DENIED => {
+            examine_node(&at.clone().of_role(NodeKind::Runner)).await.or(Err(denied))
+        }
+        result => result,
+    }
+}
+
 /// Asks a node for its description, its readiness and its metrics.
 async fn examine_node(at: &NodeArguments) -> Result<Node, RequestError> {
     let asked_at = now();
@@ -133,6 +147,7 @@ async fn examine_node(at: &NodeArguments) -> Result<Node, RequestError> {
     let readiness = Readiness::deserialize(ready.body).map_err(RequestError::Unreadable)?;
 
     let role = match &Vec::from_iter(&info.nodes)[..] {
+        _ if info.has_all_roles() => "process",
         [] if info.starting => "node",
         [] if info.standby_of.is_some() => "standby",
         [] => "gateway",
@@ -155,7 +170,7 @@ async fn examine_node(at: &NodeArguments) -> Result<Node, RequestError> {
         at: Some(at.clone()),
         info,
         readiness,
-        metrics: String::from_utf8_lossy(&metrics).into_owned(),
+        gauges: exposition::all(&String::from_utf8_lossy(&metrics)),
         clock,
     })
 }
@@ -192,6 +207,28 @@ impl Facts {
             .any(|other| other.process == host.process)
     }
 
+    /// Adds the peers of the processes of `serve all`. Their gateways report on them, so no token goes to another address.
+    async fn add_peers(&mut self) -> Result<(), RequestError> {
+        let with_peers = self.nodes.iter().filter(|node| node.info.has_all_roles());
+        let Some(at) = with_peers.filter_map(|node| node.at.clone()).next() else { return Ok(()) };
+
+        let Nodes { nodes } = request::call(&at, Operation::NodeList, &[], &()).await?.read()?;
+        for NodeStatus { name, reasons, warnings, catching_up, info, gauges, .. } in nodes {
+            let Ok(info) = NodeInfo::deserialize(info) else {
+                self.silent.push((name, reasons.join("; ")));
+                continue;
+            };
+
+            let readiness = Readiness { reasons, warnings, catching_up };
+            let node =
+                Node { name: format!("process at {name}"), at: None, info, readiness, gauges, clock: None };
+            if !self.has_process_of(&node) {
+                self.nodes.push(node);
+            }
+        }
+        Ok(())
+    }
+
     /// Examines these nodes, and adds each one to `nodes` or to `silent`.
     async fn ask(&mut self, named: Vec<NodeArguments>) -> Result<(), RequestError> {
         let mut nodes = Vec::new();
@@ -201,7 +238,7 @@ impl Facts {
         }
 
         let ask = async |at: NodeArguments| {
-            (tokio::time::timeout(NODE_WITHIN, examine_node(&at)).await, at.node.to_string())
+            (tokio::time::timeout(NODE_WITHIN, examine_process(&at)).await, at.node.to_string())
         };
         let mut responses = stream::iter(nodes).map(ask).buffered(NODES_AT_ONCE);
         while let Some((response, address)) = responses.next().await {
@@ -321,6 +358,7 @@ pub(super) async fn collect(arguments: &DoctorArguments) -> Result<Facts, VerbEr
     let default = [Address::from(DEFAULT_NODE)];
     let named = if arguments.nodes.nodes.is_empty() { &default[..] } else { &arguments.nodes.nodes };
     facts.ask(named.iter().map(|node| arguments.nodes.at(node)).collect()).await?;
+    facts.add_peers().await?;
 
     let mut behind = addresses_behind_gateways(&facts.nodes);
     let has_gateway = !behind.is_empty();

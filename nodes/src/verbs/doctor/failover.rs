@@ -63,7 +63,7 @@ fn different_manifests(facts: &Facts) -> Option<Finding> {
     let fingerprints =
         |node: &Node| Vec::from_iter(node.info.runner_manifests().into_iter().map(str::to_owned));
     let problem = format!("they have different manifests: {}", disagreement(facts, fingerprints)?);
-    let advice = "Give all the same folder, and run `cloudlysis node reload` at each that owns a partition.";
+    let advice = "Give all the same folder. Restart `serve all`, or run `cloudlysis node reload` at each runner that owns a partition.";
     Some(finding(Severity::Warning, "runners", &problem, advice))
 }
 

@@ -3,7 +3,6 @@
 use super::facts::{Facts, Node};
 use super::{Finding, Severity};
 use cloudlysis_core::saga::queries::WaitCause;
-use cloudlysis_process::telemetry::exposition;
 use std::collections::BTreeMap;
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
@@ -38,11 +37,11 @@ const fn severity(cause: WaitCause) -> Option<Severity> {
 fn of_node(node: &Node) -> Vec<Finding> {
     // The partitions of a runner are added up.
     let mut counts = BTreeMap::<(WaitCause, String), u64>::new();
-    for mut series in exposition::all(&node.metrics) {
+    for series in &node.gauges {
         if series.name == "saga_waiting_instances"
             && series.value > 0.0
             && let Some(cause) = series.labels.get("cause").and_then(|name| WaitCause::parse(name))
-            && let Some(saga) = series.labels.remove("saga")
+            && let Some(saga) = series.labels.get("saga").cloned()
         {
             *counts.entry((cause, saga)).or_default() += series.value as u64;
         }

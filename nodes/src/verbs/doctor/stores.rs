@@ -11,6 +11,7 @@ use crate::verbs::exit;
 use crate::verbs::request::{self, RequestError};
 use cloudlysis_backends::admin::messages::process::{CheckPage, CheckQuery, DamagedRow};
 use cloudlysis_backends::admin::verbs::Operation;
+use cloudlysis_process::settings::NodeKind;
 use reqwest::RequestBuilder;
 use std::time::Duration;
 
@@ -31,11 +32,13 @@ pub(super) async fn check(nodes: &[Node]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for node in nodes {
         let Some(at) = &node.at else { continue };
-        for (kind, store) in node.info.stores().into_iter().rev().filter(|(kind, _)| *kind != "aggregate") {
+        for (kind, store) in node.info.stores().into_iter().rev() {
+            let checked = [NodeKind::Runner, NodeKind::Projection, NodeKind::Sink];
+            let Some(role) = checked.into_iter().find(|role| role.name() == kind) else { continue };
+
             let target = store.folder.clone().filter(|_| node.info.has_journal_in_stream());
-            findings.extend(
-                check_store(&node.subject_of(store), &NodeArguments { target, ..at.clone() }, kind).await,
-            );
+            let at = NodeArguments { target, ..at.clone() }.of_role(role);
+            findings.extend(check_store(&node.subject_of(store), &at, kind).await);
         }
     }
     findings

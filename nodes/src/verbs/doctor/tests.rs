@@ -5,6 +5,7 @@ use super::{capacity, checks, manifests};
 use cloudlysis_core::Wall;
 use cloudlysis_core::wire::jetstream::StreamInfo;
 use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_process::telemetry::exposition;
 use serde_json::{Value, json};
 
 fn node(name: &str, nodes: &Value, placement: Option<&str>) -> Node {
@@ -54,8 +55,8 @@ fn errors_come_first_and_causes_before_their_consequences() {
         nodes[0].info.version = "2".to_owned();
         nodes[0].readiness.reasons = vec!["no node responds".to_owned()];
         nodes[1].clock = Some(ClockOffset { at_least: 3_005, at_most: 3_010 });
-        nodes[1].metrics =
-            "cloudlysis_view_lag_seconds{view=\"a b\"} 61.2\ncloudlysis_deadletter_keys_x 9".to_owned();
+        nodes[1].gauges =
+            exposition::all("cloudlysis_view_lag_seconds{view=\"a b\"} 61.2\ncloudlysis_deadletter_keys_x 9");
         nodes[2].readiness.reasons = vec!["local store: the disk is full".to_owned()];
         let host = nodes[2].info.host.as_mut().expect("a host");
         host.disk.as_mut().expect("a disk").free_bytes = 0;
@@ -114,7 +115,7 @@ fn a_store_that_is_full_within_a_month_is_a_warning() {
             let gauges = [("map_used_bytes", 100), ("days_until_full", days)];
             let lines =
                 gauges.map(|(name, value)| format!("cloudlysis_storage_{name}{{node=\"runner\"}} {value}"));
-            nodes[2].metrics = lines.join("\n");
+            nodes[2].gauges = exposition::all(&lines.join("\n"));
         })
     };
     assert_eq!(with_days(30), [""; 0]);

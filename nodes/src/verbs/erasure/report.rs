@@ -3,7 +3,7 @@
 //! A place that could not be checked does not count as clean.
 
 use crate::cli::NodeArguments;
-use crate::verbs::request::{RequestError, call};
+use crate::verbs::request::{RequestError, call, on_each_node};
 use crate::verbs::{VerbError, output, print};
 use cloudlysis_backends::admin::messages::erasures::{
     AFTER_EVENTS, Erasure, ErasureProgress, ErasureRemains, HoldingInstance, Place, VersionRemains,
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 /// The places that no node can check.
 const UNCHECKED: [&str; 14] = [
     "ids, and the views, tables, sagas and aggregates that have copied it under another id: `cloudlysis simulate` finds those of personal fields",
-    "the views in other replicas and in sinks, if they have lag, dead letters or versions that do not serve: `cloudlysis view ls` at each one",
+    "the views in sinks, and in replicas that the gateway does not know, if they have lag, dead letters or versions that do not serve: `cloudlysis view ls` at each one",
     "tables and mirrors that only an earlier release has written",
     "signals, effects and results in the workflow streams, and in runners with `--mode effect`, until they expire",
     "parked effects of removed sagas that an earlier release had started: `cloudlysis effect ls --stage parked`",
@@ -57,9 +57,17 @@ async fn remains_in_views(
     node: &NodeArguments,
     aggregate: [&str; 2],
 ) -> Result<Option<Vec<VersionRemains>>, RequestError> {
-    let response =
-        call(node, Operation::ViewRemains, &aggregate, &()).await.and_then(|response| response.read());
-    Ok(if_served(response)?.map(|ViewRemains { versions }| versions))
+    let of_replica =
+        async |node: &NodeArguments| call(node, Operation::ViewRemains, &aggregate, &()).await?.read();
+    let Some(replicas) = if_served(on_each_node(node, of_replica).await)? else { return Ok(None) };
+
+    let mut all = Vec::new();
+    for version in replicas.into_iter().flat_map(|ViewRemains { versions }| versions) {
+        if !all.contains(&version) {
+            all.push(version);
+        }
+    }
+    Ok(Some(all))
 }
 
 pub(super) struct Report {

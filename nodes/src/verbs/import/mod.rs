@@ -20,7 +20,9 @@ use cloudlysis_core::source::suggest::proposal;
 use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
 use cloudlysis_core::wire::id::EntityId;
 use cloudlysis_gateway::openapi::IMPORT_ATTEMPTS;
-use cloudlysis_import::{Command, DateOrder, DecimalMark, FileError, Format, Import, Options, Row, Schema};
+use cloudlysis_import::{
+    Command, DateOrder, DecimalMark, FileError, Format, Import, Options, Origin, Row, Schema,
+};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use report::Report;
@@ -63,6 +65,12 @@ notation of that import with --decimal-mark or --date-order, or remove the row; 
 and then import the file"
     )]
     EarlierRelease,
+    #[error(
+        "{}: an earlier release has made it from another file of rejected rows, so its keys do not name the originals: add \
+--trust-corrections, and import neither the original nor another file of its rejected rows",
+        .0.display()
+    )]
+    NoOriginals(PathBuf),
     #[error("the import was interrupted; the same command continues it")]
     Interrupted,
     #[error("{rejected} of {rows} rows are rejected{hint}")]
@@ -72,7 +80,9 @@ and then import the file"
 impl ImportError {
     pub(super) const fn exit_code(&self) -> u8 {
         match self {
-            Self::File { .. } | Self::NotAFile(_) | Self::RejectsExist(_) => exit::INVALID,
+            Self::File { .. } | Self::NotAFile(_) | Self::RejectsExist(_) | Self::NoOriginals(_) => {
+                exit::INVALID
+            }
             Self::Rejects { .. } | Self::Schema(_) | Self::OtherReading { .. } | Self::EarlierRelease => {
                 exit::FAILED
             }
@@ -100,6 +110,25 @@ impl<'a> Source<'a> {
             File::open(path).map_err(FileError::from).and_then(|file| Import::open(file, schema, options));
         let import = import.map_err(|source| ImportError::File { file: path.to_owned(), source })?;
         Ok(Self { path, import })
+    }
+
+    /// Refuses rejected rows that could be carried out beside their originals.
+    fn check_origin(&self, description: &Value, options: &Options) -> Result<(), ImportError> {
+        let origin = self.import.origin();
+        if origin != Origin::User && description["info"][IMPORT_ATTEMPTS] != true {
+            return Err(ImportError::EarlierRelease);
+        }
+        if origin != Origin::EarlierRejects || options.trusts_corrections {
+            return Ok(());
+        }
+
+        if self.path.to_string_lossy().contains(".rejected.rejected") {
+            return Err(ImportError::NoOriginals(self.path.to_owned()));
+        }
+        progress(
+            "an earlier release has written this file, so a string that a spreadsheet has changed counts as a correction",
+        );
+        Ok(())
     }
 
     /// The next row. It is rejected already if the gateway would not take its id or its size.
@@ -132,9 +161,7 @@ pub(super) async fn run(arguments: CommandArguments) -> Result<(), VerbError> {
     let description = description(&node).await?;
     let schema = schema(&description, &aggregate, &command)?;
     let mut source = Source::open(path, &schema, &options)?;
-    if source.import.has_attempts() && description["info"][IMPORT_ATTEMPTS] != true {
-        return Err(ImportError::EarlierRelease.into());
-    }
+    source.check_origin(&description, &options)?;
 
     let mut report = Report::begin(&source.import, path, &arguments)?;
     source.import.notes().iter().for_each(|note| progress(note));
@@ -172,6 +199,7 @@ fn options(arguments: &ImportArguments, path: &Path, command: &str, import_id: O
         }),
         time_zone: arguments.time_zone.clone(),
         is_as_written: arguments.as_written,
+        trusts_corrections: arguments.trust_corrections,
         check_numbers: |json| exact::check_json("value", json).map_err(|error| error.to_string()),
     }
 }

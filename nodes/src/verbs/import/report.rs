@@ -10,6 +10,7 @@ use crate::verbs::{print, progress};
 use cloudlysis_import::{Import, MAY_BE_SENT, Rejects, Row};
 use serde::Serialize;
 use serde_json::json;
+use sha2::{Digest, Sha256};
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, IsTerminal as _, Read as _, Seek as _, Write as _};
@@ -195,13 +196,29 @@ impl RejectsFile {
         self.pending.write_all(self.form.row(row, reason).as_bytes()).map_err(failed(&self.path))
     }
 
-    /// Returns the path, if there are rows. Otherwise it removes the file of an earlier run, whose rows are now accepted.
+    /// Whether the file has these rows already.
+    fn is_saved(&self) -> io::Result<bool> {
+        let digest = |mut file: &File| {
+            let mut hasher = Sha256::new();
+            io::copy(&mut file, &mut hasher).map(|_| hasher.finalize())
+        };
+        Ok(digest(self.pending.get_ref())? == digest(&File::open(&self.path)?)?)
+    }
+
+    /// Returns the path, if there are rows. It puts the file of an earlier run aside.
     fn save(mut self, rows: u64) -> Result<Option<PathBuf>, ImportError> {
+        self.pending.rewind().map_err(failed(&self.path))?;
+        if self.path.exists() && !self.is_saved().map_err(failed(&self.path))? {
+            // It may have corrections that are not imported yet.
+            let previous = self.path.with_added_extension("previous");
+            fs::rename(&self.path, &previous).map_err(failed(&self.path))?;
+            progress(&format!(
+                "{} is outdated, and is now called {}",
+                self.path.display(),
+                previous.display()
+            ));
+        }
         if rows == 0 {
-            if self.path.exists() {
-                fs::remove_file(&self.path).map_err(failed(&self.path))?;
-                progress(&format!("{} is outdated, and was removed", self.path.display()));
-            }
             return Ok(None);
         }
 

@@ -2,6 +2,8 @@
 //!
 //! They are those of its folder. If the folder has an error, they are its last valid ones, so that a failed deployment does not
 //! prevent a takeover. The folder is read regularly, because a standby gets no reloads.
+//!
+//! In `serve all`, they are those of the start. Newer sagas could send commands that the aggregates of the process do not know.
 
 use super::secrets;
 use crate::cli::NodeFlags;
@@ -23,19 +25,29 @@ pub(super) struct Manifests<'f> {
     flags: &'f NodeFlags,
     settings: Settings,
     last_valid: RefCell<Arc<App>>,
+    can_change: bool,
     /// Reports the state of the folder.
     partitions: Partitions,
 }
 
 impl<'f> Manifests<'f> {
-    pub(super) fn new(
+    pub(super) fn of_folder(
         flags: &'f NodeFlags,
         settings: Settings,
         app: Arc<App>,
         partitions: Partitions,
     ) -> Self {
         partitions.set_folder(Folder { fingerprint: app.fingerprint.clone(), has_error: false });
-        Self { flags, settings, last_valid: app.into(), partitions }
+        Self { flags, settings, last_valid: app.into(), can_change: true, partitions }
+    }
+
+    /// The same, without reading the folder again.
+    pub(super) fn fixed(self) -> Self {
+        Self { can_change: false, ..self }
+    }
+
+    pub(super) const fn can_change(&self) -> bool {
+        self.can_change
     }
 
     pub(super) fn last_valid(&self) -> Arc<App> {
@@ -51,6 +63,10 @@ impl<'f> Manifests<'f> {
 
     /// Reads the folder, and returns its last valid manifests.
     pub(super) async fn read(&self) -> Arc<App> {
+        if !self.can_change {
+            return self.last_valid();
+        }
+
         let path = self.flags.application.app_dir.clone();
         let Ok(files) = task::blocking(move || application::read_manifests(&path)).await else {
             return self.last_valid();

@@ -1,5 +1,6 @@
-//! `cloudlysis serve`: runs one node.
+//! `cloudlysis serve`: runs one node, or all of them in one process.
 
+mod all;
 mod attach;
 mod manifests;
 mod mirror;
@@ -49,6 +50,10 @@ const STREAMS_WITHIN: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(serve: Serve) -> Result<(), VerbError> {
     match serve {
+        Serve::All(flags) => match load_settings(NodeKind::All, &flags)? {
+            Some(settings) => all::serve(settings, flags.node()).await,
+            None => Ok(()),
+        },
         Serve::Gateway(flags) => match load_settings(NodeKind::Gateway, &flags)? {
             Some(settings) => gateway::serve(&settings, &load_application(&flags.node)?, &flags.node).await,
             None => Ok(()),
@@ -70,8 +75,8 @@ pub(super) async fn run(serve: Serve) -> Result<(), VerbError> {
                 node::check_secrets(&app, &secrets(&settings))?;
                 check_tenants_of_schedules(&app, &settings)?;
                 let gateway = gateway::of_runner(&settings)?;
-                if let Some(journal) = settings.journal_in_stream() {
-                    return runners::serve(settings, flags.node(), journal, gateway).await;
+                if settings.journal_in_stream().is_some() {
+                    return runners::serve(settings, flags.node(), gateway).await;
                 }
 
                 let start = |common: &Common, store| node::runner(common, store, gateway);
@@ -291,7 +296,7 @@ async fn read_tenants(
         NodeKind::Projection | NodeKind::Sink | NodeKind::Runner => {
             PartitionTenants::find(settings, broker, has_every_tenant).await?
         }
-        NodeKind::Aggregate | NodeKind::Gateway => PartitionTenants::all(),
+        NodeKind::Aggregate | NodeKind::Gateway | NodeKind::All => PartitionTenants::all(),
     };
     Ok(placed)
 }
@@ -301,6 +306,7 @@ const fn streams_written_by(node: NodeKind) -> &'static [PlatformStream] {
     match node {
         NodeKind::Aggregate => &[PlatformStream::AggregateEvents],
         NodeKind::Runner => &[PlatformStream::WorkflowCommands, PlatformStream::WorkflowEvents],
+        NodeKind::All => &PlatformStream::ALL,
         NodeKind::Projection | NodeKind::Sink | NodeKind::Gateway => &[],
     }
 }

@@ -3,7 +3,7 @@
 use super::{bind, connect, manifest_reader, secrets};
 use crate::cli::NodeFlags;
 use crate::verbs::validate::contents;
-use crate::verbs::{VerbError, info, print};
+use crate::verbs::{VerbError, gateway, info, print};
 use axum::Router;
 use cloudlysis_backends::admin;
 use cloudlysis_backends::admin::reload::Reloaders;
@@ -31,6 +31,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+#[derive(Clone)]
 pub(super) struct Process<'f> {
     pub(super) settings: Settings,
     pub(super) flags: &'f NodeFlags,
@@ -40,7 +41,7 @@ pub(super) struct Process<'f> {
     pub(super) address: SocketAddr,
     access: ListenerAccess,
     tls: Option<ServerTls>,
-    socket: Socket,
+    socket: Arc<Socket>,
 }
 
 /// A node that serves requests.
@@ -58,19 +59,28 @@ impl<'f> Process<'f> {
     ) -> Result<(Self, Signals), VerbError> {
         warn_if_adopting(&settings);
         let metrics = telemetry::metrics(crate::cli::COMMIT)?;
-        let guard =
-            Guard::new(settings.admin_token()?.as_ref()).with_clients(settings.list(Key::TlsClientNames));
+        let guard = Guard::new(settings.admin_token()?.as_ref());
 
-        // Without the flag, other machines need credentials; `ListenerAccess` has `None` for that.
-        let unauthenticated = settings.is_on(Key::AllowUnauthenticated).then_some(true);
-        let access = ListenerAccess { unauthenticated, admin: Some(guard.clone()) };
+        let (guard, access) = if settings.node() == NodeKind::All {
+            (guard.clone(), gateway::listener_access(&settings, Some(guard)))
+        } else {
+            let guard = guard.with_clients(settings.list(Key::TlsClientNames));
+            // Without the flag, other machines need credentials; `ListenerAccess` has `None` for that.
+            let unauthenticated = settings.is_on(Key::AllowUnauthenticated).then_some(true);
+            (guard.clone(), ListenerAccess { unauthenticated, admin: Some(guard) })
+        };
         let tls = tls::server(&settings)?;
         let (listener, address) = bind(&settings, &access).await?;
-        let socket = Socket::new(listener)?;
+        let socket = Arc::new(Socket::new(listener)?);
 
         let broker = JetStreamClient::new(connect(&settings).await?);
         let signals = Signals::listen().map_err(|source| VerbError::System { what: "signals", source })?;
         Ok((Self { settings, flags, metrics, broker, guard, address, access, tls, socket }, signals))
+    }
+
+    /// The same process, as one of its roles sees it.
+    pub(super) fn with_settings(&self, settings: Settings) -> Self {
+        Self { settings, ..self.clone() }
     }
 
     /// Answers the probes while the node waits for the broker.
@@ -90,14 +100,18 @@ impl<'f> Process<'f> {
         Ok(server::serve(self.socket.listener()?, self.tls.clone(), routes, stopping))
     }
 
-    pub(super) fn announce(&self, app: &App) {
-        let url = format!("{}://{}", tls::scheme(self.tls.as_ref()), self.address);
-        let name = self.settings.node().name();
-        print(&format!("cloudlysis {} {name}   {url}   {}", env!("CARGO_PKG_VERSION"), contents(app)));
+    pub(super) fn url(&self) -> String {
+        format!("{}://{}", tls::scheme(self.tls.as_ref()), self.address)
     }
 
-    pub(super) fn host(&self, directory: &Path) -> Host {
-        Host::new(&self.settings, Some(directory))
+    pub(super) fn announce(&self, app: &App) {
+        let name = self.settings.node().name();
+        print(&format!(
+            "cloudlysis {} {name}   {}   {}",
+            env!("CARGO_PKG_VERSION"),
+            self.url(),
+            contents(app)
+        ));
     }
 
     pub(super) fn common(&self, app: &Arc<App>, placed: PartitionTenants, erased: Erased) -> Common {
@@ -122,33 +136,44 @@ impl<'f> Process<'f> {
         store: HeedStore,
         start: impl FnOnce(&Common, HeedStore) -> Result<Node, ServeError>,
     ) -> Result<Running, VerbError> {
-        let host = self.host(store.directory());
-        let backup = admin::http::backup(store.snapshots(), store.directory().to_owned());
+        let backup = backup_routes(&store);
+        let directory = store.directory().to_owned();
         let node = start(common, store)?;
 
         let (stop, stopping) = watch::channel(false);
-        let parts = probes::Parts {
-            broker: Some(self.broker.connection().clone()),
-            partitions: vec![(node.name, node.status.clone())],
-            draining: stopping.clone(),
-            metrics: self.metrics.clone(),
-            info: info::of(
-                &common.app,
-                std::slice::from_ref(&node),
-                &self.flags.application,
-                self.settings.to_json(),
-                host,
-                Some(self.broker.names()),
-            ),
-        };
+        let parts = self.parts_of_probes(&common.app, &[&node], &directory, stopping.clone());
         let findings = Arc::clone(&node.findings);
         let probes =
             Probes::new(parts).with_findings(move || findings()).start_sampling(&self.settings.store_name());
 
-        let admin = node::admin_router(common, &[&node], &probes, stopping.clone()).merge(backup);
-        let routes = self.guard.around(admin).merge(self.protect(node.services.clone()));
-        let routes = routes.merge(probes.router()).merge(introspection::router(&probes, node.grpc_services));
+        let routes = self.routes_of(common, &node, &probes, backup);
         Ok(Running { node, stop, server: self.serve(routes, stopping)? })
+    }
+
+    /// What the probes say about these nodes. `directory` is on the disk of their stores.
+    pub(super) fn parts_of_probes(
+        &self,
+        app: &App,
+        nodes: &[&Node],
+        directory: &Path,
+        draining: watch::Receiver<bool>,
+    ) -> probes::Parts {
+        let Self { settings, flags, broker, metrics, .. } = self;
+        let host = Host::new(settings, Some(directory));
+        probes::Parts {
+            broker: Some(broker.connection().clone()),
+            partitions: nodes.iter().map(|node| (node.name, node.status.clone())).collect(),
+            draining,
+            metrics: metrics.clone(),
+            info: info::of(app, nodes, &flags.application, settings.to_json(), host, Some(broker.names())),
+        }
+    }
+
+    /// All routes of a node with a local journal.
+    pub(super) fn routes_of(&self, common: &Common, node: &Node, probes: &Probes, backup: Router) -> Router {
+        let admin = node::admin_router(common, &[node], probes, probes.draining()).merge(backup);
+        let routes = self.guard.around(admin).merge(self.protect(node.services.clone()));
+        routes.merge(probes.router()).merge(introspection::router(probes, node.grpc_services))
     }
 
     /// The services of a node for gateways need credentials, except for programs on the same machine.
@@ -178,9 +203,12 @@ impl Running {
     }
 }
 
+pub(super) fn backup_routes(store: &HeedStore) -> Router {
+    admin::http::backup(store.snapshots(), store.directory().to_owned())
+}
+
 fn warn_if_adopting(settings: &Settings) {
-    let has_consumers = matches!(settings.node(), NodeKind::Projection | NodeKind::Sink | NodeKind::Runner);
-    if has_consumers && settings.is_on(Key::Adopt) {
+    if Key::Adopt.is_of(settings.node()) && settings.is_on(Key::Adopt) {
         tracing::warn!(
             "`adopt` is set: this node takes over the consumers of other data directories; remove the setting after this \
              start, so that no consumer is taken over by mistake"

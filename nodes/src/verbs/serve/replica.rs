@@ -10,12 +10,12 @@
 //! A takeover is like a start: it reads the manifests and the placement again.
 
 use super::attach::{self, Attachment};
+use super::process::backup_routes;
 use super::read_tenants;
 use super::runners::Runner;
 use super::splitting::Splitting;
 use crate::verbs::VerbError;
 use axum::Router;
-use cloudlysis_backends::admin;
 use cloudlysis_backends::runner::Watcher;
 use cloudlysis_core::drain::Report;
 use cloudlysis_core::erasure::Erased;
@@ -120,7 +120,7 @@ impl<'r> Partition<'r> {
 
     /// Runs the node until the process drains, or this runner is no longer the owner.
     async fn own(&self, claimed: Claimed) -> Result<AfterOwning, VerbError> {
-        let Runner { process, stop, gateway, partitions, reloaders, .. } = self.runner;
+        let Runner { process, stop, commands, partitions, reloaders, .. } = self.runner;
         let Claimed { store, ownership, handback } = claimed;
         let (placed, erased) = tokio::select! {
             tenants = self.read_tenants(&store) => tenants?,
@@ -131,12 +131,14 @@ impl<'r> Partition<'r> {
         let app = self.runner.manifests.read().await;
         placed.set_count(partitions.numbers().len());
         let common = process.common(&app, placed, erased);
-        let common = Common { reloaders: reloaders.clone(), ..common.with_settings(self.settings.clone()) };
+        let read = common.read.clone().filter(|_| self.runner.manifests.can_change());
+        let common =
+            Common { read, reloaders: reloaders.clone(), ..common.with_settings(self.settings.clone()) };
         let splitting =
             Splitting::new(self.runner, &self.replica, &store, common.placed.tenants().borrow().clone())?;
-        let backup = admin::http::backup(store.snapshots(), store.directory().to_owned());
+        let backup = backup_routes(&store);
         let journal = partition::Journal::Stream(Box::new(ownership));
-        let node = node::runner_with(&common, store, journal, gateway.clone(), Watcher::default())?;
+        let node = node::runner_with(&common, store, journal, commands.gateway.clone(), Watcher::default())?;
 
         let routes = self.routes(&common, &node, backup);
         let owned = Owned { routes, tenants: common.placed.tenants(), info: Arc::clone(&node.info) };

@@ -11,17 +11,18 @@ use super::manifests::Manifests;
 use super::replica::{Ended, Partition};
 use super::{Process, attach, check_streams, load_application};
 use crate::cli::NodeFlags;
-use crate::verbs::{VerbError, info, installation};
+use crate::verbs::{VerbError, installation};
+use axum::Router;
 use cloudlysis_backends::admin::drain::{self, Drainable};
 use cloudlysis_backends::admin::reload::Reloaders;
-use cloudlysis_backends::upstream::Upstream;
+use cloudlysis_backends::upstream::{Call, Upstream};
 use cloudlysis_core::drain::{Remaining, Report};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::journal::members::{Member, Members, Plan};
 use cloudlysis_core::journal::message::ProcessId;
 use cloudlysis_core::journal::peers::PRESENCE_MS;
-use cloudlysis_core::journal::stream::JournalName;
 use cloudlysis_core::manifest::App;
+use cloudlysis_core::placement::PARTITION_MAX;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole};
 use cloudlysis_core::{CollectTree, Mono};
 use cloudlysis_io_nats::clock::Clock;
@@ -38,7 +39,7 @@ use cloudlysis_serve::stopped::Stopped;
 use cloudlysis_serve::{node_store, routing};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -52,6 +53,9 @@ use tokio::time::{MissedTickBehavior, interval};
 /// The intervals at which it looks for new journals, and makes a plan.
 const LAYOUT_EVERY: Duration = Duration::from_millis(500);
 const PLAN_EVERY: Duration = Duration::from_millis(100);
+const PROBE_EVERY: Duration = Duration::from_secs(2);
+/// A runner cannot work if it has had no node for its commands for this time. A restart of a gateway is shorter.
+const WITHOUT_COMMANDS_MAX: Duration = Duration::from_secs(5);
 
 /// What all partitions of the process share. They run in one task.
 pub(super) struct Runner<'f> {
@@ -59,7 +63,7 @@ pub(super) struct Runner<'f> {
     /// Its address as operators know it.
     pub(super) name: String,
     pub(super) manifests: Manifests<'f>,
-    pub(super) gateway: Upstream,
+    pub(super) commands: Commands,
     pub(super) partitions: Partitions,
     pub(super) reloaders: Reloaders,
     pub(super) probes: Probes,
@@ -71,28 +75,41 @@ pub(super) struct Runner<'f> {
     id: ProcessId,
     erased: watch::Receiver<Option<Erased>>,
     members: RefCell<Members>,
+    cannot_work: Cell<bool>,
     clock: Clock,
 }
 
-pub(super) async fn serve(
-    settings: Settings,
-    flags: &NodeFlags,
-    name: JournalName,
-    gateway: Upstream,
-) -> Result<(), VerbError> {
+/// Where the commands of sagas go.
+pub(super) struct Commands {
+    pub(super) gateway: Upstream,
+    /// The status of the aggregate node, if it is in this process.
+    pub(super) node: Option<watch::Receiver<Status>>,
+}
+
+impl Commands {
+    async fn are_possible(&self) -> bool {
+        match &self.node {
+            Some(node) => node.borrow().not_ready.is_empty() && node.borrow().store_error.is_none(),
+            None => self.gateway.probe(Call::within(PROBE_EVERY)).await == Some(true),
+        }
+    }
+}
+
+pub(super) async fn serve(settings: Settings, flags: &NodeFlags, gateway: Upstream) -> Result<(), VerbError> {
     let app = load_application(flags)?;
     let stores = attach::open_stores(&settings, &app)?;
     let (process, mut signals) = Process::start(settings, flags).await?;
 
     let (stop_server, server_stops) = watch::channel(false);
-    let runner = Runner::new(process, app, name, gateway, server_stops.clone());
-    let routes = routing::router(
-        runner.partitions.clone(),
-        &runner.probes,
-        runner.drain.clone(),
-        &runner.process.guard,
-    );
-    let server = runner.process.serve(routes, server_stops)?;
+    let partitions = Partitions::new(process.settings.clone());
+    let data = Path::new(process.settings.text(Key::Data));
+    let parts = process.parts_of_probes(&app, &[], data, server_stops.clone());
+    let named = partitions.clone();
+    let probes = probes_with(parts, &partitions).start_sampling_as(move || named.name());
+
+    let manifests = Manifests::of_folder(flags, process.settings.clone(), app, partitions.clone());
+    let runner = Runner::new(process, manifests, partitions, probes, Commands { gateway, node: None });
+    let server = runner.process.serve(runner.routes(), server_stops)?;
     runner.process.announce(&runner.app());
 
     // After `node drain` the process stays until the signal.
@@ -108,51 +125,42 @@ pub(super) async fn serve(
     Ok(stopped?.0.done()?)
 }
 
-/// The address of a runner as operators know it.
-fn name_of(address: SocketAddr) -> String {
-    let host =
-        std::fs::read_to_string("/proc/sys/kernel/hostname").ok().filter(|_| address.ip().is_unspecified());
-    host.map_or_else(|| address.to_string(), |host| format!("{}:{}", host.trim(), address.port()))
+pub(super) fn machine_name() -> Option<String> {
+    Some(std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?.trim().to_owned())
 }
 
-fn probes(
-    process: &Process<'_>,
-    app: &App,
-    partitions: &Partitions,
-    stopping: watch::Receiver<bool>,
-) -> Probes {
-    let Process { settings, flags, metrics, broker, .. } = process;
-    let host = process.host(Path::new(settings.text(Key::Data)));
-    let of_process = info::of(app, &[], &flags.application, settings.to_json(), host, Some(broker.names()));
-    let [for_info, for_findings, for_metrics, for_name] = [(); 4].map(|()| partitions.clone());
+/// The address of a runner as operators know it.
+pub(super) fn name_of(address: SocketAddr) -> String {
+    let machine = machine_name().filter(|_| address.ip().is_unspecified());
+    machine.map_or_else(|| address.to_string(), |machine| format!("{machine}:{}", address.port()))
+}
 
-    let parts = probes::Parts {
-        broker: Some(broker.connection().clone()),
-        partitions: vec![("runner", partitions.status())],
-        draining: stopping,
-        metrics: metrics.clone(),
-        info: Arc::new(move || {
-            let mut info = of_process();
-            for_info.add_to(&mut info);
-            info
-        }),
-    };
+/// The probes of a process that also has these partitions.
+pub(super) fn probes_with(mut parts: probes::Parts, partitions: &Partitions) -> Probes {
+    let [for_info, for_findings, for_metrics] = [(); 3].map(|()| partitions.clone());
+    let of_process = parts.info;
+    parts.info = Arc::new(move || {
+        let mut info = of_process();
+        for_info.add_to(&mut info);
+        info
+    });
+    parts.partitions.push(("runner", partitions.status()));
+
     Probes::new(parts)
         .with_findings(move || for_findings.findings())
         .with_metrics_filter(move |line| for_metrics.is_current(line))
-        .start_sampling_as(move || for_name.name())
 }
 
 impl<'f> Runner<'f> {
-    fn new(
+    pub(super) fn new(
         process: Process<'f>,
-        app: Arc<App>,
-        name: JournalName,
-        gateway: Upstream,
-        stopping: watch::Receiver<bool>,
+        manifests: Manifests<'f>,
+        partitions: Partitions,
+        probes: Probes,
+        commands: Commands,
     ) -> Self {
         let id = ProcessId(unique_id());
-        let partitions = Partitions::new(process.settings.clone());
+        let name = process.settings.journal_in_stream().expect("its journals are in streams");
         let stop = Stop::default();
         let drain = drain::Process {
             partitions: [Drainable { name: "runner", stop: stop.clone(), status: partitions.status() }]
@@ -162,20 +170,25 @@ impl<'f> Runner<'f> {
 
         Self {
             name: name_of(process.address),
-            probes: probes(&process, &app, &partitions, stopping),
             journal: Journal::new(process.broker.clone(), name),
             erased: erasure::follow_bucket(&process.broker),
-            manifests: Manifests::new(process.flags, process.settings.clone(), app, partitions.clone()),
             reloaders: Reloaders::default(),
             members: Members::new(id).into(),
             clock: Clock::default(),
+            cannot_work: Cell::new(false),
             process,
-            gateway,
+            manifests,
+            probes,
+            commands,
             partitions,
             stop,
             drain,
             id,
         }
+    }
+
+    pub(super) fn routes(&self) -> Router {
+        routing::router(self.partitions.clone(), &self.probes, self.drain.clone(), &self.process.guard)
     }
 
     pub(super) fn app(&self) -> Arc<App> {
@@ -199,12 +212,12 @@ impl<'f> Runner<'f> {
         self.members.borrow().has_standby(self.now(), partition)
     }
 
-    fn begin_drain(&self) {
+    pub(super) fn begin_drain(&self) {
         self.stop.request(Instant::now() + self.drain.deadline);
     }
 
     /// Runs the partitions until all have drained. If one fails, the others are drained.
-    async fn run(&self, stores: BTreeMap<u32, HeedStore>) -> Result<Stopped, VerbError> {
+    pub(super) async fn run(&self, stores: BTreeMap<u32, HeedStore>) -> Result<Stopped, VerbError> {
         let mut running = FuturesUnordered::new();
         let mut results = Vec::new();
         let work = async {
@@ -295,7 +308,26 @@ impl<'f> Runner<'f> {
                 members.for_each(async |member| self.members.borrow_mut().hear(self.now(), member)).await;
             }
         };
-        tokio::join!(read, announce, listen).0
+        tokio::join!(read, announce, listen, self.watch_commands()).0
+    }
+
+    /// Finds out whether this runner can work.
+    async fn watch_commands(&self) -> Infallible {
+        let mut possible_at = self.now();
+        loop {
+            tokio::time::sleep(PROBE_EVERY).await;
+            if self.commands.are_possible().await {
+                possible_at = self.now();
+            }
+
+            let cannot_work = Duration::from_millis(self.now().ms_since(possible_at)) > WITHOUT_COMMANDS_MAX;
+            let could_not_work = self.cannot_work.replace(cannot_work);
+            if cannot_work && !could_not_work {
+                tracing::warn!(
+                    "no node takes the commands of this runner: it leaves its partitions to standbys that have one"
+                );
+            }
+        }
     }
 
     /// Reads the journals that can have changed. Their numbers follow each other, so the NATS user need not list streams.
@@ -322,6 +354,7 @@ impl<'f> Runner<'f> {
         Member {
             process: self.id,
             roles: replicas.map(|(number, replica)| (number, replica.progress().0.role)).collect_tree(),
+            cannot_work: self.cannot_work.get(),
         }
     }
 
@@ -336,9 +369,11 @@ impl<'f> Runner<'f> {
             self.members.borrow().plan(self.now(), &own, &numbers, stable_ms)
         };
         let Some(Plan { mut follow, remove, hand_over }) = plan else { return BTreeSet::new() };
+        let hand_over = self.members.borrow().to_give_up(self.now(), &own).or(hand_over);
 
         for (number, replica) in self.partitions.replicas() {
-            replica.set_owned(own.owned());
+            // The standby that owns the fewest claims first.
+            replica.set_owned(if own.cannot_work { PARTITION_MAX as usize } else { own.owned() });
             if remove.contains(&number) {
                 replica.retire();
             } else if hand_over == Some(number) {

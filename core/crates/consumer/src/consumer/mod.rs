@@ -88,8 +88,8 @@ use watermark::Watermark;
 
 /// The default of [`Limits::batch`].
 pub const BATCH_DEFAULT: u64 = 256;
-/// See [`Config::expires`].
-pub const EXPIRY_MS: u64 = 3_600_000;
+/// See [`Config::expires`]. Erasures wait this long for a replica that has lost its disk.
+pub const EXPIRY_MS: u64 = 120_000;
 
 /// The limits of one consumer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

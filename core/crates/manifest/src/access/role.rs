@@ -58,6 +58,12 @@ pub struct Role {
     pub(super) admin: BTreeMap<AdminVerb, Arc<str>>,
 }
 
+impl Role {
+    pub fn admin_verbs(&self) -> impl Iterator<Item = AdminVerb> {
+        self.admin.keys().copied()
+    }
+}
+
 /// The names in the other manifests that a role can refer to.
 pub(crate) struct Targets<'a> {
     pub(crate) commands: Messages<'a>,

@@ -3,7 +3,7 @@
 //! It uses `h2` directly. A `tonic` channel passes each call through several tasks, and does not say whether a call that timed
 //! out was sent.
 
-use super::{Call, timed_out};
+use super::Call;
 use axum::Router;
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri};
@@ -15,7 +15,7 @@ use h2::Reason;
 use h2::client::SendRequest;
 use http_body_util::BodyExt;
 use prost::Message;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 use tonic::{Code, Status};
 use tower::ServiceExt;
 
@@ -170,10 +170,8 @@ pub(super) async fn over_http2(
 }
 
 /// Makes one call to the router of this process, without a socket. `body` is the framed message.
-pub(super) async fn in_process(router: &Router, path: &'static str, body: Bytes, call: Call<'_>) -> Reply {
-    let request = head(Uri::from_static(path), call).map(|()| Body::from(body));
-    let Ok(response) =
-        timeout_at(call.deadline, router.clone().oneshot(request)).await.map_err(|_| timed_out())?;
+pub(super) async fn in_process(router: &Router, head: Request<()>, body: Bytes) -> Reply {
+    let Ok(response) = router.clone().oneshot(head.map(|()| Body::from(body))).await;
 
     let (head, body) = response.into_parts();
     let body = body.collect().await.map_err(|error| Status::internal(error.to_string()))?;

@@ -2,18 +2,23 @@
 //!
 //! If it has several URLs, or a host name has several addresses, the calls go to them in turn. Names are resolved every few seconds, because
 //! containers are started and stopped. Only one family (IPv4 or IPv6) is used: `localhost` often has an address of each.
+//!
+//! In a process with all roles, the addresses are those of its peers. Its own role is among them, and is called without a socket.
 
 use super::circuit::{Circuit, RetryBudget};
 use super::exchange::{self, Failure, Reply};
 use super::pool::{Pool, Target};
 use super::{Call, Retry, denied, not_processed, standby_of, stores_of, timed_out, was_not_sent};
+use axum::Router;
 use axum::http::uri::PathAndQuery;
-use axum::http::{HeaderValue, Uri, header};
+use axum::http::{HeaderValue, Request, Uri, header};
 use bytes::Bytes;
 use cloudlysis_core::CollectTree;
 use cloudlysis_core::backoff::full_jitter_ms;
 use cloudlysis_io_nats::address::Address;
 use cloudlysis_io_nats::task;
+use cloudlysis_process::context::ROLE_HEADER;
+use cloudlysis_process::settings::NodeKind;
 use cloudlysis_process::telemetry::gateway as metrics;
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
@@ -22,6 +27,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use thiserror::Error;
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status};
 use tonic_health::pb::health_check_response::ServingStatus;
@@ -48,11 +54,19 @@ struct Endpoint {
     uri: Uri,
     target: Target,
     circuit: Mutex<Circuit>,
+    /// The routes, if it is this process.
+    own: Option<Router>,
 }
 
 impl Endpoint {
     fn new(uri: Uri, target: Target) -> Arc<Self> {
-        Arc::new(Self { uri, target, circuit: Mutex::default() })
+        Arc::new(Self { uri, target, circuit: Mutex::default(), own: None })
+    }
+
+    fn in_process(routes: Router) -> Arc<Self> {
+        let target = Target { port: 0, host: String::new(), address: None, has_tls: false };
+        let uri = Uri::from_static("http://localhost");
+        Arc::new(Self { uri, target, circuit: Mutex::default(), own: Some(routes) })
     }
 
     fn parse(url: &str, pool: &Pool) -> Result<Arc<Self>, UpstreamError> {
@@ -87,6 +101,14 @@ pub(super) struct Route {
     endpoint: Option<Arc<Endpoint>>,
     /// Chooses a partition of a runner.
     pub(super) header: Option<(&'static str, HeaderValue)>,
+    pub(super) role: Option<NodeKind>,
+}
+
+impl Route {
+    pub(super) fn process(&self) -> Option<String> {
+        let endpoint = self.endpoint.as_ref().filter(|endpoint| endpoint.own.is_none())?;
+        Some(endpoint.target.address.map_or_else(|| endpoint.uri.to_string(), |address| address.to_string()))
+    }
 }
 
 pub(super) struct Response {
@@ -105,24 +127,40 @@ impl Remote {
         let endpoints =
             urls.split(',').map(|url| Endpoint::parse(url.trim(), pool)).collect::<Result<Vec<_>, _>>()?;
 
-        metrics::open_circuits(&name, 0);
-        let remote = Arc::new(Self {
-            name,
-            pool: Arc::clone(pool),
-            endpoints: Mutex::new(endpoints.clone()),
-            calls: AtomicUsize::new(0),
-            budget: RetryBudget::default(),
-            last_logged: Mutex::default(),
-        });
+        let remote = Self::new(name, endpoints.clone(), pool);
         for named in endpoints.into_iter().filter(|endpoint| endpoint.target.address.is_none()) {
             task::spawn(resolve(Arc::downgrade(&remote), named));
         }
         Ok(remote)
     }
 
+    /// Starts with this process alone, and adds the peers as they come and go.
+    pub(super) fn follow(
+        name: String,
+        own: Router,
+        peers: watch::Receiver<BTreeSet<String>>,
+        pool: &Arc<Pool>,
+    ) -> Arc<Self> {
+        let remote = Self::new(name, vec![Endpoint::in_process(own)], pool);
+        task::spawn(follow_peers(Arc::downgrade(&remote), peers));
+        remote
+    }
+
+    fn new(name: String, endpoints: Vec<Arc<Endpoint>>, pool: &Arc<Pool>) -> Arc<Self> {
+        metrics::open_circuits(&name, 0);
+        Arc::new(Self {
+            name,
+            pool: Arc::clone(pool),
+            endpoints: Mutex::new(endpoints),
+            calls: AtomicUsize::new(0),
+            budget: RetryBudget::default(),
+            last_logged: Mutex::default(),
+        })
+    }
+
     pub(super) fn each_address(&self, route: &Route) -> impl Iterator<Item = Route> {
         let endpoints = lock(&self.endpoints).clone();
-        endpoints.into_iter().map(|endpoint| Route { endpoint: Some(endpoint), header: route.header.clone() })
+        endpoints.into_iter().map(|endpoint| Route { endpoint: Some(endpoint), ..route.clone() })
     }
 
     /// Makes a call, with up to [`ATTEMPTS_MAX`] attempts. One that was not processed is always repeated; one whose response was
@@ -217,22 +255,36 @@ impl Remote {
         body: Bytes,
         call: Call<'_>,
     ) -> Result<Reply, Failure> {
-        let connection = timeout_at(call.deadline, self.pool.connection(&endpoint.target)).await;
-        let connection = connection
-            .unwrap_or_else(|_| Err("no connection in time".to_owned()))
-            .map_err(Failure::NotSent)?;
+        let head = || self.head(endpoint, route, path, call);
+        let reply = match &endpoint.own {
+            Some(routes) => {
+                timeout_at(call.deadline, exchange::in_process(routes, head(), body)).await.map(Ok)
+            }
+            None => {
+                let connection = timeout_at(call.deadline, self.pool.connection(&endpoint.target)).await;
+                let connection = connection
+                    .unwrap_or_else(|_| Err("no connection in time".to_owned()))
+                    .map_err(Failure::NotSent)?;
+                timeout_at(call.deadline, exchange::over_http2(connection, head(), body)).await
+            }
+        };
+        reply.unwrap_or(Err(Failure::TimedOut))
+    }
 
+    fn head(&self, endpoint: &Endpoint, route: &Route, path: &'static str, call: Call<'_>) -> Request<()> {
         let mut uri = endpoint.uri.clone().into_parts();
         uri.path_and_query = Some(PathAndQuery::from_static(path));
         let mut head = exchange::head(Uri::from_parts(uri).expect("it has a scheme and a host"), call);
-        head.headers_mut().extend(self.pool.authorization().map(|value| (header::AUTHORIZATION, value)));
-        if let Some((name, value)) = &route.header {
-            head.headers_mut().insert(*name, value.clone());
-        }
 
-        timeout_at(call.deadline, exchange::over_http2(connection, head, body))
-            .await
-            .unwrap_or(Err(Failure::TimedOut))
+        let headers = head.headers_mut();
+        headers.extend(self.pool.authorization().map(|value| (header::AUTHORIZATION, value)));
+        if let Some((name, value)) = &route.header {
+            headers.insert(*name, value.clone());
+        }
+        if let Some(role) = route.role {
+            headers.insert(ROLE_HEADER, HeaderValue::from_static(role.name()));
+        }
+        head
     }
 
     /// Updates the circuit of an endpoint with the result of an attempt, and reports failures and changes.
@@ -310,6 +362,30 @@ pub fn addresses(resolved: &[SocketAddr]) -> BTreeSet<Option<SocketAddr>> {
         .into_iter()
         .find(|family| family.len() > 1)
         .unwrap_or_else(|| [None].collect_tree())
+}
+
+/// Updates the endpoints of the peers until the upstream is dropped. A peer that stays keeps its circuit.
+async fn follow_peers(remote: Weak<Remote>, mut peers: watch::Receiver<BTreeSet<String>>) {
+    while let Some(remote) = remote.upgrade() {
+        let parse = |url: &String| {
+            Endpoint::parse(url, &remote.pool)
+                .inspect_err(|error| tracing::warn!("a peer is left out: {error}"))
+                .ok()
+        };
+        let mut present = Vec::from_iter(peers.borrow_and_update().iter().filter_map(parse));
+        {
+            let mut endpoints = lock(&remote.endpoints);
+            endpoints.retain(|known| known.own.is_some() || present.iter().any(|peer| peer.uri == known.uri));
+            present.retain(|peer| endpoints.iter().all(|known| known.uri != peer.uri));
+            endpoints.append(&mut present);
+        }
+        remote.report_circuits();
+
+        drop(remote);
+        if peers.changed().await.is_err() {
+            return;
+        }
+    }
 }
 
 /// Updates the endpoints of one URL until the upstream is dropped. If its name cannot be resolved, the known ones are kept.

@@ -154,9 +154,8 @@ async fn describe_stores(node: Upstream, request: &DescribeRequest, call: Call<'
 
 /// The nodes to ask. `None` if the aggregate node serves the request.
 fn candidates(nodes: &Nodes, kind: NodeKind) -> Option<Vec<Upstream>> {
-    // A node without a name is in this process, as in `dev`. Its router serves the operations of all nodes.
-    let has_all_nodes = nodes.aggregate.name().is_none();
-    if has_all_nodes {
+    // In `dev`, one router serves the operations of all nodes.
+    if nodes.runners.are_local() {
         return None;
     }
     match kind {

@@ -158,9 +158,9 @@ impl Gateway {
         }))
     }
 
-    /// Whether all nodes are in this process, as in `dev`.
-    fn has_all_nodes(&self) -> bool {
-        self.nodes.aggregate.name().is_none()
+    /// Whether it is the gateway of `dev`.
+    fn is_for_development(&self) -> bool {
+        self.nodes.runners.are_local()
     }
 
     /// Makes `/ready` of these probes report the findings of this gateway.
@@ -518,7 +518,7 @@ impl Incoming {
             }
             Action::Admin(verb) => {
                 // An open console would fill the terminal of `dev` with lines that name no caller.
-                let is_quiet = gateway.has_all_nodes() && self.caller().is_none() && verb.only_reads();
+                let is_quiet = gateway.is_for_development() && self.caller().is_none() && verb.only_reads();
                 Treatment { class: Some(Class::Operators), deadline: ADMIN_DEADLINE, is_audited: !is_quiet }
             }
         }

@@ -13,6 +13,7 @@ use cloudlysis_proto::node::{OperateRequest, OperateResponse};
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -47,8 +48,9 @@ where
     let mut others =
         [nodes.aggregate.each_address(), nodes.projections.each_address(), nodes.runners.each_address()]
             .concat();
-    // The report of this process includes the nodes in it.
-    others.retain(|node| node.name().is_some());
+    // The report of a process includes all nodes in it.
+    let mut processes = BTreeSet::new();
+    others.retain(|node| node.process().is_some_and(|process| processes.insert(process)));
 
     let responses = stream::iter(others).map(|node| ask::<R>(node, permit.call)).buffered(FAN_OUT_MAX);
     let mut nodes = vec![R::of(probes)];

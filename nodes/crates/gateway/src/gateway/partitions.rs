@@ -71,6 +71,11 @@ impl PartitionNodes {
         Self { nodes, known: Mutex::default() }
     }
 
+    /// Whether there can be no others than those of this process.
+    pub(super) fn are_local(&self) -> bool {
+        self.nodes.iter().all(|node| node.name().is_none())
+    }
+
     /// Each address of a host name counts as a node.
     pub(super) fn each_address(&self) -> Vec<Upstream> {
         self.nodes.iter().flat_map(Upstream::each_address).collect()

@@ -5,10 +5,12 @@
 //! Not here: parsing, files, and defaults that depend on the machine.
 
 use cloudlysis_log_store::Encryption;
+use cloudlysis_nats_core::nats::Limits;
 use cloudlysis_nats_core::nats::auth::GLOBAL_ACCOUNT;
-use cloudlysis_nats_core::nats::{Auth, Limits};
 use std::path::PathBuf;
 use std::time::Duration;
+
+pub use cloudlysis_nats_core::nats::Auth;
 
 /// The default port for clients.
 pub const CLIENT_PORT_DEFAULT: u16 = 4222;

@@ -78,21 +78,28 @@ pub enum Diagnostic {
     },
 }
 
+fn describe(node: NodeKind) -> String {
+    if node == NodeKind::All { "`serve all`".to_owned() } else { format!("a {node} node") }
+}
+
 impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unknown { node, name, origin, closest } => {
-                write!(f, "unknown setting `{name}` of a {node} node ({origin})")?;
+                write!(f, "unknown setting `{name}` of {} ({origin})", describe(*node))?;
                 match closest {
                     Some(closest) => write!(f, "; did you mean `{closest}`?"),
                     None => write!(f, "; `cloudlysis serve {node} --dump-config` lists all settings"),
                 }
             }
             Self::OtherNode { node, name, origin, nodes } => {
-                let nodes: Vec<&str> = nodes.iter().map(|node| node.name()).collect();
+                let name_of =
+                    |node: &NodeKind| if *node == NodeKind::All { "`serve all`" } else { node.name() };
+                let nodes: Vec<&str> = nodes.iter().map(name_of).collect();
                 write!(
                     f,
-                    "a {node} node has no setting `{name}` ({origin}); nodes with this setting: {}",
+                    "{} has no setting `{name}` ({origin}); nodes with this setting: {}",
+                    describe(*node),
                     nodes.join(", ")
                 )
             }

@@ -24,9 +24,12 @@ pub enum NodeKind {
     Gateway,
     /// Builds views, and keeps tables in PostgreSQL equal to them.
     Sink,
+    /// A process that has all the others as its roles.
+    All,
 }
 
 impl NodeKind {
+    /// Those that run alone, and are the roles of [`Self::All`].
     pub const ALL: [Self; 5] = [Self::Aggregate, Self::Projection, Self::Runner, Self::Gateway, Self::Sink];
 
     /// The name on the command line.
@@ -38,6 +41,7 @@ impl NodeKind {
             Self::Runner => "runner",
             Self::Gateway => "gateway",
             Self::Sink => "sink",
+            Self::All => "all",
         }
     }
 
@@ -50,6 +54,7 @@ impl NodeKind {
             Self::Runner => "RUNNER_",
             Self::Gateway => "GATEWAY_",
             Self::Sink => "SINK_",
+            Self::All => "SERVE_",
         }
     }
 
@@ -79,6 +84,7 @@ const PROJECTION: &[NodeKind] = &[NodeKind::Projection, NodeKind::Sink];
 const RUNNER: &[NodeKind] = &[NodeKind::Runner];
 const GATEWAY: &[NodeKind] = &[NodeKind::Gateway];
 const SINK: &[NodeKind] = &[NodeKind::Sink];
+const SERVE_ALL: &[NodeKind] = &[NodeKind::All];
 
 /// A JetStream request times out after five seconds. The timeout of a machine is longer, so that it only applies if the
 /// adapter does not even report the timeout.
@@ -163,6 +169,7 @@ const fn number((min, max): (u64, u64)) -> Kind {
 
 keys! {
     Listen = "listen", EVERY, Kind::Text, "127.0.0.1:0", "The address on which the node listens.";
+    Advertise = "advertise", SERVE_ALL, Kind::Nodes, "", "The address at which the other processes reach this one. By default it has the IP address from which the NATS servers are reached, or with TLS the name of the machine.";
     AllowUnauthenticated = "allow_unauthenticated", EVERY, Kind::Switch, "false", "Accepts commands, queries and signals without credentials, also from other machines.";
     AdminTokenFile = "admin.token_file", EVERY, Kind::File, "", "The file with the admin token. A node requires it for `/admin`, and for all calls if other machines can reach its address. A gateway sends it to the nodes.";
     AdminToken = "admin.token", EVERY, Kind::Secret, "", "The token itself, for environments that pass secrets as variables.";
@@ -186,6 +193,8 @@ keys! {
     AuditStream = "audit.stream", GATEWAY, Kind::Switch, "false", "Also writes the audit log to the stream ACCESS_AUDIT. Only then does a gateway connect to `broker`.";
     AuditStreamMib = "audit.stream_mib", GATEWAY, number((1, 1 << 30)), "1024", "The size limit in MiB with which that stream is created. The oldest records are removed.";
     Broker = "broker", EVERY, Kind::Broker, "nats://127.0.0.1:4222", "The NATS server. JetStream must be enabled. With authentication: `nats://user:password@host` or `nats://token@host`. The environment variable may also be called `NATS_URL`, after the node's prefix.";
+    BuiltInListen = "built_in.listen", SERVE_ALL, Kind::Text, "127.0.0.1:4222", "The address of the built-in NATS server, which runs unless `broker` is set. If the port is in use, the next free one is used.";
+    BuiltInToken = "built_in.token", SERVE_ALL, Kind::Secret, "", "The token that this server requires. It needs one if other machines can reach it.";
     BrokerCredentials = "broker_credentials", EVERY, Kind::File, "", "The credentials file (JWT and seed) for the NATS server, as `nsc` creates it.";
     BrokerCaFile = "broker_ca_file", EVERY, Kind::File, "", "The CA certificates that the certificate of the NATS server is checked with. Default: those of the system.";
     BrokerCertFile = "broker_cert_file", EVERY, Kind::File, "", "The client certificate, if the NATS server requires one.";
@@ -199,6 +208,9 @@ keys! {
     StreamsWorkflowEvents = "streams.workflow_events", OWNERS, Kind::NatsName, PlatformStream::WorkflowEvents, "The name of the stream of signals and effect results.";
     SingleTenant = "single_tenant", EVERY, Kind::Switch, "false", "Refuses commands, queries and signals for any tenant but the default one.";
     Data = "data", OWNERS, Kind::Text, ".cloudlysis", "The directory in which the node keeps its state.";
+    BackupTo = "backup.to", SERVE_ALL, Kind::File, "", "The folder for scheduled backups. Without it, none are made.";
+    BackupEveryMs = "backup.every_ms", SERVE_ALL, number((1_000, 31_536_000_000)), "86400000", "A backup is made when the newest one in that folder has this age.";
+    BackupKeep = "backup.keep", SERVE_ALL, number((1, 10_000)), "7", "The number of scheduled backups that are kept. Older ones are deleted.";
     StoreGib = "store_gib", OWNERS, number((1, 1 << 16)), "1024", "The size limit in GiB of the node's store. Its file takes only the space that it needs.";
     CacheMib = "cache_mib", AGGREGATE, number((1, 1 << 26)), "1024", "When its rows have this size in MiB, the node removes the less recently changed half of its aggregates. It reads them from the stream when it needs them again.";
     Bootstrap = "bootstrap", OWNERS, Kind::Switch, "false", "Creates missing streams.";
@@ -234,7 +246,7 @@ keys! {
     // One day longer than the workflow streams keep their messages, because these can be read again during that time.
     RetentionMs = "retention_ms", RUNNER, number((1_000, 315_360_000_000)), defaults::RETENTION_MS, "How long finished sagas and effects are kept. It must be longer than the maximum age of the workflow streams; otherwise `audit` reports removed effects as lost.";
     Replica = "replica", PROJECTION, Kind::Replica, "", "The name of the node, if its partition has several projection nodes. A sink without a name is called `postgres`.";
-    AutoReplica = "auto_replica", PROJECTION, Kind::Switch, "false", "The node names itself after its data directory, unless `replica` is set. Its consumers are removed when it has been gone for an hour.";
+    AutoReplica = "auto_replica", PROJECTION, Kind::Switch, "false", "The node names itself after its data directory, unless `replica` is set. Its consumers are removed when it has been gone for two minutes.";
     ReadyLagMsMax = "ready.lag_ms_max", PROJECTION, number((0, 86_400_000)), "0", "The node is not ready while the lag of a view is longer. 0 turns this off.";
     ViewsRetentionMs = "views.retention_ms", PROJECTION, number((0, 315_360_000_000)), defaults::VIEW_RETENTION_MS, "How long the previous version of a view is kept and updated for a rollback.";
     ViewsAlwaysPromote = "views.always_promote", PROJECTION, Kind::Switch, "false", "Promote changed views even with `promote: manual` or with new dead letters, as `dev` does.";
@@ -293,6 +305,9 @@ impl Key {
         match (node, self) {
             (NodeKind::Projection | NodeKind::Sink, Self::ConsumerBatch) => "8192".to_owned(),
             (NodeKind::Projection | NodeKind::Sink, Self::ConsumerInFlightMax) => "16384".to_owned(),
+            (NodeKind::All, Self::Listen) => "127.0.0.1:8080".to_owned(),
+            (NodeKind::All, Self::Bootstrap) => "true".to_owned(),
+            (NodeKind::All, Self::Broker | Self::Projection | Self::Runner) => String::new(),
             _ => self.default(),
         }
     }
@@ -314,7 +329,29 @@ impl Key {
     /// Whether this kind of node has it.
     #[must_use]
     pub fn is_of(self, node: NodeKind) -> bool {
-        self.nodes().contains(&node)
+        match node {
+            NodeKind::All => !self.is_for_separate_nodes(),
+            NodeKind::Aggregate
+            | NodeKind::Projection
+            | NodeKind::Runner
+            | NodeKind::Gateway
+            | NodeKind::Sink => self.nodes().contains(&node),
+        }
+    }
+
+    /// Whether it connects separate nodes, or divides their work.
+    const fn is_for_separate_nodes(self) -> bool {
+        matches!(
+            self,
+            Self::Gateway
+                | Self::GatewayKeyFile
+                | Self::Aggregate
+                | Self::TlsClientNames
+                | Self::Mode
+                | Self::Partition
+                | Self::Placement
+                | Self::SubjectFilters
+        )
     }
 
     /// Whether it is only used by `serve`. `dev` ignores these settings: it has a flag for them, or chooses the value itself.

@@ -60,7 +60,9 @@ impl Settings {
         self.with(Key::Replica, name.into())
     }
 
-    fn with(&self, key: Key, new: serde_json::Value) -> Self {
+    /// The same settings with a value that the process has chosen. It is not checked.
+    #[must_use]
+    pub fn with(&self, key: Key, new: serde_json::Value) -> Self {
         let mut settings = self.clone();
         settings.values.entry(key).and_modify(|(value, _)| *value = new);
         settings
@@ -108,7 +110,7 @@ impl Settings {
     #[must_use]
     pub fn store_name(&self) -> String {
         match self.node() {
-            NodeKind::Aggregate | NodeKind::Gateway => self.node().name().to_owned(),
+            NodeKind::Aggregate | NodeKind::Gateway | NodeKind::All => self.node().name().to_owned(),
             NodeKind::Projection | NodeKind::Sink => {
                 match (of_partition(self.node().name(), self.partition()), self.text(Key::Replica)) {
                     (name, "") => name,
@@ -133,7 +135,11 @@ impl Settings {
     #[must_use]
     pub fn store_names_of_other_modes(&self) -> Vec<String> {
         let others: &[&str] = match self.node() {
-            NodeKind::Aggregate | NodeKind::Gateway | NodeKind::Projection | NodeKind::Sink => &[],
+            NodeKind::Aggregate
+            | NodeKind::Gateway
+            | NodeKind::Projection
+            | NodeKind::Sink
+            | NodeKind::All => &[],
             NodeKind::Runner => match self.mode() {
                 Mode::Combined(_) => &[SAGAS, EFFECTS],
                 Mode::Sagas | Mode::Effects => &[COMBINED],

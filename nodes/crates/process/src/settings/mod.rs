@@ -17,6 +17,7 @@
 //! | [`limits`] | the limits for the machines |
 //! | [`names`] | names on the NATS server, and the single-tenant mode |
 //! | [`placed`] | the placement of tenants |
+//! | `roles` | the settings of the roles in `serve all` |
 //! | [`shown`] | the output of `--dump-config`, and the table in the documentation |
 
 pub mod diagnostic;
@@ -26,6 +27,7 @@ pub mod layers;
 pub mod limits;
 pub mod names;
 pub mod placed;
+mod roles;
 pub mod shown;
 #[cfg(test)]
 mod tests;
@@ -81,6 +83,7 @@ impl Settings {
         // The rules between settings read their values, so they can be checked only if all values are valid.
         if diagnostics.is_empty() {
             settings.default_dispatch_for_mode();
+            settings.complete_for_all_roles();
             diagnostics = settings.contradictions();
         }
         if diagnostics.is_empty() { Ok(settings) } else { Err(SettingsError::Diagnostics(diagnostics)) }
@@ -220,7 +223,7 @@ impl Settings {
     /// Reports `present` if it differs from its default although `needed` is empty.
     fn missing_companion(&self, present: Key, needed: Key) -> Option<Diagnostic> {
         let (value, origin) = self.values.get(&present)?.clone();
-        let default = present.default();
+        let default = present.default_of(self.node);
         let is_missing = value != default && needed.is_of(self.node) && self.list(needed).next().is_none();
         if !is_missing {
             return None;
@@ -286,7 +289,7 @@ impl Settings {
     fn invalid_dispatch(&self) -> Option<Diagnostic> {
         let (value, origin) = self.values.get(&Key::Dispatch)?.clone();
         let in_commit = value.as_str() != Some(Dispatch::Broker.as_str());
-        let mode = self.text(Key::Mode);
+        let mode = self.values.get(&Key::Mode)?.0.as_str()?;
         (in_commit && mode != key::COMBINED).then(|| Diagnostic::Conflict {
             name: Key::Dispatch.name(),
             value,
@@ -320,7 +323,8 @@ fn check(node: NodeKind, layer_value: LayerValue) -> Result<(Key, Value, Origin)
     if allowed.is_hidden(&value) {
         return Err(Diagnostic::HiddenSecret { name, origin, variable: key.variable(node) });
     }
-    if !allowed.allows(&value) {
+    let is_unset = value == "" && key.default_of(node).is_empty();
+    if !is_unset && !allowed.allows(&value) {
         return Err(Diagnostic::Value { name, value: allowed.without_secrets(&value), origin, allowed });
     }
     Ok((key, value, origin))

@@ -35,7 +35,7 @@ impl Settings {
         let filters = self.list(Key::SubjectFilters).map(Filter::parse).collect::<Result<Vec<_>, _>>();
         let filters = filters.map_err(|error| format!("filters such as `tenant.acme.>`: {error}"))?;
         let classes: &[&str] = match self.node() {
-            NodeKind::Runner => &["aggregate", "effect", "effect_result", "workflow_event"],
+            NodeKind::Runner | NodeKind::All => &["aggregate", "effect", "effect_result", "workflow_event"],
             NodeKind::Aggregate | NodeKind::Gateway | NodeKind::Projection | NodeKind::Sink => &["aggregate"],
         };
 

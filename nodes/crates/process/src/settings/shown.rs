@@ -39,7 +39,11 @@ pub fn table() -> String {
     let mut out = String::from("| setting | nodes | default | allowed | |\n|---|---|---|---|---|\n");
     for key in Key::ALL {
         let nodes: Vec<&str> = key.nodes().iter().map(|node| node.name()).collect();
-        let nodes = if nodes.len() == NodeKind::ALL.len() { "all".to_owned() } else { nodes.join(", ") };
+        let nodes = match key.nodes() {
+            [NodeKind::All] => "only `serve all`".to_owned(),
+            every if *every == NodeKind::ALL => "all".to_owned(),
+            _ => nodes.join(", "),
+        };
         let name = key.name();
         let default = key.default();
         let kind = key.kind();

@@ -41,7 +41,9 @@ fn all_defaults_are_valid_and_reach_the_limits_of_each_node() {
         assert!(settings.all().all(|(_, _, origin)| *origin == Origin::Default));
         assert_eq!(settings.all().count(), Key::ALL.iter().filter(|key| key.is_of(node)).count());
         match node {
-            NodeKind::Aggregate => assert_eq!(settings.aggregate_limits().commands_max, 4_096),
+            NodeKind::Aggregate | NodeKind::All => {
+                assert_eq!(settings.aggregate_limits().commands_max, 4_096)
+            }
             NodeKind::Projection | NodeKind::Sink => assert_eq!(settings.consumer_limits().batch, 8_192),
             NodeKind::Runner => {
                 assert_eq!(settings.consumer_limits().batch, 256);

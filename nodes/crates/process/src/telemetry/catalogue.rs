@@ -51,6 +51,13 @@ pub const CATALOGUE: &[Metric] = &[
         "Audit records that are in the log, but not in the audit stream.",
     ),
     metric(
+        "cloudlysis_backup_age_seconds",
+        Kind::Gauge,
+        &[],
+        "The age of the newest scheduled backup; if there is none, that of the process.",
+    ),
+    metric("cloudlysis_backup_interval_seconds", Kind::Gauge, &[], "The interval of scheduled backups."),
+    metric(
         "cloudlysis_build_info",
         Kind::Gauge,
         &["version", "commit"],
@@ -359,6 +366,12 @@ pub const CATALOGUE: &[Metric] = &[
         "The size limit of a stream; 0 if it has none. A full stream accepts no messages.",
     ),
     metric(
+        "cloudlysis_stream_subjects",
+        Kind::Gauge,
+        &["stream"],
+        "The subjects of a stream. Each costs every NATS server about 400 bytes of memory.",
+    ),
+    metric(
         "cloudlysis_turn_duration_seconds",
         Kind::Histogram,
         &["node"],
@@ -444,15 +457,18 @@ pub(super) fn describe() {
     }
 }
 
-/// Whether a line of `/metrics` is the value of a gauge that only a running machine updates.
+/// Whether a line of `/metrics` is the value of a gauge that only the running machine of a runner updates.
 #[must_use]
 pub fn is_gauge_of_machine(line: &str) -> bool {
-    const OF_PROCESS: [&str; 7] =
-        ["build_", "drain_", "journal_", "nats_", "partition_", "storage_", "stream_"];
+    const OF_RUNNER: [&str; 6] = ["effect", "erasure_held_", "jobs_", "outbox_", "saga_", "schedule_"];
+    const OF_ANY_MACHINE: [&str; 4] = ["checkpoint_", "consumer_", "deadletter_", "deferred_"];
 
     let name = line.split(['{', ' ']).next().unwrap_or_default();
     let is_gauge = CATALOGUE.iter().any(|metric| metric.name == name && metric.kind == Kind::Gauge);
-    is_gauge && !OF_PROCESS.iter().any(|group| name.trim_start_matches("cloudlysis_").starts_with(group))
+    let is_in = |groups: &[&str]| {
+        groups.iter().any(|group| name.trim_start_matches("cloudlysis_").starts_with(group))
+    };
+    is_gauge && (is_in(&OF_RUNNER) || (is_in(&OF_ANY_MACHINE) && line.contains("node=\"runner\"")))
 }
 
 /// The catalogue as a table for the documentation.

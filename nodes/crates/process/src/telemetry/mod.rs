@@ -240,6 +240,15 @@ pub(crate) fn stream(stream: &str, bytes: u64, max_bytes: i64, days_until_full: 
     gauge!("cloudlysis_stream_days_until_full", &labels).set(days_until_full);
 }
 
+pub(crate) fn stream_subjects(stream: &str, subjects: u64) {
+    gauge!("cloudlysis_stream_subjects", "stream" => stream.to_owned()).set(subjects as f64);
+}
+
+pub fn backups(age: std::time::Duration, interval: std::time::Duration) {
+    gauge!("cloudlysis_backup_age_seconds").set(age.as_secs_f64());
+    gauge!("cloudlysis_backup_interval_seconds").set(interval.as_secs_f64());
+}
+
 pub(crate) fn stream_available(stream: &str, is_available: bool) {
     gauge!("cloudlysis_stream_available", "stream" => stream.to_owned()).set(f64::from(is_available));
 }

@@ -98,7 +98,7 @@ impl Incoming {
 
         let caller = json!({
             "application": app.name,
-            "development": gateway.has_all_nodes(),
+            "development": gateway.is_for_development(),
             "read_only": gateway.is_console_read_only,
             "accepts_token": accepts_token,
             "caller": self.caller(),

@@ -1,0 +1,6 @@
+role: operator
+commands: { customer.*: {}, order.*: {} }
+signals: { fulfil.*: {} }
+views: { customers: {}, orders: {} }
+jobs: [render]
+admin: [read, inspect, repair, manage, erase]

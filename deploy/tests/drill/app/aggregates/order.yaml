@@ -1,0 +1,8 @@
+aggregate: order
+initial_state: {}
+commands:
+  place: { events: [{ type: placed, payload: = command.payload }] }
+  record_payment: { events: [{ type: paid, payload: = command.payload }] }
+  ship: { events: [{ type: shipped, payload: = command.payload }] }
+  cancel: { events: [{ type: cancelled, payload: = command.payload }] }
+events: { placed: {}, paid: {}, shipped: {}, cancelled: {} }

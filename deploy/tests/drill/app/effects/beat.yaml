@@ -1,0 +1,6 @@
+effect: beat
+delivery: at_most_once
+http:
+  method: POST
+  url: http://192.0.2.254:7070/beat
+  body: { tenant: = command.tenant_id, order: = command.payload.order }

@@ -1,0 +1,2 @@
+effect: render
+worker: { heartbeat: 8s, timeout: 10m }

@@ -1,0 +1,4 @@
+projection: customers
+on:
+  customer.registered: { view_id: event.aggregate_id, project: { view: { email: = event.payload.email, tier: = event.payload.tier } } }
+  customer.changed: { view_id: event.aggregate_id, project: { set: { email: = event.payload.email } } }

@@ -1,0 +1,46 @@
+//! Sends a request to each partition, and to each replica of views, if the gateway says that there are several.
+//!
+//! A result never lacks a node silently.
+
+use super::RequestError;
+use crate::cli::NodeArguments;
+
+/// Returns the result of `request` for the node, or else its results for all nodes behind that.
+pub(in crate::verbs) async fn on_each_node<T>(
+    node: &NodeArguments,
+    mut request: impl AsyncFnMut(&NodeArguments) -> Result<T, RequestError>,
+) -> Result<Vec<T>, RequestError> {
+    let nodes = match request(node).await {
+        Ok(result) => return Ok(vec![result]),
+        Err(error) => each_node(node, error)?,
+    };
+
+    let mut results = Vec::new();
+    for node in &nodes {
+        results.push(request(node).await?);
+    }
+    Ok(results)
+}
+
+/// The nodes among which this error lets the operator choose. Any other error is returned.
+pub(in crate::verbs) fn each_node(
+    node: &NodeArguments,
+    error: RequestError,
+) -> Result<Vec<NodeArguments>, RequestError> {
+    let (names, missing) = match error {
+        RequestError::SeveralNodes { names, missing, .. } if node.target.is_none() && !names.is_empty() => {
+            (names, missing)
+        }
+        other => return Err(other),
+    };
+
+    if !missing.is_empty() {
+        let detail = format!(
+            "{} did not respond; --target names one of the others: {}",
+            missing.join(", "),
+            names.join(", ")
+        );
+        return Err(RequestError::Refused { status: 503, code: "node_unavailable".to_owned(), detail });
+    }
+    Ok(names.into_iter().map(|name| NodeArguments { target: Some(name), ..node.clone() }).collect())
+}
