@@ -32,6 +32,7 @@ COPY --from=programs --chown=65532:65532 /out/data /data
 COPY --from=programs --chown=65532:65532 /out/data /backup
 # Docker kills a container 10 s after SIGTERM, unless it is told otherwise.
 ENV PATH=/usr/local/bin CLOUDLYSIS_LOG_FORMAT=json \
+    SERVE_LISTEN=0.0.0.0:8080 SERVE_DATA=/data SERVE_DRAIN_DEADLINE_MS=7000 \
     GATEWAY_LISTEN=0.0.0.0:8080 \
     AGGREGATE_LISTEN=0.0.0.0:8080 AGGREGATE_DATA=/data AGGREGATE_DRAIN_DEADLINE_MS=7000 \
     PROJECTION_LISTEN=0.0.0.0:8080 PROJECTION_DATA=/data PROJECTION_DRAIN_DEADLINE_MS=7000 \

@@ -17,6 +17,9 @@ tests:
       - { series: 'cloudlysis_consumer_lag_messages', values: 5x60 }
       - { series: 'cloudlysis_checkpoint_sequence', values: 0+9x60 }
       - { series: 'cloudlysis_deadletter_keys', values: 0x60 }
+      - { series: 'cloudlysis_stream_subjects', values: 3000000x60 }
+      - { series: 'cloudlysis_backup_age_seconds', values: 84000+60x60 }
+      - { series: 'cloudlysis_backup_interval_seconds', values: 86400x60 }
       - { series: 'cloudlysis_deferred_messages', values: 0x30 9x29 }
       - { series: 'cloudlysis_commands_unreadable_total', values: 0x60 }
       - { series: 'cloudlysis_erasure_oldest_age_seconds', values: 0x55 30x4 }
@@ -284,3 +287,15 @@ tests:
         exp_samples:
           - { labels: '{alertname="CloudlysisUpstreamAway", severity="critical"}', value: 1 }
           - { labels: '{alertname="CloudlysisEffectsUnanswered", severity="warning"}', value: 1 }
+  - name: a backup is missing, and there are many aggregates
+    interval: 1m
+    input_series:
+      - { series: 'cloudlysis_backup_age_seconds', values: 130000+60x60 }
+      - { series: 'cloudlysis_backup_interval_seconds', values: 86400x60 }
+      - { series: 'cloudlysis_stream_subjects', values: 11000000x60 }
+    promql_expr_test:
+      - expr: 'count by (alertname, severity) (ALERTS{alertstate="firing", alertname!="CloudlysisNoRunner"})'
+        eval_time: 1h
+        exp_samples:
+          - { labels: '{alertname="CloudlysisBackupOld", severity="critical"}', value: 1 }
+          - { labels: '{alertname="CloudlysisManySubjects", severity="warning"}', value: 1 }

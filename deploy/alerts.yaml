@@ -240,6 +240,20 @@ groups:
         annotations:
           summary: "The stream {{ $labels.stream }} is nearly full. Raise its limit with `cloudlysis stream update`."
           dashboard: /d/cloudlysis?viewPanel=14
+      - alert: CloudlysisManySubjects
+        expr: max by (stream) (cloudlysis_stream_subjects) > 10e6
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "The subjects of {{ $labels.stream }} need over 4 GB of memory on each NATS server. See docs/operations/sizing.md."
+          dashboard: /d/cloudlysis?viewPanel=14
+      - alert: CloudlysisBackupOld
+        expr: min(cloudlysis_backup_age_seconds) > 1.5 * min(cloudlysis_backup_interval_seconds)
+        for: 15m
+        labels: { severity: critical }
+        annotations:
+          summary: "A scheduled backup is missing. The log of the process says why."
+          dashboard: /d/cloudlysis?viewPanel=1
       - alert: CloudlysisViewBehind
         expr: cloudlysis_view_lag_seconds > 60
         for: 5m

@@ -3,12 +3,6 @@ global:
 rule_files: [alerts.yaml]
 scrape_configs:
   - job_name: cloudlysis
+    authorization: { credentials_file: /run/secrets/monitor.key }
     static_configs:
-      - targets: ["aggregate:8080", "projection:8080"]
-    # There can be several runners.
-    dns_sd_configs:
-      - { names: [runner], type: A, port: 8080 }
-  - job_name: cloudlysis-gateway
-    authorization: { credentials_file: /run/secrets/prometheus.key }
-    static_configs:
-      - targets: ["gateway:8080"]
+      - targets: ["cloudlysis:8080"]

@@ -63,6 +63,13 @@ def programs():
     return folder
 
 
+def setup(folder, machines=None):
+    """Writes the files of `serve all` for the example shop, as the README of deploy/ says."""
+    options = ["--machines", machines] if machines else []
+    run(programs() / "cloudlysis", "setup", ROOT / "examples/shop", "--to", folder, *options)
+    run("chmod", "-R", "a+rX", folder / "node", folder / "keys")
+
+
 def ship_an_order(cloudlysis, order, *options):
     """Places an order of the example shop, and waits until it is shipped. `cloudlysis` runs the command line."""
 

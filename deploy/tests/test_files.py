@@ -10,7 +10,7 @@ from pathlib import Path
 
 import yaml
 
-from project import DEPLOY, ROOT, Failed, bind_mounts, require, run
+from project import DEPLOY, ROOT, Failed, bind_mounts, require, run, setup
 
 VARIABLES = {"APP_IMAGE": "shop", "SERVICES_IMAGE": "shop-services"}
 # `docker stack deploy` accepts these keys, but does nothing with them.
@@ -27,21 +27,22 @@ def scripts(deploy):
 
 
 def compose(deploy):
-    run("docker-compose", "--file", deploy / "compose.yaml", "--profile", "*", "config", "--quiet")
-    run("docker-compose", "--file", deploy / "compose.yaml", "--file", deploy / "compose.failover.yaml", "config", "--quiet")
-    services = yaml.safe_load((deploy / "compose.yaml").read_text())["services"]
-    for service in services.values():
-        for source in bind_mounts(service, deploy).values():
-            require(source.exists(), f"{source} does not exist")
+    for name in ["compose.yaml", "compose.separate.yaml"]:
+        run("docker-compose", "--file", deploy / name, "--profile", "*", "config", "--quiet")
+        for service in yaml.safe_load((deploy / name).read_text())["services"].values():
+            mounts = bind_mounts(service, deploy)
+            for source in mounts.values():
+                require(source.exists(), f"{source} does not exist")
 
-    grants = Path(re.search(r"--access (\S+)", services["gateway"]["command"])[1])
-    folder = bind_mounts(services["gateway"], deploy).get(str(grants.parent))
-    require(folder and (folder / grants.name).is_file(), "the folder of the grants file is not mounted")
+            for file in re.findall(r"(?:--access|all --config) (\S+)", str(service.get("command"))):
+                folder = mounts.get(str(Path(file).parent))
+                require(folder and (folder / "grants.yaml").is_file(), "the folder of the grants file is not mounted")
 
 
 def stack(deploy):
     run("docker", "stack", "config", "--compose-file", deploy / "stack.yaml", env=VARIABLES)
     whole = yaml.safe_load((deploy / "stack.yaml").read_text())
+    require(whole["version"] == "3.8", "the Docker of Debian 13 refuses some later versions")
     for secret in whole["secrets"].values():
         require((deploy / secret["file"]).is_file(), f"{secret['file']} does not exist")
 
@@ -52,7 +53,7 @@ def stack(deploy):
 
 
 def pinned(deploy):
-    text = "".join((deploy / name).read_text() for name in ["Dockerfile", "compose.yaml", "compose.failover.yaml", "stack.yaml"])
+    text = "".join((deploy / name).read_text() for name in ["Dockerfile", "compose.yaml", "compose.separate.yaml", "stack.yaml"])
     for image in re.findall(r"(?:image:|FROM) ([a-z/]+:\S+)", text):
         require("@sha256:" in image, f"{image} has no digest")
     version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
@@ -110,7 +111,7 @@ def provisioning(deploy):
 
 def nats(deploy):
     shutil.copytree(deploy / "secrets", deploy / "nats", dirs_exist_ok=True)
-    for name in ["server.conf", "cluster.conf"]:
+    for name in ["server.conf", "cluster.conf", "nats/nats-1.conf"]:
         run(run(ROOT / ".ci/nats-server").strip(), "-t", "-c", deploy / "nats" / name, env={"SERVER_NAME": "nats-1"})
 
 
@@ -121,15 +122,17 @@ CHECKS = {
     compose: [
         ("compose.yaml", "read_only:", "readonly:"),
         ("compose.yaml", "./alerts.yaml", "./alert.yaml"),
-        ("compose.yaml", "grants, target: /run/grants,", "grants/grants.yaml, target: /run/grants/grants.yaml,"),
+        ("compose.yaml", "node, target: /run/node,", "node/grants.yaml, target: /run/node/grants.yaml,"),
+        ("compose.separate.yaml", "grants, target: /run/grants,", "grants/grants.yaml, target: /run/grants/grants.yaml,"),
     ],
     stack: [
         ("stack.yaml", "read_only: true", "mem_limit: 1g"),
         ("stack.yaml", "read_only: true", "restart: always"),
-        ("stack.yaml", "grants/grants.yaml", "grants.yaml"),
+        ("stack.yaml", "node/grants.yaml", "grants.yaml"),
+        ("stack.yaml", '"3.8"', '"3.13"'),
         ("stack.yaml", "order: stop-first, failure", "order: start-first, failure"),
     ],
-    pinned: [("compose.yaml", "alpine@sha256:", "alpine-"), ("Dockerfile", 'version="0', 'version="9')],
+    pinned: [("stack.yaml", "alpine@sha256:", "alpine-"), ("Dockerfile", 'version="0', 'version="9')],
     manifests: [("kubernetes/shop.yaml", "readinessProbe", "readynessProbe")],
     chart: [
         ("kubernetes/chart/templates/_node.tpl", "storageClassName", "storageClass"),
@@ -160,7 +163,10 @@ class Files(unittest.TestCase):
     def copy(self):
         deploy = Path(self.enterContext(tempfile.TemporaryDirectory())) / "deploy"
         shutil.copytree(DEPLOY, deploy, ignore=shutil.ignore_patterns("secrets"))
+        # One folder has the secrets of all examples.
         run(deploy / "make-secrets")
+        setup(deploy / "setup", "nats-1,nats-2,nats-3")
+        shutil.copytree(deploy / "setup", deploy / "secrets", dirs_exist_ok=True)
         return deploy
 
     def test_the_files_pass_all_checks(self):

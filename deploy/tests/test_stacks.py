@@ -1,12 +1,10 @@
-"""Runs the compose file, the Swarm stack and the Kubernetes manifests with the built image, and the drill."""
+"""Runs the compose files, the Swarm stack and the Kubernetes manifests with the built image, without an engine."""
 
 import dataclasses
 import functools
 import json
-import re
 import shlex
 import shutil
-import sys
 import tempfile
 import unittest
 from pathlib import Path
@@ -14,7 +12,7 @@ from pathlib import Path
 import yaml
 
 from containers import Container, Network
-from project import DEPLOY, Failed, bind_mounts, eventually, programs, require, run, ship_an_order
+from project import DEPLOY, Failed, bind_mounts, eventually, require, run, setup, ship_an_order
 
 CLIENT = ["--token-file", "/run/secrets/client.key", "--tenant"]
 NODES = ["gateway", "runner", "projection", "aggregate"]
@@ -31,25 +29,17 @@ def with_replicas(container, count):
     return {replica.name: replica for replica in [container, *others]}
 
 
-def containers_of(file, addition=None):
+def containers_of(file):
     """The services of a compose or stack file, without Prometheus and Grafana."""
     whole, containers = yaml.safe_load(file.read_text()), {}
-    if addition:
-        added = yaml.safe_load(addition.read_text())
-        whole["secrets"] |= added["secrets"]
-        for name, service in added["services"].items():
-            whole["services"].setdefault(name, {}).update(service)
-
     for name, service in whole["services"].items():
         if service.get("profiles") == ["observe"]:
             continue
         files = bind_mounts(service, file.parent)
         for kind in ["secrets", "configs"]:
             for entry in service.get(kind, []):
-                source, target = (
-                    (entry, f"/run/secrets/{entry}") if isinstance(entry, str) else (entry["source"], entry["target"])
-                )
-                files[target] = file.parent / whole[kind][source]["file"]
+                source, target = (entry, entry) if isinstance(entry, str) else (entry["source"], entry["target"])
+                files[str(Path("/run/secrets", target))] = file.parent / whole[kind][source]["file"]
         environment = service.get("environment", {}).copy()
         for path in service.get("env_file", []):
             environment |= dict(line.split("=", 1) for line in (file.parent / path).read_text().split())
@@ -81,13 +71,19 @@ def pods_of(text, secrets):
     return containers
 
 
+def with_keys_of_roles(cloudlysis):
+    return lambda *words: cloudlysis(*words, "--token-file", f"/keys/{'stockkeeper' if 'stock' in words else 'clerk'}.key")
+
+
 class Stacks(unittest.TestCase):
-    def prepare(self, servers):
+    def setUp(self):
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.deploy = self.folder / "deploy"
         shutil.copytree(DEPLOY, self.deploy, ignore=shutil.ignore_patterns("secrets"))
+
+    def separate_nodes(self, servers):
         run(self.deploy / "make-secrets", self.deploy / "secrets", servers)
-        return containers_of(self.deploy / "compose.yaml")
+        return containers_of(self.deploy / "compose.separate.yaml")
 
     def start(self, network):
         """Starts all containers at once, as Swarm does. Returns the command line of the container `tools`."""
@@ -95,14 +91,11 @@ class Stacks(unittest.TestCase):
         return functools.partial(network.cloudlysis, "tools")
 
     def assert_no_violations(self, network):
-        # A runner with --bootstrap can be faster than the aggregate nodes. It must not create their streams.
-        intended = re.compile(r'user:runner" - Publish Violation - Subject "\$JS\.API\.STREAM\.CREATE\.(AGGREGATE|WORKFLOW)_')
         for name in [name for name in network.starts if name.startswith("nats")]:
-            violations = [line for line in network.log(name).splitlines() if "Violation" in line]
-            self.assertEqual([line for line in violations if not intended.search(line)], [])
+            self.assertEqual([line for line in network.log(name).splitlines() if "Violation" in line], [])
 
-    def test_compose_ships_orders_and_is_restored_from_its_backup(self):
-        with self.network(self.prepare("nats:4222")) as network:
+    def test_separate_nodes_ship_orders_and_are_restored_from_their_backup(self):
+        with self.network(self.separate_nodes("nats:4222")) as network:
             tools = self.start(network)
             ship_an_order(tools, "o-1", *CLIENT, "acme")
             ship_an_order(tools, "o-1", *CLIENT, "globex")
@@ -139,38 +132,27 @@ class Stacks(unittest.TestCase):
             self.assert_no_violations(network)
             self.assert_revocation(tools)
 
-    def test_compose_with_failover_ships_orders_without_one_runner_and_is_saved(self):
-        self.prepare("nats:4222,nats-2:4222,nats-3:4222")
-        with self.network(containers_of(self.deploy / "compose.yaml", self.deploy / "compose.failover.yaml")) as network:
-            tools = self.start(network)
-            ship_an_order(tools, "o-1", *CLIENT, "acme")
-            self.assert_findings(tools, [], "nats,nats-2,nats-3")
-            saved = tools("backup", "--to=/backup/1", "--node=http://runner:8080", "--token-file=/run/secrets/admin-token")
-            self.assertIn("runner-p1", saved)
+    def test_the_swarm_stack_ships_orders_without_one_machine(self):
+        setup(self.deploy / "secrets", "nats-1,nats-2,nats-3")
+        variables = dict(line.split("=", 1) for line in (self.deploy / "secrets/operator.env").read_text().split())
+        keys = {"/keys": self.deploy / "secrets/keys"}
+        tools = Container("tools", "shop", [], {**variables, "CLOUDLYSIS_NODE": "http://cloudlysis.1:8080"}, keys)
 
-            network.kill("runner")
-            for tenant in ["acme", "globex"]:
-                ship_an_order(tools, "o-2", *CLIENT, tenant)
-                self.assertIn("checkout", tools("saga", "ls", "--tenant", tenant))
-            self.assert_no_violations(network)
-
-    def test_machines_fail_while_guests_book_rooms(self):
-        run(sys.executable, Path(__file__).with_name("drill.py"), programs(), programs(), 4, 40)
-
-    def test_the_swarm_stack_ships_orders_in_both_partitions_without_one_nats_server(self):
-        tools = self.prepare("nats-1:4222,nats-2:4222,nats-3:4222")["tools"]
         with self.network({**containers_of(self.deploy / "stack.yaml"), "tools": tools}) as network:
             tools = self.start(network)
-            ship_an_order(tools, "o-1", *CLIENT, "acme")
-            self.assert_findings(tools, [], "nats-1,nats-2,nats-3")
-            network.kill("nats-2")
-            ship_an_order(tools, "o-1", *CLIENT, "globex")
-            self.assert_findings(tools, ["streams"] * 3, "nats-1,nats-3")
-            self.assert_no_violations(network)
+            ship_an_order(with_keys_of_roles(tools), "o-1", "--tenant", "acme")
+            eventually(lambda: require(tools("node", "ls").count(" ready") == 3, "a process is missing"))
+            network.kill("nats-2", "cloudlysis")
+            ship_an_order(with_keys_of_roles(tools), "o-1", "--tenant", "globex")
 
     def test_the_kubernetes_manifests_ship_an_order(self):
-        compose = self.prepare("nats-1:4222,nats-2:4222,nats-3:4222")
-        cluster = {name: server for name, server in containers_of(self.deploy / "stack.yaml").items() if server.stage == "nats"}
+        compose = self.separate_nodes("nats-1:4222,nats-2:4222,nats-3:4222")
+        files = {f"/etc/nats/{name}": self.deploy / "nats" / name for name in ["cluster.conf", "users.conf"]}
+        files |= {f"/etc/nats/{name}": self.deploy / "secrets" / name for name in ["nats-passwords.conf", "nats-route.conf"]}
+        arguments = ["--config", "/etc/nats/cluster.conf"]
+        cluster = {
+            name: Container(name, "nats", arguments, {"SERVER_NAME": name}, files) for name in ["nats-1", "nats-2", "nats-3"]
+        }
         pods = pods_of((DEPLOY / "kubernetes/shop.yaml").read_text(), self.deploy / "secrets")
         compose["tools"].environment["CLOUDLYSIS_NODE"] = "http://shop:8080"
         with self.network({**cluster, **pods, "tools": compose["tools"]}) as network:

@@ -18,13 +18,19 @@ def seconds(text):
 
 
 def open_instances(cluster):
-    return [each for tenant in TENANTS for each in cluster.lines("saga", "ls", "--open", "--limit", "100000", "--tenant", tenant)
-            if each["saga"] != "watch"]
+    return [
+        each
+        for tenant in TENANTS
+        for each in cluster.lines("saga", "ls", "--open", "--limit", "100000", "--tenant", tenant)
+        if each["saga"] != "watch"
+    ]
 
 
 def decide(cluster, parked, faults, may_retry=False):
-    """Settles parked at-most-once effects, as the manual tells an operator. Other effects may be parked only after a restore."""
+    """Settles parked at-most-once effects, as the manual tells an operator. Other work may wait only after a restore."""
     for tenant in TENANTS:
+        for each in cluster.lines("saga", "ls", "--cause", "recovery", "--tenant", tenant) if may_retry else []:
+            cluster.cli("saga", "resume", each["saga"], each["correlation"], "--reason", "drill", "--tenant", tenant)
         for each in cluster.lines("effect", "ls", "--stage", "parked", "--tenant", tenant):
             if each["effect"] in ("notice", "beat"):
                 parked.add((tenant, each["saga"]["correlation"] if each["effect"] == "notice" else each["command_id"]))
@@ -57,12 +63,15 @@ def check(cluster, load):
     def is_quiet():
         decide(cluster, parked, faults, bool(load.restores))
         return load.is_idle() and not open_instances(cluster)
+
     try:
         until("", is_quiet, 150, 4)
     except Broken:
         for each in open_instances(cluster):
             why = cluster.cli("saga", "why", each["saga"], each["correlation"], "--tenant", each["tenant_id"])[1]
-            faults["never ends"].append(f"{each['tenant_id']} {each['saga']} {each['correlation']}: {' '.join(why.split())[:300]}")
+            faults["never ends"].append(
+                f"{each['tenant_id']} {each['saga']} {each['correlation']}: {' '.join(why.split())[:300]}"
+            )
         if not load.is_idle():
             faults["never ends"].append("a request of a client is never decided")
 
@@ -70,8 +79,12 @@ def check(cluster, load):
         """A restore loses what came after its backup."""
         return any(order["began"] < end and order["began"] > backup - 120 for backup, end in load.restores)
 
-    faults["unexpected response"] += [text for at, text in load.surprises if not any(backup < at < end + 150 for backup, end in load.restores)]
-    faults["doubled call"] += [f"{key} has the keys {keys}" for key, keys in list(load.calls.items()) if key[0] == "beat" and len(keys) > 1]
+    faults["unexpected response"] += [
+        text for at, text in load.surprises if not any(backup < at < end + 150 for backup, end in load.restores)
+    ]
+    faults["doubled call"] += [
+        f"{key} has the keys {keys}" for key, keys in list(load.calls.items()) if key[0] == "beat" and len(keys) > 1
+    ]
     for tenant in load.tenants():
         events, read_at = collections.defaultdict(list), time.time()
         emails = {}
@@ -100,7 +113,9 @@ def check(cluster, load):
         for before, after in itertools.pairwise(dues):
             if after == before:
                 faults["extra event"].append(f"{tenant} has the occurrence of {before} twice")
-            elif after - before != TICK_S and not any(before < end + TICK_S and after > backup - TICK_S for backup, end in load.restores):
+            elif after - before != TICK_S and not any(
+                before < end + TICK_S and after > backup - TICK_S for backup, end in load.restores
+            ):
                 faults["lost occurrence"].append(f"{tenant} between {before} and {after}")
         if not dues or dues[-1] < read_at - 30:
             faults["lost occurrence"].append(f"the schedule of {tenant} has stopped")
@@ -110,24 +125,50 @@ def check(cluster, load):
             if owner == tenant:
                 items = cluster.lines("batch", "items", batch, "--tenant", tenant)
                 counts["batch items"] += len(items)
-                faults["batch"] += [f"{tenant} {name}: {item} was applied {pokes[name, item['correlation']]} times" for item in items
-                                    if (tenant, item["correlation"]) not in load.erased and (item["outcome"], pokes[name, item["correlation"]]) != ("done", 1)]
+                faults["batch"] += [
+                    f"{tenant} {name}: {item} was applied {pokes[name, item['correlation']]} times"
+                    for item in items
+                    if (tenant, item["correlation"]) not in load.erased
+                    and (item["outcome"], pokes[name, item["correlation"]]) != ("done", 1)
+                ]
 
-        wanted = {"orders": {id: {"trail": [name for name, _, _ in each]} for (kind, id), each in events.items() if kind == "order" and each},
-                  "customers": {id: {key: value for _, payload, _ in each for key, value in payload.items()} for (kind, id), each in events.items()
-                                if kind == "customer" and each[-1][0] != "erased"}}
-        faults["erasure"] += [f"{tenant} {id} has the events {events['customer', id]}" for owner, id in load.erased
-                              if owner == tenant and [name for name, _, _ in events["customer", id]] != ["erased"]]
-        faults["lost event"] += [f"{tenant} {id}" for (owner, id), at in load.customers.items()
-                                 if owner == tenant and id not in emails and not is_restored({"began": at})]
+        wanted = {
+            "orders": {
+                id: {"trail": [name for name, _, _ in each]} for (kind, id), each in events.items() if kind == "order" and each
+            },
+            "customers": {
+                id: {key: value for _, payload, _ in each for key, value in payload.items()}
+                for (kind, id), each in events.items()
+                if kind == "customer" and each[-1][0] != "erased"
+            },
+        }
+        faults["erasure"] += [
+            f"{tenant} {id} has the events {events['customer', id]}"
+            for owner, id in load.erased
+            if owner == tenant and [name for name, _, _ in events["customer", id]] != ["erased"]
+        ]
+        faults["lost event"] += [
+            f"{tenant} {id}"
+            for (owner, id), at in load.customers.items()
+            if owner == tenant and id not in emails and not is_restored({"began": at})
+        ]
         # A gateway uses the replicas in turn.
         for view, gateway in [(view, gateway) for view in wanted for gateway in PROCESSES * 3]:
             found = rows(cluster, gateway, view, tenant)
-            faults["view differs"] += [f"{tenant} {view} {id}: {found.get(id)} instead of {wanted[view].get(id)}"
-                                       for id in {*found, *wanted[view]} if found.get(id) != wanted[view].get(id)]
+            faults["view differs"] += [
+                f"{tenant} {view} {id}: {found.get(id)} instead of {wanted[view].get(id)}"
+                for id in {*found, *wanted[view]}
+                if found.get(id) != wanted[view].get(id)
+            ]
 
     faults["dead letter"] += [str(each)[:300] for each in cluster.lines("dlq", "ls")]
-    counts.update({"repeated calls": sum(len(keys) - 1 for keys in load.calls.values() if keys), "parked at-most-once": len(parked), "lost leases": load.lost_leases})
+    counts.update(
+        {
+            "repeated calls": sum(len(keys) - 1 for keys in load.calls.values() if keys),
+            "parked at-most-once": len(parked),
+            "lost leases": load.lost_leases,
+        }
+    )
     return {kind: found for kind, found in faults.items() if found}, dict(counts)
 
 
@@ -139,8 +180,11 @@ def check_order(load, who, order, events, numbers, parked, is_restored, faults, 
         faults["lost event"] += [name] * (not is_restored)
         return
     # After a restore, a step that was lost can be done by the parent instead of the child, or the other way round.
-    faults["doubled call"] += [f"{name} {effect} has the keys {sorted(set(each))}" for effect, each in keys.items()
-                               if len(set(each)) > 1 and not (is_restored and effect == "refund")]
+    faults["doubled call"] += [
+        f"{name} {effect} has the keys {sorted(set(each))}"
+        for effect, each in keys.items()
+        if len(set(each)) > 1 and not (is_restored and effect == "refund")
+    ]
     faults["doubled call"] += [f"{name} has got {len(keys['notice'])} notices"] * (len(keys["notice"]) > 1)
     ends = [(kind, payload) for kind, payload, _ in events if kind in ("shipped", "cancelled")]
     if len(ends) > 1 or len(trail) != len(set(trail)):
@@ -155,17 +199,27 @@ def check_order(load, who, order, events, numbers, parked, is_restored, faults, 
         return
 
     deadline = events[0][2] + DEADLINE_S
-    allowed = {"silent": ["deadline"], "declined": ["declined", "deadline"],
-               "approved": ["shipped"] + ["deadline"] * (order.get("approved", deadline) > deadline - 1)}[order["kind"]]
+    allowed = {
+        "silent": ["deadline"],
+        "declined": ["declined", "deadline"],
+        "approved": ["shipped"] + ["deadline"] * (order.get("approved", deadline) > deadline - 1),
+    }[order["kind"]]
     if outcome not in allowed and (outcome, (who[0], order["customer"]) in load.erased) != ("no_row", True):
         faults["extra event"].append(f"{name} is {outcome}, but was {order['kind']}")
     counts["cancelled by an outage"] += order["kind"] == "approved" and outcome == "deadline"
     faults["lost event"] += [f"the payment of {name}"] * ("paid" in order and "paid" not in trail)
     faults["doubled call"] += [f"the job of {name} has two results"] * (len(load.results[who]) > 1)
     if end == "shipped":
-        faults["lost call"] += [f"{name} {effect}" for effect in ("charge", "render", "notice") if not keys[effect] and (effect != "notice" or who not in parked)]
+        faults["lost call"] += [
+            f"{name} {effect}"
+            for effect in ("charge", "render", "notice")
+            if not keys[effect] and (effect != "notice" or who not in parked)
+        ]
         faults["extra call"] += [f"{name} is shipped and refunded"] * bool(keys["refund"])
-        got, wanted = (payload["number"], payload["tier"], {payload["pdf"]}), (numbers.get(who[1]), order["tier"], load.results[who])
+        got, wanted = (
+            (payload["number"], payload["tier"], {payload["pdf"]}),
+            (numbers.get(who[1]), order["tier"], load.results[who]),
+        )
         faults["wrong value"] += [f"{name} has {got} instead of {wanted}"] * (got != wanted)
     else:
         faults["lost call"] += [f"{name} refund"] * bool(order["kind"] != "declined" and keys["charge"] and not keys["refund"])

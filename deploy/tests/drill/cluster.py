@@ -66,7 +66,9 @@ class Cluster:
         self.edition = 1
 
         machines = ",".join(map(address, SERVERS))
-        subprocess.run([program, "setup", APPLICATION, "--to", root / "setup", "--machines", machines], check=True, stdout=subprocess.DEVNULL)
+        subprocess.run(
+            [program, "setup", APPLICATION, "--to", root / "setup", "--machines", machines], check=True, stdout=subprocess.DEVNULL
+        )
         (root / "setup/node/secrets/bank").write_text("the key of the bank in the drill")
         self.variables = dict(line.split("=", 1) for line in (root / "setup/operator.env").read_text().split())
         for name in SERVERS:
@@ -189,7 +191,9 @@ class Cluster:
         def whole() -> set[int]:
             roles = [self.roles(name) for name in PROCESSES]
             numbers = {number for each in roles for number in each}
-            is_whole = all(sorted(each.get(number, "") for each in roles) == ["owner", "standby", "standby"] for number in numbers)
+            is_whole = all(
+                sorted(each.get(number, "") for each in roles) == ["owner", "standby", "standby"] for number in numbers
+            )
             return numbers if is_whole else set()
 
         return set(until(lambda: f"the roles are {[self.roles(name) for name in PROCESSES]}", whole, 180))

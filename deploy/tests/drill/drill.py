@@ -50,7 +50,9 @@ class Drill:
         cluster, others = self.cluster, [name for name in PROCESSES if name not in gone]
 
         def is_taken_over() -> bool:
-            return self.partitions <= {number for name in others if cluster.probe(name)[0] == 200 for number in cluster.owned(name)}
+            return self.partitions <= {
+                number for name in others if cluster.probe(name)[0] == 200 for number in cluster.owned(name)
+            }
 
         began = time.time()
         fail()
@@ -171,8 +173,11 @@ class Drill:
 
     def start_batch(self, tenant: str, name: str) -> None:
         options = ["--saga", "watch", "--open", "--per-second", "1", "--detach", "--key", name, "--reason", "drill"]
-        batches = self.cluster.lines("batch", "signal", "poke", "--payload", f'{{"batch": "{name}"}}', *options, "--tenant", tenant)
-        self.load.batches.update({(tenant, name): each["batch"] for each in batches})
+        batches = self.cluster.lines(
+            "batch", "signal", "poke", "--payload", f'{{"batch": "{name}"}}', *options, "--tenant", tenant
+        )
+        for each in batches:
+            self.load.batches[tenant, name] = each["batch"]
 
     def erasure_in(self, tenant: str) -> list[str]:
         who = next(who for who in list(self.load.customers) if who[0] == tenant and who not in self.load.erased)
@@ -302,7 +307,9 @@ def main() -> None:
         root = options.keep or Path(stack.enter_context(tempfile.TemporaryDirectory()))
         root.mkdir(exist_ok=not options.keep)
         try:
-            is_right, note = run(Cluster(stack, root.resolve(), options.program.resolve(), options.nats_server.resolve()), options)
+            is_right, note = run(
+                Cluster(stack, root.resolve(), options.program.resolve(), options.nats_server.resolve()), options
+            )
         except Broken as error:
             is_right, note = False, " ".join(str(error).split())[:900]
 

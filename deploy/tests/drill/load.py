@@ -44,9 +44,9 @@ class Load:
     def __init__(self, cluster, seed, rate):
         self.cluster, self.seed, self.rate = cluster, seed, rate
         self.is_ready = dict.fromkeys(PROCESSES, True)
-        self.orders, self.customers = {}, {}                # by (tenant, id)
-        self.calls = collections.defaultdict(list)          # (effect, tenant, order) -> idempotency keys
-        self.results = collections.defaultdict(set)         # (tenant, order) -> results of its job that were accepted
+        self.orders, self.customers = {}, {}  # by (tenant, id)
+        self.calls = collections.defaultdict(list)  # (effect, tenant, order) -> idempotency keys
+        self.results = collections.defaultdict(set)  # (tenant, order) -> results of its job that were accepted
         self.waits, self.surprises, self.lost_leases = [], [], 0
         self.batches, self.erased, self.restores = {}, set(), []
         self.threads, self.turn = [], itertools.count()
@@ -124,11 +124,25 @@ class Load:
         email = f"{number}@example.org"
         rival = next((id for owner, id in reversed(list(self.customers)) if owner == tenant), None)
         if chance.random() < 0.4 and rival:
-            self.threads.append(spawn(self.command, tenant, "customer", rival, "change", {"email": email}, f"take-{number}",
-                                      "email_taken", "claim_expired", "aggregate_erased"))
+            self.threads.append(
+                spawn(
+                    self.command,
+                    tenant,
+                    "customer",
+                    rival,
+                    "change",
+                    {"email": email},
+                    f"take-{number}",
+                    "email_taken",
+                    "claim_expired",
+                    "aggregate_erased",
+                )
+            )
         for attempt in range(4):
             payload = {"email": "x" * attempt + email, "tier": order["tier"]}
-            if self.command(tenant, "customer", customer, "register", payload, f"register-{attempt}", "email_taken", "claim_expired"):
+            if self.command(
+                tenant, "customer", customer, "register", payload, f"register-{attempt}", "email_taken", "claim_expired"
+            ):
                 self.customers[tenant, customer] = time.time()
                 break
         if self.command(tenant, "order", id, "place", {"customer": customer}, "place"):
@@ -152,7 +166,10 @@ class Load:
     def call_back(self, tenant, order):
         time.sleep(random.uniform(0, 0.8))
         body = json.dumps({"id": f"paid-{tenant}-{order}", "tenant": tenant, "order": order}).encode()
-        headers = {"x-signature": hmac.new(b"the key of the bank in the drill", body, hashlib.sha256).hexdigest(), "content-type": "application/json"}
+        headers = {
+            "x-signature": hmac.new(b"the key of the bank in the drill", body, hashlib.sha256).hexdigest(),
+            "content-type": "application/json",
+        }
         if self.expect(f"webhook {tenant}/{order}", self.send("webhook", "/v1/hooks/bank", tenant, body, headers=headers)):
             self.orders[tenant, order]["paid"] = time.time()
 

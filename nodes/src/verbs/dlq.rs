@@ -44,10 +44,10 @@ pub(super) async fn run(command: Dlq) -> Result<(), VerbError> {
         Dlq::Selections { node, of: node_kind } => Client::new(&node, node_kind, None).selections().await,
         Dlq::Replay { node, of: node_kind, what, per_second, migrate } => {
             let options = RunBody { per_second: Some(per_second), migrate };
-            change(&node, node_kind, &what, Operation::DlqReplay, &options).await
+            change(&node, node_kind, &what, Operation::DlqReplay, options).await
         }
         Dlq::Discard { node, of: node_kind, what } => {
-            change(&node, node_kind, &what, Operation::DlqDiscard, &RunBody::default()).await
+            change(&node, node_kind, &what, Operation::DlqDiscard, RunBody::default()).await
         }
 
         // Without `--yes`, a purge only lists what it would discard.
@@ -84,12 +84,10 @@ async fn change(
     node_kind: Option<DlqNode>,
     what: &SelectionArguments,
     operation: Operation,
-    options: &RunBody,
+    options: RunBody,
 ) -> Result<(), VerbError> {
     let change_at = async |node: &NodeArguments| {
-        Client::new(node, node_kind, what.keys.key.as_deref())
-            .run(what.clone(), operation, options.clone())
-            .await
+        Client::new(node, node_kind, what.keys.key.as_deref()).run(what.clone(), operation, options).await
     };
     if what.selection.is_some() { change_at(node).await } else { wherever_found(node, change_at).await }
 }

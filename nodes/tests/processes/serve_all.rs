@@ -137,8 +137,12 @@ pub(crate) async fn one_machine_is_restored_and_moves_to_several(world: World) {
         "restored",
     )
     .await;
-    let mut nodes = [with_peers(&world, "a", &[]).await, with_peers(&world, "b", &[]).await];
-    ship(&nodes[0], "acme", "o-4").await;
+    let without_store = async {
+        let node = with_peers(&world, "a", &[]).await;
+        ship(&node, "acme", "o-4").await;
+        node
+    };
+    let mut nodes: [Node; 2] = tokio::join!(without_store, with_peers(&world, "b", &[])).into();
     nodes[0].ready().await;
     nodes[1].kill();
     ship(&nodes[0], "acme", "o-5").await;

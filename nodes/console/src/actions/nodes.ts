@@ -10,6 +10,9 @@ interface Reloaded {
 }
 
 export function nodeActions({ name, info }: NodeStatus, isDevelopment: boolean): (Action | false)[] {
+  // The name of such a process is no target, and a drain would leave it running without its runner.
+  if (info?.settings.node === "all") return [];
+
   const [target, kinds] = [{ node: isDevelopment ? undefined : name }, Object.keys(info?.nodes ?? {})];
   const list = (changes: Reloaded["changed"]) =>
     changes.map(({ kind, name, change }) => `${kind} ${name} ${change}`).join(", ");

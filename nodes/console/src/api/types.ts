@@ -361,7 +361,7 @@ export interface NodeStatus {
     nodes: Record<string, { partition?: number; mode?: string }>;
     /** Those of which a runner with its journals in streams has a store. */
     partitions?: { partition: number; role: string; lag: number; takeovers: number; tenants: string | null }[];
-    settings: { settings?: { name: string; value: unknown; origin: string; renamed_to?: string }[] };
+    settings: { node?: string; settings?: { name: string; value: unknown; origin: string; renamed_to?: string }[] };
   } | null;
   gauges: Gauge[];
 }

@@ -21,6 +21,7 @@ mod hash;
 mod header;
 mod identity;
 mod key;
+mod labels;
 mod lines;
 mod members;
 mod numbers;

@@ -2,47 +2,14 @@
 //! 10, 20 and 30 can be three bookings. Both together are the proof.
 
 use crate::columns::Columns;
+use crate::labels::has_label;
 use crate::numbers::{self, MARKS};
 use crate::options::Kind;
 use crate::records::Record;
 use std::collections::BTreeSet;
 
-const LABELS: [&str; 26] = [
-    "total",
-    "totals",
-    "subtotal",
-    "subtotals",
-    "sub-total",
-    "sous-total",
-    "sum",
-    "summe",
-    "gesamt",
-    "insgesamt",
-    "gesamtbetrag",
-    "endsumme",
-    "somme",
-    "suma",
-    "razem",
-    "celkem",
-    "summa",
-    "toplam",
-    "gesamtsumme",
-    "gesamtergebnis",
-    "zwischensumme",
-    "totaal",
-    "subtotaal",
-    "totale",
-    "итого",
-    "合计",
-];
 /// Sums are exact to this many digits of the fraction. A column with a longer fraction has no sum.
 const SCALE: usize = 18;
-
-/// Whether a word of the text is a label. `total-1` and `sum_insured` are one word each.
-pub(crate) fn has_label(text: &str) -> bool {
-    let words = text.split(|c: char| !c.is_alphanumeric() && !matches!(c, '-' | '_' | '.' | '/' | '@'));
-    words.map(|word| word.trim_end_matches('.').to_lowercase()).any(|word| LABELS.contains(&word.as_str()))
-}
 
 /// What it means that a row without a label has the sums of the rows above it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -6,7 +6,7 @@
 use crate::cells::unprotected;
 use crate::numbers::MARKS;
 use crate::options::{DateOrder, DecimalMark, Kind, Options};
-use crate::{dates, numbers, totals};
+use crate::{dates, labels, numbers};
 use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
 use serde_json::Value;
@@ -122,7 +122,7 @@ impl Converter<'_> {
         if !self.options.is_as_written && numbers::looks_formatted(&id) {
             return Err(invalid("may be a formatted number: write only its digits, or add --as-written"));
         }
-        if !self.options.is_as_written && totals::has_label(&id) {
+        if !self.options.is_as_written && labels::has_label(&id) {
             return Err(invalid("may be the label of a total: remove the row, or add --as-written"));
         }
         Ok(id)

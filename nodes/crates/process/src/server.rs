@@ -1,7 +1,7 @@
 //! The listener of a node, which serves gRPC and HTTP on the same port.
 //!
 //! Limits: [`CONNECTIONS_MAX`] connections, or half of the files that the process may open. Further connections are refused
-//! with status 503. If a client pauses for [`BODY_PAUSE_MAX`] while it sends a body, the request fails.
+//! with status 503, or closed if the listener has TLS. If a client pauses for [`BODY_PAUSE_MAX`] while it sends a body, the request fails.
 
 pub(crate) mod client_end;
 mod connection;
@@ -17,7 +17,7 @@ use crate::token::Guard;
 use axum::Router;
 use axum::serve::Listener;
 use cloudlysis_io_nats::task;
-use rustix::process::{Resource, getrlimit};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +29,8 @@ use tonic::service::Routes;
 
 /// Maximum number of connections of one listener.
 pub const CONNECTIONS_MAX: usize = 10_000;
+/// With TLS, so many more are accepted from this machine. A health check must not take a full listener for a dead one.
+const LOCAL_CONNECTIONS_SPARE: usize = 4;
 /// How long a client may pause while it sends the body of a request.
 pub const BODY_PAUSE_MAX: Duration = Duration::from_secs(60);
 
@@ -97,6 +99,16 @@ pub fn grpc(routes: Routes) -> Router {
     routes.into_axum_router().reset_fallback()
 }
 
+/// Raises the soft limit of open files as far as the connections need and the hard limit allows. It is often only 1,024.
+fn raise_file_limit() {
+    let limit = getrlimit(Resource::Nofile);
+    let wanted = (2 * CONNECTIONS_MAX as u64).min(limit.maximum.unwrap_or(u64::MAX));
+    if limit.current.is_some_and(|current| current < wanted) {
+        // If the system refuses, the listener has fewer connections.
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..limit });
+    }
+}
+
 /// The maximum number of connections: at most half of the files that the process may open, because it needs others too.
 fn connections_max() -> usize {
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
@@ -117,6 +129,7 @@ pub fn serve(
     router: Router,
     stop: watch::Receiver<bool>,
 ) -> JoinHandle<()> {
+    raise_file_limit();
     serve_with_limit(listener, tls, router, stop, connections_max())
 }
 
@@ -132,15 +145,19 @@ fn serve_with_limit(
         // This prepares the routes once, and not for each request.
         let router: Router = router.with_state(());
         let permits = Arc::new(Semaphore::new(connections_max));
+        let spare = Arc::new(Semaphore::new(if tls.is_some() { LOCAL_CONNECTIONS_SPARE } else { 0 }));
 
         loop {
-            let (stream, _) = tokio::select! {
+            let (stream, client) = tokio::select! {
                 accepted = Listener::accept(&mut listener) => accepted,
                 () = stopped(&mut stop) => break,
             };
             connection::prepare(&stream);
 
-            let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
+            let acquire = |permits: &Arc<Semaphore>| Arc::clone(permits).try_acquire_owned().ok();
+            let Some(permit) =
+                acquire(&permits).or_else(|| acquire(&spare).filter(|_| client.ip().is_loopback()))
+            else {
                 tracing::warn!(
                     connections_max,
                     "connection refused: the maximum number of connections is reached"

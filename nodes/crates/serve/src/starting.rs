@@ -34,6 +34,9 @@ type StdListener = std::net::TcpListener;
 /// The recommended delay before a retry. A broker is usually back within seconds, or much later.
 const RETRY_AFTER_MS: u64 = 1_000;
 
+/// What a node that starts says to all requests except probes.
+pub const DETAIL: &str = "the node is starting: /ready shows what it waits for";
+
 /// Answers requests until it is dropped. Requests in flight are still finished.
 pub struct Starting {
     _stop: watch::Sender<bool>,
@@ -110,7 +113,7 @@ impl Starting {
         });
 
         tracing::info!(address = %endpoint.address, "listening: waiting for the broker");
-        Self::serve(socket, endpoint, probes.router(), "the node is starting: /ready shows what it waits for")
+        Self::serve(socket, endpoint, probes.router(), DETAIL)
     }
 
     /// Like [`respond`](Self::respond), with any routes. `detail` is the response to all other requests.

@@ -27,12 +27,10 @@ pub(in crate::verbs) fn each_node(
     node: &NodeArguments,
     error: RequestError,
 ) -> Result<Vec<NodeArguments>, RequestError> {
-    let (names, missing) = match error {
-        RequestError::SeveralNodes { names, missing, .. } if node.target.is_none() && !names.is_empty() => {
-            (names, missing)
-        }
-        other => return Err(other),
-    };
+    let RequestError::SeveralNodes { names, missing, .. } = &error else { return Err(error) };
+    if node.target.is_some() || names.is_empty() {
+        return Err(error);
+    }
 
     if !missing.is_empty() {
         let detail = format!(
@@ -42,5 +40,5 @@ pub(in crate::verbs) fn each_node(
         );
         return Err(RequestError::Refused { status: 503, code: "node_unavailable".to_owned(), detail });
     }
-    Ok(names.into_iter().map(|name| NodeArguments { target: Some(name), ..node.clone() }).collect())
+    Ok(names.iter().map(|name| NodeArguments { target: Some(name.clone()), ..node.clone() }).collect())
 }

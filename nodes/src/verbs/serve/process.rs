@@ -23,7 +23,7 @@ use cloudlysis_process::token::Guard;
 use cloudlysis_process::{introspection, telemetry};
 use cloudlysis_serve::ServeError;
 use cloudlysis_serve::node::{self, Common, Node};
-use cloudlysis_serve::starting::{Endpoint, Socket, Starting};
+use cloudlysis_serve::starting::{self, Endpoint, Socket, Starting};
 use metrics_exporter_prometheus::PrometheusHandle;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -85,9 +85,17 @@ impl<'f> Process<'f> {
 
     /// Answers the probes while the node waits for the broker.
     pub(super) fn respond_to_probes(&self) -> Result<Starting, VerbError> {
-        let endpoint = Endpoint { address: self.address, access: &self.access, tls: self.tls.clone() };
         let name = self.settings.node().name();
-        Ok(Starting::respond(name, &self.socket, endpoint, self.broker.connection(), &self.metrics)?)
+        Ok(Starting::respond(name, &self.socket, self.endpoint(), self.broker.connection(), &self.metrics)?)
+    }
+
+    /// Responds only to `/health` and `/ready`, with these probes.
+    pub(super) fn respond_with(&self, probes: &Probes) -> Result<Starting, VerbError> {
+        Ok(Starting::serve(&self.socket, self.endpoint(), probes.health_router(), starting::DETAIL)?)
+    }
+
+    fn endpoint(&self) -> Endpoint<'_> {
+        Endpoint { address: self.address, access: &self.access, tls: self.tls.clone() }
     }
 
     /// Serves these routes until `stopping`.

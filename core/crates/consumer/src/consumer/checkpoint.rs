@@ -73,9 +73,12 @@ impl MessageFingerprint {
         fn same<T: PartialEq>(expected: Option<T>, found: Option<T>) -> bool {
             expected.zip(found).is_none_or(|(expected, found)| expected == found)
         }
+        // The built-in server restores the times of a backup only in milliseconds.
+        let restored_at_ns = self.stored_at_ns.map(|ns| ns - ns % 1_000_000);
+
         same(self.content, found.content)
             && (self.id.is_none() || self.id == found.id)
-            && same(self.stored_at_ns, found.stored_at_ns)
+            && (same(self.stored_at_ns, found.stored_at_ns) || restored_at_ns == found.stored_at_ns)
     }
 }
 
@@ -273,6 +276,14 @@ fn read_hash(row: &mut &[u8]) -> Result<Hash, Halt> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_message_is_recognised_after_its_time_was_restored_in_milliseconds() {
+        let at = |ns| MessageFingerprint::of("tenant.a.aggregate.order.1", b"{}", Some(ns));
+        assert!(at(23_830_045).agrees(&at(23_000_000)));
+        assert!(!at(23_830_045).agrees(&at(24_000_000)));
+        assert!(!at(23_830_045).agrees(&at(23_830_046)));
+    }
 
     #[test]
     fn checkpoints_are_decoded_with_and_without_fingerprints() {

@@ -2,6 +2,8 @@
 //!
 //! It asks the broker, not the machine. So the result is right while commits fail, and while no consumer is bound: then a
 //! temporary consumer counts the events. If the broker does not answer, the age grows with the time since the last answer.
+//!
+//! A consumer counts only what its server has copied. So a count of zero proves nothing while that server is behind.
 
 use super::{STREAM, Shared, stored_versions};
 use cloudlysis_core::consumer::Members;
@@ -62,12 +64,12 @@ pub async fn follow(shared: Weak<Shared>, broker: JetStreamClient, store_id: Str
         let versions = meter.read(stored_versions).unwrap_or_else(|| reported.clone());
 
         meter.forget_removed(&reported, &versions);
-        let end = meter.stream_end().await;
+        let stream = meter.stream().await;
         for (view, version) in &versions {
             // The metrics of a view show the version that serves, or the first one while it is being built.
             let is_only_version = versions.iter().filter(|(other, _)| other == view).count() == 1;
             let is_shown = version.role.is_serving() || is_only_version;
-            meter.update(is_shown.then_some(view), version, end).await;
+            meter.update(is_shown.then_some(view), version, stream.as_ref()).await;
         }
 
         // Wakes the queries that wait for a position: `complete_up_to` may have reached it.
@@ -106,17 +108,17 @@ impl Meter<'_> {
         }
     }
 
-    async fn stream_end(&self) -> Option<u64> {
+    async fn stream(&self) -> Option<StreamInfo> {
         let endpoint = format!("STREAM.INFO.{}", self.broker.stream(STREAM));
         let response =
             timeout(2 * PAUSE, self.broker.api::<StreamInfo>(&endpoint, &Value::Null)).await.ok()?;
-        Some(ok(response)?.state.last_seq)
+        ok(response)
     }
 
     /// Measures a version and updates its metrics. With `view`, the lag is also reported as that of the view.
-    async fn update(&self, view: Option<&Name>, version: &VersionRecord, stream_end: Option<u64>) {
-        if let Some(end) = stream_end
-            && let Ok(Some(lag)) = timeout(2 * PAUSE, self.measure(version, end)).await
+    async fn update(&self, view: Option<&Name>, version: &VersionRecord, stream: Option<&StreamInfo>) {
+        if let Some(stream) = stream
+            && let Ok(Some(lag)) = timeout(2 * PAUSE, self.measure(version, stream)).await
         {
             self.shared.lags.send_modify(|lags| _ = lags.insert(version.name.clone(), lag));
         }
@@ -131,7 +133,8 @@ impl Meter<'_> {
     }
 
     /// The current lag of a version. `None` if the store or the broker does not answer.
-    async fn measure(&self, version: &VersionRecord, stream_end: u64) -> Option<Lag> {
+    async fn measure(&self, version: &VersionRecord, stream: &StreamInfo) -> Option<Lag> {
+        let stream_end = stream.state.last_seq;
         let endpoint = self.broker.names().consumer_endpoint("INFO", STREAM, version.consumer.as_str());
         let info = ok(self.broker.api::<ConsumerInfo>(&endpoint, &Value::Null).await);
         let (checkpoint, members, deferred) = self.read(|txn| {
@@ -150,14 +153,15 @@ impl Meter<'_> {
             status.is_bound
                 && info.config.metadata.get(OWNER_METADATA).is_some_and(|owner| owner == self.store_id)
         };
-        let unread = match info.filter(is_ours) {
-            // A message is acknowledged only after its commit.
-            Some(info) => {
-                info.num_pending + info.num_ack_pending.min(info.delivered.stream_seq.saturating_sub(seq))
-            }
-            None if seq >= stream_end => 0,
-            None => self.count(version, &members.tenants, seq + 1).await.unwrap_or(stream_end - seq),
+        let counter = match info.filter(is_ours) {
+            None if seq < stream_end => self.count(version, &members.tenants, seq + 1).await,
+            info => info,
         };
+        let unread = counter.as_ref().map_or(stream_end.saturating_sub(seq), |info| {
+            // A message is acknowledged only after its commit.
+            info.num_pending + info.num_ack_pending.min(info.delivered.stream_seq.saturating_sub(seq))
+        });
+        let is_reliable = counter.is_none_or(|info| has_whole_stream(&info, stream));
 
         // Deferred events are before the checkpoint, but not applied. The status may not count them yet.
         let deferred_messages = if deferred.is_some() { status.deferred.max(1) } else { 0 };
@@ -167,7 +171,7 @@ impl Meter<'_> {
         let complete_up_to = match previous {
             _ if members.catch_up.is_some() => 0,
             // The broker counts a new message a moment after it has stored it. So only the earlier end is certain.
-            Some(previous) if messages == 0 => previous.stream_end,
+            Some(previous) if messages == 0 && is_reliable => previous.stream_end,
             Some(previous) => previous.complete_up_to,
             None => 0,
         };
@@ -200,7 +204,7 @@ impl Meter<'_> {
     }
 
     /// Counts the events from a sequence on with a temporary consumer, which the broker removes after a moment.
-    async fn count(&self, version: &VersionRecord, tenants: &Tenants, from: u64) -> Option<u64> {
+    async fn count(&self, version: &VersionRecord, tenants: &Tenants, from: u64) -> Option<ConsumerInfo> {
         let filters = version.aggregates.iter().map(Filter::aggregates).flat_map(|filter| match tenants {
             Tenants::All | Tenants::Hashed(_) => vec![filter],
             Tenants::Of(tenants) => tenants.iter().map(|tenant| filter.of_tenant(tenant)).collect(),
@@ -219,6 +223,11 @@ impl Meter<'_> {
         let stream = self.broker.stream(STREAM);
         let body = json!({ "stream_name": stream, "config": config });
         ok(self.broker.api::<ConsumerInfo>(&format!("CONSUMER.CREATE.{stream}"), &body).await)
-            .map(|info| info.num_pending)
     }
+}
+
+/// Whether the server of a consumer had all messages when the stream was described.
+fn has_whole_stream(consumer: &ConsumerInfo, stream: &StreamInfo) -> bool {
+    let server = consumer.cluster.as_ref().map_or("", |cluster| cluster.leader.as_str());
+    stream.cluster.as_ref().is_none_or(|cluster| cluster.is_up_to_date(server))
 }

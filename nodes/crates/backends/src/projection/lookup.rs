@@ -4,7 +4,7 @@
 //! everything up to that position if its next event comes later.
 //!
 //! Limits: a few lookups run at once, and each for a short time. Without a response, a query waits for the next measurement
-//! of the lag.
+//! of the lag. So it does while a server of the stream is away, because an outdated leader would miss the latest events.
 
 use super::STREAM;
 use super::lag::ok;
@@ -33,7 +33,7 @@ impl Lookups {
     }
 
     /// The first sequence after `seq` that has an event for the view and its tenant, or that the stream does not have yet.
-    /// `None` if the broker does not answer in time.
+    /// `None` if the broker gives no reliable response in time.
     pub(super) async fn next_event(&self, view: &View, seq: u64) -> Option<u64> {
         timeout(RESPOND_WITHIN, self.ask(view, seq)).await.ok()?
     }
@@ -44,6 +44,9 @@ impl Lookups {
         // The end is read first, so that the searches see all events before it.
         let endpoint = format!("STREAM.INFO.{}", self.broker.stream(STREAM));
         let info = ok(self.broker.api::<StreamInfo>(&endpoint, &Value::Null).await)?;
+        if info.cluster.is_some_and(|cluster| !cluster.has_one_leader()) {
+            return None;
+        }
 
         let mut next_seq = info.state.last_seq + 1;
         for kind in &view.version.aggregates {

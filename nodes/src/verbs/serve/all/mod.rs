@@ -15,6 +15,7 @@
 mod address;
 mod backups;
 mod built_in;
+mod restored;
 mod roles;
 
 use super::process::Process;
@@ -35,6 +36,7 @@ use cloudlysis_serve::routing;
 use roles::{Roles, Stores};
 use std::sync::Arc;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 pub(super) async fn serve(settings: Settings, flags: &NodeFlags) -> Result<(), VerbError> {
     let app = load_application(flags)?;
@@ -89,7 +91,7 @@ async fn run(
     gateway::warn_if_open(&settings);
 
     // The wait for the broker can be long. Meanwhile a temporary server answers the probes.
-    let starting = process.respond_to_probes()?;
+    let mut starting = process.respond_to_probes()?;
     let prepared = async {
         check_streams(&process.broker, app, &settings, stores.has_checkpoints()).await?;
         stores.prepare(&process, app).await
@@ -110,31 +112,34 @@ async fn run(
     let routes = routing::by_role(of_gateway, roles.routes.clone(), process.guard.clone());
 
     let (stop_listener, listener_stops) = watch::channel(false);
-    let server = process.serve(routes, listener_stops)?;
-    drop(starting);
-    print_addresses(&process, app);
+    let mut server = None;
+    let serve_until_signal = async {
+        tokio::select! {
+            () = restored::wait_for_runner(&process, app, &probes, &mut starting) => {}
+            _ = signals.requested() => return Instant::now(),
+        }
+        if server.insert(process.serve(routes, listener_stops)).is_err() {
+            return Instant::now();
+        }
+        print_addresses(&process, app);
+        // Without another handle of the socket, the listener refuses new connections when it stops.
+        drop((starting, process));
 
-    // Without another handle of the socket, the listener refuses new connections when it stops.
-    drop(process);
-    let shutdown = async {
         let source = signals.requested().await;
         drain.send_replace(true);
-
         // `/ready` now fails, but the gateway still serves: load balancers need time to react.
-        let delay = if source == ShutdownSource::Supervisor {
-            settings.time(Key::ShutdownDelayMs)
-        } else {
-            Default::default()
-        };
-        tokio::time::Instant::now() + delay
+        let waits = source == ShutdownSource::Supervisor;
+        Instant::now() + settings.time(Key::ShutdownDelayMs) * waits.into()
     };
-    let of_runner = roles.run_until(shutdown).await;
+    let of_runner = roles.run_until(serve_until_signal).await;
 
     drop((backups, peers));
     drain.send_replace(true);
     stop_listener.send_replace(true);
     let of_others = roles.stop().await;
-    server::finish(server).await;
+    if let Some(server) = server {
+        server::finish(server?).await;
+    }
     gateway.finish().await;
     Ok(of_runner?.and(of_others).done()?)
 }
