@@ -108,7 +108,7 @@ class Network:
                 else:
                     shutil.copy(source, root / path[1:])
             # Every engine adds these.
-            for folder in ["etc", "dev"]:
+            for folder in ["etc", "dev", "proc"]:
                 (root / folder).mkdir(exist_ok=True)
             run("cp", "-a", "/dev/null", "/dev/random", "/dev/urandom", root / "dev")
             (root / "etc/hosts").write_text("127.0.0.1 localhost\n")
@@ -124,7 +124,7 @@ class Network:
 
         # `ip netns exec` gives each command its own mounts.
         outside = ["ip", "netns", "exec", self.namespace(name)]
-        for path, source in container.files.items():
+        for path, source in {**container.files, "/proc": Path("/proc")}.items():
             if source.is_dir():
                 outside += ["sh", "-c", MOUNT_AND_RUN, "sh", source, self.folder / name / path[1:]]
         return [*outside, "env", "-i", *environment, shutil.which("unshare"), *enter, *config["Entrypoint"], *arguments]

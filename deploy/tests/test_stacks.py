@@ -25,7 +25,7 @@ def stage_of(image):
 def with_replicas(container, count):
     """The first container keeps the name. All have its host names."""
     aliases = [container.name, *container.aliases]
-    others = [dataclasses.replace(container, name=f"{container.name}.{nth}", aliases=aliases) for nth in range(1, count)]
+    others = [dataclasses.replace(container, name=f"{container.name}-r{nth}", aliases=aliases) for nth in range(1, count)]
     return {replica.name: replica for replica in [container, *others]}
 
 
@@ -136,7 +136,7 @@ class Stacks(unittest.TestCase):
         setup(self.deploy / "secrets", "nats-1,nats-2,nats-3")
         variables = dict(line.split("=", 1) for line in (self.deploy / "secrets/operator.env").read_text().split())
         keys = {"/keys": self.deploy / "secrets/keys"}
-        tools = Container("tools", "shop", [], {**variables, "CLOUDLYSIS_NODE": "http://cloudlysis.1:8080"}, keys)
+        tools = Container("tools", "shop", [], {**variables, "CLOUDLYSIS_NODE": "http://cloudlysis-r1:8080"}, keys)
 
         with self.network({**containers_of(self.deploy / "stack.yaml"), "tools": tools}) as network:
             tools = self.start(network)

@@ -268,6 +268,8 @@ async fn create(
     let outcome = loop {
         let reply = if matches!(request, Request::CreateConsumer(..)) && client.is_cluster() {
             create_on_cluster(client, &request, quick_timeouts.next()).await
+        } else if matches!(request, Request::DeleteConsumer(..)) && client.is_cluster() {
+            Some(delete_on_cluster(client, request).await)
         } else {
             Some(send(client, request).await)
         };
@@ -306,6 +308,20 @@ async fn create_on_cluster(
     tokio::select! {
         reply = first_reply_of_leader(REQUEST_TIMEOUT, CREATE_WITHIN, || send(client, request.clone())) => Some(reply),
         true = has_bad_leader => None,
+    }
+}
+
+/// A cluster deletes a consumer without a leader, but does not respond. A second request finds that it is gone. On a cluster that is
+/// only busy, that request could delete the next consumer.
+async fn delete_on_cluster(client: &JetStreamClient, request: Request) -> Reply {
+    let again = async {
+        sleep(REPEAT_AFTER).await;
+        if is_replica_away(client).await.ok()? { Some(send(client, request.clone()).await) } else { None }
+    };
+
+    tokio::select! {
+        reply = send(client, request.clone()) => reply,
+        Some(reply) = again => reply,
     }
 }
 

@@ -25,6 +25,8 @@ from load import Load
 FAILURES = """kill wipe freeze kill_machine wipe_machine freeze_machine cut_machine cut_between overlap rolling deploy split move
     split_and_kill move_and_kill wipe_all_processes blackout""".split()
 PARTITIONS_MAX = 4
+# The exit code of a command that should be repeated later.
+UNAVAILABLE = 6
 
 
 class Drill:
@@ -162,7 +164,10 @@ class Drill:
         note = self.kill_in_split(lambda: verb.poll() is not None) if has_kill else ""
 
         code, _, errors = ended(verb)
-        if code:
+        if code == UNAVAILABLE:
+            note += ", repeated"
+            cluster.succeed(*words, seconds=180)
+        elif code:
             raise Broken(f"{' '.join(words)} ends with {code}: {errors[-300:]}")
         note = f"{' '.join(words)} in {time.time() - began:.0f} s{note}"
         for erase, attempt in zip(erasures, first_attempts, strict=True):
