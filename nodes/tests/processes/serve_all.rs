@@ -7,6 +7,7 @@ use crate::world::{Fleet, Node, SHOP, World};
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::Command;
 use serde_json::{Value, json};
+use std::os::unix::fs::PermissionsExt;
 
 const WITHOUT_DELAY: [&str; 4] = ["--journal-gib", "1", "--set", "shutdown_delay_ms=0"];
 
@@ -90,6 +91,14 @@ pub(crate) async fn any_process_serves_any_request_and_the_others_take_over(worl
     stop(&mut nodes[2]).await;
 }
 
+/// Waits for so many further scheduled backups. All but the first have begun after the call.
+async fn wait_for_backups(node: &Node, count: usize) {
+    let complete = || node.log().matches("a scheduled backup is complete").count();
+    let wanted = complete() + count;
+    eventually("backups are made", async || (complete() >= wanted).then_some(()).ok_or_else(|| node.log()))
+        .await;
+}
+
 pub(crate) async fn one_machine_is_restored_and_moves_to_several(world: World) {
     let backups = path(&world, "backups");
     let schedule = ["--backup-to", &backups, "--set", "backup.every_ms=1000", "--set", "backup.keep=2"];
@@ -101,17 +110,33 @@ pub(crate) async fn one_machine_is_restored_and_moves_to_several(world: World) {
     assert_eq!(lines(&world, &first, &["doctor", "--stores"], 1).await[0]["ok"], true);
     lines(&world, &first, &["node", "reload"], 1).await;
 
-    // The second backup from now has begun after the order.
-    let complete = || first.log().matches("a scheduled backup is complete").count();
-    let wanted = (complete() + 2).max(3);
-    eventually("backups are made", async || (complete() >= wanted).then_some(()).ok_or_else(|| first.log()))
-        .await;
+    wait_for_backups(&first, 3).await;
     stop(&mut first).await;
     let all = std::fs::read_dir(&backups).expect("a folder").flatten().map(|entry| entry.path());
     let mut kept = Vec::from_iter(all.filter(|backup| backup.join("backup.json").exists()));
     kept.sort();
     assert!((2..=3).contains(&kept.len()), "{kept:?}");
     let newest = kept.pop().expect("a backup").display().to_string();
+    for store in ["broker", "runner"] {
+        let folder = std::fs::metadata(format!("{}/{store}", path(&world, "first"))).expect("a folder");
+        assert_eq!(folder.permissions().mode() & 0o077, 0, "other users can read {store}");
+    }
+
+    // An empty installation leaves the backups of the lost one alone.
+    let mut empty = alone(&world, "empty", &schedule).await;
+    wait_for_backups(&empty, 3).await;
+    stop(&mut empty).await;
+
+    // This restore fails, because the streams there are others.
+    std::fs::remove_dir_all(path(&world, "empty") + "/runner").expect("a folder");
+    expect(
+        &world,
+        &["restore", "--from", &newest, "--data", &path(&world, "empty"), "--built-in"],
+        4,
+        "exists",
+    )
+    .await;
+    expect(&world, &["serve", "all", SHOP, "--data", &path(&world, "empty")], 4, "unfinished restore").await;
 
     expect(
         &world,

@@ -141,7 +141,7 @@ impl LogStore {
         encryption: Option<Encryption>,
     ) -> Result<(Self, Option<Dropped>), OpenError> {
         let io_error = |source| OpenError::Io { path: path.to_owned(), source };
-        std::fs::create_dir_all(path).map_err(io_error)?;
+        store::create_directory(path).map_err(io_error)?;
         let lock = store::lock(path)?;
 
         let directory = Directory::new(path, encryption);

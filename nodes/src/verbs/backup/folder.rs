@@ -7,7 +7,7 @@
 //! ```
 
 use super::BackupError;
-use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_core::wire::stream::{INCARNATION_METADATA, PlatformStream};
 use cloudlysis_io_nats::archive::Description;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -67,6 +67,14 @@ pub(super) fn file_error(path: &Path) -> impl FnOnce(io::Error) -> BackupError +
 /// Whether a folder has a backup that was not interrupted.
 pub(in crate::verbs) fn is_complete(folder: &Path) -> bool {
     folder.join(CONTENTS).exists()
+}
+
+/// The id of the event stream in a backup. A new installation has another one, and a restored one has the same.
+pub(in crate::verbs) fn origin(folder: &Path) -> Option<String> {
+    let contents = Folder(folder.to_owned()).contents().ok()?;
+    let events =
+        contents.streams.iter().find(|saved| saved.description.is(PlatformStream::AggregateEvents))?;
+    events.description.metadata(INCARNATION_METADATA).map(str::to_owned)
 }
 
 pub(super) fn sync(directory: &Path) -> Result<(), BackupError> {

@@ -8,7 +8,7 @@ mod folder;
 pub(super) mod restore;
 mod streams;
 
-pub(super) use folder::is_complete;
+pub(super) use folder::{is_complete, origin};
 
 use super::installation::{self, NodeInfo, StoreInfo};
 use super::partition::gaps::Gap;

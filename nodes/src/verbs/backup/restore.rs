@@ -19,6 +19,9 @@ use std::io::BufReader;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
+/// While this file is in a data directory, the built-in server may lack streams, and `serve all` does not start.
+pub(in crate::verbs) const UNFINISHED: &str = "unfinished-restore";
+
 /// The stores with these names, or all stores if there are no names.
 fn selected<'c>(contents: &'c Contents, names: &[String]) -> Result<Vec<&'c SavedStore>, BackupError> {
     let all: Vec<&str> = contents.stores.iter().map(|store| store.file.name.as_str()).collect();
@@ -114,15 +117,31 @@ pub(in crate::verbs) async fn run(arguments: RestoreArguments) -> Result<(), Ver
         let broker = installation::connect(&address, &access).await?;
         super::streams::restore(&broker, streams, archives, replicas, json).await?;
     } else if let Some(data) = data.as_ref().filter(|_| built_in) {
+        mark_unfinished(data)?;
         restore_built_in(data, streams, archives, json).await?;
     }
     match data {
-        Some(data) => restore_stores(&stores, copies, &data, &contents.application, json),
+        Some(data) => {
+            restore_stores(&stores, copies, &data, &contents.application, json)?;
+            if built_in { mark_finished(&data) } else { Ok(()) }
+        }
         None => {
             progress("restore the store of each runner too, with --data: a runner does not start without it");
             Ok(())
         }
     }
+}
+
+fn mark_unfinished(data: &Path) -> Result<(), BackupError> {
+    let mark = data.join(UNFINISHED);
+    fs::create_dir_all(data).and_then(|()| File::create(&mark)).map_err(folder::file_error(&mark))?;
+    folder::sync(data)
+}
+
+fn mark_finished(data: &Path) -> Result<(), VerbError> {
+    let mark = data.join(UNFINISHED);
+    fs::remove_file(&mark).map_err(folder::file_error(&mark))?;
+    Ok(folder::sync(data)?)
 }
 
 /// Runs the built-in server of this data directory until it has the streams.

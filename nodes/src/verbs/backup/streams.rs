@@ -87,6 +87,13 @@ pub(super) async fn restore(
     replicas: Option<u8>,
     json: bool,
 ) -> Result<(), BackupError> {
+    let is_single = |saved: &SavedStream| saved.description.config["num_replicas"].as_u64() < Some(3);
+    if replicas.is_none() && broker.is_cluster() && streams.iter().any(is_single) {
+        progress(
+            "warning: streams of the backup have fewer than 3 replicas, and do not survive the loss of a server: use --replicas 3",
+        );
+    }
+
     // All streams are checked before the first one is restored.
     let mut targets = Vec::new();
     for stream in streams {

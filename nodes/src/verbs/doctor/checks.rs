@@ -220,6 +220,9 @@ fn streams(facts: &Facts, out: &mut Findings) {
         }
     }
 
+    let journals =
+        facts.broker.iter().flat_map(|broker| &broker.journals).map(|journal| &journal.info.config);
+    single.extend(journals.filter(|config| config.num_replicas < 3).map(|config| config.name.as_str()));
     if !single.is_empty() {
         let problem = format!(
             "fewer than 3 replicas of {}: the loss of one NATS server stops all work",
@@ -229,7 +232,7 @@ fn streams(facts: &Facts, out: &mut Findings) {
             Warning,
             "streams",
             problem,
-            "Run three NATS servers, then `nats stream edit STREAM --replicas 3 --compression none`.",
+            "Run three NATS servers, then `nats stream edit STREAM --replicas 3 --compression none` for each stream and bucket.",
         );
     }
 }

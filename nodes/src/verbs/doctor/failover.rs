@@ -24,7 +24,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             Severity::Warning,
             "broker",
             problem,
-            &format!("{SYNC} --monitor checks that."),
+            &format!("{SYNC} `setup` does. To check it, use --monitor with the `http_port` of each server."),
         ));
     }
     for (address, syncs) in &facts.monitors {

@@ -229,13 +229,24 @@ fn open_env(path: &Path, map_bytes: usize) -> Result<Env<WithoutTls>, heed::Erro
     unsafe { options.open(path) }
 }
 
+/// Creates the directory of a store, unless it exists. Only its owner can enter it, because it has the data of all tenants.
+///
+/// # Errors
+/// If it cannot be created.
+pub fn create_directory(path: &Path) -> std::io::Result<()> {
+    use std::os::unix::fs::DirBuilderExt;
+
+    path.parent().map(std::fs::create_dir_all).transpose()?;
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
 impl HeedStore {
     /// Opens the directory of a partition, and creates it if needed.
     ///
     /// # Errors
     /// [`OpenError`] if another process uses the directory, or if it cannot be opened.
     pub fn open(path: &Path, map: MapSize) -> Result<Self, OpenError> {
-        std::fs::create_dir_all(path).map_err(|source| OpenError::Io { path: path.to_owned(), source })?;
+        create_directory(path).map_err(|source| OpenError::Io { path: path.to_owned(), source })?;
         let mut store = Self::open_locked(path, map, lock(path)?)?;
         if store.request_rewrite_if_erased() {
             return Self::open_locked(path, map, store.close());

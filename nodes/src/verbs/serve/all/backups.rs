@@ -2,10 +2,11 @@
 //!
 //! Each backup is made by `cloudlysis backup` in a child process. Its hashing and its writes then cannot delay the nodes.
 //!
-//! Only folders that are named after a time are deleted, and only after a new backup is complete.
+//! Only folders that are named after a time are deleted, and only after a new backup is complete. Backups of another event
+//! stream stay: after the loss of a disk, an empty installation may have started.
 
 use crate::verbs::VerbError;
-use crate::verbs::backup::is_complete;
+use crate::verbs::backup::{is_complete, origin};
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::task;
 use cloudlysis_process::probes::Findings;
@@ -130,7 +131,12 @@ impl Backups {
         tracing::info!(folder = %target.display(), "a scheduled backup is complete");
 
         let (folder, keep) = (self.folder.clone(), self.settings.count(Key::BackupKeep));
-        let remove = move || outdated(list(&folder), keep).iter().try_for_each(fs::remove_dir_all);
+        let remove = move || {
+            let own = origin(&target);
+            let mut all = list(&folder);
+            all.retain(|backup| !backup.is_complete || origin(&backup.path) == own);
+            outdated(all, keep).iter().try_for_each(fs::remove_dir_all)
+        };
         task::blocking(remove).await.map_err(io::Error::other)?
     }
 

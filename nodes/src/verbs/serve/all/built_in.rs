@@ -1,5 +1,6 @@
 //! The built-in NATS server of `serve all`. It syncs each message before it acknowledges it, because no other server has a copy.
 
+use crate::verbs::backup::restore;
 use crate::verbs::{VerbError, embedded};
 use cloudlysis_nats_server::server::Running;
 use cloudlysis_nats_server::server::options::SyncPolicy;
@@ -8,13 +9,16 @@ use cloudlysis_serve::node_store::STREAM_SUFFIX;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-/// Refuses a data directory whose streams are on another server than the settings name.
+/// Refuses a data directory whose streams are incomplete, or on another server than the settings name.
 pub(super) fn check_data_directory(settings: &Settings) -> Result<(), VerbError> {
     let data = Path::new(settings.text(Key::Data));
     let has_own_streams = data.join(embedded::FOLDER).exists();
     let has_journals = data.join(format!("runner{STREAM_SUFFIX}")).exists();
 
     let problem = match settings.has_built_in_broker() {
+        _ if data.join(restore::UNFINISHED).exists() => {
+            "has an unfinished restore: wait for `cloudlysis restore`, or empty the directory and repeat it"
+        }
         true if has_journals && !has_own_streams => {
             "belongs to an installation with other NATS servers: add --broker"
         }
