@@ -30,7 +30,7 @@ def decide(cluster, parked, faults, may_retry=False):
     """Settles parked at-most-once effects, as the manual tells an operator. Other work may wait only after a restore."""
     for tenant in TENANTS:
         for each in cluster.lines("saga", "ls", "--cause", "recovery", "--tenant", tenant) if may_retry else []:
-            cluster.cli("saga", "resume", each["saga"], each["correlation"], "--reason", "drill", "--tenant", tenant)
+            cluster.cli("saga", "resume", each["saga"], each["correlation"], "--tenant", tenant)
         for each in cluster.lines("effect", "ls", "--stage", "parked", "--tenant", tenant):
             if each["effect"] in ("notice", "beat"):
                 parked.add((tenant, each["saga"]["correlation"] if each["effect"] == "notice" else each["command_id"]))

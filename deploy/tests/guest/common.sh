@@ -30,7 +30,7 @@ build_images() {
 # Copies the folder deploy to the disk of the guest, and enters it. A health check costs seconds there.
 enter_deploy() {
     rm -rf /srv/deploy && cp -r deploy /srv && cd /srv/deploy
-    sed -i -e 's/interval: [0-9]*s/interval: 25s/' -e 's/timeout: 5s/timeout: 30s/' -e 's/image: nats:.*/image: nats-stand-in/' ./*.yaml
+    sed -i -e 's/interval: [0-9]*s/interval: 25s/' -e 's/timeout: 5s/timeout: 90s/' -e 's/image: nats:.*/image: nats-stand-in/' ./*.yaml
 }
 
 # With a role, a path and optionally a body.

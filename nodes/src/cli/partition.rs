@@ -52,6 +52,9 @@ pub struct NewPartition {
     /// Time to wait for the nodes, in seconds. They go on afterwards.
     #[arg(long, value_name = "SECONDS", default_value_t = 3_600, value_parser = clap::value_parser!(u64).range(..=604_800))]
     pub wait: u64,
+    /// Do not ask before a partition is created. The command asks only at a terminal.
+    #[arg(long)]
+    pub yes: bool,
 }
 
 #[derive(Debug, Args)]

@@ -12,6 +12,7 @@ use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::journal::{self, Journal, JournalError, partition_of};
 use serde_json::json;
+use std::io::{self, BufRead, IsTerminal as _};
 use std::time::{Duration, Instant};
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
@@ -84,6 +85,10 @@ pub(in crate::verbs) async fn run(wanted: &Wanted, arguments: &NewPartition) -> 
     // Nothing is split unless all parts can be.
     let steps = layouts.values().map(|layout| wanted.step(layout)).collect::<Result<Vec<_>, _>>()?;
 
+    if !arguments.yes && io::stdin().is_terminal() && io::stderr().is_terminal() {
+        confirm(&steps, io::stdin().lock())?;
+    }
+
     let mut children = Vec::new();
     for ((part, layout), step) in layouts.into_iter().zip(steps) {
         let (partition, is_new) = match step {
@@ -107,6 +112,26 @@ pub(in crate::verbs) async fn run(wanted: &Wanted, arguments: &NewPartition) -> 
         });
     }
     Ok(())
+}
+
+/// Asks the operator before a partition is created. Only `yes` or `y` agrees.
+fn confirm(steps: &[Step], mut input: impl BufRead) -> Result<(), VerbError> {
+    let request = steps.iter().find_map(|step| match step {
+        Step::Request(request) => Some(request),
+        Step::Exists(_) => None,
+    });
+    let Some(Request { parent, child, .. }) = request else { return Ok(()) };
+    progress(&format!(
+        "Partition {parent} gives tenants to a new partition {child}. This cannot be undone. Continue? [y/N]"
+    ));
+
+    let mut response = String::new();
+    if input.read_line(&mut response).is_ok()
+        && ["y", "yes"].contains(&response.trim().to_lowercase().as_str())
+    {
+        return Ok(());
+    }
+    Err(VerbError::Argument("nothing was changed".to_owned()))
 }
 
 async fn create(
@@ -167,6 +192,19 @@ async fn wait_for(child: &Journal, deadline: Instant) -> Result<Tenants, VerbErr
 mod tests {
     use super::*;
     use cloudlysis_core::partitions::{Origin, Partition};
+
+    #[test]
+    fn only_a_new_partition_needs_the_consent_of_the_operator() {
+        let whole = Partition { journal: String::new(), origin: Origin::default(), is_purged: true };
+        let split = [halve(&Layout([(0, whole)].into()), 0, None).expect("a request")];
+
+        for (response, agrees) in
+            [("y\n", true), ("Yes\n", true), ("\n", false), ("no\n", false), ("", false)]
+        {
+            assert_eq!(confirm(&split, response.as_bytes()).is_ok(), agrees, "{response:?}");
+        }
+        assert!(confirm(&[Step::Exists(1)], io::empty()).is_ok());
+    }
 
     #[test]
     fn a_repeated_split_does_not_split_again() {
