@@ -38,7 +38,8 @@ def decide(cluster, parked, faults, may_retry=False):
                 continue
             if not may_retry:
                 faults["parked effect"].append(f"{tenant} {each['effect']} {each['saga']}: {each['reason']}")
-            cluster.cli("effect", "retry", each["command_id"], "--reason", "drill", "--tenant", tenant)
+            # The service knows the keys, and a call with a new key counts as doubled.
+            cluster.cli("effect", "retry", each["command_id"], "--may-repeat", "--reason", "drill", "--tenant", tenant)
 
 
 def rows(cluster, process, view, tenant):
