@@ -127,24 +127,16 @@ pub(crate) async fn one_machine_is_restored_and_moves_to_several(world: World) {
     wait_for_backups(&empty, 3).await;
     stop(&mut empty).await;
 
-    // This restore fails, because the streams there are others.
-    std::fs::remove_dir_all(path(&world, "empty") + "/runner").expect("a folder");
-    expect(
-        &world,
-        &["restore", "--from", &newest, "--data", &path(&world, "empty"), "--built-in"],
-        4,
-        "exists",
-    )
-    .await;
-    expect(&world, &["serve", "all", SHOP, "--data", &path(&world, "empty")], 4, "unfinished restore").await;
+    // A file is in the way of the store, so the restore ends after the streams.
+    let data = path(&world, "second");
+    let obstacle = format!("{data}/runner.restoring");
+    let restore = ["restore", "--from", &newest, "--data", &data, "--built-in"];
+    std::fs::create_dir(&data).and_then(|()| std::fs::write(&obstacle, "")).expect("a file");
+    expect(&world, &restore, 4, "runner.restoring").await;
+    expect(&world, &["serve", "all", SHOP, "--data", &data], 4, "unfinished restore").await;
 
-    expect(
-        &world,
-        &["restore", "--from", &newest, "--data", &path(&world, "second"), "--built-in"],
-        0,
-        "restored",
-    )
-    .await;
+    std::fs::remove_file(&obstacle).expect("a file");
+    expect(&world, &restore, 0, "restored").await;
     let mut second = alone(&world, "second", &[]).await;
     second.shop().order_becomes("acme", "o-2", "shipped").await;
     ship(&second, "acme", "o-3").await;

@@ -132,7 +132,12 @@ pub(in crate::verbs) async fn run(arguments: RestoreArguments) -> Result<(), Ver
     }
 }
 
+/// A directory that has streams already gets no mark: nobody may be advised to empty it.
 fn mark_unfinished(data: &Path) -> Result<(), BackupError> {
+    if data.join(embedded::FOLDER).exists() {
+        return Ok(());
+    }
+
     let mark = data.join(UNFINISHED);
     fs::create_dir_all(data).and_then(|()| File::create(&mark)).map_err(folder::file_error(&mark))?;
     folder::sync(data)
@@ -140,7 +145,9 @@ fn mark_unfinished(data: &Path) -> Result<(), BackupError> {
 
 fn mark_finished(data: &Path) -> Result<(), VerbError> {
     let mark = data.join(UNFINISHED);
-    fs::remove_file(&mark).map_err(folder::file_error(&mark))?;
+    if mark.exists() {
+        fs::remove_file(&mark).map_err(folder::file_error(&mark))?;
+    }
     Ok(folder::sync(data)?)
 }
 

@@ -101,7 +101,8 @@ pub(crate) async fn queries_go_on_while_versions_change_and_replicas_are_killed(
     };
     let operate = async {
         let (code, output) = gateway.run_for_acme(&world, "view", &["ls"]).await;
-        assert!(code == Some(2) && output.contains("projection_a, projection_b-p1"), "{output}");
+        let lists_both = output.contains("projection_a:") && output.contains("projection_b-p1:");
+        assert!(code == Some(0) && lists_both, "{output}");
         // `ls` changes nothing: the restart deploys the new manifest.
         let steps = [
             (0, "ls", &[1][..]),
