@@ -210,7 +210,8 @@ fn write(folder: &Path, files: &Files) -> io::Result<()> {
 }
 
 fn print_next_steps(SetupArguments { application, to, machines }: &SetupArguments) {
-    let (app, to) = (application.app_dir.display(), to.display());
+    let app = application.app_dir.display();
+    let to = to.display();
     if machines.is_empty() {
         print(&format!(
             "created {to}. Put the secrets of effects and webhooks into {to}/node/secrets, and run:"

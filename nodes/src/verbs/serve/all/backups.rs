@@ -130,7 +130,8 @@ impl Backups {
         }
         tracing::info!(folder = %target.display(), "a scheduled backup is complete");
 
-        let (folder, keep) = (self.folder.clone(), self.settings.count(Key::BackupKeep));
+        let folder = self.folder.clone();
+        let keep = self.settings.count(Key::BackupKeep);
         let remove = move || {
             let own = origin(&target);
             let mut all = list(&folder);

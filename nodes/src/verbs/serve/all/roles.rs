@@ -179,7 +179,8 @@ impl LocalRoles {
 
     /// The nodes for the commands and the reads of sagas.
     fn for_runner(&self, replicas: Option<Upstream>) -> Upstream {
-        let (commands, queries) = (self.commands.clone(), Some(self.queries.clone()));
+        let commands = self.commands.clone();
+        let queries = Some(self.queries.clone());
         Upstream::local(Local { commands, queries, router: Router::new(), replicas })
     }
 
@@ -210,7 +211,8 @@ impl LocalRoles {
         let nodes = Vec::from_iter(self.all().map(|role| &role.node));
         let mut parts =
             process.parts_of_probes(app, &nodes, Path::new(process.settings.text(Key::Data)), draining);
-        let (of_nodes, urls) = (parts.info, peers.urls());
+        let of_nodes = parts.info;
+        let urls = peers.urls();
         parts.info = Arc::new(move || {
             let mut info = of_nodes();
             info["peers"] = json!(*urls.borrow());
