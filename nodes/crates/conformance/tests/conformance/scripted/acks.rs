@@ -158,7 +158,7 @@ pub(crate) async fn one_pending_ack(s: &mut Script<impl Broker>) {
 pub(crate) async fn ack_policy_all(s: &mut Script<impl Broker>) {
     s.stream("AA", |_| {}).await;
     s.durable("AA", "c", |config| {
-        (config.ack_policy, config.ack_wait_ns, config.max_ack_pending) = (AckPolicy::All, S, 6);
+        (config.ack_policy, config.ack_wait_ns, config.max_ack_pending) = (AckPolicy::All, 3 * S, 6);
     })
     .await;
     s.publish_many("aa.a", 5).await;

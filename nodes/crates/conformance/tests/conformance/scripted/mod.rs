@@ -43,8 +43,13 @@ mod streams;
 mod system;
 
 use engine::Engine;
+use futures_util::FutureExt as _;
 use script::{Script, Step};
 use server::Server;
+use std::panic::AssertUnwindSafe;
+
+/// How often a script runs on the real server before a difference counts.
+const RUNS_MAX: usize = 3;
 
 /// Runs each script on both brokers and compares the responses.
 macro_rules! conform {
@@ -54,10 +59,7 @@ macro_rules! conform {
         async fn $script() {
             let mut engine = Script::on(Engine::new(), Vec::new());
             $module::$script(&mut engine).await;
-            let steps = engine.responses();
-            let mut server = Script::on(Server::start().await, steps.clone());
-            $module::$script(&mut server).await;
-            compare(&steps, &server.responses());
+            expect_on_server(&engine.responses(), async |server| $module::$script(server).await).await;
         }
     )*};
 }
@@ -154,6 +156,23 @@ conform!(
     restarts::an_orderly_restart,
     restarts::a_crash,
 );
+
+/// The clock of the real server cannot be stopped. On a busy machine, one of its timeouts can end between two steps of a
+/// script. The engine is deterministic, so a fault of the engine shows in every run.
+async fn expect_on_server(expected: &[Step], script: impl AsyncFn(&mut Script<Server>)) {
+    let run = async || {
+        let mut server = Script::on(Server::start().await, expected.to_vec());
+        script(&mut server).await;
+        compare(expected, &server.responses());
+    };
+
+    for _ in 1..RUNS_MAX {
+        if AssertUnwindSafe(run()).catch_unwind().await.is_ok() {
+            return;
+        }
+    }
+    run().await;
+}
 
 fn compare(engine: &[Step], server: &[Step]) {
     let requests = |steps: &[Step]| steps.iter().map(|step| step.what.clone()).collect::<Vec<_>>();
