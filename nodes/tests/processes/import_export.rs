@@ -182,6 +182,20 @@ async fn rejected_rows_are_corrected_and_imported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_rejected_rows_of_an_earlier_release_are_not_imported_unchecked() {
+    let bank = Bank::start().await;
+    let original = bank.write("may.csv", "id,amount\na,1O\n");
+    let key = format!("import-{}-1", "5".repeat(32));
+    let rejects = bank.write("may.rejected.csv", &format!("import_reason,import_key,id,amount\nwhy,{key},a,10\n"));
+
+    for (file, advice) in [(&original, "move this file away"), (&rejects, "--trust-corrections")] {
+        let (code, _, log) = bank.import(file, &[]).await;
+        assert!(code == Some(2) && log.contains(advice), "{log}");
+    }
+    assert_eq!(counts(&bank.import(&rejects, &["--trust-corrections"]).await.1), [1, 0, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn strings_in_another_notation_are_not_booked_again() {
     let bank = Bank::start().await;
     let first = bank.write("first.csv", "id;amount;note\na;1;true\na;1;TRUE\nb;1;1,234\nc;1;2024-01-02\n");

@@ -44,7 +44,8 @@ pub enum Origin {
     User,
     /// An import has rejected them.
     Rejects,
-    /// An import of an earlier release has. Its keys name only the file that it has read, which need not be the original.
+    /// An import of an earlier release has. Its keys do not show whether a spreadsheet has changed a cell, or may name another
+    /// file of rejected rows instead of the original.
     EarlierRejects,
 }
 
@@ -79,8 +80,8 @@ impl Identities {
     /// Notes a row before the import begins.
     pub(crate) fn note(&mut self, row: &Row) -> io::Result<()> {
         if let Some(original) = self.original_of(row) {
-            let origin =
-                if row.key_in_file.tags.is_some() { Origin::Rejects } else { Origin::EarlierRejects };
+            let is_earlier = row.key_in_file.tags.is_none() || row.is_unchecked;
+            let origin = if is_earlier { Origin::EarlierRejects } else { Origin::Rejects };
             self.origin = self.origin.max(origin);
             self.in_file.add(in_aggregate(original, row))?;
         }

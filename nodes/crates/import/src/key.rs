@@ -1,7 +1,7 @@
 //! The key of a row in a file of rejected rows. It ties the row to its original, so that only one of them is carried out.
 //!
 //! ```text
-//! [sent-]ID~TAGS[~ORIGINAL[~ALIAS~SPELLINGS]]
+//! [sent-]ID~TAGS[~ORIGINAL[~ALIAS~FINGERPRINT]]
 //! ```
 //!
 //! | part | meaning |
@@ -11,12 +11,13 @@
 //! | `TAGS` | stand for the command, and for the id of the import |
 //! | `ORIGINAL` | the command id of the original row, unless `ID` begins with it |
 //! | `ALIAS` | stands for the original in the first release |
-//! | `SPELLINGS` | show whether a spreadsheet has changed a string |
+//! | `FINGERPRINT` | shows whether a spreadsheet has changed a cell. Earlier releases have not written it |
 
+use crate::fingerprint::Fingerprint;
 use crate::hash::hash;
-use crate::spelling::Spellings;
 use std::fmt;
 
+const ID_DIGITS: usize = 32;
 const SENT: &str = "sent-";
 /// Earlier releases have marked a possible total with this.
 const UNSENT: &str = "unsent-";
@@ -97,7 +98,7 @@ pub(crate) struct Key {
     pub(crate) tags: Option<Tags>,
     pub(crate) original: Option<RowId>,
     pub(crate) alias: Option<Alias>,
-    pub(crate) spellings: Spellings,
+    pub(crate) fingerprint: Option<Fingerprint>,
 }
 
 impl Key {
@@ -115,7 +116,7 @@ impl Key {
         let tags = Tags::parse(parts.next()?)?;
         let original = RowId::parse(parts.next().unwrap_or(id))?;
         let alias = parts.next().and_then(Alias::parse);
-        let spellings = Spellings::parse(parts.next().unwrap_or_default());
+        let fingerprint = parts.next().and_then(Fingerprint::parse);
 
         let is_sent = text.starts_with(SENT);
         Some(Self {
@@ -124,22 +125,29 @@ impl Key {
             tags: Some(tags),
             original: Some(original),
             alias,
-            spellings,
+            fingerprint,
         })
     }
 }
 
+/// Whether a text has a key of the releases that sent a rejected row as a command of its own. Such a key ends with its id.
+pub(crate) fn has_untied_key(text: &str) -> bool {
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !matches!(c, '-' | '~'));
+    words.map(Key::parse).any(|key| key.original.is_some() && key.tags.is_none() && key.id.len() > ID_DIGITS)
+}
+
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { is_sent, id, tags, original, alias, spellings } = self;
+        let Self { is_sent, id, tags, original, alias, fingerprint } = self;
         write!(f, "{}{id}", if *is_sent { SENT } else { "" })?;
 
         let Some(Tags { command, import }) = tags else { return Ok(()) };
         write!(f, "~{command:08x}{import:08x}")?;
         match original {
-            Some(original) if alias.is_some() || !spellings.is_empty() => {
+            Some(original) if alias.is_some() || fingerprint.is_some() => {
                 let alias = alias.as_ref().map(Alias::to_string).unwrap_or_default();
-                write!(f, "~{original}~{alias}~{spellings}")
+                let fingerprint = fingerprint.as_ref().map(Fingerprint::to_string).unwrap_or_default();
+                write!(f, "~{original}~{alias}~{fingerprint}")
             }
             Some(original) if Some(*original) != RowId::parse(id) => write!(f, "~{original}"),
             Some(_) | None => Ok(()),
@@ -155,7 +163,7 @@ mod tests {
     proptest! {
         #[test]
         fn any_text_is_a_key_that_can_be_written_and_read_again(
-            text in "(sent-|unsent-)?(import-[0-9a-f]{1,33}-[0-9]{1,21})?(-[a-f]|ä)?(~[0-9a-fä]{0,17})?(~import-[0-9a-f]{2}-1)?(~[0-9a-f]{9,10})?(~[0-9a-fä]{0,21})?",
+            text in "(sent-|unsent-)?(import-[0-9a-f]{1,33}-[0-9]{1,21})?(-[a-f]|ä)?(~[0-9a-fä]{0,17})?(~import-[0-9a-f]{2}-1)?(~[0-9a-f]{9,10})?(~([0-9a-fä]{0,25}[.]){0,2}[0-9]{0,2})?",
         ) {
             let key = Key::parse(&text);
             prop_assert_eq!(Key::parse(&key.to_string()), key);

@@ -17,6 +17,7 @@ mod columns;
 mod dates;
 mod error;
 mod evidence;
+mod fingerprint;
 mod hash;
 mod header;
 mod identity;

@@ -200,6 +200,11 @@ fn date(text: &str, reading: Dates, release: Release) -> Option<String> {
     })
 }
 
+/// A date whose year may have two digits.
+pub(crate) fn date_in(text: &str, order: DateOrder) -> Option<DateTime> {
+    parse_date(text, order, Release::Current)
+}
+
 fn parse_date(text: &str, order: DateOrder, release: Release) -> Option<DateTime> {
     dates::parse(text, order).or_else(|| dates::parse(&with_century(text, release)?, order))
 }

@@ -3,10 +3,10 @@
 //! Each row keeps its cells, unless they would be ambiguous without the other rows. The reason and the key come first, so that they are in their columns also if a row has too many cells.
 
 use crate::cells::{append_row, protected, unprotected};
-use crate::members;
 use crate::numbers::{self, MARKS};
 use crate::row::{KEY_COLUMN, REASON_COLUMN, Row};
 use crate::table::Table;
+use crate::{key, members};
 use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -41,6 +41,14 @@ impl Rejects {
     #[must_use]
     pub fn is_start(start: &[u8]) -> bool {
         String::from_utf8_lossy(start).contains(REASON_COLUMN)
+    }
+
+    /// Whether a file with this start is from a release that did not tie rejected rows to their originals.
+    #[must_use]
+    pub fn is_untied(start: &[u8]) -> bool {
+        // In UTF-16, the characters of a key alternate with zeros. The last line may be cut.
+        let text = String::from_utf8_lossy(start).replace('\0', "");
+        key::has_untied_key(text.rsplit_once(['\r', '\n']).map_or(&text, |(lines, _)| lines))
     }
 
     /// The text before the first row. With the byte order mark, Excel recognises UTF-8.

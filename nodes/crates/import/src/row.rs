@@ -51,6 +51,8 @@ pub struct Row {
     pub(crate) fault: Option<String>,
     /// The key that its file has for it. Once it has its id: the key for the file of rejected rows.
     pub(crate) key_in_file: Key,
+    /// Whether a spreadsheet may have changed it unnoticed, because its key has no fingerprint.
+    pub(crate) is_unchecked: bool,
     /// Empty once it has its id.
     pub(crate) fields: Fields,
     /// The cells that only other rows make unambiguous, by their positions, in a notation that needs no others.
@@ -79,6 +81,7 @@ impl Row {
             equals: None,
             may_be_total: false,
             fault: None,
+            is_unchecked: false,
             key_in_file: Key::parse(key),
             cells,
         }

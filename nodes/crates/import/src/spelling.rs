@@ -1,23 +1,27 @@
-//! Notices that a spreadsheet has changed a cell in a file of rejected rows, such as `007` to `7`. That is no correction.
+//! Short hashes of cells, which show whether a spreadsheet has changed one, such as `007` to `7`.
 //!
-//! The key of a row has a [`Spelling`] for each string that a spreadsheet can take for a number, a date or a boolean. A changed
-//! cell is suspect in two cases:
+//! A cell is suspect if it is new, and a spreadsheet may have made it from a cell that is gone:
 //!
-//! - It has the value of a cell that is gone: `1,5` for `1.50`.
-//! - It has another shape than a cell that is gone, and spreadsheets rewrite such cells: `2-Jan` for `1-2`. A person who corrects
-//!   a value usually keeps its shape.
+//! | kind | suspect | a correction |
+//! |---|---|---|
+//! | string | the same value, `1,5` for `1.50`; another shape, `2-Jan` for `1-2` | the same shape, `1-3` for `1-2` |
+//! | date or number | the same digits with another meaning, `2/1/2024` for `2024-02-01` if days come first | other digits |
 //!
 //! Columns do not count, because a correction can move the cells of a row.
 
 use crate::cells::unprotected;
 use crate::hash::hash;
-use crate::plain;
+use crate::options::Options;
+use crate::values::{self, read_either};
+use crate::{numbers, plain};
 use std::fmt;
 
 /// The number of hexadecimal digits of a spelling.
 const DIGITS: usize = 12;
 /// A spreadsheet shows a number with more digits in a shorter form.
 const SHOWN_DIGITS_MAX: usize = 11;
+/// It shows at least this many significant digits of a usual number.
+const SIGNIFICANT_DIGITS: usize = 8;
 /// It loses the digits after these.
 const KEPT_DIGITS_MAX: usize = 15;
 
@@ -27,38 +31,62 @@ const LETTERS: [&str; 5] = ["e", "t", "z", "am", "pm"];
 
 /// Short hashes of one cell.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Spelling {
+pub(crate) struct Spelling {
     /// It is the same in all known notations.
     value: u16,
-    /// It is the same for all digits. 0 for a short plain number, which keeps its value in any spreadsheet.
-    shape: u16,
+    /// Of a string: it is the same for all digits, and 0 for a short plain number. Of a date or a number: its meaning.
+    form: u16,
     written: u16,
+}
+
+fn short(text: &str) -> u16 {
+    hash([text]) as u16
 }
 
 impl Spelling {
     /// `None` if a spreadsheet leaves the cell as it is.
-    fn of(cell: &str) -> Option<Self> {
+    pub(crate) fn of_string(cell: &str) -> Option<Self> {
         let text = &*unprotected(cell);
         let value =
             plain::in_any_spreadsheet(text).or_else(|| looks_like_value(text).then(|| text.to_owned()))?;
 
-        let short = |text: &str| hash([text]) as u16;
-        let shape = if is_short_number(text) { 0 } else { short(&shape(text)).max(1) };
-        Some(Self { value: short(&value), shape, written: short(text) })
+        let form = if is_short_number(text) { 0 } else { short(&shape(text)).max(1) };
+        Some(Self { value: short(&value), form, written: short(text) })
+    }
+
+    /// `None` unless the cell is a date or a number, and has only one meaning with these options.
+    pub(crate) fn of_value(cell: &str, options: &Options) -> Option<Self> {
+        let (value, meaning) = date(cell, options).or_else(|| number(cell, options))?;
+        Some(Self { value: short(&value), form: short(&meaning), written: short(cell) })
+    }
+
+    /// Such a string keeps its value in any spreadsheet.
+    pub(crate) const fn is_short_number(self) -> bool {
+        self.form == 0
     }
 
     fn parse(text: &str) -> Option<Self> {
         let number = u64::from_str_radix(text, 16).ok()?;
-        Some(Self { value: (number >> 32) as u16, shape: (number >> 16) as u16, written: number as u16 })
+        Some(Self { value: (number >> 32) as u16, form: (number >> 16) as u16, written: number as u16 })
     }
+}
 
-    fn is_corrected_by(self, other: Self) -> bool {
-        self.value != other.value && self.shape != 0 && self.shape == other.shape
-    }
+/// A date without what a spreadsheet can change, and as it is read. The first has no seconds, and no order of day and month.
+fn date(cell: &str, options: &Options) -> Option<(String, String)> {
+    let time =
+        read_either(options.date_order, values::ORDERS, |order| plain::date_in(cell, order)).ok()??;
+    let lower = time.day().min(time.month());
+    let higher = time.day().max(time.month());
+    Some((format!("{} {lower} {higher}", time.strftime("%Y %H:%M")), time.to_string()))
+}
 
-    fn may_become(self, other: Self) -> bool {
-        self.value == other.value || (self.shape != 0 && self.shape != other.shape)
-    }
+/// The same for a number. The first is rounded, and does not depend on the decimal mark.
+fn number(cell: &str, options: &Options) -> Option<(String, String)> {
+    let read = |mark| Some(numbers::without_last_zeros(&numbers::parse(cell, mark)?.plain).to_owned());
+    let meaning = read_either(options.decimal_mark, numbers::MARKS, read).ok()??;
+
+    let value: f64 = plain::in_any_spreadsheet(&meaning)?.parse().ok()?;
+    Some((format!("{value:.*e}", SIGNIFICANT_DIGITS - 1), meaning))
 }
 
 /// Whether a text has digits, and no words but those of numbers, dates and times.
@@ -94,60 +122,95 @@ fn shape(text: &str) -> String {
     kept.chars().map(class).chain(lost_digits.unwrap_or_default().chars()).collect()
 }
 
+/// A cell of the row that is being read.
+#[derive(Clone, Copy)]
+pub(crate) struct Cell {
+    pub(crate) position: usize,
+    pub(crate) spelling: Spelling,
+    /// Whether a change of this kind would change the command.
+    pub(crate) counts: bool,
+}
+
+/// What the difference between an earlier cell and a current one means.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Change {
+    Harmless,
+    Suspect,
+}
+
+/// Pairs an earlier spelling with a current cell. The first rule that does so decides.
+type Rule = (fn(Spelling, Cell) -> bool, Change);
+
+const STRING_RULES: [Rule; 4] = [
+    (|earlier, cell| earlier == cell.spelling, Change::Harmless),
+    (|earlier, cell| earlier.value == cell.spelling.value, Change::Suspect),
+    (
+        |earlier, cell| cell.counts && earlier.form != 0 && earlier.form == cell.spelling.form,
+        Change::Harmless,
+    ),
+    (|earlier, cell| cell.counts && earlier.form != 0, Change::Suspect),
+];
+
+const VALUE_RULES: [Rule; 3] = [
+    (|earlier, cell| earlier.written == cell.spelling.written, Change::Harmless),
+    (
+        |earlier, Cell { spelling, .. }| (earlier.value, earlier.form) == (spelling.value, spelling.form),
+        Change::Harmless,
+    ),
+    (|earlier, cell| earlier.value == cell.spelling.value, Change::Suspect),
+];
+
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Spellings(Vec<Spelling>);
 
 impl Spellings {
-    pub(crate) fn of(cells: &[(usize, &str)]) -> Self {
-        Self(cells.iter().filter_map(|(_, cell)| Spelling::of(cell)).collect())
-    }
-
     pub(crate) fn parse(text: &str) -> Self {
         let parts = (0..text.len()).step_by(DIGITS).map_while(|at| text.get(at..at + DIGITS));
         Self(parts.filter_map(Spelling::parse).collect())
     }
 
-    pub(crate) const fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// Where the columns are unknown, a number in one must not pass for the unchanged string of another.
     pub(crate) fn remove_short_numbers(&mut self) {
-        self.0.retain(|spelling| spelling.shape != 0);
+        self.0.retain(|spelling| !spelling.is_short_number());
     }
 
-    /// Takes over the spellings of these cells, except those of suspect ones. Returns the position of the first of those.
-    pub(crate) fn update(&mut self, cells: &[(usize, &str)]) -> Option<usize> {
-        let mut earlier = std::mem::take(&mut self.0);
-        let mut current =
-            Vec::from_iter(cells.iter().filter_map(|(at, cell)| Some((*at, Spelling::of(cell)?))));
+    pub(crate) fn update_strings(&mut self, cells: &[Cell]) -> Option<usize> {
+        self.update(cells, &STRING_RULES)
+    }
+
+    pub(crate) fn update_values(&mut self, cells: &[Cell]) -> Option<usize> {
+        self.update(cells, &VALUE_RULES)
+    }
+
+    /// Takes over the spellings of these cells, except those of suspect ones. Returns the position of a suspect one that counts.
+    fn update(&mut self, cells: &[Cell], rules: &[Rule]) -> Option<usize> {
+        let mut earlier = std::mem::replace(&mut self.0, cells.iter().map(|cell| cell.spelling).collect());
 
         // Of two equal cells, the one that is still in its place is the unchanged one.
-        let mut changed = Vec::from_iter(0..current.len());
-        changed.sort_by_key(|nth| earlier.get(*nth) != Some(&current[*nth].1));
-        let mut take = |is_wanted: &dyn Fn(&Spelling) -> bool| {
-            earlier.iter().position(is_wanted).map(|at| earlier.remove(at))
-        };
-        changed.retain(|nth| take(&|other| *other == current[*nth].1).is_none());
-        changed.retain(|nth| take(&|other| other.is_corrected_by(current[*nth].1)).is_none());
+        let mut unpaired = Vec::from_iter(0..cells.len());
+        unpaired.sort_by_key(|nth| earlier.get(*nth) != Some(&cells[*nth].spelling));
 
         let mut suspect = None;
-        for nth in changed {
-            let (position, spelling) = current[nth];
-            if let Some(original) = take(&|other| other.may_become(spelling)) {
-                current[nth].1 = original;
-                suspect = suspect.or(Some(position));
-            }
-        }
+        for (pairs, change) in rules {
+            unpaired.retain(|nth| {
+                let cell = cells[*nth];
+                let Some(at) = earlier.iter().position(|other| pairs(*other, cell)) else { return true };
 
-        self.0 = current.into_iter().map(|(_, spelling)| spelling).collect();
+                let original = earlier.remove(at);
+                if *change == Change::Suspect {
+                    self.0[*nth] = original;
+                    suspect = suspect.or(cell.counts.then_some(cell.position));
+                }
+                false
+            });
+        }
         suspect
     }
 }
 
 impl fmt::Display for Spellings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let write = |Spelling { value, shape, written }: &_| write!(f, "{value:04x}{shape:04x}{written:04x}");
+        let write = |Spelling { value, form, written }: &_| write!(f, "{value:04x}{form:04x}{written:04x}");
         self.0.iter().try_for_each(write)
     }
 }

@@ -7,13 +7,13 @@ use crate::canonical;
 use crate::columns::{Columns, Field};
 use crate::error::FileError;
 use crate::evidence::{self, Findings, Group};
+use crate::fingerprint::{Fingerprint, Role, Suspicion};
 use crate::header::{self, Header, OtherHeaders};
 use crate::members;
 use crate::options::{Kind, Options};
 use crate::records::{Record, Records};
 use crate::row::{Command, Fields, Reading, Row};
 use crate::schema::Schema;
-use crate::spelling::Spellings;
 use crate::text::Text;
 use crate::totals::{Doubt, Totals};
 use crate::values::{CellError, Converter, Notation};
@@ -27,6 +27,10 @@ const NOTED_LINES_MAX: usize = 10;
 
 const RESPELLED: &str = "had another notation when the row was rejected, so a spreadsheet may have changed it, like 007 to 7: write it as \
 in the original file, or add --trust-corrections";
+const REREAD: &str = "had another value when the row was rejected, so a spreadsheet may have rounded it or changed its notation: write it \
+as in the original file, or add --trust-corrections";
+const PADDED: &str = "the row had a wrong length, and only empty cells at its end have changed, as in a spreadsheet: correct its cells, or \
+add --trust-corrections";
 
 type Notations = BTreeMap<(usize, Group), Notation>;
 
@@ -233,51 +237,58 @@ impl Table {
             settled: self.settled_cells(&record),
             ..Row::new(record.line, &key, command, self.fields(&record.cells), Vec::new())
         };
-        let respelled = self.check_spellings(&record.cells, &row.settled, &mut row.key_in_file.spellings);
-        row.fault = respelled.and_then(|()| self.check_members(&record.cells)).err();
+        row.is_unchecked = row.key_in_file.fingerprint.is_none();
+
+        let fingerprint = row.key_in_file.fingerprint.get_or_insert_default();
+        let corrections = self.check_corrections(&record.cells, &row.settled, fingerprint);
+        row.fault = corrections.and_then(|()| self.check_members(&record.cells)).err();
         Row { cells: record.cells, ..row }
     }
 
     /// Compares the cells of a row with those that it had when it was rejected, and records them for its next rejection.
-    fn check_spellings(
+    fn check_corrections(
         &self,
         cells: &[String],
         settled: &[(usize, String)],
-        spellings: &mut Spellings,
+        fingerprint: &mut Fingerprint,
     ) -> Result<(), String> {
-        // In a row of a wrong length, any cell may be a string.
-        let are_in_columns = cells.len() == self.columns.names.len();
-        let as_written =
-            |at: usize| settled.iter().find(|(other, _)| *other == at).map_or(&cells[at], |(_, cell)| cell);
-        let all = (0..cells.len()).map(|at| (at, as_written(at).as_str()));
-        let compared =
-            Vec::from_iter(all.filter(|(at, cell)| !are_in_columns || self.needs_its_spelling(*at, cell)));
+        let Columns { names, key, reason: reason_column, .. } = &self.columns;
+        let are_in_columns = self.check_length(cells).is_ok();
+        let cell = |at: usize| {
+            let text = settled.iter().find(|(other, _)| *other == at).map_or(&cells[at], |(_, text)| text);
+            (at, text.as_str(), if are_in_columns { self.role(at, text) } else { Role::Unknown })
+        };
+        let own = (0..cells.len()).filter(|at| ![*key, *reason_column].contains(&Some(*at)));
+
         if self.options.trusts_corrections {
-            *spellings = Spellings::of(&compared);
+            *fingerprint = Fingerprint::default();
         }
-
-        let suspect = spellings.update(&compared);
-        if !are_in_columns {
-            spellings.remove_short_numbers();
-        }
-
-        let Some(at) = suspect else { return Ok(()) };
-        let column = self.columns.names.get(at).map_or("", String::as_str);
-        Err(reason(column, &cells[at], CellError::Invalid(RESPELLED.to_owned())))
+        let (at, why) = match fingerprint.update(&Vec::from_iter(own.map(cell)), &self.options) {
+            None => return Ok(()),
+            Some(Suspicion::Padded) => return Err(PADDED.to_owned()),
+            Some(Suspicion::Respelled(at)) => (at, RESPELLED),
+            Some(Suspicion::Reread(at)) => (at, REREAD),
+        };
+        Err(reason(names.get(at).map_or("", String::as_str), &cells[at], CellError::Invalid(why.to_owned())))
     }
 
-    /// Whether a cell is readable, and another notation would change its value. A spreadsheet rounds numbers with an exponent.
-    fn needs_its_spelling(&self, position: usize, cell: &str) -> bool {
+    fn role(&self, position: usize, cell: &str) -> Role {
         let converter = self.converter(position, Notation::default());
         if position == self.columns.id {
-            return converter.id(cell).is_ok();
+            return if converter.id(cell).is_ok() { Role::String } else { Role::Unreadable };
         }
 
-        let Some(field) = self.columns.fields.iter().find(|field| field.position == position) else {
-            return false;
+        let Some(index) = self.columns.fields.iter().position(|field| field.position == position) else {
+            return Role::Ignored;
         };
-        let is_string = matches!(field.kind, None | Some(Kind::String));
-        (is_string || cell.contains("E+") || cell.contains("E-")) && converter.value(cell, field.kind).is_ok()
+        // A spreadsheet rounds numbers with an exponent.
+        let has_exponent = cell.contains("E+") || cell.contains("E-");
+        let is_string = matches!(self.columns.fields[index].kind, None | Some(Kind::String));
+        match self.value(index, cell, &Notations::new()) {
+            Ok(_) if is_string || has_exponent => Role::String,
+            Ok(_) => Role::Value,
+            Err(_) => Role::Unreadable,
+        }
     }
 
     fn check_members(&self, cells: &[String]) -> Result<(), String> {
@@ -353,9 +364,9 @@ impl Table {
         cells.iter().map(|cell| cell.trim_start_matches('\u{feff}')).eq(&self.columns.names)
     }
 
-    /// The id of the aggregate, if the cells of the row are in their columns.
-    fn id(&self, Record { cells, .. }: &Record) -> Result<String, String> {
-        let Columns { names, id, .. } = &self.columns;
+    /// Fails if the cells of a row may be in other columns.
+    fn check_length(&self, cells: &[String]) -> Result<(), String> {
+        let names = &self.columns.names;
         let named = names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1);
         if cells.len() > names.len() {
             let help = "put a value that contains the delimiter in quotes";
@@ -367,7 +378,14 @@ impl Table {
         if let Some(at) = (0..cells.len()).find(|at| names[*at].is_empty() && !cells[*at].is_empty()) {
             return Err(format!("column {} has the value `{:.60}`, but no name", at + 1, cells[at]));
         }
+        Ok(())
+    }
 
+    /// The id of the aggregate, if the cells of the row are in their columns.
+    fn id(&self, Record { cells, .. }: &Record) -> Result<String, String> {
+        self.check_length(cells)?;
+
+        let Columns { names, id, .. } = &self.columns;
         if cells[*id].is_empty() {
             return Err(format!("column `{}` is empty", names[*id]));
         }

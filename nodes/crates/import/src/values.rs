@@ -78,7 +78,7 @@ fn only<W: Copy>([first, second]: [W; 2], fits: impl Fn(W) -> bool) -> Option<W>
 }
 
 /// Reads a cell in the known way, or else in both. The error has two different results.
-fn read_either<W: Copy, T: PartialEq>(
+pub(crate) fn read_either<W: Copy, T: PartialEq>(
     known: Option<W>,
     ways: [W; 2],
     read: impl Fn(W) -> Option<T>,

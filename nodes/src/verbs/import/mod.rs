@@ -66,11 +66,18 @@ and then import the file"
     )]
     EarlierRelease,
     #[error(
-        "{}: an earlier release has made it from another file of rejected rows, so its keys do not name the originals: add \
---trust-corrections, and import neither the original nor another file of its rejected rows",
+        "{}: an earlier release has written this file, so a cell that a spreadsheet has changed would count as a correction, and \
+a row may not be tied to its original: compare the cells with the original, add --trust-corrections, and import no other \
+file with these rows",
         .0.display()
     )]
-    NoOriginals(PathBuf),
+    EarlierRejects(PathBuf),
+    #[error(
+        "{}: an earlier release has written this file. If that release has also imported it, this import could carry out its \
+rows again: take those rows out of the imported file. Then, or otherwise, move this file away",
+        .0.display()
+    )]
+    UntiedRejects(PathBuf),
     #[error("the import was interrupted; the same command continues it")]
     Interrupted,
     #[error("{rejected} of {rows} rows are rejected{hint}")]
@@ -80,9 +87,11 @@ and then import the file"
 impl ImportError {
     pub(super) const fn exit_code(&self) -> u8 {
         match self {
-            Self::File { .. } | Self::NotAFile(_) | Self::RejectsExist(_) | Self::NoOriginals(_) => {
-                exit::INVALID
-            }
+            Self::File { .. }
+            | Self::NotAFile(_)
+            | Self::RejectsExist(_)
+            | Self::EarlierRejects(_)
+            | Self::UntiedRejects(_) => exit::INVALID,
             Self::Rejects { .. } | Self::Schema(_) | Self::OtherReading { .. } | Self::EarlierRelease => {
                 exit::FAILED
             }
@@ -118,16 +127,9 @@ impl<'a> Source<'a> {
         if origin != Origin::User && description["info"][IMPORT_ATTEMPTS] != true {
             return Err(ImportError::EarlierRelease);
         }
-        if origin != Origin::EarlierRejects || options.trusts_corrections {
-            return Ok(());
+        if origin == Origin::EarlierRejects && !options.trusts_corrections {
+            return Err(ImportError::EarlierRejects(self.path.to_owned()));
         }
-
-        if self.path.to_string_lossy().contains(".rejected.rejected") {
-            return Err(ImportError::NoOriginals(self.path.to_owned()));
-        }
-        progress(
-            "an earlier release has written this file, so a string that a spreadsheet has changed counts as a correction",
-        );
         Ok(())
     }
 

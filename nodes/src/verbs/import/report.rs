@@ -55,8 +55,14 @@ impl Report {
         input: &Path,
         arguments: &ImportArguments,
     ) -> Result<Self, ImportError> {
-        let path =
-            arguments.rejects.clone().or_else(|| (!arguments.dry_run).then(|| default_rejects_path(input)));
+        let default_path = default_rejects_path(input);
+        for earlier in arguments.rejects.iter().chain([&default_path]) {
+            if earlier.is_file() && Rejects::is_untied(&start_of(earlier).map_err(failed(earlier))?) {
+                return Err(ImportError::UntiedRejects(earlier.clone()));
+            }
+        }
+
+        let path = arguments.rejects.clone().or((!arguments.dry_run).then_some(default_path));
         Ok(Self {
             counts: Counts { rows: import.rows(), ..Counts::default() },
             is_dry_run: arguments.dry_run,
@@ -243,7 +249,13 @@ fn can_replace(path: &Path, input: &Path) -> io::Result<bool> {
         return Ok(false);
     }
 
+    let start = start_of(path)?;
+    Ok(start.is_empty() || Rejects::is_start(&start[..start.len().min(64)]))
+}
+
+/// Enough of a file to include its first row.
+fn start_of(path: &Path) -> io::Result<Vec<u8>> {
     let mut start = Vec::new();
-    File::open(path)?.take(64).read_to_end(&mut start)?;
-    Ok(start.is_empty() || Rejects::is_start(&start))
+    File::open(path)?.take(4 << 20).read_to_end(&mut start)?;
+    Ok(start)
 }

@@ -2,7 +2,9 @@
 
 mod rejected;
 
-use cloudlysis_import::{Command, DateOrder, Import, Options, Row, Schema};
+use cloudlysis_import::{
+    Command, DateOrder, DecimalMark, Import, Kind, Options, Origin, Rejects, Row, Schema,
+};
 use serde_json::{Value, json};
 use std::io::Cursor;
 

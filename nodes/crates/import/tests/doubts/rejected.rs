@@ -247,3 +247,83 @@ fn merged_files_of_rejected_rows_have_one_command_for_each_original() {
     assert!(generations.iter().all(|row| row.command.is_ok() && row.key.starts_with(&first_key(original))));
     assert!(commands(&with_last_row_of(&first)).iter().all(Result::is_err));
 }
+
+fn trusting(options: &Options) -> Options {
+    Options { trusts_corrections: true, ..options.clone() }
+}
+
+/// Checks that the first row is rejected, also from its next file of rejected rows, until the user trusts it.
+fn assert_needs_trust(file: &str, options: &Options) {
+    for file in [file, &rejects_with(file, options)] {
+        let reason = rows(file, options).remove(0).command.expect_err(file);
+        assert!(reason.contains("--trust-corrections"), "{reason}");
+        assert!(rows(file, &trusting(options))[0].command.is_ok(), "{file}");
+    }
+}
+
+#[test]
+fn a_date_or_a_number_that_a_spreadsheet_has_given_another_meaning_is_no_correction() {
+    let options = Options {
+        date_order: Some(DateOrder::DayFirst),
+        decimal_mark: Some(DecimalMark::Point),
+        time_zone: Some("UTC".to_owned()),
+        ..Options::default()
+    };
+
+    for (column, written, damaged, harmless) in [
+        ("day", "2024-02-01", "2/1/2024", ["01/02/2024", "2024-02-03"]),
+        ("day", "01.02.2024", "2/1/2024", ["1 Feb 2024", "3/2/2024"]),
+        ("at", "2024-01-31 10:00:45", "31/1/2024 10:00", ["31/1/2024 10:00:45", "2024-01-31 11:00"]),
+        ("amount", "1.234", "1234", ["1.2340", "1.235"]),
+        ("amount", "1234567.891234", "1234567.891", ["1,234,567.891234", "1234568"]),
+    ] {
+        for row in ["a;many;CELL", "a;many;;CELL"] {
+            let file = format!("id;qty;{column}\n{}", row.replace("CELL", written));
+            let corrected = rejects_with(&file, &options).replace("many;;", "many;").replace("many", "1");
+            let with = |cell: &str| corrected.replace(&format!(";1;{written}"), &format!(";1;{cell}"));
+
+            assert_needs_trust(&with(damaged), &options);
+            for cell in harmless.into_iter().chain([written]) {
+                assert!(rows(&with(cell), &options)[0].command.is_ok(), "{cell} for {written}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_change_is_noticed_in_a_column_that_had_other_options_when_its_row_was_rejected() {
+    let ignoring = Options { ignored: ["barcode".to_owned()].into(), ..Options::default() };
+    let typed = Options { kinds: [("barcode".to_owned(), Kind::Integer)].into(), ..Options::default() };
+
+    for options in [ignoring, typed] {
+        let file = rejects_with("id;qty;barcode\na;many;007", &options).replace("many", "1");
+        let damaged = file.replace(";007", ";7");
+        assert!(commands(&file)[0].is_ok() && rows(&damaged, &options)[0].command.is_ok());
+        assert_needs_trust(&damaged, &Options::default());
+    }
+}
+
+#[test]
+fn a_row_of_a_wrong_length_is_not_corrected_by_the_empty_cells_of_a_spreadsheet() {
+    for (row, saved, corrected) in [("a;5", "a;5;", "a;;5"), ("a;1;5;", "a;1;5", "a;15;")] {
+        let file = rejects_of(&format!("id;qty;note\n{row}"));
+        let with = |cells: &str| file.replace(&format!(";{row}"), &format!(";{cells}"));
+
+        assert_needs_trust(&with(saved), &Options::default());
+        assert!(commands(&with(corrected))[0].is_ok(), "{corrected}");
+    }
+}
+
+#[test]
+fn the_rejected_rows_of_earlier_releases_are_recognised() {
+    let origin = |file: &str| open(file, &Options::default()).expect("a file").origin();
+    let current = rejects_of("id,qty\na,1O");
+    let up_to = |parts| Vec::from_iter(current.split('~').take(parts)).join("~") + ",a,10\n";
+
+    assert_eq!(origin(&current), Origin::Rejects);
+    assert_eq!(origin(&rejects_of(r#"{"id": "a", "qty": 1O}"#)), Origin::Rejects);
+    assert_eq!([origin(&up_to(1)), origin(&up_to(2))], [Origin::EarlierRejects; 2]);
+
+    let is_untied = |file: &String| Rejects::is_untied(file.as_bytes());
+    assert_eq!([&up_to(1), &up_to(2), &current].map(is_untied), [true, false, false]);
+}
