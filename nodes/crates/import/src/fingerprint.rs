@@ -64,9 +64,6 @@ impl Fingerprint {
         let is_padded = self.width == Some(width);
         let has_wrong_length = cells.iter().any(|(.., role)| *role == Role::Unknown);
         self.width = (has_wrong_length || is_padded).then_some(width);
-        if has_wrong_length {
-            self.strings.remove_short_numbers();
-        }
 
         respelled
             .map(Suspicion::Respelled)
@@ -83,7 +80,9 @@ fn strings(cells: &[(usize, &str, Role)]) -> Vec<Cell> {
             // A number here must not pass for the unchanged string of another column.
             Role::Value | Role::Ignored if spelling.is_short_number() => None,
             Role::Value | Role::Ignored => Some(Cell { position, spelling, counts: false }),
-            Role::Unreadable => None,
+            Role::Unreadable => {
+                Some(Cell { position, spelling: Spelling::of_shortened(text)?, counts: false })
+            }
         }
     };
     cells.iter().filter_map(cell).collect()

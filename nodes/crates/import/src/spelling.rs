@@ -25,6 +25,11 @@ const SIGNIFICANT_DIGITS: usize = 8;
 /// It loses the digits after these.
 const KEPT_DIGITS_MAX: usize = 15;
 
+/// The forms of strings whose value no spreadsheet changes: short plain numbers, and others that may get another notation,
+/// such as `007`.
+const PLAIN: u16 = 0;
+const PADDED: u16 = 1;
+
 /// How the words in numbers, dates and times begin: in English, German and French.
 const WORDS: &str = "jan feb fév mar mär mrz apr avr may mai jun jul jui aug aoû sep oct okt nov dec dez déc";
 const LETTERS: [&str; 5] = ["e", "t", "z", "am", "pm"];
@@ -34,8 +39,9 @@ const LETTERS: [&str; 5] = ["e", "t", "z", "am", "pm"];
 pub(crate) struct Spelling {
     /// It is the same in all known notations.
     value: u16,
-    /// Of a string: it is the same for all digits, and 0 for a short plain number. Of a date or a number: its meaning.
+    /// Of a string: [`PLAIN`], [`PADDED`], or its shape, which is the same for all digits. Of a date or a number: its meaning.
     form: u16,
+    /// It is [`PLAIN`] for a short integer among the dates and numbers, because that has only one meaning.
     written: u16,
 }
 
@@ -50,19 +56,38 @@ impl Spelling {
         let value =
             plain::in_any_spreadsheet(text).or_else(|| looks_like_value(text).then(|| text.to_owned()))?;
 
-        let form = if is_short_number(text) { 0 } else { short(&shape(text)).max(1) };
+        let form = if is_short_number(text) {
+            PLAIN
+        } else if text.len() <= SHOWN_DIGITS_MAX && text.bytes().all(|byte| byte.is_ascii_digit()) {
+            PADDED
+        } else {
+            short(&shape(text)).max(PADDED + 1)
+        };
         Some(Self { value: short(&value), form, written: short(text) })
     }
 
     /// `None` unless the cell is a date or a number, and has only one meaning with these options.
     pub(crate) fn of_value(cell: &str, options: &Options) -> Option<Self> {
         let (value, meaning) = date(cell, options).or_else(|| number(cell, options))?;
-        Some(Self { value: short(&value), form: short(&meaning), written: short(cell) })
+        let is_short_integer = is_short_number(cell) && !cell.contains('.');
+        let written = if is_short_integer { PLAIN } else { short(cell).max(PLAIN + 1) };
+        Some(Self { value: short(&value), form: short(&meaning), written })
+    }
+
+    /// `None` unless it has lost digits, as `4.00638E+12` has. A spreadsheet writes zeros for them.
+    pub(crate) fn of_shortened(cell: &str) -> Option<Self> {
+        let spelling = Self::of_string(cell).filter(|_| numbers::looks_shortened(cell))?;
+        Some(Self { form: PADDED, ..spelling })
     }
 
     /// Such a string keeps its value in any spreadsheet.
     pub(crate) const fn is_short_number(self) -> bool {
-        self.form == 0
+        self.form == PLAIN
+    }
+
+    /// Whether a spreadsheet can give the string another value.
+    const fn has_shape(self) -> bool {
+        self.form > PADDED
     }
 
     fn parse(text: &str) -> Option<Self> {
@@ -80,13 +105,20 @@ fn date(cell: &str, options: &Options) -> Option<(String, String)> {
     Some((format!("{} {lower} {higher}", time.strftime("%Y %H:%M")), time.to_string()))
 }
 
-/// The same for a number. The first is rounded, and does not depend on the decimal mark.
+/// The same for a number. The first is rounded, and the same for each power of 1,000, so the decimal mark does not matter.
 fn number(cell: &str, options: &Options) -> Option<(String, String)> {
-    let read = |mark| Some(numbers::without_last_zeros(&numbers::parse(cell, mark)?.plain).to_owned());
-    let meaning = read_either(options.decimal_mark, numbers::MARKS, read).ok()??;
+    let read = |mark| {
+        let number = numbers::parse(cell, mark)?;
+        Some((numbers::without_last_zeros(&number.plain).to_owned(), number.is_shortened))
+    };
+    let (plain, is_shortened) = read_either(options.decimal_mark, numbers::MARKS, read).ok()??;
 
-    let value: f64 = plain::in_any_spreadsheet(&meaning)?.parse().ok()?;
-    Some((format!("{value:.*e}", SIGNIFICANT_DIGITS - 1), meaning))
+    let rounded = format!("{:.*e}", SIGNIFICANT_DIGITS - 1, plain.parse::<f64>().ok()?);
+    let (digits, exponent) = rounded.split_once('e')?;
+    let value = format!("{digits} {}", exponent.parse::<i32>().ok()?.rem_euclid(3));
+
+    // A spreadsheet writes zeros for the digits that `4.00638E+12` has lost.
+    Some((value, if is_shortened { cell.to_owned() } else { plain }))
 }
 
 /// Whether a text has digits, and no words but those of numbers, dates and times.
@@ -141,23 +173,28 @@ enum Change {
 /// Pairs an earlier spelling with a current cell. The first rule that does so decides.
 type Rule = (fn(Spelling, Cell) -> bool, Change);
 
-const STRING_RULES: [Rule; 4] = [
+const STRING_RULES: [Rule; 7] = [
+    // A plain number comes later. Otherwise `7` for `007` could pass for the unchanged number of another column.
+    (|earlier, cell| earlier == cell.spelling && earlier.form != PLAIN, Change::Harmless),
+    (|earlier, cell| earlier.value == cell.spelling.value && earlier.form != PLAIN, Change::Suspect),
     (|earlier, cell| earlier == cell.spelling, Change::Harmless),
+    // Only a person adds zeros.
+    (|earlier, cell| earlier.value == cell.spelling.value && cell.spelling.form == PADDED, Change::Harmless),
     (|earlier, cell| earlier.value == cell.spelling.value, Change::Suspect),
     (
-        |earlier, cell| cell.counts && earlier.form != 0 && earlier.form == cell.spelling.form,
+        |earlier, cell| cell.counts && earlier.has_shape() && earlier.form == cell.spelling.form,
         Change::Harmless,
     ),
-    (|earlier, cell| cell.counts && earlier.form != 0, Change::Suspect),
+    (|earlier, cell| cell.counts && earlier.has_shape(), Change::Suspect),
 ];
 
 const VALUE_RULES: [Rule; 3] = [
-    (|earlier, cell| earlier.written == cell.spelling.written, Change::Harmless),
+    (|earlier, cell| earlier.written == cell.spelling.written && earlier.written != PLAIN, Change::Harmless),
     (
         |earlier, Cell { spelling, .. }| (earlier.value, earlier.form) == (spelling.value, spelling.form),
         Change::Harmless,
     ),
-    (|earlier, cell| earlier.value == cell.spelling.value, Change::Suspect),
+    (|earlier, cell| earlier.value == cell.spelling.value && earlier.written != PLAIN, Change::Suspect),
 ];
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -167,11 +204,6 @@ impl Spellings {
     pub(crate) fn parse(text: &str) -> Self {
         let parts = (0..text.len()).step_by(DIGITS).map_while(|at| text.get(at..at + DIGITS));
         Self(parts.filter_map(Spelling::parse).collect())
-    }
-
-    /// Where the columns are unknown, a number in one must not pass for the unchanged string of another.
-    pub(crate) fn remove_short_numbers(&mut self) {
-        self.0.retain(|spelling| !spelling.is_short_number());
     }
 
     pub(crate) fn update_strings(&mut self, cells: &[Cell]) -> Option<usize> {
@@ -186,12 +218,14 @@ impl Spellings {
     fn update(&mut self, cells: &[Cell], rules: &[Rule]) -> Option<usize> {
         let mut earlier = std::mem::replace(&mut self.0, cells.iter().map(|cell| cell.spelling).collect());
 
-        // Of two equal cells, the one that is still in its place is the unchanged one.
+        let is_in_place =
+            Vec::from_iter((0..cells.len()).map(|nth| earlier.get(nth) == Some(&cells[nth].spelling)));
         let mut unpaired = Vec::from_iter(0..cells.len());
-        unpaired.sort_by_key(|nth| earlier.get(*nth) != Some(&cells[*nth].spelling));
-
         let mut suspect = None;
+
         for (pairs, change) in rules {
+            // Of two equal cells, the one that is still in its place is the unchanged one.
+            unpaired.sort_by_key(|nth| (is_in_place[*nth] == (*change == Change::Suspect), *nth));
             unpaired.retain(|nth| {
                 let cell = cells[*nth];
                 let Some(at) = earlier.iter().position(|other| pairs(*other, cell)) else { return true };

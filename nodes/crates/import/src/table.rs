@@ -26,11 +26,11 @@ use std::io::{Read, Seek};
 const NOTED_LINES_MAX: usize = 10;
 
 const RESPELLED: &str = "had another notation when the row was rejected, so a spreadsheet may have changed it, like 007 to 7: write it as \
-in the original file, or add --trust-corrections";
-const REREAD: &str = "had another value when the row was rejected, so a spreadsheet may have rounded it or changed its notation: write it \
-as in the original file, or add --trust-corrections";
-const PADDED: &str = "the row had a wrong length, and only empty cells at its end have changed, as in a spreadsheet: correct its cells, or \
-add --trust-corrections";
+in the original file";
+const REREAD: &str = "had another value or lacked digits when the row was rejected, so a spreadsheet may have changed it: write it as its \
+source has it";
+const PADDED: &str = "the row had a wrong length, and only empty cells at its end have changed, as in a spreadsheet: correct its cells";
+const OR_TRUST: &str = "; if all such changes in the file are yours, add --trust-corrections";
 
 type Notations = BTreeMap<(usize, Group), Notation>;
 
@@ -265,11 +265,15 @@ impl Table {
         }
         let (at, why) = match fingerprint.update(&Vec::from_iter(own.map(cell)), &self.options) {
             None => return Ok(()),
-            Some(Suspicion::Padded) => return Err(PADDED.to_owned()),
+            Some(Suspicion::Padded) => return Err([PADDED, OR_TRUST].concat()),
             Some(Suspicion::Respelled(at)) => (at, RESPELLED),
             Some(Suspicion::Reread(at)) => (at, REREAD),
         };
-        Err(reason(names.get(at).map_or("", String::as_str), &cells[at], CellError::Invalid(why.to_owned())))
+        Err(reason(
+            names.get(at).map_or("", String::as_str),
+            &cells[at],
+            CellError::Invalid([why, OR_TRUST].concat()),
+        ))
     }
 
     fn role(&self, position: usize, cell: &str) -> Role {

@@ -158,7 +158,8 @@ fn a_string_that_a_spreadsheet_has_changed_is_no_correction() {
     }
 
     let file = rejects_of("id,qty,barcode\n007,many,1.23E+15").replace("many", "1");
-    let corrected = file.replace("1.23E+15", "1230000000000000");
+    assert_needs_trust(&file.replace("1.23E+15", "1230000000000000"), &Options::default());
+    let corrected = file.replace("1.23E+15", "1234567890123456");
     assert!(commands(&corrected)[0].is_ok() && commands(&corrected.replace(",007,", ",008,"))[0].is_ok());
     assert!(commands(&corrected.replace(",007,", ",7,"))[0].is_err());
 }
@@ -203,6 +204,8 @@ fn attempts_from_the_files_of_two_releases_have_one_alias() {
 fn a_correction_that_keeps_its_shape_is_sent() {
     for (written, corrected) in [
         ("10115", "8001"),
+        ("01067", "10115"),
+        ("1067", "01067"),
         ("1-2", "1-3"),
         ("1234567890123456", "1234567890123457"),
         ("2.5", "two"),
@@ -275,6 +278,8 @@ fn a_date_or_a_number_that_a_spreadsheet_has_given_another_meaning_is_no_correct
         ("day", "01.02.2024", "2/1/2024", ["1 Feb 2024", "3/2/2024"]),
         ("at", "2024-01-31 10:00:45", "31/1/2024 10:00", ["31/1/2024 10:00:45", "2024-01-31 11:00"]),
         ("amount", "1.234", "1234", ["1.2340", "1.235"]),
+        ("amount", "0.125", "125", ["0.1250", "12.5"]),
+        ("amount", "1234.567", "1234567", ["1,234.567", "123.4567"]),
         ("amount", "1234567.891234", "1234567.891", ["1,234,567.891234", "1234568"]),
     ] {
         for row in ["a;many;CELL", "a;many;;CELL"] {
@@ -311,6 +316,17 @@ fn a_row_of_a_wrong_length_is_not_corrected_by_the_empty_cells_of_a_spreadsheet(
 
         assert_needs_trust(&with(saved), &Options::default());
         assert!(commands(&with(corrected))[0].is_ok(), "{corrected}");
+    }
+}
+
+#[test]
+fn an_amount_that_was_split_can_be_joined() {
+    for (split, joined) in [("1,000", "1000"), ("12,00", "12.00")] {
+        let file = rejects_of(&format!("id,qty,amount,barcode\na,2,{split},10115"));
+        assert!(
+            commands(&file.replace(&format!(",2,{split},"), &format!(",2,{joined},")))[0].is_ok(),
+            "{joined}"
+        );
     }
 }
 
