@@ -287,15 +287,17 @@ tests:
         exp_samples:
           - { labels: '{alertname="CloudlysisUpstreamAway", severity="critical"}', value: 1 }
           - { labels: '{alertname="CloudlysisEffectsUnanswered", severity="warning"}', value: 1 }
-  - name: a backup is missing, and there are many aggregates
+  - name: a backup is missing, there are many aggregates, and a mirror has lost messages
     interval: 1m
     input_series:
       - { series: 'cloudlysis_backup_age_seconds', values: 130000+60x60 }
       - { series: 'cloudlysis_backup_interval_seconds', values: 86400x60 }
       - { series: 'cloudlysis_stream_subjects', values: 11000000x60 }
+      - { series: 'cloudlysis_mirror_differs', values: 1x60 }
     promql_expr_test:
       - expr: 'count by (alertname, severity) (ALERTS{alertstate="firing", alertname!="CloudlysisNoRunner"})'
         eval_time: 1h
         exp_samples:
           - { labels: '{alertname="CloudlysisBackupOld", severity="critical"}', value: 1 }
           - { labels: '{alertname="CloudlysisManySubjects", severity="warning"}', value: 1 }
+          - { labels: '{alertname="CloudlysisMirrorDiffers", severity="critical"}', value: 1 }

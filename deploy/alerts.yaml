@@ -247,6 +247,13 @@ groups:
         annotations:
           summary: "The subjects of {{ $labels.stream }} need over 4 GB of memory on each NATS server. See docs/operations/sizing.md."
           dashboard: /d/cloudlysis?viewPanel=14
+      - alert: CloudlysisMirrorDiffers
+        expr: max by (stream) (cloudlysis_mirror_differs) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The mirror {{ $labels.stream }} has lost messages. Make space, and run `cloudlysis stream mirror --replace`."
+          dashboard: /d/cloudlysis?viewPanel=14
       - alert: CloudlysisBackupOld
         expr: min(cloudlysis_backup_age_seconds) > 1.5 * min(cloudlysis_backup_interval_seconds)
         for: 15m

@@ -149,13 +149,15 @@ pub async fn delete(broker: &JetStreamClient, stream: &str) -> Result<(), Archiv
     respond(broker.api::<Value>(&format!("STREAM.DELETE.{stream}"), &Value::Null).await).map(drop)
 }
 
-/// Writes the archive of a stream. It has at least the messages that were stored before this call.
+/// Writes the archive of a stream. It has at least the messages that were stored before this call, and none that is stored after
+/// it has called `begun`.
 ///
 /// # Errors
 /// If the archive is incomplete.
 pub async fn save(
     broker: &JetStreamClient,
     stream: &str,
+    begun: impl FnOnce(),
     out: &mut impl Write,
 ) -> Result<Description, ArchiveError> {
     let client = broker.connection().client();
@@ -165,6 +167,7 @@ pub async fn save(
     let request = json!({ "deliver_subject": inbox, "no_consumers": true, "chunk_size": CHUNK_BYTES });
     let reconnects = broker.connection().reconnects();
     let description = respond(broker.api(&format!("STREAM.SNAPSHOT.{stream}"), &request).await)?;
+    begun();
 
     loop {
         let chunk = tokio::time::timeout(CHUNK_WITHIN, chunks.next()).await;

@@ -40,6 +40,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use streams::{every_message, overwrite, stream_info};
 use thiserror::Error;
@@ -184,17 +185,21 @@ pub(crate) async fn losses(
     stream: PlatformStream,
     incarnation: &str,
 ) -> Option<Losses> {
+    // Each consumer asks again and again during an outage, and one warning is enough.
+    static IS_FAILING: AtomicBool = AtomicBool::new(false);
+
     let message = match broker.message(STREAM, MessageSelector::LastOn(&stream_subject(stream))).await {
-        ApiResponse::Ok(Some(message)) => message,
-        ApiResponse::Ok(None) => return Some(Losses::default()),
-        ApiResponse::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => {
-            return Some(Losses::default());
-        }
+        ApiResponse::Ok(message) => message,
+        ApiResponse::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => None,
         ApiResponse::Error(_) | ApiResponse::NoResponse => {
-            tracing::warn!(%stream, "bucket {BUCKET} cannot be read, so the check for erased messages is repeated later");
+            if !IS_FAILING.swap(true, Ordering::Relaxed) {
+                tracing::warn!(%stream, "bucket {BUCKET} cannot be read, so the check for erased messages is repeated later");
+            }
             return None;
         }
     };
+    IS_FAILING.store(false, Ordering::Relaxed);
+    let Some(message) = message else { return Some(Losses::default()) };
 
     let record: StreamRecord = match read(&message) {
         Ok(record) => record,

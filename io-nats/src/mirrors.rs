@@ -25,13 +25,16 @@ use crate::erasure::{self, ErasureError};
 use crate::names::Names;
 use crate::placement;
 use crate::streams::may_compress;
-use cloudlysis_core::wire::jetstream::Compression;
+use cloudlysis_core::wire::jetstream::{Compression, StreamInfo};
 use cloudlysis_core::wire::stream::{MIRROR_METADATA, PlatformStream, RESTORED_METADATA, StreamCapacity};
 use serde_json::{Value, json};
 use thiserror::Error;
 
 /// Metadata key of the size limit that the origin had.
 const LIMIT_METADATA: &str = "cloudlysis.max_bytes_of_origin";
+/// What operators are told about a mirror that [`differs`].
+pub const DIFFERS: &str =
+    "this mirror has lost messages of its origin, probably when its server or account was full";
 const BUCKETS: [&str; 2] = [erasure::BUCKET, placement::BUCKET];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -187,6 +190,17 @@ async fn check_consumer_names(mirror: &JetStreamClient, origin: &JetStreamClient
 
 fn stream_of_bucket(bucket: &str) -> String {
     format!("KV_{bucket}")
+}
+
+/// Whether a mirror has lost messages. `None` if the stream is no mirror, or cannot be compared with its origin now.
+pub async fn differs(broker: &JetStreamClient, info: &StreamInfo) -> Option<bool> {
+    let origin = client_for(broker, &info.config.mirror.as_ref()?.external.as_ref()?.api);
+    let compared = check_last_message(broker, &origin, &info.config.name, info.state.last_seq).await;
+    if matches!(compared, Err(MirrorError::Differs { .. })) {
+        Some(true)
+    } else {
+        compared.ok().map(|()| false)
+    }
 }
 
 /// A message that one of the two lacks says nothing: it may have been erased or replaced.

@@ -20,7 +20,7 @@ use cloudlysis_core::manifest::App;
 use cloudlysis_core::ns_of_rfc3339;
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::runner::Mode;
-use cloudlysis_core::wire::headers::X_CAUSATION_ID;
+use cloudlysis_core::wire::headers::{SIGNAL_UNCHECKED, X_CAUSATION_ID};
 use cloudlysis_core::wire::id::CommandId;
 use cloudlysis_core::wire::jetstream::{StreamInfo, StreamState};
 use cloudlysis_core::wire::stream::{
@@ -186,6 +186,8 @@ fn work_id(stream: PlatformStream, message: &StoredMessage) -> Option<&str> {
         // An aggregate node derives the ids of claims, without any runner.
         PlatformStream::AggregateEvents if is_claim(message) => None,
         PlatformStream::AggregateEvents => message.headers.get(X_CAUSATION_ID),
+        // It stores signals too, while there is no runner.
+        PlatformStream::WorkflowEvents if message.headers.get(SIGNAL_UNCHECKED).is_some() => None,
         PlatformStream::WorkflowCommands | PlatformStream::WorkflowEvents => {
             message.subject.rsplit('.').next()
         }

@@ -114,6 +114,7 @@ impl World {
                     first_seq: 1,
                     last_seq: 0,
                     messages: 0,
+                    restored_seq: None,
                     found: Vec::new(),
                     subjects: BTreeMap::new(),
                     consumer: None,

@@ -198,7 +198,7 @@ pub struct ReaderFlags {
     /// Source of the tenants' partitions: `all`, `bucket`, or a list such as `acme=0,globex=1`.
     ///
     /// `all`: all tenants are in partition 0. `bucket`: `tenant place` has stored the partitions in the bucket
-    /// TENANT_PLACEMENT.
+    /// TENANT_PLACEMENT. A projection node also takes `hash:2/4`, for the second quarter of the tenants.
     #[arg(long, value_name = "PLACEMENT")]
     pub placement: Option<String>,
 }

@@ -3,6 +3,7 @@
 use super::gateway::GatewayListener;
 use super::{VerbError, embedded};
 use cloudlysis_backends::admin::reload::Reloaders;
+use cloudlysis_backends::runner::OutboxHold;
 use cloudlysis_backends::upstream::Upstream;
 use cloudlysis_bench::saga::SagaBenchError;
 use cloudlysis_core::Outcome;
@@ -60,6 +61,7 @@ pub(super) fn common(app: Arc<App>, broker: JetStreamClient) -> Result<Common, V
         read: None,
         peers: Vec::new(),
         reloaders: Reloaders::default(),
+        hold: OutboxHold::default(),
         placed: PartitionTenants::all(),
         erased: Erased::default(),
     })

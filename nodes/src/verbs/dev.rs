@@ -9,6 +9,7 @@ use super::validate::contents;
 use super::{VerbError, print};
 use crate::cli::DevArguments;
 use cloudlysis_backends::admin::reload::Reloaders;
+use cloudlysis_backends::runner::OutboxHold;
 use cloudlysis_core::manifest::App;
 use cloudlysis_gateway::authentication::read_grants;
 use cloudlysis_gateway::gateway::{Gateway, console};
@@ -73,6 +74,7 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), VerbError> {
         read: Some(read),
         peers: Vec::new(),
         reloaders: Reloaders::default(),
+        hold: OutboxHold::default(),
         placed: PartitionTenants::all(),
         erased: erasure::find(&broker.client).await,
     };

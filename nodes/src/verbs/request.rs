@@ -4,7 +4,7 @@ mod each_node;
 mod response;
 
 pub(super) use each_node::{each_node, on_each_node};
-pub(super) use response::{Response, download, download_with, exchange};
+pub(super) use response::{Download, Response, download, download_with, exchange};
 
 use super::exit;
 use super::response::NodeResponse;

@@ -146,18 +146,12 @@ async fn lose_everything_and_restore(mut world: World, finished: u64, modes: &[&
     std::fs::create_dir_all(world.data("data/projection")).expect("an empty folder is no store");
     expect(&world, &restore, 0, "kept      stream").await;
 
+    // The backup is exact, so no command is held below, although orders were placed while it was made (INV-CUT-1).
     let before = requests(&world).await;
     let (fleet, runners) = start(&world, modes).await;
     let (shop, ledger) = (fleet.gateway.shop(), &runners[runners.len() - 1]);
     let is_open = "status in ['placed', 'paid'] && sku != 'gift-card'";
-    // The backup can have orders whose commands are not in its stream.
-    let send_held_commands = async || {
-        runners[0]
-            .run_for_acme(&world, "batch", &["resume", "--cause", "recovery", "--reason", "restored"])
-            .await;
-    };
     let restored = eventually("the charges of all open orders wait for a decision", async || {
-        send_held_commands().await;
         let (open, parked) =
             (count(&shop, is_open).await?, ledger.shop().metric("cloudlysis_effects_parked").await?);
         if open >= 20 && parked == open as f64 {
@@ -170,8 +164,6 @@ async fn lose_everything_and_restore(mut world: World, finished: u64, modes: &[&
     assert_eq!(requests(&world).await, before, "INV-EFF-11: no service is called");
 
     eventually("the operator has retried charges and parcels", async || {
-        send_held_commands().await;
-
         // The receipts are not retried: their service knows no keys.
         for effect in ["charge_card", "ship_parcel"] {
             ledger

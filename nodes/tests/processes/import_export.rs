@@ -186,7 +186,8 @@ async fn the_rejected_rows_of_an_earlier_release_are_not_imported_unchecked() {
     let bank = Bank::start().await;
     let original = bank.write("may.csv", "id,amount\na,1O\n");
     let key = format!("import-{}-1", "5".repeat(32));
-    let rejects = bank.write("may.rejected.csv", &format!("import_reason,import_key,id,amount\nwhy,{key},a,10\n"));
+    let rejects =
+        bank.write("may.rejected.csv", &format!("import_reason,import_key,id,amount\nwhy,{key},a,10\n"));
 
     for (file, advice) in [(&original, "move this file away"), (&rejects, "--trust-corrections")] {
         let (code, _, log) = bank.import(file, &[]).await;

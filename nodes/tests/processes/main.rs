@@ -33,6 +33,7 @@
 //! | [`deep_expressions`] | the limit on the levels of an expression |
 //! | [`many_items`] | a saga with the longest list of steps |
 //! | [`preconditions`] | conditional commands and idempotency keys |
+//! | [`hashed_views`] | projection nodes that divide the tenants by hash |
 //! | [`signals`] | signals of clients at the gateway |
 //! | [`jobs`] | workers at the gateway |
 //! | [`client_verbs`] | `command`, `query` and `event` on the command line |
@@ -91,6 +92,7 @@ mod erasure_list;
 mod failover;
 mod foreign_data;
 mod gated;
+mod hashed_views;
 mod ids;
 mod import_export;
 mod jobs;

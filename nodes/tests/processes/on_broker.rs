@@ -33,6 +33,8 @@ tests_with_broker!(
     jobs::a_cancellation_reaches_the_jobs_of_a_separate_runner,
     jobs::leases_and_progress_survive_the_loss_of_a_runner_with_two_partitions,
     signals::a_runner_that_is_behind_refuses_no_signal,
+    hashed_views::new_tenants_need_no_placement_and_a_part_can_be_removed,
+    signals::a_signal_counts_while_no_runner_is_up,
     orders::an_order_is_placed_and_shipped,
     orders::an_order_cancelled_while_its_card_is_charged_is_refunded,
     orders::refused_commands_get_a_problem_with_a_code,

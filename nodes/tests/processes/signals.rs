@@ -149,6 +149,43 @@ pub(crate) async fn a_runner_that_is_behind_refuses_no_signal(world: World) {
     }
 }
 
+pub(crate) async fn a_signal_counts_while_no_runner_is_up(world: World) {
+    let app = world.application_with(&[("sagas/alarm.yaml", ALARM)]);
+    let app = app.to_str().expect("a path that is text");
+    let mut aggregate =
+        world.serve_of(app, "aggregate", "data", &[&["--bootstrap"][..], &STREAM_SIZES].concat()).await;
+    aggregate.ready().await;
+    let mut gone = world.serve_of(app, "projection", "data", &STREAM_SIZES).await;
+    gone.kill();
+    let upstreams = ["--aggregate", &aggregate.url(), "--projection", &gone.url(), "--runner", &gone.url()];
+    let gateway = world.serve_gateway(&upstreams).await;
+
+    let shop = gateway.shop();
+    shop.accepted(&Command::place("acme", "o-1")).await;
+    for order in ["o-1", "mistyped"] {
+        let response = stop(&shop, order, "k", "anna").await;
+        assert_eq!((response.status, &response.body["unchecked"]), (202, &json!(true)), "{response:?}");
+    }
+    assert_eq!(stop(&shop, "o-1", "k", "anna").await.body["duplicate"], true);
+    assert_eq!(stop(&shop, "o-1", "k", "ben").await.problem(), "signal_id_reused");
+    let unknown = shop.post_as("acme", &path("o-1", "snooze"), String::new()).await.expect("a response");
+    assert_eq!(
+        (unknown.status, unknown.problem()),
+        (503, "busy"),
+        "an instance may have an earlier definition"
+    );
+
+    let url = gateway.url();
+    let runner =
+        world.serve_of(app, "runner", "data", &[&["--gateway", &url][..], &STREAM_SIZES].concat()).await;
+    is_stopped_by(&runner.shop(), "acme", "o-1", "anna").await;
+    eventually("the other signal is a dead letter", async || {
+        let listed = runner.shop().get_as("acme", "/admin/runner/dlq").await?.body.to_string();
+        if listed.contains("instance_not_found") { Ok(()) } else { Err(listed) }
+    })
+    .await;
+}
+
 /// Two runners have one tenant each. The gateway finds the right one.
 pub(crate) async fn a_signal_reaches_the_runner_of_its_tenant(world: World) {
     let app = world.application_with(&[("sagas/alarm.yaml", ALARM)]);
@@ -192,10 +229,10 @@ pub(crate) async fn a_signal_reaches_the_runner_of_its_tenant(world: World) {
     runners[1].kill();
     eventually("the gateway knows that the runner is gone", async || {
         let response = shop.post_as("globex", &path("o-1", "stop"), String::new()).await.expect("a response");
-        match (response.status, response.problem()) {
-            (503, "busy") => Ok(()),
+        match response.status {
+            202 if response.body["unchecked"] == true => Ok(()),
             // The signal was written to a connection that seemed open.
-            (504, "outcome_unknown") => Err(format!("{response:?}")),
+            504 => Err(format!("{response:?}")),
             _ => panic!("{response:?}"),
         }
     })

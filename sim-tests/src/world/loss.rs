@@ -34,7 +34,7 @@ fn restored(backup: &SimStore, faults: InjectedFaults) -> Result<SimStore, Halt>
     let mut rows = WriteBatch::default();
     for table in Table::ALL {
         try_scan(&backup.committed(), *table, b"", &mut |key, row| {
-            convert_row((*table, key, row), faults, &mut rows).map(ControlFlow::Continue)
+            convert_row((*table, key, row), None, faults, &mut rows).map(ControlFlow::Continue)
         })?;
     }
 

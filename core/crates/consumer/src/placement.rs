@@ -11,14 +11,15 @@
 //! Limit: at most [`TENANTS_MAX`] tenants can be placed, because the filters of the partition's consumers name each
 //! one.
 //!
-//! Runners with a journal in a stream need no placement: they divide the tenants [by hash](HashRange).
+//! Runners with a journal in a stream need no placement: they divide the tenants [by hash](HashRange). So can
+//! [projection nodes](HashPart).
 //!
 //! Not here: where a placement is stored, and how a partition gets another tenant ([`consumer`](crate::consumer)).
 
 mod hashed;
 mod share;
 
-pub use hashed::HashRange;
+pub use hashed::{HashPart, HashRange};
 pub use share::Share;
 
 use crate::erasure::Erased;
@@ -170,6 +171,9 @@ pub enum PlacementError {
     /// The partition number is invalid.
     #[error("{0:?} is not a partition number from 0 to {PARTITION_MAX}")]
     Partition(String),
+    /// It begins with `hash:`, but names no part.
+    #[error("{0:?} is not a part such as `2/4`, of at most {max}", max = HashPart::COUNT_MAX)]
+    Part(String),
     /// The tenant id is invalid.
     #[error(transparent)]
     Tenant(#[from] IdError),

@@ -57,6 +57,7 @@ pub struct Upstream {
     pub first_seq: u64,
     pub messages: BTreeMap<u64, Stored>,
     last_seq: u64,
+    pub restored_seq: Option<u64>,
     clock_ns: u64,
     /// The consumers of other partitions.
     pub siblings: Siblings,
@@ -80,6 +81,7 @@ impl Upstream {
             incarnation: "2026|a".into(),
             first_seq: 1,
             messages: BTreeMap::new(),
+            restored_seq: None,
             last_seq: 0,
             clock_ns: 0,
             consumer: None,
@@ -174,6 +176,7 @@ impl Upstream {
             first_seq: self.first_seq,
             last_seq: self.last_seq,
             messages: self.messages.len() as u64,
+            restored_seq: self.restored_seq,
             found: Vec::new(),
             subjects: BTreeMap::new(),
             consumer,

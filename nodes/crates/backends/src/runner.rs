@@ -2,8 +2,11 @@
 
 pub(crate) mod first_events;
 pub mod gauges;
+mod hold;
 mod submit;
 mod tenants;
+
+pub use hold::{HOLD_MAX, OutboxHold};
 
 use crate::jobs::{JobAdapter, JobClient};
 use crate::upstream::Upstream;
@@ -83,6 +86,7 @@ pub struct Targets {
     pub application: watch::Receiver<Application>,
     /// Is notified of finished sagas.
     pub watcher: Watcher,
+    pub hold: OutboxHold,
 }
 
 /// An application, and the clients that perform its effects.
@@ -263,6 +267,7 @@ impl RunnerAdapter {
     fn send_outbox_entry(&self, output: outbox::Output) {
         let broker = self.targets.broker.clone();
         let started = Instant::now();
+        let hold = self.targets.hold.wait();
 
         match output {
             outbox::Output::Submit { token, command } => {
@@ -272,6 +277,7 @@ impl RunnerAdapter {
 
                 let span = traces::submit(&command);
                 self.spawn_and_report(async move {
+                    hold.await;
                     let (outcome, error) =
                         match submit::submit(client, command, known, deadline).instrument(span.clone()).await
                         {
@@ -294,6 +300,7 @@ impl RunnerAdapter {
                 let target = Target::of_stream(stream);
                 let span = traces::send(target, &subject, &headers);
                 self.spawn_and_report(async move {
+                    hold.await;
                     let response =
                         broker.publish(subject, &headers, payload.into()).instrument(span.clone()).await;
                     let outcome = publish_outcome(response, InjectedFaults::NONE);

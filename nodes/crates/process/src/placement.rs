@@ -76,6 +76,7 @@ impl PartitionTenants {
         let partition = settings.partition();
         let (placement, bucket) = match settings.placement() {
             PlacementFrom::All => (None, None),
+            PlacementFrom::Hash(part) => return Ok(Self::of(partition, part.tenants())),
             PlacementFrom::Map(placement) => (Some(placement), None),
             PlacementFrom::Bucket => {
                 let mut bucket = Bucket::new(broker.clone());

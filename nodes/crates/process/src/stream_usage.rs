@@ -11,6 +11,8 @@
 //! A stream is *available* if it responds and has a leader. A node stays connected to a NATS cluster that has lost its majority, so
 //! only this shows that outage.
 //!
+//! A mirror of the events is compared with its origin, because a mirror that was full has lost messages without a sign.
+//!
 //! This module also reads the lag of the consumers from the broker while a store cannot be written. Their partition
 //! processes nothing then, so it does not know the current lag.
 
@@ -19,14 +21,17 @@ use crate::{growth, telemetry};
 use cloudlysis_core::wire::jetstream::{ConsumerInfo, StreamConfig, StreamInfo};
 use cloudlysis_core::wire::stream::{ConsumerRole, PlatformStream};
 use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient};
-use cloudlysis_io_nats::task;
+use cloudlysis_io_nats::{mirrors, task};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// The interval at which the streams are checked.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
+/// An origin that does not respond is asked again after this time.
+const ORIGIN_PAUSE: Duration = Duration::from_secs(300);
 /// Warn if a stream is fuller than this, in percent.
 const WARN_PERCENT: u64 = 80;
 
@@ -48,8 +53,9 @@ pub fn follow(
     let (sender, receiver) = watch::channel(StreamUsage::default());
     task::spawn(async move {
         let mut found = BTreeSet::new();
+        let mut mirror = Mirror::default();
         loop {
-            let usage = read_usage(&broker, &mut found).await;
+            let usage = read_usage(&broker, &mut found, &mut mirror).await;
 
             // A partition whose store cannot be written does not know its lag.
             if partitions.iter().any(|status| status.borrow().store_error.is_some()) {
@@ -80,13 +86,42 @@ pub fn has_leader(info: &StreamInfo) -> bool {
     info.cluster.as_ref().is_none_or(|cluster| !cluster.leader.is_empty())
 }
 
+/// The last comparison of a mirror of the events with its origin.
+#[derive(Default)]
+struct Mirror {
+    differs: bool,
+    failed_at: Option<Instant>,
+}
+
+impl Mirror {
+    async fn compare(&mut self, broker: &JetStreamClient, info: &StreamInfo, usage: &mut StreamUsage) {
+        if self.failed_at.is_none_or(|at| at.elapsed() >= ORIGIN_PAUSE) {
+            let differs = mirrors::differs(broker, info).await;
+            self.differs = differs.unwrap_or(self.differs);
+            self.failed_at = differs.is_none().then(Instant::now);
+        }
+
+        let name = &info.config.name;
+        telemetry::mirror_differs(name, self.differs);
+        if self.differs {
+            usage
+                .warnings
+                .push(format!("stream {name}: {}; see docs/operations/topologies.md", mirrors::DIFFERS));
+        }
+    }
+}
+
 /// Asks the broker how full the streams are, and updates their metrics.
 ///
 /// `found` has the streams that have ever responded. The others get no metrics: a node that reads a mirror has only one stream.
-async fn read_usage(broker: &JetStreamClient, found: &mut BTreeSet<String>) -> StreamUsage {
+async fn read_usage(
+    broker: &JetStreamClient,
+    found: &mut BTreeSet<String>,
+    mirror: &mut Mirror,
+) -> StreamUsage {
     let mut usage = StreamUsage::default();
-    for stream in PlatformStream::ALL {
-        let stream = broker.stream(stream);
+    for kind in PlatformStream::ALL {
+        let stream = broker.stream(kind);
         let endpoint = format!("STREAM.INFO.{stream}");
         if let ApiResponse::Ok(info) = broker.api::<StreamInfo>(&endpoint, &Value::Null).await {
             let days = growth::days_until_stream_is_full(&info);
@@ -95,6 +130,10 @@ async fn read_usage(broker: &JetStreamClient, found: &mut BTreeSet<String>) -> S
             telemetry::stream_available(stream, has_leader(&info));
             usage.add(stream, info.state.bytes, &info.config);
             found.insert(stream.to_owned());
+
+            if kind == PlatformStream::AggregateEvents && info.config.mirror.is_some() {
+                mirror.compare(broker, &info, &mut usage).await;
+            }
         } else if found.contains(stream) {
             telemetry::stream_available(stream, false);
         }

@@ -18,11 +18,12 @@ use cloudlysis_backends::admin::events::Events;
 use cloudlysis_backends::admin::forwarded::{Forwarded, with_caller};
 use cloudlysis_backends::admin::redrive::Redrive;
 use cloudlysis_backends::admin::reload::{Peer, Read, ReloadContext, Reloader, Reloaders};
+use cloudlysis_backends::admin::signal_service::UncheckedSignals;
 use cloudlysis_backends::admin::{self, grpc, http};
 use cloudlysis_backends::aggregate::{Commands, unknown};
 use cloudlysis_backends::erasure;
 use cloudlysis_backends::projection::{ProjectionAdapter, Queries, RowObserver, Shared, lag};
-use cloudlysis_backends::runner::{Application, RunnerAdapter, Targets, Watcher};
+use cloudlysis_backends::runner::{Application, OutboxHold, RunnerAdapter, Targets, Watcher};
 use cloudlysis_backends::upstream::Upstream;
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::faults::InjectedFaults;
@@ -47,6 +48,7 @@ use cloudlysis_process::{server, telemetry};
 use cloudlysis_proto::command::command_service_server::{self, CommandServiceServer};
 use cloudlysis_proto::node::DescribeResponse;
 use cloudlysis_proto::query::query_service_server::{self, QueryServiceServer};
+use cloudlysis_proto::signal::unchecked_signal_service_server::UncheckedSignalServiceServer;
 use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -72,6 +74,8 @@ pub struct Common {
     pub placed: PartitionTenants,
     /// The tenants that were erased before the process started.
     pub erased: Erased,
+    /// With it, a backup holds back the outbox of a runner.
+    pub hold: OutboxHold,
 }
 
 impl Common {
@@ -308,6 +312,13 @@ pub fn aggregate_and_commands(common: &Common, store: HeedStore) -> Result<(Node
     let seed = seed(&store);
     let settings = common.settings.clone();
 
+    let signals = UncheckedSignals {
+        app: app.clone(),
+        broker: common.broker.clone(),
+        erased: erasures.erased(),
+        tenancy: settings.tenancy(),
+    };
+
     // Called at every recovery, so that the machine gets the current manifests.
     let config = move || {
         let definitions = app.borrow().aggregates.clone();
@@ -336,8 +347,9 @@ pub fn aggregate_and_commands(common: &Common, store: HeedStore) -> Result<(Node
         .map_err(thread_error)?;
     erasures.follow(erasure_parts(common, "aggregate", None, &partition.reloads));
 
+    let routes = Routes::new(CommandServiceServer::new(commands.clone()));
     let services = NodeServices {
-        router: server::grpc(Routes::new(CommandServiceServer::new(commands.clone()))),
+        router: server::grpc(routes.add_service(UncheckedSignalServiceServer::new(signals))),
         names: &[command_service_server::SERVICE_NAME],
     };
     let admin = Admin { http: http::aggregates(aggregates), runner: None };
@@ -459,6 +471,7 @@ pub fn runner_with(
         command_deadline,
         application: application.clone(),
         watcher,
+        hold: common.hold.clone(),
     };
     let adapter = RunnerAdapter::new(targets, &sender, Handle::current());
     follow_connection(&common.broker, &sender, |connected| runner::Input::ConnectionChanged { connected });

@@ -29,8 +29,25 @@ pub(super) struct Contents {
     /// It may lack runners.
     #[serde(default)]
     pub(super) partial: bool,
+    /// The stores of its runners and its streams are of one moment.
+    #[serde(default)]
+    pub(super) exact: bool,
     pub(super) stores: Vec<SavedStore>,
     pub(super) streams: Vec<SavedStream>,
+}
+
+impl Contents {
+    fn events(&self) -> Option<&Description> {
+        self.streams
+            .iter()
+            .map(|saved| &saved.description)
+            .find(|saved| saved.is(PlatformStream::AggregateEvents))
+    }
+
+    /// The last sequence of the events, if the backup is exact.
+    pub(super) fn exact_end(&self) -> Option<u64> {
+        self.events().filter(|_| self.exact).map(Description::last_seq)
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -72,9 +89,7 @@ pub(in crate::verbs) fn is_complete(folder: &Path) -> bool {
 /// The id of the event stream in a backup. A new installation has another one, and a restored one has the same.
 pub(in crate::verbs) fn origin(folder: &Path) -> Option<String> {
     let contents = Folder(folder.to_owned()).contents().ok()?;
-    let events =
-        contents.streams.iter().find(|saved| saved.description.is(PlatformStream::AggregateEvents))?;
-    events.description.metadata(INCARNATION_METADATA).map(str::to_owned)
+    contents.events()?.metadata(INCARNATION_METADATA).map(str::to_owned)
 }
 
 pub(super) fn sync(directory: &Path) -> Result<(), BackupError> {
@@ -88,6 +103,22 @@ fn checksum(file: &mut File) -> io::Result<(u64, String)> {
     let bytes = io::copy(file, &mut hasher)?;
     file.rewind()?;
     Ok((bytes, format!("{:x}", hasher.finalize())))
+}
+
+/// A file that is being written.
+pub(super) struct NewFile {
+    name: String,
+    pub(super) path: PathBuf,
+    pub(super) file: File,
+}
+
+impl NewFile {
+    /// Syncs it, and returns its entry for `backup.json`. It blocks.
+    pub(super) fn finish(mut self) -> Result<SavedFile, BackupError> {
+        let synced = self.file.sync_all().and_then(|()| checksum(&mut self.file));
+        let (bytes, sha256) = synced.map_err(file_error(&self.path))?;
+        Ok(SavedFile { name: self.name, bytes, sha256 })
+    }
 }
 
 #[derive(Debug)]
@@ -128,19 +159,10 @@ impl Folder {
         Ok(self.0.join(part).join(name))
     }
 
-    /// Creates a file, lets `write` fill it, and syncs it.
-    pub(super) async fn write<T>(
-        &self,
-        part: &str,
-        name: &str,
-        write: impl AsyncFnOnce(&mut File) -> Result<T, BackupError>,
-    ) -> Result<(SavedFile, T), BackupError> {
+    pub(super) fn add(&self, part: &str, name: &str) -> Result<NewFile, BackupError> {
         let path = self.path(part, name)?;
-        let mut file = File::create_new(&path).map_err(file_error(&path))?;
-        let result = write(&mut file).await?;
-        let (bytes, sha256) =
-            file.sync_all().and_then(|()| checksum(&mut file)).map_err(file_error(&path))?;
-        Ok((SavedFile { name: name.to_owned(), bytes, sha256 }, result))
+        let file = File::create_new(&path).map_err(file_error(&path))?;
+        Ok(NewFile { name: name.to_owned(), path, file })
     }
 
     /// Writes `backup.json`. It marks the backup as complete, so all other files are made durable first.

@@ -1,10 +1,10 @@
 //! `cloudlysis backup`: saves the stores of running nodes, and then the streams.
 //!
 //! The order matters. A store that is older than the streams reads on from its checkpoints. A newer one would find that
-//! messages are lost, and halt. What a runner did in between is handled by the restore
-//! ([`cloudlysis_core::runner::restore`]).
+//! messages are lost, and halt. The runners and the streams are saved at one moment (`moment`).
 
 mod folder;
+mod moment;
 pub(super) mod restore;
 mod streams;
 
@@ -12,7 +12,7 @@ pub(super) use folder::{is_complete, origin};
 
 use super::installation::{self, NodeInfo, StoreInfo};
 use super::partition::gaps::Gap;
-use super::request::{self, RequestError};
+use super::request::RequestError;
 use super::{VerbError, exit, print, progress, tenant};
 use crate::cli::{BackupArguments, NodeArguments};
 use cloudlysis_core::partitions::SplitError;
@@ -23,10 +23,9 @@ use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::journal;
 use cloudlysis_io_nats::store::CopyError;
 use cloudlysis_process::settings::NodeKind;
-use folder::{Contents, FORMAT, Folder, STORES, STREAMS, SavedFile, SavedStore, SavedStream};
+use folder::{Contents, FORMAT, Folder, STORES, STREAMS, SavedFile};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 use thiserror::Error;
@@ -252,20 +251,6 @@ async fn check_runners(
     Ok(())
 }
 
-/// Downloads the copy of a node's store into the folder, and returns its entry for `backup.json`.
-async fn save_store(folder: &Folder, source: Source) -> Result<SavedStore, BackupError> {
-    let download = async |file: &mut std::fs::File| {
-        let mut body =
-            request::download(&source.node, &["admin", "backup"]).await.map_err(node_error(&source.node))?;
-        while let Some(chunk) = body.chunk().await.map_err(node_error(&source.node))? {
-            file.write_all(&chunk).map_err(folder::file_error(&folder.0))?;
-        }
-        Ok(())
-    };
-    let (file, ()) = folder.write(STORES, &source.folder, download).await?;
-    Ok(SavedStore { file, node: source.kind, version: source.version })
-}
-
 /// The name of the application to which the streams belong. It is empty if they do not record it.
 async fn application_of_streams(broker: &JetStreamClient) -> Result<String, BackupError> {
     let name = broker.stream(PlatformStream::AggregateEvents);
@@ -359,6 +344,7 @@ async fn attempt(broker: &JetStreamClient, arguments: &BackupArguments) -> Resul
         application,
         started_at,
         partial: arguments.partial,
+        exact: false,
         stores: Vec::new(),
         streams: Vec::new(),
     };
@@ -370,7 +356,7 @@ async fn attempt(broker: &JetStreamClient, arguments: &BackupArguments) -> Resul
 /// Saves the stores and then the streams, adds each to `contents`, and writes that as `backup.json` at the end.
 async fn save(
     broker: &JetStreamClient,
-    mut sources: Vec<Source>,
+    sources: Vec<Source>,
     folder: &Folder,
     mut contents: Contents,
     is_json: bool,
@@ -378,34 +364,32 @@ async fn save(
     let has_journals = sources.iter().any(|source| source.has_journal_in_stream);
     let partitions = if has_journals { count_partitions(broker).await? } else { 0 };
 
-    // Runners come last: the less they do between their copy and the streams, the fewer effects need a decision after a
-    // restore.
-    sources.sort_by_key(|source| source.kind == "runner");
-    for source in sources {
-        let saved = save_store(folder, source).await?;
-        report(is_json, "saved", STORES, &saved.file);
-        contents.stores.push(saved);
+    let (runners, others): (Vec<_>, Vec<_>) = sources.into_iter().partition(|source| source.kind == "runner");
+    for source in &others {
+        contents.stores.push(moment::save_store(folder, source).await?);
     }
+
+    let moment = moment::save(broker, &runners, folder).await?;
+    contents.exact = moment.is_exact && !contents.partial;
+    contents.stores.extend(moment.stores);
+    contents.streams.extend(moment.streams);
     if has_journals && count_partitions(broker).await? != partitions {
         return Err(VerbError::Conflict("a partition was split during the backup: try again".to_owned()));
     }
-
-    // The largest stream comes last of the three, so that all of them show nearly the same moment.
-    for stream in
-        PlatformStream::ALL.map(|stream| broker.stream(stream)).into_iter().rev().chain(OPTIONAL_STREAMS)
-    {
-        if OPTIONAL_STREAMS.contains(&stream)
-            && archive::describe(broker, stream).await.map_err(stream_error(stream))?.is_none()
-        {
-            continue;
-        }
-
-        let save = async |file: &mut std::fs::File| {
-            archive::save(broker, stream, file).await.map_err(stream_error(stream))
-        };
-        let (file, description) = folder.write(STREAMS, stream, save).await?;
-        report(is_json, "saved", STREAMS, &file);
-        contents.streams.push(SavedStream { file, description });
+    if !moment.is_exact {
+        progress(
+            "warning: a runner could not be held, because it is of an earlier release, has lost its partition, or waited too \
+             long; after a restore, more instances need a decision",
+        );
     }
+
+    for stream in OPTIONAL_STREAMS {
+        if archive::describe(broker, stream).await.map_err(stream_error(stream))?.is_some() {
+            contents.streams.push(moment::save_stream(broker, stream, folder).await?);
+        }
+    }
+
+    contents.stores.iter().for_each(|store| report(is_json, "saved", STORES, &store.file));
+    contents.streams.iter().for_each(|stream| report(is_json, "saved", STREAMS, &stream.file));
     Ok(folder.finish(&contents)?)
 }

@@ -31,11 +31,21 @@ fn selected<'c>(contents: &'c Contents, names: &[String]) -> Result<Vec<&'c Save
     Ok(contents.stores.iter().filter(|store| names.is_empty() || names.contains(&store.file.name)).collect())
 }
 
+/// Whose store a copy is.
+#[derive(Clone, Copy)]
+pub(in crate::verbs) enum Owner {
+    /// With the last sequence of the events, if the copy is from an exact backup.
+    Runner {
+        events_end: Option<u64>,
+    },
+    OtherNode,
+}
+
 /// Builds the store for the folder `target` under a temporary name, and returns that.
 pub(in crate::verbs) fn fill_store(
     target: &Path,
     copy: File,
-    is_runner: bool,
+    owner: Owner,
     application: &str,
 ) -> Result<PathBuf, VerbError> {
     let partial = target.with_added_extension("restoring");
@@ -48,12 +58,12 @@ pub(in crate::verbs) fn fill_store(
     let filled =
         HeedStore::open(&partial, MapSize::default())?.fill_from(BufReader::new(copy), |row, out| {
             let (table, key, value) = row;
-            match is_runner {
+            match owner {
                 // It is no replica of the journal that the saved store had.
-                true if is_local_row(table, key) => {}
+                Owner::Runner { .. } if is_local_row(table, key) => {}
                 // A runner may have called services since the backup, so its rows are converted.
-                true => convert_row(row, InjectedFaults::NONE, out)?,
-                false => out.put(table, key, value),
+                Owner::Runner { events_end } => convert_row(row, events_end, InjectedFaults::NONE, out)?,
+                Owner::OtherNode => out.put(table, key, value),
             }
             Ok(())
         });
@@ -122,7 +132,7 @@ pub(in crate::verbs) async fn run(arguments: RestoreArguments) -> Result<(), Ver
     }
     match data {
         Some(data) => {
-            restore_stores(&stores, copies, &data, &contents.application, json)?;
+            restore_stores(&stores, copies, &data, &contents, json)?;
             if built_in { mark_finished(&data) } else { Ok(()) }
         }
         None => {
@@ -204,12 +214,15 @@ fn restore_stores(
     stores: &[&SavedStore],
     copies: Vec<File>,
     data: &Path,
-    application: &str,
+    contents: &Contents,
     json: bool,
 ) -> Result<(), VerbError> {
     for (store, copy) in stores.iter().zip(copies) {
         let target = data.join(&store.file.name);
-        finish_store(&fill_store(&target, copy, store.node == "runner", application)?, &target)?;
+        let is_runner = store.node == "runner";
+        let owner =
+            if is_runner { Owner::Runner { events_end: contents.exact_end() } } else { Owner::OtherNode };
+        finish_store(&fill_store(&target, copy, owner, &contents.application)?, &target)?;
         report(json, "restored", STORES, &store.file);
         progress(&format!("start its node with --data {}", data.display()));
     }

@@ -11,6 +11,7 @@ use cloudlysis_core::wire::stream::{
 };
 use cloudlysis_core::{CollectTree, Wall};
 use cloudlysis_io_nats::links::Receivers;
+use cloudlysis_io_nats::mirrors::DIFFERS as MIRROR_DIFFERS;
 use cloudlysis_process::host::{Disk, Expiry};
 use cloudlysis_process::status::is_halt_reason;
 use std::collections::{BTreeMap, BTreeSet};
@@ -203,6 +204,16 @@ fn streams(facts: &Facts, out: &mut Findings) {
             StreamState::Found(info) => {
                 stream_configuration(facts, *kind, info, subject, out);
                 stream_replicas(info, subject, out);
+                if *kind == PlatformStream::AggregateEvents
+                    && facts.broker.as_ref().is_ok_and(|broker| broker.mirror_differs)
+                {
+                    out.add(
+                        Error,
+                        subject,
+                        MIRROR_DIFFERS,
+                        "Make space, and run `cloudlysis stream mirror --replace`.",
+                    );
+                }
                 if info.config.num_replicas < 3 && !is_one_machine {
                     single.push(kind.name());
                 }
@@ -393,7 +404,9 @@ fn placement(facts: &Facts, out: &mut Findings) {
     // Runners that share their partitions need no placement, also if the projection nodes have one.
     let setting = |node: &Node| {
         let placement = node.info.setting("placement").as_str()?;
-        (placement != "all" || !node.info.has_journal_in_stream()).then(|| placement.to_owned())
+        let is_by_hash =
+            placement.starts_with("hash:") || (placement == "all" && node.info.has_journal_in_stream());
+        (!is_by_hash).then(|| placement.to_owned())
     };
     if let Some(values) = disagreement(facts, setting) {
         let advice = "Give all runners and projection nodes the same --placement.";
@@ -405,6 +418,13 @@ fn placement(facts: &Facts, out: &mut Findings) {
     let knows_all_nodes = facts.has_gateway && facts.silent.is_empty() && facts.nodes.iter().all(says_all);
     if !knows_all_nodes {
         return;
+    }
+
+    if let Some(part) = super::parts::missing(facts) {
+        let advice = format!(
+            "Start one with --placement hash:{part}, and add its address to --projection of the gateways."
+        );
+        out.add(Error, format!("part {part}"), "its tenants have no projection node", advice);
     }
 
     let partitions = partitions_with_tenants(facts, facts.nodes.iter().find_map(setting).as_deref());

@@ -95,6 +95,8 @@ pub(super) struct Broker {
     pub(super) streams: Vec<Stream>,
     pub(super) consumers: Vec<ConsumerInfo>,
     pub(super) placement: Option<Placement>,
+    /// The event stream is a mirror, and has lost messages.
+    pub(super) mirror_differs: bool,
     /// They are read only if a runner has its journal in a stream.
     pub(super) journals: Vec<Listed>,
     pub(super) gaps: Vec<Gap>,
@@ -275,6 +277,10 @@ async fn examine_broker(client: &JetStreamClient, has_journals: bool) -> Broker 
             ApiResponse::Ok(info) if !has_leader(&info) => StreamState::Unavailable("no leader".to_owned()),
             ApiResponse::Ok(info) => {
                 broker.clock = broker.clock.or_else(|| offset(asked_at, &info.ts));
+                if kind == PlatformStream::AggregateEvents {
+                    broker.mirror_differs =
+                        cloudlysis_io_nats::mirrors::differs(client, &info).await == Some(true);
+                }
                 StreamState::Found(Box::new(info))
             }
             ApiResponse::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => StreamState::Missing,

@@ -12,6 +12,7 @@ mod checks;
 mod facts;
 mod failover;
 mod manifests;
+mod parts;
 mod sagas;
 mod stores;
 #[cfg(test)]

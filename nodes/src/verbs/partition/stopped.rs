@@ -169,7 +169,8 @@ pub(super) async fn reseed(arguments: &StoppedReplica, is_confirmed: bool) -> Re
     let mut copy = tempfile::tempfile_in(&folder).map_err(file_error)?;
     store.snapshots().copy_to(&mut copy).map_err(|error| VerbError::Halted(error.to_string()))?;
     copy.rewind().map_err(file_error)?;
-    let converted = backup::restore::fill_store(&local, copy, true, &node_store::owner_of(&folder)?)?;
+    let owner = backup::restore::Owner::Runner { events_end: None };
+    let converted = backup::restore::fill_store(&local, copy, owner, &node_store::owner_of(&folder)?)?;
 
     journal.delete().await?;
     let aside = tempfile::Builder::new().prefix("before-reseed-").tempdir_in(local.with_file_name("."));

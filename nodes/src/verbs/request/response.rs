@@ -129,6 +129,8 @@ pub(super) fn fetch(
 pub(in crate::verbs) struct Download<'n> {
     node: &'n NodeArguments,
     response: reqwest::Response,
+    /// How long the next chunk may take.
+    within: Duration,
 }
 
 impl Download<'_> {
@@ -137,9 +139,15 @@ impl Download<'_> {
         found.is_some_and(|found| found.as_bytes().starts_with(media_type.as_bytes()))
     }
 
+    /// The node prepares the body after it has sent the headers.
+    pub(in crate::verbs) fn expect_delay(&mut self) {
+        self.within = PREPARED_WITHIN;
+    }
+
     /// `None` at the end. It is an error if the body is incomplete.
     pub(in crate::verbs) async fn chunk(&mut self) -> Result<Option<bytes::Bytes>, RequestError> {
-        let chunk = timeout(DEADLINE, self.response.chunk()).await.map_err(|_| RequestError::Stalled)?;
+        let within = std::mem::replace(&mut self.within, DEADLINE);
+        let chunk = timeout(within, self.response.chunk()).await.map_err(|_| RequestError::Stalled)?;
         chunk.map_err(no_response(self.node))
     }
 }
@@ -164,7 +172,7 @@ pub(in crate::verbs) async fn download_with<'n>(
         .map_err(|_| RequestError::Stalled)?;
     let response = sent.map_err(no_response(node))?;
     if response.status().is_success() {
-        Ok(Download { node, response })
+        Ok(Download { node, response, within: DEADLINE })
     } else {
         Err(read(node, response).await?.refusal())
     }

@@ -31,7 +31,7 @@ use cloudlysis_process::placement::PartitionTenants;
 use cloudlysis_process::random::random;
 use cloudlysis_process::server::{self, ListenerAccess};
 use cloudlysis_process::settings::limits::journal_of_store;
-use cloudlysis_process::settings::{Key, NodeKind, Settings};
+use cloudlysis_process::settings::{Key, NodeKind, PlacementFrom, Settings};
 use cloudlysis_process::{application, erasure};
 use cloudlysis_serve::ServeError;
 use cloudlysis_serve::node::{self, Common, Node};
@@ -111,20 +111,33 @@ fn load_settings(node: NodeKind, flags: &impl Flags) -> Result<Option<Settings>,
 }
 
 /// With `auto_replica`, a projection node has the name of the store that it has created before, or else a random one.
+///
+/// The name of a node with a range of hashes begins with that part. So with another part, it builds another store.
 fn with_replica_name(settings: Settings) -> Settings {
-    const AUTO: &str = "auto_";
-    if !settings.is_on(Key::AutoReplica) || !settings.text(Key::Replica).is_empty() {
-        return settings;
-    }
+    let part = match settings.placement() {
+        PlacementFrom::Hash(part) => format!("{}of{}_", part.number, part.count),
+        PlacementFrom::All | PlacementFrom::Bucket | PlacementFrom::Map(_) => String::new(),
+    };
 
-    let prefix = settings.of_replica(AUTO).store_name();
+    let given = settings.text(Key::Replica);
+    if given.is_empty() && settings.is_on(Key::AutoReplica) {
+        settings.of_replica(&automatic_name(&settings, &format!("{part}auto_")))
+    } else if part.is_empty() {
+        settings
+    } else {
+        settings.of_replica(format!("{part}{given:.41}").trim_end_matches('_'))
+    }
+}
+
+fn automatic_name(settings: &Settings, start: &str) -> String {
+    let prefix = settings.of_replica(start).store_name();
     let folders = std::fs::read_dir(settings.text(Key::Data)).into_iter().flatten().flatten();
     let ids = folders.filter_map(|folder| {
         let name = folder.file_name();
         u32::from_str_radix(name.to_str()?.strip_prefix(&prefix)?, 16).ok()
     });
     let id = ids.min().unwrap_or_else(|| u32::from_be_bytes(random()));
-    settings.of_replica(&format!("{AUTO}{id:08x}"))
+    format!("{start}{id:08x}")
 }
 
 /// The commands of a schedule for a tenant that cannot exist would be repeated in vain.

@@ -7,6 +7,7 @@ use crate::verbs::{VerbError, gateway, info, print};
 use axum::Router;
 use cloudlysis_backends::admin;
 use cloudlysis_backends::admin::reload::Reloaders;
+use cloudlysis_backends::runner::OutboxHold;
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::manifest::App;
 use cloudlysis_io_nats::client::JetStreamClient;
@@ -132,6 +133,7 @@ impl<'f> Process<'f> {
             read: Some(manifest_reader(&self.flags.application)),
             peers: Vec::new(),
             reloaders: Reloaders::default(),
+            hold: OutboxHold::default(),
             placed,
             erased,
         }
@@ -144,7 +146,7 @@ impl<'f> Process<'f> {
         store: HeedStore,
         start: impl FnOnce(&Common, HeedStore) -> Result<Node, ServeError>,
     ) -> Result<Running, VerbError> {
-        let backup = backup_routes(&store);
+        let backup = backup_routes(common, &store);
         let directory = store.directory().to_owned();
         let node = start(common, store)?;
 
@@ -211,8 +213,8 @@ impl Running {
     }
 }
 
-pub(super) fn backup_routes(store: &HeedStore) -> Router {
-    admin::http::backup(store.snapshots(), store.directory().to_owned())
+pub(super) fn backup_routes(common: &Common, store: &HeedStore) -> Router {
+    admin::http::backup(store.snapshots(), store.directory().to_owned(), common.hold.clone())
 }
 
 fn warn_if_adopting(settings: &Settings) {

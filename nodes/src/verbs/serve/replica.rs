@@ -136,7 +136,7 @@ impl<'r> Partition<'r> {
             Common { read, reloaders: reloaders.clone(), ..common.with_settings(self.settings.clone()) };
         let splitting =
             Splitting::new(self.runner, &self.replica, &store, common.placed.tenants().borrow().clone())?;
-        let backup = backup_routes(&store);
+        let backup = backup_routes(&common, &store);
         let journal = partition::Journal::Stream(Box::new(ownership));
         let node = node::runner_with(&common, store, journal, commands.gateway.clone(), Watcher::default())?;
 

@@ -295,6 +295,16 @@ async fn a_mirror_that_was_full_is_found_and_replaced() {
     wait_for(2).await;
     expect(&edge, &mirror, 4, "is not that of its origin").await;
 
+    let reader = edge.serve("projection", "data", &[]).await;
+    eventually("a node on the mirror reports the loss", async || {
+        let differs = reader.shop().metric("cloudlysis_mirror_differs").await?;
+        if differs == 1.0 { Ok(()) } else { Err(differs.to_string()) }
+    })
+    .await;
+    expect(&edge, &["doctor", "--node", &reader.url(), "--broker", &at_edge], 1, "stream mirror --replace")
+        .await;
+    drop(reader);
+
     // With its own domain as the origin, a replacement would only delete the mirrors.
     let of_itself = ["stream", "mirror", "--origin-domain", "edge", "--broker", &at_edge, "--replace"];
     expect(&edge, &of_itself, 4, "and not of this one").await;

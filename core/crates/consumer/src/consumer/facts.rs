@@ -20,6 +20,8 @@ pub struct StreamFacts {
     pub last_seq: u64,
     /// How many messages are stored.
     pub messages: u64,
+    /// The last sequence that came from a backup, if the stream was restored.
+    pub restored_seq: Option<u64>,
     /// The messages at the inspected sequences.
     pub found: Vec<ObservedMessage>,
     /// The subjects of these messages.

@@ -49,7 +49,8 @@ pub fn is_previous_owner(key: &[u8]) -> bool {
     key.starts_with(b"before:")
 }
 
-/// Marks the store of a runner that was restored from a backup.
+/// Marks the store of a runner that was restored from a backup. If that was exact, the row has the last sequence of its
+/// events, until the consumer of the events is bound.
 pub const RESTORED: &[u8] = b"restored";
 
 /// The key of [`previous_owner`] for the consumer that has this checkpoint key; `None` if it is not a checkpoint key.

@@ -310,6 +310,8 @@ pub struct CheckpointedConsumer {
     replaces: bool,
     /// This store was restored from a backup.
     is_restored: bool,
+    /// The last sequence of the events in that backup, if it was exact.
+    backup_end: Option<u64>,
     /// Persisted. What was in the stream when this store replaced a lost one.
     before: Option<PreviousOwner>,
     /// Persisted. See [`CheckpointedConsumer::by_cause`].
@@ -364,6 +366,7 @@ impl CheckpointedConsumer {
             members_unsaved,
             replaces,
             is_restored: txn.get(Table::Meta, keys::RESTORED)?.is_some(),
+            backup_end: txn.get(Table::Meta, keys::RESTORED)?.and_then(keys::parse_position),
             before,
             by_cause,
             phase: Phase::Unbound(Unbound::at_once()),

@@ -11,7 +11,8 @@
 //! only the lost store knew. If the consumer is gone, or its broker was restarted since, this sequence is unknown: then
 //! all stored messages count as seen.
 //!
-//! A store that was restored from a backup does the same, and reads on from its checkpoint.
+//! A store that was restored from a backup does the same, and reads on from its checkpoint. If the events came from the same
+//! exact backup, and no runner has read them since, they have nothing that the store has not requested. It then reads no past events.
 //!
 //! The new store may be lost too, before it has read everything. So the metadata of every consumer contains the highest
 //! sequence that any owner had seen.
@@ -53,6 +54,9 @@ pub struct PreviousOwner {
     pub at: Wall,
     /// Whether this store has read the stream up to `stored`.
     pub read: bool,
+    /// The store and the stream were restored from one moment.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_exact: bool,
 }
 
 /// The sequence up to which a consumer may have received messages, derived from the broker's information about it.
@@ -164,8 +168,17 @@ impl CheckpointedConsumer {
 
         // Without the consumer of the lost store, all stored messages count as seen.
         let seen = facts.consumer.as_ref().map_or(stored, |consumer| consumer.seen_seq.min(stored));
-        let read = facts.messages == 0 || self.checkpoint.seq >= stored;
-        self.store_previous_owner(PreviousOwner { seen, stored, at: now.wall, read }, cx);
+        let is_exact = self.take_backup_end(cx).is_some_and(|end| facts.restored_seq == Some(end))
+            && facts.consumer.is_none();
+        let read = is_exact || facts.messages == 0 || self.checkpoint.seq >= stored;
+        self.store_previous_owner(PreviousOwner { seen, stored, at: now.wall, read, is_exact }, cx);
+    }
+
+    /// It counts only once: later the store is no longer that of the backup.
+    fn take_backup_end<I>(&mut self, cx: &mut Cx<'_, I, super::Output>) -> Option<u64> {
+        let end = self.backup_end.take().filter(|_| self.config.stream == PlatformStream::AggregateEvents)?;
+        cx.put(Table::Meta, keys::RESTORED, b"");
+        Some(end)
     }
 
     fn store_previous_owner<I>(&mut self, before: PreviousOwner, cx: &mut Cx<'_, I, super::Output>) {

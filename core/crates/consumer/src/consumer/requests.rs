@@ -24,7 +24,7 @@ use cloudlysis_machine::wire::jetstream::{
     ApiError, ClusterInfo, ConsumerConfig, ConsumerInfo, StreamInfo, err_code,
 };
 use cloudlysis_machine::wire::stream::{
-    ConsumerName, OWNER_METADATA, PlatformStream, TENANTS_METADATA, incarnation,
+    ConsumerName, OWNER_METADATA, PlatformStream, RESTORED_METADATA, TENANTS_METADATA, incarnation,
 };
 use std::collections::{BTreeMap, VecDeque};
 
@@ -211,6 +211,7 @@ impl Inspection {
             first_seq: 0,
             last_seq: 0,
             messages: 0,
+            restored_seq: None,
             found: Vec::new(),
             subjects: BTreeMap::new(),
             consumer: None,
@@ -283,6 +284,8 @@ impl Inspection {
         self.facts.first_seq = info.state.first_seq;
         self.facts.last_seq = info.state.last_seq;
         self.facts.messages = info.state.messages;
+        self.facts.restored_seq =
+            info.config.metadata.get(RESTORED_METADATA).and_then(|seq| seq.parse().ok());
         self.replicas = info.cluster.filter(|cluster| !cluster.replicas.is_empty());
 
         if self.wanted.losses || (self.wanted.losses_if_missing && self.are_events_missing()) {

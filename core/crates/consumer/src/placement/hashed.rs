@@ -94,6 +94,34 @@ impl From<HashRange> for Tenants {
     }
 }
 
+/// One of several equal ranges of hashes, such as the second of four.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct HashPart {
+    /// It begins at 1.
+    pub number: u32,
+    pub count: u32,
+}
+
+impl HashPart {
+    pub const COUNT_MAX: u32 = 64;
+
+    /// Parses a text such as `2/4`.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let (number, count) = text.split_once('/')?;
+        let part = Self { number: number.parse().ok()?, count: count.parse().ok()? };
+        ((1..=part.count).contains(&part.number) && part.count <= Self::COUNT_MAX).then_some(part)
+    }
+
+    #[must_use]
+    pub fn tenants(self) -> Tenants {
+        let start_of = |nth: u32| (u64::from(nth) << 32) / u64::from(self.count);
+        let first = start_of(self.number - 1) as u32;
+        let last = (start_of(self.number) - 1) as u32;
+        HashRange::ALL.part(first, last).into()
+    }
+}
+
 impl Tenants {
     fn range(&self) -> Option<HashRange> {
         match self {
@@ -190,6 +218,13 @@ mod tests {
                 assert_eq!(Vec::from_iter(partitions.iter().map(|other| tenants.shared_with(other).is_some())),
                     Vec::from_iter((0..partitions.len()).map(|other| other == nth)));
             }
+        }
+
+        #[test]
+        fn each_tenant_is_in_one_of_equal_parts(count in 1..=HashPart::COUNT_MAX, number in any::<u8>()) {
+            let parts = Vec::from_iter((1..=count).map(|number| HashPart { number, count }.tenants()));
+            assert_eq!(parts.iter().filter(|part| part.has(&tenant(number))).count(), 1);
+            assert_eq!(parts.iter().map(Tenants::hashes).sum::<u64>(), 1 << 32);
         }
 
         #[test]

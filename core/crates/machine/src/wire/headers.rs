@@ -26,6 +26,8 @@ pub const EFFECT_NAME: &str = "effect-name";
 pub const COMMAND_FINGERPRINT: &str = "x-command-fingerprint";
 /// Present on the event that erases its aggregate.
 pub const AGGREGATE_ERASED: &str = "x-aggregate-erased";
+/// Present on a signal that was stored although no runner has confirmed that its instance exists.
+pub const SIGNAL_UNCHECKED: &str = "x-signal-unchecked";
 /// The message id, which the broker uses for deduplication.
 pub const NATS_MSG_ID: &str = "Nats-Msg-Id";
 /// The broker stores the message only if this is the last sequence of its subject.

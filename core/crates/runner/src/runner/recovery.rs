@@ -16,7 +16,8 @@ impl Runner {
     pub(super) fn update_past(&mut self, now: Now) {
         // A restored store can have deferred events, which are applied before its consumer is bound. Until then, everything
         // counts as seen.
-        let unknown = PreviousOwner { seen: u64::MAX, stored: u64::MAX, at: Wall::MAX, read: false };
+        let unknown =
+            PreviousOwner { seen: u64::MAX, stored: u64::MAX, at: Wall::MAX, read: false, is_exact: false };
         let before = self.streams.previous_owner(Source::Events);
         let before = before.or_else(|| self.streams.reads_past_events().then_some(unknown));
 

@@ -5,6 +5,8 @@ cloudlysis_machine::register! {
         KEEP_1 = "INV-KEEP-1", "a finished row is indexed once, and removed when its retention is over";
         KEEP_2 = "INV-KEEP-2", "compression changes neither an instance nor its history";
         SAGA_26 = "INV-SAGA-26", "no saga gets a message whose version an earlier message of its aggregate has";
+        SIGNAL_1 = "INV-SIGNAL-1", "a signal whose sender was not told that its instance is missing reaches the instance, or is a dead letter";
+        CUT_1 = "INV-CUT-1", "the streams of an exact backup have no work that its stores have not requested, so its restore holds no command";
         TIME_1 = "INV-TIME-1", "a timer fires only after its instance has got every message that was stored before the timer was due";
         TIME_2 = "INV-TIME-2", "a message that was stored more than a second after a timer was due does not overtake the timer";
     }
@@ -17,6 +19,7 @@ cloudlysis_machine::register! {
         RUNNER_FORGETS_ERASURE = "RunnerForgetsErasure", "sagas get the events that another producer publishes for an erased aggregate";
         RUNNER_FORGETS_VERSIONS = "RunnerForgetsVersions", "sagas get a message of another producer whose version is taken";
         RESTORE_TRUSTS_BACKUP = "RestoreTrustsBackup", "a restored runner continues as if it had done nothing since the backup";
+        UNCHECKED_SIGNAL_DROPPED = "UncheckedSignalDropped", "a signal that was stored without a runner is ignored if its instance is missing";
         RETENTION_TOO_SOON = "RetentionTooSoon", "finished instances and effects are removed after half of their retention";
         DRAIN_CALLS_ON = "DrainCallsOn", "a stopped runner starts new calls";
         DRAIN_SENDS_ON = "DrainSendsOn", "the outbox still sends after the runner has reported its drain";

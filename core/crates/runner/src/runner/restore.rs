@@ -11,6 +11,10 @@
 //!
 //! From there on, it is the procedure for a lost store (`recovery`). It begins at the checkpoints, not at the first event.
 //!
+//! An *exact* backup is one moment of the stores and the streams. After the restore of all of it, instances continue as after a
+//! crash, and only their effects wait for an operator.
+//!
+//! - INV-CUT-1: the streams of an exact backup have no work that its stores have not requested, so its restore holds no command.
 //! - INV-EFF-11: after a restore, an effect that may have been called since the backup is called only if an operator says so.
 
 use super::registry::faults;
@@ -21,11 +25,18 @@ use cloudlysis_consumer::consumer::keys;
 use cloudlysis_delivery::{effect, outbox};
 use cloudlysis_machine::{Halt, InjectedFaults, Result, Table, WriteBatch};
 
-/// Stages what a restored store contains in place of one row of the backup.
-pub fn convert_row(row: (Table, &[u8], &[u8]), faults: InjectedFaults, out: &mut WriteBatch) -> Result<()> {
+/// Stages what a restored store contains in place of one row of the backup. `events_end` is the last sequence of its events, if
+/// it is exact.
+pub fn convert_row(
+    row: (Table, &[u8], &[u8]),
+    events_end: Option<u64>,
+    faults: InjectedFaults,
+    out: &mut WriteBatch,
+) -> Result<()> {
     let (table, key, value) = row;
     // No effect stays open, and the consumers record again what the streams contain.
-    let is_of_earlier_recovery = keys::is_previous_owner(key) || key.starts_with(ERASED_AT);
+    let is_of_earlier_recovery =
+        keys::is_previous_owner(key) || key == keys::RESTORED || key.starts_with(ERASED_AT);
     let is_dropped =
         matches!(table, Table::EffectOpen | Table::Job) || (table == Table::Meta && is_of_earlier_recovery);
 
@@ -49,7 +60,11 @@ pub fn convert_row(row: (Table, &[u8], &[u8]), faults: InjectedFaults, out: &mut
         batch::restore_row(key, value, out)?;
     } else if table == Table::Checkpoint {
         out.put(table, key, value);
-        out.put(Table::Meta, keys::RESTORED, b"");
+        out.put(
+            Table::Meta,
+            keys::RESTORED,
+            &events_end.map(|end| keys::position(end).to_vec()).unwrap_or_default(),
+        );
     } else if !is_dropped {
         out.put(table, key, value);
     }

@@ -46,6 +46,9 @@ pub struct InstanceEvent {
     /// When the broker stored its message, if that is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored_at: Option<Wall>,
+    /// The sequence of its message in `WORKFLOW_EVENTS`, if it is a signal whose instance nobody has looked up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unchecked_seq: Option<u64>,
     /// Selects the program.
     pub trigger: Trigger,
     /// Whether it may start an instance.
@@ -225,6 +228,7 @@ impl InstanceEvent {
             at: None,
             stream_seq: None,
             stored_at: None,
+            unchecked_seq: None,
             trigger,
             starts: false,
             first_sent_after: None,

@@ -63,10 +63,20 @@ impl Snapshots {
     /// # Errors
     /// If the store cannot be read, or `out` cannot be written.
     pub fn copy_to(&self, out: &mut impl io::Write) -> Result<(), CopyError> {
+        self.copy_after(|| {}, out)
+    }
+
+    /// The same. It calls `opened` as soon as it has its snapshot.
+    ///
+    /// # Errors
+    /// As [`Self::copy_to`].
+    pub fn copy_after(&self, opened: impl FnOnce(), out: &mut impl io::Write) -> Result<(), CopyError> {
         out.write_all(&MAGIC)?;
 
         // The outer error is that of opening the snapshot, the inner one that of copying it.
         self.read(|txn| {
+            opened();
+
             let mut block = Vec::new();
             for table in Table::ALL.iter().copied() {
                 let mut written = Ok(());

@@ -50,6 +50,7 @@ pub mod saga_list;
 pub mod sagas;
 pub mod schedules;
 pub mod signal_service;
+mod signal_stream;
 pub mod signals;
 mod streams;
 pub mod timeline;

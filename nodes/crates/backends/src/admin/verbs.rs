@@ -87,6 +87,7 @@ operations! {
     NodeReload = POST "/admin/reload", Forward(Right::NodeReload, Runner);
     // The copy contains the data of all tenants.
     NodeBackup = GET "/admin/backup", Absent;
+    NodeBackupRelease = POST "/admin/backup/holds/{id}/release", Absent;
     // The damaged rows can be those of any tenant.
     NodeCheck = GET "/admin/{node}/check", Absent;
 

@@ -27,6 +27,7 @@ const QUEUED_MAX: u32 = 50_000;
 /// Records that are published at the same time.
 const BATCH_MAX: usize = 256;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(8);
 const FLUSH_WITHIN: Duration = Duration::from_secs(2);
 /// Texts from a request are cut here. They are not checked yet if the request is refused.
 const TEXT_BYTES_MAX: usize = 640;
@@ -202,6 +203,7 @@ async fn publish(
     // Records that were not stored stay in the batch, and no new ones are taken until they are.
     let mut batch = Vec::new();
     let mut is_failing = false;
+    let mut pause = RETRY_PAUSE;
     while !batch.is_empty() || queued.recv_many(&mut batch, BATCH_MAX).await > 0 {
         let responses = std::mem::take(&mut batch).into_iter().map(|record| publish_one(&broker, record));
         for (response, record) in join_all(responses).await {
@@ -220,10 +222,13 @@ async fn publish(
 
         is_failing = !batch.is_empty();
         if is_failing {
-            tokio::time::sleep(RETRY_PAUSE).await;
+            tokio::time::sleep(pause).await;
+            pause = (2 * pause).min(RETRY_PAUSE_MAX);
 
             // The stream may have been deleted.
             create(&broker, config).await;
+        } else {
+            pause = RETRY_PAUSE;
         }
     }
 }

@@ -8,14 +8,14 @@
 //! Headers, limits and errors are those of [commands](super::commands), with one exception: a saga instance has no version,
 //! so a request with `If-Match` or `If-None-Match` is refused.
 
-use super::admission::{Ids, Incoming};
+use super::admission::{Ids, Incoming, Permit};
 use super::input::{self, bad_request};
-use super::partitions::problem_code;
+use super::partitions::{PartitionError, problem_code};
 use super::{precondition, response};
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::Response;
-use cloudlysis_backends::upstream::was_not_sent;
+use cloudlysis_backends::upstream::{Retry, was_not_sent};
 use cloudlysis_core::access::{Action, Message};
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
@@ -70,8 +70,12 @@ pub(super) async fn send(incoming: &Incoming, request: Request) -> Result<Respon
         payload,
         signal_id: signal_id.to_string(),
     };
-    let SendResponse { stream_seq, duplicate } = forward(incoming, tenant, message).await?;
-    let body = json!({ "signal_id": signal_id, "stream_seq": stream_seq, "duplicate": duplicate });
+    let SendResponse { stream_seq, duplicate, unchecked } = forward(incoming, tenant, message).await?;
+
+    let mut body = json!({ "signal_id": signal_id, "stream_seq": stream_seq, "duplicate": duplicate });
+    if unchecked {
+        body["unchecked"] = true.into();
+    }
     Ok(response::accepted(body, duplicate, &incoming.request.context.correlation_id))
 }
 
@@ -92,8 +96,7 @@ pub(super) async fn forward(
     let _memory = memory::REQUESTS.reserve_parsed(incoming.caller(), payload)?;
     message.tenant_id = permit.one_tenant().in_requests().to_owned();
 
-    let path = "/runner.gateway.v1.SignalService/Send";
-    let response = permit.nodes().runners.call(permit.one_tenant(), path, &message, permit.call).await;
+    let response = store(&permit, &message).await;
 
     let context = &incoming.request.context;
     let logged_problem = |status: &Status| {
@@ -102,6 +105,23 @@ pub(super) async fn forward(
     };
     response.map_err(|error| {
         error.into_problem(logged_problem).of_signal(&message.signal_id, &context.correlation_id)
+    })
+}
+
+/// Sends a signal to its runner. If that cannot be reached, an aggregate node stores it.
+async fn store(permit: &Permit<'_>, message: &SendRequest) -> Result<SendResponse, PartitionError> {
+    let nodes = permit.nodes();
+    let path = "/runner.gateway.v1.SignalService/Send";
+    let unreachable = match nodes.runners.call(permit.one_tenant(), path, message, permit.call).await {
+        Err(PartitionError::Failed(status)) if was_not_sent(&status) => status,
+        response => return response,
+    };
+
+    let path = "/runner.gateway.v1.UncheckedSignalService/Send";
+    let response = nodes.aggregate.call(path, message, Retry::IfNotSent, permit.call).await;
+    response.map_err(|status| {
+        let is_earlier_release = status.code() == Code::Unimplemented;
+        PartitionError::Failed(if is_earlier_release { unreachable } else { status })
     })
 }
 

@@ -218,7 +218,7 @@ keys! {
     EventsGib = "events_gib", OWNERS, number((1, 1 << 20)), "16", "The size limit in GiB of the stream of events that `bootstrap` creates, before compression. The NATS server reserves this space.";
     WorkflowGib = "workflow_gib", OWNERS, number((1, 1 << 20)), "4", "The size limit in GiB of each workflow stream that `bootstrap` creates, before compression. The NATS server reserves this space.";
     Partition = "partition", READERS, number((0, PARTITION_MAX as u64)), "0", "The number of the node's partition.";
-    Placement = "placement", READERS, Kind::Text, "all", "Which partition has which tenants. `all`: partition 0 has all of them. `bucket`: as the key-value bucket TENANT_PLACEMENT says. Or a list, `TENANT=PARTITION,…`; the default tenant is `_`.";
+    Placement = "placement", READERS, Kind::Text, "all", "Which partition has which tenants. `all`: partition 0 has all of them. `bucket`: as the key-value bucket TENANT_PLACEMENT says. Or a list, `TENANT=PARTITION,…`; the default tenant is `_`. `hash:2/4`: a projection node has the second quarter of the tenants.";
     SubjectFilters = "subject_filters", READERS, Kind::List, "", "The subjects that the node reads, such as `tenant.acme.>`. Each filter names a tenant, which is then placed in the node's partition.";
     Adopt = "adopt", READERS, Kind::Switch, "false", "Takes over consumers that belong to another data directory.";
     Gateway = "gateway", RUNNER, Kind::Nodes, "http://127.0.0.1:8080", "The address of the gateway, which receives the commands of sagas. Several gateways are separated by commas.";

@@ -1,7 +1,7 @@
 //! The settings `placement` and `subject_filters`: the source of the tenants' placement.
 
 use super::{Diagnostic, Key, NodeKind, Settings};
-use cloudlysis_core::placement::{Placement, PlacementError};
+use cloudlysis_core::placement::{HashPart, Placement, PlacementError};
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::wire::subject::Filter;
 use std::collections::BTreeMap;
@@ -15,10 +15,18 @@ pub enum PlacementFrom {
     Bucket,
     /// In the setting itself.
     Map(Placement),
+    /// Nowhere: the node is a replica of partition 0 with only these tenants. Replicas may overlap, so the parts can change.
+    Hash(HashPart),
 }
 
 impl PlacementFrom {
     pub(super) fn parse(text: &str) -> Result<Self, PlacementError> {
+        if let Some(part) = text.strip_prefix("hash:") {
+            return HashPart::parse(part)
+                .map(Self::Hash)
+                .ok_or_else(|| PlacementError::Part(part.to_owned()));
+        }
+
         match text {
             "all" => Ok(Self::All),
             "bucket" => Ok(Self::Bucket),
@@ -83,11 +91,16 @@ impl Settings {
 
         match PlacementFrom::parse(self.text(Key::Placement)) {
             Err(error) => {
-                let rule = format!("`all`, `bucket` or TENANT=PARTITION,…: {error}");
+                let rule = format!("`all`, `bucket`, `hash:PART/COUNT` or TENANT=PARTITION,…: {error}");
                 self.conflict(Key::Placement, rule)
             }
-            Ok(PlacementFrom::All) if self.partition() != 0 && by_filters.is_none() => {
-                let rule = format!("0 when `{}` is `all`", Key::Placement.name());
+            Ok(PlacementFrom::Hash(_)) if self.node() != NodeKind::Projection => {
+                self.conflict(Key::Placement, "a `hash:` only for a separate projection node".to_owned())
+            }
+            Ok(PlacementFrom::All | PlacementFrom::Hash(_))
+                if self.partition() != 0 && by_filters.is_none() =>
+            {
+                let rule = format!("0 when `{}` is `{}`", Key::Placement.name(), self.text(Key::Placement));
                 self.conflict(Key::Partition, rule)
             }
             Ok(_)

@@ -202,6 +202,12 @@ pub const CATALOGUE: &[Metric] = &[
         "How often a rare branch of the code was executed.",
     ),
     metric(
+        "cloudlysis_mirror_differs",
+        Kind::Gauge,
+        &["stream"],
+        "1 if the node reads a mirror of the events that has lost messages of its origin.",
+    ),
+    metric(
         "cloudlysis_nats_ack_failures_total",
         Kind::Counter,
         &[],

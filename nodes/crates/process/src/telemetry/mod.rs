@@ -240,6 +240,10 @@ pub(crate) fn stream(stream: &str, bytes: u64, max_bytes: i64, days_until_full: 
     gauge!("cloudlysis_stream_days_until_full", &labels).set(days_until_full);
 }
 
+pub(crate) fn mirror_differs(stream: &str, differs: bool) {
+    gauge!("cloudlysis_mirror_differs", "stream" => stream.to_owned()).set(f64::from(u8::from(differs)));
+}
+
 pub(crate) fn stream_subjects(stream: &str, subjects: u64) {
     gauge!("cloudlysis_stream_subjects", "stream" => stream.to_owned()).set(subjects as f64);
 }

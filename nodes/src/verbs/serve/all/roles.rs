@@ -128,7 +128,7 @@ impl Starter<'_, '_> {
     ) -> Result<(Role, T), VerbError> {
         let process = self.process.with_settings(settings);
         let common = process.common(self.app, PartitionTenants::all(), self.erased.clone());
-        let backup = backup_routes(&store);
+        let backup = backup_routes(&common, &store);
         let (node, service) = start(&common, store)?;
         Ok((Role { common, node, backup }, service))
     }
@@ -187,7 +187,8 @@ impl LocalRoles {
     /// The aggregate node for the gateway.
     fn for_gateway(&self, probes: &Probes) -> Upstream {
         let Role { common, node, .. } = &self.aggregate;
-        let router = node::admin_router(common, &[node], probes, probes.draining());
+        let router =
+            node::admin_router(common, &[node], probes, probes.draining()).merge(node.services.clone());
         Upstream::local(Local { commands: self.commands.clone(), queries: None, router, replicas: None })
     }
 

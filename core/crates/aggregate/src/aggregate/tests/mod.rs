@@ -200,6 +200,7 @@ impl EventLog {
             first_seq: 1,
             last_seq,
             messages,
+            restored_seq: None,
             found,
             subjects,
             consumer: None,

@@ -15,7 +15,7 @@ use cloudlysis_delivery::effect::Arrival;
 use cloudlysis_machine::wire::envelope::{
     EffectCommand, EffectResult, EventMessage, JobCancellation, Occurrence, WorkflowEvent,
 };
-use cloudlysis_machine::wire::headers::COMMAND_FINGERPRINT;
+use cloudlysis_machine::wire::headers::{COMMAND_FINGERPRINT, SIGNAL_UNCHECKED};
 use cloudlysis_machine::wire::subject::{Filter, Route};
 use cloudlysis_machine::{Now, Result, Wall};
 use cloudlysis_manifest::manifest::Trigger;
@@ -132,7 +132,8 @@ impl Runner {
                 self.deliver_to_sagas(now, &message, raw, cx)?;
             }
             Source::Results if matches!(Route::parse(subject), Some(Route::WorkflowEvent { .. })) => {
-                event_to_saga(WorkflowEvent::decode(subject, headers, payload, &position)?, stored_at, cx);
+                let event = WorkflowEvent::decode(subject, headers, payload, &position)?;
+                event_to_saga(event, stored_at, headers.get(SIGNAL_UNCHECKED).map(|_| stream_seq), cx);
             }
             Source::Results => {
                 let result = EffectResult::decode(subject, headers, payload, &position)?;
@@ -228,7 +229,7 @@ pub(crate) fn reason(cause: &Cause) -> String {
 }
 
 /// Sends a reminder or a signal to its instance.
-fn event_to_saga(event: WorkflowEvent, stored_at: Option<Wall>, cx: &mut Cx<'_>) {
+fn event_to_saga(event: WorkflowEvent, stored_at: Option<Wall>, unchecked_seq: Option<u64>, cx: &mut Cx<'_>) {
     let WorkflowEvent { tenant, saga, correlation, id, what, context, timestamp } = event;
     match what {
         Occurrence::Reminder { timer, due_at } => {
@@ -240,7 +241,7 @@ fn event_to_saga(event: WorkflowEvent, stored_at: Option<Wall>, cx: &mut Cx<'_>)
             let key = (&tenant, &saga, &correlation);
             let happened =
                 InstanceEvent::new(key, format!("signal/{id}"), Trigger::Signal { signal }, seen, context);
-            let happened = InstanceEvent { stored_at, ..happened };
+            let happened = InstanceEvent { stored_at, unchecked_seq, ..happened };
             cx.then(Input::DeferOrReceive(Incoming::Happened(Box::new(happened))));
         }
     }

@@ -14,6 +14,7 @@ mod explain;
 mod holds;
 mod index;
 mod long_lists;
+mod mutations;
 mod occurrence;
 mod operating;
 mod order;
@@ -32,147 +33,33 @@ mod services;
 mod signals;
 mod sources;
 
+pub(crate) use mutations::MUTATION_TESTS;
+
 use super::operate::{self, Operation, OperationResult};
 use super::{Config, Input, KeyBlocked, Mode, Output, Runner, Source};
-use crate::batch::registry::faults::{
-    BATCH_CHILD_COMES_FIRST, BATCH_DRY_RUN_GUESSES, BATCH_FORGETS_PROGRESS, BATCH_TRUSTS_CAUSE,
-};
-use crate::runner::registry::faults;
-use crate::saga::registry::faults::*;
 use crate::saga::{self, Dispatch, Instance, Status, Verb, keys};
 use crate::shop::shop_with;
 use cloudlysis_consumer::consumer;
-use cloudlysis_consumer::dead_letters::registry::faults::DEAD_LETTER_DECIDES_UNSEEN;
 use cloudlysis_consumer::dead_letters::{BlockedKey, DeadLetters, KeyFilter};
 use cloudlysis_consumer::erasure::Erased;
 use cloudlysis_consumer::placement::Tenants;
 use cloudlysis_consumer::testkit::{Sent, Upstream};
 use cloudlysis_delivery::effect;
-use cloudlysis_delivery::effect::registry::faults::{EFFECT_NEVER_HELD, RETENTION_FORGETS_EFFECT};
-use cloudlysis_delivery::outbox::registry::faults::OUTBOX_GIVES_UP_FOR_GOOD;
 use cloudlysis_delivery::outbox::{self, CommandAccepted, Found};
 use cloudlysis_machine::operator::{self, Reason};
 use cloudlysis_machine::outcome::Outcome;
 use cloudlysis_machine::store::Table;
-use cloudlysis_machine::testkit::{Committed, Harness, MutationTests, injected_faults, test_mutations};
+use cloudlysis_machine::testkit::{Committed, Harness, injected_faults};
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::{Command, Event, EventMessage, Read};
 use cloudlysis_machine::wire::headers;
 use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_machine::wire::keys::event_message_id;
-use cloudlysis_machine::wire::registry::faults::SAGA_SIGNAL_ID_SHARED;
 use cloudlysis_machine::wire::response::{PublishRefused, Published};
 use cloudlysis_machine::wire::stream::PlatformStream;
 use serde_json::{Value, json};
 use services::Services;
 use std::collections::BTreeMap;
-
-pub(crate) const MUTATION_TESTS: MutationTests = &[
-    (faults::RETENTION_TOO_SOON, retention::finished_instances_and_effects_are_removed_after_their_retention),
-    (
-        OUTBOX_GIVES_UP_FOR_GOOD,
-        dead_letter::an_entry_without_a_response_becomes_a_dead_letter_and_can_be_replayed,
-    ),
-    (BATCH_FORGETS_PROGRESS, batches::a_batch_keeps_its_rate_and_can_be_stopped),
-    (SAGA_FORGET_DROPPED, dropped::discarded_work_is_compensated_when_its_saga_is_cancelled),
-    (SAGA_REPLAY_FORGETS, replay::a_removed_instance_does_not_start_again),
-    (SAGA_REPLAY_OVERTAKES, replay::a_blocked_subject_stays_blocked_in_a_replay),
-    (SAGA_RUNS_OUT_OF_ORDER, runs::waiting_start_events_come_before_dead_letters),
-    (faults::DRAIN_CALLS_ON, occurrence::a_stopped_runner_starts_no_call),
-    (faults::DRAIN_SENDS_ON, occurrence::nothing_is_sent_after_the_report_of_a_drain),
-    (EFFECT_NEVER_HELD, occurrence::no_effect_is_called_before_the_consumers_are_bound),
-    (RETENTION_FORGETS_EFFECT, retention::finished_instances_and_effects_are_removed_after_their_retention),
-    (faults::RUNNER_TICK_FOLLOWS_TICK, replay::a_replayed_event_starts_an_instance_once),
-    (SAGA_STATE_ONLY_CACHED, script::an_effect_is_dispatched_in_the_commit_of_its_saga),
-    (faults::RESTORE_TRUSTS_BACKUP, restore::a_restored_runner_repeats_no_call_without_an_operator),
-    (SAGA_SIGNAL_ID_SHARED, signals::the_id_of_a_signal_belongs_to_one_instance),
-    (SAGA_FIRST_READS_OLD_EVENTS, replay::the_first_saga_of_an_application_ignores_old_events),
-    (SAGA_OLD_OUTCOME_IS_NEW, rebuilt::no_effect_behind_a_timer_is_called_again),
-    (SAGA_TRUSTS_OLD_TIMER, rebuilt::an_order_that_was_approved_after_an_outage_does_not_expire),
-    (SAGA_TRUSTS_OLD_EVENT, rebuilt::a_late_payment_stays_ignored_whatever_had_ended_the_instance),
-    (SAGA_EVENT_OVERTAKES_RESULT, rebuilt_calls::a_recovery_decides_as_a_runner_that_was_only_stopped),
-    (SAGA_KEEPS_UNSENT_COMMANDS, rebuilt::a_command_that_the_lost_runner_did_not_request_is_not_sent),
-    (SAGA_LATE_COMES_FIRST, order::late_messages_wait_with_a_timer_that_waits_for_a_command),
-    (SAGA_RUN_TAKES_COPY, runs::a_copy_of_a_message_that_overtook_a_start_event_is_not_applied_to_its_run),
-    (SAGA_RUN_TAKES_ALL, runs::a_message_that_the_open_run_ignores_is_kept_for_the_next_run),
-    (faults::TIMER_OVERTAKES_STREAM, order::a_payment_in_time_comes_first_after_an_outage),
-    (faults::MESSAGE_OVERTAKES_TIMER, order::a_late_payment_comes_second_after_an_outage),
-    (faults::TIMER_OVERTAKES_OUTCOME, order::an_outcome_without_a_response_comes_first),
-    (faults::TIMER_OVERTAKES_DEAD_LETTER, order::a_timer_waits_for_events_that_cannot_be_correlated),
-    (faults::DEFERRED_TIMER_OVERTAKES, order::a_deferred_timer_waits_for_the_event_before_it),
-    (
-        SAGA_COMPRESSION_LOSES_ENTRY,
-        compression::a_compressed_instance_has_the_same_history_and_can_be_expanded,
-    ),
-    (
-        SAGA_ERASURE_KEEPS_HISTORY,
-        erased_aggregates::nothing_is_left_after_a_crash_at_any_step_and_other_instances_keep_their_data,
-    ),
-    (SAGA_TIMER_KEEPS_GRACE, rebuilt::a_payment_just_after_a_replaced_deadline_stays_ignored),
-    (SAGA_INDEX_KEEPS_OLD, index::totals_follow_an_instance_from_step_to_step),
-    (SAGA_IGNORES_NEXT_RUN, restore::a_month_that_was_paid_after_the_backup_does_not_expire),
-    (SAGA_SENDS_UNKNOWN_COMMAND, holds::a_command_that_is_not_in_the_stream_waits_for_an_operator),
-    (SAGA_COUNTS_TWICE, holds::an_instance_with_two_causes_counts_once),
-    (SAGA_HIDES_LOST_INSTANCE, holds::an_instance_whose_first_event_was_erased_is_listed),
-    (
-        SAGA_CHILD_FORGETS_REBUILD,
-        children::a_child_that_is_rebuilt_late_holds_a_command_that_is_not_in_the_stream,
-    ),
-    (SAGA_ANY_CHILD_DELAYS_END, children::a_child_in_another_case_does_not_keep_a_finished_parent_open),
-    (SAGA_STARTS_CHILD_TWICE, children::a_second_start_fails_while_the_parent_waits_for_that_child),
-    (SAGA_TRUSTS_REPEATED_READ, children::a_call_after_the_repeated_read_of_a_child_needs_permission),
-    (DEAD_LETTER_DECIDES_UNSEEN, children::one_replay_requests_a_refused_compensation_once),
-    (SAGA_RUN_TAKES_RESULT, runs::the_result_of_a_run_stays_when_the_next_one_begins),
-    (BATCH_CHILD_COMES_FIRST, batches::a_parent_does_not_react_to_the_end_of_a_child_in_the_same_batch),
-    (BATCH_DRY_RUN_GUESSES, batches::a_dry_run_says_that_nothing_would_change),
-    (BATCH_TRUSTS_CAUSE, batches::an_instance_whose_cause_has_ended_is_skipped),
-    (
-        faults::TIMER_WAITS_FOR_OLDER_EVENT,
-        order::a_dead_letter_from_before_an_instance_does_not_stop_its_timer,
-    ),
-    (faults::RUNNER_FORGETS_ERASURE, erased_aggregates::no_saga_gets_an_event_that_follows_the_erasure),
-    (faults::RUNNER_FORGETS_VERSIONS, correlate::a_message_whose_version_is_taken_reaches_no_saga),
-    (SAGA_READ_LACKS_SOURCE, sources::an_instance_that_has_read_an_aggregate_loses_its_data),
-    (SAGA_CHILD_LACKS_SOURCES, sources::a_child_loses_what_it_has_got_from_its_parent),
-    (SAGA_CHILD_GETS_TYPES, sources::an_erasure_reaches_exactly_the_relatives_that_have_got_its_data),
-    (
-        faults::RUNNER_ERASURE_SKIPS_RECEIVERS,
-        sources::an_erasure_reaches_exactly_the_relatives_that_have_got_its_data,
-    ),
-    (
-        faults::RUNNER_ERASURE_SKIPS_OUTBOX,
-        sources::an_erasure_is_not_finished_while_a_read_of_its_aggregate_has_no_response,
-    ),
-    (SAGA_RESULT_LACKS_SOURCES, sources::a_parent_loses_its_data_with_the_child_whose_result_it_has),
-    (SAGA_ERASURE_KEEPS_RESULT, erased_aggregates::the_result_of_an_instance_is_erased),
-    (SAGA_ERASURE_KEEPS_STATE, erased_aggregates::the_instances_of_a_removed_saga_lose_their_data),
-    (
-        SAGA_ERASURE_KEEPS_RESPONSES,
-        erased_aggregates::the_responses_and_searchable_fields_of_an_instance_are_erased,
-    ),
-    (
-        SAGA_ERASURE_KEEPS_INDEX,
-        erased_aggregates::the_responses_and_searchable_fields_of_an_instance_are_erased,
-    ),
-    (
-        SAGA_ERASURE_SKIPS_OPEN,
-        erased_aggregates::an_open_instance_is_listed_and_loses_its_data_when_it_has_finished,
-    ),
-    (SAGA_ERASURE_SKIPS_CALLS, erased_aggregates::a_finished_instance_is_listed_while_its_call_has_no_result),
-    (
-        SAGA_RUN_FORGETS_CALLS,
-        erased_aggregates::an_erasure_waits_for_the_call_of_an_earlier_run_and_spares_the_next_run,
-    ),
-    (
-        faults::RUNNER_ERASURE_KEEPS_DEAD_LETTERS,
-        erased_aggregates::nothing_is_left_after_a_crash_at_any_step_and_other_instances_keep_their_data,
-    ),
-];
-
-#[test]
-fn every_injected_fault_of_the_runner_is_noticed() {
-    test_mutations(MUTATION_TESTS);
-}
 
 const CONSUMER_LIMITS: consumer::Limits = consumer::Limits {
     batch: 4,

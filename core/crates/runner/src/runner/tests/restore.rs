@@ -1,7 +1,7 @@
 //! A runner that is restored from a backup: it repeats no call that it may have made since.
 
 use super::rebuilt::config_with;
-use super::recovery::{WHOLE, needs_attention};
+use super::recovery::{WHOLE, needs_attention, retry_all};
 use super::{Config, Dispatch, Mode, Source, Status, World, config, sent, shop_with};
 use crate::runner::restore::convert_row;
 use crate::saga::queries::WaitCause;
@@ -12,10 +12,15 @@ use cloudlysis_machine::store::{Store, Table, Txn, WriteBatch};
 use cloudlysis_machine::testkit::{Harness, MemoryStore, injected_faults};
 
 pub(super) fn restored(backup: &MemoryStore) -> MemoryStore {
+    restored_with(backup, None)
+}
+
+fn restored_with(backup: &MemoryStore, events_end: Option<u64>) -> MemoryStore {
     let (mut store, mut batch) = (MemoryStore::default(), WriteBatch::default());
     for table in Table::ALL {
         for (key, value) in backup.table(*table) {
-            convert_row((*table, key, value), injected_faults(), &mut batch).expect("a valid row");
+            convert_row((*table, key, value), events_end, injected_faults(), &mut batch)
+                .expect("a valid row");
         }
     }
     let mut txn = store.begin().expect("a transaction");
@@ -28,17 +33,104 @@ fn calls_of_services(world: &World) -> usize {
     world.services.requested.len()
 }
 
+/// What holds the first order up while the backup is made.
+const OBSTACLES: [fn(&mut World, bool); 5] = [
+    |_, _| {},
+    |world, is_on| world.services.aggregates_are_down = is_on,
+    |world, is_on| world.services.services_are_down = is_on,
+    |world, is_on| world.services.responses_are_lost = is_on,
+    |world, is_on| world.server_is_down = is_on,
+];
+
+impl World {
+    /// Everything but the services is lost, and comes back from an exact backup.
+    fn restore_all(&mut self, backup: Self, config: Config) {
+        let now = self.harness.now.wall;
+        self.streams = backup.streams;
+        self.command_events = backup.command_events;
+        Source::ALL.into_iter().for_each(|source| self.stream(source).lose_consumer());
+
+        let events = self.stream(Source::Events);
+        events.restored_seq = Some(events.facts().last_seq);
+        self.harness = Harness::with(restored_with(&backup.harness.store, events.restored_seq), config);
+        self.harness.now.wall = now;
+    }
+}
+
+#[test]
+fn after_the_restore_of_an_exact_backup_only_effects_wait_for_an_operator() {
+    for (dispatch, obstacle) in Dispatch::ALL.into_iter().flat_map(|way| OBSTACLES.map(|other| (way, other)))
+    {
+        let mut world = World::bound_with(dispatch);
+        obstacle(&mut world, true);
+        world.place_order("acme", "o-1");
+        world.run();
+        world.place_order("acme", "o-2");
+        let backup = world.clone();
+        obstacle(&mut world, false);
+        world.live(20_000);
+
+        world.restore_all(backup, Config { mode: Mode::Combined(dispatch), ..config() });
+        let calls = calls_of_services(&world);
+        world.run();
+        world.harness.crash();
+        world.live(2_000);
+        assert_eq!(calls_of_services(&world), calls, "INV-EFF-11");
+
+        retry_all(&mut world);
+        assert_eq!(world.with_cause(WaitCause::Recovery), [""; 0], "INV-CUT-1");
+        for order in ["o-1", "o-2"] {
+            assert_eq!(world.services.log_of(&format!("acme/{order}")), WHOLE, "the keys are the same");
+            assert_eq!(world.status("acme", order), Some(Status::Completed));
+        }
+    }
+}
+
+const REMINDER: &str = "
+  order.order_placed: { work: [{ name: open, command: { aggregate: stock, id: o-1, name: add } }] }
+  open.accepted: { timers: [{ name: later, after: 3s }] }
+  later.fired: { work: [{ name: remind, effect: { name: send_receipt, payload: { order: o-1, cents: 1 } } }] }
+";
+
+#[test]
+pub(super) fn a_call_behind_a_command_that_was_lost_with_the_streams_is_not_repeated() {
+    let mut world = World::new(config_with(REMINDER));
+    world.run();
+    world.store_event("o-1", 1, "order_placed");
+    let backup = world.clone();
+    world.live(10_000);
+    assert_eq!(calls_of_services(&world), 1);
+
+    world.restore_all(backup, config_with(REMINDER));
+    world.live(10_000);
+    assert_eq!((calls_of_services(&world), needs_attention(&world).len()), (1, 1), "INV-EFF-11");
+}
+
+#[test]
+pub(super) fn an_exact_store_holds_commands_if_the_streams_are_not_those_of_its_backup() {
+    // The streams were never restored, are from another backup, or another runner has read them since.
+    for (restored_seq, has_consumer) in [(None, false), (Some(7), false), (Some(1), true)] {
+        let mut world = World::new(config_with(REMINDER));
+        world.run();
+        world.store_event("o-1", 1, "order_placed");
+        let backup = world.harness.store.clone();
+        world.services.aggregates_are_down = true;
+        world.run();
+
+        world.services.aggregates_are_down = false;
+        world.stream(Source::Events).restored_seq = restored_seq;
+        if !has_consumer {
+            world.stream(Source::Events).lose_consumer();
+        }
+        world.harness = Harness::with(restored_with(&backup, Some(1)), config_with(REMINDER));
+        world.live(2_000);
+        assert_eq!(world.with_cause(WaitCause::Recovery), ["o-1"], "INV-SAGA-18");
+    }
+}
+
 #[test]
 pub(super) fn a_restored_runner_repeats_no_call_without_an_operator() {
-    // What holds the first order up while the backup is made.
-    let obstacles: [fn(&mut World, bool); 5] = [
-        |_, _| {},
-        |world, is_on| world.services.aggregates_are_down = is_on,
-        |world, is_on| world.services.services_are_down = is_on,
-        |world, is_on| world.services.responses_are_lost = is_on,
-        |world, is_on| world.server_is_down = is_on,
-    ];
-    for (dispatch, obstacle) in Dispatch::ALL.into_iter().flat_map(|way| obstacles.map(|other| (way, other)))
+    for (dispatch, obstacle) in Dispatch::ALL.into_iter().flat_map(|way| OBSTACLES.map(|other| (way, other)))
     {
         // The streams are saved right after the store; or they are still there, and only the disk was lost.
         for streams_are_restored in [true, false] {

@@ -104,7 +104,10 @@ impl Past {
         // Injected fault: a read counts as if it had returned the same value as before.
         instance.has_read_again |= ended.follows_read && !self.faults.has(faults::SAGA_TRUSTS_REPEATED_READ);
 
-        let is_new_command = ended.caused_event().is_some_and(|seq| seq > before.stored);
+        // The restored stream lacks the commands that were carried out after an exact backup. Injected fault: they count as new.
+        let is_lost_with_stream = self.is_exact() && !self.faults.has(faults::SAGA_LOST_COMMAND_IS_NEW);
+        let is_not_stored = ended.caused_event().is_some_and(|seq| seq > before.stored);
+        let is_new_command = is_not_stored && !is_lost_with_stream;
         let is_new =
             is_new_command || instance.works.iter().any(|work| work.id == ended.work_id && work.is_new);
 
@@ -134,14 +137,14 @@ impl Past {
         // without its command shows that the lost runner had got past this work. A result for which an old message has
         // waited gets the time of its request too.
         let requested_at = instance.requested_at(key, &ended.saga.work, txn)?;
-        let is_old = ended.caused_event().is_some()
+        let is_old = (ended.caused_event().is_some() && !is_not_stored)
             || self.unconfirmed_command(instance).is_some()
             || self.has_delayed_old_message(instance, ended);
         if is_old {
             return Ok((instance.reaction_time(now, requested_at), age));
         }
 
-        instance.rebuild_delay_ms = match requested_at {
+        instance.rebuild_delay_ms = match requested_at.or(instance.started_at().filter(|_| is_not_stored)) {
             Some(at) => instance.rebuild_delay_ms + now.wall.ms_since(at),
             // Without a complete history, the request counts as the last thing before the loss.
             None => instance.rebuild_delay_ms.max(now.wall.ms_since(before.at)),

@@ -130,6 +130,7 @@ impl Recovery {
 
         // Injected fault: old input is trusted.
         let is_unknown = is_doubtful
+            && !sagas.past.is_exact()
             && !is_stored(entry, cx.txn())?
             && !sagas.settings.faults.has(faults::SAGA_SENDS_UNKNOWN_COMMAND);
         if !is_unknown && !self.holds_work_of(instance, cx.txn())? {

@@ -175,7 +175,7 @@ impl Past {
             instance.is_rebuilt && instance.status == Status::Running && instance.steps.is_some();
 
         // Injected fault: old events never wait.
-        if !is_rebuilt || self.faults.has(faults::SAGA_TRUSTS_OLD_EVENT) {
+        if !is_rebuilt || self.is_exact() || self.faults.has(faults::SAGA_TRUSTS_OLD_EVENT) {
             return None;
         }
         self.definitions.get(instance)

@@ -13,6 +13,9 @@
 //! the results of most calls and the decisions of operators, so a rebuilt instance can still decide differently. One rule
 //! makes that harmless: **if old input requests a command that is not in the stream, the command waits for an operator.**
 //!
+//! After the restore of an exact backup, nothing is concluded and no command waits. Only `clock` applies, to find the effects
+//! that the lost runner may have called.
+//!
 //! | part | says |
 //! |---|---|
 //! | `clock` | which input is old, at which time an instance reacts to it, and when its rebuild ends |
@@ -56,6 +59,7 @@ use super::definitions::Definitions;
 use super::inbox::Waiting;
 use super::instance::Instance;
 use super::message::Incoming;
+use super::registry::faults;
 use cloudlysis_consumer::consumer::PreviousOwner;
 use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::{InjectedFaults, ReadTxn, Result, Table, Wall};
@@ -131,6 +135,13 @@ impl Past {
     /// Whether the events from before the loss of the store are being read.
     fn reads_past_events(&self) -> bool {
         self.before.is_some_and(|before| !before.read)
+    }
+
+    /// Whether the store and the streams are of one moment. Then no input is missing, and none is out of order.
+    fn is_exact(&self) -> bool {
+        // Injected fault: every store counts as one from an exact backup.
+        self.before
+            .is_some_and(|before| before.is_exact || self.faults.has(faults::SAGA_ANY_RESTORE_IS_EXACT))
     }
 
     /// Whether the first message in an inbox waits for older input.

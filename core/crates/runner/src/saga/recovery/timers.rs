@@ -158,7 +158,7 @@ impl Past {
     pub(super) fn waits_for_old_work(&self, instance: &Instance, message: &Incoming) -> bool {
         let (Some(before), Incoming::TimerFired(fired)) = (self.before, message) else { return false };
         let is_old = instance.timers.iter().any(|timer| timer.id == fired.id && timer.due <= before.at);
-        instance.is_rebuilt && is_old && instance.uncertain_work().next().is_some()
+        instance.is_rebuilt && is_old && !self.is_exact() && instance.uncertain_work().next().is_some()
     }
 
     /// Whether `incoming` is a timer that had not fired when the lost runner got this message.

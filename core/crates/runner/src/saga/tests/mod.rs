@@ -358,6 +358,7 @@ fn happened(saga: &str, order: &str, event: &str, cause: &str) -> Input {
         at: Some(Wall::from_ms(1_795_000_000_000)),
         stream_seq: Some(STREAM_SEQ),
         stored_at: None,
+        unchecked_seq: None,
         trigger: Trigger::Event { aggregate, event: kind },
         starts: event == "order_placed",
         event: json!({ "type": format!("order.{event}"), "aggregate_id": order, "payload": payload }),

@@ -66,6 +66,7 @@ fn signal(name: &str, id: &str, payload: serde_json::Value) -> Input {
         at: None,
         stream_seq: None,
         stored_at: None,
+        unchecked_seq: None,
         trigger: Trigger::Signal { signal },
         starts: false,
         event: json!({ "type": format!("signal.{name}"), "signal": name, "payload": payload }),

@@ -8,7 +8,8 @@
 //! POST /admin/reload   {"deadline_ms"?}     reload the manifests of the runner; the response lists the changes
 //! GET  /admin/nodes                         the state of the process; at a gateway, of all nodes
 //! GET  /admin/nodes/samples                 their throughput, latency and lag in the last hour
-//! GET  /admin/backup                        a copy of the store; not JSON, and not through a gateway
+//! GET  /admin/backup?hold=                  a copy of the store; not JSON, and not through a gateway
+//! POST /admin/backup/holds/ID/release       lets the outbox go on that `hold` has held back
 //! GET  /admin/NODE/check?after=             checks the next rows of the store, and lists damaged ones; not through a gateway
 //!
 //! Dead letters of a node; NODE is projection or runner

@@ -91,6 +91,7 @@ impl Handlers<'_> {
             Operation::NodeDrain => serve(method, drain::drain, &self.process),
             Operation::NodeReload => serve(method, reload::reload, &self.reloader),
             Operation::NodeBackup => serve(method, backup::send, &self.backup),
+            Operation::NodeBackupRelease => serve(method, backup::release, &self.backup),
             Operation::NodeCheck => serve(method, check::page, &self.checked),
 
             Operation::AggregateShow => serve(method, aggregates::show, &self.aggregates),
