@@ -95,4 +95,6 @@ fault_kinds! {
     CacheFull = cache_full;
     /// Deliveries wait for the replicas of their consumer. Only generated worlds have this.
     ReplicationSlow = replication_slow;
+    /// The runner asks a leader that was replaced. Only generated worlds have this.
+    LeaderOutdated = leader_outdated;
 }

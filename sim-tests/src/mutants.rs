@@ -434,6 +434,7 @@ pub const MUTANTS: &[Mutant] = &[
     mutant(faults::OUTBOX_RELEASE_MOVES_CURSOR, Scenario::Everything, 500, &[invariants::LIVE_1]),
     mutant(faults::RECURRING_SKIPS_LATE, Scenario::Operators, 500, &[invariants::CRON_3]),
     of_club(faults::TIMER_WAITS_FOR_OLDER_EVENT, Scenario::Calm, 500, &[invariants::LIVE_1]),
+    of_generated(faults::CONSUMER_TRUST_LEADER, Scenario::Cluster, &[invariants::TIME_1]),
     of_generated(faults::CONSUMER_TRUST_DELIVERED, Scenario::Cluster, &[invariants::TIME_1]),
     Mutant {
         seeds_max: 3_000,

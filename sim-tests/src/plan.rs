@@ -234,6 +234,7 @@ impl Plan {
         self.operators |= rng.one_in(3);
         if self.replicas > 1 && self.faults.leader_change > 0 {
             self.faults.replication_slow = 6;
+            self.faults.leader_outdated = 8;
         }
 
         // Both need a runner that has all tenants from the start.
@@ -534,6 +535,7 @@ fn draw_faults(scenario: Scenario, replicas: u8, rng: &mut Rng) -> Faults {
         broker_clock: family(servers, 200),
         slow_commit: 0,
         replication_slow: 0,
+        leader_outdated: 0,
         cache_full: if scenario == Scenario::Owners { 20 } else { 0 },
     }
 }

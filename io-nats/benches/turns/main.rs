@@ -115,6 +115,7 @@ impl World {
                     last_seq: 0,
                     messages: 0,
                     restored_seq: None,
+                    replicas: None,
                     found: Vec::new(),
                     subjects: BTreeMap::new(),
                     consumer: None,

@@ -1,18 +1,22 @@
 //! Replicated consumers. A delivery is sent only when a majority has stored it. Until then, the info of the consumer counts it as
 //! pending an ack, but not as delivered.
 //!
+//! An outdated leader of a stream and its consumer has none of these messages. It counts them nowhere, and has not heard its follower.
+//!
 //! Limit: the deliveries of only one consumer wait at a time.
 
 use super::event::Event;
 use super::{MS, World};
 use crate::fault_kinds::FaultKind;
 use crate::node_id::NodeId;
-use cloudlysis_core::wire::jetstream::{ClusterInfo, PeerInfo};
-use cloudlysis_nats_core::jetstream::{Output, Response};
+use cloudlysis_core::wire::jetstream::{ClusterInfo, PeerInfo, StreamInfo};
+use cloudlysis_nats_core::jetstream::{AckSubject, Output, Response};
 use std::sync::Arc;
 
 /// The shortest and the longest wait, which is shorter than a heartbeat.
 const WAIT_NS: (u64, u64) = (20 * MS, 400 * MS);
+/// How long an outdated leader has not heard its follower.
+const SILENCE_NS: u64 = 60_000 * MS;
 
 #[derive(Clone, Debug)]
 pub(super) struct Replicating {
@@ -22,6 +26,20 @@ pub(super) struct Replicating {
     last_seq: u64,
     /// The deliveries, and the statuses behind them.
     outputs: Vec<Output>,
+    /// The first delivery, if the runner asks an outdated leader meanwhile.
+    unknown_to_leader: Option<AckSubject>,
+}
+
+/// Makes the description of a stream end before this delivery.
+fn forget_from(delivery: &AckSubject, info: &mut StreamInfo) {
+    let unknown = (info.state.last_seq + 1).saturating_sub(delivery.stream_seq);
+    info.state.last_seq -= unknown;
+    info.state.messages = info.state.messages.saturating_sub(unknown);
+
+    for follower in info.cluster.iter_mut().flat_map(|cluster| &mut cluster.replicas) {
+        follower.current = false;
+        follower.active = SILENCE_NS;
+    }
 }
 
 fn cluster() -> ClusterInfo {
@@ -45,7 +63,7 @@ impl World {
         }
 
         if let Output::Reply { response, .. } = &mut output {
-            self.describe_replicas(response);
+            self.describe_replicas(node, response);
         }
         let must_wait = self.must_wait_for_replicas(node, &output);
         match self.replicating.as_mut().filter(|_| must_wait) {
@@ -55,15 +73,25 @@ impl World {
         None
     }
 
-    fn describe_replicas(&self, response: &mut Response) {
+    fn describe_replicas(&self, node: NodeId, response: &mut Response) {
+        let waiting = self.replicating.as_ref().filter(|_| node == NodeId::Runner);
+        let unknown = waiting.and_then(|waiting| waiting.unknown_to_leader.as_ref());
+
         if let Response::StreamDescribed { info, .. } = response {
             info.cluster = Some(cluster());
+            if let Some(delivery) = unknown.filter(|delivery| *delivery.stream == *info.config.name) {
+                forget_from(delivery, info);
+            }
         }
         if let Response::Consumer(info) = response {
             info.cluster = Some(cluster());
             if let Some(waiting) = self.replicating.as_ref().filter(|waiting| *waiting.consumer == *info.name)
             {
                 info.delivered.consumer_seq = info.delivered.consumer_seq.min(waiting.first_seq - 1);
+                if unknown.is_some() {
+                    info.num_pending = 0;
+                    info.num_ack_pending = 0;
+                }
             }
         }
     }
@@ -87,10 +115,21 @@ impl World {
                 false
             }
             None => {
-                let Some(mut rng) = self.draw_fault(FaultKind::ReplicationSlow, node) else { return false };
+                let slow = self.draw_fault(FaultKind::ReplicationSlow, node);
+                let may_be_outdated = slow.is_none() && node == NodeId::Runner;
+                let outdated =
+                    may_be_outdated.then(|| self.draw_fault(FaultKind::LeaderOutdated, node)).flatten();
+                let unknown_to_leader = outdated.as_ref().map(|_| delivery.ack.clone());
+                let Some(mut rng) = slow.or(outdated) else { return false };
+
                 let consumer = Arc::clone(&delivery.ack.consumer);
-                self.replicating =
-                    Some(Replicating { consumer, first_seq: seq, last_seq: seq, outputs: Vec::new() });
+                self.replicating = Some(Replicating {
+                    consumer,
+                    first_seq: seq,
+                    last_seq: seq,
+                    outputs: Vec::new(),
+                    unknown_to_leader,
+                });
                 self.after(rng.within(WAIT_NS.0, WAIT_NS.1), Event::Replicated);
                 true
             }

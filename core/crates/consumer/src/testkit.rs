@@ -177,6 +177,7 @@ impl Upstream {
             last_seq: self.last_seq,
             messages: self.messages.len() as u64,
             restored_seq: self.restored_seq,
+            replicas: None,
             found: Vec::new(),
             subjects: BTreeMap::new(),
             consumer,

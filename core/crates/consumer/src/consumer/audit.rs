@@ -107,7 +107,7 @@ impl CheckpointedConsumer {
         };
         match compared {
             Ok(facts) => {
-                self.set_goal(start, &facts);
+                self.set_goal(start, now.mono, &facts);
                 Ok(())
             }
             Err(fence) => self.doubt(now, 1, fence, cx),

@@ -6,6 +6,7 @@
 use super::ObservedMessage;
 use crate::erasure::losses::{Extent, Losses};
 use crate::placement::Tenants;
+use cloudlysis_machine::wire::jetstream::ClusterInfo;
 use cloudlysis_machine::wire::stream::{ConsumerName, OWNER_METADATA, TENANTS_METADATA};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +23,8 @@ pub struct StreamFacts {
     pub messages: u64,
     /// The last sequence that came from a backup, if the stream was restored.
     pub restored_seq: Option<u64>,
+    /// Its servers, if it has several.
+    pub replicas: Option<Box<ClusterInfo>>,
     /// The messages at the inspected sequences.
     pub found: Vec<ObservedMessage>,
     /// The subjects of these messages.

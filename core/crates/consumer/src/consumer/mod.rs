@@ -47,6 +47,7 @@ pub mod checkpoint;
 pub mod erase;
 mod facts;
 pub mod keys;
+mod lease;
 mod previous_owner;
 mod probation;
 mod pull;
@@ -336,6 +337,7 @@ pub struct CheckpointedConsumer {
     unstaged: Option<bool>,
     /// `None` until the owner requests one. Not persisted.
     watermark: Option<Watermark>,
+    lease: lease::Lease,
 }
 
 impl CheckpointedConsumer {
@@ -380,6 +382,7 @@ impl CheckpointedConsumer {
             end_at_binding: 0,
             unstaged: None,
             watermark: None,
+            lease: lease::Lease::default(),
         })
     }
 

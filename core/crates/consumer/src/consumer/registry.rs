@@ -9,6 +9,7 @@ cloudlysis_machine::register! {
         CONSUMER_5 = "INV-CONSUMER-5", "a delivery of an earlier generation changes nothing";
         CONSUMER_6 = "INV-CONSUMER-6", "the stream still contains what was applied, or the partition stops";
         CONSUMER_7 = "INV-CONSUMER-7", "a consumer that finds another store's consumer in its place pulls nothing, and stops";
+        TIME_3 = "INV-TIME-3", "the watermark of a replicated stream moves only to a moment at which the responding server was its leader";
         CONSUMER_8 = "INV-CONSUMER-8", "no message of a tenant is skipped while the partition has the tenant, and none is applied while it does not";
     }
 
@@ -32,6 +33,7 @@ cloudlysis_machine::register! {
         CONSUMER_FORGET_PULLS = "ConsumerForgetPulls", "a consumer pulls without counting its outstanding pulls";
         CONSUMER_CATCH_UP_NOT_STORED = "ConsumerCatchUpNotStored", "the progress of a tenant that catches up is not stored";
         CONSUMER_TRUST_STREAM_END = "ConsumerTrustStreamEnd", "the watermark moves at the reported end of the stream, although the consumer has pending messages";
+        CONSUMER_TRUST_LEADER = "ConsumerTrustLeader", "the watermark moves although the leader of the stream has not heard its followers";
         CONSUMER_TRUST_DELIVERED = "ConsumerTrustDelivered", "the watermark moves while deliveries wait for the replicas of the consumer";
     }
 

@@ -20,9 +20,7 @@ use super::{
 use crate::erasure::losses::Losses;
 use crate::placement::Tenants;
 use cloudlysis_machine::outcome::Outcome;
-use cloudlysis_machine::wire::jetstream::{
-    ApiError, ClusterInfo, ConsumerConfig, ConsumerInfo, StreamInfo, err_code,
-};
+use cloudlysis_machine::wire::jetstream::{ApiError, ConsumerConfig, ConsumerInfo, StreamInfo, err_code};
 use cloudlysis_machine::wire::stream::{
     ConsumerName, OWNER_METADATA, PlatformStream, RESTORED_METADATA, TENANTS_METADATA, incarnation,
 };
@@ -195,8 +193,6 @@ pub struct Inspection {
     stream: PlatformStream,
     wanted: Inspect,
     facts: StreamFacts,
-    /// The servers of the stream, if it has several.
-    replicas: Option<ClusterInfo>,
     reading: InspectionStep,
 }
 
@@ -212,16 +208,14 @@ impl Inspection {
             last_seq: 0,
             messages: 0,
             restored_seq: None,
+            replicas: None,
             found: Vec::new(),
             subjects: BTreeMap::new(),
             consumer: None,
             siblings: Siblings::default(),
             losses: Losses::default(),
         };
-        (
-            Self { stream, wanted, facts, replicas: None, reading: InspectionStep::Stream },
-            Request::StreamInfo(stream),
-        )
+        (Self { stream, wanted, facts, reading: InspectionStep::Stream }, Request::StreamInfo(stream))
     }
 
     fn are_events_missing(&self) -> bool {
@@ -286,7 +280,7 @@ impl Inspection {
         self.facts.messages = info.state.messages;
         self.facts.restored_seq =
             info.config.metadata.get(RESTORED_METADATA).and_then(|seq| seq.parse().ok());
-        self.replicas = info.cluster.filter(|cluster| !cluster.replicas.is_empty());
+        self.facts.replicas = info.cluster.filter(|cluster| !cluster.replicas.is_empty()).map(Box::new);
 
         if self.wanted.losses || (self.wanted.losses_if_missing && self.are_events_missing()) {
             self.reading = InspectionStep::ErasedMessages;
@@ -306,8 +300,8 @@ impl Inspection {
             cause_ids_up_to: by_cause_of(info, self.facts.last_seq),
             delivered: info.delivered.consumer_seq,
             pending: info.num_pending,
-            replicating: if self.replicas.is_some() { info.num_ack_pending } else { 0 },
-            lag: self.replicas.as_ref().map_or(Some(0), |replicas| replicas.lag_of(leader)),
+            replicating: if self.facts.replicas.is_some() { info.num_ack_pending } else { 0 },
+            lag: self.facts.replicas.as_ref().map_or(Some(0), |replicas| replicas.lag_of(leader)),
         }
     }
 

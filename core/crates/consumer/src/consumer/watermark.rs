@@ -7,8 +7,8 @@
 //! A silent consumer proves nothing: its messages may be on their way, or lost. So the broker is asked. The watermark is
 //! a moment of our monotonic clock, so it does not depend on the clock of the broker.
 //!
-//! A server that has lost its cluster can report an old end of the stream. So the counts of the consumer must agree. With filters,
-//! a consumer may never reach the end, and then its counts decide alone. A cluster leaves two kinds of messages out of them:
+//! A server that has lost its cluster can report an old end of the stream. So it must show that it leads (`lease`), and the counts
+//! of the consumer must agree. With filters, a consumer may never reach the end, and then its counts decide alone. A cluster leaves two kinds of messages out of them:
 //!
 //! - deliveries that wait for a majority of the replicas of the consumer, and
 //! - messages that the server of the consumer has not copied yet.
@@ -24,6 +24,8 @@ use std::collections::VecDeque;
 
 /// How many earlier ends of the stream are remembered.
 const ENDS_MAX: usize = 16;
+/// The pause between two audits while the leader has not heard all followers. That changes only with a heartbeat.
+const UNCONFIRMED_PAUSE_MS: u64 = 100;
 
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(super) struct Watermark {
@@ -47,6 +49,8 @@ pub(super) struct AuditStart {
 #[derive(Clone, PartialEq, Debug)]
 struct Goal {
     start: AuditStart,
+    /// No message after `last_seq` was stored before this moment. It is the start, unless the leader is in doubt.
+    confirmed: Option<Mono>,
     /// The last sequence of the stream.
     last_seq: u64,
     /// `None` if the broker has no consumer, or has lost deliveries that we received.
@@ -58,6 +62,14 @@ struct Goal {
 impl Watermark {
     fn stored_after(&self, seq: u64) -> Option<Mono> {
         self.ends.iter().rfind(|(last_seq, _)| *last_seq < seq).map(|(_, at)| *at)
+    }
+
+    fn add_end(&mut self, end: u64, at: Mono) {
+        self.ends.retain(|(last_seq, _)| *last_seq < end);
+        self.ends.push_back((end, at));
+        if self.ends.len() > ENDS_MAX {
+            self.ends.pop_front();
+        }
     }
 }
 
@@ -79,14 +91,17 @@ impl CheckpointedConsumer {
         let Phase::Bound(bound) = &mut self.phase else { return };
 
         let mut earliest = at;
-        if let Some(Goal { start, consumer, .. }) = &watermark.goal {
+        if let Some(Goal { start, confirmed, consumer, .. }) = &watermark.goal {
             // If all that was counted has arrived, only another audit can show that there is no more.
             let received = bound.next_consumer_seq - 1;
             let has_counted = consumer.as_ref().is_some_and(|consumer| received >= consumer.counted());
-            let is_open = start.generation == bound.generation && reached != Some(start.at);
+            let is_open = start.generation == bound.generation && reached < *confirmed;
             if is_open && (is_catching_up || !has_counted) {
                 return;
             }
+
+            let pause_ms =
+                if *confirmed == Some(start.at) { pause_ms } else { pause_ms.max(UNCONFIRMED_PAUSE_MS) };
             earliest = earliest.max(start.at.plus_ms(pause_ms));
         }
 
@@ -117,20 +132,23 @@ impl CheckpointedConsumer {
     }
 
     /// Makes what an audit found the next goal.
-    pub(super) fn set_goal(&mut self, start: AuditStart, facts: &StreamFacts) {
+    pub(super) fn set_goal(&mut self, start: AuditStart, now: Mono, facts: &StreamFacts) {
+        // Injected fault: a server that calls itself the leader is believed.
+        let replicas =
+            facts.replicas.as_ref().filter(|_| !self.config.faults.has(faults::CONSUMER_TRUST_LEADER));
+        let confirmed =
+            replicas.map_or(Some(start.at), |replicas| self.lease.confirm(replicas, start.at, now));
+
         self.keep_watermark();
         let Some(watermark) = &mut self.watermark else { return };
-
-        watermark.ends.retain(|(last_seq, _)| *last_seq < facts.last_seq);
-        watermark.ends.push_back((facts.last_seq, start.at));
-        if watermark.ends.len() > ENDS_MAX {
-            watermark.ends.pop_front();
+        if let Some(at) = confirmed {
+            watermark.add_end(facts.last_seq, at);
         }
 
         let consumer = facts.consumer.clone().filter(|consumer| consumer.delivered >= start.received);
         let lag = consumer.as_ref().and_then(|consumer| consumer.lag);
         let copied_until = lag.and_then(|lag| watermark.stored_after(facts.last_seq.saturating_sub(lag) + 1));
-        watermark.goal = Some(Goal { start, last_seq: facts.last_seq, consumer, copied_until });
+        watermark.goal = Some(Goal { start, confirmed, last_seq: facts.last_seq, consumer, copied_until });
     }
 
     /// The moment before which this goal shows that every message for us is applied.
@@ -145,7 +163,7 @@ impl CheckpointedConsumer {
         let is_at_end = self.checkpoint.seq >= goal.last_seq;
         let consumer = match &goal.consumer {
             Some(consumer) if !(is_at_end && faults.has(faults::CONSUMER_TRUST_STREAM_END)) => consumer,
-            Some(_) | None => return is_at_end.then_some(goal.start.at),
+            Some(_) | None => return goal.confirmed.filter(|_| is_at_end),
         };
         let Phase::Bound(bound) = &self.phase else { return None };
         if bound.generation != goal.start.generation {
@@ -155,7 +173,7 @@ impl CheckpointedConsumer {
         let received = bound.next_consumer_seq - 1;
         let replicating = if faults.has(faults::CONSUMER_TRUST_DELIVERED) { 0 } else { consumer.replicating };
         if is_at_end && received >= consumer.counted().saturating_add(replicating) {
-            return Some(goal.start.at);
+            return goal.confirmed;
         }
 
         // Redeliveries count as deliveries, so the sum alone could be reached too soon. A later delivery says what is left.

@@ -201,6 +201,7 @@ impl EventLog {
             last_seq,
             messages,
             restored_seq: None,
+            replicas: None,
             found,
             subjects,
             consumer: None,

@@ -49,6 +49,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::CONSUMER_FORGET_PULLS, script::pulls_never_request_more_than_the_limit),
     (faults::CONSUMER_CATCH_UP_NOT_STORED, tenants::a_joining_tenant_catches_up_and_then_all_continue),
     (faults::CONSUMER_TRUST_STREAM_END, watermark::an_outdated_end_of_the_stream_does_not_move_the_watermark),
+    (faults::CONSUMER_TRUST_LEADER, watermark::a_leader_that_is_cut_off_does_not_move_the_watermark),
     (faults::CONSUMER_TRUST_DELIVERED, watermark::deliveries_that_wait_for_replicas_hold_the_watermark_back),
 ];
 

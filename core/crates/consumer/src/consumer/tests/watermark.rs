@@ -7,6 +7,7 @@ use cloudlysis_machine::outcome::Outcome;
 use cloudlysis_machine::testkit::Harness;
 use cloudlysis_machine::time::Mono;
 use cloudlysis_machine::wire::headers::Headers;
+use cloudlysis_machine::wire::jetstream::{ClusterInfo, PeerInfo};
 
 /// A consumer that has applied two messages.
 fn current_consumer() -> (Harness<Consuming>, Upstream) {
@@ -67,6 +68,22 @@ pub(super) fn deliveries_that_wait_for_replicas_hold_the_watermark_back() {
 
     consume(&mut harness, &mut upstream);
     assert_eq!(harness.machine().0.watermark(), Some(harness.now.mono));
+}
+
+#[test]
+pub(super) fn a_leader_that_is_cut_off_does_not_move_the_watermark() {
+    let (mut harness, mut upstream) = current_consumer();
+    let mut audit_with_silence = |silence_ms: u64| {
+        let follower = PeerInfo { active: silence_ms * 1_000_000, ..PeerInfo::default() };
+        let replicas = ClusterInfo { leader: "a".to_owned(), replicas: vec![follower; 2] };
+
+        harness.now.mono = harness.now.mono.plus_ms(500);
+        let watermark = audit(&mut harness, &mut upstream, |facts| facts.replicas = Some(Box::new(replicas)));
+        watermark.map(|at| harness.now.mono.ms_since(at))
+    };
+
+    assert_eq!([9_000, 9_510].map(&mut audit_with_silence), [None; 2], "INV-TIME-3");
+    assert_eq!(audit_with_silence(1), Some(0));
 }
 
 #[test]
