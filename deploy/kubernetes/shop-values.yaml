@@ -2,7 +2,7 @@
 #
 #   helm template shop chart --values shop-values.yaml > shop.yaml
 vars: { services: "http://services:7070", services_host: "services:7070" }
-runner: { journal: stream, replicas: 2, partitions: 2 }
+all: { replicas: 3 }
 extraObjects:
   # The services of the example. They keep their ledger only while the pod exists.
   - apiVersion: apps/v1

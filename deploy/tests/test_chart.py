@@ -112,6 +112,14 @@ class Chart(unittest.TestCase):
             hosts = re.findall(r"http://([\w-]+)", json.dumps(self.containers(release)))
             self.assertEqual(set(hosts), self.names("services", release) - {release})
 
+    def test_all_roles_run_in_one_stateful_set_whose_pods_clients_reach(self) -> None:
+        self.deploy("equal", "--set=all.replicas=3")
+        self.await_pods("equal", 3)
+        self.assertEqual(self.names("deployments,statefulsets", "equal"), {"equal-all"})
+
+        selector = json.loads(self.kubectl("get", "service", "equal", "--output=json"))["spec"]["selector"]
+        self.await_pods("equal", 3, *[f"{name}={value}" for name, value in selector.items()])
+
     def test_a_long_name_is_kept_if_it_works(self) -> None:
         release = "b" * 40
         projection = f"{release}-projection-0"

@@ -138,7 +138,7 @@ CHECKS = {
         ("kubernetes/chart/templates/_node.tpl", "storageClassName", "storageClass"),
         ("kubernetes/chart/values.yaml", "partitions: 1", "partition: 1"),
         ("kubernetes/shop-values.yaml", "7070", "7071"),
-        ("kubernetes/shop-values.yaml", "journal: stream", "journal: local"),
+        ("kubernetes/shop-values.yaml", "all: { replicas: 3 }", "runner: { replicas: 3 }"),
         ("kubernetes/shop-values.yaml", "extraObjects:", "aggregate: { settings: { consumer: { batch: 1 } } }\nextraObjects:"),
     ],
     alerts: [

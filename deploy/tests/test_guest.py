@@ -1,4 +1,4 @@
-"""Runs Compose and Swarm under Debian's Docker, in an emulated machine without a network."""
+"""Runs Compose and Swarm under Debian's Docker, in an emulated machine without a network, and cuts its power."""
 
 import shutil
 import subprocess
@@ -32,3 +32,8 @@ class Guest(unittest.TestCase):
 
     def test_swarm(self):
         self.run_in_guest("swarm.sh")
+
+    def test_power_loss(self):
+        self.run_in_guest("power-loss.sh")
+        self.assertEqual(len((self.folder / "share/accepted").read_text().split()), 20)
+        self.run_in_guest("power-loss.sh")

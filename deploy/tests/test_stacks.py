@@ -51,10 +51,9 @@ def containers_of(file):
     return containers
 
 
-def pods_of(text, secrets):
+def pods_of(text, *folders_of_secret):
     objects, containers = [entry for entry in yaml.safe_load_all(text) if entry], {}
-    # The Secret has the files of both folders.
-    by_key = {path.name: path for path in [*secrets.iterdir(), *(secrets / "grants").iterdir()]}
+    by_key = {path.name: path for folder in folders_of_secret for path in folder.iterdir()}
     for entry in [entry for entry in objects if entry["kind"] in ["Deployment", "StatefulSet"]]:
         labels, pod = entry["spec"]["template"]["metadata"]["labels"], entry["spec"]["template"]["spec"]
         (container,) = pod["containers"]
@@ -132,20 +131,30 @@ class Stacks(unittest.TestCase):
             self.assert_no_violations(network)
             self.assert_revocation(tools)
 
-    def test_the_swarm_stack_ships_orders_without_one_machine(self):
+    def tools_of_setup(self, node):
         setup(self.deploy / "secrets", "nats-1,nats-2,nats-3")
         variables = dict(line.split("=", 1) for line in (self.deploy / "secrets/operator.env").read_text().split())
-        keys = {"/keys": self.deploy / "secrets/keys"}
-        tools = Container("tools", "shop", [], {**variables, "CLOUDLYSIS_NODE": "http://cloudlysis-r1:8080"}, keys)
+        return Container("tools", "shop", [], {**variables, "CLOUDLYSIS_NODE": node}, {"/keys": self.deploy / "secrets/keys"})
 
-        with self.network({**containers_of(self.deploy / "stack.yaml"), "tools": tools}) as network:
+    def ship_without_one_machine(self, containers, process):
+        with self.network(containers) as network:
             tools = self.start(network)
             ship_an_order(with_keys_of_roles(tools), "o-1", "--tenant", "acme")
             eventually(lambda: require(tools("node", "ls").count(" ready") == 3, "a process is missing"))
-            network.kill("nats-2", "cloudlysis")
+            network.kill("nats-2", process)
             ship_an_order(with_keys_of_roles(tools), "o-1", "--tenant", "globex")
 
-    def test_the_kubernetes_manifests_ship_an_order(self):
+    def test_the_swarm_stack_ships_orders_without_one_machine(self):
+        tools = self.tools_of_setup("http://cloudlysis-r1:8080")
+        self.ship_without_one_machine({**containers_of(self.deploy / "stack.yaml"), "tools": tools}, "cloudlysis")
+
+    def test_the_kubernetes_manifests_ship_orders_without_one_machine(self):
+        tools = self.tools_of_setup("http://pod-shop-all-r1:8080")
+        cluster = {name: server for name, server in containers_of(self.deploy / "stack.yaml").items() if name.startswith("nats")}
+        pods = pods_of((DEPLOY / "kubernetes/shop.yaml").read_text(), self.deploy / "secrets/node")
+        self.ship_without_one_machine({**cluster, **pods, "tools": tools}, "pod-shop-all")
+
+    def test_the_separate_nodes_of_the_chart_ship_an_order(self):
         compose = self.separate_nodes("nats-1:4222,nats-2:4222,nats-3:4222")
         files = {f"/etc/nats/{name}": self.deploy / "nats" / name for name in ["cluster.conf", "users.conf"]}
         files |= {f"/etc/nats/{name}": self.deploy / "secrets" / name for name in ["nats-passwords.conf", "nats-route.conf"]}
@@ -153,7 +162,10 @@ class Stacks(unittest.TestCase):
         cluster = {
             name: Container(name, "nats", arguments, {"SERVER_NAME": name}, files) for name in ["nats-1", "nats-2", "nats-3"]
         }
-        pods = pods_of((DEPLOY / "kubernetes/shop.yaml").read_text(), self.deploy / "secrets")
+        values = ["--values", DEPLOY / "kubernetes/shop-values.yaml"]
+        separate = "--set=all.replicas=0,runner.journal=stream,runner.replicas=2,runner.partitions=2"
+        manifests = run("helm", "template", "shop", DEPLOY / "kubernetes/chart", *values, separate)
+        pods = pods_of(manifests, self.deploy / "secrets", self.deploy / "secrets/grants")
         compose["tools"].environment["CLOUDLYSIS_NODE"] = "http://shop:8080"
         with self.network({**cluster, **pods, "tools": compose["tools"]}) as network:
             tools = self.start(network)

@@ -1,7 +1,7 @@
 # The image of the application. A digest is used before the tag.
 image: { repository: cloudlysis-shop, tag: "0.3.0", digest: "", pullSecrets: [] }
 
-# The Secret with the files of deploy/make-secrets.
+# The Secret with the folder `node` of `cloudlysis setup`. For separate nodes: with the files of deploy/make-secrets.
 secret: cloudlysis
 # Optional: a Secret with the secrets of effects.
 effectSecrets: ""
@@ -11,12 +11,23 @@ webhookSecrets: ""
 # The variables of app.yaml.
 vars: {}
 
-# Partitions with placed tenants. Each has `runner.replicas` runners, and `projection.replicas` projection nodes.
+# The processes of `serve all`. With no replicas, the chart installs the separate nodes below instead.
+all:
+  replicas: 0
+  partitions: 1
+  journalGib: 4
+  storage: 20Gi
+  # It needs its own token if the cluster is an issuer: see docs/operations/access.md.
+  mountServiceAccountToken: false
+  settings: {}
+  resources: { requests: { cpu: "1", memory: 512Mi }, limits: { memory: 4Gi } }
+
+# For separate nodes: partitions with placed tenants. Each has `runner.replicas` runners, and `projection.replicas` projection nodes.
 partitions: 1
 # With several partitions: `bucket`, or a list such as `acme=0,globex=1`. Set it in a file, because `--set` splits at commas.
 placement: all
 
-# `bootstrap` creates missing streams. Turn it off after the first installation.
+# For separate nodes, `bootstrap` creates missing streams. Turn it off after the first installation.
 streams: { bootstrap: true, replicas: 3, eventsGib: 16, workflowGib: 4 }
 
 # Use a class of local or block storage, not a network file system.

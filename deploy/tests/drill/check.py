@@ -27,9 +27,12 @@ def open_instances(cluster):
 
 
 def decide(cluster, parked, faults, may_retry=False):
-    """Settles parked at-most-once effects, as the manual tells an operator. Other work may wait only after a restore."""
+    """Settles parked at-most-once effects, as the manual tells an operator. Other effects may wait only after a restore."""
     for tenant in TENANTS:
         for each in cluster.lines("saga", "ls", "--cause", "recovery", "--tenant", tenant) if may_retry else []:
+            # The backup is exact (INV-CUT-1). Only the lost occurrences of a schedule are listed.
+            if each["saga"] != "watch":
+                faults["held command"].append(f"{tenant} {each['saga']} {each['correlation']}")
             cluster.cli("saga", "resume", each["saga"], each["correlation"], "--tenant", tenant)
         for each in cluster.lines("effect", "ls", "--stage", "parked", "--tenant", tenant):
             if each["effect"] in ("notice", "beat"):

@@ -21,7 +21,8 @@ spec:
 {{- define "cloudlysis.pod" -}}
 {{- $values := .root.Values }}
 {{- $own := get $values .kind }}
-{{- $mountedSecrets := get (dict "runner" $values.effectSecrets "gateway" $values.webhookSecrets) .kind -}}
+{{- $mountedSecrets := get (dict "all" $values.effectSecrets "runner" $values.effectSecrets "gateway" $values.webhookSecrets) .kind }}
+{{- $config := eq .kind "all" | ternary "cloudlysis.toml" (printf "%s.toml" .kind) -}}
 metadata:
   labels: {{- include "cloudlysis.labels" . | nindent 4 }}
 spec:
@@ -57,7 +58,7 @@ spec:
       args:
         - serve
         - {{ .kind }}
-        - --config=/etc/cloudlysis/{{ .kind }}.toml
+        - --config=/etc/cloudlysis/{{ $config }}
         - --admin-token-file=/etc/cloudlysis/admin-token
         {{- if ne .kind "gateway" }}
         - --set=drain_deadline_ms=15000
@@ -92,7 +93,7 @@ spec:
       secret:
         secretName: {{ $values.secret }}
         items:
-          {{- range concat (list (printf "%s.toml" .kind) "admin-token") (.files | default list) }}
+          {{- range concat (list $config "admin-token") (.files | default list) }}
           - { key: {{ . }}, path: {{ . }} }
           {{- end }}
     {{- if eq .kind "aggregate" }}

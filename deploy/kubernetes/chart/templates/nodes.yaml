@@ -1,4 +1,18 @@
 {{- $release := .Release.Name }}
+{{- $forClients := dict }}
+{{- if .Values.all.replicas }}
+{{- if .Values.webhookSecrets }}
+{{- fail "webhookSecrets: with `all`, put the keys of webhooks into the Secret of `effectSecrets`" }}
+{{- end }}
+{{- $args := list "--secrets-dir=/run/secrets" (printf "--partitions=%d" (int .Values.all.partitions)) (printf "--journal-gib=%d" (int .Values.all.journalGib)) }}
+{{- with .Values.streams }}
+{{- $args = concat $args (list (printf "--replicas=%d" (int .replicas)) (printf "--events-gib=%d" (int .eventsGib)) (printf "--workflow-gib=%d" (int .workflowGib))) }}
+{{- end }}
+{{- $fullName := include "cloudlysis.statefulSetName" (dict "root" $ "name" "all") }}
+{{- $forClients = dict "root" $ "kind" "all" "name" "all" "fullName" $fullName "hasData" true "replicas" .Values.all.replicas "args" $args "files" (list "grants.yaml") }}
+---
+{{ include "cloudlysis.owner" $forClients }}
+{{- else }}
 {{- if and (gt (int .Values.partitions) 1) (eq .Values.placement "all") }}
 {{- fail "placement: with several partitions, use `bucket` or a list such as `acme=0,globex=1`" }}
 {{- end }}
@@ -49,9 +63,10 @@
 {{ include "cloudlysis.deployment" (dict "root" $ "kind" "aggregate" "name" "aggregate" "args" $args) }}
 
 {{- $args := list "--access=/etc/cloudlysis/grants.yaml" (printf "--aggregate=http://%s-aggregate:8080" $release) (printf "--projection=%s" (join "," $projections)) (printf "--runner=%s" (join "," $runners)) }}
-{{- $gateway := dict "root" $ "kind" "gateway" "name" "gateway" "service" "gateways" "args" $args "files" (list "grants.yaml") }}
+{{- $forClients = dict "root" $ "kind" "gateway" "name" "gateway" "service" "gateways" "args" $args "files" (list "grants.yaml") }}
 ---
-{{ include "cloudlysis.deployment" $gateway }}
+{{ include "cloudlysis.deployment" $forClients }}
+{{- end }}
 ---
 # For clients and an Ingress.
 apiVersion: v1
@@ -59,7 +74,7 @@ kind: Service
 metadata:
   name: {{ $release }}
 spec:
-  selector: {{- include "cloudlysis.labels" $gateway | nindent 4 }}
+  selector: {{- include "cloudlysis.labels" $forClients | nindent 4 }}
   ports: [{ name: http, port: 8080 }]
 
 {{- if .Values.podMonitor }}

@@ -365,7 +365,7 @@ fn clocks(facts: &Facts, out: &mut Findings) {
 
 fn nodes(facts: &Facts, out: &mut Findings) {
     for (address, reason) in &facts.silent {
-        let advice = "Start or restart the node, or run this command where its address can be reached.";
+        let advice = "If it runs, its /ready says what it waits for. Otherwise start it, or run this command where it can be reached.";
         out.add(Error, format!("node at {address}"), format!("it does not respond: {reason}"), advice);
     }
 

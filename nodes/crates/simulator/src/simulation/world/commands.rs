@@ -11,9 +11,10 @@ use cloudlysis_core::Token;
 use cloudlysis_core::aggregate::{Input, Reply, RequestId};
 use cloudlysis_core::program::contract::Refusal;
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
+use cloudlysis_core::saga::{Instance, Status, queries};
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::{self, Command, EventMessage, Read};
-use cloudlysis_core::wire::id::CommandId;
+use cloudlysis_core::wire::id::{CommandId, EntityId, Name, TenantId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -158,23 +159,31 @@ impl World<'_> {
         }
     }
 
-    /// An event needs the broker. A signal is checked against its instance, so the runner must be up to date.
-    pub(super) fn can_send(&self, kind: MessageKind) -> bool {
+    /// A signal is checked against its instance, so the runner must be up to date. While the runner is away, the broker is enough.
+    ///
+    /// A node also stores a signal then whose instance does not exist yet, and it may become a dead letter. Here its sender waits.
+    pub(super) fn can_signal(&self, (tenant, saga, id): (&TenantId, &Name, &EntityId)) -> bool {
         let runner = &self.cluster.runner;
-        match kind {
-            MessageKind::Command => true,
-            MessageKind::Event => self.cluster.broker.is_up(),
-            MessageKind::Signal => {
-                self.cluster.is_healthy(NodeId::Runner) && runner.machine().not_ready().is_empty()
-            }
+        if runner.is_up() {
+            return self.cluster.is_healthy(NodeId::Runner) && runner.machine().not_ready().is_empty();
         }
+
+        let instance = queries::show(&runner.store.committed(), tenant, saga, id);
+        let is_running =
+            |instance: Option<Instance>| instance.is_some_and(|instance| instance.status == Status::Running);
+        self.cluster.broker.is_up() && instance.is_ok_and(is_running)
     }
 
     /// Sends the request at this position. If that is not possible yet, tries again after `pause_ms`, which grows by half.
     fn send_request(&mut self, at: usize, pause_ms: u64) -> CheckResult {
         let Request { tenant, message: Message { of, id, payload, caller }, .. } =
             self.scenario.requests[at].clone();
-        if !self.can_send(of.kind) {
+        let can_send = match of.kind {
+            MessageKind::Command => true,
+            MessageKind::Event => self.cluster.broker.is_up(),
+            MessageKind::Signal => self.can_signal((&tenant, &of.owner, &id)),
+        };
+        if !can_send {
             self.after(pause_ms, Event::Command(CommandEvent::Due(at, pause_ms + pause_ms / 2)));
             return Ok(());
         }

@@ -13,7 +13,7 @@
 use super::commands::Caller;
 use super::{CheckResult, Event, WorkKey, World};
 use crate::cluster::webhook;
-use crate::simulation::scenario::{MessageKind as RequestKind, RequestFault};
+use crate::simulation::scenario::RequestFault;
 use crate::simulation::story::{Violation, duration_text, payload_text};
 use cloudlysis_core::manifest::{MessageKind, WebhookMessage};
 use cloudlysis_core::program::contract::after_ms;
@@ -130,7 +130,7 @@ impl World<'_> {
     pub(super) fn on_webhook(&mut self, delivery: Delivery) -> CheckResult {
         let Delivery { webhook, message, .. } = &delivery;
         let WebhookMessage { tenant, kind, receiver, id, name, payload, message_id } = message;
-        if *kind == MessageKind::Signal && !self.can_send(RequestKind::Signal) {
+        if *kind == MessageKind::Signal && !self.can_signal((tenant, receiver, id)) {
             self.repeat_delivery(delivery);
             return Ok(());
         }
