@@ -25,7 +25,7 @@ last=1
 until is_updated; do
     last=$((last + 1))
     place o-$last
-    sleep 15
+    sleep 40
 done
 docker service inspect --format '{{.UpdateStatus.State}}' cloudlysis_cloudlysis | grep completed
 for order in $(seq $last); do eventually is_shipped "o-$order"; done
@@ -41,7 +41,7 @@ step a restore on new volumes
 docker service scale --detach cloudlysis_cloudlysis=0 cloudlysis_nats-1=0 cloudlysis_nats-2=0 cloudlysis_nats-3=0
 eventually docker volume rm --force cloudlysis_nats-1 cloudlysis_nats-2 cloudlysis_nats-3
 docker service scale cloudlysis_nats-1=1 cloudlysis_nats-2=1 cloudlysis_nats-3=1 --detach
-eventually tools restore --from /backup/1 --data /data
+eventually tools restore --from /backup/1 --data /data --broker "$(sed -n 's/^CLOUDLYSIS_BROKER=//p' secrets/operator.env)"
 
 # The one task that gets the restored store.
 docker service update --detach --replicas 1 --mount-add source=restored,target=/data cloudlysis_cloudlysis

@@ -308,32 +308,14 @@ pub fn aggregate_and_commands(common: &Common, store: HeedStore) -> Result<(Node
     task::spawn(erasure::follow(aggregates.clone(), sender.downgrade()));
 
     let erasures = Erasures::of(&store, &common.erased);
-    let erased = erasures.erased();
-    let seed = seed(&store);
-    let settings = common.settings.clone();
-
     let signals = UncheckedSignals {
         app: app.clone(),
         broker: common.broker.clone(),
         erased: erasures.erased(),
-        tenancy: settings.tenancy(),
+        tenancy: common.settings.tenancy(),
     };
 
-    // Called at every recovery, so that the machine gets the current manifests.
-    let config = move || {
-        let definitions = app.borrow().aggregates.clone();
-
-        // Creates the counters with the value zero. Otherwise an alert would miss the first error.
-        definitions.keys().for_each(|kind| telemetry::count_unreadable_commands(kind.as_str(), 0));
-        aggregate::Config {
-            definitions,
-            erased: erased.borrow().clone(),
-            limits: settings.aggregate_limits(),
-            gas_max,
-            seed,
-            faults: InjectedFaults::NONE,
-        }
-    };
+    let config = aggregate_config(common, &store, app, erasures.erased());
 
     let parts = Parts {
         name: "aggregate",
@@ -356,6 +338,32 @@ pub fn aggregate_and_commands(common: &Common, store: HeedStore) -> Result<(Node
     let peer = Some(Peer { kind: "aggregate", current, partition: partition.reloads.clone() });
     let node = assemble(&common.settings, partition, services, admin, info);
     Ok((Node { peer, ..node }, commands))
+}
+
+/// Returns the function that creates the configuration of the machine at every recovery, with the current manifests.
+fn aggregate_config(
+    common: &Common,
+    store: &HeedStore,
+    app: watch::Receiver<Arc<App>>,
+    erased: watch::Receiver<Erased>,
+) -> impl Fn() -> aggregate::Config + Send + use<> {
+    let seed = seed(store);
+    let settings = common.settings.clone();
+
+    move || {
+        let definitions = app.borrow().aggregates.clone();
+
+        // Creates the counters with the value zero. Otherwise an alert would miss the first error.
+        definitions.keys().for_each(|kind| telemetry::count_unreadable_commands(kind.as_str(), 0));
+        aggregate::Config {
+            definitions,
+            erased: erased.borrow().clone(),
+            limits: settings.aggregate_limits(),
+            gas_max: settings.number(Key::GasMax),
+            seed,
+            faults: InjectedFaults::NONE,
+        }
+    }
 }
 
 pub fn projection(common: &Common, store: HeedStore) -> Result<Node, ServeError> {

@@ -51,6 +51,8 @@ pub enum BackupError {
     Node { node: String, source: RequestError },
     #[error("--node {node}: {detail}")]
     Unsuitable { node: String, detail: String },
+    #[error("--node {node}: another address names a store `{store}` too")]
+    Twice { node: String, store: String, can_move: bool },
     #[error(
         "--node does not name the runners that own the consumers {0}; add their addresses, or use --partial to make a backup \
          without them"
@@ -89,6 +91,7 @@ pub enum BackupError {
 impl BackupError {
     fn is_handover(&self) -> bool {
         matches!(self, Self::Node { source: RequestError::Refused { code, .. }, .. } if code == "not_owner")
+            || matches!(self, Self::Twice { can_move: true, .. })
     }
 
     pub(super) const fn exit_code(&self) -> u8 {
@@ -100,6 +103,7 @@ impl BackupError {
             Self::File { .. } | Self::Stream { .. } | Self::Store { .. } => exit::FAILED,
             Self::Damaged { .. }
             | Self::Unsuitable { .. }
+            | Self::Twice { .. }
             | Self::RunnersMissing(_)
             | Self::NoRunner
             | Self::Gap(_) => exit::INVALID,
@@ -261,13 +265,13 @@ async fn application_of_streams(broker: &JetStreamClient) -> Result<String, Back
     Ok(events.config["metadata"][APPLICATION_METADATA].as_str().unwrap_or_default().to_owned())
 }
 
-/// The stores of the named nodes and of their peers. Beside the owner of a journal in a stream, a node may be silent: it is probably a lost standby.
+/// The stores of the named nodes and of their peers, by their names. Beside the owner of a journal in a stream, a node may be silent: it is probably a lost standby.
 async fn inspect_nodes(arguments: &BackupArguments, application: &str) -> Result<Vec<Source>, BackupError> {
-    let mut sources: Vec<Source> = Vec::new();
+    let mut of_processes = BTreeMap::new();
+    let mut sources = Vec::new();
     let mut silent = Vec::new();
     let mut nodes = VecDeque::from(arguments.nodes.nodes.clone());
     let mut addresses = BTreeSet::from_iter(nodes.iter().map(|node| node.as_str().to_owned()));
-    let mut processes = BTreeSet::new();
 
     while let Some(node) = nodes.pop_front() {
         let mut found: BTreeMap<String, Source> = BTreeMap::new();
@@ -281,31 +285,28 @@ async fn inspect_nodes(arguments: &BackupArguments, application: &str) -> Result
                 info => info?,
             };
 
-            // The peers name each other, perhaps by other addresses than the user.
-            let process = info.host.as_ref().map(|host| host.process.clone());
-            if info.has_all_roles() && !processes.insert(process) {
-                continue;
+            let unknown = info.peers.iter().filter(|peer| addresses.insert((*peer).clone()));
+            nodes.extend(unknown.map(|peer| peer.as_str().into()));
+
+            let stores = sources_of(&at, &info, application)?;
+            match info.host.as_ref().filter(|_| info.has_all_roles()) {
+                // The address by which the peers know a process comes last. That of the user may be a load balancer.
+                Some(host) => drop(of_processes.insert(host.process.clone(), stores)),
+                // Aggregate nodes behind one host name have equal stores, and one is enough.
+                None => found.extend(stores.into_iter().map(|source| (source.folder.clone(), source))),
             }
-            nodes.extend(
-                info.peers
-                    .iter()
-                    .filter(|peer| addresses.insert((*peer).clone()))
-                    .map(|peer| peer.as_str().into()),
-            );
-
-            // Aggregate nodes behind one host name have equal stores, and one is enough.
-            found.extend(
-                sources_of(&at, &info, application)?
-                    .into_iter()
-                    .map(|source| (source.folder.clone(), source)),
-            );
-        }
-
-        if let Some(twice) = sources.iter().find(|source| found.contains_key(&source.folder)) {
-            let detail = format!("another address names a store `{}` too", twice.folder);
-            return Err(BackupError::Unsuitable { node: node.to_string(), detail });
         }
         sources.extend(found.into_values());
+    }
+    sources.extend(of_processes.into_values().flatten());
+
+    sources.sort_by(|one, other| one.folder.cmp(&other.folder));
+    if let Some([_, twice]) = sources.windows(2).find(|pair| pair[0].folder == pair[1].folder) {
+        return Err(BackupError::Twice {
+            node: twice.node.node.to_string(),
+            store: twice.folder.clone(),
+            can_move: twice.has_journal_in_stream,
+        });
     }
 
     for error in silent {

@@ -36,8 +36,7 @@ pub(super) async fn save(
     folder: &Folder,
 ) -> Result<Moment, BackupError> {
     let id = random_hex();
-    let held = join_all(runners.iter().map(|runner| hold(runner, &id))).await;
-    let downloads = match Result::<Vec<_>, _>::from_iter(held) {
+    let downloads = match hold_all(runners, &id).await {
         Ok(downloads) => downloads,
         Err(error) => {
             release(runners, &id).await;
@@ -83,6 +82,15 @@ pub(super) async fn save_stream(
     folder: &Folder,
 ) -> Result<SavedStream, BackupError> {
     finish_stream(write_stream(broker, name, folder, || {}).await?)
+}
+
+/// Holds one runner after the other. So of two backups that begin together, one gets all.
+async fn hold_all<'s>(runners: &'s [Source], id: &str) -> Result<Vec<Download<'s>>, BackupError> {
+    let mut downloads = Vec::new();
+    for runner in runners {
+        downloads.push(hold(runner, id).await?);
+    }
+    Ok(downloads)
 }
 
 /// Returns when the runner has its snapshot.

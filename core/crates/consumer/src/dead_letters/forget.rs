@@ -76,6 +76,20 @@ impl DeadLetters {
         self.remove_first_messages(now, vec![(key.clone(), row, messages)], cx)
     }
 
+    /// Removes the first message of a key, which its owner has applied without an operator.
+    ///
+    /// # Errors
+    /// When a row cannot be read.
+    pub fn remove_applied<I, O>(
+        &mut self,
+        now: Now,
+        key: &DeadLetterKey,
+        cx: &mut Cx<'_, I, O>,
+    ) -> Result<(), Halt> {
+        let Some(row) = Self::key_row(cx.txn(), key)? else { return Ok(()) };
+        self.remove_first_messages(now, vec![(key.clone(), row, 1)], cx)
+    }
+
     /// Removes the given number of messages from each key.
     fn remove_first_messages<I, O>(
         &mut self,

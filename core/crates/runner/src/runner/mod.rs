@@ -161,6 +161,8 @@ pub enum Input {
         /// How many may be applied in this turn.
         remaining: u32,
     },
+    /// An instance has started, and has signals among the dead letters.
+    EarlySignalsDue(Box<blocked::unchecked::EarlySignals>),
     /// A step could not be compensated.
     CompensationFailed {
         undoing: Box<CompensationStep>,
@@ -524,6 +526,7 @@ impl Runner {
 
             // Sagas and schedules.
             Input::SagaReceived(incoming) => self.on_received(now, &incoming, cx),
+            Input::EarlySignalsDue(early) => self.on_early_signals_due(now, *early, cx),
             Input::DeferOrReceive(incoming) => self.defer_or_receive(now, &incoming, cx),
             Input::InboxDue(row) => self.on_inbox_due(now, &row, cx),
             Input::RecoveryDue { remaining } => self.on_recovery_due(now, remaining, cx),

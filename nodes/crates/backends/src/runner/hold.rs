@@ -24,8 +24,16 @@ struct Held {
 pub struct OutboxHold(watch::Sender<Option<Held>>);
 
 impl OutboxHold {
-    pub(crate) fn begin(&self, id: String) {
-        self.0.send_replace(Some(Held { id, until: Instant::now() + HOLD_MAX }));
+    /// Returns `false` if another backup has a hold.
+    pub(crate) fn begin(&self, id: String) -> bool {
+        let now = Instant::now();
+        self.0.send_if_modified(|held| {
+            let is_free = held.as_ref().is_none_or(|other| other.until <= now);
+            if is_free {
+                *held = Some(Held { id, until: now + HOLD_MAX });
+            }
+            is_free
+        })
     }
 
     /// Returns whether the hold with this id has lasted until now.
@@ -57,7 +65,7 @@ mod tests {
     async fn only_what_leaves_during_a_hold_waits_and_only_its_own_backup_ends_it() {
         let hold = OutboxHold::default();
         let earlier = hold.wait();
-        hold.begin("a".to_owned());
+        assert!(hold.begin("a".to_owned()) && !hold.begin("b".to_owned()));
         let mut later = Box::pin(hold.wait());
         assert!(earlier.now_or_never().is_some());
 

@@ -6,7 +6,7 @@ mod by_hand;
 pub(crate) mod discard;
 pub(crate) mod given_up;
 mod redrive;
-mod unchecked;
+pub(super) mod unchecked;
 
 use super::{Input, Output, Runner, Source};
 use crate::runner::Cx;

@@ -141,6 +141,10 @@ impl Runner {
         is_decided: bool,
         cx: &mut Cx<'_>,
     ) -> Result<ReleaseResult> {
+        if let Some(cause) = super::unchecked::still_missing(message, cx.txn())? {
+            return Ok(ReleaseResult::Failed { cause, definition: None });
+        }
+
         let (applied, definition) = match (key.subject(), Source::of_stream(&message.stream)) {
             (Some(Subject::Events { saga, .. }), _) => (
                 deliver_stored_to_saga(&self.sagas, &saga, message, cx),

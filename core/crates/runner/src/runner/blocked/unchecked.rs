@@ -1,22 +1,86 @@
 //! Signals that were stored while no runner was up, and that find no instance.
 //!
-//! Their senders got no refusal, and will not send them again. So they become dead letters. Each has the key of its own subject,
-//! because the key of the instance would hold back the event that starts it.
+//! Their senders got no refusal, and will not send them again. So they become dead letters, and are replayed when their instance
+//! starts. They do not have the key of that instance, because it would hold back the event that starts it.
 //!
 //! - INV-SIGNAL-1: a signal whose sender was not told that its instance is missing reaches the instance, or is a dead letter.
+//!
+//! Limits: a start replays [`REPLAYED_MAX`] of them. They fill at most half of the space for dead letters, so that clients cannot
+//! stop the partition; further ones are ignored.
 
 use crate::runner::registry::faults;
-use crate::runner::{Cx, Runner, Source};
-use crate::saga::{self, InstanceEvent};
-use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, NewDeadLetter};
+use crate::runner::{Cx, Input, Runner, Source};
+use crate::saga::{self, InstanceEvent, InstanceKey, cause_of};
+use cloudlysis_consumer::dead_letters::release::ReleasedMessage;
+use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, DeadLetters, NewDeadLetter};
 use cloudlysis_machine::wire::envelope::{Occurrence, WorkflowEvent};
 use cloudlysis_machine::wire::headers::SIGNAL_UNCHECKED;
-use cloudlysis_machine::wire::id::CommandId;
+use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_machine::wire::stream::ConsumerName;
+use cloudlysis_machine::wire::subject::Route;
 use cloudlysis_machine::{Now, ReadTxn, Result};
 use cloudlysis_manifest::manifest::Trigger;
 
+const REPLAYED_MAX: u32 = 16;
+
+/// The signals for an instance that has just started.
+#[derive(Clone, PartialEq, Debug)]
+pub struct EarlySignals {
+    tenant: TenantId,
+    saga: Name,
+    correlation: EntityId,
+    remaining: u32,
+}
+
 impl Runner {
+    /// The key for all such signals of one instance. No signal has its subject.
+    fn key_of_unchecked(&self, (tenant, saga, correlation): InstanceKey<'_>) -> Option<DeadLetterKey> {
+        let id = CommandId::derive(&["unchecked", correlation.as_str()]);
+        let subject = Route::WorkflowEvent { tenant: tenant.clone(), saga: saga.clone(), id }.subject();
+        let consumer = ConsumerName::new(Source::Results.role(), None, self.config.partition);
+        DeadLetterKey::source(consumer.as_str(), &subject.to_string())
+    }
+
+    /// After a message that may have started an instance.
+    pub(crate) fn request_early_signals(&self, start: &InstanceEvent, cx: &mut Cx<'_>) -> Result<()> {
+        let InstanceEvent { tenant, saga, correlation, starts, .. } = start;
+        let may_have_some = *starts && self.dead_letters.keys() > 0;
+        if may_have_some
+            && self.is_blocked(self.key_of_unchecked((tenant, saga, correlation)).as_ref(), cx.txn())?
+        {
+            let InstanceEvent { tenant, saga, correlation, .. } = start.clone();
+            cx.then(Input::EarlySignalsDue(Box::new(EarlySignals {
+                tenant,
+                saga,
+                correlation,
+                remaining: REPLAYED_MAX,
+            })));
+        }
+        Ok(())
+    }
+
+    /// Replays the first of them, and continues with the next one.
+    pub(crate) fn on_early_signals_due(
+        &mut self,
+        now: Now,
+        early: EarlySignals,
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
+        let EarlySignals { tenant, saga, correlation, remaining } = &early;
+        let Some(key) = self.key_of_unchecked((tenant, saga, correlation)) else { return Ok(()) };
+        let Some(first) = DeadLetters::first(cx.txn(), &key)? else { return Ok(()) };
+        if *remaining == 0 || saga::queries::row(cx.txn(), tenant, saga, correlation)?.is_none() {
+            return Ok(());
+        }
+
+        // An operator may have edited it, so that it cannot be read.
+        if cause_of(self.on_message(now, Source::Results, &first.as_new(None), cx))?.is_none() {
+            self.dead_letters.remove_applied(now, &key, cx)?;
+            cx.then(Input::EarlySignalsDue(Box::new(EarlySignals { remaining: remaining - 1, ..early })));
+        }
+        Ok(())
+    }
+
     /// Whether this is such a signal. A recovery reads signals again, whose instances may be removed or not rebuilt yet.
     pub(crate) fn lacks_instance(&self, signal: &InstanceEvent, txn: &dyn ReadTxn) -> Result<bool> {
         // Injected fault: the signal is ignored, like one that was checked.
@@ -26,8 +90,9 @@ impl Runner {
 
         let before = self.streams.previous_owner(Source::Results);
         let is_read_again = before.is_some_and(|before| signal.unchecked_seq <= Some(before.seen));
+        let has_space = self.dead_letters.message_count() < self.config.dead_letters_max / 2;
         let InstanceEvent { tenant, saga, correlation, .. } = signal;
-        Ok(!is_read_again && saga::queries::row(txn, tenant, saga, correlation)?.is_none())
+        Ok(!is_read_again && has_space && saga::queries::row(txn, tenant, saga, correlation)?.is_none())
     }
 
     pub(crate) fn dead_letter_unchecked(
@@ -40,8 +105,9 @@ impl Runner {
             return Ok(());
         };
         let subject = event.route().subject().to_string();
-        let consumer = ConsumerName::new(Source::Results.role(), None, self.config.partition);
-        let Some(key) = DeadLetterKey::source(consumer.as_str(), &subject) else { return Ok(()) };
+        let Some(key) = self.key_of_unchecked((&event.tenant, &event.saga, &event.correlation)) else {
+            return Ok(());
+        };
 
         let mut headers = event.context.headers(&event.tenant);
         headers.append(SIGNAL_UNCHECKED, "true");
@@ -56,13 +122,26 @@ impl Runner {
             definition: None,
         };
 
-        let detail = format!(
-            "saga `{}` has no instance \"{}\": replay the signal when it exists",
-            event.saga, event.correlation
-        );
-        let cause = Cause { kind: "instance_not_found".to_owned(), detail };
-        self.add_dead_letters(now, &key, &[message], Some((stream, stream_seq)), Some(cause), cx)
+        let is_first = !self.is_blocked(Some(&key), cx.txn())?;
+        let cause = is_first.then(|| not_found(&event));
+        self.add_dead_letters(now, &key, &[message], Some((stream, stream_seq)), cause, cx)
     }
+}
+
+fn not_found(WorkflowEvent { saga, correlation, .. }: &WorkflowEvent) -> Cause {
+    let detail =
+        format!("saga `{saga}` has no instance \"{correlation}\": the signal is replayed if that starts");
+    Cause { kind: "instance_not_found".to_owned(), detail }
+}
+
+/// Why the replay of a dead letter fails, if it is such a signal and its instance is still missing.
+pub(super) fn still_missing(message: &ReleasedMessage, txn: &dyn ReadTxn) -> Result<Option<Cause>> {
+    let ReleasedMessage { subject, headers, payload, .. } = message;
+    let decoded = headers.get(SIGNAL_UNCHECKED).map(|_| WorkflowEvent::decode(subject, headers, payload, ""));
+    let Some(Ok(event)) = decoded else { return Ok(None) };
+
+    let instance = saga::queries::row(txn, &event.tenant, &event.saga, &event.correlation)?;
+    Ok(instance.is_none().then(|| not_found(&event)))
 }
 
 /// The message from which a signal came.

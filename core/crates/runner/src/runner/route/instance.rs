@@ -52,6 +52,9 @@ impl Runner {
             ReactionOutcome::Applied(requests) => {
                 self.on_requested(now, requests, cx);
                 self.after_reaction(incoming, cx);
+                if let Incoming::Happened(start) = incoming {
+                    self.request_early_signals(start, cx)?;
+                }
                 Ok(())
             }
             ReactionOutcome::Held => Ok(()),

@@ -33,8 +33,6 @@ mod services;
 mod signals;
 mod sources;
 
-pub(crate) use mutations::MUTATION_TESTS;
-
 use super::operate::{self, Operation, OperationResult};
 use super::{Config, Input, KeyBlocked, Mode, Output, Runner, Source};
 use crate::saga::{self, Dispatch, Instance, Status, Verb, keys};

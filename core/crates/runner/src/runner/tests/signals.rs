@@ -1,11 +1,12 @@
 //! The signals in the stream that a runner reads: their ids, and those that were stored without a runner.
 
-use super::rebuilt::{config_with, status};
-use super::{Source, Status, World};
+use super::rebuilt::config_with;
+use super::{Source, World};
 use cloudlysis_machine::testkit::injected_faults;
 use cloudlysis_machine::wire::envelope::WorkflowEvent;
 use cloudlysis_machine::wire::headers::{Headers, SIGNAL_UNCHECKED};
 use cloudlysis_machine::wire::id::{CommandId, EntityId};
+use serde_json::json;
 
 #[test]
 pub(super) fn the_id_of_a_signal_belongs_to_one_instance() {
@@ -21,25 +22,28 @@ pub(super) fn the_id_of_a_signal_belongs_to_one_instance() {
 #[test]
 pub(super) fn an_unchecked_signal_is_a_dead_letter_until_its_instance_exists() {
     let programs = "
-  order.order_placed: { set: { n: 1 } }
-  signal.stop: { set: { n: = event.payload.n }, complete: true }
+  order.order_placed: { set: { seen: [] } }
+  signal.note: { set: { seen: '= state.seen + [event.payload.n]' } }
 ";
     let mut world = World::new(config_with(programs));
     let mut headers = Headers::default();
     headers.append(SIGNAL_UNCHECKED, "true");
-    let signal = r#"{"saga_correlation": "o-1", "kind": "signal", "signal": "stop", "payload": {"n": 2}}"#;
-    world.stream(Source::Results).store("tenant.acme.workflow_event.timed.s-1", headers, signal);
+    for (n, order) in [(1, "o-1"), (2, "o-2"), (3, "o-1")] {
+        let signal =
+            json!({ "saga_correlation": order, "kind": "signal", "signal": "note", "payload": { "n": n } });
+        let subject = format!("tenant.acme.workflow_event.timed.s-{n}");
+        world.stream(Source::Results).store(&subject, headers.clone(), signal.to_string());
+    }
     world.live(500);
-    assert_eq!(world.blocked_keys().len(), 1, "INV-SIGNAL-1");
+    assert_eq!(world.blocked_keys().len(), 2, "INV-SIGNAL-1");
 
+    // A replay by an operator loses none of them.
     world.replay_all();
     world.live(500);
+    world.restart();
     world.store_event("o-1", 1, "order_placed");
     world.live(500);
-    assert_eq!((world.blocked_keys().len(), status(&world)), (1, Status::Running), "it holds nothing back");
 
-    world.replay_all();
-    world.live(500);
-    assert_eq!((world.blocked_keys().len(), status(&world)), (0, Status::Completed));
-    assert_eq!(world.instance("timed", "acme", "o-1").expect("an instance").state["n"], 2);
+    assert_eq!(world.instance("timed", "acme", "o-1").expect("an instance").state["seen"], json!([1, 3]));
+    assert_eq!(world.blocked_keys().len(), 1);
 }

@@ -75,17 +75,18 @@ fn failed(error: impl ToString) -> AdminError {
 /// Copies the store to a temporary file, and streams that file as the response.
 pub(super) async fn send(mut source: Source, request: Request) -> Result<Response, AdminError> {
     let Query { hold } = request.query()?;
-    let permit = Arc::clone(&source.copies).try_acquire_owned().map_err(|_| {
-        AdminError::new(Kind::Refused, "backup_in_progress", "another backup is copying this store")
-    })?;
+    let in_progress =
+        || AdminError::new(Kind::Refused, "backup_in_progress", "another backup is copying this store");
+    let permit = Arc::clone(&source.copies).try_acquire_owned().map_err(|_| in_progress())?;
     let store_bytes = source.snapshots.used_bytes();
     if !source.has_space(store_bytes) {
         return Err(failed(format!("its disk needs more than {} MiB of free space", store_bytes >> 20)));
     }
 
-    if let Some(id) = hold.clone() {
-        source.hold.begin(id);
+    if hold.clone().is_some_and(|id| !source.hold.begin(id)) {
+        return Err(in_progress());
     }
+
     source.snapshots = source.snapshots.up_to_date().await;
     let (opened, is_open) = oneshot::channel();
     let copying = task::blocking(move || source.copy(permit, || opened.send(()).unwrap_or_default()));
