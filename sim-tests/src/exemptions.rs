@@ -1,4 +1,4 @@
-//! The invariants that have no injected fault in [`MUTANTS`](crate::mutants::MUTANTS). None of them is about a machine.
+//! The invariants that have no injected fault in [`MUTANTS`](crate::mutants::MUTANTS).
 
 use cloudlysis_core::Invariant;
 use cloudlysis_core::registry::invariants;
@@ -42,6 +42,18 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
         reason: "The purge of an erased tenant at the broker is asynchronous code of the adapter, which worlds do not run.",
         file: "core/src/erasure/tests.rs",
         test: "a_purge_explains_its_own_losses_and_no_others",
+    },
+    Exemption {
+        invariant: invariants::CUT_1,
+        reason: "The hold of the outbox is asynchronous code of the adapter, and no world restores its streams.",
+        file: "core/crates/runner/src/runner/tests/restore.rs",
+        test: "after_the_restore_of_an_exact_backup_only_effects_wait_for_an_operator",
+    },
+    Exemption {
+        invariant: invariants::SIGNAL_1,
+        reason: "Worlds have no gateway, and their clients send a signal only to an instance that exists.",
+        file: "core/crates/runner/src/runner/tests/signals.rs",
+        test: "an_unchecked_signal_is_a_dead_letter_until_its_instance_exists",
     },
     Exemption {
         invariant: jetstream_registry::invariants::BRK_1,

@@ -318,12 +318,14 @@ async fn inspect_nodes(arguments: &BackupArguments, application: &str) -> Result
     Ok(sources)
 }
 
-/// Makes a backup. It begins again if a runner hands a partition over before its store is saved.
+/// Makes a backup. It begins again if a partition gets another owner before its store is saved.
 pub(super) async fn run(arguments: BackupArguments) -> Result<(), VerbError> {
     let (broker, _) = tenant::open(&arguments.broker).await?;
     for _ in 1..ATTEMPTS_MAX {
         match attempt(&broker, &arguments).await {
-            Err(VerbError::Backup(error)) if error.is_handover() => {
+            Err(VerbError::Backup(error))
+                if error.is_handover() || may_be_taken_over(&error, &broker).await =>
+            {
                 progress(&format!("{error}; beginning again"))
             }
             result => return result,
@@ -331,6 +333,12 @@ pub(super) async fn run(arguments: BackupArguments) -> Result<(), VerbError> {
         tokio::time::sleep(HANDOVER_WITHIN).await;
     }
     attempt(&broker, &arguments).await
+}
+
+/// Whether a node is silent whose partitions another one can take over.
+async fn may_be_taken_over(error: &BackupError, broker: &JetStreamClient) -> bool {
+    matches!(error, BackupError::Node { source: RequestError::NoResponse { .. }, .. })
+        && count_partitions(broker).await.is_ok_and(|count| count > 0)
 }
 
 async fn attempt(broker: &JetStreamClient, arguments: &BackupArguments) -> Result<(), VerbError> {

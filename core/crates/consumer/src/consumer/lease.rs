@@ -12,8 +12,6 @@
 //!
 //! A marker in the stream would need no timeouts. But each timer would then add a message to two streams, and wait while one is full.
 //!
-//! - INV-TIME-3: the watermark of a replicated stream moves only to a moment at which the responding server was its leader.
-//!
 //! Limit: it relies on the election timeout of `nats-server`. While a follower is away, the watermark is up to a heartbeat behind.
 
 use cloudlysis_machine::time::Mono;

@@ -9,7 +9,6 @@ cloudlysis_machine::register! {
         CONSUMER_5 = "INV-CONSUMER-5", "a delivery of an earlier generation changes nothing";
         CONSUMER_6 = "INV-CONSUMER-6", "the stream still contains what was applied, or the partition stops";
         CONSUMER_7 = "INV-CONSUMER-7", "a consumer that finds another store's consumer in its place pulls nothing, and stops";
-        TIME_3 = "INV-TIME-3", "the watermark of a replicated stream moves only to a moment at which the responding server was its leader";
         CONSUMER_8 = "INV-CONSUMER-8", "no message of a tenant is skipped while the partition has the tenant, and none is applied while it does not";
     }
 

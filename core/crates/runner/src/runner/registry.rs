@@ -19,7 +19,6 @@ cloudlysis_machine::register! {
         RUNNER_FORGETS_ERASURE = "RunnerForgetsErasure", "sagas get the events that another producer publishes for an erased aggregate";
         RUNNER_FORGETS_VERSIONS = "RunnerForgetsVersions", "sagas get a message of another producer whose version is taken";
         RESTORE_TRUSTS_BACKUP = "RestoreTrustsBackup", "a restored runner continues as if it had done nothing since the backup";
-        UNCHECKED_SIGNAL_DROPPED = "UncheckedSignalDropped", "a signal that was stored without a runner is ignored if its instance is missing";
         RETENTION_TOO_SOON = "RetentionTooSoon", "finished instances and effects are removed after half of their retention";
         DRAIN_CALLS_ON = "DrainCallsOn", "a stopped runner starts new calls";
         DRAIN_SENDS_ON = "DrainSendsOn", "the outbox still sends after the runner has reported its drain";

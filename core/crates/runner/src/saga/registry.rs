@@ -59,7 +59,6 @@ cloudlysis_machine::register! {
         SAGA_DISPATCH_AHEAD = "SagaDispatchAhead", "an effect is dispatched while a command of its instance is still in the outbox";
         SAGA_STATE_ONLY_CACHED = "SagaStateOnlyCached", "the work of a running instance is committed, but its new state is only cached";
         SAGA_ANY_RESTORE_IS_EXACT = "SagaAnyRestoreIsExact", "a restored runner sends the commands of old input, although its streams are newer than its store";
-        SAGA_LOST_COMMAND_IS_NEW = "SagaLostCommandIsNew", "after the restore of everything, the lost runner cannot have got past a command that the stream lacks";
         SAGA_OLD_OUTCOME_IS_NEW = "SagaOldOutcomeIsNew", "a rebuilt instance reacts to an old outcome at the present time";
         SAGA_LATE_COMES_FIRST = "SagaLateComesFirst", "a late message does not wait for a timer that was delayed";
         SAGA_TRUSTS_OLD_TIMER = "SagaTrustsOldTimer", "a timer of a rebuilt instance comes before old messages, although the stream shows that it had not fired";

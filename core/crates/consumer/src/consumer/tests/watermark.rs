@@ -82,7 +82,7 @@ pub(super) fn a_leader_that_is_cut_off_does_not_move_the_watermark() {
         watermark.map(|at| harness.now.mono.ms_since(at))
     };
 
-    assert_eq!([9_000, 9_510].map(&mut audit_with_silence), [None; 2], "INV-TIME-3");
+    assert_eq!([9_000, 9_510].map(&mut audit_with_silence), [None; 2], "INV-TIME-1");
     assert_eq!(audit_with_silence(1), Some(0));
 }
 

@@ -8,7 +8,6 @@
 //! Limits: a start replays [`REPLAYED_MAX`] of them. They fill at most half of the space for dead letters, so that clients cannot
 //! stop the partition; further ones are ignored.
 
-use crate::runner::registry::faults;
 use crate::runner::{Cx, Input, Runner, Source};
 use crate::saga::{self, InstanceEvent, InstanceKey, cause_of};
 use cloudlysis_consumer::dead_letters::release::ReleasedMessage;
@@ -83,8 +82,7 @@ impl Runner {
 
     /// Whether this is such a signal. A recovery reads signals again, whose instances may be removed or not rebuilt yet.
     pub(crate) fn lacks_instance(&self, signal: &InstanceEvent, txn: &dyn ReadTxn) -> Result<bool> {
-        // Injected fault: the signal is ignored, like one that was checked.
-        if signal.unchecked_seq.is_none() || self.config.faults.has(faults::UNCHECKED_SIGNAL_DROPPED) {
+        if signal.unchecked_seq.is_none() {
             return Ok(false);
         }
 

@@ -34,14 +34,6 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
         SAGA_ANY_RESTORE_IS_EXACT,
         restore::an_exact_store_holds_commands_if_the_streams_are_not_those_of_its_backup,
     ),
-    (
-        SAGA_LOST_COMMAND_IS_NEW,
-        restore::a_call_behind_a_command_that_was_lost_with_the_streams_is_not_repeated,
-    ),
-    (
-        faults::UNCHECKED_SIGNAL_DROPPED,
-        signals::an_unchecked_signal_is_a_dead_letter_until_its_instance_exists,
-    ),
     (SAGA_SIGNAL_ID_SHARED, signals::the_id_of_a_signal_belongs_to_one_instance),
     (SAGA_FIRST_READS_OLD_EVENTS, replay::the_first_saga_of_an_application_ignores_old_events),
     (SAGA_OLD_OUTCOME_IS_NEW, rebuilt::no_effect_behind_a_timer_is_called_again),

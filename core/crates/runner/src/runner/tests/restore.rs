@@ -93,7 +93,7 @@ const REMINDER: &str = "
 ";
 
 #[test]
-pub(super) fn a_call_behind_a_command_that_was_lost_with_the_streams_is_not_repeated() {
+fn a_call_behind_a_command_that_was_lost_with_the_streams_is_not_repeated() {
     let mut world = World::new(config_with(REMINDER));
     world.run();
     world.store_event("o-1", 1, "order_placed");

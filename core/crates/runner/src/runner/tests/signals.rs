@@ -20,7 +20,7 @@ pub(super) fn the_id_of_a_signal_belongs_to_one_instance() {
 }
 
 #[test]
-pub(super) fn an_unchecked_signal_is_a_dead_letter_until_its_instance_exists() {
+fn an_unchecked_signal_is_a_dead_letter_until_its_instance_exists() {
     let programs = "
   order.order_placed: { set: { seen: [] } }
   signal.note: { set: { seen: '= state.seen + [event.payload.n]' } }

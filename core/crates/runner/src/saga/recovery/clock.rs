@@ -104,10 +104,9 @@ impl Past {
         // Injected fault: a read counts as if it had returned the same value as before.
         instance.has_read_again |= ended.follows_read && !self.faults.has(faults::SAGA_TRUSTS_REPEATED_READ);
 
-        // The restored stream lacks the commands that were carried out after an exact backup. Injected fault: they count as new.
-        let is_lost_with_stream = self.is_exact() && !self.faults.has(faults::SAGA_LOST_COMMAND_IS_NEW);
+        // After an exact restore, the stream also lacks the commands of the lost runner.
         let is_not_stored = ended.caused_event().is_some_and(|seq| seq > before.stored);
-        let is_new_command = is_not_stored && !is_lost_with_stream;
+        let is_new_command = is_not_stored && !self.is_exact();
         let is_new =
             is_new_command || instance.works.iter().any(|work| work.id == ended.work_id && work.is_new);
 
