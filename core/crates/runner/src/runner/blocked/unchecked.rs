@@ -86,13 +86,17 @@ impl Runner {
             return Ok(false);
         }
 
-        let before = self.streams.previous_owner(Source::Results);
+        // A store from an exact backup knows which signals it has read.
+        let is_exact = self.streams.previous_owner(Source::Events).is_some_and(|before| before.is_exact);
+        let before = self.streams.previous_owner(Source::Results).filter(|_| !is_exact);
         let is_read_again = before.is_some_and(|before| signal.unchecked_seq <= Some(before.seen));
+
         let has_space = self.dead_letters.message_count() < self.config.dead_letters_max / 2;
         let InstanceEvent { tenant, saga, correlation, .. } = signal;
         Ok(!is_read_again && has_space && saga::queries::row(txn, tenant, saga, correlation)?.is_none())
     }
 
+    /// Adds the signal to the dead letters that wait for its instance.
     pub(crate) fn dead_letter_unchecked(
         &mut self,
         now: Now,

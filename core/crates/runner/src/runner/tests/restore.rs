@@ -44,7 +44,7 @@ const OBSTACLES: [fn(&mut World, bool); 5] = [
 
 impl World {
     /// Everything but the services is lost, and comes back from an exact backup.
-    fn restore_all(&mut self, backup: Self, config: Config) {
+    pub(super) fn restore_all(&mut self, backup: Self, config: Config) {
         let now = self.harness.now.wall;
         self.streams = backup.streams;
         self.command_events = backup.command_events;

@@ -19,20 +19,25 @@ pub(super) fn the_id_of_a_signal_belongs_to_one_instance() {
     assert_ne!(id("o-1", "paid"), id("o-1", "shipped"));
 }
 
-#[test]
-fn an_unchecked_signal_is_a_dead_letter_until_its_instance_exists() {
-    let programs = "
+const NOTES: &str = "
   order.order_placed: { set: { seen: [] } }
   signal.note: { set: { seen: '= state.seen + [event.payload.n]' } }
 ";
-    let mut world = World::new(config_with(programs));
+
+fn store_unchecked(world: &mut World, n: u32, order: &str) {
     let mut headers = Headers::default();
     headers.append(SIGNAL_UNCHECKED, "true");
+    let signal =
+        json!({ "saga_correlation": order, "kind": "signal", "signal": "note", "payload": { "n": n } });
+    let subject = format!("tenant.acme.workflow_event.timed.s-{n}");
+    world.stream(Source::Results).store(&subject, headers, signal.to_string());
+}
+
+#[test]
+fn an_unchecked_signal_is_a_dead_letter_until_its_instance_exists() {
+    let mut world = World::new(config_with(NOTES));
     for (n, order) in [(1, "o-1"), (2, "o-2"), (3, "o-1")] {
-        let signal =
-            json!({ "saga_correlation": order, "kind": "signal", "signal": "note", "payload": { "n": n } });
-        let subject = format!("tenant.acme.workflow_event.timed.s-{n}");
-        world.stream(Source::Results).store(&subject, headers.clone(), signal.to_string());
+        store_unchecked(&mut world, n, order);
     }
     world.live(500);
     assert_eq!(world.blocked_keys().len(), 2, "INV-SIGNAL-1");
@@ -46,4 +51,20 @@ fn an_unchecked_signal_is_a_dead_letter_until_its_instance_exists() {
 
     assert_eq!(world.instance("timed", "acme", "o-1").expect("an instance").state["seen"], json!([1, 3]));
     assert_eq!(world.blocked_keys().len(), 1);
+}
+
+#[test]
+fn an_unread_signal_in_an_exact_backup_reaches_an_instance_that_starts_after_the_restore() {
+    let mut world = World::new(config_with(NOTES));
+    world.store_event("o-0", 1, "order_placed");
+    world.live(500);
+    store_unchecked(&mut world, 1, "o-1");
+
+    world.restore_all(world.clone(), config_with(NOTES));
+    world.live(2_000);
+    world.store_event("o-1", 1, "order_placed");
+    world.live(500);
+
+    let instance = world.instance("timed", "acme", "o-1").expect("an instance");
+    assert_eq!(instance.state["seen"], json!([1]), "INV-SIGNAL-1");
 }
