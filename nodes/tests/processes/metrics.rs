@@ -5,8 +5,8 @@ use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::Command;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Metrics that only schedules, webhooks, jobs, backups, separate nodes and journals in streams have.
-const NOT_IN_THIS_TEST: [&str; 17] = [
+/// Metrics that only schedules, webhooks, jobs, backups, mirrors, separate nodes and journals in streams have.
+const NOT_IN_THIS_TEST: [&str; 18] = [
     "cloudlysis_backup_age_seconds",
     "cloudlysis_backup_interval_seconds",
     "cloudlysis_gateway_webhooks_total",
@@ -16,6 +16,7 @@ const NOT_IN_THIS_TEST: [&str; 17] = [
     "cloudlysis_journal_owner",
     "cloudlysis_journal_standbys",
     "cloudlysis_journal_takeovers_total",
+    "cloudlysis_mirror_differs",
     "cloudlysis_schedule_lag_seconds",
     "cloudlysis_schedule_occurrences_total",
     "cloudlysis_sink_lag_seconds",
