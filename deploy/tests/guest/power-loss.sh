@@ -4,7 +4,7 @@
 . deploy/tests/guest/common.sh
 programs=/share/dist/programs
 accepted=/share/accepted
-mkdir -p /srv/shop && cd /srv/shop
+mkdir -p /srv/shop && cd /srv/shop || exit
 
 [ -d secrets ] || { $programs/cloudlysis setup /share/examples/shop --to secrets && sync; }
 $programs/shop-services --listen 127.0.0.1:7070 >/dev/null &
