@@ -9,7 +9,7 @@
 //! GET  /admin/nodes                         the state of the process; at a gateway, of all nodes
 //! GET  /admin/nodes/samples                 their throughput, latency and lag in the last hour
 //! GET  /admin/backup?hold=                  a copy of the store; not JSON, and not through a gateway
-//! POST /admin/backup/holds/ID/release       lets the outbox go on that `hold` has held back
+//! POST /admin/backup/holds/ID/release       resumes the outbox that `hold` has paused
 //! GET  /admin/NODE/check?after=             checks the next rows of the store, and lists damaged ones; not through a gateway
 //!
 //! Dead letters of a node; NODE is projection or runner
