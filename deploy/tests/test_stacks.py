@@ -137,6 +137,10 @@ class Stacks(unittest.TestCase):
         return Container("tools", "shop", [], {**variables, "CLOUDLYSIS_NODE": node}, {"/keys": self.deploy / "secrets/keys"})
 
     def ship_without_one_machine(self, containers, process):
+        # The three NATS servers share the disk of this machine, and each reserves the space of the journal.
+        for container in containers.values():
+            container.environment["SERVE_JOURNAL_GIB"] = "1"
+
         with self.network(containers) as network:
             tools = self.start(network)
             ship_an_order(with_keys_of_roles(tools), "o-1", "--tenant", "acme")

@@ -18,7 +18,7 @@ use cloudlysis_backends::admin::events::Events;
 use cloudlysis_backends::admin::forwarded::{Forwarded, with_caller};
 use cloudlysis_backends::admin::redrive::Redrive;
 use cloudlysis_backends::admin::reload::{Peer, Read, ReloadContext, Reloader, Reloaders};
-use cloudlysis_backends::admin::signal_service::UncheckedSignals;
+use cloudlysis_backends::admin::signal_service::{Quota, UncheckedSignals};
 use cloudlysis_backends::admin::{self, grpc, http};
 use cloudlysis_backends::aggregate::{Commands, unknown};
 use cloudlysis_backends::erasure;
@@ -313,6 +313,7 @@ pub fn aggregate_and_commands(common: &Common, store: HeedStore) -> Result<(Node
         broker: common.broker.clone(),
         erased: erasures.erased(),
         tenancy: common.settings.tenancy(),
+        quota: Quota::default(),
     };
 
     let config = aggregate_config(common, &store, app, erasures.erased());

@@ -5,7 +5,8 @@
 //!    └─ no runner ─► aggregate node: does the saga have such a signal? ──┘
 //! ```
 //!
-//! Deadlines go on while no runner is up, so a signal must be stored in time then too.
+//! Deadlines go on while no runner is up, so a signal must be stored in time then too. It becomes a dead letter if it has no
+//! instance, and too many of those halt a partition. So a node accepts [`UNCHECKED_MAX`] such signals in an hour.
 
 use super::signal_stream::{Checked, SignalStream};
 use crate::admin::sagas::{Key, Sagas};
@@ -24,9 +25,14 @@ use cloudlysis_proto::signal::{SendRequest, SendResponse};
 use serde_json::Value;
 use std::fmt::Display;
 use std::future::ready;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tonic::{Request, Response, Status};
+
+const UNCHECKED_MAX: u32 = 10_000;
+const HOUR: Duration = Duration::from_secs(3_600);
 
 /// The service for signals, and that for [results](super::result_service).
 #[derive(Clone, Debug)]
@@ -99,12 +105,29 @@ pub struct UncheckedSignals {
     pub broker: JetStreamClient,
     pub erased: watch::Receiver<Erased>,
     pub tenancy: Tenancy,
+    pub quota: Quota,
+}
+
+/// Counts the unchecked signals in a fixed window of an hour. It has the start of the window, and the count.
+#[derive(Clone, Debug, Default)]
+pub struct Quota(Arc<Mutex<Option<(Instant, u32)>>>);
+
+impl Quota {
+    /// Counts a signal, if one more is allowed.
+    fn take(&self, now: Instant) -> bool {
+        let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (start, count) = window.filter(|(start, _)| now < *start + HOUR).unwrap_or((now, 0));
+
+        *window = Some((start, count.saturating_add(1)));
+        count < UNCHECKED_MAX
+    }
 }
 
 impl UncheckedSignals {
     /// It refuses no signal for good, because an instance can have an earlier definition.
     fn check(&self, saga: &Name, signal: &Name, payload: &Value) -> Result<Checked, AdminError> {
-        if self.app.borrow().sagas.get(saga).is_some_and(|saga| accepts(saga, signal, payload)) {
+        let is_known = self.app.borrow().sagas.get(saga).is_some_and(|saga| accepts(saga, signal, payload));
+        if is_known && self.quota.take(Instant::now()) {
             return Ok(Checked::OnlyDefinition);
         }
         Err(AdminError::new(
@@ -130,5 +153,18 @@ impl UncheckedSignalService for UncheckedSignals {
         let check = |key: Key, signal, payload, _| ready(self.check(&key.saga, &signal, &payload));
         let stored = SignalStream(&self.broker).store(key, signal, check).await?;
         Ok(response(stored, Checked::OnlyDefinition))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_quota_of_unchecked_signals_returns_after_an_hour() {
+        let (quota, start) = (Quota::default(), Instant::now());
+        assert!((0..UNCHECKED_MAX).all(|_| quota.take(start)));
+        assert!(!quota.take(start + HOUR / 2));
+        assert!(quota.take(start + HOUR));
     }
 }

@@ -3,10 +3,12 @@
 //! Their senders got no refusal, and will not send them again. So they become dead letters, and are replayed when their instance
 //! starts. They do not have the key of that instance, because it would hold back the event that starts it.
 //!
+//! A runner that replaces a lost store reads signals again. The lost runner may have applied one to an instance that is gone, so
+//! only an operator replays those.
+//!
 //! - INV-SIGNAL-1: a signal whose sender was not told that its instance is missing reaches the instance, or is a dead letter.
 //!
-//! Limits: a start replays [`REPLAYED_MAX`] of them. They fill at most half of the space for dead letters, so that clients cannot
-//! stop the partition; further ones are ignored.
+//! Limits: a start replays [`REPLAYED_MAX`] of them. The aggregate nodes limit how many they accept.
 
 use crate::runner::{Cx, Input, Runner, Source};
 use crate::saga::{self, InstanceEvent, InstanceKey, cause_of};
@@ -22,6 +24,13 @@ use cloudlysis_manifest::manifest::Trigger;
 
 const REPLAYED_MAX: u32 = 16;
 
+/// What replays a signal.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Replay {
+    AtStart,
+    ByOperator,
+}
+
 /// The signals for an instance that has just started.
 #[derive(Clone, PartialEq, Debug)]
 pub struct EarlySignals {
@@ -33,8 +42,16 @@ pub struct EarlySignals {
 
 impl Runner {
     /// The key for all such signals of one instance. No signal has its subject.
-    fn key_of_unchecked(&self, (tenant, saga, correlation): InstanceKey<'_>) -> Option<DeadLetterKey> {
-        let id = CommandId::derive(&["unchecked", correlation.as_str()]);
+    fn key_of_unchecked(
+        &self,
+        (tenant, saga, correlation): InstanceKey<'_>,
+        replay: Replay,
+    ) -> Option<DeadLetterKey> {
+        let kind = match replay {
+            Replay::AtStart => "unchecked",
+            Replay::ByOperator => "read again",
+        };
+        let id = CommandId::derive(&[kind, correlation.as_str()]);
         let subject = Route::WorkflowEvent { tenant: tenant.clone(), saga: saga.clone(), id }.subject();
         let consumer = ConsumerName::new(Source::Results.role(), None, self.config.partition);
         DeadLetterKey::source(consumer.as_str(), &subject.to_string())
@@ -45,7 +62,10 @@ impl Runner {
         let InstanceEvent { tenant, saga, correlation, starts, .. } = start;
         let may_have_some = *starts && self.dead_letters.keys() > 0;
         if may_have_some
-            && self.is_blocked(self.key_of_unchecked((tenant, saga, correlation)).as_ref(), cx.txn())?
+            && self.is_blocked(
+                self.key_of_unchecked((tenant, saga, correlation), Replay::AtStart).as_ref(),
+                cx.txn(),
+            )?
         {
             let InstanceEvent { tenant, saga, correlation, .. } = start.clone();
             cx.then(Input::EarlySignalsDue(Box::new(EarlySignals {
@@ -66,7 +86,9 @@ impl Runner {
         cx: &mut Cx<'_>,
     ) -> Result<()> {
         let EarlySignals { tenant, saga, correlation, remaining } = &early;
-        let Some(key) = self.key_of_unchecked((tenant, saga, correlation)) else { return Ok(()) };
+        let Some(key) = self.key_of_unchecked((tenant, saga, correlation), Replay::AtStart) else {
+            return Ok(());
+        };
         let Some(first) = DeadLetters::first(cx.txn(), &key)? else { return Ok(()) };
         if *remaining == 0 || saga::queries::row(cx.txn(), tenant, saga, correlation)?.is_none() {
             return Ok(());
@@ -80,34 +102,29 @@ impl Runner {
         Ok(())
     }
 
-    /// Whether this is such a signal. A recovery reads signals again, whose instances may be removed or not rebuilt yet.
-    pub(crate) fn lacks_instance(&self, signal: &InstanceEvent, txn: &dyn ReadTxn) -> Result<bool> {
-        if signal.unchecked_seq.is_none() {
-            return Ok(false);
-        }
-
+    fn replay_of(&self, stream_seq: u64) -> Replay {
         // A store from an exact backup knows which signals it has read.
         let is_exact = self.streams.previous_owner(Source::Events).is_some_and(|before| before.is_exact);
         let before = self.streams.previous_owner(Source::Results).filter(|_| !is_exact);
-        let is_read_again = before.is_some_and(|before| signal.unchecked_seq <= Some(before.seen));
 
-        let has_space = self.dead_letters.message_count() < self.config.dead_letters_max / 2;
-        let InstanceEvent { tenant, saga, correlation, .. } = signal;
-        Ok(!is_read_again && has_space && saga::queries::row(txn, tenant, saga, correlation)?.is_none())
+        let is_read_again = before.is_some_and(|before| stream_seq <= before.seen);
+        if is_read_again { Replay::ByOperator } else { Replay::AtStart }
     }
 
-    /// Adds the signal to the dead letters that wait for its instance.
-    pub(crate) fn dead_letter_unchecked(
-        &mut self,
-        now: Now,
-        signal: &InstanceEvent,
-        cx: &mut Cx<'_>,
-    ) -> Result<()> {
-        let (Some(event), Some(stream_seq)) = (message_of(signal), signal.unchecked_seq) else {
+    /// Stores the message as a dead letter, if it is such a signal.
+    ///
+    /// The sagas still get it: a recovery keeps it for a child that is not rebuilt yet. That child ignores the replay as a copy.
+    pub(crate) fn keep_unchecked(&mut self, now: Now, signal: &InstanceEvent, cx: &mut Cx<'_>) -> Result<()> {
+        let Some(stream_seq) = signal.unchecked_seq else { return Ok(()) };
+        let Some(event) = message_of(signal) else { return Ok(()) };
+        if saga::queries::row(cx.txn(), &event.tenant, &event.saga, &event.correlation)?.is_some() {
             return Ok(());
-        };
+        }
+
         let subject = event.route().subject().to_string();
-        let Some(key) = self.key_of_unchecked((&event.tenant, &event.saga, &event.correlation)) else {
+        let replay = self.replay_of(stream_seq);
+        let Some(key) = self.key_of_unchecked((&event.tenant, &event.saga, &event.correlation), replay)
+        else {
             return Ok(());
         };
 
@@ -125,14 +142,20 @@ impl Runner {
         };
 
         let is_first = !self.is_blocked(Some(&key), cx.txn())?;
-        let cause = is_first.then(|| not_found(&event));
+        let cause = is_first.then(|| not_found(&event, Some(replay)));
         self.add_dead_letters(now, &key, &[message], Some((stream, stream_seq)), cause, cx)
     }
 }
 
-fn not_found(WorkflowEvent { saga, correlation, .. }: &WorkflowEvent) -> Cause {
-    let detail =
-        format!("saga `{saga}` has no instance \"{correlation}\": the signal is replayed if that starts");
+fn not_found(WorkflowEvent { saga, correlation, .. }: &WorkflowEvent, replay: Option<Replay>) -> Cause {
+    let advice = match replay {
+        Some(Replay::AtStart) => ": the signal is replayed if that starts",
+        Some(Replay::ByOperator) => {
+            ": the lost runner may have delivered the signal, so replay or discard it"
+        }
+        None => "",
+    };
+    let detail = format!("saga `{saga}` has no instance \"{correlation}\"{advice}");
     Cause { kind: "instance_not_found".to_owned(), detail }
 }
 
@@ -143,7 +166,7 @@ pub(super) fn still_missing(message: &ReleasedMessage, txn: &dyn ReadTxn) -> Res
     let Some(Ok(event)) = decoded else { return Ok(None) };
 
     let instance = saga::queries::row(txn, &event.tenant, &event.saga, &event.correlation)?;
-    Ok(instance.is_none().then(|| not_found(&event)))
+    Ok(instance.is_none().then(|| not_found(&event, None)))
 }
 
 /// The message from which a signal came.

@@ -37,10 +37,8 @@ impl Runner {
             return self.dead_letter_internal(now, slice::from_ref(incoming), None, cx);
         }
 
-        if let Incoming::Happened(signal) = incoming
-            && self.lacks_instance(signal, cx.txn())?
-        {
-            return self.dead_letter_unchecked(now, signal, cx);
+        if let Incoming::Happened(signal) = incoming {
+            self.keep_unchecked(now, signal, cx)?;
         }
 
         // A finished instance may have waited for this, to lose its data.

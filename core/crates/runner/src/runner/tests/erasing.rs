@@ -35,6 +35,7 @@ fn busy(dispatch: Dispatch) -> World {
     for tenant_id in all() {
         world.place_order(tenant_id, "o-1");
         publish_unreadable_event(&mut world, tenant_id);
+        super::signals::store_unchecked(&mut world, tenant_id, 1, "o-9");
     }
     world.run();
     world.services.services_are_down = true;
@@ -115,7 +116,7 @@ fn a_busy_runner_erases_a_tenant_and_continues_with_the_others() {
         for tenant_id in OTHERS {
             assert_eq!(world.status(tenant_id, "o-2"), Some(Status::Completed), "{tenant_id}");
         }
-        assert_eq!(world.blocked_keys().len(), OTHERS.len());
+        assert_eq!(world.blocked_keys().len(), 2 * OTHERS.len());
         let refused = world.operate_saga(GONE, "o-3", pause()).expect_err("refused");
         assert!(refused.to_string().contains("erased"), "{refused}");
     }
