@@ -35,6 +35,7 @@
 //! | [`batch`] | one action of an operator for many instances or effects |
 //! | [`runner`] | connects sagas, outbox, effects and schedules of one partition; retention |
 //! | [`journal`] | the turns of a partition in a replicated stream: owner, standbys, takeover |
+//! | [`plan`] | what a change of an application does to its stored events and its open work |
 //! | [`access`] | roles and grants: who may do what, for which tenant |
 //! | [`operator`] | the reasons that operators give, and the refusals that they get |
 //! | [`manifest`], [`program`], [`source`] | the manifests of an application, and how its programs run |
@@ -62,6 +63,7 @@
 pub mod defaults;
 pub mod erasure;
 pub mod partitions;
+pub mod plan;
 pub mod registry;
 
 pub use cloudlysis_aggregate::aggregate;

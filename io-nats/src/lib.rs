@@ -50,6 +50,7 @@ pub mod servers;
 pub mod service;
 pub mod streams;
 pub mod subject_reader;
+pub mod versions;
 
 pub use cloudlysis_local::{clock, pem, store, task, worker};
 

@@ -25,6 +25,7 @@ use crate::erasure::{self, ErasureError};
 use crate::names::Names;
 use crate::placement;
 use crate::streams::may_compress;
+use crate::versions;
 use cloudlysis_core::wire::jetstream::{Compression, StreamInfo};
 use cloudlysis_core::wire::stream::{MIRROR_METADATA, PlatformStream, RESTORED_METADATA, StreamCapacity};
 use serde_json::{Value, json};
@@ -35,7 +36,7 @@ const LIMIT_METADATA: &str = "cloudlysis.max_bytes_of_origin";
 /// What operators are told about a mirror that [`differs`].
 pub const DIFFERS: &str =
     "this mirror has lost messages of its origin, probably when its server or account was full";
-const BUCKETS: [&str; 2] = [erasure::BUCKET, placement::BUCKET];
+const BUCKETS: [&str; 3] = [erasure::BUCKET, placement::BUCKET, versions::BUCKET];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum IfExists {
@@ -124,6 +125,8 @@ pub async fn create(
 
     // An erasure can come at any time, so its bucket must be mirrored before the first one.
     erasure::Bucket::new(origin.clone()).create_if_missing(erasure::replicas(&origin).await?).await?;
+    // So can a deployment.
+    versions::Bucket(origin.clone()).create_if_missing().await.map_err(|_| no_origin(versions::STREAM))?;
     for name in BUCKETS.map(stream_of_bucket) {
         let description = archive::describe(&origin, &name).await.map_err(|_| no_origin(&name))?;
         origins.extend(description.map(|description| (name, description)));

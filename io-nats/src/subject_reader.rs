@@ -3,9 +3,8 @@
 //! The consumer acknowledges nothing and is stored in memory. The messages that it returns are in order and without gaps.
 //! They may not be all messages: the replica that serves the consumer may be behind the leader.
 
-use crate::client::{ApiResponse, JetStreamClient, core_headers};
+use crate::client::{ApiResponse, JetStreamClient, StoredMessage, core_headers};
 use crate::consumer::sequences;
-use cloudlysis_core::aggregate::StoredEvents;
 use cloudlysis_core::wire::stream::PlatformStream;
 use futures_util::StreamExt;
 use serde::Deserialize;
@@ -18,6 +17,8 @@ const QUIET_MAX: Duration = Duration::from_secs(5);
 const INACTIVE_NS: u64 = 30_000_000_000;
 /// The most bytes that one request returns: more than the largest message.
 const BYTES_MAX: u64 = 8 * 1024 * 1024;
+/// No further request follows after this number of bytes.
+const ALL_BYTES_MAX: u64 = 8 * BYTES_MAX;
 
 #[derive(Debug)]
 pub struct SubjectReader {
@@ -59,7 +60,7 @@ impl SubjectReader {
     }
 
     /// Returns at most `messages_max` messages in order: fewer at the end, or if the server stops answering.
-    pub async fn read(self, messages_max: usize) -> Vec<StoredEvents> {
+    pub async fn read(self, messages_max: usize) -> Vec<StoredMessage> {
         let messages = self.pull(messages_max).await;
         let endpoint = format!("CONSUMER.DELETE.{}.{}", self.stream, self.consumer);
         let _: ApiResponse<Value> = self.broker.api(&endpoint, &Value::Null).await;
@@ -67,13 +68,14 @@ impl SubjectReader {
     }
 
     /// Pulls up to `messages_max` messages. After any failure it returns those that it has so far.
-    async fn pull(&self, messages_max: usize) -> Vec<StoredEvents> {
+    async fn pull(&self, messages_max: usize) -> Vec<StoredMessage> {
         let client = self.broker.connection().client();
         let inbox = client.new_inbox();
         let mut messages = Vec::new();
         let Ok(mut arriving) = client.subscribe(inbox.clone()).await else { return messages };
 
-        while messages.len() < messages_max {
+        let mut bytes = 0;
+        while messages.len() < messages_max && bytes < ALL_BYTES_MAX {
             let before = messages.len();
             let batch = messages_max - before;
             let pull = json!({ "batch": batch, "max_bytes": BYTES_MAX, "no_wait": true }).to_string();
@@ -93,7 +95,15 @@ impl SubjectReader {
                     return messages;
                 }
                 let headers = core_headers(message.headers.as_ref());
-                messages.push(StoredEvents { seq, headers, payload: message.payload });
+                bytes += message.payload.len() as u64;
+                let subject = message.subject.to_string();
+                messages.push(StoredMessage {
+                    subject,
+                    seq,
+                    headers,
+                    payload: message.payload,
+                    stored_at_ns: None,
+                });
             }
 
             // A request that returns nothing has reached the end of the subject.

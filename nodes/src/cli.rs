@@ -9,6 +9,7 @@ mod bench;
 mod broker;
 mod command;
 mod completions;
+mod deploy;
 mod dev;
 mod dlq;
 mod effect;
@@ -43,6 +44,7 @@ pub use bench::{Bench, BenchBrokerArguments, BenchEffects, BenchJournal, BenchSa
 pub use broker::BrokerAccess;
 pub use command::CommandArguments;
 pub use completions::{CompletionsArguments, Shell};
+pub use deploy::{ChangeArguments, PlanArguments, RollbackArguments};
 pub use dev::{BrokerArguments, DevArguments, DispatchArgument};
 pub use dlq::{Dlq, DlqNode, KeyArguments, SelectionArguments};
 pub use effect::{Effect, Outcome, RetriedEffects, Stage as EffectStage};
@@ -143,6 +145,26 @@ pub enum Verb {
     /// Run an application in production: all nodes in one process, or one node.
     #[command(subcommand)]
     Serve(Box<Serve>),
+    /// Show what a deployment would do to the stored events, the open work and the clients of a running application.
+    ///
+    /// It changes nothing. The exit code is 2 if the files are invalid, and 4 if the plan has errors.
+    Plan(PlanArguments),
+    /// Plan a change, and then switch all nodes to it as a new version.
+    ///
+    /// It needs the role `deployer`. If the files are those of the active version, it only waits for the nodes.
+    Deploy(PlanArguments),
+    /// Deploy the files of an earlier version, under a new number.
+    ///
+    /// It is planned like every deployment. It undoes no event, call or migration.
+    Rollback(RollbackArguments),
+    /// List the deployed versions, newest first.
+    Versions {
+        #[command(flatten)]
+        node: NodeArguments,
+        /// List at most this many versions.
+        #[arg(long, value_name = "NUMBER", default_value = "20")]
+        limit: NonZeroUsize,
+    },
     /// Send a command to an aggregate, or one for each row of a file.
     ///
     /// If there is no response, it is sent again with the same id, so that it is carried out once.

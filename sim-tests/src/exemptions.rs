@@ -1,7 +1,7 @@
 //! The invariants that have no injected fault in [`MUTANTS`](crate::mutants::MUTANTS).
 
-use cloudlysis_core::Invariant;
-use cloudlysis_core::registry::invariants;
+use cloudlysis_core::registry::{faults, invariants};
+use cloudlysis_core::{InjectedFault, Invariant};
 use cloudlysis_nats_core::jetstream::registry as jetstream_registry;
 
 /// An invariant that has no injected fault of its own in a world.
@@ -14,6 +14,16 @@ pub struct Exemption {
     /// The test that covers the invariant instead.
     pub test: &'static str,
 }
+
+/// The injected faults that the test of an exemption catches.
+pub const EXEMPT_FAULTS: &[InjectedFault] =
+    &[faults::EFFECT_FOLLOWS_MANIFEST, faults::MIGRATION_FORGETS_TIMERS];
+
+const DEPLOYED_ELSEWHERE: &str =
+    "The worlds of `simulate --deploy` change effects and migrate instances; these worlds do not.";
+const IN_ADAPTERS: &str =
+    "The switch between versions is asynchronous code of the adapters, which worlds do not run.";
+const DEPLOYMENT_TESTS: &str = "nodes/crates/simulator/src/simulation/tests/deployments.rs";
 
 pub const EXEMPT_INVARIANTS: &[Exemption] = &[
     Exemption {
@@ -54,6 +64,54 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
         reason: "Worlds have no gateway, and their clients send a signal only to an instance that exists.",
         file: "core/crates/runner/src/runner/tests/signals.rs",
         test: "an_unchecked_signal_is_a_dead_letter_until_its_instance_exists",
+    },
+    Exemption {
+        invariant: invariants::DEP_1,
+        reason: IN_ADAPTERS,
+        file: "nodes/tests/processes/deployments.rs",
+        test: "a_takeover_keeps_the_manifests_that_have_replaced_its_folder",
+    },
+    Exemption {
+        invariant: invariants::DEP_2,
+        reason: IN_ADAPTERS,
+        file: "nodes/tests/processes/deployments.rs",
+        test: "a_runner_that_cannot_switch_misses_no_event_of_the_next_version",
+    },
+    Exemption {
+        invariant: invariants::DEP_3,
+        reason: IN_ADAPTERS,
+        file: "nodes/tests/processes/deployments.rs",
+        test: "three_processes_take_ten_deployments_with_kills",
+    },
+    Exemption {
+        invariant: invariants::DEP_4,
+        reason: DEPLOYED_ELSEWHERE,
+        file: DEPLOYMENT_TESTS,
+        test: "a_call_in_doubt_that_follows_the_new_manifest_is_caught",
+    },
+    Exemption {
+        invariant: invariants::DEP_5,
+        reason: DEPLOYED_ELSEWHERE,
+        file: DEPLOYMENT_TESTS,
+        test: "a_job_that_follows_the_new_manifest_is_caught",
+    },
+    Exemption {
+        invariant: invariants::DEP_6,
+        reason: "Results are found by a plain function, which has no configuration that could carry a fault.",
+        file: "core/crates/runner/src/runner/tests/migrations.rs",
+        test: "a_result_is_found_after_its_saga_has_got_another_correlate",
+    },
+    Exemption {
+        invariant: invariants::DEP_7,
+        reason: "A plan is a plain function, which has no configuration that could carry a fault.",
+        file: DEPLOYMENT_TESTS,
+        test: "a_clean_plan_is_followed_by_no_failure",
+    },
+    Exemption {
+        invariant: invariants::DEP_8,
+        reason: DEPLOYED_ELSEWHERE,
+        file: DEPLOYMENT_TESTS,
+        test: "a_migration_sets_its_timer_once_whatever_crashes",
     },
     Exemption {
         invariant: jetstream_registry::invariants::BRK_1,

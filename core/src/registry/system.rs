@@ -7,5 +7,10 @@ cloudlysis_machine::register! {
         CONS_1 = "INV-CONS-1", "money and stock are neither lost nor created";
         LIVE_1 = "INV-LIVE-1", "after the faults stop, everything that was accepted finishes";
         DIV_1 = "INV-DIV-1", "a node whose state does not match the logs notices it, and does not report that it is ready";
+        DEP_1 = "INV-DEP-1", "the version of a store never falls, also at a takeover";
+        DEP_2 = "INV-DEP-2", "no node handles a message or a response of a later version";
+        DEP_3 = "INV-DEP-3", "a version has no effect before it is in the bucket, and then every running node reaches it";
+        DEP_6 = "INV-DEP-6", "no deployment changes a final result";
+        DEP_7 = "INV-DEP-7", "after a plan without errors, no checked program meets a missing name or field";
     }
 }

@@ -208,6 +208,8 @@ fn config(app: &App) -> Config {
     Config {
         sagas: app.sagas.clone(),
         view_sources: app.view_sources(),
+        stored_app: None,
+        is_deployed: false,
         natives: app.natives.clone(),
         effects: app.effects.clone(),
         schedules: BTreeMap::new(),

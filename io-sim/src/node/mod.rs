@@ -84,6 +84,11 @@ impl<M: NodeMachine> SimNode<M> {
         Self { views, ..self }
     }
 
+    /// The same for a node that has stopped.
+    pub fn set_views(&mut self, views: Views) {
+        self.views = views;
+    }
+
     /// Recovers the machine from the store, in a new process or in a running one.
     ///
     /// # Errors

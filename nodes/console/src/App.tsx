@@ -23,6 +23,7 @@ import { SagasPage } from "./pages/Sagas";
 import { SchedulesPage } from "./pages/Schedules";
 import { SearchPage } from "./pages/Search";
 import { SelectionPage } from "./pages/Selection";
+import { VersionsPage } from "./pages/Versions";
 import { ViewPage, ViewsPage } from "./pages/Views";
 import { useResource } from "./resource";
 import { href, navigate, useRoute, type Route } from "./route";
@@ -79,7 +80,12 @@ const SECTIONS: Section[] = [
     pages: { batches: BatchesPage, batch: BatchPage },
   },
   { label: "Nodes", icon: "nodes", isShown: needs("node.list"), pages: { nodes: NodesPage } },
-  { label: "Application", icon: "application", isShown: needs("openapi"), pages: { application: ApplicationPage } },
+  {
+    label: "Application",
+    icon: "application",
+    isShown: needs("openapi"),
+    pages: { application: ApplicationPage, versions: VersionsPage },
+  },
   {
     label: "Send a command",
     icon: "send",

@@ -49,6 +49,18 @@ pub enum Effect {
         #[command(flatten)]
         because: ReasonArgument,
     },
+    /// Give an effect the definition of the active version.
+    ///
+    /// A call in doubt and a job keep the definition with which they began. Afterwards the service can get another request under
+    /// the same idempotency key.
+    Migrate {
+        #[command(flatten)]
+        node: NodeArguments,
+        /// Command id of the effect.
+        id: String,
+        #[command(flatten)]
+        because: ReasonArgument,
+    },
     /// Set the outcome of an effect that is not settled.
     ///
     /// This is not possible while a call of the effect is in flight.

@@ -17,7 +17,7 @@ const EXIT_CODES: [(u8, &str); 7] = [
 ];
 
 /// The JSON that a command prints with `--json`. Lists print one object on each line.
-const JSON: [(&str, &str); 78] = [
+const JSON: [(&str, &str); 83] = [
     ("access check", "`allowed`, `tenant_id`, `rule`, `reason`, `row`, `steps`"),
     ("aggregate accept-gap", "`changed`"),
     ("aggregate claim", "on each line `tenant_id`, `id`, `problem`"),
@@ -85,6 +85,9 @@ const JSON: [(&str, &str); 78] = [
         "effect retry",
         "on each line `effect`, `stage`, `outcome`, `changed`, `warning`; with `--parked` one object: `retried`, `refused`, `warned`, `left_out`",
     ),
+    ("deploy", "as `plan`"),
+    ("rollback", "as `plan`"),
+    ("effect migrate", "as `effect settle`"),
     ("effect settle", "`effect`, `stage`, `outcome`, `changed`, `warning`"),
     (
         "effect show",
@@ -127,7 +130,7 @@ const JSON: [(&str, &str); 78] = [
     ),
     (
         "saga ls",
-        "on each line `saga`, `correlation`, `tenant_id`, `status`, `paused`, `quarantined`, `started_at`, `ended_at`, `stuck`, `step`, `cause`, `fields`, `failing_effect`, `run`",
+        "on each line `saga`, `correlation`, `tenant_id`, `status`, `paused`, `quarantined`, `started_at`, `ended_at`, `stuck`, `step`, `cause`, `fields`, `failing_effect`, `run`, `version`",
     ),
     (
         "saga replay",
@@ -187,7 +190,15 @@ const JSON: [(&str, &str); 78] = [
     ),
     (
         "validate",
-        "`ok`, `faults`, `warnings`, `secrets`, `without_role`; with `--broker` also `stream`, `unknown_events`",
+        "`ok`, `faults`, `warnings`, `secrets`, `without_role`; with `--broker` also `stream`, `unknown_events`, `unreadable_events`",
+    ),
+    (
+        "plan",
+        "`ok`, `version`, `from_version`, `rollback_to`, `changes`, `findings` (each with `id`, `section`, `severity`, `message`, `file`, `line`, `count`, `remedy`, `definition`), `unclaimed`, `absent`",
+    ),
+    (
+        "versions",
+        "on each line `version`, `active`, `author`, `at`, `changes`, `accepted`, `rollback_to`, `claims`, `open_instances`",
     ),
     (
         "view diff",

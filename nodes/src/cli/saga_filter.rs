@@ -29,6 +29,9 @@ pub struct SagaFilterArguments {
     /// Only instances that wait for this cause.
     #[arg(long, value_parser = one_of::<WaitCause>(WaitCause::ALL.map(WaitCause::as_str)))]
     pub cause: Option<WaitCause>,
+    /// Only instances whose definition came with this version of the application.
+    #[arg(long, value_name = "NUMBER")]
+    pub version: Option<u32>,
     /// Only instances with this id, of all sagas.
     #[arg(long)]
     pub id: Option<String>,
@@ -84,8 +87,21 @@ impl SagaFilterArguments {
     /// # Errors
     /// If a field is given twice. One of its values would be ignored.
     pub fn into_query(self) -> Result<InstancesQuery, String> {
-        let Self { saga, open, status, step, cause, id, prefix, since, until, fields, by_hand, related_id } =
-            self;
+        let Self {
+            saga,
+            open,
+            status,
+            step,
+            cause,
+            version,
+            id,
+            prefix,
+            since,
+            until,
+            fields,
+            by_hand,
+            related_id,
+        } = self;
 
         let mut values = Map::new();
         for (path, value) in fields {
@@ -100,6 +116,7 @@ impl SagaFilterArguments {
             status,
             step,
             cause,
+            version,
             id,
             prefix,
             since: since.map(|time| time.to_string()),

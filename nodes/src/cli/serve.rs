@@ -4,6 +4,7 @@
 
 use super::{ApplicationArguments, BrokerArguments};
 use clap::{Args, Subcommand};
+use cloudlysis_core::wire::id::Name;
 use cloudlysis_process::settings::layers::environment;
 use cloudlysis_process::settings::{Key, SettingSources};
 use std::path::PathBuf;
@@ -31,6 +32,9 @@ pub enum Serve {
 pub struct NodeFlags {
     #[command(flatten)]
     pub application: ApplicationArguments,
+    /// Start without a folder, and run the deployed versions of the application with this name.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["app_dir", "vars"], value_parser = Name::parse)]
+    pub app: Option<Name>,
     /// File with settings (.toml, .yaml or .json).
     ///
     /// By default, a variable such as RUNNER_CONFIG contains the name of the file.

@@ -8,7 +8,7 @@ use cloudlysis_io_nats::address::Address;
 pub struct ValidateArguments {
     #[command(flatten)]
     pub application: ApplicationArguments,
-    /// Also read the events on this NATS server, and report types that are not in the manifests.
+    /// Also read the events on this NATS server, and report those that the manifests cannot read.
     #[arg(long, value_name = "URL")]
     pub broker: Option<Address>,
     #[command(flatten)]

@@ -4,8 +4,8 @@ use super::{VerbError, print, progress};
 use crate::cli::{CheckArguments, KeyVerb};
 use cloudlysis_core::access::grants::{Grants, Issuer, TENANT_PLACEHOLDER};
 use cloudlysis_core::access::{
-    self, Action, AdminVerb, Caller, CallerGrant, Credential, GrantedTenants, JobStep, Message, NODE_ROLE,
-    Rights, RowRules,
+    self, Action, AdminVerb, Caller, CallerGrant, Credential, DEPLOYER_ROLE, GrantedTenants, JobStep,
+    Message, NODE_ROLE, Rights, RowRules,
 };
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::source::suggest::proposal;
@@ -59,7 +59,8 @@ fn rights(app: &App, arguments: &CheckArguments) -> Result<Rights, VerbError> {
 
 /// The rights of a caller who has the roles of `--as` for all tenants.
 fn rights_of_roles(app: &App, arguments: &CheckArguments) -> Result<Rights, VerbError> {
-    let is_unknown = |role: &&Name| !app.roles.contains_key(*role) && role.as_str() != NODE_ROLE;
+    let is_unknown =
+        |role: &&Name| !app.roles.contains_key(*role) && ![NODE_ROLE, DEPLOYER_ROLE].contains(&role.as_str());
     if let Some(role) = arguments.roles.iter().find(is_unknown) {
         return Err(unknown("role", role.as_str(), app.roles.keys().map(Name::as_str)));
     }

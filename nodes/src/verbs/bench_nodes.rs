@@ -5,6 +5,7 @@ use super::{VerbError, embedded};
 use cloudlysis_backends::admin::reload::Reloaders;
 use cloudlysis_backends::runner::OutboxHold;
 use cloudlysis_backends::upstream::Upstream;
+use cloudlysis_backends::versions::Versions;
 use cloudlysis_bench::saga::SagaBenchError;
 use cloudlysis_core::Outcome;
 use cloudlysis_core::consumer::requests::Inspect;
@@ -54,6 +55,7 @@ pub(super) async fn connect(url: Address, access: Access) -> Result<JetStreamCli
 /// What all nodes share, with the settings of an aggregate node.
 pub(super) fn common(app: Arc<App>, broker: JetStreamClient) -> Result<Common, VerbError> {
     Ok(Common {
+        versions: Versions::fixed(Arc::clone(&app)),
         app,
         broker,
         settings: Settings::load(NodeKind::Aggregate, &SettingSources::default())?,
@@ -106,7 +108,7 @@ pub(super) async fn start_gateway(
         &settings,
         Guard::new(None),
         Upstreams::local(nodes),
-        Arc::new(move || Arc::clone(&app)),
+        Versions::fixed(app),
         Secrets::new(None),
         None,
     )?;

@@ -8,8 +8,10 @@ use super::services::Services;
 use super::validate::contents;
 use super::{VerbError, print};
 use crate::cli::DevArguments;
+use cloudlysis_backends::admin::deployments::{Deployments, Work};
 use cloudlysis_backends::admin::reload::Reloaders;
 use cloudlysis_backends::runner::OutboxHold;
+use cloudlysis_backends::versions::Versions;
 use cloudlysis_core::manifest::App;
 use cloudlysis_gateway::authentication::read_grants;
 use cloudlysis_gateway::gateway::{Gateway, console};
@@ -66,8 +68,16 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), VerbError> {
         broker.check_empty_runner(&app, &settings.runner).await?;
     }
 
+    let versions = follow_versions(app, &secrets, &broker).await?;
+    let app = versions.latest();
+    let plans = saved::Plans {
+        deployments: Deployments::new(versions.clone(), broker.client.clone()),
+        work: Work { versions: versions.clone(), snapshots: stores.of_runner() },
+    };
+
     let common = Common {
         app: Arc::clone(&app),
+        versions,
         broker: broker.client.clone(),
         settings: settings.aggregate.clone(),
         secrets,
@@ -80,11 +90,11 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), VerbError> {
     };
     let (stop_listener, stopping) = watch::channel(false);
     let nodes = Nodes::start(&common, &settings, stores)?;
-    let info = nodes.info(&app, &arguments, &broker, &settings.gateway);
+    let info = nodes.info(&common.versions, &arguments, &broker, &settings.gateway);
     let probes = nodes.probes(&broker, stopping.clone(), metrics, info);
 
     let gateway = start_gateway(&common, &settings.gateway, guard, &nodes, &probes, stopping.clone())?;
-    let probes = gateway.add_findings(probes);
+    let probes = gateway.add_findings(common.versions.add_findings(probes));
 
     // From here on the gateway answers, in place of the server that said "starting".
     drop(starting);
@@ -92,7 +102,7 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), VerbError> {
     print_gateway(&url, &settings.gateway, &app);
 
     let workers = Services::start(&workers, &url).await?;
-    let use_saved_manifests = saved::follow(watch, nodes.reloader());
+    let use_saved_manifests = saved::follow(watch, nodes.reloader(), plans);
 
     // The process runs until a signal, even if the manifests are not watched.
     tokio::select! {
@@ -129,6 +139,19 @@ async fn bind_gateway(
     Ok((guard, listener))
 }
 
+/// After a deployment, `dev` runs the active version like every node.
+async fn follow_versions(app: Arc<App>, secrets: &Secrets, broker: &Broker) -> Result<Versions, VerbError> {
+    let secrets = secrets.clone();
+    let check = move |app: &App| node::check_secrets(app, &secrets).map_err(|error| error.to_string());
+    let versions = Versions::new(app, true, Arc::new(check));
+
+    versions.follow_bucket(&broker.client).await.map_err(VerbError::Conflict)?;
+    if let Some(deployed) = versions.deployed() {
+        print(&format!("  version   {} is deployed, so the folder is not used", deployed.version()));
+    }
+    Ok(versions)
+}
+
 fn start_gateway(
     common: &Common,
     settings: &Settings,
@@ -138,17 +161,8 @@ fn start_gateway(
     stopping: watch::Receiver<bool>,
 ) -> Result<Arc<Gateway>, VerbError> {
     let upstreams = nodes.upstreams(common, probes, stopping);
-
-    let reloader = nodes.reloader();
-    let started_with = Arc::clone(&common.app);
-    // The gateway asks for the application through this function, so it sees reloaded manifests.
-    let current_app = move || match &reloader {
-        Some(reloader) => reloader.app(),
-        None => Arc::clone(&started_with),
-    };
-
     let stream = settings.is_on(Key::AuditStream).then(|| audit_stream(settings, common.broker.clone()));
-    Ok(Gateway::start(settings, guard, upstreams, Arc::new(current_app), common.secrets.clone(), stream)?)
+    Ok(Gateway::start(settings, guard, upstreams, common.versions.clone(), common.secrets.clone(), stream)?)
 }
 
 fn print_heading(app: &App, data: &Path, has_checkpoints: bool) {

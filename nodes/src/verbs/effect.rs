@@ -42,6 +42,13 @@ pub(super) async fn run(command: Effect) -> Result<(), VerbError> {
                 retry(&node, &ids, &body).await
             }
         }
+        Effect::Migrate { node, id, because: ReasonArgument { reason } } => {
+            let body = OperationBody { reason, ..OperationBody::default() };
+            let response = call(&node, Operation::EffectMigrate, &[&id], &body).await?;
+            Ok(print_changed(&node, &id, &response, |changed| {
+                format!("{id} has the current definition{}", if changed { "" } else { " (unchanged)" })
+            })?)
+        }
         Effect::Settle { node, id, outcome, payload, because: ReasonArgument { reason } } => {
             settle(&node, &id, outcome, payload.as_deref(), reason).await
         }

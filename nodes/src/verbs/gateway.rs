@@ -3,8 +3,9 @@
 use super::{VerbError, print};
 use crate::cli::NodeFlags;
 use axum::Router;
+use cloudlysis_backends::admin::deployments::ask_node;
 use cloudlysis_backends::upstream::{Bearer, Pool, PoolOptions, Upstream};
-use cloudlysis_core::manifest::App;
+use cloudlysis_backends::versions::Versions;
 use cloudlysis_gateway::gateway::{AuditStream, Gateway, Upstreams, console, routes};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::task;
@@ -160,7 +161,11 @@ pub(super) fn listed(
 }
 
 /// `cloudlysis serve gateway`: runs a gateway until a signal.
-pub(super) async fn serve(settings: &Settings, app: &Arc<App>, flags: &NodeFlags) -> Result<(), VerbError> {
+pub(super) async fn serve(
+    settings: &Settings,
+    versions: Versions,
+    flags: &NodeFlags,
+) -> Result<(), VerbError> {
     let metrics = telemetry::metrics(crate::cli::COMMIT)?;
     let token = settings.admin_token()?;
     let listener = GatewayListener::bind(settings, None).await?;
@@ -172,22 +177,28 @@ pub(super) async fn serve(settings: &Settings, app: &Arc<App>, flags: &NodeFlags
     } else {
         None
     };
-    let current = Arc::clone(app);
+    versions.follow_node(ask_node(upstreams.aggregate.clone())).await;
     let gateway = Gateway::start(
         settings,
         Guard::new(token.as_ref()),
         upstreams,
-        Arc::new(move || Arc::clone(&current)),
+        versions.clone(),
         super::serve::secrets(settings),
         stream,
     )?;
 
     let (drain, draining) = watch::channel(false);
-    let info =
-        super::info::of(app, &[], &flags.application, settings.to_json(), Host::new(settings, None), None);
+    let info = super::info::of(
+        &versions,
+        &[],
+        &flags.application,
+        settings.to_json(),
+        Host::new(settings, None),
+        None,
+    );
     let probes = Probes::new(probes::Parts { broker: None, partitions: Vec::new(), draining, metrics, info })
         .start_sampling("gateway");
-    let probes = gateway.add_findings(probes);
+    let probes = gateway.add_findings(versions.add_findings(probes));
 
     let mut signals = Signals::listen().map_err(|source| VerbError::System { what: "signals", source })?;
     let (stop, stopping) = watch::channel(false);

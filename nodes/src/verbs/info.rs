@@ -2,6 +2,7 @@
 
 use super::installation::{Fingerprints, ManifestsInfo};
 use crate::cli::ApplicationArguments;
+use cloudlysis_backends::versions::Versions;
 use cloudlysis_core::CollectTree;
 use cloudlysis_core::manifest::{self, App};
 use cloudlysis_core::wire::stream::PlatformStream;
@@ -18,7 +19,7 @@ use std::sync::Arc;
 /// Returns a function that builds the body of `/info`.
 /// A gateway has no `names`.
 pub(super) fn of(
-    app: &App,
+    versions: &Versions,
     nodes: &[&Node],
     arguments: &ApplicationArguments,
     settings: Value,
@@ -27,21 +28,27 @@ pub(super) fn of(
 ) -> Info {
     let jetstream = names.map(jetstream);
     let time_zones = arguments.time_zones.to_json();
-    let application = app.name.clone();
+    let versions = versions.clone();
     let folder = arguments.app_dir.clone();
-    let at_start = Fingerprints { all: app.fingerprint.clone(), parts: app.part_fingerprints.clone() };
+    let at_start = fingerprints_of(&versions.latest());
     let nodes: BTreeMap<&str, Info> =
         nodes.iter().map(|node| (node.name, Arc::clone(&node.info))).collect_tree();
 
     Arc::new(move || {
-        let manifests = ManifestsInfo { at_start: at_start.clone(), in_folder: fingerprints_in(&folder) };
+        let app = versions.latest();
+        let manifests = if app.version() == 0 && versions.has_folder() {
+            ManifestsInfo { at_start: at_start.clone(), in_folder: fingerprints_in(&folder) }
+        } else {
+            ManifestsInfo { at_start: fingerprints_of(&app), in_folder: None }
+        };
         let nodes: BTreeMap<&str, Value> = nodes.iter().map(|(name, info)| (*name, info())).collect_tree();
         json!({
             "name": "cloudlysis",
             "version": env!("CARGO_PKG_VERSION"),
             "commit": crate::cli::COMMIT,
             "host": host.report(),
-            "application": application,
+            "application": app.name,
+            "application_version": versions.running(),
             "manifests": manifests,
             "jetstream": jetstream,
             "nodes": nodes,
@@ -49,6 +56,10 @@ pub(super) fn of(
             "settings": settings,
         })
     })
+}
+
+fn fingerprints_of(app: &App) -> Fingerprints {
+    Fingerprints { all: app.fingerprint.clone(), parts: app.part_fingerprints.clone() }
 }
 
 fn fingerprints_in(folder: &Path) -> Option<Fingerprints> {

@@ -73,7 +73,7 @@ async fn reload(node: &NodeArguments, deadline_ms: Option<u64>) -> Result<(), Ve
 
     // Only a process that can reload has this route. The general message would not say so.
     if let Err(RequestError::Refused { status: 404, detail, .. }) = &mut response {
-        "only `dev`, `serve runner`, and `serve all` on one machine can reload; restart the processes, one after the other"
+        "only `dev`, `serve runner` and `serve all` can reload; use `cloudlysis deploy`, or restart the node"
             .clone_into(detail);
     }
     Ok(response?.print(node, reload_text)?)

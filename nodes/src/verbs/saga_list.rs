@@ -18,8 +18,8 @@ use std::collections::{BTreeSet, VecDeque};
 
 const NONE: &str = "-";
 
-fn columns([tenant, saga, id, state, step, cause, started]: [&str; 7]) -> String {
-    format!("{tenant:<16} {saga:<20} {id:<32} {state:<16} {step:<16} {cause:<19} {started}")
+fn columns([tenant, saga, id, state, step, cause, started, version]: [&str; 8]) -> String {
+    format!("{tenant:<16} {saga:<20} {id:<32} {state:<16} {step:<16} {cause:<19} {started:<24} {version}")
 }
 
 fn row(item: ListItem) -> String {
@@ -34,6 +34,7 @@ fn row(item: ListItem) -> String {
         cause,
         started_at,
         run,
+        version,
         ..
     } = item.listed;
     let state = state(&status, paused, item.quarantined) + if stuck { ", stuck" } else { "" };
@@ -48,6 +49,7 @@ fn row(item: ListItem) -> String {
         step.as_ref().map_or(NONE, Name::as_str),
         cause.map_or(NONE, WaitCause::as_str),
         started.as_deref().unwrap_or(NONE),
+        &version.map_or(NONE.to_owned(), |version| version.to_string()),
     ])
 }
 
@@ -98,7 +100,8 @@ pub(super) async fn list(node: &NodeArguments, query: InstancesQuery, limit: usi
     let query = InstancesQuery { limit: Some(PAGE.min(limit)), ..query };
     let mut partitions = on_each_node(node, async |node| Pages::open(node, &query).await).await?;
 
-    let mut table = Table::new(columns(["TENANT", "SAGA", "INSTANCE", "STATUS", "STEP", "CAUSE", "STARTED"]));
+    let mut table =
+        Table::new(columns(["TENANT", "SAGA", "INSTANCE", "STATUS", "STEP", "CAUSE", "STARTED", "VERSION"]));
     let mut printed = 0;
     while printed < limit {
         for pages in &mut partitions {

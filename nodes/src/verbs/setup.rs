@@ -3,7 +3,7 @@
 //! ```text
 //! node/            for each machine: cloudlysis.toml, admin-token, grants.yaml, and secrets/ for effects and webhooks
 //! nats/NAME.conf   for the NATS server of one machine; only with several machines
-//! keys/ROLE.key    an API key for each role of the application
+//! keys/ROLE.key    an API key for each role of the application, and one for deployments
 //! operator.env     the variables of the command line
 //! ```
 //!
@@ -11,7 +11,7 @@
 
 use super::{VerbError, print};
 use crate::cli::SetupArguments;
-use cloudlysis_core::access::AdminVerb;
+use cloudlysis_core::access::{AdminVerb, DEPLOYER_ROLE};
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_gateway::authentication::new_key;
@@ -56,7 +56,7 @@ pub(super) fn run(arguments: &SetupArguments) -> Result<(), VerbError> {
             VerbError::Argument(format!("--to: {}: {error}", to.display()))
         }
     })?;
-    print_next_steps(arguments);
+    print_next_steps(arguments, &app.name);
     Ok(())
 }
 
@@ -102,7 +102,8 @@ fn add_keys(app: &App, operator: &Name, files: &mut Files) -> String {
     let mut digests = "keys:\n".to_owned();
     let mut operator_key = String::new();
 
-    for role in app.roles.keys() {
+    let deployer = Name::parse(DEPLOYER_ROLE).expect("a name");
+    for role in app.roles.keys().filter(|role| **role != deployer).chain([&deployer]) {
         let (key, sha256) = new_key(role);
         grants += &format!("  - {{ key: \"{role}\", roles: [\"{role}\"], tenants: all }}\n");
         digests += &format!("  - {{ name: \"{role}\", sha256: \"{sha256}\" }}\n");
@@ -209,8 +210,8 @@ fn write(folder: &Path, files: &Files) -> io::Result<()> {
     Ok(())
 }
 
-fn print_next_steps(SetupArguments { application, to, machines }: &SetupArguments) {
-    let app = application.app_dir.display();
+fn print_next_steps(SetupArguments { application, to, machines }: &SetupArguments, app: &Name) {
+    let folder = application.app_dir.display();
     let to = to.display();
     if machines.is_empty() {
         print(&format!(
@@ -221,6 +222,8 @@ fn print_next_steps(SetupArguments { application, to, machines }: &SetupArgument
         print("Copy node/ and the machine's file in nats/ to each machine, and run there:");
         print(&format!("  nats-server --config {to}/nats/NAME.conf"));
     }
-    print(&format!("  cloudlysis serve all {app} --config {to}/node/cloudlysis.toml --data /data"));
+    print(&format!("  cloudlysis serve all --app {app} --config {to}/node/cloudlysis.toml --data /data"));
+    print("Then deploy the application:");
+    print(&format!("  cloudlysis deploy {folder} --token-file {to}/keys/{DEPLOYER_ROLE}.key"));
     print(&format!("The API keys are in {to}/keys. For the command line: set -a; . {to}/operator.env"));
 }

@@ -81,9 +81,12 @@ impl Loaded {
         Ok(Self { app: Arc::new(app), manifests })
     }
 
-    /// The simulations that the arguments select.
-    fn simulations(&self, arguments: &SimulateArguments) -> Result<Vec<Simulation>, SimulateError> {
-        let folder = &arguments.application.app_dir;
+    /// The simulations in a folder that the arguments select.
+    fn simulations(
+        &self,
+        folder: &Path,
+        arguments: &SimulateArguments,
+    ) -> Result<Vec<Simulation>, SimulateError> {
         // Without this check, the worlds would pass without the rules.
         let mut misplaced = ["simulations", "simulation.yaml", "simulation.yml"].into_iter();
         if let Some(name) = misplaced.find(|name| folder.join(name).exists())
@@ -129,19 +132,24 @@ pub(super) fn run(arguments: &SimulateArguments) -> Result<(), SimulateError> {
 }
 
 fn simulate(arguments: &SimulateArguments) -> Result<(), SimulateError> {
-    let mut loaded = Loaded::read(&arguments.application.app_dir, arguments)?;
-    let mut simulations = loaded.simulations(arguments)?;
+    let folder = &arguments.application.app_dir;
+    let mut loaded = Loaded::read(folder, arguments)?;
+    let mut simulations = loaded.simulations(folder, arguments)?;
     if let Some(name) = &arguments.plant {
         // Only simulations with this mistake were selected. It changes the manifests in memory, so they are loaded again.
         let location = simulations[0].mistakes[name].plant(&mut loaded.manifests)?;
         progress(&format!("planted `{name}` at {location}"));
         loaded = Loaded::of(loaded.manifests, arguments)?;
-        simulations = loaded.simulations(arguments)?;
+        simulations = loaded.simulations(folder, arguments)?;
     }
     if arguments.from.is_none()
         && let Some(idle) = simulations.iter().find(|simulation| !simulation.has_work())
     {
         return Err(SimulateError::NothingToSend(idle.name.clone()));
+    }
+
+    if let Some(next) = &arguments.deploy {
+        simulations = with_deployment(&simulations, next, arguments)?;
     }
 
     let against = arguments.against.as_ref().map(|folder| Loaded::read(folder, arguments)).transpose()?;
@@ -159,6 +167,26 @@ fn simulate(arguments: &SimulateArguments) -> Result<(), SimulateError> {
         }
         (Some(_), Some(_), Some(_)) => Err(SimulateError::FaultsInComparison),
     }
+}
+
+/// Gives each simulation the one with its name in the next version.
+fn with_deployment(
+    simulations: &[Simulation],
+    next: &Path,
+    arguments: &SimulateArguments,
+) -> Result<Vec<Simulation>, SimulateError> {
+    let has_simulations = next.join(simulation::FOLDER).is_dir();
+    let folder = if has_simulations { next } else { &arguments.application.app_dir };
+    let of_next = Loaded::read(next, arguments)?.simulations(folder, arguments)?;
+
+    let deploying = |simulation: &Simulation| {
+        let same = of_next.iter().find(|other| other.name == simulation.name || simulation.file.is_none());
+        let known = || of_next.iter().map(|other| other.name.clone()).collect();
+        let unknown =
+            || SimulateError::Unknown { flag: "--deploy", name: simulation.name.clone(), known: known() };
+        Ok(simulation.deploying(same.ok_or_else(unknown)?, arguments.rollback))
+    };
+    simulations.iter().map(deploying).collect()
 }
 
 fn write_junit(results: &[TestResult], arguments: &SimulateArguments) -> Result<(), SimulateError> {

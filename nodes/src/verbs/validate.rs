@@ -1,8 +1,8 @@
-//! `cloudlysis validate`: checks the manifests of an application, and whether they declare all events of the stream.
+//! `cloudlysis validate`: checks the manifests of an application, and whether they can read the events of the stream.
 
 use super::{VerbError, print, progress};
 use crate::cli::ValidateArguments;
-use cloudlysis_backends::aggregate::unknown::{self, Example, Read, UnknownEventTypes};
+use cloudlysis_backends::aggregate::unknown::{self, Example, Found, Read};
 use cloudlysis_core::access::grants::Grants;
 use cloudlysis_core::manifest::{App, HttpOptions, SecretPart};
 use cloudlysis_core::source::SourceFile;
@@ -22,6 +22,7 @@ use std::time::{Duration, Instant};
 
 /// How often the progress of a search is printed.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+const UNREADABLE_SHOWN: usize = 10;
 
 /// An application without errors.
 struct ValidApplication {
@@ -29,9 +30,6 @@ struct ValidApplication {
     warnings: Diagnostics,
     grants: Option<Grants>,
 }
-
-/// The unknown event types in the stream, and how much of it was read.
-type SearchResult = (UnknownEventTypes, Read);
 
 pub(super) async fn run(arguments: &ValidateArguments) -> Result<(), VerbError> {
     let valid = match load(arguments) {
@@ -48,14 +46,22 @@ pub(super) async fn run(arguments: &ValidateArguments) -> Result<(), VerbError> 
         Some(url) => Some(search(&valid.app, url, arguments).await?),
         None => None,
     };
-    let unknown_kinds = searched.as_ref().map_or(0, |(unknown, _)| unknown.iter().len());
+    let result = searched.as_ref().map_or(Ok(()), check_found);
 
     if arguments.json {
-        print(&json_report(&valid, searched.as_ref(), unknown_kinds == 0).to_string());
+        print(&json_report(&valid, searched.as_ref(), result.is_ok()).to_string());
     } else {
         print_report(&valid, searched.as_ref());
     }
-    if unknown_kinds > 0 { Err(VerbError::UnknownEvents { kinds: unknown_kinds }) } else { Ok(()) }
+    result
+}
+
+fn check_found(Found { unknown, unreadable, .. }: &Found) -> Result<(), VerbError> {
+    match (unknown.iter().len(), unreadable.len()) {
+        (0, 0) => Ok(()),
+        (0, aggregates) => Err(VerbError::UnreadableEvents { aggregates }),
+        (kinds, _) => Err(VerbError::UnknownEvents { kinds }),
+    }
 }
 
 fn load(arguments: &ValidateArguments) -> Result<ValidApplication, ApplicationError> {
@@ -96,21 +102,23 @@ fn json_of_error(error: &ApplicationError) -> Value {
     json!({ "ok": false, "faults": error.to_json(), "warnings": [], "secrets": [], "without_role": [] })
 }
 
-/// The report for `--json`. `searched` is `None` without a broker; `ok` is false if the stream has unknown events.
-fn json_report(valid: &ValidApplication, searched: Option<&SearchResult>, ok: bool) -> Value {
+/// The report for `--json`. `searched` is `None` without a broker; `ok` is false if the stream has events that cannot be read.
+fn json_report(valid: &ValidApplication, searched: Option<&Found>, ok: bool) -> Value {
     let secrets: Vec<Value> = secrets(&valid.app).into_iter().map(json_of_secret).collect();
     let mut report =
         json!({ "ok": ok, "faults": [], "warnings": valid.warnings.to_json(), "secrets": secrets });
     report["without_role"] = valid.app.without_role().into();
 
-    if let Some((unknown, Read { places, of })) = searched {
+    if let Some(Found { unknown, unreadable, read: Read { places, of } }) = searched {
         report["unknown_events"] = unknown.iter().map(unknown_event).collect();
+        let to_json = |(kind, seq, why): &_| json!({ "aggregate": kind, "stream_seq": seq, "problem": why });
+        report["unreadable_events"] = unreadable.iter().map(to_json).collect();
         report["stream"] = json!({ "read": places, "of": of });
     }
     report
 }
 
-fn print_report(valid: &ValidApplication, searched: Option<&SearchResult>) {
+fn print_report(valid: &ValidApplication, searched: Option<&Found>) {
     let ValidApplication { app, warnings, grants } = valid;
     if !warnings.is_empty() {
         print(&warnings.to_string());
@@ -129,21 +137,20 @@ fn print_report(valid: &ValidApplication, searched: Option<&SearchResult>) {
         print(&format!("  {manifest} {user}, {kind} {name}: secret {secret}{owner}"));
     }
 
-    if let Some((unknown, Read { places, of })) = searched {
+    if let Some(Found { unknown, unreadable, read: Read { places, of } }) = searched {
         let note = if places < of { "; --messages-max limits the number" } else { "" };
         print(&format!("checked {places} of {of} sequences in the stream of events{note}"));
         if unknown.iter().len() > 0 {
             print(&format!("events that are not in the manifests:\n{unknown}"));
         }
+        for (kind, seq, why) in unreadable.iter().take(UNREADABLE_SHOWN) {
+            print(&format!("a `{kind}` cannot be read at sequence {seq}: {why}"));
+        }
     }
 }
 
-/// Searches the stream for events that are not in the manifests.
-async fn search(
-    app: &Arc<App>,
-    url: &Address,
-    arguments: &ValidateArguments,
-) -> Result<SearchResult, VerbError> {
+/// Searches the stream for events that the manifests cannot read.
+async fn search(app: &Arc<App>, url: &Address, arguments: &ValidateArguments) -> Result<Found, VerbError> {
     let connection = Connection::open(&Options {
         url: url.clone(),
         access: arguments.access.access(),

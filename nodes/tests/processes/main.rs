@@ -16,6 +16,7 @@
 //! | [`blocked_keys`] | a message that cannot be applied blocks only its own key |
 //! | [`aggregates`] | aggregates with missing events, or with events that no manifest defines |
 //! | [`reload`] | new manifests for a running node |
+//! | [`deployments`] | `plan`, `deploy` and `rollback`, also under load and with kills |
 //! | [`views`] | views that are changed, removed and added again |
 //! | [`postgres`] | sinks, which keep tables in PostgreSQL equal to views |
 //! | [`timers`] | timers and signals of sagas; operators pause, cancel and kill instances |
@@ -82,6 +83,7 @@ mod crashes;
 mod credentials;
 mod dead_letters;
 mod deep_expressions;
+mod deployments;
 mod doctor;
 mod documentation;
 mod drain;

@@ -9,9 +9,9 @@ use cloudlysis_testkit::shop::Command;
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt;
 
-const WITHOUT_DELAY: [&str; 4] = ["--journal-gib", "1", "--set", "shutdown_delay_ms=0"];
+pub(crate) const WITHOUT_DELAY: [&str; 4] = ["--journal-gib", "1", "--set", "shutdown_delay_ms=0"];
 
-fn path(world: &World, name: &str) -> String {
+pub(crate) fn path(world: &World, name: &str) -> String {
     world.data(name).display().to_string()
 }
 
@@ -31,7 +31,7 @@ async fn alone(world: &World, data: &str, flags: &[&str]) -> Node {
     node
 }
 
-async fn ship(node: &Node, tenant: &str, order: &str) {
+pub(crate) async fn ship(node: &Node, tenant: &str, order: &str) {
     let shop = node.shop();
     shop.accepted(&Command::add_stock(tenant, "tea", 10).with_command_id(order)).await;
     shop.accepted(&Command::place(tenant, order)).await;
@@ -39,7 +39,7 @@ async fn ship(node: &Node, tenant: &str, order: &str) {
 }
 
 /// Repeats a verb until it succeeds with this number of lines, and returns them.
-async fn lines(world: &World, node: &Node, words: &[&str], count: usize) -> Vec<Value> {
+pub(crate) async fn lines(world: &World, node: &Node, words: &[&str], count: usize) -> Vec<Value> {
     eventually(&words.join(" "), async || {
         let (code, out) = node.run(world, words[0], &[&words[1..], &["--json"]].concat()).await;
         let lines = Vec::from_iter(out.lines().filter_map(|line| serde_json::from_str(line).ok()));
@@ -92,7 +92,7 @@ pub(crate) async fn any_process_serves_any_request_and_the_others_take_over(worl
 }
 
 /// Waits for so many further scheduled backups. All but the first have begun after the call.
-async fn wait_for_backups(node: &Node, count: usize) {
+pub(crate) async fn wait_for_backups(node: &Node, count: usize) {
     let complete = || node.log().matches("a scheduled backup is complete").count();
     let wanted = complete() + count;
     eventually("backups are made", async || (complete() >= wanted).then_some(()).ok_or_else(|| node.log()))

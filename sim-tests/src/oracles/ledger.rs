@@ -33,6 +33,7 @@ impl EffectRequests {
                 requests.retried = true;
                 requests.may_repeat |= *may_repeat;
             }
+            Verb::Migrate { .. } => {}
             Verb::Settle { outcome: EffectOutcome::Succeeded, .. } => requests.succeeded = true,
             Verb::Settle { outcome: EffectOutcome::Failed, .. } => requests.failed = true,
         }

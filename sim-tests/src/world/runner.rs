@@ -68,6 +68,8 @@ fn runner_node(plan: &Plan, editions: &Editions, id: NodeId, mode: Mode) -> SimN
         retention_ms: plan.retention_ms,
         gas_max: GAS_MAX_DEFAULT,
         view_sources: app.view_sources(),
+        stored_app: None,
+        is_deployed: false,
         // No instance of a world has so many sources that the usual limit would move them to rows.
         listed_sources_max: [0, 1, cloudlysis_core::defaults::LISTED_SOURCES_MAX][(plan.seed % 3) as usize],
         fairness: plan.fairness,

@@ -1,6 +1,6 @@
 //! Tests that each injected fault is caught by its oracle, within its budget of seeds.
 
-use sim_tests::exemptions::{EXEMPT_INVARIANTS, Exemption};
+use sim_tests::exemptions::{EXEMPT_FAULTS, EXEMPT_INVARIANTS, Exemption};
 use sim_tests::mutants::MUTANTS;
 use sim_tests::{failover, report};
 use std::path::Path;
@@ -17,7 +17,7 @@ fn every_injected_fault_is_listed_once() {
     for fault in cloudlysis_core::registry::faults::all() {
         let rows = MUTANTS.iter().filter(|mutant| mutant.fault == fault).count();
         let rows = rows + failover::MUTANTS.iter().filter(|(other, _)| *other == fault).count();
-        assert_eq!(rows, 1, "{fault:?}");
+        assert_eq!(rows + usize::from(EXEMPT_FAULTS.contains(&fault)), 1, "{fault:?}");
     }
 }
 

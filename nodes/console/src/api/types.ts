@@ -96,6 +96,8 @@ export interface ListedInstance extends InstanceKey {
   ended_at?: number;
   /** From the second run on. */
   run?: number;
+  /** The deployed version that has brought its definition. */
+  version?: number;
   failing_effect?: { effect: string; parked: boolean };
 }
 

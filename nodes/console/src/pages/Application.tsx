@@ -27,11 +27,16 @@ export function partHref({ kind, name, aggregate }: Box, maySend: boolean): stri
 }
 
 export function ApplicationPage() {
-  const { graph, me } = useSession();
+  const { graph, me, may } = useSession();
   const maySend = me.development && !me.read_only;
   return (
     <>
       <Heading title="Application" command={{ verb: "graph", options: { format: "svg", tenant: undefined } }} />
+      {may("version.list") && (
+        <p>
+          <a href={href("versions")}>Deployed versions</a>
+        </p>
+      )}
       <p class="quiet">
         Dashed arrows are commands. The others are events, calls of effects, and starts by schedules or parent sagas.
       </p>

@@ -29,9 +29,9 @@ type Route = PageProps["parameters"];
 
 /** The filter of the address, as the API and as the command line have it. */
 function filterOf(parameters: Route) {
-  const { saga, status = "open", step, cause, prefix, since, until } = parameters;
+  const { saga, status = "open", step, cause, version, prefix, since, until } = parameters;
   const byStatus = status === "open" ? { open: true } : status === "all" ? {} : { status };
-  const common = { saga, ...byStatus, step, cause, prefix, since, until };
+  const common = { saga, ...byStatus, step, cause, version, prefix, since, until };
 
   const ofFields = Object.entries(parameters).filter(([name]) => name.startsWith(FIELD));
   const fields = ofFields.map(([name, value]) => [name.slice(FIELD.length), value]);
@@ -130,6 +130,7 @@ function SearchForm({ parameters, paths }: { parameters: Route; paths: string[] 
     <form key={JSON.stringify([parameters, isUtc])} class="filters" aria-label="Find instances" onSubmit={submit}>
       {text("Id begins with", "prefix")}
       {paths.map((path) => text(path, FIELD + path))}
+      {text("Version", "version")}
       {time("Started from", "since")}
       {time("Started before", "until")}
       <button>Find</button>
@@ -165,7 +166,7 @@ function BatchActions({ parameters, totals }: { parameters: Route; totals: Total
   );
 }
 
-function columnsOf(tab: string, paths: string[], hasTenant: boolean): Column<ListedInstance>[] {
+function columnsOf(tab: string, paths: string[], hasTenant: boolean, hasVersions: boolean): Column<ListedInstance>[] {
   const ofField = (path: string): Column<ListedInstance> => [path, ({ fields }) => <Id>{fields?.[path] ?? "–"}</Id>];
   return [
     [
@@ -183,6 +184,7 @@ function columnsOf(tab: string, paths: string[], hasTenant: boolean): Column<Lis
     tab !== "finished" && ["Step", ({ step }) => step ?? "–"],
     tab !== "finished" && ["Waits for", ({ cause }) => (cause ? <CauseName cause={cause} /> : "–")],
     ...paths.map(ofField),
+    hasVersions && ["Version", ({ version }) => version ?? "–"],
     ["Started", ({ started_at }) => <Time at={started_at} />],
     tab === "finished" && ["Finished", ({ ended_at }) => <Time at={ended_at} />],
     [
@@ -262,7 +264,14 @@ export function SagasPage({ parameters }: PageProps) {
             ? "No open instance matches. Others may have finished."
             : `No ${tab === "all" ? "" : "finished "}instance matches.`
         }
-        columns={columnsOf(tab, paths, tenant === undefined)}
+        columns={(items) =>
+          columnsOf(
+            tab,
+            paths,
+            tenant === undefined,
+            items.some(({ version }) => version !== undefined),
+          )
+        }
       />
     </>
   );

@@ -2,11 +2,11 @@
 
 mod client_id;
 mod erasure;
-pub(crate) mod load;
 pub mod share;
 pub mod unknown;
 
-use cloudlysis_core::Now;
+use crate::load;
+use crate::versions::Gate;
 use cloudlysis_core::aggregate::{Aggregate, Input, Output, Reply, RequestId};
 use cloudlysis_core::consumer::requests::Inspect;
 use cloudlysis_core::drain::Report;
@@ -24,6 +24,7 @@ use cloudlysis_core::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_core::wire::precondition::{Precondition, VERSIONS_MAX, Versions};
 use cloudlysis_core::wire::response::publish_outcome;
 use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_core::{Now, Outcome};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::consumer::inspect;
 use cloudlysis_io_nats::store::Usage;
@@ -69,6 +70,7 @@ pub struct AggregateAdapter {
     /// When the machine was last told that its cache is full.
     full_at: Cell<Option<Instant>>,
     drained: Option<Report>,
+    gate: Gate,
 }
 
 /// The gRPC service: parses requests, passes them to the partition as commands, and waits for the replies.
@@ -83,6 +85,7 @@ pub struct Commands {
     over_share: share::TenantsOverShare,
     tenancy: Tenancy,
     broker: JetStreamClient,
+    gate: Gate,
 }
 
 /// Creates the two parts of an aggregate node: one for the machine, one for the clients.
@@ -94,6 +97,7 @@ pub fn node(
     over_share: share::TenantsOverShare,
     cache_bytes_max: u64,
     tenancy: Tenancy,
+    gate: Gate,
 ) -> (AggregateAdapter, Commands) {
     let waiting = WaitingCallers::default();
     let stream = Arc::default();
@@ -106,10 +110,11 @@ pub fn node(
         cache_bytes_max,
         full_at: Cell::default(),
         drained: None,
+        gate: gate.clone(),
     };
     let next = Arc::new(AtomicU64::new(1));
     let commands =
-        Commands { inputs: inputs.downgrade(), waiting, next, stream, over_share, tenancy, broker };
+        Commands { inputs: inputs.downgrade(), waiting, next, stream, over_share, tenancy, broker, gate };
     (adapter, commands)
 }
 
@@ -131,12 +136,20 @@ impl Adapter<Aggregate> for AggregateAdapter {
                 });
             }
             Output::Load { token, subject, from_seq, messages_max } => {
+                let gate = self.gate.clone();
+                let version = gate.version();
                 self.spawn_and_report(async move {
-                    let outcome = load::tail(&broker, &subject, from_seq, messages_max).await;
+                    let mut outcome = load::tail(&broker, &subject, from_seq, messages_max).await;
+                    if let Outcome::Done(tail) = &outcome
+                        && tail.messages.iter().any(|message| gate.is_later(&message.headers, version))
+                    {
+                        outcome = Outcome::Unknown;
+                    }
                     Input::Loaded { token, outcome }
                 });
             }
-            Output::Append { token, subject, headers, payload } => {
+            Output::Append { token, subject, mut headers, payload } => {
+                self.gate.stamp(&mut headers);
                 let span = traces::publish(&subject, &headers);
                 self.spawn_and_report(async move {
                     if headers.get(AGGREGATE_ERASED).is_some()
@@ -221,6 +234,10 @@ impl Adapter<Aggregate> for AggregateAdapter {
 }
 
 impl Commands {
+    pub(crate) const fn gate(&self) -> &Gate {
+        &self.gate
+    }
+
     /// Sends a command to the partition and waits for the reply.
     pub async fn submit(&self, command: Command) -> Reply {
         let tenant = command.tenant.clone();
@@ -235,7 +252,18 @@ impl Commands {
             return Reply::Busy { reason: "tenant_share_used" };
         }
 
+        if self.gate.versions().is_lease_over() {
+            return Reply::Busy { reason: "broker_unavailable" };
+        }
+
+        let is_for_runner = command.record_refusal || command.read.is_some();
+        let version = self.gate.version();
         let reply = self.call(|request| Input::Commanded { request, command }).await;
+
+        // INV-DEP-2: the runner asks again after its own switch.
+        if is_for_runner && self.gate.version() != version {
+            return Reply::Unknown;
+        }
         if let Reply::Unreadable { detail } = &reply {
             telemetry::count_unreadable_commands(aggregate.as_str(), 1);
             tracing::error!(

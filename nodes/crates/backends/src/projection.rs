@@ -21,6 +21,7 @@ pub use observer::RowObserver;
 pub use queries::Queries;
 pub use waiting::{WAIT_MS_MAX, wait_time};
 
+use crate::versions::Gate;
 use changes::ChangeLogs;
 use cloudlysis_core::Now;
 use cloudlysis_core::drain::Report;
@@ -123,6 +124,7 @@ struct ViewSink {
     inputs: mpsc::WeakSender<Input>,
     unsettled: UnsettledSpans,
     redeliveries: Redeliveries,
+    gate: Gate,
 }
 
 impl ReportSink for ViewSink {
@@ -131,6 +133,9 @@ impl ReportSink for ViewSink {
         let view = self.view.clone();
         let input = match report {
             ConsumerReport::Delivered(delivery) => {
+                if !self.gate.wait_for(&delivery.headers).await {
+                    return false;
+                }
                 self.unsettled.delivered("projection", Some(&view), STREAM, &delivery);
                 self.redeliveries.delivered(delivery.stream_seq);
                 Input::Delivered { view, delivery }
@@ -162,6 +167,7 @@ pub struct ProjectionAdapter {
     waiting: PendingRequests,
     waiting_for_views: PendingRequests<u32>,
     drained: Option<Report>,
+    gate: Gate,
 }
 
 #[derive(Debug)]
@@ -188,6 +194,7 @@ impl ProjectionAdapter {
         runtime: Handle,
         shared: Arc<Shared>,
         observer: Option<Arc<dyn RowObserver>>,
+        gate: Gate,
     ) -> Self {
         Self {
             broker,
@@ -201,6 +208,7 @@ impl ProjectionAdapter {
             waiting: PendingRequests::default(),
             waiting_for_views: PendingRequests::default(),
             drained: None,
+            gate,
         }
     }
 
@@ -224,8 +232,13 @@ impl ProjectionAdapter {
             let unsettled = UnsettledSpans::default();
             let redeliveries =
                 self.redeliveries.entry(view.clone()).or_insert_with(Redeliveries::of_view).clone();
-            let sink =
-                ViewSink { view, redeliveries, inputs: self.inputs.clone(), unsettled: unsettled.clone() };
+            let sink = ViewSink {
+                view,
+                redeliveries,
+                inputs: self.inputs.clone(),
+                unsettled: unsettled.clone(),
+                gate: self.gate.clone(),
+            };
             let adapter = ConsumerAdapter::new(self.broker.clone(), sink, self.runtime.clone());
             Consumer { adapter, unsettled, last_ack: None }
         });

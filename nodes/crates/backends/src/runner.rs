@@ -10,6 +10,7 @@ pub use hold::{HOLD_MAX, OutboxHold};
 
 use crate::jobs::{JobAdapter, JobClient};
 use crate::upstream::Upstream;
+use crate::versions::Gate;
 use cloudlysis_core::drain::Report;
 use cloudlysis_core::effect::{self, NotSent};
 use cloudlysis_core::faults::InjectedFaults;
@@ -53,6 +54,7 @@ struct SourceSink {
     inputs: mpsc::WeakSender<Input>,
     unsettled: UnsettledSpans,
     redeliveries: Redeliveries,
+    gate: Gate,
 }
 
 impl ReportSink for SourceSink {
@@ -61,6 +63,9 @@ impl ReportSink for SourceSink {
         let source = self.source;
         let input = match report {
             ConsumerReport::Delivered(delivery) => {
+                if !self.gate.wait_for(&delivery.headers).await {
+                    return false;
+                }
                 self.unsettled.delivered("runner", None, source.stream(), &delivery);
                 self.redeliveries.delivered(delivery.stream_seq);
                 Input::Delivered { source, delivery }
@@ -87,6 +92,7 @@ pub struct Targets {
     /// Is notified of finished sagas.
     pub watcher: Watcher,
     pub hold: OutboxHold,
+    pub gate: Gate,
 }
 
 /// An application, and the clients that perform its effects.
@@ -274,16 +280,18 @@ impl RunnerAdapter {
                 let client = self.targets.commands.clone();
                 let deadline = self.targets.command_deadline;
                 let known = self.known_events.clone();
+                let version = self.targets.gate.version();
 
                 let span = traces::submit(&command);
                 self.spawn_and_report(async move {
                     hold.await;
-                    let (outcome, error) =
-                        match submit::submit(client, command, known, deadline).instrument(span.clone()).await
-                        {
-                            Ok(outcome) => (outcome, None),
-                            Err(error) => (Outcome::Unknown, Some(error)),
-                        };
+                    let (outcome, error) = match submit::submit(client, command, known, version, deadline)
+                        .instrument(span.clone())
+                        .await
+                    {
+                        Ok(outcome) => (outcome, None),
+                        Err(error) => (Outcome::Unknown, Some(error)),
+                    };
                     telemetry::outbox_dispatch(
                         Target::Aggregates,
                         telemetry::outcome_name(&outcome),
@@ -296,7 +304,8 @@ impl RunnerAdapter {
                     })
                 });
             }
-            outbox::Output::Publish { token, stream, subject, headers, payload } => {
+            outbox::Output::Publish { token, stream, subject, mut headers, payload } => {
+                self.targets.gate.stamp(&mut headers);
                 let target = Target::of_stream(stream);
                 let span = traces::send(target, &subject, &headers);
                 self.spawn_and_report(async move {
@@ -329,6 +338,7 @@ impl RunnerAdapter {
             mut request,
             timeout_ms,
             context,
+            earlier,
         } = output;
         let span = traces::effect(&tenant, &effect, attempt, context.as_ref());
 
@@ -345,7 +355,8 @@ impl RunnerAdapter {
         let work = async move {
             let started = Instant::now();
             let timeout = Duration::from_millis(timeout_ms);
-            let definition = application.app.effects.get(&effect).map(Arc::as_ref);
+            let definition =
+                earlier.as_ref().or_else(|| application.app.effects.get(&effect)).map(Arc::as_ref);
             let call = Attempt { tenant: &tenant, idempotency_key: &idempotency_key, timeout, definition };
             let result = application.execute(request, call).await;
 
@@ -396,6 +407,7 @@ impl Adapter<Runner> for RunnerAdapter {
                         redeliveries,
                         inputs: self.inputs.clone(),
                         unsettled: unsettled.clone(),
+                        gate: self.targets.gate.clone(),
                     };
                     (ConsumerAdapter::new(self.targets.broker.clone(), sink, self.runtime.clone()), unsettled)
                 });

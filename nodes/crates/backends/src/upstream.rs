@@ -19,6 +19,8 @@ pub use remote::{UpstreamError, addresses};
 
 use crate::aggregate::Commands;
 use crate::projection::Queries;
+use crate::unprocessed::NOT_TAKEN;
+pub use crate::unprocessed::not_processed;
 use axum::Router;
 use axum::http::Uri;
 use cloudlysis_core::wire::context::Context;
@@ -35,11 +37,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
-use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
-
-/// The metadata key in the responses of [`not_processed`].
-const NOT_TAKEN: &str = "cloudlysis-not-taken";
 
 /// The metadata key in the responses of [`not_owner`].
 const STANDBY_OF: &str = "cloudlysis-standby-of";
@@ -56,6 +54,8 @@ pub struct Call<'a> {
     pub context: Option<&'a Context>,
     pub request_id: Option<&'a str>,
     pub caller: Option<&'a str>,
+    /// The version of the application by which the call was made.
+    pub version: Option<u32>,
 }
 
 impl Call<'_> {
@@ -71,6 +71,7 @@ impl Call<'_> {
             context: None,
             request_id: None,
             caller: None,
+            version: None,
         }
     }
 }
@@ -217,6 +218,7 @@ impl Upstream {
     pub async fn submit(&self, message: SubmitRequest, call: Call<'_>) -> Result<SubmitResponse, Status> {
         let (remote, route) = match &self.0 {
             Kind::Local(local) => {
+                local.commands.gate().admit(call.version).await?;
                 return timeout_at(call.deadline, local.commands.respond(message))
                     .await
                     .map_err(|_| timed_out());
@@ -243,6 +245,7 @@ impl Upstream {
         if let Kind::Local(local) = &self.0
             && let Some(queries) = &local.queries
         {
+            queries.admit(call.version).await?;
             let row = timeout_at(call.deadline, queries.row(message)).await.map_err(|_| timed_out())?;
             match (&row, &local.replicas) {
                 (Err(status), Some(replicas)) if status.code() != Code::NotFound => node = replicas,
@@ -263,14 +266,6 @@ impl Upstream {
 
 fn timed_out() -> Status {
     Status::deadline_exceeded("the node did not respond in time")
-}
-
-/// The response of a node that has not processed the call. The gateway can repeat the call.
-#[must_use]
-pub fn not_processed(detail: &str) -> Status {
-    let mut status = Status::unavailable(detail);
-    status.metadata_mut().insert(NOT_TAKEN, MetadataValue::from_static("true"));
-    status
 }
 
 /// The reason of a node that does not accept our credentials. As the source of a status, it is never sent to a client.

@@ -127,6 +127,12 @@ impl AdminError {
         matches!(self.kind, Kind::NotFound)
     }
 
+    /// Whether the same request may succeed later.
+    #[must_use]
+    pub const fn can_be_retried(&self) -> bool {
+        matches!(self.kind, Kind::Unavailable | Kind::Unknown)
+    }
+
     /// A field of the request is invalid.
     pub fn invalid(field: &str, detail: impl Display) -> Self {
         Self::new(Kind::Invalid, format!("invalid_{field}"), format!("`{field}`: {detail}"))

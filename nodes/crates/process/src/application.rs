@@ -5,7 +5,8 @@ mod folder;
 pub mod time_limit;
 pub mod watch;
 
-use cloudlysis_core::manifest::{App, Diagnostic, Overrides, SourceFile};
+use cloudlysis_core::calendar::Zones;
+use cloudlysis_core::manifest::{App, Diagnostic, Overrides, SourceFile, StoredApp};
 use cloudlysis_core::program::Natives;
 use cloudlysis_core::source::Certainty;
 use excerpt::Excerpt;
@@ -27,6 +28,9 @@ pub enum ApplicationError {
     /// Too many files for an application.
     #[error("{} contains more than {FILES_MAX} manifests: is it the folder of an application?", .0.display())]
     TooMany(PathBuf),
+    /// The process cannot reload it.
+    #[error("{} has changed: use `cloudlysis deploy`, or restart the processes, one after the other", .0.display())]
+    Changed(PathBuf),
     #[error("{0}")]
     Diagnostics(Diagnostics),
 }
@@ -43,7 +47,7 @@ impl ApplicationError {
     pub fn to_json(&self) -> serde_json::Value {
         match self {
             Self::Diagnostics(diagnostics) => diagnostics.to_json(),
-            Self::Io { path, .. } | Self::TooMany(path) => serde_json::json!([{
+            Self::Io { path, .. } | Self::TooMany(path) | Self::Changed(path) => serde_json::json!([{
                 "file": path.to_string_lossy(), "line": 1, "column": 1,
                 "start": 0, "end": 0, "message": self.to_string(), "help": null,
             }]),
@@ -244,6 +248,15 @@ pub fn load_files(files: &[SourceFile], vars: &Overrides) -> Result<(App, Diagno
         .map_err(|diagnostics| ApplicationError::Diagnostics(Diagnostics::of(diagnostics, files)))?;
     let warnings = Diagnostics::of(std::mem::take(&mut app.warnings), files);
     Ok((app, warnings))
+}
+
+/// Loads a stored application. It keeps its warnings.
+///
+/// # Errors
+/// If its manifests have errors, for example because this binary lacks a native program.
+pub fn load_stored(stored: &StoredApp, zones: &Zones) -> Result<App, ApplicationError> {
+    let loaded = stored.load(zones, NATIVES.get_or_init(Natives::default));
+    loaded.map_err(|errors| ApplicationError::invalid(errors, &stored.source_files()))
 }
 
 #[cfg(test)]

@@ -12,6 +12,8 @@ pub enum ServeError {
     Store(#[from] OpenError),
     #[error("{0}")]
     Http(#[from] SetupError),
+    #[error("{0}")]
+    Sink(#[from] cloudlysis_sink::OptionsError),
     /// The data directory belongs to another application.
     #[error(
         "the data directory belongs to the application `{owner}`, not to `{app}`: choose another one with --data; if `{owner}` \

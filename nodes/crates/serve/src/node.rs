@@ -12,6 +12,8 @@ use super::stopped::Stopped;
 use crate::ServeError;
 use axum::Router;
 use cloudlysis_backends::admin::aggregates::Aggregates;
+use cloudlysis_backends::admin::claims;
+use cloudlysis_backends::admin::deployments::{Deployments, Work};
 use cloudlysis_backends::admin::dlq::{DeadLetterReader, Manifests};
 use cloudlysis_backends::admin::drain::{Drainable, Process};
 use cloudlysis_backends::admin::events::Events;
@@ -25,6 +27,7 @@ use cloudlysis_backends::erasure;
 use cloudlysis_backends::projection::{ProjectionAdapter, Queries, RowObserver, Shared, lag};
 use cloudlysis_backends::runner::{Application, OutboxHold, RunnerAdapter, Targets, Watcher};
 use cloudlysis_backends::upstream::Upstream;
+use cloudlysis_backends::versions::{Gate, Versions};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::manifest::App;
@@ -60,7 +63,9 @@ use tonic::service::Routes;
 /// The parts that all nodes need.
 #[derive(Clone)]
 pub struct Common {
+    /// The application with which the node starts.
     pub app: Arc<App>,
+    pub versions: Versions,
     pub broker: JetStreamClient,
     pub settings: Settings,
     pub secrets: Secrets,
@@ -140,8 +145,9 @@ pub fn admin_router_in(
     stopping: watch::Receiver<bool>,
 ) -> Router {
     let events = Events::new(common.broker.clone(), stopping);
-    let mut routes =
-        http::drain(process.clone()).merge(http::events(events)).merge(http::nodes(probes.clone()));
+    let mut routes = http::drain(process.clone())
+        .merge(http::events(events))
+        .merge(http::nodes(probes.clone(), common.versions.clone()));
     for node in nodes {
         routes = routes.merge(node.admin.http.clone());
     }
@@ -264,6 +270,20 @@ fn assemble<I: Send + 'static>(
     }
 }
 
+/// Switches an aggregate node or a projection node to each deployed version. `own_part` removes what the node does not run.
+fn follow_versions(
+    common: &Common,
+    gate: &Gate,
+    reloads: &mpsc::Sender<Reload>,
+    current: watch::Sender<Arc<App>>,
+    own_part: impl Fn(Arc<App>) -> Arc<App> + Send + 'static,
+) {
+    gate.follow(reloads.clone(), common.settings.time(Key::DrainDeadlineMs), move |app| {
+        let (current, app) = (current.clone(), own_part(app));
+        Some(move || drop(current.send_replace(app)))
+    });
+}
+
 fn thread_error(source: std::io::Error) -> ServeError {
     ServeError::System { what: "a partition's thread", source }
 }
@@ -280,6 +300,8 @@ pub fn aggregate_and_commands(common: &Common, store: HeedStore) -> Result<(Node
         store.snapshots(),
         common.settings.number(Key::TenantSharePercent),
     );
+    let (current, app) = watch::channel(Arc::clone(&common.app));
+    let gate = Gate::new(&common.versions, app.clone());
     let (adapter, commands) = cloudlysis_backends::aggregate::node(
         common.broker.clone(),
         &sender,
@@ -287,10 +309,10 @@ pub fn aggregate_and_commands(common: &Common, store: HeedStore) -> Result<(Node
         tenants_over_share,
         common.settings.number(Key::CacheMib) << 20,
         common.settings.tenancy(),
+        gate.clone(),
     );
     follow_connection(&common.broker, &sender, |connected| aggregate::Input::ConnectionChanged { connected });
 
-    let (current, app) = watch::channel(Arc::clone(&common.app));
     task::spawn(unknown::follow(common.broker.clone(), app.clone(), store.snapshots()));
     let info: Info = Arc::new({
         let app = app.clone();
@@ -306,6 +328,7 @@ pub fn aggregate_and_commands(common: &Common, store: HeedStore) -> Result<(Node
         gas_max,
     };
     task::spawn(erasure::follow(aggregates.clone(), sender.downgrade()));
+    task::spawn(claims::follow(aggregates.clone()));
 
     let erasures = Erasures::of(&store, &common.erased);
     let signals = UncheckedSignals {
@@ -329,13 +352,15 @@ pub fn aggregate_and_commands(common: &Common, store: HeedStore) -> Result<(Node
     let partition = partition::start::<aggregate::Aggregate, _>(parts, (sender, receiver), adapter)
         .map_err(thread_error)?;
     erasures.follow(erasure_parts(common, "aggregate", None, &partition.reloads));
+    follow_versions(common, &gate, &partition.reloads, current.clone(), |app| app);
 
     let routes = Routes::new(CommandServiceServer::new(commands.clone()));
     let services = NodeServices {
-        router: server::grpc(routes.add_service(UncheckedSignalServiceServer::new(signals))),
+        router: gate.protect(server::grpc(routes.add_service(UncheckedSignalServiceServer::new(signals)))),
         names: &[command_service_server::SERVICE_NAME],
     };
-    let admin = Admin { http: http::aggregates(aggregates), runner: None };
+    let deployments = http::deployments(Deployments::new(common.versions.clone(), common.broker.clone()));
+    let admin = Admin { http: http::aggregates(aggregates).merge(deployments), runner: None };
     let peer = Some(Peer { kind: "aggregate", current, partition: partition.reloads.clone() });
     let node = assemble(&common.settings, partition, services, admin, info);
     Ok((Node { peer, ..node }, commands))
@@ -373,7 +398,7 @@ pub fn projection(common: &Common, store: HeedStore) -> Result<Node, ServeError>
 
 /// The projection node, and its query service for callers in this process.
 pub fn projection_and_queries(common: &Common, store: HeedStore) -> Result<(Node, Queries), ServeError> {
-    observed_projection(common, store, None, None)
+    observed_projection(common, store, None, None, |app| app)
 }
 
 /// A projection node whose rows `observer` copies. An erasure is finished only when it is in `erased_in_copies`.
@@ -382,7 +407,11 @@ fn observed_projection(
     store: HeedStore,
     observer: Option<Arc<dyn RowObserver>>,
     erased_in_copies: Option<watch::Receiver<Erased>>,
+    own_part: impl Fn(Arc<App>) -> Arc<App> + Send + 'static,
 ) -> Result<(Node, Queries), ServeError> {
+    let (current, app) = watch::channel(own_part(Arc::clone(&common.app)));
+    let gate = Gate::new(&common.versions, app.clone());
+
     // A turn of this node can take `INPUTS_MAX` inputs, so the channel has room for two turns.
     let (sender, receiver) = mpsc::channel(2 * INPUTS_MAX);
     let shared = Shared::new(store.snapshots(), common.settings.number(Key::ReadyLagMsMax));
@@ -393,6 +422,7 @@ fn observed_projection(
         Handle::current(),
         Arc::clone(&shared),
         observer,
+        gate.clone(),
     );
     let operator = adapter.operator();
     let views = http::views(adapter.views());
@@ -401,7 +431,6 @@ fn observed_projection(
     });
 
     let snapshots = store.snapshots();
-    let (current, app) = watch::channel(Arc::clone(&common.app));
     let erasures = Erasures::of(&store, &common.erased);
     let info = projection_parts::info(common, &store, app.clone(), Arc::clone(&shared));
     let config = projection_parts::config(common, &store, app, erasures.erased());
@@ -421,6 +450,7 @@ fn observed_projection(
     let erasure = erasure_parts(common, name, Some(common.placed.partition()), &running.reloads);
     erasures.follow(ErasureParts { erased_in_copies, ..erasure });
     common.placed.follow(running.reloads.clone(), common.settings.time(Key::DrainDeadlineMs));
+    follow_versions(common, &gate, &running.reloads, current.clone(), own_part);
 
     let queries = Queries::new(
         current.subscribe(),
@@ -432,7 +462,7 @@ fn observed_projection(
         common.settings.tenancy(),
     );
     let services = NodeServices {
-        router: server::grpc(Routes::new(QueryServiceServer::new(queries.clone()))),
+        router: gate.protect(server::grpc(Routes::new(QueryServiceServer::new(queries.clone())))),
         names: &[query_service_server::SERVICE_NAME],
     };
 
@@ -473,6 +503,8 @@ pub fn runner_with(
     let proxy = Proxy::parse(common.settings.text(Key::ProxyUrl), common.settings.text(Key::ProxyBypass))?;
     let initial = Application::new(Arc::clone(&common.app), connection, &common.secrets, proxy.clone())?;
     let (current, application) = watch::channel(initial);
+    let (switched, own) = watch::channel(Arc::clone(&common.app));
+    let gate = Gate::new(&common.versions, own);
     let command_deadline = common.settings.time(Key::CommandDeadlineMs);
     let targets = Targets {
         broker: common.broker.clone(),
@@ -481,6 +513,7 @@ pub fn runner_with(
         application: application.clone(),
         watcher,
         hold: common.hold.clone(),
+        gate: gate.clone(),
     };
     let adapter = RunnerAdapter::new(targets, &sender, Handle::current());
     follow_connection(&common.broker, &sender, |connected| runner::Input::ConnectionChanged { connected });
@@ -507,9 +540,19 @@ pub fn runner_with(
     common.placed.follow(running.reloads.clone(), common.settings.time(Key::DrainDeadlineMs));
     runner_parts::count_sagas(common, admin_runner.sagas.as_ref(), running.reloads.clone());
     runner_parts::follow_partitions(common, application, running.reloads.clone());
+    runner_parts::follow_versions(
+        common,
+        &gate,
+        running.reloads.clone(),
+        (current.clone(), switched),
+        proxy.clone(),
+    );
 
+    let work = Work { versions: common.versions.clone(), snapshots: snapshots.clone() };
+    task::spawn(work.clone().warn_of_unfit(current.subscribe()));
     let reloads = common.read.clone().map(|read| ReloadContext {
         read,
+        versions: common.versions.clone(),
         mode: common.settings.mode(),
         current,
         connection: connection.clone(),
@@ -522,8 +565,12 @@ pub fn runner_with(
     });
     let reloads = reloads.map(|context| common.reloaders.add(common.placed.partition(), context));
     let services = runner_parts::services(common, admin_runner.sagas.clone(), jobs, erasures.erased());
+    let services = NodeServices { router: gate.protect(services.router), ..services };
     let admin_runner = admin::Runner { reloads, ..admin_runner };
-    let admin = Admin { http: http::runner(admin_runner.clone()).merge(check), runner: Some(admin_runner) };
+    let admin = Admin {
+        http: http::runner(admin_runner.clone()).merge(check).merge(http::open_work(work)),
+        runner: Some(admin_runner),
+    };
     Ok(assemble(&common.settings, running, services, admin, info))
 }
 

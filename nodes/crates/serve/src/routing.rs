@@ -21,6 +21,7 @@ use cloudlysis_backends::admin::forwarded::{Forwarded, Refusal, with_caller};
 use cloudlysis_backends::admin::http;
 use cloudlysis_backends::admin::verbs::Operation;
 use cloudlysis_backends::upstream::{not_owner, several_stores, stores_of};
+use cloudlysis_backends::versions::Versions;
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_process::context::{self, NODE_HEADER, ROLE_HEADER};
 use cloudlysis_process::introspection;
@@ -54,8 +55,14 @@ pub fn by_role(gateway: Router, roles: Vec<(NodeKind, Router)>, guard: Guard) ->
 }
 
 /// All routes of a runner with its journals in streams.
-pub fn router(partitions: Partitions, probes: &Probes, process: Process, guard: &Guard) -> Router {
-    let reports = http::nodes(probes.clone());
+pub fn router(
+    partitions: Partitions,
+    probes: &Probes,
+    versions: Versions,
+    process: Process,
+    guard: &Guard,
+) -> Router {
+    let reports = http::nodes(probes.clone(), versions);
     let forwarded = Forwarded {
         description: DescribeResponse::default(),
         tenants: watch::channel(Tenants::All).1,

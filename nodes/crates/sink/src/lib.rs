@@ -56,18 +56,17 @@ use writer::Writer;
 /// What a projection node needs to be a sink.
 #[derive(Debug)]
 pub struct Sink {
-    options: Options,
     changes: Arc<AllChanges>,
     health: Arc<Health>,
 }
 
 impl Sink {
     #[must_use]
-    pub fn new(options: Options) -> Self {
+    pub fn new(options: &Options) -> Self {
         let views = options.targets.iter().map(|target| (target.view.clone(), Arc::new(Changes::new())));
         let changes = Arc::new(AllChanges(views.collect_tree()));
         let health = Arc::new(Health::new(Arc::clone(&changes), options.lag_max));
-        Self { options, changes, health }
+        Self { changes, health }
     }
 
     /// It must see all turns of the node.
@@ -90,12 +89,18 @@ impl Sink {
 
     /// Starts the writers. They run until the result is dropped. `node` is the id of the data directory.
     #[must_use]
-    pub fn start(&self, source: &Source, broker: &JetStreamClient, node: &str) -> JoinSet<()> {
+    pub fn start(
+        &self,
+        options: &Options,
+        source: &Source,
+        broker: &JetStreamClient,
+        node: &str,
+    ) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
-        for target in &self.options.targets {
+        for target in &options.targets {
             let writer = Writer::new(
                 target.clone(),
-                self.options.database.clone(),
+                options.database.clone(),
                 source.clone(),
                 Arc::clone(&self.changes.0[&target.view]),
                 Arc::clone(&self.health),
@@ -107,8 +112,8 @@ impl Sink {
                 health: Arc::clone(&self.health),
                 source: source.clone(),
                 view: target.view.clone(),
-                name: self.options.name_of(target),
-                all_names: self.options.targets.iter().map(|target| self.options.name_of(target)).collect(),
+                name: options.name_of(target),
+                all_names: options.targets.iter().map(|target| options.name_of(target)).collect(),
                 node: node.to_owned(),
             };
             tasks.spawn(reporter.run());

@@ -31,7 +31,8 @@ use std::time::Duration;
 use thiserror::Error;
 
 /// The streams that exist only in some installations. They come last, because they describe the others.
-const OPTIONAL_STREAMS: [&str; 3] = ["KV_TENANT_PLACEMENT", "KV_TENANT_ERASURE", "ACCESS_AUDIT"];
+const OPTIONAL_STREAMS: [&str; 4] =
+    ["KV_TENANT_PLACEMENT", "KV_TENANT_ERASURE", "KV_APPLICATION", "ACCESS_AUDIT"];
 const ATTEMPTS_MAX: usize = 3;
 const HANDOVER_WITHIN: Duration = Duration::from_secs(5);
 

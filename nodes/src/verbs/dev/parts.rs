@@ -11,6 +11,7 @@ use cloudlysis_backends::admin::reload::Reloader;
 use cloudlysis_backends::aggregate::Commands;
 use cloudlysis_backends::projection::Queries;
 use cloudlysis_backends::upstream::{Local, Upstream};
+use cloudlysis_backends::versions::Versions;
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::wire::stream::{PlatformStream, StreamCapacity};
@@ -22,7 +23,7 @@ use cloudlysis_io_nats::connect::{Connection, Options};
 use cloudlysis_io_nats::discovery::discover;
 use cloudlysis_io_nats::links;
 use cloudlysis_io_nats::restored::{self, EmptyRunner};
-use cloudlysis_io_nats::store::HeedStore;
+use cloudlysis_io_nats::store::{HeedStore, Snapshots};
 use cloudlysis_io_nats::streams::{self, Application, IfMissing};
 use cloudlysis_nats_server::server::Running;
 use cloudlysis_process::host::Host;
@@ -57,6 +58,10 @@ impl Stores {
     pub(super) fn check_routes(&self) -> Router {
         let of_runner = store_check("runner", self.runner.snapshots());
         of_runner.merge(store_check("projection", self.projection.snapshots()))
+    }
+
+    pub(super) fn of_runner(&self) -> Snapshots {
+        self.runner.snapshots()
     }
 
     pub(super) fn is_runner_empty(&self) -> bool {
@@ -202,7 +207,7 @@ impl Nodes {
     /// The body of `/info`.
     pub(super) fn info(
         &self,
-        app: &App,
+        versions: &Versions,
         arguments: &DevArguments,
         broker: &Broker,
         gateway: &Settings,
@@ -211,7 +216,7 @@ impl Nodes {
             json!({ "broker": broker.url.to_string(), "data": arguments.data.display().to_string() });
         let host = Host::new(gateway, Some(&arguments.data));
         info::of(
-            app,
+            versions,
             &self.all.each_ref(),
             &arguments.application,
             settings,

@@ -1,14 +1,25 @@
 //! The manifests with which a runner begins a partition that it takes over.
 //!
-//! They are those of its folder. If the folder has an error, they are its last valid ones, so that a failed deployment does not
-//! prevent a takeover. The folder is read regularly, because a standby gets no reloads.
+//! They are those of the active version, or else of its folder. If the folder has an error, they are its last valid ones, so that
+//! this does not prevent a takeover. The folder is read regularly, because a standby gets no reloads. `serve all` keeps the
+//! manifests of its start, like its other roles.
 //!
-//! In `serve all`, they are those of the start. Newer sagas could send commands that the aggregates of the process do not know.
+//! Nobody asks for a takeover, so it must not do what an operator would not. It keeps the manifests that the journal has if:
+//!
+//! - they are of a later version;
+//! - they have replaced those of the folder, which is so during a rolling update;
+//! - a reload would refuse those of the folder.
 
-use super::secrets;
+use super::process::Process;
+use super::{manifest_reader, secrets};
 use crate::cli::NodeFlags;
 use crate::verbs::VerbError;
+use cloudlysis_backends::admin::reload::{Read, why_not_reloadable};
+use cloudlysis_backends::versions::Versions;
 use cloudlysis_core::manifest::{self, App, SourceFile};
+use cloudlysis_core::runner::stored_app::{self, Row};
+use cloudlysis_core::{Halt, ReadTxn};
+use cloudlysis_io_nats::store::HeedStore;
 use cloudlysis_io_nats::task;
 use cloudlysis_process::application::{self, ApplicationError};
 use cloudlysis_process::settings::Settings;
@@ -24,6 +35,7 @@ const READ_EVERY: Duration = Duration::from_secs(5);
 pub(super) struct Manifests<'f> {
     flags: &'f NodeFlags,
     settings: Settings,
+    versions: Versions,
     last_valid: RefCell<Arc<App>>,
     can_change: bool,
     /// Reports the state of the folder.
@@ -31,14 +43,18 @@ pub(super) struct Manifests<'f> {
 }
 
 impl<'f> Manifests<'f> {
-    pub(super) fn of_folder(
-        flags: &'f NodeFlags,
-        settings: Settings,
-        app: Arc<App>,
-        partitions: Partitions,
-    ) -> Self {
+    pub(super) fn new(process: &Process<'f>, partitions: Partitions) -> Self {
+        let (flags, settings, versions) = (process.flags, process.settings.clone(), process.versions.clone());
+        let app = versions.latest();
         partitions.set_folder(Folder { fingerprint: app.fingerprint.clone(), has_error: false });
-        Self { flags, settings, last_valid: app.into(), can_change: true, partitions }
+        Self {
+            flags,
+            settings,
+            can_change: versions.has_folder(),
+            versions,
+            last_valid: app.into(),
+            partitions,
+        }
     }
 
     /// The same, without reading the folder again.
@@ -46,12 +62,59 @@ impl<'f> Manifests<'f> {
         Self { can_change: false, ..self }
     }
 
-    pub(super) const fn can_change(&self) -> bool {
-        self.can_change
+    /// What a reload gets. If the other roles cannot follow it, it can only bring the runner back to their manifests.
+    pub(super) fn reader(&self) -> Read {
+        let read = manifest_reader(&self.flags.application);
+        if self.can_change {
+            return read;
+        }
+
+        let (own, folder) = (self.own(), self.flags.application.app_dir.clone());
+        Arc::new(move || {
+            let app = read()?;
+            if app.fingerprint == own.fingerprint {
+                Ok(app)
+            } else {
+                Err(ApplicationError::Changed(folder.clone()))
+            }
+        })
     }
 
-    pub(super) fn last_valid(&self) -> Arc<App> {
-        Arc::clone(&self.last_valid.borrow())
+    /// The active version, or else the last valid manifests of the folder.
+    pub(super) fn own(&self) -> Arc<App> {
+        self.versions.deployed().unwrap_or_else(|| Arc::clone(&self.last_valid.borrow()))
+    }
+
+    /// The manifests for a store that this runner has claimed.
+    pub(super) async fn for_takeover(&self, store: &HeedStore) -> Result<Arc<App>, VerbError> {
+        // The last owner may have reloaded the manifests a moment ago.
+        let own = self.read().await;
+        let Some(Row { app: stored, replaced }) = read_store(store, stored_app::read)? else {
+            return Ok(own);
+        };
+
+        let version = stored.deployment.version;
+        if version > own.version() {
+            self.versions.expect(version);
+            let unusable = |why| {
+                VerbError::Conflict(format!("the journal has version {version}, which cannot be used: {why}"))
+            };
+            return self.versions.load(stored).await.map_err(unusable);
+        }
+        if own.version() > 0 || stored == own.stored() {
+            return Ok(own);
+        }
+
+        // A new release or a new binary may be unable to run them.
+        let Ok(of_journal) = self.versions.load(stored).await else { return Ok(own) };
+        let why = if replaced.contains(&own.fingerprint) {
+            Some("they have replaced those of this runner; `cloudlysis node reload` goes back".to_owned())
+        } else {
+            read_store(store, |txn| why_not_reloadable(txn, &of_journal, &own))?
+        };
+        let Some(why) = why else { return Ok(own) };
+        tracing::warn!("this takeover keeps the manifests of the journal: {why}");
+        Ok(of_journal)
     }
 
     pub(super) async fn follow(&self) -> Infallible {
@@ -61,19 +124,21 @@ impl<'f> Manifests<'f> {
         }
     }
 
-    /// Reads the folder, and returns its last valid manifests.
-    pub(super) async fn read(&self) -> Arc<App> {
-        if !self.can_change {
-            return self.last_valid();
+    /// Reads the folder if it is used, and returns [`Self::own`].
+    async fn read(&self) -> Arc<App> {
+        if !self.can_change || self.versions.deployed().is_some() {
+            let app = self.own();
+            self.partitions.set_folder(Folder { fingerprint: app.fingerprint.clone(), has_error: false });
+            return app;
         }
 
         let path = self.flags.application.app_dir.clone();
         let Ok(files) = task::blocking(move || application::read_manifests(&path)).await else {
-            return self.last_valid();
+            return self.own();
         };
 
         let result = self.load(files);
-        let app = self.last_valid();
+        let app = self.own();
         let folder = Folder { fingerprint: app.fingerprint.clone(), has_error: result.is_err() };
         let is_new = self.partitions.set_folder(folder);
         if is_new && let Err(error) = result {
@@ -84,7 +149,7 @@ impl<'f> Manifests<'f> {
 
     fn load(&self, files: Result<Vec<SourceFile>, ApplicationError>) -> Result<(), VerbError> {
         let files = files?;
-        let earlier = self.last_valid();
+        let earlier = self.own();
         if manifest::fingerprint(&files) == earlier.fingerprint {
             return Ok(());
         }
@@ -98,4 +163,12 @@ impl<'f> Manifests<'f> {
         self.last_valid.replace(Arc::new(app));
         Ok(())
     }
+}
+
+fn read_store<T>(
+    store: &HeedStore,
+    read: impl FnOnce(&dyn ReadTxn) -> Result<T, Halt>,
+) -> Result<T, VerbError> {
+    let result = store.snapshots().read(read).map_err(|error| VerbError::Halted(error.to_string()))?;
+    result.map_err(|error| VerbError::Halted(error.to_string()))
 }

@@ -1,6 +1,7 @@
 //! `cloudlysis serve`: runs one node, or all of them in one process.
 
 mod all;
+mod application;
 mod attach;
 mod manifests;
 mod mirror;
@@ -10,11 +11,12 @@ mod runners;
 mod sink;
 mod splitting;
 
+pub(super) use application::manifest_reader;
 pub(super) use attach::{read_position, write};
 
 use super::{VerbError, embedded, gateway, print};
-use crate::cli::{ApplicationArguments, Flags, NodeFlags, Serve};
-use cloudlysis_backends::admin::reload::Read;
+use crate::cli::{Flags, NodeFlags, Serve};
+use cloudlysis_backends::versions::Versions;
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::wire::jetstream::err_code;
@@ -27,19 +29,18 @@ use cloudlysis_io_nats::restored::{self, EmptyRunner};
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::store::HeedStore;
 use cloudlysis_io_nats::streams::{self, Application, IfMissing, StreamsError};
+use cloudlysis_process::erasure;
 use cloudlysis_process::placement::PartitionTenants;
 use cloudlysis_process::random::random;
 use cloudlysis_process::server::{self, ListenerAccess};
 use cloudlysis_process::settings::limits::journal_of_store;
 use cloudlysis_process::settings::{Key, NodeKind, PlacementFrom, Settings};
-use cloudlysis_process::{application, erasure};
 use cloudlysis_serve::ServeError;
 use cloudlysis_serve::node::{self, Common, Node};
 use cloudlysis_serve::node_store::{self, STREAM_SUFFIX};
 use process::Process;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 
@@ -55,7 +56,9 @@ pub(super) async fn run(serve: Serve) -> Result<(), VerbError> {
             None => Ok(()),
         },
         Serve::Gateway(flags) => match load_settings(NodeKind::Gateway, &flags)? {
-            Some(settings) => gateway::serve(&settings, &load_application(&flags.node)?, &flags.node).await,
+            Some(settings) => {
+                gateway::serve(&settings, application::load(&flags.node, &settings)?, &flags.node).await
+            }
             None => Ok(()),
         },
         Serve::Aggregate(flags) => match load_settings(NodeKind::Aggregate, &flags)? {
@@ -71,9 +74,6 @@ pub(super) async fn run(serve: Serve) -> Result<(), VerbError> {
         },
         Serve::Runner(flags) => match load_settings(NodeKind::Runner, &flags)? {
             Some(settings) => {
-                let app = load_application(flags.node())?;
-                node::check_secrets(&app, &secrets(&settings))?;
-                check_tenants_of_schedules(&app, &settings)?;
                 let gateway = gateway::of_runner(&settings)?;
                 if settings.journal_in_stream().is_some() {
                     return runners::serve(settings, flags.node(), gateway).await;
@@ -85,7 +85,7 @@ pub(super) async fn run(serve: Serve) -> Result<(), VerbError> {
             None => Ok(()),
         },
         Serve::Sink(flags) => match load_settings(NodeKind::Sink, &flags)? {
-            Some(settings) => sink::serve(settings, flags.node()).await,
+            Some(settings) => serve_partition(sink::with_name(settings), flags.node(), node::sink).await,
             None => Ok(()),
         },
         Serve::Broker(arguments) => embedded::serve(&arguments).await,
@@ -140,37 +140,16 @@ fn automatic_name(settings: &Settings, start: &str) -> String {
     format!("{start}{id:08x}")
 }
 
-/// The commands of a schedule for a tenant that cannot exist would be repeated in vain.
-fn check_tenants_of_schedules(app: &App, settings: &Settings) -> Result<(), VerbError> {
-    for (name, schedule) in &app.schedules {
-        let checked = schedule.tenants.iter().try_for_each(|tenant| settings.tenancy().check(tenant));
-        checked.map_err(|error| VerbError::Argument(format!("schedule `{name}`: {error}")))?;
-    }
-    Ok(())
-}
-
-fn load_application(flags: &NodeFlags) -> Result<Arc<App>, VerbError> {
-    Ok(Arc::new(application::load(&flags.application.app_dir, &flags.application.overrides())?))
-}
-
 /// Runs a node with a store until a signal. `start` starts its partition, when the store and the streams are ready.
 async fn serve_partition(
     settings: Settings,
     flags: &NodeFlags,
     start: impl FnOnce(&Common, HeedStore) -> Result<Node, ServeError>,
 ) -> Result<(), VerbError> {
-    serve_application(&load_application(flags)?, settings, flags, start).await
-}
-
-/// The same, with manifests that are loaded already.
-async fn serve_application(
-    app: &Arc<App>,
-    settings: Settings,
-    flags: &NodeFlags,
-    start: impl FnOnce(&Common, HeedStore) -> Result<Node, ServeError>,
-) -> Result<(), VerbError> {
+    let versions = application::load(flags, &settings)?;
+    let app = &versions.latest();
     let mut store = open_local_store(&settings, app)?;
-    let (mut process, mut signals) = Process::start(settings, flags).await?;
+    let (mut process, mut signals) = Process::start(settings, flags, versions).await?;
 
     // The wait for the broker can be long. Meanwhile a temporary server answers the probes.
     let starting = process.respond_to_probes()?;
@@ -180,13 +159,14 @@ async fn serve_application(
             store = open_local_store(&settings, app)?;
             process.settings = settings;
         }
-        prepare(&process.broker, app, &process.settings, &store).await
+        prepare(&process, &process.settings, &store).await
     };
     let (placed, erased) = tokio::select! {
         prepared = prepared => prepared?,
         _ = signals.requested() => return Ok(()),
     };
 
+    let app = &process.versions.latest();
     let running = process.start_node(&process.common(app, placed, erased), store, start)?;
     drop(starting);
     process.announce(app);
@@ -251,19 +231,18 @@ pub(super) async fn connect(settings: &Settings) -> Result<Connection, VerbError
 
 /// Waits until the streams exist, and reads the tenants of the node's partition and the erased tenants.
 async fn prepare(
-    broker: &JetStreamClient,
-    app: &App,
+    Process { broker, versions, .. }: &Process<'_>,
     settings: &Settings,
     store: &HeedStore,
 ) -> Result<(PartitionTenants, Erased), VerbError> {
     let has_checkpoints = node_store::has_checkpoints(store);
-    check_streams(broker, app, settings, has_checkpoints).await?;
+    check_streams(broker, versions, settings, has_checkpoints).await?;
     refuse_if_journal_exists(broker, settings).await?;
 
     let placed = read_tenants(broker, settings, store).await?;
     let erased = erasure::find(broker).await;
     if settings.node() == NodeKind::Runner && !has_checkpoints && !settings.is_on(Key::Adopt) {
-        check_empty_runner(broker, app, settings, &placed).await?;
+        check_empty_runner(broker, &versions.latest(), settings, &placed).await?;
     }
     Ok((placed, erased))
 }
@@ -282,15 +261,17 @@ async fn refuse_if_journal_exists(broker: &JetStreamClient, settings: &Settings)
     }
 }
 
-/// Waits until the streams exist, and checks that no other installation receives their messages.
+/// Waits until the streams exist, checks that no other installation receives their messages, and reads the active version.
 async fn check_streams(
     broker: &JetStreamClient,
-    app: &App,
+    versions: &Versions,
     settings: &Settings,
     has_checkpoints: bool,
 ) -> Result<(), VerbError> {
-    ensure_streams(broker.connection(), broker, app, settings, has_checkpoints).await?;
-    Ok(links::check(broker, streams_written_by(settings.node())).await?)
+    application::refuse_renaming(&versions.latest(), broker).await?;
+    ensure_streams(broker.connection(), broker, &versions.latest(), settings, has_checkpoints).await?;
+    links::check(broker, streams_written_by(settings.node())).await?;
+    versions.follow_bucket(broker).await.map_err(VerbError::Conflict)
 }
 
 /// Reads the tenants of the node's partition.
@@ -414,11 +395,4 @@ async fn ensure_streams_once(
         (result, _) => result?,
     }
     Ok(false)
-}
-
-/// Returns a function that reads the manifests from their folder.
-pub(super) fn manifest_reader(arguments: &ApplicationArguments) -> Read {
-    let folder = arguments.app_dir.clone();
-    let vars = arguments.overrides();
-    Arc::new(move || application::load(&folder, &vars))
 }

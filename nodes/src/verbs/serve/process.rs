@@ -8,6 +8,7 @@ use axum::Router;
 use cloudlysis_backends::admin;
 use cloudlysis_backends::admin::reload::Reloaders;
 use cloudlysis_backends::runner::OutboxHold;
+use cloudlysis_backends::versions::Versions;
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::manifest::App;
 use cloudlysis_io_nats::client::JetStreamClient;
@@ -36,6 +37,7 @@ use tokio::task::JoinHandle;
 pub(super) struct Process<'f> {
     pub(super) settings: Settings,
     pub(super) flags: &'f NodeFlags,
+    pub(super) versions: Versions,
     pub(super) metrics: PrometheusHandle,
     pub(super) broker: JetStreamClient,
     pub(super) guard: Guard,
@@ -57,6 +59,7 @@ impl<'f> Process<'f> {
     pub(super) async fn start(
         settings: Settings,
         flags: &'f NodeFlags,
+        versions: Versions,
     ) -> Result<(Self, Signals), VerbError> {
         warn_if_adopting(&settings);
         let metrics = telemetry::metrics(crate::cli::COMMIT)?;
@@ -76,7 +79,10 @@ impl<'f> Process<'f> {
 
         let broker = JetStreamClient::new(connect(&settings).await?);
         let signals = Signals::listen().map_err(|source| VerbError::System { what: "signals", source })?;
-        Ok((Self { settings, flags, metrics, broker, guard, address, access, tls, socket }, signals))
+        Ok((
+            Self { settings, flags, versions, metrics, broker, guard, address, access, tls, socket },
+            signals,
+        ))
     }
 
     /// The same process, as one of its roles sees it.
@@ -127,6 +133,7 @@ impl<'f> Process<'f> {
         let is_runner = self.settings.node() == NodeKind::Runner;
         Common {
             app: Arc::clone(app),
+            versions: self.versions.clone(),
             broker: self.broker.clone(),
             settings: self.settings.clone(),
             secrets: if is_runner { secrets(&self.settings) } else { Secrets::new(None) },
@@ -151,10 +158,10 @@ impl<'f> Process<'f> {
         let node = start(common, store)?;
 
         let (stop, stopping) = watch::channel(false);
-        let parts = self.parts_of_probes(&common.app, &[&node], &directory, stopping.clone());
+        let parts = self.parts_of_probes(&[&node], &directory, stopping.clone());
         let findings = Arc::clone(&node.findings);
-        let probes =
-            Probes::new(parts).with_findings(move || findings()).start_sampling(&self.settings.store_name());
+        let probes = self.versions.add_findings(Probes::new(parts).with_findings(move || findings()));
+        let probes = probes.start_sampling(&self.settings.store_name());
 
         let routes = self.routes_of(common, &node, &probes, backup);
         Ok(Running { node, stop, server: self.serve(routes, stopping)? })
@@ -163,19 +170,25 @@ impl<'f> Process<'f> {
     /// What the probes say about these nodes. `directory` is on the disk of their stores.
     pub(super) fn parts_of_probes(
         &self,
-        app: &App,
         nodes: &[&Node],
         directory: &Path,
         draining: watch::Receiver<bool>,
     ) -> probes::Parts {
-        let Self { settings, flags, broker, metrics, .. } = self;
+        let Self { settings, flags, versions, broker, metrics, .. } = self;
         let host = Host::new(settings, Some(directory));
         probes::Parts {
             broker: Some(broker.connection().clone()),
             partitions: nodes.iter().map(|node| (node.name, node.status.clone())).collect(),
             draining,
             metrics: metrics.clone(),
-            info: info::of(app, nodes, &flags.application, settings.to_json(), host, Some(broker.names())),
+            info: info::of(
+                versions,
+                nodes,
+                &flags.application,
+                settings.to_json(),
+                host,
+                Some(broker.names()),
+            ),
         }
     }
 

@@ -127,11 +127,10 @@ impl<'r> Partition<'r> {
             _ = stop.requested() => return Ok(AfterOwning::Ended(Ended::default())),
         };
 
-        // The last owner may have reloaded the manifests a moment ago.
-        let app = self.runner.manifests.read().await;
+        let app = self.runner.manifests.for_takeover(&store).await?;
         placed.set_count(partitions.numbers().len());
         let common = process.common(&app, placed, erased);
-        let read = common.read.clone().filter(|_| self.runner.manifests.can_change());
+        let read = Some(self.runner.manifests.reader());
         let common =
             Common { read, reloaders: reloaders.clone(), ..common.with_settings(self.settings.clone()) };
         let splitting =

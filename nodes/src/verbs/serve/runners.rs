@@ -9,7 +9,7 @@
 
 use super::manifests::Manifests;
 use super::replica::{Ended, Partition};
-use super::{Process, attach, check_streams, load_application};
+use super::{Process, application, attach, check_streams};
 use crate::cli::NodeFlags;
 use crate::verbs::{VerbError, installation};
 use axum::Router;
@@ -96,18 +96,19 @@ impl Commands {
 }
 
 pub(super) async fn serve(settings: Settings, flags: &NodeFlags, gateway: Upstream) -> Result<(), VerbError> {
-    let app = load_application(flags)?;
-    let stores = attach::open_stores(&settings, &app)?;
-    let (process, mut signals) = Process::start(settings, flags).await?;
+    let versions = application::load(flags, &settings)?;
+    let stores = attach::open_stores(&settings, &versions.latest())?;
+    let (process, mut signals) = Process::start(settings, flags, versions).await?;
 
     let (stop_server, server_stops) = watch::channel(false);
     let partitions = Partitions::new(process.settings.clone());
     let data = Path::new(process.settings.text(Key::Data));
-    let parts = process.parts_of_probes(&app, &[], data, server_stops.clone());
+    let parts = process.parts_of_probes(&[], data, server_stops.clone());
     let named = partitions.clone();
-    let probes = probes_with(parts, &partitions).start_sampling_as(move || named.name());
+    let probes = process.versions.add_findings(probes_with(parts, &partitions));
+    let probes = probes.start_sampling_as(move || named.name());
 
-    let manifests = Manifests::of_folder(flags, process.settings.clone(), app, partitions.clone());
+    let manifests = Manifests::new(&process, partitions.clone());
     let runner = Runner::new(process, manifests, partitions, probes, Commands { gateway, node: None });
     let server = runner.process.serve(runner.routes(), server_stops)?;
     runner.process.announce(&runner.app());
@@ -188,11 +189,12 @@ impl<'f> Runner<'f> {
     }
 
     pub(super) fn routes(&self) -> Router {
-        routing::router(self.partitions.clone(), &self.probes, self.drain.clone(), &self.process.guard)
+        let Process { versions, guard, .. } = &self.process;
+        routing::router(self.partitions.clone(), &self.probes, versions.clone(), self.drain.clone(), guard)
     }
 
     pub(super) fn app(&self) -> Arc<App> {
-        self.manifests.last_valid()
+        self.manifests.own()
     }
 
     /// The erased tenants that were read last. The node of a partition learns of later ones itself.
@@ -265,9 +267,8 @@ impl<'f> Runner<'f> {
 
     /// Waits for the streams and the layout. Returns the partitions that `--adopt` begins again, because only their consumers are left.
     async fn prepare(&self, stores: &BTreeMap<u32, HeedStore>) -> Result<BTreeSet<u32>, VerbError> {
-        let Process { settings, broker, .. } = &self.process;
-        check_streams(broker, &self.app(), settings, stores.values().any(node_store::has_checkpoints))
-            .await?;
+        let Process { settings, broker, versions, .. } = &self.process;
+        check_streams(broker, versions, settings, stores.values().any(node_store::has_checkpoints)).await?;
         if !settings.shares_partitions() {
             return Ok(BTreeSet::new());
         }

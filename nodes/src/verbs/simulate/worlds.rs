@@ -118,6 +118,7 @@ fn replay_command(simulation: &Simulation, seed: u64, arguments: &SimulateArgume
         ("--time-zones", (time_zones != "bundled").then(|| time_zones.clone())),
         ("--simulation", name_to_select(simulation, arguments)),
         ("--from", arguments.from.as_ref().map(path_text)),
+        ("--deploy", arguments.deploy.as_ref().map(path_text)),
         ("--plant", arguments.plant.clone()),
         ("--faults", faults.map(|profile| profile.get_name().to_owned())),
         ("--seed", Some(seed.to_string())),
@@ -127,6 +128,7 @@ fn replay_command(simulation: &Simulation, seed: u64, arguments: &SimulateArgume
             words.extend([flag.to_owned(), value]);
         }
     }
+    words.extend(arguments.rollback.then(|| "--rollback".to_owned()));
 
     words.iter().map(|word| shell_word(word)).collect::<Vec<_>>().join(" ")
 }

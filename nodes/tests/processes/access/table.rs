@@ -22,7 +22,7 @@ view.list        views
 view.diff        diff
 view.rebuild     !rebuild
 view.promote     !promote
-view.rollback    !rollback
+view.rollback    !{view}/rollback
 view.drop        !drop
 openapi          openapi.json /graph
 node.list        /nodes /samples
@@ -30,6 +30,10 @@ node.info        /info
 node.metrics     /metrics
 node.drain       Drain !drain
 node.reload      Reload !reload
+version.list     versions
+plan             !candidate !nodes/version !plan
+deploy           !deploy
+rollback         !admin/rollback
 event.show       events events/{seq} admin/erasures
 saga.list        ListSagas sagas saga-totals saga-causes sagas/{id} sagas/{id}/items runner/erasures/{type}/{id} runner/erasures
 saga.show        ShowSaga {saga}/{id}
@@ -39,7 +43,7 @@ saga.pause       PauseSaga !{id}/pause !sagas/pause
 saga.resume      ResumeSaga !{id}/resume !sagas/resume
 saga.cancel      CancelSaga !cancel
 saga.kill        KillSaga !kill
-saga.migrate     MigrateSaga !migrate !{saga}/{id}/retry !retry-stuck
+saga.migrate     MigrateSaga !{saga}/{id}/migrate !sagas/migrate !{saga}/{id}/retry !retry-stuck
 saga.restart     RestartSaga !restart
 saga.replay      ReplaySaga !replays/{saga}
 schedule.list    ListSchedules schedules
@@ -50,7 +54,7 @@ schedule.trigger TriggerSchedule !trigger
 schedule.backfill BackfillSchedule StopBackfill !backfill
 effect.list      ListEffects ledger batches/effects effects/{id} effects/{id}/items
 effect.show      ShowEffect ledger/{id}
-effect.retry     RetryEffect !ledger/{id}/retry !effects/retry
+effect.retry     RetryEffect !ledger/{id}/retry !ledger/{id}/migrate !effects/retry
 effect.settle    SettleEffect !settle
 batch.stop       !stop
 audit.effects    AuditEffects FindUnknownEffects runner/effects unknown
@@ -67,7 +71,14 @@ aggregate.erase  !erase
 aggregate.claim  !claim
 aggregate.accept-gap !accept-gap";
 
-const FOR_ALL_TENANTS: [&str; 11] = [
+/// The rights of the built-in role `deployer`. No other role can have the last three.
+const OF_DEPLOYER: [&str; 4] = ["version.list", "plan", "deploy", "rollback"];
+
+const FOR_ALL_TENANTS: [&str; 15] = [
+    "version.list",
+    "plan",
+    "deploy",
+    "rollback",
     "node.list",
     "view.list",
     "view.rebuild",
@@ -211,7 +222,9 @@ async fn every_route_and_method_needs_its_right_for_its_tenant() {
     let app =
         world.application_with(&[("sagas/alarm.yaml", ALARM), ("effects/render.yaml", crate::jobs::RENDER)]);
     let mut callers = vec![("runner".to_owned(), "node".to_owned(), "[acme]", "command")];
-    for right in rights {
+    callers.push(("deployer".to_owned(), "deployer".to_owned(), "[acme]", "deploy"));
+    callers.push(("deployer-all".to_owned(), "deployer".to_owned(), "all", "deploy"));
+    for right in rights.into_iter().filter(|right| !OF_DEPLOYER[1..].contains(right)) {
         let rule = match right {
             "command" => "commands: { order.cancel: {} }".to_owned(),
             "signal" => "signals: { alarm.stop: {} }".to_owned(),
@@ -256,7 +269,9 @@ async fn every_route_and_method_needs_its_right_for_its_tenant() {
                     || *needed == "openapi"
                     || (tenant == "acme" && !FOR_ALL_TENANTS.contains(needed));
                 // The steps of sagas read views.
-                let has_right = right == needed || (name == "runner" && *needed == "query");
+                let has_right = right == needed
+                    || (name == "runner" && *needed == "query")
+                    || (*right == "deploy" && OF_DEPLOYER.contains(needed));
                 // The start of a batch needs two rights. `access::batches` has callers with both.
                 let starts_batch = path.contains("/batches/") && *method == "POST" && *needed != "batch.stop";
                 let expected = if has_right && has_tenant && !starts_batch { 200 } else { 403 };

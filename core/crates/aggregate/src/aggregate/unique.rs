@@ -96,6 +96,8 @@ pub(super) struct KnownClaims {
 pub(super) enum Obstacle {
     Unclaimed(Vec<UniqueValue>),
     Taken(Refusal),
+    /// Older aggregates may have the values without a claim.
+    TooEarly,
     /// An expression has failed.
     Failed(Refusal),
 }
@@ -305,6 +307,9 @@ impl Aggregate {
         match self.unique_values(definition, &pending.command, &next.state) {
             Ok(mut values) => {
                 values.retain(|value| !definition.has_unique_value(&before.state, value, gas_max));
+                if definition.awaits_claims && !values.is_empty() {
+                    return Some(Obstacle::TooEarly);
+                }
                 pending.claims.obstacle(values, before.last_seq)
             }
             Err(failure) => Some(Obstacle::Failed(failure)),
@@ -326,6 +331,7 @@ impl Aggregate {
             // The aggregate may be erased, and then a claim would tie its id to the value again.
             Obstacle::Unclaimed(_) if !has_read_tail => self.load(now, key, record.last_seq + 1, cx),
             Obstacle::Unclaimed(values) => self.start_claim(key, record.last_seq, values, cx),
+            Obstacle::TooEarly => self.give_up(key, "unique_values_unclaimed", cx),
             Obstacle::Taken(refusal) => self.refuse_if_current(now, key, definition, record, refusal, cx)?,
             Obstacle::Failed(failure) => self.fail_if_current(now, key, record.last_seq, failure, cx),
         }
@@ -370,6 +376,7 @@ impl Aggregate {
         match obstacle {
             None => self.respond_with_state(key, definition, record, cx)?,
             Some(Obstacle::Unclaimed(values)) => self.start_claim(key, record.last_seq, values, cx),
+            Some(Obstacle::TooEarly) => self.give_up(key, "unique_values_unclaimed", cx),
             Some(Obstacle::Taken(refusal)) => self.finish(key, Reply::Refused(refusal), cx),
             Some(Obstacle::Failed(failure)) => self.finish(key, Reply::Invalid(failure), cx),
         }

@@ -55,6 +55,8 @@ pub struct Checker<'c> {
     pub untyped: Vec<Range<usize>>,
     /// The [spellings](Type::spellings) of the values that become a part of a string.
     pub joined: Vec<(String, String)>,
+    /// The path of each `.?field` and `has` on a value of known type, and whether that type has the field.
+    pub optional_reads: Vec<(String, bool)>,
 }
 
 impl<'c> Checker<'c> {
@@ -67,6 +69,7 @@ impl<'c> Checker<'c> {
             findings: Vec::new(),
             untyped: Vec::new(),
             joined: Vec::new(),
+            optional_reads: Vec::new(),
         }
     }
 
@@ -189,6 +192,10 @@ impl<'c> Checker<'c> {
             return self.report(node, format!("{parent} has no field `{field}`: it is {container}"), help);
         }
 
+        if is_optional {
+            self.note_optional_read(operand, &container, field);
+        }
+
         let object = container.as_object().filter(|object| !object.is_open && !container.is_dynamic());
         if let Some(object) = object.filter(|object| !object.fields.contains_key(field)) {
             // An expression may ask for a field that only old events have. But a similar name is a typing mistake.
@@ -208,6 +215,18 @@ impl<'c> Checker<'c> {
             }
         }
         if is_optional { Type::optional(found) } else { found }
+    }
+
+    fn note_optional_read(&mut self, operand: &Node, container: &Type, field: &str) {
+        let object = container.as_object();
+        if container.is_dynamic() || container.is_never() || object.is_some_and(|object| object.is_open) {
+            return;
+        }
+
+        let mut path = operand.path().unwrap_or_default();
+        path.push(field);
+        let is_found = object.is_some_and(|object| object.fields.contains_key(field));
+        self.optional_reads.push((path.join("."), is_found));
     }
 
     /// The type of the selection in `has`.

@@ -73,7 +73,7 @@ impl Effects {
         if !self.ready.is_empty() || !self.can_call() {
             return None;
         }
-        let definition = self.config.definitions.get(&entry.row.effect)?;
+        let definition = self.definition_of(&entry.row)?;
         if definition.limits.is_some() {
             return None;
         }
@@ -175,6 +175,8 @@ impl Effects {
         payload: Value,
         cx: &mut Cx<'_, I, Output>,
     ) -> Ended {
+        let earlier_definition = self.earlier_definition(&entry.row).is_some();
+
         // A settled row does not keep its call. The result takes from it the saga and the way back.
         let call = entry.row.call.take();
         entry.row.phase = Phase::Settled { outcome };
@@ -205,6 +207,7 @@ impl Effects {
             command_id,
             outcome,
             in_doubt: row.in_doubt,
+            earlier_definition,
             payload,
             saga,
             timestamp: Some(now.wall.rfc3339()),
@@ -256,7 +259,7 @@ impl Effects {
         while self.can_call() && self.results.len() < RESULTS_MAX {
             let Some(position) = self.ready.pop_first() else { break };
             let Some(mut entry) = self.take_entry(position, cx.txn())? else { continue };
-            let Some(definition) = self.config.definitions.get(&entry.row.effect).cloned() else {
+            let Some(definition) = self.definition_of(&entry.row).cloned() else {
                 self.hand_to_operator(entry, "the application does not define this effect", cx);
                 continue;
             };
@@ -404,6 +407,7 @@ impl Effects {
         };
 
         // INV-EFF-1: the row says `Started` before the call is released.
+        self.definitions.pin(&mut entry.row, definition, cx);
         entry.set_not_before(None);
         entry.row.attempts += 1;
         entry.row.called_at.get_or_insert(now.wall);
@@ -432,6 +436,7 @@ impl Effects {
             request,
             timeout_ms: definition.timeout_ms,
             context: entry.row.call.as_ref().map(|call| call.context.clone()),
+            earlier: self.earlier_definition(&entry.row).cloned(),
         });
         self.put_back(position, entry);
     }

@@ -85,6 +85,7 @@ impl Effects {
                 command_id: command.command_id.clone(),
                 outcome,
                 in_doubt: row.in_doubt,
+                earlier_definition: false,
                 payload: response.payload,
                 saga: command.saga.clone(),
                 timestamp: response.timestamp.or_else(|| Some(now.wall.rfc3339())),

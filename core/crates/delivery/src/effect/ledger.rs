@@ -124,6 +124,7 @@ impl Call {
             progress: None,
             is_cancelled: false,
             not_before: None,
+            definition: None,
         }
     }
 }
@@ -155,6 +156,9 @@ pub struct Call {
     /// The time until which its service has asked it to wait. It counts when the effect is read into memory again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_before: Option<Wall>,
+    /// The hash of the definition of its last attempt, or of its job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub definition: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

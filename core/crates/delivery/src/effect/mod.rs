@@ -64,6 +64,7 @@ pub mod audit;
 pub mod bucket;
 mod check;
 mod circuit;
+mod definitions;
 mod delays;
 mod doubt;
 mod evicted;
@@ -98,6 +99,7 @@ use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::EffectResult;
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_manifest::manifest::{EffectDef, EffectRequest};
+use definitions::Definitions;
 use evicted::EvictedEffects;
 use job::Jobs;
 use registry::faults;
@@ -237,6 +239,8 @@ pub enum Output {
         timeout_ms: u64,
         /// The context of the command. It is not part of the request.
         context: Option<Context>,
+        /// The definition of the request, unless that is the current one.
+        earlier: Option<Arc<EffectDef>>,
     },
 }
 
@@ -289,6 +293,7 @@ pub struct Durable {
 #[derive(Clone, PartialEq, Debug)]
 pub struct Effects {
     config: Config,
+    definitions: Definitions,
     attempts: Attempts<u64>,
     /// Derived: the position that the next effect gets, after all open effects.
     tail: u64,
@@ -333,6 +338,7 @@ impl Effects {
 
         Ok(Self {
             upstreams: Upstreams::recover(&config.definitions, config.faults, txn)?,
+            definitions: Definitions::recover(&config, txn)?,
             config,
             attempts: Attempts::new(incarnation),
             tail,

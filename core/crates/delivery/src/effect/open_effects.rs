@@ -66,7 +66,7 @@ impl Entry {
 impl Effects {
     /// Adds an effect after all open effects, and starts it if possible.
     pub(super) fn enqueue<I>(&mut self, now: Now, mut entry: Entry, cx: &mut Cx<'_, I, Output>) {
-        if self.job_definition(&entry.row.effect).is_some() {
+        if self.definition_of(&entry.row).is_some_and(|definition| definition.worker().is_some()) {
             return self.queue_job(now, entry, cx);
         }
 

@@ -37,6 +37,8 @@ pub enum Verb {
         may_repeat: bool,
         reason: Reason,
     },
+    /// Its next attempt uses the current definition, although its request or its result may differ from earlier ones.
+    Migrate { reason: Reason },
     /// The effect has ended.
     Settle {
         outcome: EffectOutcome,
@@ -54,6 +56,7 @@ impl Verb {
         match self {
             Self::Retry { may_repeat: false, .. } => "retry",
             Self::Retry { may_repeat: true, .. } => "retry, though it may repeat",
+            Self::Migrate { .. } => "migrate",
             Self::Settle { outcome: EffectOutcome::Succeeded, .. } => "settle as succeeded",
             Self::Settle { outcome: EffectOutcome::Failed, .. } => "settle as failed",
         }
@@ -62,7 +65,7 @@ impl Verb {
     #[must_use]
     pub const fn reason(&self) -> &Reason {
         match self {
-            Self::Retry { reason, .. } | Self::Settle { reason, .. } => reason,
+            Self::Retry { reason, .. } | Self::Migrate { reason } | Self::Settle { reason, .. } => reason,
         }
     }
 }
@@ -168,6 +171,7 @@ impl Effects {
 
         let result = match verb {
             Verb::Retry { may_repeat, reason } => self.retry(now, entry, *may_repeat, reason, dry_run, cx),
+            Verb::Migrate { .. } => self.migrate(entry, dry_run, cx),
             Verb::Settle { outcome, payload, reason } => {
                 match self.respond_without_settling(&entry, *outcome, payload) {
                     Some(response) => response,
@@ -261,6 +265,33 @@ impl Effects {
         cx.put(Table::Effect, &key, &row.encode());
         cx.put(Table::Ended, &retention::finished(FinishedKind::Effect, now.wall, &key), b"");
         Ok(true)
+    }
+
+    fn migrate<I>(&mut self, mut entry: Entry, dry_run: bool, cx: &mut Cx<'_, I, Output>) -> CommandResult {
+        let effect = entry.row.effect.clone();
+        if matches!(entry.row.phase, Phase::Settled { .. }) {
+            return finished(&entry.command_id);
+        }
+        let current = self.earlier_definition(&entry.row).and_then(|_| self.config.definitions.get(&effect));
+        let Some(current) = current.cloned() else { return unchanged(&entry.row, None, None) };
+        if self.has_call_in_flight(&entry.row) {
+            return conflict(format!(
+                "a call of `{effect}` is in flight: repeat this after its response or its timeout"
+            ));
+        }
+
+        if !dry_run {
+            self.definitions.pin(&mut entry.row, &current, cx);
+            entry.write(cx);
+
+            // The row in memory is outdated, unless its position belongs to another effect by now.
+            let position = entry.row.call.as_ref().map(|call| call.position).unwrap_or_default();
+            if let Some(tracked) = self.tracked.get_mut(&position) {
+                tracked.row = None;
+            }
+        }
+        let operated = EffectAfterCommand { effect, outcome: None, changed: true, warning: None };
+        CommandResult::Done { operated, ended: None }
     }
 
     /// Opens an effect that needs attention again, behind all open effects.

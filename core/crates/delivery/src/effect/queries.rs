@@ -156,6 +156,16 @@ pub fn has_open(txn: &dyn ReadTxn, effect: &Name) -> Result<bool, Halt> {
     Ok(is_found)
 }
 
+/// Visits the effects that are open or need attention.
+pub fn for_each_unsettled(txn: &dyn ReadTxn, visit: &mut dyn FnMut(LedgerRow)) -> Result<(), Halt> {
+    let mut visit_key = |key: &[u8]| {
+        visit(LedgerRow::decode(txn.get(Table::Effect, key)?.unwrap_or_default())?);
+        Ok(ControlFlow::Continue(()))
+    };
+    scan_open(txn, &mut visit_key)?;
+    try_scan(txn, Table::EffectNeedsAttention, b"", &mut |key, _| visit_key(key))
+}
+
 /// Gets the key of a row.
 type Visit<'a> = dyn FnMut(&[u8]) -> Result<ControlFlow<()>, Halt> + 'a;
 

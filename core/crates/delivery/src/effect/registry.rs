@@ -21,10 +21,13 @@ cloudlysis_machine::register! {
         EFF_17 = "INV-EFF-17", "no value moves a call to another path or subject: the effect needs attention instead";
         EFF_18 = "INV-EFF-18", "only the current lease can extend or end a job";
         EFF_19 = "INV-EFF-19", "no worker gets a job after it was cancelled";
+        DEP_4 = "INV-DEP-4", "after an attempt in doubt, all requests under its key are equal, unless an operator migrates the effect";
+        DEP_5 = "INV-DEP-5", "the result of a job is checked by its own definition";
     }
 
     faults: InjectedFault {
         EFFECT_KEY_PER_ATTEMPT = "EffectKeyPerAttempt", "every attempt of an effect has its own idempotency key";
+        EFFECT_FOLLOWS_MANIFEST = "EffectFollowsManifest", "a call in doubt and a job use the current definition of their effect";
         EFFECT_FORGET_INTERRUPTED = "EffectForgetInterrupted", "a call that was interrupted by a crash is not counted as ambiguous";
         EFFECT_RETRY_AT_MOST_ONCE = "EffectRetryAtMostOnce", "an at-most-once effect is repeated after an attempt without a response";
         EFFECT_RETRY_IN_DOUBT = "EffectRetryInDoubt", "an at-most-once effect that may have been carried out is repeated although no operator allowed it";

@@ -149,7 +149,7 @@ impl Effects {
         };
         let gates = self.on_call_ended(now, position);
         let Some(mut entry) = self.take_entry(position, cx.txn())? else { return Ok(None) };
-        let Some(definition) = self.config.definitions.get(&entry.row.effect).cloned() else {
+        let Some(definition) = self.definition_of(&entry.row).cloned() else {
             return Ok(None);
         };
 
@@ -237,7 +237,7 @@ impl Effects {
     ) {
         let Gates { service, credentials } = gates;
         let effect = &row.effect;
-        let Some(definition) = self.config.definitions.get(effect) else { return };
+        let Some(definition) = self.definition_of(row) else { return };
         let failure = failure_of(outcome, row);
         let retry_after_ms = self.retry_after_ms(outcome);
 

@@ -26,6 +26,8 @@ pub const EFFECT_NAME: &str = "effect-name";
 pub const COMMAND_FINGERPRINT: &str = "x-command-fingerprint";
 /// Present on the event that erases its aggregate.
 pub const AGGREGATE_ERASED: &str = "x-aggregate-erased";
+/// The version of the application that has written a message, if that was deployed.
+pub const APP_VERSION: &str = "x-app-version";
 /// Present on a signal that was stored although no runner has confirmed that its instance exists.
 pub const SIGNAL_UNCHECKED: &str = "x-signal-unchecked";
 /// The message id, which the broker uses for deduplication.

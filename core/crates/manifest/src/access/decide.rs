@@ -1,7 +1,7 @@
 //! The one function that decides about every request: first its tenant, then a rule that allows it.
 
 use super::caller::{CallerGrant, GrantedTenants, Rights};
-use super::role::{NODE_ROLE, Role, Roles, Rule};
+use super::role::{DEPLOYER_ROLE, NODE_ROLE, Role, Roles, Rule};
 use super::rows::RowRule;
 use super::verb::{AdminVerb, Scope};
 use super::{GAS_MAX, holds};
@@ -277,11 +277,15 @@ fn verdicts<'a>(
         move |grant: &&CallerGrant| action.scope() == Scope::Application || grant.tenants.includes(tenant);
     let is_for_runners =
         matches!(action, Action::Command(_) | Action::RunnerCommand(_) | Action::Query { .. });
+    let is_for_deployers = matches!(action, Action::Admin(verb) if verb.is_only_for_deployers() || *verb == AdminVerb::VersionList);
     rights.granted.iter().filter(applies).flat_map(move |grant| {
         grant.roles.iter().map(move |name| match roles.get(name) {
             Some(role) => (name, verdict(role, rights, tenant, action)),
             // The role of runners is built in, so it is not among the roles of the application.
             None if is_for_runners && name.as_str() == NODE_ROLE => (name, Verdict::Allows(&grant.origin)),
+            None if is_for_deployers && name.as_str() == DEPLOYER_ROLE => {
+                (name, Verdict::Allows(&grant.origin))
+            }
             None => (name, Verdict::NoRule),
         })
     })

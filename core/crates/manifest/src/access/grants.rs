@@ -23,7 +23,7 @@ pub use console::ConsoleClient;
 pub use issuer::{ALGORITHMS, ClientFiles, Issuer, KeySource, TENANT_PLACEHOLDER, names_issuer};
 
 use super::caller::{Caller, CallerGrant, Credential, GrantedTenants, Rights};
-use super::role::{NODE_ROLE, Roles};
+use super::role::{DEPLOYER_ROLE, NODE_ROLE, Roles};
 use super::{GAS_MAX, holds};
 use crate::program::Expected;
 use crate::program::Gas;
@@ -153,7 +153,7 @@ impl Grants {
         granted
             .filter(|role| !known.contains_key(*role))
             .map(Name::as_str)
-            .filter(|role| *role != NODE_ROLE)
+            .filter(|role| ![NODE_ROLE, DEPLOYER_ROLE].contains(role))
             .collect_tree()
     }
 
@@ -311,9 +311,10 @@ fn read_grant(
         .items(roles?)
         .iter()
         .filter_map(|role| match known {
-            Some(known) => {
-                reader.one_of(role, "role", known.keys().map(Name::as_str).chain([NODE_ROLE]))?.parse().ok()
-            }
+            Some(known) => reader
+                .one_of(role, "role", known.keys().map(Name::as_str).chain([NODE_ROLE, DEPLOYER_ROLE]))?
+                .parse()
+                .ok(),
             None => reader.name(role),
         })
         .collect();

@@ -24,7 +24,7 @@ mod verb;
 
 pub use caller::{Caller, CallerGrant, Credential, GrantedTenants, Rights};
 pub use decide::{Action, Allowed, Denied, JobStep, Message, decide, explain, may_use};
-pub use role::{NODE_ROLE, Role, Roles};
+pub use role::{DEPLOYER_ROLE, NODE_ROLE, Role, Roles};
 pub use rows::{RowRule, RowRules};
 pub use verb::{AdminVerb, Scope};
 

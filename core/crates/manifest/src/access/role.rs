@@ -30,6 +30,10 @@ use std::sync::Arc;
 /// The built-in role of runners. It may send all commands and read all views, because saga instances can outlive their manifests.
 pub const NODE_ROLE: &str = "node";
 
+/// The built-in role that may plan, deploy and roll back. No deployment can remove it. If an application has a role with this
+/// name, its callers only get the rules of that role.
+pub const DEPLOYER_ROLE: &str = "deployer";
+
 pub type Roles = BTreeMap<Name, Arc<Role>>;
 
 /// By aggregate type and command, or by saga and signal.

@@ -91,6 +91,10 @@ verbs! {
     NodeMetrics = "node.metrics", "read", Installation;
     NodeDrain = "node.drain", "manage", Installation;
     NodeReload = "node.reload", "manage", Installation;
+    VersionList = "version.list", "read", Installation;
+    Plan = "plan", "deploy", Installation;
+    Deploy = "deploy", "deploy", Installation;
+    Rollback = "rollback", "deploy", Installation;
     Openapi = "openapi", "read", Application;
 }
 
@@ -101,10 +105,16 @@ impl AdminVerb {
         matches!(self.group(), "read" | "inspect")
     }
 
-    /// The groups, then the verbs.
+    /// Whether only [`DEPLOYER_ROLE`](super::DEPLOYER_ROLE) has it. A deployment controls all roles, and where secrets are sent.
+    #[must_use]
+    pub fn is_only_for_deployers(self) -> bool {
+        self.group() == "deploy"
+    }
+
+    /// The groups, then the verbs that the roles of an application can name.
     pub fn words() -> impl Iterator<Item = &'static str> + Clone {
         ["read", "inspect", "repair", "manage", "erase"]
             .into_iter()
-            .chain(Self::ALL.iter().map(|verb| verb.name()))
+            .chain(Self::ALL.iter().filter(|verb| !verb.is_only_for_deployers()).map(|verb| verb.name()))
     }
 }

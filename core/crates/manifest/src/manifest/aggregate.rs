@@ -19,11 +19,13 @@
 //! [`personal`] and [`retention`](super::retention). Values of the state can be [`unique`].
 
 use super::personal;
+use super::projection::ProjectionDef;
 use super::renamed;
 use super::renamed::Upcast;
 use super::schemas::PayloadSchemas;
 use super::types::stored::StoredTypes;
 use super::unique;
+use crate::program::Reads;
 use crate::program::contract::{DECIDE, EVOLVE, STATE_BYTES_MAX};
 use crate::program::dag::{DagProgram, Expression};
 use crate::program::reader::{Fields, Reader};
@@ -62,6 +64,8 @@ pub struct AggregateDef {
     pub personal: Vec<String>,
     /// Whether errors of programs lack their details, because the application has personal fields.
     pub hides_values: bool,
+    /// Its stored aggregates have not claimed all their unique values yet, so no command may take a new one.
+    pub awaits_claims: bool,
 }
 
 impl AggregateDef {
@@ -105,6 +109,7 @@ impl AggregateDef {
             unique,
             personal,
             hides_values: false,
+            awaits_claims: false,
         })
     }
 
@@ -116,6 +121,20 @@ impl AggregateDef {
         if let Some(types) = StoredTypes::of_fold(events.chain(upcasts).collect()).to_json() {
             self.fold = derive_hex(&["typed", &self.fold, &types.to_string()]);
         }
+    }
+
+    /// What its own program for an event reads, and those of these views.
+    pub(super) fn fold_reads<'d>(
+        &'d self,
+        event: &Name,
+        views: impl Iterator<Item = &'d ProjectionDef>,
+    ) -> Vec<&'d Reads> {
+        let mut reads = Vec::from_iter(self.events.get(event).map(|program| &program.reads));
+        for source in views.filter_map(|view| view.on.get(&(self.name.clone(), event.clone()))) {
+            reads.extend([&source.view_id.reads, &source.project.reads]);
+            reads.extend(source.for_each.as_ref().map(|list| &list.reads));
+        }
+        reads
     }
 
     /// Whether views, sagas and tests can name this event: it is declared, or it is the one that erases an aggregate.

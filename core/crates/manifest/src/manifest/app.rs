@@ -24,6 +24,7 @@ use super::saga::SagaDef;
 use super::schedule::ScheduleDef;
 use super::types::{Subject, Types};
 use super::variables::{Overrides, Variables};
+use super::version::Deployment;
 use super::webhook::WebhookDef;
 use super::{schemas, secret};
 use crate::access::{Roles, role};
@@ -35,6 +36,7 @@ use crate::source::diagnostic::Diagnostic;
 use crate::source::yaml::{self, Node, Span, first_of};
 use crate::source::{SourceFile, SourceLines, bare_keys};
 use cloudlysis_machine::CollectTree;
+use cloudlysis_machine::calendar::Zones;
 use cloudlysis_machine::wire::id::Name;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -84,6 +86,10 @@ pub struct App {
     pub dev_services: Vec<DevService>,
     /// The native programs of the binary that read the application.
     pub natives: Natives,
+    pub zones: Zones,
+    /// The overrides of the variables that it uses.
+    pub variables: BTreeMap<String, String>,
+    pub deployment: Deployment,
     /// Warnings about probable mistakes, in the order of the files.
     pub warnings: Vec<Diagnostic>,
 }
@@ -199,6 +205,9 @@ impl App {
             definitions: shared,
             egress: header.egress,
             dev_services: header.dev_services,
+            zones: overrides.zones.clone(),
+            variables: vars.used_overrides(overrides),
+            deployment: Deployment::default(),
             warnings,
         };
         app.with_roles(&roles)

@@ -122,7 +122,7 @@ enum Upstream {
 #[derive(Clone, PartialEq, Debug)]
 pub struct EffectDef {
     pub name: Name,
-    provider: Provider,
+    pub(super) provider: Provider,
     upstream: Upstream,
     /// The timeout of one attempt, in milliseconds.
     pub timeout_ms: u64,
@@ -134,8 +134,12 @@ pub struct EffectDef {
     pub response: Option<PayloadSchema>,
     /// The application has personal fields, so errors quote no values, and computed upstreams are forgotten soon.
     pub hides_values: bool,
-    succeeded: Option<Vec<u16>>,
-    failed: Option<Vec<u16>>,
+    pub(super) succeeded: Option<Vec<u16>>,
+    pub(super) failed: Option<Vec<u16>>,
+    /// The manifest and its types as JSON. The ledger stores it for the calls that must keep their request.
+    pub stored: String,
+    /// A hash of `stored`.
+    pub hash: String,
 }
 
 impl EffectDef {
@@ -182,6 +186,8 @@ impl EffectDef {
             hides_values: false,
             succeeded,
             failed,
+            stored: String::new(),
+            hash: String::new(),
         })
     }
 

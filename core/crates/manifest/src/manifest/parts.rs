@@ -14,6 +14,7 @@ use super::saga::SagaDef;
 use super::saga::StepSources;
 use super::schedule::{ROWS_MAX, ScheduleDef, ScheduleTarget};
 use super::trigger::{Trigger, WorkKind, WorkOutcome};
+use super::types::earlier::Today;
 use super::types::{self, Subject, Types};
 use super::variables::Overrides;
 use super::webhook::{MessageKind, WebhookCase, WebhookDef};
@@ -182,8 +183,9 @@ impl Parts {
             def.add_types_to_hash();
             def.hides_values = hides_values;
         }
-        for (_, _, def) in self.effects.entries_mut() {
+        for (_, node, def) in self.effects.entries_mut() {
             def.hides_values = hides_values;
+            def.set_stored(node, schema_files);
         }
 
         let names = EventNames::of(self.aggregates.defs().map(|def| (&def.name, def)));
@@ -199,7 +201,10 @@ impl Parts {
             .filter_map(|def| Some((def.name.clone(), def.response.clone()?)))
             .collect_tree();
         let step_sources = Arc::new(self.step_sources());
+        let today =
+            Today { types: Arc::new(types.clone()), zones: overrides.zones.clone(), ..Today::default() };
         for (_, _, def) in self.sagas.entries_mut() {
+            def.today = today.clone();
             def.set_types(&responses, schema_files);
             def.names = names.clone();
             def.step_sources = Arc::clone(&step_sources);

@@ -248,6 +248,12 @@ impl ProjectionDef {
         Some((event, on(event)?))
     }
 
+    /// Whether a program can fail on a row that does not exist.
+    #[must_use]
+    pub fn requires_rows(&self) -> bool {
+        self.on.values().any(|source| source.project.reads.unguarded_fields("view").next().is_some())
+    }
+
     /// Whether the erasure of an aggregate of this type removes the row with its id. It does not if the view reacts to the
     /// erasure, or if that row may be the one of an aggregate of another type.
     #[must_use]

@@ -198,6 +198,11 @@ impl EventNames {
         Self { current: Arc::new(current), upcasts: Arc::new(upcasts), hides_values }
     }
 
+    /// The current name for each aggregate type and former name.
+    pub(super) fn renamed(&self) -> &BTreeMap<(Name, Name), Name> {
+        &self.current
+    }
+
     /// The form in which they are stored.
     #[must_use]
     pub fn stored(&self) -> StoredEventNames {

@@ -32,10 +32,12 @@ use super::schemas::SagaSchemas;
 use super::searchable;
 use super::timer::{self, FIRED, SIGNAL};
 use super::trigger::{ParentEvent, SCHEDULE, Trigger, WorkKind, WorkOutcome};
+use super::types::ProgramName;
+use super::types::earlier::Today;
 use super::work_item::collect_works;
 use crate::program::contract::ReadSource;
-use crate::program::contract::{COMPENSATION, ON_EVENT};
-use crate::program::dag::Expression;
+use crate::program::contract::{COMPENSATION, MIGRATE, ON_EVENT};
+use crate::program::dag::{DagProgram, Expression};
 use crate::program::reader::{Fields, Reader};
 use crate::program::{Expected, shared_definitions};
 use crate::source::yaml::{Key, Node, Span};
@@ -70,6 +72,10 @@ pub struct SagaDef {
     pub on_event: BTreeMap<Trigger, SagaProgram>,
     /// The compensations, by work item.
     pub compensation: BTreeMap<Name, SagaProgram>,
+    /// Prepares an instance of an earlier definition for this one.
+    pub migrate: Option<DagProgram>,
+    /// Open instances change to this definition without an operator.
+    pub auto_migrate: bool,
     /// The schemas of its state and of its signals.
     pub schemas: SagaSchemas,
     /// The paths of the fields of its state by which operators can find instances.
@@ -83,6 +89,11 @@ pub struct SagaDef {
     pub names: EventNames,
     /// Earlier definitions get it from those of today.
     pub step_sources: Arc<StepSources>,
+    pub(super) today: Today,
+    /// By program, the paths that it reads with `.?` or `has`, and that exist. They are stored with [`types`](Self::types).
+    pub(super) found_fields: BTreeMap<String, BTreeSet<String>>,
+    /// For an earlier definition: one such path of each program that does not exist today.
+    pub(super) lost_fields: BTreeMap<ProgramName, String>,
     /// The work items that the saga may start, with their positions.
     pub(crate) works: BTreeMap<Name, (WorkKind, Span)>,
 }
@@ -107,6 +118,8 @@ impl SagaDef {
             .and_then(|node| reader.one_of(node, "value of `runs`", ["one", "many"].into_iter()));
         let on_event_node = fields.required("on_event", reader);
         let compensation_node = fields.optional("compensation");
+        let migrate_node = fields.optional("migrate");
+        let auto_migrate = fields.optional("auto_migrate").is_some_and(|node| read_flag(node, reader));
         let schemas_node = fields.optional("schemas");
         let searchable_node = fields.optional(searchable::FIELD);
         shared_definitions::accept(&mut fields);
@@ -126,6 +139,8 @@ impl SagaDef {
             timer::collect(program, &mut timers, reader);
             native::timers_set(program, &mut timers, reader);
         }
+        // `migrate` also cancels the timers of earlier definitions, so those names are not checked.
+        migrate_node.into_iter().for_each(|program| timer::collect(program, &mut timers, reader));
         for (_, program) in programs {
             timer::check_cancelled(program, &timers, reader);
         }
@@ -145,11 +160,13 @@ impl SagaDef {
 
         let compensation = read_compensation(compensation_node, &works, reader);
 
+        let migrate = migrate_node.map(|program| DagProgram::compile(program, MIGRATE, reader));
+
         let signals: Vec<&str> = on_event.keys().filter_map(Trigger::signal).map(Name::as_str).collect();
         let schemas = SagaSchemas::read(schemas_node, &signals, reader);
 
         let is_written = |program: &SagaProgram| matches!(program, SagaProgram::Written(_));
-        let sources: Vec<&Node> = programs.iter().map(|(_, program)| program).collect();
+        let sources: Vec<&Node> = programs.iter().map(|(_, program)| program).chain(migrate_node).collect();
         let sources = on_event.values().all(is_written).then_some(&sources[..]);
         let searchable = searchable::read(searchable_node, sources, reader);
 
@@ -166,6 +183,8 @@ impl SagaDef {
             has_many_runs,
             on_event,
             compensation,
+            migrate,
+            auto_migrate,
             schemas,
             searchable,
             canonical,
@@ -173,6 +192,9 @@ impl SagaDef {
             types: None,
             names: EventNames::default(),
             step_sources: Arc::default(),
+            today: Today::default(),
+            found_fields: BTreeMap::new(),
+            lost_fields: BTreeMap::new(),
             works,
         })
     }
@@ -260,6 +282,14 @@ impl SagaDef {
             })
             .collect_tree()
     }
+}
+
+fn read_flag(node: &Node, reader: &mut Reader<'_>) -> bool {
+    let flag = node.to_json().as_bool();
+    if flag.is_none() {
+        reader.error(node.span, "expected `true` or `false`".to_owned(), None);
+    }
+    flag == Some(true)
 }
 
 fn canonical_form(manifest: &Node) -> String {

@@ -10,7 +10,7 @@ use crate::program::reader::Reader;
 use crate::program::{Natives, Reads, shared_definitions};
 use crate::source::yaml::Node;
 use cloudlysis_machine::CollectTree;
-use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::wire::id::{Name, derive_hex};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -45,8 +45,17 @@ impl SagaDef {
         let mut definition = definition.ok_or("it is not the definition of a saga")?;
         definition.types = stored_types.map(str::to_owned);
         types.restore(definition.reads_mut());
+        definition.found_fields = types.found_fields;
         definition.set_schemas(&responses);
         Ok(definition)
+    }
+
+    /// A hash of all that decides which instance an event starts.
+    #[must_use]
+    pub fn start_hash(&self) -> String {
+        let manifest: Value = serde_json::from_str(&self.canonical).unwrap_or_default();
+        let parts = ["correlate", "starts_on", "runs", "define"].map(|field| manifest[field].to_string());
+        derive_hex(&parts.each_ref().map(String::as_str))
     }
 
     /// Records the inferred types. `responses` are the schemas of all effects, and `files` all schema files.
@@ -58,6 +67,7 @@ impl SagaDef {
         self.set_schemas(responses);
 
         let mut types = StoredTypes::of_programs(self.reads_mut());
+        types.found_fields.clone_from(&self.found_fields);
         let effects = self.effects();
         let used = responses.iter().filter(|(effect, _)| effects.contains(effect));
         types.responses =
@@ -77,6 +87,10 @@ impl SagaDef {
 
     /// Lets each program check its payload, and the state that it makes.
     fn set_schemas(&mut self, responses: &BTreeMap<Name, PayloadSchema>) {
+        if let Some(program) = &mut self.migrate {
+            program.schemas.value.clone_from(&self.schemas.state);
+        }
+
         for (trigger, program) in &mut self.on_event {
             let SagaProgram::Written(program) = program else { continue };
             let payload = match trigger {
@@ -109,6 +123,7 @@ impl SagaDef {
 
         let correlations = self.correlate.iter_mut();
         programs
+            .chain(self.migrate.as_mut().map(|program| ("migrate".to_owned(), &mut program.reads)))
             .chain(
                 correlations.map(|((aggregate, event), id)| {
                     (format!("{aggregate}.{event}/correlate"), &mut id.reads)

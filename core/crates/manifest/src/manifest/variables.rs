@@ -56,6 +56,13 @@ impl Variables {
         Self { values: Some(values), used: BTreeSet::new(), is_partial: false }
     }
 
+    pub(super) fn used_overrides(&self, overrides: &Overrides) -> BTreeMap<String, String> {
+        let mut used = overrides.environment.clone();
+        used.extend(overrides.explicit.clone());
+        used.retain(|name, _| self.used.contains(name));
+        used
+    }
+
     /// Notes that a file could not be parsed.
     pub(super) const fn add_invalid_file(&mut self) {
         self.is_partial = true;

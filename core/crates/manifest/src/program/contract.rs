@@ -85,6 +85,17 @@ pub const ON_EVENT: Contract = Contract {
     ],
 };
 
+/// `migrate {state} → {state, timers, cancel}`; `set` replaces single fields. Its result is read by [`react`].
+pub const MIGRATE: Contract = Contract {
+    inputs: &["state"],
+    sections: &[
+        Section::Template("state"),
+        Section::Template("set"),
+        Section::Template("timers"),
+        Section::Template("cancel"),
+    ],
+};
+
 /// `compensation {state, event} → {work}` for one work item.
 pub const COMPENSATION: Contract =
     Contract { inputs: &["state", "event"], sections: &[Section::Template("work")] };

@@ -10,7 +10,7 @@ pub(crate) use pieces::Piece;
 use super::ProgramError;
 use super::expected::Expected;
 use super::gas::Gas;
-use super::reader::{Reader, part_of};
+use super::reader::{OptionalRead, Reader, part_of};
 use crate::cel::{
     self, Checker, Definitions, Evaluator, Fault, Form, Kind, Parsed, Shapes, Type, Value, Variables,
 };
@@ -181,6 +181,12 @@ impl Expr {
         let mut checker = Checker::new(variables, &zones);
         checker.asked.clone_from(&reader.asked);
         let found = checker.check(self.root());
+        reader.optional_reads.extend(checker.optional_reads.drain(..).map(|(path, is_found)| OptionalRead {
+            path,
+            is_found,
+            line: self.compiled.line.clone(),
+            expression: self.compiled.source.clone(),
+        }));
         if !reader.reports_findings() {
             return found;
         }

@@ -33,6 +33,19 @@ pub struct Reader<'f> {
     pub(crate) requires_types: bool,
     /// The names that sagas, schedules and webhooks have as callers, if they are known.
     pub(crate) callers: Option<Arc<BTreeSet<String>>>,
+    /// Those of the expressions that were checked.
+    pub(crate) optional_reads: Vec<OptionalRead>,
+}
+
+/// A read with `.?` or `has`. It does not fail if its field is removed, so a change must look for it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct OptionalRead {
+    pub path: String,
+    /// Whether the type has the field.
+    pub is_found: bool,
+    /// `sagas/checkout.yaml:12`
+    pub line: String,
+    pub expression: String,
 }
 
 impl<'f> Reader<'f> {
@@ -51,6 +64,7 @@ impl<'f> Reader<'f> {
             asked: BTreeSet::new(),
             requires_types: false,
             callers: None,
+            optional_reads: Vec::new(),
         }
     }
 
@@ -144,6 +158,11 @@ impl<'f> Reader<'f> {
     /// The native programs of the binary.
     pub(crate) const fn natives(&self) -> &Natives {
         &self.natives
+    }
+
+    /// Removes the errors and warnings so far, and returns them.
+    pub(crate) fn take_diagnostics(&mut self) -> Vec<Diagnostic> {
+        std::mem::take(self.errors)
     }
 
     /// Adds an error.

@@ -140,6 +140,18 @@ impl Reads {
         self.required.iter().chain(&self.asked).any(|read| read.starts_with(&path))
     }
 
+    /// Whether it calculates with a part of the payload of an event.
+    pub(crate) fn uses_event_payload(&self) -> bool {
+        self.used.iter().any(|path| path.starts_with(&owned(&["event", "payload"])))
+    }
+
+    /// Whether it fails without the value at this path.
+    pub(crate) fn requires(&self, path: &[&str]) -> bool {
+        let path = owned(path);
+        let is_inside = |read: &Path| read.starts_with(&path);
+        self.required.iter().any(is_inside) && !self.asked.iter().any(is_inside)
+    }
+
     /// The fields of a variable that it reads, unless it tests the variable or any of its fields.
     pub(crate) fn unguarded_fields(&self, variable: &str) -> impl Iterator<Item = &str> {
         let is_guarded =

@@ -6,21 +6,25 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// The lines of each file, by its path.
+/// The text of each file, by its path.
 #[derive(Clone, PartialEq, Eq)]
-pub struct SourceLines(Arc<BTreeMap<String, Vec<String>>>);
+pub struct SourceLines(Arc<BTreeMap<String, String>>);
 
 impl SourceLines {
     #[must_use]
     pub fn of(files: &[SourceFile]) -> Self {
-        let lines = |file: &SourceFile| (file.path.clone(), file.text.lines().map(str::to_owned).collect());
-        Self(Arc::new(files.iter().map(lines).collect_tree()))
+        Self(Arc::new(files.iter().map(|file| (file.path.clone(), file.text.clone())).collect_tree()))
+    }
+
+    #[must_use]
+    pub fn texts(&self) -> &BTreeMap<String, String> {
+        &self.0
     }
 
     /// The text of a line. The first one has the number 1.
     #[must_use]
     pub fn get(&self, path: &str, number: usize) -> Option<&str> {
-        self.0.get(path)?.get(number.checked_sub(1)?).map(String::as_str)
+        self.0.get(path)?.lines().nth(number.checked_sub(1)?)
     }
 }
 

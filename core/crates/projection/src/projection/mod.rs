@@ -61,7 +61,7 @@ mod walk;
 
 pub use catalog::{Catalog, Role, VersionRecord};
 pub use indexes::{check_entry, check_indexes, check_row};
-pub use rows::ViewRow;
+pub use rows::{ViewRow, project_in_memory};
 pub use source::Source;
 pub use status::VersionStatus;
 pub use tenant_rebuild::is_rebuilding;

@@ -154,6 +154,29 @@ fn row_id(
     }
 }
 
+/// Applies a message to rows in memory, to try a definition. The error says why it would be a dead letter.
+pub fn project_in_memory(
+    definition: &ProjectionDef,
+    message: &EventMessage,
+    rows: &mut BTreeMap<EntityId, Value>,
+) -> Result<(), String> {
+    let mut project = |id, source: &ProjectionSource, event: &Value, item: Option<&Value>, gas: &mut Gas| {
+        match contract::project(&source.project, rows.get(&id).unwrap_or(&Value::Null), (event, item), gas)? {
+            RowChange::Unchanged => {}
+            RowChange::Row(row) => drop(rows.insert(id, row)),
+            RowChange::Deleted => drop(rows.remove(&id)),
+        }
+        Ok(())
+    };
+
+    let result = for_each_row(definition, message, &mut Value::Null, GAS_MAX_DEFAULT, &mut project);
+    result.map_err(|failed| match failed {
+        Failed::Store(halt) => halt.to_string(),
+        Failed::Program(error) => error.describe(definition.names.hides_values),
+        Failed::Event(cause) => cause.detail,
+    })
+}
+
 /// Whether a stored message may change the row with this id. It may if its rows cannot be determined.
 pub(crate) fn may_change_row(
     definition: &ProjectionDef,

@@ -8,7 +8,7 @@ use cloudlysis_consumer::{consumer, fairness};
 use cloudlysis_delivery::{effect, outbox};
 use cloudlysis_machine::InjectedFaults;
 use cloudlysis_machine::wire::id::Name;
-use cloudlysis_manifest::manifest::{EffectDef, SagaDef, ScheduleDef};
+use cloudlysis_manifest::manifest::{EffectDef, SagaDef, ScheduleDef, StoredApp};
 use cloudlysis_manifest::program::Natives;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,6 +23,11 @@ pub struct Config {
     pub schedules: BTreeMap<Name, Arc<ScheduleDef>>,
     /// The types of the aggregates whose events each view reads.
     pub view_sources: BTreeMap<Name, Vec<Name>>,
+    /// The application, if a standby may have other files and must find it in the store.
+    pub stored_app: Option<Arc<StoredApp>>,
+    /// The application is deployed. Then the runner reads the events of all aggregates, because those of a later version must
+    /// stop it, even if only a new saga reads them.
+    pub is_deployed: bool,
     pub mode: Mode,
     pub partition: u32,
     /// The tenants of this partition.

@@ -37,6 +37,7 @@ pub mod compression;
 mod config;
 mod erased_aggregates;
 pub mod erasure_report;
+mod migrations;
 pub mod operate;
 mod queries;
 mod recovery;
@@ -44,6 +45,7 @@ pub mod registry;
 pub mod restore;
 mod retention;
 mod route;
+pub mod stored_app;
 mod streams;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -59,6 +61,7 @@ pub use route::occurrence::OccurrenceEnded;
 pub use streams::source::{Mode, Source};
 
 use crate::batch::{self, BatchKey, Batches, EventsRead, ReadEvents};
+use crate::saga::earlier_starts::{self, RowChange};
 use crate::saga::queries::Delays;
 use crate::saga::recovery::Recovery;
 use crate::saga::{
@@ -76,10 +79,11 @@ use cloudlysis_delivery::outbox::{self, Entry, Outbox};
 use cloudlysis_machine::cx::ChangedRows;
 use cloudlysis_machine::drain::{Drain, Report};
 use cloudlysis_machine::wire::envelope::JobCancellation;
-use cloudlysis_machine::wire::id::TenantId;
-use cloudlysis_machine::{CollectTree, Machine, Mono, Now, ReadTxn, Result, Tick};
+use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
+use cloudlysis_machine::{CollectTree, Machine, Mono, Now, ReadTxn, Result, Table, Tick};
 use cloudlysis_manifest::program::contract::{TIMERS_MAX, WORK_MAX};
 use erased_aggregates::Erasures;
+use migrations::Migrations;
 use operate::{Operation, Responded};
 use registry::faults;
 use retention::Retention;
@@ -161,6 +165,10 @@ pub enum Input {
         /// How many may be applied in this turn.
         remaining: u32,
     },
+    /// A message whose instance was migrated in an earlier step of this turn.
+    ReceivedAfterMigration(Incoming),
+    /// The scan for `auto_migrate` has found this instance.
+    MigrationDue(Box<(TenantId, Name, EntityId)>),
     /// An instance has started, and has signals among the dead letters.
     EarlySignalsDue(Box<blocked::unchecked::EarlySignals>),
     /// A step could not be compensated.
@@ -302,6 +310,9 @@ pub struct Runner {
     is_recovery_due: bool,
     erasures: Erasures,
     read_types: ReadTypes,
+    migrations: Migrations,
+    /// The rows of `meta` that follow from the configuration. The first turn writes them.
+    new_rows: Vec<RowChange>,
     drain: Drain,
     /// Why the current delivery cannot be applied; set and taken within one turn.
     poison: Option<String>,
@@ -357,7 +368,12 @@ impl Machine for Runner {
             effects.pause_calls();
         }
 
+        let mut new_rows = earlier_starts::changes(&sagas.definitions, txn)?;
+        new_rows.extend(stored_app::change(config.stored_app.as_deref(), txn)?);
+
         Ok(Self {
+            migrations: Migrations::of(&sagas),
+            new_rows,
             streams,
             sagas,
             outbox,
@@ -412,6 +428,12 @@ impl Machine for Runner {
 
     fn finish_turn(&mut self, now: Now, cx: &mut Cx<'_>) -> Result<()> {
         self.read_types.write_new(cx);
+        for (key, row) in std::mem::take(&mut self.new_rows) {
+            match row {
+                Some(row) => cx.put(Table::Meta, &key, &row),
+                None => cx.delete(Table::Meta, &key),
+            }
+        }
 
         let instances = &mut self.sagas.instances;
         self.compression.compress_at_rest(instances, cx)?;
@@ -447,6 +469,7 @@ impl Machine for Runner {
             (self.sagas.instances.index.rebuild_deadline(), Timer::Retention),
             (self.can_store_given_up().then_some(Mono::ZERO), Timer::DeadLetters),
             (self.batches.deadline().filter(|_| has_read_past), Timer::Batch),
+            (self.migrations.deadline().filter(|_| has_read_past), Timer::Batch),
         ];
         let new_work = new_work.into_iter().filter_map(|(at, timer)| Some((at?, timer)));
         let new_work = new_work.filter(|_| !self.drain.is_stopping());
@@ -525,7 +548,9 @@ impl Runner {
             Input::DeliveryApplied(pending_ack) => self.on_delivery_applied(pending_ack, cx),
 
             // Sagas and schedules.
-            Input::SagaReceived(incoming) => self.on_received(now, &incoming, cx),
+            Input::SagaReceived(incoming) => self.migrate_and_receive(now, incoming, cx),
+            Input::ReceivedAfterMigration(incoming) => self.on_received_after_migration(now, &incoming, cx),
+            Input::MigrationDue(key) => self.auto_migrate(now, (&key.0, &key.1, &key.2), cx).map(drop),
             Input::EarlySignalsDue(early) => self.on_early_signals_due(now, *early, cx),
             Input::DeferOrReceive(incoming) => self.defer_or_receive(now, &incoming, cx),
             Input::InboxDue(row) => self.on_inbox_due(now, &row, cx),

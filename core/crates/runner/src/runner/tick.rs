@@ -52,6 +52,7 @@ impl Runner {
             cx.then(Input::RecoveryDue { remaining: self.recovery.releasable(reads_past_events) });
         }
         if !reads_past_events {
+            self.continue_migrations(cx)?;
             self.fire_timers(now, cx)?;
             self.list_lost_occurrences(now, cx)?;
             for occurrence in self.schedules.tick(now, self.occurrences_until(now), cx)? {

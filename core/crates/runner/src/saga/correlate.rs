@@ -1,11 +1,12 @@
 //! Finds the instance of a saga that an event is for.
 
 use super::InstanceEvent;
+use super::transition::FIELD_REMOVED;
 use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_machine::Wall;
 use cloudlysis_machine::wire::envelope::EventMessage;
 use cloudlysis_machine::wire::id::EntityId;
-use cloudlysis_manifest::manifest::{SagaDef, Trigger};
+use cloudlysis_manifest::manifest::{ProgramName, SagaDef, Trigger};
 use cloudlysis_manifest::program::{Gas, quote};
 use serde_json::Value;
 
@@ -25,6 +26,10 @@ pub(crate) fn correlated(
 
     let failure =
         |detail: String| Cause { kind: "correlate".into(), detail: format!("saga {}: {detail}", saga.name) };
+    if let Some(detail) = saga.why_unfit(|| ProgramName::Correlate(aggregate.clone(), event_name.clone())) {
+        return Err(Cause { kind: FIELD_REMOVED.into(), detail });
+    }
+
     let upcast = saga.names.upcast(&message.aggregate, event_name, seen, &mut Gas::new(gas_max));
     let mut seen = upcast.map_err(|error| failure(error.describe(saga.names.hides_values)))?;
     // One saga reacts to events of several aggregates.
@@ -54,4 +59,22 @@ pub(crate) fn correlated(
         starts: saga.starts_on.contains(trigger),
         ..InstanceEvent::new(key, cause, program, seen, message.context.clone())
     }))
+}
+
+impl InstanceEvent {
+    /// The same event under the name that this definition has for it, if that is another one. The instance was migrated after the
+    /// event was correlated.
+    pub(super) fn renamed_for(&self, definition: &SagaDef) -> Option<Self> {
+        let Trigger::Event { aggregate, event } = &self.trigger else { return None };
+        if definition.on_event.contains_key(&self.trigger) {
+            return None;
+        }
+        let ((_, name), _) = definition.trigger(aggregate, event).filter(|((_, name), _)| name != event)?;
+
+        let mut renamed = self.clone();
+        renamed.trigger = Trigger::Event { aggregate: aggregate.clone(), event: name.clone() };
+        renamed.event["name"] = name.as_str().into();
+        renamed.event["type"] = renamed.trigger.to_string().into();
+        Some(renamed)
+    }
 }

@@ -82,20 +82,14 @@ impl Definitions {
             .map(|definition| (definition.hash.clone(), Arc::clone(definition)))
             .collect_tree();
 
-        // An older definition reads events under the current names, which all current definitions share.
-        let names = current.values().next().map(|definition| definition.names.clone()).unwrap_or_default();
-        let step_sources = current
-            .values()
-            .next()
-            .map(|definition| Arc::clone(&definition.step_sources))
-            .unwrap_or_default();
         for row in Table::SagaDefinition.rows(txn, b"") {
             let (key, row) = row?;
             let hash = text(&key)?;
             if !by_hash.contains_key(hash) {
                 let mut definition = read(hash, &row, &config.natives, txn)?;
-                definition.names = names.clone();
-                definition.step_sources = Arc::clone(&step_sources);
+                if let Some(current) = current.values().next() {
+                    definition.continue_beside(current);
+                }
                 by_hash.insert(hash.to_owned(), Arc::new(definition));
             }
 
@@ -142,6 +136,12 @@ impl Definitions {
     #[must_use]
     pub fn is_current(&self, definition: &SagaDef) -> bool {
         self.current.get(&definition.name).is_some_and(|current| current.hash == definition.hash)
+    }
+
+    /// The sagas with `auto_migrate` that have instances of earlier definitions.
+    pub(crate) fn to_migrate(&self) -> impl Iterator<Item = &Arc<SagaDef>> {
+        let has_earlier = |current: &&Arc<SagaDef>| self.of_saga(&current.name).nth(1).is_some();
+        self.all_current().filter(|current| current.auto_migrate).filter(has_earlier)
     }
 
     /// Whether an instance is found by this definition when an event arrives. An open instance is found by its own

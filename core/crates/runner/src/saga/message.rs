@@ -79,6 +79,9 @@ pub struct WorkEnded {
     /// The work item failed, but it may have been carried out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_doubt: bool,
+    /// Its effect has kept an earlier definition, so the payload is not checked with the current schema.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub earlier_definition: bool,
     /// It ends a read, or a rebuilt child that has read a value again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follows_read: bool,
@@ -266,6 +269,7 @@ impl WorkEnded {
             work_id,
             outcome,
             in_doubt: false,
+            earlier_definition: false,
             follows_read: false,
             payload,
             sources: None,
@@ -289,7 +293,18 @@ impl WorkEnded {
         let further =
             [("command_id", json!(self.work_id)), ("in_doubt", json!(self.in_doubt)), ("work", json!(work))];
         let timestamp = at.rfc3339();
-        event(&self.tenant, work.as_str(), self.outcome.as_str(), Some(&timestamp), &self.payload, further)
+        let mut event = event(
+            &self.tenant,
+            work.as_str(),
+            self.outcome.as_str(),
+            Some(&timestamp),
+            &self.payload,
+            further,
+        );
+        if self.earlier_definition {
+            event["earlier_definition"] = true.into();
+        }
+        event
     }
 
     /// Whether an operator discarded this message.

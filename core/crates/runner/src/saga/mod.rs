@@ -68,6 +68,7 @@
 
 pub(crate) mod correlate;
 pub(crate) mod definitions;
+pub(crate) mod earlier_starts;
 pub mod history;
 pub(crate) mod inbox;
 pub(crate) mod index;

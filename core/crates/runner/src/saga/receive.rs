@@ -309,8 +309,10 @@ impl Sagas {
         happened: &InstanceEvent,
         cx: &mut StoreCx<'_>,
     ) -> Applied {
+        let definition = self.definitions.of(&happened.saga, &instance, cx)?;
+        let renamed = happened.renamed_for(&definition);
+        let happened = renamed.as_ref().unwrap_or(happened);
         let InstanceEvent { tenant, saga, correlation, cause, trigger, event, .. } = happened;
-        let definition = self.definitions.of(saga, &instance, cx)?;
         let time = self.past.time_of_event(now, happened, &mut instance, cx.txn())?;
         let transition =
             Transition::new((tenant, saga, correlation), key, &definition, cause, time, self.settings);

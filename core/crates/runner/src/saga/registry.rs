@@ -31,9 +31,11 @@ cloudlysis_machine::register! {
         SAGA_23 = "INV-SAGA-23", "each open instance has exactly one cause, and all lists and counts agree about it";
         SAGA_24 = "INV-SAGA-24", "if the streams show how an instance has finished, its rebuild needs no decision";
         SAGA_25 = "INV-SAGA-25", "a new call that follows a repeated read is made only if an operator allows that";
+        DEP_8 = "INV-DEP-8", "a migration changes definition, state and timers together, once";
     }
 
     faults: InjectedFault {
+        MIGRATION_FORGETS_TIMERS = "MigrationForgetsTimers", "the timers that `migrate` sets are only in the row of their instance";
         SAGA_SKIP_DEDUPE = "SagaSkipDedupe", "an instance does not remember what it has applied";
         SAGA_FORGET_IN_FLIGHT = "SagaForgetInFlight", "compensation does not wait for work that is still in flight";
         SAGA_COMPENSATE_FORWARDS = "SagaCompensateForwards", "compensation starts with the first step";

@@ -2,7 +2,8 @@
 
 use super::messages::aggregates::{Claimed, ShownAggregate};
 use super::rows;
-use crate::aggregate::{Commands, load};
+use crate::aggregate::Commands;
+use crate::load;
 use cloudlysis_core::Outcome;
 use cloudlysis_core::aggregate::{AggregateKey, Inspection, Reply, Until};
 use cloudlysis_core::manifest::App;

@@ -28,6 +28,8 @@
 
 pub mod aggregates;
 pub mod batches;
+pub mod claims;
+pub mod deployments;
 pub mod dlq;
 pub mod drain;
 pub mod effects;

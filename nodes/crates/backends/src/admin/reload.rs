@@ -18,6 +18,7 @@ pub use peers::Peer;
 
 use super::{fields, rows};
 use crate::runner::Application;
+use crate::versions::Versions;
 use cloudlysis_core::drain::Report;
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::runner::Mode;
@@ -55,6 +56,8 @@ pub type Read = Arc<dyn Fn() -> Result<App, ApplicationError> + Send + Sync>;
 #[derive(Clone)]
 pub struct ReloadContext {
     pub read: Read,
+    /// The gateway of the process takes its application from there.
+    pub versions: Versions,
     /// The part of the application that the runner executes. It only uses the manifests of this part.
     pub mode: Mode,
     /// The application that the runner executes.
@@ -233,32 +236,41 @@ impl ReloadContext {
         elsewhere.extend(of_others);
         (changed, elsewhere)
     }
+}
 
-    /// Refuses changes that a reload cannot apply.
-    fn check_reloadable(&self, old: &App, new: &App, changes: &[Change]) -> Result<(), AdminError> {
-        let refused = |detail: String| Err(AdminError::new(Kind::Refused, "not_reloadable", detail));
-        if old.name != new.name {
-            return refused(format!(
-                "`app` changed from `{}` to `{}`: this needs a restart",
-                old.name, new.name
-            ));
-        }
-        if rows::read(&self.snapshots, |txn| has_too_many_definitions(txn, new))? {
-            return refused(Fence::TooManyDefinitions { max: DEFINITIONS_MAX }.to_string());
-        }
-
-        for Change { kind, name, .. } in changes.iter().filter(|entry| entry.change == Difference::Removed) {
-            let has_open = |txn: &dyn ReadTxn| match &**kind {
-                "saga" => has_open_instance(txn, old, name),
-                "effect" => effect::queries::has_open(txn, name),
-                _ => Ok(false),
-            };
-            if rows::read(&self.snapshots, has_open)? {
-                return refused(format!("{kind} `{name}` cannot be removed while some of it is still open"));
-            }
-        }
-        Ok(())
+/// Why a runner must not change from one application to another without a restart.
+///
+/// # Errors
+/// If the store cannot be read.
+pub fn why_not_reloadable(txn: &dyn ReadTxn, old: &App, new: &App) -> Result<Option<String>, Halt> {
+    if let Some(why) = why_not_restartable(txn, old, new)? {
+        return Ok(Some(why));
     }
+
+    let is_open =
+        |kind: &str, name: &Name| format!("{kind} `{name}` cannot be removed while some of it is still open");
+    for saga in old.sagas.keys().filter(|saga| !new.sagas.contains_key(*saga)) {
+        if has_open_instance(txn, old, saga)? {
+            return Ok(Some(is_open("saga", saga)));
+        }
+    }
+    for effect in old.effects.keys().filter(|effect| !new.effects.contains_key(*effect)) {
+        if effect::queries::has_open(txn, effect)? {
+            return Ok(Some(is_open("effect", effect)));
+        }
+    }
+    Ok(None)
+}
+
+fn why_not_restartable(txn: &dyn ReadTxn, old: &App, new: &App) -> Result<Option<String>, Halt> {
+    if old.name != new.name {
+        return Ok(Some(format!(
+            "`app` changed from `{}` to `{}`: this needs a restart",
+            old.name, new.name
+        )));
+    }
+    Ok(has_too_many_definitions(txn, new)?
+        .then(|| Fence::TooManyDefinitions { max: DEFINITIONS_MAX }.to_string()))
 }
 
 /// Whether running instances would use more old definitions than the machine accepts at its start.
@@ -286,12 +298,6 @@ fn has_open_instance(txn: &dyn ReadTxn, app: &App, saga: &Name) -> Result<bool, 
 }
 
 impl Reloader {
-    /// The application that the process uses now.
-    #[must_use]
-    pub fn app(&self) -> Arc<App> {
-        Arc::clone(&self.reloads.current.borrow().app)
-    }
-
     /// Reads the manifests, and uses all of them or none. The deadline is for requests in flight. Other partitions of the runner
     /// follow one after the other, and an error leaves the remaining ones unchanged.
     ///
@@ -355,16 +361,25 @@ struct Plan {
 impl ReloadContext {
     /// Reads and checks the manifests. It blocks, and changes nothing.
     fn plan(&self, removable: Removable) -> Result<Plan, ReloadError> {
+        if let Some(deployed) = self.versions.deployed() {
+            let detail = format!(
+                "version {} is deployed, so the folder is not used: use `cloudlysis deploy`",
+                deployed.version()
+            );
+            return Err(AdminError::new(Kind::Refused, "not_reloadable", detail).into());
+        }
+
         let new = (self.read)()?;
         let old = Arc::clone(&self.current.borrow().app);
         let (changed, elsewhere) = self.compare(&old, &new);
 
-        // Only removals in this list are refused for open instances or calls. So an empty list allows all of them.
-        let must_be_finished = match removable {
-            Removable::Finished => &changed[..],
-            Removable::All => &[],
+        let why_not = match removable {
+            Removable::Finished => why_not_reloadable,
+            Removable::All => why_not_restartable,
         };
-        self.check_reloadable(&old, &new, must_be_finished)?;
+        if let Some(detail) = rows::read(&self.snapshots, |txn| why_not(txn, &old, &new))? {
+            return Err(AdminError::new(Kind::Refused, "not_reloadable", detail).into());
+        }
         for (effect, definition) in &new.effects {
             self.secrets.check(definition).map_err(|error| {
                 let detail = format!("nothing was changed: effect `{effect}`, {error}");
@@ -384,13 +399,17 @@ impl ReloadContext {
         let plan = plan.map_err(|_| AdminError::unreadable("the manifests could not be compared"))?;
         let Plan { next, changed, elsewhere } = plan?;
         if changed.is_empty() {
+            self.versions.reloaded(next.app);
             self.current.send_modify(|current| current.fingerprint = next.fingerprint);
             return Ok(ReloadReport { changed, elsewhere, drained: None });
         }
 
         let app = Arc::clone(&next.app);
-        let current = self.current;
-        let swap = move || drop(current.send_replace(next));
+        let (current, versions) = (self.current, self.versions);
+        let swap = move || {
+            versions.reloaded(Arc::clone(&next.app));
+            current.send_replace(next);
+        };
         let deadline = Instant::now() + timeout;
         let report = peers::replace_all(&self.peers, &self.partition, &app, &changed, deadline, swap).await?;
 

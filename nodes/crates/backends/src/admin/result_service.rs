@@ -44,12 +44,13 @@ impl Sagas {
                 format!("there is no saga `{saga}`"),
             ));
         };
+        let natives = self.application.borrow().app.natives.clone();
         let message = self.message_of_command(tenant, request).await?;
 
         let mut pause = FIRST_PAUSE;
         loop {
             let (id, progress) = rows::read(&self.snapshots.up_to_date().await, |txn| {
-                result::of_command(txn, &definition, &message, request.stream_seq)
+                result::of_command(txn, &definition, &natives, &message, request.stream_seq)
             })?;
             if progress.is_final() || Instant::now() >= deadline {
                 let result = match &progress {

@@ -115,6 +115,8 @@ impl Sagas {
             by_hand: query.by_hand,
             related_id: query.related_id,
             reacted_since: query.reacted_since,
+            version: query.version,
+            versions: self.application.borrow().app.deployment.definitions.clone(),
             order: query.sort,
             moment: Some(self.moment()),
         };

@@ -31,6 +31,8 @@ pub enum NodeKind {
 pub enum ReportKind {
     Status,
     Samples,
+    /// The version that it runs, or whether it can run the one in the request.
+    Version,
 }
 
 /// What a gateway does with an operation, and which right the caller needs.
@@ -91,6 +93,17 @@ operations! {
     // The damaged rows can be those of any tenant.
     NodeCheck = GET "/admin/{node}/check", Absent;
 
+    VersionList = GET "/admin/versions", Forward(Right::VersionList, Aggregate);
+    VersionInstances = GET "/admin/runner/versions", Forward(Right::VersionList, Sagas);
+    // It has the files and the variables, for separate gateways.
+    VersionActive = GET "/admin/versions/active", Absent;
+    PlanCandidate = POST "/admin/plan/candidate", Forward(Right::Plan, Aggregate);
+    PlanNodes = POST "/admin/nodes/version", Collect(Right::Plan, ReportKind::Version);
+    PlanWork = POST "/admin/runner/plan", Forward(Right::Plan, Runner);
+    Plan = POST "/admin/plan", Forward(Right::Plan, Aggregate);
+    Deploy = POST "/admin/deploy", Forward(Right::Deploy, Aggregate);
+    Rollback = POST "/admin/rollback", Forward(Right::Rollback, Aggregate);
+
     AggregateShow = GET "/admin/aggregate/{type}/{id}", Forward(Right::AggregateShow, Aggregate);
     AggregateAcceptGap = POST "/admin/aggregate/{type}/{id}/accept-gap", Forward(Right::AcceptGap, Aggregate);
     AggregateClaim = POST "/admin/aggregate/{type}/{id}/claim", Forward(Right::AggregateClaim, Aggregate);
@@ -132,6 +145,7 @@ operations! {
     EffectList = GET "/admin/runner/effects/ledger", Forward(Right::EffectList, Effects);
     EffectShow = GET "/admin/runner/effects/ledger/{id}", Forward(Right::EffectShow, Effects);
     EffectRetry = POST "/admin/runner/effects/ledger/{id}/retry", Forward(Right::EffectRetry, Effects);
+    EffectMigrate = POST "/admin/runner/effects/ledger/{id}/migrate", Forward(Right::EffectRetry, Effects);
     EffectSettle = POST "/admin/runner/effects/ledger/{id}/settle", Forward(Right::EffectSettle, Effects);
 
     BatchPause = POST "/admin/runner/batches/sagas/pause", ForwardBatch(Right::SagaPause, Right::SagaList, Sagas);
@@ -299,7 +313,7 @@ mod tests {
             [
                 "signals/{signal}, pause, resume, cancel, kill, restart, migrate, retry",
                 "pause, resume, trigger, backfill, stop-backfill",
-                "retry, settle",
+                "retry, migrate, settle",
                 "rebuild, promote, rollback, drop",
                 "replay, discard, unselect",
             ]

@@ -7,35 +7,32 @@
 //! | `validate --broker` | all messages, up to a limit |
 //!
 //! The subject of a message contains the type of the aggregate, but not the types of the events: these are only in the body.
-//! So a rare event type that the data directory does not contain is found only by `validate`.
+//! So a rare event type that the data directory does not contain is found only by `validate` and `plan`.
 
-use cloudlysis_core::Outcome;
+use crate::versions::stored_events::{self, NoResponse, Sample};
 use cloudlysis_core::aggregate::known_events;
 use cloudlysis_core::consumer::requests::Inspect;
 use cloudlysis_core::manifest::{AggregateDef, App, CLAIMS};
+use cloudlysis_core::plan::forms::Forms;
+use cloudlysis_core::plan::why_unreadable;
 use cloudlysis_core::wire::envelope::{COMMAND_REFUSED, EventMessage};
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::wire::subject::Filter;
+use cloudlysis_core::{CollectTree, Outcome};
 use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient, MessageSelector, StoredMessage};
 use cloudlysis_io_nats::consumer::inspect;
 use cloudlysis_io_nats::store::Snapshots;
 use cloudlysis_io_nats::streams::StreamsError;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 /// The number of messages that a starting node reads, spread evenly over the stream.
 const SAMPLES: u64 = 512;
 /// The maximum number of messages that are read to find an example of an unknown event type.
 const EXAMPLE_WITHIN: u64 = 64;
-/// The number of sequences that one task reads.
-const BLOCK: u64 = 256;
-/// The maximum number of concurrent tasks.
-const TASKS_MAX: usize = 16;
 const STREAM: PlatformStream = PlatformStream::AggregateEvents;
 const EVERY_AGGREGATE: &str = "tenant.*.aggregate.>";
 
@@ -68,16 +65,6 @@ impl UnknownEventTypes {
             if !event.is_erasure() && !is_known(app, &message.aggregate, &event.kind) {
                 let example = Example { tenant: message.tenant.clone(), id: message.id.clone(), seq: *seq };
                 self.0.entry((message.aggregate.clone(), event.kind)).or_insert(example);
-            }
-        }
-    }
-
-    /// Adds the types of `other`, and keeps the earlier example of each.
-    fn merge(&mut self, other: Self) {
-        for (event_type, example) in other.0 {
-            let first = self.0.entry(event_type).or_insert_with(|| example.clone());
-            if example.seq < first.seq {
-                *first = example;
             }
         }
     }
@@ -188,57 +175,55 @@ pub struct Read {
     pub of: u64,
 }
 
-/// Reads the stream from the first message, but at most `places_max` sequences, and reports the progress.
+/// What `validate --broker` has found in the stream.
+#[derive(Debug)]
+pub struct Found {
+    pub unknown: UnknownEventTypes,
+    /// For some aggregates whose state cannot be computed: the type, the sequence at which it fails, and why.
+    pub unreadable: Vec<(Name, u64, String)>,
+    pub read: Read,
+}
+
+/// Reads the stream from the first message, but at most `places_max` sequences, and reports the progress. Then it computes the
+/// states of some aggregates, among them one for each form of an event.
 ///
 /// # Errors
 /// If the stream does not exist, or the broker does not answer.
 pub async fn search(
     broker: &JetStreamClient,
-    app: &Arc<App>,
+    app: &App,
     places_max: u64,
     mut progress: impl FnMut(Read),
-) -> Result<(UnknownEventTypes, Read), StreamsError> {
+) -> Result<Found, StreamsError> {
+    let no_response = |_| StreamsError::NoResponse(broker.stream(STREAM).to_owned());
     let facts = match inspect(broker, STREAM, Inspect::default()).await {
         Outcome::Done(facts) => facts,
         Outcome::Refused(_) => return Err(StreamsError::Missing(broker.stream(STREAM).to_owned())),
-        Outcome::Unknown => return Err(StreamsError::NoResponse(broker.stream(STREAM).to_owned())),
+        Outcome::Unknown => return Err(no_response(NoResponse)),
     };
-    let of = (facts.last_seq + 1).saturating_sub(facts.first_seq);
-    let end = facts.first_seq + of.min(places_max);
+    let before = facts.first_seq.saturating_sub(1);
+    let of = facts.last_seq.saturating_sub(before);
+    let end = before + of.min(places_max);
 
-    let mut next = facts.first_seq;
-    let mut read = Read { places: 0, of };
-    let mut found = UnknownEventTypes::default();
-    let mut tasks = JoinSet::new();
-    loop {
-        while tasks.len() < TASKS_MAX && next < end {
-            let block = next..end.min(next + BLOCK);
-            next = block.end;
-            tasks.spawn(search_block(broker.clone(), Arc::clone(app), block));
+    let mut unknown = UnknownEventTypes::default();
+    let mut forms = Forms::default();
+    while forms.last_seq < end {
+        let messages = stored_events::read_after(broker, forms.last_seq).await.map_err(no_response)?;
+        for message in messages.iter().take_while(|message| message.seq <= end) {
+            unknown.collect(app, message);
+            stored_events::decode(message).into_iter().for_each(|event| forms.add(event.seq, &event.message));
         }
-
-        let Some(block) = tasks.join_next().await else { return Ok((found, read)) };
-        let Ok(Some((unknown, places))) = block else {
-            return Err(StreamsError::NoResponse(broker.stream(STREAM).to_owned()));
-        };
-        found.merge(unknown);
-        read.places += places;
-        progress(read);
+        forms.last_seq = messages.last().map_or(end, |last| last.seq.min(end));
+        progress(Read { places: forms.last_seq - before, of });
     }
-}
 
-/// Returns the unknown types in a range of sequences, and its length. `None` if the broker does not answer.
-async fn search_block(
-    broker: JetStreamClient,
-    app: Arc<App>,
-    block: Range<u64>,
-) -> Option<(UnknownEventTypes, u64)> {
-    let places = block.end - block.start;
-    let mut found = UnknownEventTypes::default();
-    for seq in block {
-        if let Some(message) = message(&broker, MessageSelector::At(seq)).await? {
-            found.collect(&app, &message);
-        }
-    }
-    Some((found, places))
+    let mut unreadable = Vec::new();
+    let check = |sample| {
+        let Sample::History(history) = sample else { return };
+        let kind = &history.messages[0].message.aggregate;
+        unreadable.extend(why_unreadable(app, &history).map(|(seq, why)| (kind.clone(), seq, why)));
+    };
+    let kinds = app.aggregates.keys().cloned().collect_tree();
+    stored_events::sample(broker, &forms, &kinds, check).await.map_err(no_response)?;
+    Ok(Found { unknown, unreadable, read: Read { places: end - before, of } })
 }

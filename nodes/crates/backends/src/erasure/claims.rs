@@ -5,7 +5,7 @@
 //! Limit: the index needs about 32 bytes of memory for each claim, and up to 1 kB for each erased aggregate that it watches.
 
 use crate::admin::aggregates::Aggregates;
-use crate::aggregate::load;
+use crate::load;
 use cloudlysis_core::Outcome;
 use cloudlysis_core::aggregate::{AggregateKey, Claim, Tail};
 use cloudlysis_core::manifest::CLAIMS;

@@ -271,6 +271,11 @@ impl Queries {
         self.0.erased.clone()
     }
 
+    /// See [`admit`](crate::versions::admit).
+    pub(crate) async fn admit(&self, caller: Option<u32>) -> Result<(), Status> {
+        crate::versions::admit(&self.0.app, caller).await
+    }
+
     /// Reads one row, after waiting for the position that the request names. A hidden row is answered like a missing one.
     pub(crate) async fn row(&self, request: &GetRequest) -> Result<GetResponse, Status> {
         let GetRequest {

@@ -37,10 +37,10 @@ pub(super) async fn submit(
     client: Upstream,
     command: Command,
     known: Option<Position>,
-
+    version: u32,
     deadline: Duration,
 ) -> Result<Outcome<CommandAccepted, CommandRefused>, SendError> {
-    let call = Call { context: Some(&command.context), ..Call::within(deadline) };
+    let call = Call { context: Some(&command.context), version: Some(version), ..Call::within(deadline) };
     match command.read {
         Some(Read::Row) => {
             row_outcome(&command.aggregate, Box::pin(read_row(&client, &command, known, call)).await)

@@ -99,6 +99,9 @@ pub(super) fn head(uri: Uri, call: Call<'_>) -> Request<()> {
     if let Some(name) = call.caller {
         add(CALLER_HEADER, name);
     }
+    if let Some(version) = call.version {
+        add(crate::versions::VERSION_HEADER, &version.to_string());
+    }
     if let Some(context) = call.context {
         // These two repeat other headers, and nodes do not need them.
         context.inject(&mut |name, value| {

@@ -34,6 +34,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use cloudlysis_backends::upstream::{Call, Upstream};
+use cloudlysis_backends::versions::Versions;
 use cloudlysis_core::access::{Action, AdminVerb, Allowed, Denied, JobStep, Rights, RowRule, Scope, decide};
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_io_nats::secrets::Secrets;
@@ -81,6 +82,7 @@ enum Access {
 pub struct Gateway {
     nodes: Nodes,
     app: CurrentApp,
+    pub(super) versions: Versions,
     description: CurrentDescription,
     access: Access,
     /// The keys of webhooks.
@@ -115,10 +117,11 @@ impl Gateway {
         settings: &Settings,
         guard: Guard,
         upstreams: Upstreams,
-        app: CurrentApp,
+        versions: Versions,
         secrets: Secrets,
         stream: Option<AuditStream>,
     ) -> Result<Arc<Self>, ApplicationError> {
+        let app = versions.current_app();
         let access = match settings.file(Key::AccessFile) {
             Some(path) => Access::Rules {
                 authenticator: Authenticator::start(path, Arc::clone(&app))?,
@@ -145,6 +148,7 @@ impl Gateway {
             },
             description: CurrentDescription::new(Arc::clone(&app)),
             app,
+            versions,
             access,
             secrets,
             failed_deliveries: FailedDeliveries::default(),
@@ -390,6 +394,8 @@ impl Incoming {
         let requested =
             requested.or_else(|| (has_only_default && !self.has_one_tenant()).then(TenantId::default_tenant));
 
+        // A switch before the decision only makes the nodes refuse the call.
+        let version = (self.gateway.app)().version();
         let Authorization { tenant, rule, rows, is_reported } =
             self.authorize(requested.as_ref(), &action, ids)?;
         let Treatment { class, deadline, is_audited } = self.treatment(&action);
@@ -415,7 +421,7 @@ impl Incoming {
         if is_audited && !is_reported {
             self.audit(tenant.as_ref(), &action, ids, Decision::Allowed(rule.as_deref()));
         }
-        Ok(Permit { incoming: self, tenant, rows, call: self.call(deadline), _slot: slot })
+        Ok(Permit { incoming: self, tenant, rows, call: self.call(deadline, version), _slot: slot })
     }
 
     fn audit(&self, tenant: Option<&TenantId>, action: &Action<'_>, ids: Ids<'_>, decision: Decision<'_>) {
@@ -525,7 +531,7 @@ impl Incoming {
     }
 
     /// The context for calls to nodes. The caller's own timeout applies if it is shorter than `deadline`.
-    fn call(&self, deadline: Duration) -> Call<'_> {
+    fn call(&self, deadline: Duration, version: u32) -> Call<'_> {
         let own = Instant::now() + deadline;
         let shorter =
             self.request.timeout.filter(|timeout| *timeout < deadline).map(|timeout| self.started + timeout);
@@ -535,6 +541,7 @@ impl Incoming {
             context: Some(&self.request.context),
             request_id: Some(&self.request.id),
             caller: self.caller(),
+            version: Some(version),
         }
     }
 }

@@ -20,6 +20,7 @@ use axum::routing::{MethodFilter, on, post};
 use axum::{Json, Router};
 use cloudlysis_backends::admin::nodes::{NodeSamples, NodeStatus};
 use cloudlysis_backends::admin::verbs::{self, AtGateway, NodeKind, Object, Operation, ReportKind};
+use cloudlysis_backends::versions::Gate;
 use cloudlysis_core::access::{Action, AdminVerb};
 use cloudlysis_process::introspection;
 use cloudlysis_process::probes::Probes;
@@ -167,6 +168,9 @@ impl Route {
             Handler::Collect(right, ReportKind::Samples) => {
                 Ok(Box::pin(nodes::list::<NodeSamples>(&permit(right)?, &probes)).await)
             }
+            Handler::Collect(right, ReportKind::Version) => {
+                Box::pin(nodes::versions(&incoming, right, &probes, request)).await
+            }
             Handler::Forward(right, node) => Box::pin(admin::forward(&incoming, right, node, request)).await,
             Handler::ForwardBatch(right, list, node) => {
                 Box::pin(admin::forward_batch(&incoming, right, list, node, request)).await
@@ -187,7 +191,7 @@ pub fn router(gateway: &Arc<Gateway>, probes: &Probes, settings: &Settings) -> R
         .merge(introspection::router(probes, &GRPC_SERVICES))
         .merge(console::router(settings))
         .merge(sign_in::router(gateway, settings))
-        .merge(grpc::router(gateway));
+        .merge(Gate::of_gateway(&gateway.versions).protect(grpc::router(gateway)));
 
     for route in ROUTES.iter() {
         let gateway = Arc::clone(gateway);

@@ -24,7 +24,11 @@ fn diagnostics(folder: &Path) -> (Vec<serde_json::Value>, String) {
         Err(ApplicationError::Diagnostics(diagnostics)) => {
             (diagnostics.to_json().as_array().expect("a list").clone(), diagnostics.to_string())
         }
-        Err(other @ (ApplicationError::Io { .. } | ApplicationError::TooMany(_))) => panic!("{other}"),
+        Err(
+            other @ (ApplicationError::Io { .. }
+            | ApplicationError::TooMany(_)
+            | ApplicationError::Changed(_)),
+        ) => panic!("{other}"),
     }
 }
 

@@ -13,13 +13,15 @@ use cloudlysis_backends::admin::schedules::Schedules;
 use cloudlysis_backends::admin::signal_service::Signals;
 use cloudlysis_backends::jobs::{JobClient, Jobs};
 use cloudlysis_backends::runner::{Application, RunnerAdapter, gauges};
+use cloudlysis_backends::versions::Gate;
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::fairness;
 use cloudlysis_core::faults::InjectedFaults;
-use cloudlysis_core::manifest::{EffectDef, LimitScope};
+use cloudlysis_core::manifest::{App, EffectDef, LimitScope};
 use cloudlysis_core::runner::{Config, Mode};
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole};
+use cloudlysis_io_nats::http::Proxy;
 use cloudlysis_io_nats::store::{HeedStore, Snapshots};
 use cloudlysis_io_nats::task;
 use cloudlysis_process::partition::Reload;
@@ -174,6 +176,8 @@ pub(super) fn config(
             view_sources: app.view_sources(),
             effects,
             schedules: definitions_if(runs_sagas(mode), &app.schedules),
+            stored_app: settings.journal_in_stream().map(|_| Arc::new(app.stored())),
+            is_deployed: app.version() > 0,
             mode,
             partition,
             tenants: tenants.borrow().clone(),
@@ -194,6 +198,27 @@ pub(super) fn config(
             faults: InjectedFaults::NONE,
         }
     }
+}
+
+/// Switches the runner to each deployed version. `switched` tells its gate.
+pub(super) fn follow_versions(
+    common: &Common,
+    gate: &Gate,
+    reloads: mpsc::Sender<Reload>,
+    (current, switched): (watch::Sender<Application>, watch::Sender<Arc<App>>),
+    proxy: Option<Proxy>,
+) {
+    let (connection, secrets) = (common.broker.connection().clone(), common.secrets.clone());
+    gate.follow(reloads, common.settings.time(Key::DrainDeadlineMs), move |app| {
+        let next = Application::new(Arc::clone(&app), &connection, &secrets, proxy.clone());
+        let next = next.inspect_err(|error| tracing::error!(%error, "the runner cannot switch yet")).ok()?;
+
+        let (current, switched) = (current.clone(), switched.clone());
+        Some(move || {
+            current.send_replace(next);
+            switched.send_replace(app);
+        })
+    });
 }
 
 fn is_divided(effect: &EffectDef) -> bool {

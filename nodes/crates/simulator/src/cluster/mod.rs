@@ -10,6 +10,7 @@
 //! arrive at once. Commands, replies and calls leave as [`Observation`]: the owner of the cluster delivers them, and lets time pass.
 
 mod broker;
+mod deployment;
 mod node;
 mod outages;
 mod settings;
@@ -25,7 +26,7 @@ use cloudlysis_core::projection::Projection;
 use cloudlysis_core::runner::operate::{Operation, Responded};
 use cloudlysis_core::runner::{Input as RunnerInput, Runner};
 use cloudlysis_core::wire::envelope::Command;
-use cloudlysis_core::wire::id::TenantId;
+use cloudlysis_core::wire::id::{Name, TenantId};
 use cloudlysis_core::{Checks, Halt, InjectedFaults, Now, Tick, Token, Wall, effect, outbox, query};
 use cloudlysis_io_sim::clock::{Clock, EPOCH_MS};
 use cloudlysis_io_sim::node::SimNode;
@@ -73,6 +74,8 @@ pub(crate) enum Observation {
     Reply { request: RequestId, reply: Reply },
     /// The runner calls a service, or a worker has taken a job.
     Call(Box<effect::Output>),
+    /// The result of a job of this effect does not match its schema.
+    ResultRefused(Name),
     /// The runner answers an operator.
     Operated(Box<Responded>),
     /// A fault has happened to a node.

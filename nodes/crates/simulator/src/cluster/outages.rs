@@ -70,7 +70,7 @@ impl Cluster {
         self.observations.push_back(Observation::Halted(id, halt));
     }
 
-    fn end_process(&mut self, id: NodeId) {
+    pub(super) fn end_process(&mut self, id: NodeId) {
         let inboxes = with_node!(self, id, |node| node.end_process());
         self.on_connection_lost(id, inboxes);
     }
@@ -139,12 +139,15 @@ impl Cluster {
         self.end_process(NodeId::Projection);
         self.outages[NodeId::Projection].is_halted = false;
 
-        let old = std::mem::take(&mut self.projection.store);
-
-        // The new store takes over the consumers of the old one.
-        self.projection.config.store_id.push_str("-rebuilt");
-        self.projection.config.adopt = true;
+        let old = self.replace_store_of_views();
         self.recover(NodeId::Projection)?;
         Ok(old)
+    }
+
+    /// The new store takes over the consumers of the old one.
+    pub(super) fn replace_store_of_views(&mut self) -> SimStore {
+        self.projection.config.store_id.push_str("-rebuilt");
+        self.projection.config.adopt = true;
+        std::mem::take(&mut self.projection.store)
     }
 }

@@ -85,6 +85,8 @@ pub(super) fn runner(app: &App, tenants: &[TenantId], faults: InjectedFaults) ->
     runner::Config {
         sagas: app.sagas.clone(),
         view_sources: app.view_sources(),
+        stored_app: None,
+        is_deployed: app.version() > 0,
         natives: app.natives.clone(),
         effects: app.effects.clone(),
         schedules: schedules(app, tenants),

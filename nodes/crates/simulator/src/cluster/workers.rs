@@ -62,8 +62,10 @@ impl Cluster {
             self.workers.busy.remove(&token.seq);
             return;
         };
-        if let Some(worker) = self.workers.busy.get_mut(&token.seq) {
-            worker.end = Some(report_of(&self.app.effects[&worker.effect], response));
+        if let Some(worker) = self.workers.busy.get_mut(&token.seq)
+            && let Some(def) = self.app.effects.get(&worker.effect)
+        {
+            worker.end = Some(report_of(def, response));
             self.report(token.seq);
         }
     }
@@ -119,13 +121,14 @@ impl Cluster {
                 }
             }
             Ok(JobResponse::NoJob) | Err(JobRefusal::Unavailable) => {}
+            Err(JobRefusal::Invalid { .. }) => {
+                let worker = self.workers.busy.remove(&number);
+                self.observations.extend(worker.map(|worker| Observation::ResultRefused(worker.effect)));
+            }
             Ok(JobResponse::Ended { .. } | JobResponse::Duplicate)
-            | Err(
-                JobRefusal::LeaseLost
-                | JobRefusal::UnknownEffect(_)
-                | JobRefusal::TooLarge { .. }
-                | JobRefusal::Invalid { .. },
-            ) => drop(self.workers.busy.remove(&number)),
+            | Err(JobRefusal::LeaseLost | JobRefusal::UnknownEffect(_) | JobRefusal::TooLarge { .. }) => {
+                drop(self.workers.busy.remove(&number))
+            }
         }
     }
 
@@ -157,6 +160,7 @@ impl Cluster {
             request: EffectRequest::Job(payload),
             timeout_ms: options.timeout_ms,
             context: Some(context),
+            earlier: None,
         })));
     }
 

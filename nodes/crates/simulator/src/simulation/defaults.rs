@@ -38,6 +38,7 @@ impl Simulation {
             file: None,
             mistakes: BTreeMap::new(),
             not_sent: Vec::new(),
+            next: None,
             app: Arc::clone(app),
             sources: Arc::clone(sources),
             at: BEGINS_AT,

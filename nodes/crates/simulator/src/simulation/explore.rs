@@ -87,7 +87,7 @@ pub struct Counterexample {
     /// It passes without any one of its requests and faults. `false` if the search reached its limit.
     pub is_minimal: bool,
     pub story: Story,
-    /// A file for `tests/`. `None` if the world could not begin, or if it comes from a history.
+    /// A file for `tests/`. `None` if the world could not begin, comes from a history, or has a deployment.
     pub test: Option<String>,
 }
 
@@ -177,7 +177,8 @@ impl Simulation {
             return not_repeatable(seed);
         }
 
-        let test = self.recording.is_none().then(|| saved::write(&violation.title, &self.name, &scenario));
+        let can_be_saved = self.recording.is_none() && self.next.is_none();
+        let test = can_be_saved.then(|| saved::write(&violation.title, &self.name, &scenario));
         Counterexample {
             seed,
             requests: scenario.requests.len(),
@@ -217,7 +218,10 @@ impl Simulation {
             ScheduleTarget::Command { aggregate, .. } => used.contains(aggregate),
             ScheduleTarget::Effect { .. } | ScheduleTarget::Saga { .. } => true,
         });
-        if app.schedules.len() == self.app.schedules.len() || scenario.requests.is_empty() {
+        if app.schedules.len() == self.app.schedules.len()
+            || scenario.requests.is_empty()
+            || self.next.is_some()
+        {
             return None;
         }
         Some(Self { app: Arc::new(app), ..self.clone() })

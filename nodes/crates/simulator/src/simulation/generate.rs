@@ -5,11 +5,12 @@
 
 use super::format::{Choice, Client, Id, Payload};
 use super::scenario::{
-    Attempt, BrokerFault, Fault, FaultKind, Message, Request, RequestFault, Scenario, Start,
+    Attempt, BrokerFault, Fault, FaultKind, Message, Request, RequestFault, Scenario, Start, Switch,
 };
 use super::story::Violation;
 use super::{Profile, Simulation, payloads};
 use crate::cluster::{NodeFault, NodeId};
+use crate::named::Named as _;
 use cloudlysis_core::Wall;
 use cloudlysis_core::journal::peers::SILENCE_MS;
 use cloudlysis_core::program::dag::ValueTemplate;
@@ -83,25 +84,39 @@ impl Simulation {
             workload.count = 0;
             workload.add(&self.clients, tenant, Start::Beginning, 0, &BTreeMap::new())?;
         }
+        let switches = self.switches(&workload.requests, profile, &mut rng.fork("deployments"));
+        if let Some((next, switch)) = self.next.as_deref().zip(switches.first()) {
+            workload.add_after_deployment(next, switch.at_ms)?;
+        }
         let requests =
             self.recording.as_ref().map_or(workload.requests, |recording| recording.requests.clone());
 
-        let faults = self.outages(&requests, profile, &rng);
+        let faults = self.outages(&requests, &switches, profile, &rng);
         // One of this many first attempts gets a fault; 0 means none.
         let rarity = if profile == Profile::None { 0 } else { *rng.fork("rarity").pick(&[0, 20, 10, 6, 4]) };
-        Ok((Scenario { requests, faults }, RequestFaults { rng: rng.fork("requests"), rarity }))
+        Ok((Scenario { requests, faults, switches }, RequestFaults { rng: rng.fork("requests"), rarity }))
+    }
+
+    /// The deployment comes shortly after a request, or while instances wait. So does the rollback, after the deployment.
+    fn switches(&self, requests: &[Request], profile: Profile, rng: &mut Rng) -> Vec<Switch> {
+        let times = times_of(requests);
+        let mut switches = Vec::<Switch>::new();
+        for _ in self.versions().skip(1) {
+            let scale = *rng.pick(&[REACTION_MS, REACTION_MS, 1_000, 60_000]);
+            let after_ms = switches.last().map_or(0, |before| before.at_ms + 1);
+            let at_ms = after_ms.max(*rng.pick(&times)).saturating_add(rng.below(scale));
+
+            let late =
+                |_| if profile != Profile::None && rng.one_in(3) { self.outage_ms(false, rng) } else { 0 };
+            switches.push(Switch { at_ms, late_ms: [(); NodeId::ALL.len()].map(late) });
+        }
+        switches
     }
 
     /// Faults of nodes and of the broker, at times when something happens.
-    fn outages(&self, requests: &[Request], profile: Profile, rng: &Rng) -> Vec<Fault> {
-        let mut times = Vec::<u64>::new();
-        for request in requests {
-            let start_ms = request.start.parent().map_or(0, |parent| times[parent]);
-            times.push(start_ms.saturating_add(request.after_ms));
-        }
-
-        // The beginning is such a time too, and a world may have no requests.
-        times.push(0);
+    fn outages(&self, requests: &[Request], switches: &[Switch], profile: Profile, rng: &Rng) -> Vec<Fault> {
+        let mut times = times_of(requests);
+        times.extend(switches.iter().map(|switch| switch.at_ms));
 
         let count = if profile == Profile::None { 0 } else { *rng.fork("outages").pick(&[0, 1, 2, 4]) };
         let mut faults = Vec::new();
@@ -202,6 +217,17 @@ impl Simulation {
     }
 }
 
+/// About when each request is sent. The beginning is such a time too, because a world may have no requests.
+fn times_of(requests: &[Request]) -> Vec<u64> {
+    let mut times = Vec::<u64>::new();
+    for request in requests {
+        let start_ms = request.start.parent().map_or(0, |parent| times[parent]);
+        times.push(start_ms.saturating_add(request.after_ms));
+    }
+    times.push(0);
+    times
+}
+
 type Variables<'s> = BTreeMap<&'s str, Value>;
 
 /// Collects the requests of a world.
@@ -214,6 +240,21 @@ struct Workload<'s> {
 }
 
 impl<'s> Workload<'s> {
+    /// Adds the requests of the clients of the next version. They begin with its deployment, and use other ids.
+    fn add_after_deployment(&mut self, next: &'s Simulation, at_ms: u64) -> Result<(), Violation> {
+        let before = self.requests.len();
+        self.simulation = next;
+        for tenant in &next.tenants {
+            self.count = before as u64;
+            self.add(&next.clients, tenant, Start::Beginning, at_ms, &BTreeMap::new())?;
+        }
+
+        let first_ones =
+            self.requests[before..].iter_mut().filter(|request| request.start == Start::Beginning);
+        first_ones.for_each(|request| request.after_ms += at_ms + 1);
+        Ok(())
+    }
+
     /// Adds the requests of these clients, and those that follow them. `start_ms` is about when `start` is reached.
     fn add(
         &mut self,

@@ -39,7 +39,7 @@ pub(crate) use saved::SavedScenario;
 pub use story::{Story, StoryLine, Violation, duration_text};
 
 use crate::sources::{Invalid, Sources};
-use cloudlysis_core::manifest::{App, Diagnostic, SourceFile, Trigger};
+use cloudlysis_core::manifest::{App, Deployment, Diagnostic, SourceFile, Trigger};
 use cloudlysis_core::source::Certainty;
 use cloudlysis_core::wire::id::{Name, TenantId};
 use cloudlysis_core::{InjectedFaults, Wall};
@@ -63,6 +63,8 @@ pub struct Simulation {
     /// Commands and signals that are not sent, because nothing describes their payloads.
     pub not_sent: Vec<String>,
     app: Arc<App>,
+    /// The version that is deployed in the middle of each world.
+    next: Option<Arc<Self>>,
     sources: Arc<Sources>,
     at: Wall,
     tenants: Vec<TenantId>,
@@ -124,6 +126,28 @@ impl Simulation {
             all.extend(format::read(file, defaults.clone(), &all, errors));
         }
         all
+    }
+
+    /// The same simulation, in whose worlds `next` is deployed, and then perhaps rolled back. The rules, the services and the
+    /// allowances of each version apply while it is active. The clients of both go on sending.
+    #[must_use]
+    pub fn deploying(&self, next: &Self, rolls_back: bool) -> Self {
+        let third = rolls_back.then(|| self.as_version(3, next, None));
+        let second = Self { tenants: self.tenants.clone(), at: self.at, ..next.as_version(2, self, third) };
+        self.as_version(1, self, Some(second))
+    }
+
+    /// The services of the version before it still get the calls that have begun.
+    fn as_version(&self, version: u32, before: &Self, next: Option<Self>) -> Self {
+        let app = App::clone(&self.app).deployed(Deployment { version, ..Deployment::default() });
+        let mut services = before.services.clone();
+        services.extend(self.services.clone());
+        Self { app: Arc::new(app), services, next: next.map(Arc::new), ..self.clone() }
+    }
+
+    /// This version, and those that follow it.
+    fn versions(&self) -> impl Iterator<Item = &Self> {
+        std::iter::successors(Some(self), |version| version.next.as_deref())
     }
 
     /// Whether anything happens in its worlds.

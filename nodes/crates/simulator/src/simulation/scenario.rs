@@ -157,10 +157,20 @@ pub(super) struct Fault {
     pub(super) for_ms: u64,
 }
 
+/// A deployment or a rollback.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Switch {
+    pub(super) at_ms: u64,
+    /// How long each node needs for it.
+    pub(super) late_ms: [u64; NodeId::ALL.len()],
+}
+
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(super) struct Scenario {
     pub(super) requests: Vec<Request>,
     pub(super) faults: Vec<Fault>,
+    /// Each leads to the next version of the simulation.
+    pub(super) switches: Vec<Switch>,
 }
 
 impl Scenario {
@@ -185,6 +195,6 @@ impl Scenario {
                 positions.push(None);
             }
         }
-        Self { requests, faults: self.faults.clone() }
+        Self { requests, faults: self.faults.clone(), switches: self.switches.clone() }
     }
 }

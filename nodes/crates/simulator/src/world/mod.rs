@@ -194,7 +194,7 @@ impl World {
             Observation::Call(call) => self.calls.start(&self.cluster.app, self.cluster.now_ns, *call),
             Observation::Operated(responded) => self.operated = Some(responded),
             Observation::Halted(_, halt) => return Err(halt),
-            Observation::Published | Observation::Faulted(..) => {}
+            Observation::Published | Observation::Faulted(..) | Observation::ResultRefused(_) => {}
         }
         Ok(())
     }

@@ -19,7 +19,7 @@ mod restored;
 mod roles;
 
 use super::process::Process;
-use super::{check_streams, check_tenants_of_schedules, load_application, runners, secrets};
+use super::{application, check_streams, runners, secrets};
 use crate::cli::NodeFlags;
 use crate::verbs::{VerbError, gateway, print};
 use cloudlysis_core::manifest::App;
@@ -30,7 +30,6 @@ use cloudlysis_process::random::random_hex;
 use cloudlysis_process::server;
 use cloudlysis_process::settings::{Key, NodeKind, Settings};
 use cloudlysis_process::shutdown::{ShutdownSource, Signals};
-use cloudlysis_serve::node;
 use cloudlysis_serve::peers::Peers;
 use cloudlysis_serve::routing;
 use roles::{Roles, Stores};
@@ -39,11 +38,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 pub(super) async fn serve(settings: Settings, flags: &NodeFlags) -> Result<(), VerbError> {
-    let app = load_application(flags)?;
-    node::check_secrets(&app, &secrets(&settings))?;
-    check_tenants_of_schedules(&app, &settings)?;
+    let versions = application::load(flags, &settings)?;
+    let app = versions.latest();
     if let Some(path) = settings.file(Key::AccessFile) {
-        read_grants(path, Some(&app.roles))?;
+        read_grants(path, versions.has_folder().then_some(&app.roles))?;
     }
     address::check(&settings)?;
     built_in::check_data_directory(&settings)?;
@@ -53,9 +51,9 @@ pub(super) async fn serve(settings: Settings, flags: &NodeFlags) -> Result<(), V
     let (settings, server) = built_in::start(settings).await?;
 
     let result = async {
-        let (process, signals) = Process::start(settings, flags).await?;
+        let (process, signals) = Process::start(settings, flags, versions).await?;
         let connection = process.broker.connection().clone();
-        let result = run(process, signals, &app, stores).await;
+        let result = run(process, signals, stores).await;
         connection.expect_loss();
         result
     };
@@ -81,26 +79,22 @@ fn with_admin_token(settings: Settings) -> Result<Settings, VerbError> {
     Ok(settings.with(Key::AdminToken, random_hex().into()))
 }
 
-async fn run(
-    process: Process<'_>,
-    mut signals: Signals,
-    app: &Arc<App>,
-    stores: Stores,
-) -> Result<(), VerbError> {
+async fn run(process: Process<'_>, mut signals: Signals, stores: Stores) -> Result<(), VerbError> {
     let settings = process.settings.clone();
     gateway::warn_if_open(&settings);
 
     // The wait for the broker can be long. Meanwhile a temporary server answers the probes.
     let mut starting = process.respond_to_probes()?;
     let prepared = async {
-        check_streams(&process.broker, app, &settings, stores.has_checkpoints()).await?;
-        stores.prepare(&process, app).await
+        check_streams(&process.broker, &process.versions, &settings, stores.has_checkpoints()).await?;
+        stores.prepare(&process).await
     };
     let erased = tokio::select! {
         erased = prepared => erased?,
         _ = signals.requested() => return Ok(()),
     };
 
+    let app = &process.versions.latest();
     let peers = find_peers(&process).await?;
     let (drain, draining) = watch::channel(false);
     let mut roles = Roles::start(&process, app, stores, &erased, &peers, draining)?;
@@ -155,11 +149,17 @@ async fn find_peers(process: &Process<'_>) -> Result<Arc<Peers>, VerbError> {
 }
 
 fn start_gateway(process: &Process<'_>, roles: &Roles<'_>) -> Result<Arc<Gateway>, VerbError> {
-    let Process { broker, guard, .. } = process;
+    let Process { broker, guard, versions, .. } = process;
     let settings = &process.settings.of_role(NodeKind::Gateway);
     let audit = settings.is_on(Key::AuditStream).then(|| gateway::audit_stream(settings, broker.clone()));
-    let app = Arc::clone(&roles.app);
-    Ok(Gateway::start(settings, guard.clone(), roles.upstreams.clone(), app, secrets(settings), audit)?)
+    Ok(Gateway::start(
+        settings,
+        guard.clone(),
+        roles.upstreams.clone(),
+        versions.clone(),
+        secrets(settings),
+        audit,
+    )?)
 }
 
 fn print_addresses(process: &Process<'_>, app: &App) {

@@ -13,7 +13,6 @@ use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::manifest::App;
 use cloudlysis_gateway::gateway::Upstreams;
 use cloudlysis_io_nats::store::HeedStore;
-use cloudlysis_process::application::CurrentApp;
 use cloudlysis_process::erasure;
 use cloudlysis_process::placement::PartitionTenants;
 use cloudlysis_process::probes::{Findings, Probes};
@@ -45,7 +44,7 @@ impl Stored {
 pub(super) struct Stores {
     aggregate: Stored,
     projection: Stored,
-    sink: Option<(Stored, cloudlysis_sink::Options)>,
+    sink: Option<Stored>,
     /// The runner of a process that cannot have peers.
     runner: Option<Stored>,
     /// Otherwise the stores of its partitions.
@@ -64,45 +63,24 @@ impl Stores {
         Ok(Self {
             aggregate: Stored::open(settings.of_role(NodeKind::Aggregate), app)?,
             projection: Stored::open(with_replica_name(settings.of_role(NodeKind::Projection)), app)?,
-            sink: open_sink(settings, app)?,
+            sink: sink::beside_others(settings).map(|of_sink| Stored::open(of_sink, app)).transpose()?,
             runner,
             partitions,
         })
     }
 
     pub(super) fn has_checkpoints(&self) -> bool {
-        let sink = self.sink.as_ref().map(|(sink, _)| sink);
-        let local = [&self.aggregate, &self.projection].into_iter().chain(sink).chain(&self.runner);
+        let local = [&self.aggregate, &self.projection].into_iter().chain(&self.sink).chain(&self.runner);
         local.map(|role| &role.store).chain(self.partitions.values()).any(node_store::has_checkpoints)
     }
 
     /// Checks that a local runner may start, and returns the erased tenants.
-    pub(super) async fn prepare(&self, process: &Process<'_>, app: &App) -> Result<Erased, VerbError> {
+    pub(super) async fn prepare(&self, process: &Process<'_>) -> Result<Erased, VerbError> {
         match &self.runner {
-            Some(Stored { settings, store }) => Ok(prepare(&process.broker, app, settings, store).await?.1),
+            Some(Stored { settings, store }) => Ok(prepare(process, settings, store).await?.1),
             None => Ok(erasure::find(&process.broker).await),
         }
     }
-}
-
-/// `None` if no setting of a sink is given.
-fn open_sink(
-    settings: &Settings,
-    app: &App,
-) -> Result<Option<(Stored, cloudlysis_sink::Options)>, VerbError> {
-    let keys = [Key::PostgresUrl, Key::PostgresUrlFile, Key::PostgresViews];
-    if keys.iter().all(|key| settings.text(*key).is_empty()) {
-        return Ok(None);
-    }
-
-    // With the name of the projection node, it would have the same consumers.
-    let of_sink = settings.of_role(NodeKind::Sink);
-    let of_sink = match settings.text(Key::Replica) {
-        "" => sink::with_name(of_sink),
-        name => of_sink.of_replica(&format!("{name:.43}_sink")),
-    };
-    let options = sink::options(&of_sink, app)?;
-    Ok(Some((Stored::open(of_sink, app)?, options)))
 }
 
 /// A running role with a local journal.
@@ -155,8 +133,8 @@ impl LocalRoles {
         let (projection, queries) = starter.start(stores.projection, node::projection_and_queries)?;
         let mut roles = Self { aggregate, projection, sink: None, runner: None, commands, queries };
 
-        if let Some((stored, options)) = stores.sink {
-            let start = |common: &Common, store| Ok((node::sink(common, store, options)?, ()));
+        if let Some(stored) = stores.sink {
+            let start = |common: &Common, store| Ok((node::sink(common, store)?, ()));
             roles.sink = Some(starter.start(stored, start)?.0);
         }
         if let Some(stored) = stores.runner {
@@ -192,26 +170,17 @@ impl LocalRoles {
         Upstream::local(Local { commands: self.commands.clone(), queries: None, router, replicas: None })
     }
 
-    /// The application that the process uses now.
-    fn current_app(&self) -> CurrentApp {
-        let started_with = Arc::clone(&self.aggregate.common.app);
-        let reloader = self.runner.as_ref().and_then(|runner| runner.node.reloader());
-        Arc::new(move || {
-            reloader.as_ref().map_or_else(|| Arc::clone(&started_with), |reloader| reloader.app())
-        })
-    }
-
     /// The probes of the whole process.
     fn probes(
         &self,
-        Starter { process, app, .. }: Starter<'_, '_>,
+        process: &Process<'_>,
         partitions: Option<&Partitions>,
         peers: &Arc<Peers>,
         draining: watch::Receiver<bool>,
     ) -> Probes {
         let nodes = Vec::from_iter(self.all().map(|role| &role.node));
         let mut parts =
-            process.parts_of_probes(app, &nodes, Path::new(process.settings.text(Key::Data)), draining);
+            process.parts_of_probes(&nodes, Path::new(process.settings.text(Key::Data)), draining);
         let of_nodes = parts.info;
         let urls = peers.urls();
         parts.info = Arc::new(move || {
@@ -235,7 +204,7 @@ impl LocalRoles {
         let peers = Arc::downgrade(peers);
         let probes =
             probes.with_findings(move || peers.upgrade().map(|peers| peers.findings()).unwrap_or_default());
-        probes.start_sampling(&runners::name_of(process.address))
+        process.versions.add_findings(probes).start_sampling(&runners::name_of(process.address))
     }
 }
 
@@ -243,7 +212,6 @@ pub(super) struct Roles<'f> {
     local: LocalRoles,
     /// The runner that shares partitions with the peers, and the stores with which it begins.
     shared: Option<(Runner<'f>, BTreeMap<u32, HeedStore>)>,
-    pub(super) app: CurrentApp,
     pub(super) probes: Probes,
     pub(super) routes: Vec<(NodeKind, Router)>,
     /// The nodes as the gateway calls them.
@@ -267,24 +235,18 @@ impl<'f> Roles<'f> {
 
         let of_runner = settings.of_role(NodeKind::Runner);
         let partitions = settings.can_have_peers().then(|| Partitions::new(of_runner.clone()));
-        let probes = local.probes(starter, partitions.as_ref(), peers, draining);
+        let probes = local.probes(process, partitions.as_ref(), peers, draining);
         let mut routes = Vec::from_iter(local.all().map(|role| starter.routes_of(role, &probes)));
         let projections = in_all_processes(NodeKind::Projection, &routes, peers, &pool);
 
         let shared = partitions.map(|partitions| {
-            let manifests =
-                Manifests::of_folder(process.flags, of_runner.clone(), Arc::clone(app), partitions.clone());
+            let process = process.with_settings(of_runner);
+            let manifests = Manifests::new(&process, partitions.clone()).fixed();
             let commands = runners::Commands {
                 gateway: local.for_runner(Some(projections.clone())),
                 node: Some(local.aggregate.node.status.clone()),
             };
-            Runner::new(
-                process.with_settings(of_runner),
-                manifests.fixed(),
-                partitions,
-                probes.clone(),
-                commands,
-            )
+            Runner::new(process, manifests, partitions, probes.clone(), commands)
         });
         routes.extend(shared.as_ref().map(|runner| (NodeKind::Runner, runner.routes())));
         let runners = in_all_processes(NodeKind::Runner, &routes, peers, &pool);
@@ -297,7 +259,7 @@ impl<'f> Roles<'f> {
             runners: [vec![runners], separate(Key::Runner, NodeKind::Runner)?].concat(),
         };
         let shared = shared.map(|runner| (runner, of_partitions));
-        Ok(Self { app: local.current_app(), local, shared, probes, routes, upstreams })
+        Ok(Self { local, shared, probes, routes, upstreams })
     }
 
     /// Runs the runner until it fails or `shutdown` is ready. Then it drains the runner, and waits for the time that `shutdown`

@@ -4,7 +4,7 @@
 //! lease ends like that of a worker that has died.
 
 use super::{JobPlace, JobsQueued, Lease, index};
-use crate::effect::ledger::Phase;
+use crate::effect::ledger::{LedgerRow, Phase};
 use crate::effect::open_effects::Entry;
 use crate::effect::registry::{faults, marks};
 use crate::effect::{Effects, Output, keys};
@@ -246,7 +246,7 @@ impl Effects {
             }
         };
         report.check_size()?;
-        self.check_result(&entry.row.effect, &report)?;
+        self.check_result(&entry.row, &report)?;
 
         let due = lease.due_after(now.wall);
         let took_ms = now.wall.ms_since(lease.since);
@@ -283,8 +283,8 @@ impl Effects {
     }
 
     /// A result that does not match its schema would block the saga, and could not be corrected.
-    fn check_result(&self, effect: &Name, report: &Report) -> Result<(), JobRefusal> {
-        let schema = self.config.definitions.get(effect).and_then(|definition| definition.response.as_ref());
+    fn check_result(&self, row: &LedgerRow, report: &Report) -> Result<(), JobRefusal> {
+        let schema = self.definition_of_job(row).and_then(|definition| definition.response.as_ref());
         let (Some(schema), Report::Complete { result }) = (schema, report) else { return Ok(()) };
         schema
             .check("result", result)

@@ -4,6 +4,7 @@ mod asked;
 mod audit;
 mod circuit;
 mod credentials;
+mod definitions;
 mod delays;
 mod doubt;
 mod exhaustive;
@@ -57,6 +58,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
         faults::EFFECT_RETRY_IN_DOUBT,
         operate::an_ambiguous_at_most_once_effect_is_retried_only_if_the_operator_allows_it,
     ),
+    (faults::EFFECT_FOLLOWS_MANIFEST, definitions::only_a_call_in_doubt_keeps_its_request),
     (faults::EFFECT_SETTLE_UNTOLD, operate::the_result_set_by_an_operator_is_sent_once),
     (faults::EFFECT_ACCEPT_STALE, script::the_response_to_an_earlier_attempt_changes_nothing),
     (faults::EFFECT_PAUSE_IN_DOUBT, script::an_at_most_once_effect_is_retried_if_it_was_not_sent),

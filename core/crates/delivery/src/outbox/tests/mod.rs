@@ -266,6 +266,7 @@ fn result_of(tenant: &str, id: &str) -> Entry {
     let (outcome, payload) = (EffectOutcome::Succeeded, Value::Null);
     Entry::result(&EffectResult {
         in_doubt: false,
+        earlier_definition: false,
         tenant,
         effect,
         command_id,

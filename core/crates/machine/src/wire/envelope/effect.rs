@@ -61,6 +61,8 @@ pub struct EffectResult {
     pub outcome: EffectOutcome,
     /// The effect failed, but an earlier attempt may have been carried out.
     pub in_doubt: bool,
+    /// The effect has kept a definition that is replaced, so the payload need not match the current schema.
+    pub earlier_definition: bool,
     /// The response of the service.
     pub payload: Value,
     /// The work item that waits for the result.
@@ -111,6 +113,8 @@ struct ResultWire {
     result_type: EffectOutcome,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     in_doubt: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    earlier_definition: bool,
     #[serde(default)]
     payload: Value,
     #[serde(default)]
@@ -203,6 +207,7 @@ impl EffectResult {
             effect_name: Some(self.effect.to_string()),
             result_type: self.outcome,
             in_doubt: self.in_doubt,
+            earlier_definition: self.earlier_definition,
             payload: self.payload.clone(),
             metadata: Metadata { saga: self.saga.clone(), ..Metadata::default() },
             timestamp: self.timestamp.clone(),
@@ -238,6 +243,7 @@ impl EffectResult {
             command_id: command,
             outcome: wire.result_type,
             in_doubt: wire.in_doubt,
+            earlier_definition: wire.earlier_definition,
             payload: wire.payload,
             saga: wire.metadata.saga,
             timestamp: wire.timestamp,
@@ -294,6 +300,7 @@ mod tests {
             command_id: command.command_id.clone(),
             outcome: EffectOutcome::Failed,
             in_doubt: true,
+            earlier_definition: true,
             payload: Value::Null,
             saga: command.saga.clone(),
             timestamp: None,

@@ -201,6 +201,18 @@ pub(super) fn saga() -> Value {
                 by_trigger(programs::of_saga("reaction")),
             ),
             field("compensation", "none", undo, by_name(programs::of_saga("compensation"))),
+            field(
+                "migrate",
+                "none",
+                "a program that reads the `state` of an instance that is migrated to this definition, and sets the state and the timers that it needs",
+                reference("migration"),
+            ),
+            field(
+                "auto_migrate",
+                "`false`",
+                "`true`: open instances are migrated without an operator",
+                json!({ "type": "boolean" }),
+            ),
             field("searchable", "none", searchable, list(text())),
             schemas_of_saga(),
             define(),

@@ -11,7 +11,7 @@ const NAME: &str = "[A-Za-z][A-Za-z0-9_-]{0,63}";
 
 /// A field of an object.
 pub(super) struct Field {
-    name: &'static str,
+    pub(super) name: &'static str,
     is_required: bool,
     schema: Value,
 }

@@ -14,13 +14,14 @@ type Kind = (&'static str, fn() -> Vec<Field>);
 /// A work item has one of these fields.
 const TARGETS: [&str; 4] = ["command", "effect", "read", "saga"];
 
-const PROGRAMS: [Kind; 6] = [
+const PROGRAMS: [Kind; 7] = [
     ("command", decide),
     ("event", evolve),
     ("upcast", convert),
     ("row", project),
     ("reaction", react),
     ("compensation", compensate),
+    ("migration", migrate),
 ];
 
 /// The definitions of all programs and their parts.
@@ -195,6 +196,12 @@ fn react() -> Vec<Field> {
             value(),
         ),
     ]
+}
+
+fn migrate() -> Vec<Field> {
+    let mut sections = react();
+    sections.retain(|section| ["state", "set", "timers", "cancel"].contains(&section.name));
+    sections
 }
 
 fn compensate() -> Vec<Field> {

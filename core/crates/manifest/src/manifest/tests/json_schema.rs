@@ -19,8 +19,19 @@ const COMMON: [&str; 2] = ["Programs", "Definitions"];
 const UNKNOWN: &str = "qqqqqqqqqqqq";
 
 /// Manifests with all objects that `examples/shop` does not have.
-const MORE: [(&str, &str); 11] = [
+const MORE: [(&str, &str); 13] = [
     ("sagas/laundry.yaml", "saga: laundry\nstarts_on: [parent.started]\non_event: { parent.started: { complete: true, result: 1 } }\n"),
+    (
+        "sagas/ironing.yaml",
+        "
+saga: ironing
+starts_on: [parent.started]
+on_event: { parent.started: { complete: true } }
+auto_migrate: true
+migrate: { steps: { one: '1' }, cases: [{ when: one > 0, set: { a: 1 } }] }
+",
+    ),
+    ("sagas/drying.yaml", "saga: drying\nstarts_on: [parent.started]\non_event: { parent.started: { complete: true } }\nmigrate: { set: { a: 1 } }"),
     ("effects/render.yaml", "effect: render\nworker: { heartbeat: 1s }\n"),
     (
         "webhooks/bank.yaml",

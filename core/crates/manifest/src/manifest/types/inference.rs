@@ -11,10 +11,9 @@ use crate::cel::{Kind, Object, Type};
 use crate::manifest::parts::Parts;
 use crate::manifest::{
     AggregateDef, EffectDef, MessageKind, ProjectionDef, SagaDef, SagaProgram, ScheduleDef, ScheduleTarget,
-    Trigger, WebhookDef, WorkKind, WorkOutcome,
+    WebhookDef,
 };
 use crate::program::Reads;
-use crate::program::contract::ReadSource;
 use crate::program::dag::{DagProgram, Written};
 use crate::program::payload::PayloadSchema;
 use crate::program::reader::Reader;
@@ -26,7 +25,7 @@ use cloudlysis_machine::wire::id::Name;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-const ROUNDS_MAX: usize = 48;
+pub(super) const ROUNDS_MAX: usize = 48;
 
 /// Infers all types. The references between the definitions must be valid.
 pub(in crate::manifest) fn infer(
@@ -38,7 +37,9 @@ pub(in crate::manifest) fn infer(
     let mut inference = Inference::run(declared_types(parts), parts, zones, requires_types, findings);
     for sent in &inference.sent {
         let mut reader = Reader::new(&sent.file, findings);
-        for (message, help) in sent.misfits(&inference.types, parts) {
+        for (message, help) in
+            sent.misfits(&inference.types, |name| parts.aggregates.get(name), |name| parts.effects.get(name))
+        {
             reader.type_warning(sent.span, message, help);
         }
 
@@ -84,7 +85,7 @@ fn declared_types(parts: &Parts) -> Types {
         let response = declared.entry(Subject::Response(effect.name.clone()));
         response.or_insert_with(|| inputs::response_with_headers(effect.response_headers()));
     }
-    Types { declared, written: BTreeMap::new() }
+    Types { declared, ..Types::default() }
 }
 
 /// Whether this is the payload of a command, with all fields that it reads. Otherwise clients probably send other payloads.
@@ -125,14 +126,19 @@ fn readers_of<'p>(subject: &Subject, parts: &'p Parts) -> Option<Vec<&'p Reads>>
     Some(programs.into_iter().map(|program| &program.reads).collect())
 }
 
-struct Inference {
-    types: Types,
+pub(super) struct Inference {
+    pub(super) types: Types,
     /// What the programs have written in the last round, if that one reports findings.
-    sent: Vec<Sent>,
+    pub(super) sent: Vec<Sent>,
     requires_types: bool,
 }
 
 impl Inference {
+    /// Continues with the types of a whole application.
+    pub(super) const fn with(types: Types) -> Self {
+        Self { types, sent: Vec::new(), requires_types: false }
+    }
+
     /// Infers all types that are not declared, and reports the findings of the programs.
     fn run(
         types: Types,
@@ -148,6 +154,7 @@ impl Inference {
         let unwritten: Vec<Subject> =
             read_subjects(parts).filter(|subject| !inference.types.written.contains_key(subject)).collect();
         if !unwritten.is_empty() {
+            unwritten.iter().for_each(|subject| inference.check_unwritten(subject, parts, findings));
             unwritten.into_iter().for_each(|subject| inference.types.add(subject, &Type::dynamic()));
             inference.grow(parts, zones);
         }
@@ -155,6 +162,28 @@ impl Inference {
         inference.round(parts, zones, Some(findings));
         inference.compare_writers(parts, findings);
         inference
+    }
+
+    /// Warns of an event that has lost its type with its last command, if a fold calculates with its payload.
+    fn check_unwritten(&self, subject: &Subject, parts: &Parts, findings: &mut Vec<Diagnostic>) {
+        let Subject::Event(aggregate, event) = subject else { return };
+        let Some((file, node, def)) = parts.aggregates.entries().find(|(_, _, def)| def.name == *aggregate)
+        else {
+            return;
+        };
+        let Some(program) = node.field("events").and_then(|events| events.field(event.as_str())) else {
+            return;
+        };
+
+        let is_used =
+            def.fold_reads(event, parts.projections.defs()).iter().any(|reads| reads.uses_event_payload());
+        if is_used && !self.types.declared.contains_key(subject) {
+            let message = format!(
+                "no command writes `{event}`, so the decimals and times in its payload are plain strings"
+            );
+            let help = format!("give it a schema, under `schemas.events.{event}`");
+            Reader::new(file, findings).warning(program.span, message, Some(help));
+        }
     }
 
     /// Reports the sections that do not fit the others of the same state or row, if that has no schema.
@@ -241,6 +270,7 @@ impl Inference {
 
     /// Checks every program once.
     fn round(&mut self, parts: &mut Parts, zones: &Zones, mut findings: Option<&mut Vec<Diagnostic>>) {
+        self.types.optional_reads.clear();
         let callers = findings.is_some().then(|| Arc::new(parts.callers()));
         let mut in_file = |file: &str, check: &mut dyn FnMut(&mut Self, &mut Reader<'_>)| {
             let mut unwanted = Vec::new();
@@ -250,7 +280,9 @@ impl Inference {
             };
             reader.requires_types = self.requires_types;
             reader.callers.clone_from(&callers);
-            check(self, &mut reader.with_zones(zones));
+            let mut reader = reader.with_zones(zones);
+            check(self, &mut reader);
+            self.types.optional_reads.append(&mut reader.optional_reads);
         };
 
         for (file, node, def) in parts.aggregates.entries_mut() {
@@ -276,7 +308,13 @@ impl Inference {
         }
     }
 
-    fn write(&mut self, subject: Subject, value: Type, (span, is_whole): (Span, bool), reader: &Reader<'_>) {
+    pub(super) fn write(
+        &mut self,
+        subject: Subject,
+        value: Type,
+        (span, is_whole): (Span, bool),
+        reader: &Reader<'_>,
+    ) {
         self.types.add(subject.clone(), &value);
         if reader.reports_findings() {
             self.sent.push(Sent {
@@ -291,7 +329,7 @@ impl Inference {
     }
 
     /// Records the sections that change a state or a row. `creates_nothing`: the program neither starts nor erases it.
-    fn write_value(
+    pub(super) fn write_value(
         &mut self,
         subject: &Subject,
         written: &[Written],
@@ -313,13 +351,13 @@ impl Inference {
     }
 
     /// Records the values of the section with this name.
-    fn add_section(&mut self, subject: Subject, section: &str, written: &[Written]) {
+    pub(super) fn add_section(&mut self, subject: Subject, section: &str, written: &[Written]) {
         for Written { value, .. } in written.iter().filter(|written| written.section == section) {
             self.types.add(subject.clone(), value);
         }
     }
 
-    fn event(&self, aggregate: &Name, event: &Name) -> Type {
+    pub(super) fn event(&self, aggregate: &Name, event: &Name) -> Type {
         let input = inputs::event(self.types.of(&Subject::Event(aggregate.clone(), event.clone())));
         inputs::with_known(
             &input,
@@ -384,104 +422,6 @@ impl Inference {
         }
     }
 
-    fn saga(&mut self, def: &mut SagaDef, reader: &mut Reader<'_>) {
-        for ((aggregate, event), correlation) in &mut def.correlate {
-            let event = inputs::with_known(
-                &self.event(aggregate, event),
-                &[("type", &format!("{aggregate}.{event}"))],
-            );
-            correlation.infer(&variables([("event", event)]), reader);
-        }
-
-        let starts = Vec::from_iter(def.on_event.keys().map(|trigger| def.is_started_by(trigger)));
-        let SagaDef { name, on_event, compensation, works, .. } = def;
-        let saga = Saga { name, works };
-        for ((trigger, program), is_start) in on_event.iter_mut().zip(starts) {
-            let full_name = trigger.to_string();
-            let (_, name) = full_name.split_once('.').unwrap_or_default();
-            let event =
-                inputs::with_known(&self.trigger(saga, trigger), &[("type", &full_name), ("name", name)]);
-            self.saga_program(saga, program, event, is_start, reader);
-        }
-        for (work, program) in compensation {
-            // A step is also undone if it has failed in doubt, or has not ended.
-            let done = works
-                .get(work)
-                .map(|(kind, _)| Trigger::Work { work: work.clone(), outcome: kind.outcomes().0 });
-            let event = done.map(|done| self.trigger(saga, &done)).unwrap_or_default().or(&Type::dynamic());
-            self.saga_program(saga, program, event, false, reader);
-        }
-    }
-
-    /// The type of `event` for a trigger.
-    fn trigger(&self, saga: Saga<'_>, trigger: &Trigger) -> Type {
-        match trigger {
-            Trigger::Event { aggregate, event } => self.event(aggregate, event),
-            Trigger::Timer { .. } => inputs::timer(),
-            Trigger::Signal { signal } => {
-                inputs::signal(self.types.of(&Subject::Signal(saga.name.clone(), signal.clone())))
-            }
-            Trigger::Schedule { schedule } => {
-                inputs::scheduled(self.types.of(&Subject::Occurrence(schedule.clone())))
-            }
-            Trigger::Parent { .. } => inputs::started(self.types.of(&Subject::Start(saga.name.clone()))),
-            Trigger::Work { work, outcome } => {
-                let value = saga
-                    .works
-                    .get(work)
-                    .map_or_else(Type::dynamic, |(kind, _)| self.types.of(&returned_by(kind)));
-                let payload = match outcome {
-                    WorkOutcome::Accepted => inputs::accepted(value),
-                    WorkOutcome::Refused => inputs::refused(),
-                    WorkOutcome::Failed => inputs::failed(),
-                    WorkOutcome::Succeeded => value,
-                };
-                inputs::outcome(payload, self.types.of(&Subject::Item(saga.name.clone(), work.clone())))
-            }
-        }
-    }
-
-    fn saga_program(
-        &mut self,
-        saga: Saga<'_>,
-        program: &mut SagaProgram,
-        event: Type,
-        is_start: bool,
-        reader: &mut Reader<'_>,
-    ) {
-        let state = Subject::Instance(saga.name.clone());
-        let written = match program {
-            SagaProgram::Written(program) => program.infer(
-                &variables([("state", before_first_write(&self.types.of(&state))), ("event", event)]),
-                reader,
-            ),
-            SagaProgram::Native(_) => ["state", "work", "result"]
-                .map(|section| Written { section, value: Type::dynamic(), span: Span::default() })
-                .into(),
-        };
-        self.write_value(&state, &written, !is_start, reader);
-        self.add_section(Subject::Result(saga.name.clone()), "result", &written);
-
-        for Written { value, span, .. } in written.into_iter().filter(|written| written.section == "work") {
-            for (work, (kind, _)) in
-                saga.works.iter().filter(|(work, _)| may_be_named(&value.field("name"), work))
-            {
-                self.types
-                    .add(Subject::Item(saga.name.clone(), work.clone()), &field_or_null(&value, "item"));
-
-                let (subject, target) = match kind {
-                    WorkKind::Command { aggregate, command } => {
-                        (Subject::Command(aggregate.clone(), command.clone()), "command")
-                    }
-                    WorkKind::Effect { effect } => (Subject::Call(effect.clone()), "effect"),
-                    WorkKind::Saga { saga } => (Subject::Start(saga.clone()), "saga"),
-                    WorkKind::Read { .. } => continue,
-                };
-                self.write(subject, field_or_null(&value.field(target), "payload"), (span, true), reader);
-            }
-        }
-    }
-
     /// `target` is the position of what it starts.
     fn schedule(&mut self, def: &mut ScheduleDef, target: Span, reader: &mut Reader<'_>) {
         let (subject, id, payload) = match &mut def.target {
@@ -529,36 +469,18 @@ impl Inference {
     }
 }
 
-/// The parts of a saga that its programs need while they are changed.
-#[derive(Clone, Copy)]
-struct Saga<'s> {
-    name: &'s Name,
-    works: &'s BTreeMap<Name, (WorkKind, Span)>,
-}
-
-/// What a saga gets from a work item that is done.
-fn returned_by(kind: &WorkKind) -> Subject {
-    match kind.clone() {
-        WorkKind::Command { aggregate, command } => Subject::Reply(aggregate, command),
-        WorkKind::Effect { effect } => Subject::Response(effect),
-        WorkKind::Read { source: ReadSource::Aggregate(aggregate) } => Subject::State(aggregate),
-        WorkKind::Read { source: ReadSource::View(view) } => Subject::Row(view),
-        WorkKind::Saga { saga } => Subject::Result(saga),
-    }
-}
-
 /// A row or the state of a saga is null at first, and a missing field should be reported as such.
-fn before_first_write(value: &Type) -> Type {
+pub(super) fn before_first_write(value: &Type) -> Type {
     value.or_null().or(&Type::record::<String>([]))
 }
 
-fn may_be_named(written: &Type, name: &Name) -> bool {
+pub(super) fn may_be_named(written: &Type, name: &Name) -> bool {
     let is_known = !written.is_dynamic() && written.strings().is_some();
     !written.is_never() && (!is_known || written.strings().is_some_and(|names| names.contains(name.as_str())))
 }
 
 /// The type of a field that is null if it is left out.
-fn field_or_null(object: &Type, name: &str) -> Type {
+pub(super) fn field_or_null(object: &Type, name: &str) -> Type {
     let is_left_out = object.as_object().is_some_and(|object| !object.fields.contains_key(name));
     if is_left_out { object.field(name).or(&Kind::Null.into()) } else { object.field(name) }
 }

@@ -11,15 +11,21 @@
 //! commands: an upcast must give the same.
 
 mod conformity;
+pub(super) mod earlier;
 mod inference;
 pub(super) mod inputs;
+mod payloads;
+mod sagas;
 mod sent;
 pub(super) mod stored;
 mod writers;
 
+pub use earlier::Misfit;
 pub(super) use inference::infer;
+pub use sagas::ProgramName;
 
 use crate::cel::Type;
+use crate::program::reader::OptionalRead;
 use cloudlysis_machine::wire::id::Name;
 use std::collections::BTreeMap;
 
@@ -60,6 +66,8 @@ pub struct Types {
     declared: BTreeMap<Subject, Type>,
     /// By programs. A subject has an entry if any program writes it.
     written: BTreeMap<Subject, Type>,
+    /// Those of all programs.
+    pub optional_reads: Vec<OptionalRead>,
 }
 
 impl Types {

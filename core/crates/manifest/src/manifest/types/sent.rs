@@ -3,9 +3,10 @@
 use super::conformity::{self, Misfit};
 use super::{Subject, Types};
 use crate::cel::Type;
-use crate::manifest::parts::Parts;
+use crate::manifest::{AggregateDef, EffectDef};
 use crate::program::Reads;
 use crate::source::yaml::Span;
+use cloudlysis_machine::wire::id::Name;
 
 /// A value that a program writes.
 pub(super) struct Sent {
@@ -20,15 +21,19 @@ pub(super) struct Sent {
 }
 
 impl Sent {
-    pub(super) fn misfits(&self, types: &Types, parts: &Parts) -> Vec<Misfit> {
+    pub(super) fn misfits<'d>(
+        &self,
+        types: &Types,
+        aggregates: impl Fn(&Name) -> Option<&'d AggregateDef>,
+        effects: impl Fn(&Name) -> Option<&'d EffectDef>,
+    ) -> Vec<Misfit> {
         if let Some(declared) = types.declared.get(&self.subject) {
             return conformity::misfits(self.name(), &self.value, declared, self.is_whole);
         }
 
         let (receiver, readers, reads_all): (String, Vec<&Reads>, bool) =
             if let Subject::Command(aggregate, command) = &self.subject
-                && let Some(program) =
-                    parts.aggregates.get(aggregate).and_then(|def| def.commands.get(command))
+                && let Some(program) = aggregates(aggregate).and_then(|def| def.commands.get(command))
             {
                 (
                     format!("the command `{aggregate}.{command}`"),
@@ -36,7 +41,7 @@ impl Sent {
                     program.cases_with("events") == 1,
                 )
             } else if let Subject::Call(effect) = &self.subject
-                && let Some(def) = parts.effects.get(effect)
+                && let Some(def) = effects(effect)
             {
                 (format!("the effect `{effect}`"), def.reads(), true)
             } else {

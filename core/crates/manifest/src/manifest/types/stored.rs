@@ -11,7 +11,7 @@ use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::Name;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Its field in the stored manifest of a view.
@@ -28,6 +28,9 @@ pub(in crate::manifest) struct StoredTypes {
     /// The schema files that its schemas use, by path.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     files: BTreeMap<String, Value>,
+    /// See [`SagaDef::found_fields`](crate::manifest::SagaDef).
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(in crate::manifest) found_fields: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl StoredTypes {

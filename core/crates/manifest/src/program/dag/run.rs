@@ -52,10 +52,11 @@ impl DagProgram {
         Some(event)
     }
 
-    /// Checks the payload of a signal or a response against its schema.
+    /// Checks the payload of a signal or a response against its schema. That of an earlier definition had another one.
     fn check_payload(&self, inputs: &Inputs<'_>) -> Result<(), ProgramError> {
         let Some(schema) = &self.schemas.payload else { return Ok(()) };
-        let event = inputs.iter().find(|(name, _)| *name == "event");
+        let event =
+            inputs.iter().find(|(name, event)| *name == "event" && event["earlier_definition"] != true);
 
         let mismatch = event.and_then(|(_, event)| schema.mismatch("payload", &event["payload"]));
         let line = self.line_of_case(0).map(str::to_owned);

@@ -196,6 +196,7 @@ impl Runner {
             command_id: id,
             outcome: EffectOutcome::Failed,
             in_doubt: false,
+            earlier_definition: false,
             payload: json!({ "code": "dropped", "message": reason }),
             saga: saga_of(&message.payload),
             timestamp: Some(now.wall.rfc3339()),

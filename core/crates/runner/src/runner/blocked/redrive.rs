@@ -129,7 +129,10 @@ impl Runner {
         if let Err(Refusal::Conflict { detail }) = response {
             return Ok(Err(Cause { kind: "migration_refused".into(), detail }));
         }
-        Ok(Ok(response.is_ok_and(|result| result.operated.changed)))
+        let Ok(result) = response else { return Ok(Ok(false)) };
+
+        self.on_requested(now, result.asked, cx);
+        Ok(Ok(result.operated.changed))
     }
 
     /// Applies a dead letter again: an event for one saga, a message from inside the runner, or a message of a stream.

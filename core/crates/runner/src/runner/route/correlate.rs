@@ -119,7 +119,12 @@ pub(crate) fn find_instances(
     for nth in 0..message.events.len() {
         let correlated =
             |definition: &SagaDef| correlated(definition, message, nth, stream_seq, sagas.settings.gas_max);
-        for saga in definitions {
+        let first = all.len();
+
+        // With `auto_migrate`, the current definition comes last. It also finds the instances whose own ignores the event.
+        let migrates = |saga: &&Arc<SagaDef>| saga.auto_migrate && sagas.definitions.is_current(saga);
+        let others = definitions.iter().filter(|saga| !migrates(saga));
+        for saga in others.chain(definitions.iter().filter(migrates)) {
             // If an older definition fails, the current one is tried: its `correlate` may have been repaired.
             let current = sagas.definitions.current(&saga.name).filter(|current| current.hash != saga.hash);
             let happened = match (correlated(saga), current) {
@@ -129,7 +134,12 @@ pub(crate) fn find_instances(
             let Some(happened) = happened? else { continue };
 
             // Several definitions may find the same instance. Only one of them counts, or it would react twice.
-            if !sagas.definitions.is_found_by(saga, &message.tenant, &happened.correlation, txn)? {
+            let is_found = if migrates(&saga) {
+                all[first..].iter().all(|found: &InstanceEvent| found.correlation != happened.correlation)
+            } else {
+                sagas.definitions.is_found_by(saga, &message.tenant, &happened.correlation, txn)?
+            };
+            if !is_found {
                 continue;
             }
 

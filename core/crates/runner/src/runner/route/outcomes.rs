@@ -167,6 +167,7 @@ pub(crate) fn end_from_result(result: EffectResult, stored_at: Option<Wall>) -> 
     let ended = WorkEnded::new(work, outcome, result.payload);
     ResultFor::Work(Box::new(WorkEnded {
         in_doubt: result.in_doubt,
+        earlier_definition: result.earlier_definition,
         timestamp: result.timestamp,
         stored_at,
         ..ended

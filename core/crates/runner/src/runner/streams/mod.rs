@@ -36,10 +36,9 @@ impl Streams {
     ) -> Result<Self> {
         let mut consumers = BTreeMap::new();
         for source in config.mode.sources().iter().copied() {
-            let filters = if source == Source::Events
-                && config.schedules.values().any(|schedule| schedule.is_for_all_tenants)
-            {
-                // Any event can be the first of its tenant.
+            // Any event can be the first of its tenant.
+            let looks_for_tenants = config.schedules.values().any(|schedule| schedule.is_for_all_tenants);
+            let filters = if source == Source::Events && (looks_for_tenants || config.is_deployed) {
                 vec![all_events()]
             } else {
                 filters(source, sagas, read_types, config.faults)

@@ -14,6 +14,7 @@ mod explain;
 mod holds;
 mod index;
 mod long_lists;
+mod migrations;
 mod mutations;
 mod occurrence;
 mod operating;
@@ -104,6 +105,8 @@ fn config() -> Config {
     Config {
         sagas,
         view_sources,
+        stored_app: None,
+        is_deployed: false,
         natives: app.natives,
         effects: app.effects,
         schedules: app.schedules,

@@ -216,9 +216,15 @@ fn a_start_event_that_was_discarded_has_started_nothing() {
     let progress = |world: &World| {
         let definition = world.harness.machine().sagas.definitions.current(&"odd".parse().expect("a name"));
         let start = order_events("acme", "o-1", 1, &[START]);
-        result::of_command(&world.harness.store, definition.expect("a definition"), &start, 1)
-            .expect("reads")
-            .1
+        result::of_command(
+            &world.harness.store,
+            definition.expect("a definition"),
+            &Default::default(),
+            &start,
+            1,
+        )
+        .expect("reads")
+        .1
     };
     assert_eq!(progress(&world), Progress::Pending);
 
@@ -237,7 +243,8 @@ pub(super) fn the_result_of_a_run_stays_when_the_next_one_begins() {
 
     let definition = world.harness.machine().sagas.definitions.in_use().next().expect("a definition");
     let start = order_events("acme", "o-1", 1, &[START]);
-    let (_, progress) = result::of_command(&world.harness.store, definition, &start, 1).expect("reads");
+    let (_, progress) =
+        result::of_command(&world.harness.store, definition, &Default::default(), &start, 1).expect("reads");
     assert_eq!(
         progress,
         Progress::Started { status: Status::Completed, result: Some(json!(1)) },

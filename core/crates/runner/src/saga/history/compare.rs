@@ -265,6 +265,7 @@ impl Rerun<'_> {
         let work = WorkRef { tenant: tenant_id.clone(), saga, work_id: work.id };
         let ended = WorkEnded {
             in_doubt: event["in_doubt"] == true,
+            earlier_definition: event["earlier_definition"] == true,
             // A refused compensation is in a history only if an operator replayed it.
             by_operator: Some(ByOperator::Replayed),
             ..WorkEnded::new(work, outcome, event["payload"].clone())

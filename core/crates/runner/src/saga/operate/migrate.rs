@@ -1,4 +1,4 @@
-//! Migration: an operator changes the definition of a running instance to the current one.
+//! Migration: a running instance changes to the current definition, whose `migrate` then sets its state and its timers.
 //!
 //! An instance finds the programs for its work items by name. If a name is missing in the current definition, no
 //! program would react to the end of the work item, or compensate it. Then the migration is refused, and the refusal
@@ -8,17 +8,23 @@
 //! |---|---|
 //! | in flight | a program for its end |
 //! | in flight, done or in doubt, and not compensated | its compensation |
+//!
+//! A definition with `migrate` or `auto_migrate` must also react to each pending timer, or cancel it.
+//!
+//! - INV-DEP-8: a migration changes definition, state and timers together, once.
 
 use crate::saga::definitions::Definitions;
 use crate::saga::instance::moved_work::{self, STORED_WORK};
 use crate::saga::instance::{Instance, Status, Work, WorkState};
-use crate::saga::registry::marks;
+use crate::saga::registry::{faults, marks};
 use crate::saga::transition::Transition;
-use crate::saga::{CommandResult, InstanceKey};
+use crate::saga::{CommandResult, InstanceKey, Requests, TimerChange};
 use cloudlysis_machine::operator::{Operated, conflict};
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_machine::{ReadTxn, Result, StoreCx};
 use cloudlysis_manifest::manifest::{SagaDef, Trigger};
+use cloudlysis_manifest::program::{Gas, contract};
+use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -40,9 +46,16 @@ impl Definitions {
         cx: &mut StoreCx<'_>,
     ) -> Operated<CommandResult> {
         let current = self.migration_target(transition, instance, cx.txn())?;
-        let changed = current.hash != instance.definition;
+        if current.hash == instance.definition {
+            return Ok(CommandResult::new(false));
+        }
+
+        let mut timers = transition.prepare_for(current, instance).or_else(conflict)?;
+        if transition.settings.faults.has(faults::MIGRATION_FORGETS_TIMERS) {
+            timers.clear();
+        }
         self.change_definition(instance, current, cx)?;
-        Ok(CommandResult::new(changed))
+        Ok(CommandResult { asked: Requests { timers, ..Requests::default() }, ..CommandResult::new(true) })
     }
 
     /// The current definition of a saga. Without one, the request is refused.
@@ -77,6 +90,45 @@ impl Definitions {
             instance.definition.clone_from(&current.hash);
         }
         Ok(())
+    }
+}
+
+impl Transition<'_> {
+    /// Runs the `migrate` of the current definition. The error says why the instance cannot be migrated.
+    pub(crate) fn prepare_for(
+        &self,
+        current: &SagaDef,
+        instance: &mut Instance,
+    ) -> Result<Vec<TimerChange>, String> {
+        let mut changes = Vec::new();
+        if let Some(program) = &current.migrate {
+            let mut gas = Gas::new(self.settings.gas_max);
+            let reaction =
+                contract::react(program, &instance.state, &Value::Null, &mut gas).map_err(|error| {
+                    format!("`migrate` fails: {}", error.describe(current.names.hides_values))
+                })?;
+
+            // The state no longer follows from the messages.
+            if reaction.state != instance.state {
+                instance.truncate_history();
+            }
+            instance.state = reaction.state;
+            if instance.status == Status::Running {
+                changes = instance
+                    .change_timers(self, &reaction.cancel, reaction.timers)
+                    .map_err(|cause| cause.detail)?;
+            }
+        }
+
+        let is_checked = current.auto_migrate || current.migrate.is_some();
+        let is_lost =
+            |name: &&Name| !current.on_event.contains_key(&Trigger::Timer { timer: (*name).clone() });
+        match instance.timers.iter().map(|timer| &timer.name).find(is_lost).filter(|_| is_checked) {
+            Some(name) => Err(format!(
+                "the current definition has no program for the pending timer `{name}`: keep it, or cancel it in `migrate`"
+            )),
+            None => Ok(changes),
+        }
     }
 }
 

@@ -39,6 +39,10 @@ pub struct InstanceFilter {
     pub related_id: Option<String>,
     /// Only instances that reacted to an event with this sequence, or to a later one.
     pub reacted_since: Option<u64>,
+    /// Only instances whose definition has come with this version of the application.
+    pub version: Option<u32>,
+    /// See [`Deployment::definitions`](cloudlysis_manifest::manifest::Deployment::definitions).
+    pub versions: BTreeMap<String, u32>,
     /// By default, it depends on the other fields.
     pub order: Option<Order>,
     /// With it, the list names the cause for which each instance waits.
@@ -199,6 +203,11 @@ impl InstanceFilter {
             && self.until.is_none_or(|until| started_at < until)
             && self.fields.iter().all(has_value)
             && has_reacted_since
+            && (self.version.is_none() || self.version == self.version_of(instance))
+    }
+
+    pub(super) fn version_of(&self, instance: &Instance) -> Option<u32> {
+        self.versions.get(&instance.definition).copied()
     }
 }
 

@@ -57,6 +57,9 @@ pub struct ListedInstance {
     /// The number of its run, from the second one on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<u64>,
+    /// The version of the application that has brought its definition, if that was deployed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<u32>,
 }
 
 /// A page of a list.
@@ -196,6 +199,7 @@ impl PageReader<'_> {
             started_at: instance.started_at(),
             ended_at: instance.ended_at,
             run: (instance.earlier_runs() > 0).then(|| instance.run()),
+            version: self.which.version_of(&instance),
         });
         Ok(())
     }

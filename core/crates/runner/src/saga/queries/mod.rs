@@ -12,6 +12,7 @@ mod filter;
 mod inbox;
 mod list;
 pub mod lost;
+pub mod open_work;
 pub mod result;
 pub(crate) mod signal;
 mod totals;

@@ -7,8 +7,8 @@
 use super::keys;
 use crate::saga::correlate::correlated;
 use crate::saga::instance::Status;
-use crate::saga::queries;
 use crate::saga::store::earlier_runs;
+use crate::saga::{earlier_starts, queries};
 use cloudlysis_consumer::consumer::CheckpointedConsumer;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_consumer::fairness::keys::deferred_prefix;
@@ -18,7 +18,7 @@ use cloudlysis_machine::wire::stream::ConsumerRole;
 use cloudlysis_machine::{ReadTxn, Result, Table};
 use cloudlysis_manifest::manifest::SagaDef;
 use cloudlysis_manifest::manifest::step_graph::StepGraph;
-use cloudlysis_manifest::program::GAS_MAX_DEFAULT;
+use cloudlysis_manifest::program::{GAS_MAX_DEFAULT, Natives};
 use serde_json::Value;
 use std::cmp::Ordering;
 
@@ -61,6 +61,29 @@ impl Progress {
 
 /// The id and the progress of the instance that the message at `stream_seq` starts. If it starts several, that of the first.
 pub fn of_command(
+    txn: &dyn ReadTxn,
+    saga: &SagaDef,
+    natives: &Natives,
+    message: &EventMessage,
+    stream_seq: u64,
+) -> Result<(Option<EntityId>, Progress)> {
+    let mut found = by_rules_of(txn, saga, message, stream_seq)?;
+    if !matches!(found, (_, Progress::NotStarted | Progress::Expired)) {
+        return Ok(found);
+    }
+
+    // INV-DEP-6: the runner may have applied the event with other rules.
+    for earlier in earlier_starts::read(saga, natives, txn)? {
+        match by_rules_of(txn, &earlier, message, stream_seq)? {
+            started @ (_, Progress::Started { .. }) => return Ok(started),
+            expired @ (_, Progress::Expired) => found = expired,
+            (_, Progress::Pending | Progress::NotStarted) => {}
+        }
+    }
+    Ok(found)
+}
+
+fn by_rules_of(
     txn: &dyn ReadTxn,
     saga: &SagaDef,
     message: &EventMessage,

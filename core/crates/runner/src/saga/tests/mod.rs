@@ -411,6 +411,7 @@ fn ended(saga: &str, order: &str, work: &Work, done: bool) -> Input {
         work_id: work.id.clone(),
         outcome,
         in_doubt: false,
+        earlier_definition: false,
         payload,
         timestamp: None,
         stored_at: None,

@@ -18,6 +18,9 @@ use cloudlysis_machine::{Halt, InjectedFaults, Now, Result, StoreCx, Table};
 use cloudlysis_manifest::manifest::SagaDef;
 use cloudlysis_manifest::program::ProgramError;
 
+/// The cause of a message whose program, of an earlier definition, asks for a field that a deployment has removed.
+pub(crate) const FIELD_REMOVED: &str = "field_removed";
+
 /// The settings that all transitions share.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) struct Settings {

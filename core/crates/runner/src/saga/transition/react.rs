@@ -3,7 +3,7 @@
 //! While an instance compensates, these programs only change its state. Work is then requested by the compensation
 //! programs.
 
-use super::{NotApplied, Transition};
+use super::{FIELD_REMOVED, NotApplied, Transition};
 use crate::saga::instance::child::{Child, Parent, ToChild};
 use crate::saga::instance::ids::Step;
 use crate::saga::instance::{Instance, Status, Work, WorkState};
@@ -18,7 +18,7 @@ use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::AGGREGATE_ERASED;
 use cloudlysis_machine::wire::envelope::{Command, EffectCommand, Read, SagaRef};
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
-use cloudlysis_manifest::manifest::{ParentEvent, SagaProgram, Trigger};
+use cloudlysis_manifest::manifest::{ParentEvent, ProgramName, SagaProgram, Trigger};
 use cloudlysis_manifest::program::contract::{
     self, CommandTarget, Reaction, ReadSource, ReadTarget, SagaTarget, Target, Then, WorkItem,
 };
@@ -51,6 +51,10 @@ impl Transition<'_> {
         event: &Value,
     ) -> Result<Option<Reaction>, Cause> {
         let Some(program) = self.definition.on_event.get(trigger) else { return Ok(None) };
+        if let Some(detail) = self.definition.why_unfit(|| ProgramName::Reaction(trigger.clone())) {
+            return Err(Cause { kind: FIELD_REMOVED.into(), detail });
+        }
+
         let mut gas = Gas::new(self.settings.gas_max);
         let mut reaction = contract::react(program, &instance.state, event, &mut gas)
             .map_err(|error| self.program_cause(&error))?;

@@ -132,7 +132,8 @@ fn instance_filter(
     // Only a filter by cause needs the causes of the instances.
     filter.moment = filter.moment.filter(|_| filter.cause.is_some());
     let selects_all =
-        InstanceFilter { tenant: None, order: None, ..filter.clone() } == InstanceFilter::default();
+        InstanceFilter { tenant: None, order: None, versions: Default::default(), ..filter.clone() }
+            == InstanceFilter::default();
     if selects_all { Err(empty_filter()) } else { Ok(filter) }
 }
 

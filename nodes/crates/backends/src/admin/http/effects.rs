@@ -108,11 +108,12 @@ fn verb(name: &str, request: &Request) -> Result<Verb, AdminError> {
 
     match Object::Effect.operation(name) {
         Some(Operation::EffectRetry) => Ok(Verb::Retry { may_repeat, reason: reason()? }),
+        Some(Operation::EffectMigrate) => Ok(Verb::Migrate { reason: reason()? }),
         Some(Operation::EffectSettle) => {
             let outcome = fields::outcome(outcome.as_deref())?;
             Ok(Verb::Settle { outcome, payload: payload.unwrap_or_else(|| json!({})), reason: reason()? })
         }
-        Some(_) | None => Err(unknown_verb(name, "an operator can retry and settle")),
+        Some(_) | None => Err(unknown_verb(name, "an operator can retry, migrate and settle")),
     }
 }
 

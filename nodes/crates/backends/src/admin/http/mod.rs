@@ -12,6 +12,15 @@
 //! POST /admin/backup/holds/ID/release       resumes the outbox that `hold` has paused
 //! GET  /admin/NODE/check?after=             checks the next rows of the store, and lists damaged ones; not through a gateway
 //!
+//! Versions of the application; APP is the response of `candidate`
+//! GET  /admin/versions?before=&limit=       the deployed versions, newest first
+//! GET  /admin/runner/versions               the number of open instances of each
+//! POST /admin/plan/candidate                {"files"? or "version"?, "variables"?, "reset"?}: the application to deploy
+//! POST /admin/nodes/version                 {"app"?}: the version of each process, and whether it can run APP
+//! POST /admin/runner/plan                   APP: the open work of a partition
+//! POST /admin/plan                          {"app", "work"}: the plan, or the progress of the index
+//! POST /admin/deploy, /admin/rollback       the same with {"accept"?, "expect"?, "rollback_to"?}
+//!
 //! Dead letters of a node; NODE is projection or runner
 //! GET  /admin/NODE/dlq?group=&after=&limit=          blocked keys, and the causes
 //! GET  /admin/NODE/dlq/groups?after=&limit=          groups of keys that are blocked for the same cause, of all tenants
@@ -52,6 +61,7 @@
 //!                                                    effects; the stage is open, parked (needs attention) or settled
 //! GET  /admin/runner/effects/ledger/ID               one effect
 //! POST /admin/runner/effects/ledger/ID/retry         {"reason", "may_repeat"?}
+//! POST /admin/runner/effects/ledger/ID/migrate       {"reason"}
 //! POST /admin/runner/effects/ledger/ID/settle        {"reason", "outcome", "payload"?}
 //!
 //! Schedules
@@ -103,6 +113,7 @@ mod request;
 mod routes;
 mod sagas;
 mod schedules;
+mod versions;
 mod views;
 
 pub use backup::router as backup;
@@ -110,11 +121,13 @@ pub use check::router as store_check;
 
 use super::Runner;
 use super::aggregates::Aggregates;
+use super::deployments::{Deployments, Work};
 use super::dlq::DeadLetterReader;
 use super::drain::Process;
 use super::events::Events;
 use super::redrive::Redrive;
 use crate::projection::ViewsHandle;
+use crate::versions::Versions;
 use axum::extract::DefaultBodyLimit;
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
@@ -128,8 +141,19 @@ use serde::Serialize;
 pub const BODY_BYTES_MAX: usize = 2 * EDITED_BYTES_MAX + 4_096;
 
 /// The routes that describe this process.
-pub fn nodes(probes: Probes) -> Router {
-    Handlers { probes: Some(probes), ..Handlers::default() }.router()
+pub fn nodes(probes: Probes, versions: Versions) -> Router {
+    Handlers { probes: Some(probes), versions: Some(versions), ..Handlers::default() }.router()
+}
+
+/// The routes of an aggregate node for plans and deployments.
+pub fn deployments(deployments: Deployments) -> Router {
+    let handlers = Handlers { deployments: Some(deployments), ..Handlers::default() };
+    handlers.router().layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
+}
+
+/// Those of a runner.
+pub fn open_work(work: Work) -> Router {
+    Handlers { work: Some(work), ..Handlers::default() }.router()
 }
 
 pub fn drain(process: Process) -> Router {

@@ -6,9 +6,10 @@
 use super::request::Request;
 use super::{
     aggregates, backup, batches, check, dlq, drain, effects, events, nodes, redrive, reload, sagas,
-    schedules, views,
+    schedules, versions, views,
 };
 use crate::admin::aggregates::Aggregates;
+use crate::admin::deployments::{Deployments, Work};
 use crate::admin::dlq::DeadLetterReader;
 use crate::admin::drain::Process;
 use crate::admin::effects::Effects;
@@ -19,6 +20,7 @@ use crate::admin::sagas::Sagas;
 use crate::admin::schedules::Schedules;
 use crate::admin::verbs::{NODE_PARAMETER, Object, Operation};
 use crate::projection::ViewsHandle;
+use crate::versions::Versions;
 use axum::Router;
 use axum::http::Method;
 use axum::response::{IntoResponse, Response};
@@ -36,6 +38,9 @@ pub(super) struct Handlers<'n> {
     /// The value of [`NODE_PARAMETER`], for the routes of dead letters and the check of the store.
     pub(super) node: &'n str,
     pub(super) probes: Option<Probes>,
+    pub(super) versions: Option<Versions>,
+    pub(super) deployments: Option<Deployments>,
+    pub(super) work: Option<Work>,
     pub(super) process: Option<Process>,
     pub(super) reloader: Option<Reloader>,
     pub(super) backup: Option<backup::Source>,
@@ -93,6 +98,17 @@ impl Handlers<'_> {
             Operation::NodeBackup => serve(method, backup::send, &self.backup),
             Operation::NodeBackupRelease => serve(method, backup::release, &self.backup),
             Operation::NodeCheck => serve(method, check::page, &self.checked),
+
+            Operation::VersionList => serve(method, versions::list, &self.deployments),
+            Operation::VersionInstances => serve(method, versions::instances, &self.work),
+            Operation::VersionActive => serve(method, versions::active, &self.deployments),
+            Operation::PlanCandidate => serve(method, versions::candidate, &self.deployments),
+            Operation::PlanNodes => {
+                serve(method, versions::of_node, &self.probes.clone().zip(self.versions.clone()))
+            }
+            Operation::PlanWork => serve(method, versions::work, &self.work),
+            Operation::Plan => serve(method, versions::plan, &self.deployments),
+            Operation::Deploy | Operation::Rollback => serve(method, versions::deploy, &self.deployments),
 
             Operation::AggregateShow => serve(method, aggregates::show, &self.aggregates),
             Operation::AggregateAcceptGap => serve(method, aggregates::accept_gap, &self.aggregates),
@@ -170,6 +186,7 @@ impl Handlers<'_> {
             | Operation::ScheduleBackfill
             | Operation::ScheduleStopBackfill
             | Operation::EffectRetry
+            | Operation::EffectMigrate
             | Operation::EffectSettle
             | Operation::ViewRebuild
             | Operation::ViewPromote

@@ -15,6 +15,7 @@ pub mod process;
 pub mod sagas;
 pub mod schedules;
 mod time;
+pub mod versions;
 pub mod views;
 
 pub use super::rows::PageRequest;

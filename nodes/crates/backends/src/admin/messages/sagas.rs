@@ -45,6 +45,9 @@ pub struct InstancesQuery {
     pub step: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<WaitCause>,
+    /// The version of the application that has brought the definition of the instance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<u32>,
     /// The earliest start, RFC 3339.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<String>,

@@ -4,6 +4,7 @@ use super::{Identity, Ids, Incoming, Nodes};
 use crate::gateway::audit::{Decision, Record};
 use crate::gateway::description::CurrentDescription;
 use cloudlysis_backends::upstream::Call;
+use cloudlysis_backends::versions::Versions;
 use cloudlysis_core::access::{Action, AdminVerb, RowRule, RowRules, may_use};
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::wire::id::TenantId;
@@ -27,6 +28,10 @@ impl Permit<'_> {
 
     pub(in crate::gateway) fn app(&self) -> Arc<App> {
         (self.incoming.gateway.app)()
+    }
+
+    pub(in crate::gateway) fn versions(&self) -> &Versions {
+        &self.incoming.gateway.versions
     }
 
     pub(in crate::gateway) fn description(&self) -> &CurrentDescription {

@@ -1,6 +1,7 @@
 //! Tests of simulations, on the examples. Stories are snapshots: `INSTA_UPDATE=always` writes them.
 
 mod checks;
+mod deployments;
 mod erasure;
 mod files;
 mod histories;

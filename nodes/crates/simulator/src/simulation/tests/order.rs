@@ -32,7 +32,11 @@ fn command(name: &str, payload: Value, start: Start, after_ms: u64) -> Request {
 fn scenario(capture_ms: u64, kind: FaultKind) -> Scenario {
     let request = command("request", json!({ "amount": "1.00", "card": "visa" }), Start::Beginning, 0);
     let capture = command("capture", Value::Null, Start::Accepted(0), capture_ms);
-    Scenario { requests: vec![request, capture], faults: vec![Fault { kind, for_ms: 192 * HOUR_MS }] }
+    Scenario {
+        requests: vec![request, capture],
+        faults: vec![Fault { kind, for_ms: 192 * HOUR_MS }],
+        switches: Vec::new(),
+    }
 }
 
 fn runner_crash() -> FaultKind {

@@ -37,6 +37,8 @@ const UNDECIDED_MAX: u32 = 30;
 pub(super) struct Execution {
     /// The effect, if the service has carried it out and has changed something by that.
     pub(super) done: Option<Name>,
+    /// The request that it has carried out.
+    request: Option<EffectRequest>,
     /// Its last definite response, and the time of it.
     response: Option<(Responded, u64)>,
     /// Until when it works on a call.
@@ -51,6 +53,8 @@ pub(super) struct Call {
     pub(super) key: WorkKey,
     token: Token,
     pub(super) effect: Name,
+    /// The hash of the definition that the effect keeps, if it does.
+    pub(super) definition: Option<String>,
     pub(super) payload: Value,
     pub(super) request: EffectRequest,
     fault: Option<(RequestFault, u64)>,
@@ -118,16 +122,30 @@ impl World<'_> {
 
         let key = (tenant, id);
         self.check_may_be_sent(&key)?;
+        self.check_same_request(&key, &effect, &request)?;
 
         let fault = self.fault_of_call(&key, &effect);
         let timeout_at_ms = self.now_ms() + timeout_ms;
-        self.send_call(Call { key, token, effect, payload: stored.payload, request, fault, timeout_at_ms });
+        let (definition, payload) = (stored.definition, stored.payload);
+        self.send_call(Call { key, token, effect, definition, payload, request, fault, timeout_at_ms });
         Ok(())
+    }
+
+    /// INV-DEP-4: a service that has done the work gets no other request under its key.
+    fn check_same_request(&self, key: &WorkKey, effect: &Name, request: &EffectRequest) -> CheckResult {
+        let done = self.executions.get(key).and_then(|execution| execution.request.as_ref());
+        if done.is_none_or(|done| done == request) || self.has_lost_messages() {
+            return Ok(());
+        }
+        Err(Violation::of_platform(
+            "a call in doubt is repeated with another request",
+            format!("effect {effect}"),
+        ))
     }
 
     /// Counts an attempt, and chooses among the faults that the manifest of the effect leaves possible.
     fn fault_of_call(&mut self, key: &WorkKey, effect: &Name) -> Option<(RequestFault, u64)> {
-        let def = &self.simulation.app.effects[effect];
+        let def = self.effect(effect);
         let step = self.observed.steps.get(key);
         let compensates = step.is_some_and(|step| step.work.compensates);
         let is_possible = |fault: &RequestFault| match fault.status(def).map(|status| def.meaning(status)) {
@@ -164,7 +182,7 @@ impl World<'_> {
                 self.time_out(&call);
             }
             RequestFault::Unavailable | RequestFault::RateLimited | RequestFault::Conflict => {
-                let status = fault.status(&self.simulation.app.effects[effect]).unwrap_or_default();
+                let status = fault.status(self.effect(effect)).unwrap_or_default();
                 let retry_after_ms = (for_ms > 0).then_some(for_ms);
                 self.tell(tenant, || {
                     let wait = retry_after_ms.map(|ms| format!(" and asks to wait {}", duration_text(ms)));
@@ -298,7 +316,7 @@ impl World<'_> {
             return Ok(());
         }
 
-        let def = &self.simulation.app.effects[&call.effect];
+        let def = &self.version_of(call).app.effects[&call.effect];
         let refusal = match call.fault {
             Some((RequestFault::Refused, _)) => RequestFault::Refused.status(def),
             Some(_) | None => None,
@@ -372,6 +390,7 @@ impl World<'_> {
         // A GET changes nothing, so there is nothing to repeat or to undo.
         if method != "GET" {
             let execution = self.executions.entry(key.clone()).or_default();
+            execution.request = (!call.is_job()).then(|| request.clone());
             let was_done = execution.done.replace(effect.clone()).is_some();
             // A repetition of the other methods changes nothing.
             let is_repeated = was_done && matches!(method, "POST" | "PATCH");
@@ -433,6 +452,7 @@ impl World<'_> {
 
         // The request of the operator may be lost in a crash, so the operator looks again later.
         self.call_operator(key.clone());
+        let def = self.effect(effect);
         let execution = self.executions.entry(key.clone()).or_default();
 
         // The operator waits for the decision of the service, and for a runner that can take the request.
@@ -449,7 +469,7 @@ impl World<'_> {
             .with(why));
         }
 
-        let verb = operator_verb(execution, &self.simulation.app.effects[effect]);
+        let verb = operator_verb(execution, def);
         execution.was_retried = true;
         self.totals.manual_actions += 1;
         self.tell(Some(&key.0), || {

@@ -15,7 +15,7 @@ use cloudlysis_core::dead_letters::{Cause, DeadLetter, DeadLetterKey, DeadLetter
 use cloudlysis_core::projection::{self, ViewRow};
 use cloudlysis_core::saga::queries::{self, WaitsFor};
 use cloudlysis_core::saga::{Incoming, Instance, Status, WorkState};
-use cloudlysis_core::wire::id::Name;
+use cloudlysis_core::wire::id::{Name, TenantId};
 use cloudlysis_core::{Halt, ReadTxn as _, Table};
 use cloudlysis_io_sim::store::SimStore;
 use std::collections::BTreeSet;
@@ -57,6 +57,8 @@ impl World<'_> {
             let row =
                 rows.get(Table::Aggregate, &keys::aggregate(tenant, aggregate, id)).map_err(Halt::from)?;
             if let Some(stored) = row.map(Record::decode).transpose()?
+                // The row of an earlier version is computed again when it is used.
+                && stored.fold == expected.fold
                 && (stored.version, &stored.state) != (expected.version, &expected.state)
             {
                 let detail = format!(
@@ -105,7 +107,7 @@ impl World<'_> {
             return Ok(());
         }
 
-        let def = &self.simulation.app.sagas[saga];
+        let def = self.definition_of(key);
         let stands_still =
             |location| Violation::new(format!("saga {saga} can stand still forever"), location);
         let mut awaited = Vec::new();
@@ -161,7 +163,7 @@ impl World<'_> {
             if step.is_undo_requested || self.simulation.allowed.not_undone.contains(effect) {
                 continue;
             }
-            let Some(why) = self.why_never_undone(step) else { continue };
+            let Some(why) = self.why_never_undone(&key.0, step) else { continue };
 
             let title = format!("effect {effect} is carried out and never undone");
             let help = format!(
@@ -174,12 +176,13 @@ impl World<'_> {
     }
 
     /// For a step whose work was done and not undone: what is wrong with that, if anything.
-    fn why_never_undone(&self, step: &Step) -> Option<String> {
+    fn why_never_undone(&self, tenant: &TenantId, step: &Step) -> Option<String> {
         let Step { saga, correlation: id, work, ending, .. } = step;
         let name = &work.name;
         let is_completed = *ending == Some(Status::Completed);
         let is_compensated = *ending == Some(Status::Compensated);
-        let has_compensation = self.simulation.app.sagas[saga].compensation.contains_key(name);
+        let def = self.definition_of(&(tenant.clone(), saga.clone(), id.clone()));
+        let has_compensation = def.compensation.contains_key(name);
         let is_in_doubt = work.state == WorkState::InDoubt;
 
         if work.state == WorkState::NotDone || (is_in_doubt && is_completed) {

@@ -37,18 +37,31 @@ pub(super) struct Data {
 
 impl Data {
     pub(super) fn new(simulation: &Simulation) -> Self {
-        let mut collections = BTreeMap::new();
-        for collection in Collection::ALL {
-            let empty: Value = collection
-                .members(&simulation.app)
-                .into_iter()
-                .map(|name| (name.as_str(), json!([])))
-                .collect();
-            collections.extend(
-                simulation.tenants.iter().map(|tenant| ((tenant.clone(), *collection), empty.clone())),
-            );
+        let mut data = Self { collections: BTreeMap::new(), changed: Vec::new(), views_matter: false };
+        data.prepare_for(simulation, true);
+        data
+    }
+
+    /// Adds the lists that the rules of a version can read, and empties those that are filled again.
+    pub(super) fn prepare_for(&mut self, simulation: &Simulation, has_new_views: bool) {
+        self.changed.clear();
+        self.collections.retain(|(_, collection), _| match collection {
+            Collection::Aggregates | Collection::Events => false,
+            Collection::Views => !has_new_views,
+            Collection::Sagas | Collection::Effects => true,
+        });
+
+        for tenant in &simulation.tenants {
+            for collection in Collection::ALL {
+                let lists =
+                    self.collections.entry((tenant.clone(), *collection)).or_insert_with(|| json!({}));
+                for name in collection.members(&simulation.app) {
+                    if lists.get(name.as_str()).is_none() {
+                        lists[name.as_str()] = json!([]);
+                    }
+                }
+            }
         }
-        Self { collections, changed: Vec::new(), views_matter: false }
     }
 
     pub(super) fn get(&self, tenant: &TenantId, collection: Collection) -> &Value {

@@ -10,6 +10,7 @@
 //! - `commands`, `calls`, `responses`: the requests of clients and sagas, and the services
 //! - `webhooks`: services that call back
 //! - `outages`: faults of nodes and of the broker
+//! - `deployment`: the switch to another version
 //! - `observe`, `data`: what was stored, and the rules over it
 //! - `timers`: how long the world waits for timers and schedules
 //! - `recording`: the messages and answers of a recorded instance
@@ -21,6 +22,7 @@ mod calls;
 mod checks;
 mod commands;
 mod data;
+mod deployment;
 mod erasure;
 mod finished;
 mod observe;
@@ -36,7 +38,7 @@ use super::Simulation;
 use super::explore::Totals;
 use super::format::When;
 use super::generate::RequestFaults;
-use super::scenario::{Attempt, Fault, FaultKind, Request, RequestFault, Scenario, Start};
+use super::scenario::{Attempt, Fault, FaultKind, Request, RequestFault, Scenario, Start, Switch};
 use super::story::{Story, StoryLine, Violation};
 use crate::cluster::{Cluster, MS, Observation};
 use crate::panics;
@@ -70,6 +72,7 @@ enum Event {
     Call(CallEvent),
     Outage(OutageEvent),
     Webhook(Box<webhooks::Delivery>),
+    Switch(Switch),
 }
 
 #[derive(Clone, Debug)]
@@ -77,7 +80,10 @@ pub(super) struct World<'s> {
     /// It also gets the faults of requests that are chosen while the world runs.
     pub(super) scenario: Scenario,
     pub(super) totals: Totals,
+    /// The active version.
     simulation: &'s Simulation,
+    /// The version with which the world has begun.
+    first: &'s Simulation,
     cluster: Cluster,
     /// By time in milliseconds, then in the order in which they were added.
     queue: BTreeMap<(u64, u64), Event>,
@@ -106,6 +112,7 @@ impl<'s> World<'s> {
             scenario: Scenario::default(),
             totals: Totals::default(),
             simulation,
+            first: simulation,
             cluster: Cluster::new(&simulation.app, simulation.at, &simulation.tenants, simulation.injected)?,
             queue: BTreeMap::new(),
             scheduled: 0,
@@ -146,7 +153,7 @@ impl<'s> World<'s> {
                 after_ms: 0,
             };
             let requests = simulation.tenants.iter().map(request).collect();
-            self.begin(Scenario { requests, faults: Vec::new() });
+            self.begin(Scenario { requests, ..Scenario::default() });
             self.run_until(Self::is_at_rest)?;
         }
 
@@ -190,6 +197,7 @@ impl<'s> World<'s> {
         self.cluster.turns = 0;
         self.observed.steps_in_a_row = 0;
         self.schedule_outages();
+        self.schedule_switches();
         self.schedule_requests();
     }
 
@@ -213,6 +221,7 @@ impl<'s> World<'s> {
                     Event::Call(event) => self.on_call_event(event)?,
                     Event::Outage(event) => self.on_outage_event(event)?,
                     Event::Webhook(delivery) => self.on_webhook(*delivery)?,
+                    Event::Switch(switch) => self.on_switch(switch)?,
                 }
             } else if is_done(self) {
                 return Ok(());
@@ -269,7 +278,14 @@ impl<'s> World<'s> {
             Observation::Call(call) => self.call(*call)?,
             Observation::Faulted(node, fault) => self.on_faulted(node, fault),
             Observation::Halted(node, halt) => self.on_halted(node, halt)?,
-            Observation::Operated(_) => {}
+            // INV-DEP-5: `decide` has checked it with the definition of its job.
+            Observation::ResultRefused(effect) if self.simulation.app.version() > 1 => {
+                return Err(Violation::of_platform(
+                    "the result of a job is refused",
+                    format!("effect {effect}"),
+                ));
+            }
+            Observation::Operated(_) | Observation::ResultRefused(_) => {}
         }
         Ok(())
     }

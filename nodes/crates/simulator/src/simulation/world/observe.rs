@@ -95,19 +95,37 @@ impl World<'_> {
         Ok(events)
     }
 
-    /// Applies a message of the stream to the expected state of its aggregate, and to the data of the rules.
     fn on_events(&mut self, message: &EventMessage) -> CheckResult {
+        // A simulation of a recorded instance has no aggregates.
+        let is_known = self.simulation.app.aggregates.contains_key(&message.aggregate);
+        if let Some(command_id) =
+            message.command_id.as_ref().filter(|_| is_known && message.refusal().is_none())
+        {
+            self.on_command_stored(message, (message.tenant.clone(), command_id.clone()))?;
+        }
+        self.fold(message)
+    }
+
+    /// Applies the stored events as another version reads them. The story has told them already.
+    pub(super) fn fold_again(&mut self) -> CheckResult {
+        self.observed.aggregates.clear();
+        self.observed.holders.clear();
+
+        let events = self.events_from(1)?;
+        let story = self.story.take();
+        let result = events.iter().try_for_each(|(_, message)| self.fold(message));
+        self.story = story;
+        result
+    }
+
+    /// Applies a message of the stream to the expected state of its aggregate, and to the data of the rules.
+    fn fold(&mut self, message: &EventMessage) -> CheckResult {
         let EventMessage { tenant, aggregate, id, .. } = message;
         let simulation = self.simulation;
-        // A simulation of a recorded instance has no aggregates.
         let Some(def) = simulation.app.aggregates.get(aggregate) else { return Ok(()) };
 
         // A recorded refusal takes a version, but it is no event of the application: rules and stories do not see it.
         let is_refusal = message.refusal().is_some();
-        if !is_refusal && let Some(command_id) = &message.command_id {
-            self.on_command_stored(message, (tenant.clone(), command_id.clone()))?;
-        }
-
         let key = (tenant.clone(), aggregate.clone(), id.clone());
         let mut record = self.observed.aggregates.remove(&key).unwrap_or_else(|| Record::initial(def));
         // The events that another program publishes have no version.
@@ -121,7 +139,7 @@ impl World<'_> {
 
         for event in &message.events {
             if !is_refusal {
-                self.record_event(message, event, &record);
+                self.record_event(def, message, event, &record);
             }
             if let Err(error) = record.evolve(def, (message, event), &self.cluster.aggregate.config) {
                 let title = format!("event {aggregate}.{} cannot be applied", event.kind);
@@ -134,7 +152,9 @@ impl World<'_> {
             // An erased aggregate has no state, so rules do not see it.
             self.data.set(Collection::Aggregates, &key, (!record.is_erased).then(|| record.state.clone()));
         }
-        self.check_unique(def, &key, &record)?;
+        if self.keeps_unique_values(aggregate) {
+            self.check_unique(def, &key, &record)?;
+        }
         self.observed.aggregates.insert(key, record);
         Ok(())
     }
@@ -160,14 +180,21 @@ impl World<'_> {
     }
 
     /// Adds an event to the story and to the data of the rules. `record` is its aggregate before it.
-    fn record_event(&mut self, message: &EventMessage, event: &Event, record: &Record) {
+    fn record_event(&mut self, def: &AggregateDef, message: &EventMessage, event: &Event, record: &Record) {
         let EventMessage { tenant, aggregate, id, timestamp, .. } = message;
         let Event { kind: name, payload } = event;
         self.tell_at(Some(tenant), |world| {
             (world.case_of_event(message, event, record), format!("  event {name}{}", payload_text(payload)))
         });
 
-        let item = json!({ "id": id, "name": name, "payload": payload, "timestamp": timestamp });
+        // The rules of a deployed version see earlier events as its programs do.
+        let mut read = message.program_input(name, payload, record.version + 1);
+        let name = def.event(name).map_or(name, |(current, _)| current);
+        if let Some(upcast) = def.upcasts.get(name).filter(|_| self.simulation.app.version() > 1) {
+            read = upcast.apply(read.clone(), &mut Gas::new(GAS_MAX_DEFAULT)).unwrap_or(read);
+        }
+
+        let item = json!({ "id": id, "name": name, "payload": read["payload"], "timestamp": timestamp });
         self.data.push(tenant, Collection::Events, aggregate, item);
     }
 
@@ -249,19 +276,15 @@ impl World<'_> {
         for (entry_key, row) in entries {
             let Some(instance_key) = keys::instance_of_history(entry_key) else { continue };
             let Some(key) = keys::parse_saga(instance_key) else { continue };
-            let (tenant, saga, id) = &key;
+            let (tenant, _, id) = &key;
 
             // A new history does not continue the story of an earlier instance with the same id.
             if entry_key == keys::saga_history(instance_key, 0) {
                 stories.insert(key.clone(), InstanceStory::default());
             }
             let story = stories.entry(key.clone()).or_insert_with(|| self.story_so_far(&key));
-            let lines = story.next(
-                &Entry::decode(row)?,
-                &self.simulation.app.sagas[saga],
-                id,
-                &self.simulation.sources,
-            );
+            let lines =
+                story.next(&Entry::decode(row)?, self.definition_of(&key), id, &self.simulation.sources);
 
             for (location, text) in lines {
                 if let Some(location) = &location {

@@ -76,7 +76,7 @@ impl World<'_> {
 
     /// Runs `response` of the service, which has carried out `n - 1` calls. `None` if it has no case for this call.
     fn programmed_response(&self, call: &Call, def: &EffectDef, n: usize) -> CheckResult<Option<Responded>> {
-        let Some((program, location)) = &self.simulation.services[&call.effect].response else {
+        let Some((program, location)) = &self.version_of(call).services[&call.effect].response else {
             return Ok(None);
         };
         let invalid = |detail: &str| {

@@ -17,7 +17,7 @@
 use cloudlysis_core::Outcome;
 use cloudlysis_core::aggregate::{StoredEvents, Tail, TailReader};
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient, MessageSelector};
+use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient, MessageSelector, StoredMessage};
 use cloudlysis_io_nats::subject_reader::SubjectReader;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -47,7 +47,7 @@ pub(crate) async fn tail(
             for message in
                 read_by_consumer(broker, subject, reader.next_seq(), batch).await.unwrap_or_default()
             {
-                if let Some(tail) = reader.on_message(Some(message)) {
+                if let Some(tail) = reader.on_message(Some(events_of(message))) {
                     return Outcome::Done(tail);
                 }
             }
@@ -58,11 +58,7 @@ pub(crate) async fn tail(
             seq => MessageSelector::NextOn(subject, seq),
         };
         let ApiResponse::Ok(message) = broker.message(broker.stream(STREAM), next).await else { break };
-        let events = message.map(|message| StoredEvents {
-            seq: message.seq,
-            headers: message.headers,
-            payload: message.payload,
-        });
+        let events = message.map(events_of);
         if let Some(tail) = reader.on_message(events) {
             return Outcome::Done(tail);
         }
@@ -70,12 +66,16 @@ pub(crate) async fn tail(
     reader.interrupt().map_or(Outcome::Unknown, Outcome::Done)
 }
 
+fn events_of(StoredMessage { seq, headers, payload, .. }: StoredMessage) -> StoredEvents {
+    StoredEvents { seq, headers, payload }
+}
+
 async fn read_by_consumer(
     broker: &JetStreamClient,
     subject: &str,
     from_seq: u64,
     messages_max: usize,
-) -> Option<Vec<StoredEvents>> {
+) -> Option<Vec<StoredMessage>> {
     let _permit = CONSUMERS.try_acquire().ok()?;
     let read = async {
         Some(SubjectReader::open(broker, STREAM, subject, from_seq).await?.read(messages_max).await)

@@ -1,0 +1,366 @@
+//! Checks an earlier definition of a saga against the application of today. Open instances keep their definition, but get the
+//! events, replies and responses of today, and send to the commands, effects and children of today.
+//!
+//! The types of the application are frozen, and only the state of the saga is inferred again. A definition can have had findings
+//! from its first day on, so callers compare those of two applications.
+
+use super::conformity;
+use super::inference::{Inference, ROUNDS_MAX};
+use super::sagas::{ProgramName, Starts, returned_by};
+use super::sent::Sent;
+use super::{Subject, Types};
+use crate::cel::Type;
+use crate::manifest::{App, EventNames, SagaDef, Trigger, WorkKind, WorkOutcome};
+use crate::program::Reads;
+use crate::program::contract::ReadSource;
+use crate::program::reader::Reader;
+use cloudlysis_machine::CollectTree;
+use cloudlysis_machine::calendar::Zones;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+
+/// Why a program of a saga cannot work with an application.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Misfit {
+    /// `None` if it concerns the whole definition.
+    pub program: Option<ProgramName>,
+    pub message: String,
+}
+
+/// What earlier definitions need of today's application. It is no part of what a definition does, so all values are equal.
+#[derive(Clone, Default)]
+pub(crate) struct Today {
+    pub(in crate::manifest) types: Arc<Types>,
+    pub(in crate::manifest) zones: Zones,
+    /// See [`Deployment::accepted`](crate::manifest::Deployment::accepted).
+    pub(in crate::manifest) accepted: BTreeSet<String>,
+}
+
+impl PartialEq for Today {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl fmt::Debug for Today {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Today").finish_non_exhaustive()
+    }
+}
+
+/// What the check of one program has found.
+struct Checked {
+    program: ProgramName,
+    findings: Vec<String>,
+    /// The paths that it reads with `.?` or `has`, and that their types lack.
+    absent: BTreeSet<String>,
+    sent: Vec<Sent>,
+}
+
+/// An inference for one saga, beside the frozen types of an application.
+struct Frozen<'z> {
+    inference: Inference,
+    zones: &'z Zones,
+}
+
+impl<'z> Frozen<'z> {
+    fn new(def: &SagaDef, types: &Types, names: &EventNames, zones: &'z Zones) -> Self {
+        let is_own = |subject: &Subject| matches!(subject, Subject::Instance(saga) | Subject::Item(saga, _) | Subject::Signal(saga, _) if *saga == def.name);
+        let mut frozen = types.clone();
+        frozen.declared.retain(|subject, _| !is_own(subject));
+        frozen.written.retain(|subject, _| !is_own(subject));
+
+        for (signal, schema) in &def.schemas.signals {
+            frozen
+                .declared
+                .insert(Subject::Signal(def.name.clone(), signal.clone()), schema.described().clone());
+        }
+        for ((aggregate, former), current) in names.renamed() {
+            let payload = types.of(&Subject::Event(aggregate.clone(), current.clone()));
+            frozen.declared.insert(Subject::Event(aggregate.clone(), former.clone()), payload);
+        }
+        Self { inference: Inference::with(frozen), zones }
+    }
+
+    /// Infers the state that the programs of a definition write.
+    fn grow(&mut self, def: &mut SagaDef, starts: Starts) {
+        for _ in 0..ROUNDS_MAX {
+            let before = self.inference.types.written.clone();
+            let mut unwanted = Vec::new();
+            let mut reader = Reader::new("", &mut unwanted).for_stored_definition().with_zones(self.zones);
+            self.inference.saga_programs(def, starts, &mut reader, &mut |_, _, _| {});
+            if self.inference.types.written == before {
+                return;
+            }
+        }
+    }
+
+    fn check(&mut self, def: &mut SagaDef, starts: Starts) -> Vec<Checked> {
+        let mut all = Vec::new();
+        let mut findings = Vec::new();
+        let mut reader = Reader::new("", &mut findings).with_zones(self.zones);
+        self.inference.saga_programs(def, starts, &mut reader, &mut |program, inference, reader| {
+            all.push(Checked::take(program, inference, reader));
+        });
+        all
+    }
+}
+
+impl Checked {
+    fn take(program: ProgramName, inference: &mut Inference, reader: &mut Reader<'_>) -> Self {
+        let findings = reader.take_diagnostics().into_iter().map(|finding| finding.message).collect();
+        let absent = reader.optional_reads.drain(..).filter(|read| !read.is_found).map(|read| read.path);
+        Self { program, findings, absent: absent.collect_tree(), sent: std::mem::take(&mut inference.sent) }
+    }
+}
+
+/// Checks the programs of a definition with the types of an application.
+fn check(def: &SagaDef, types: &Types, names: &EventNames, zones: &Zones) -> Vec<Checked> {
+    let mut def = def.clone();
+    let mut frozen = Frozen::new(&def, types, names, zones);
+    frozen.grow(&mut def, Starts::Untyped);
+    frozen.check(&mut def, Starts::Typed)
+}
+
+fn lacks(path: &str) -> String {
+    format!("it reads `{path}`, which is not there any more")
+}
+
+impl SagaDef {
+    /// Gives an earlier definition what it needs of the application, which all current definitions share.
+    pub fn continue_beside(&mut self, current: &Self) {
+        self.names = current.names.clone();
+        self.step_sources = Arc::clone(&current.step_sources);
+
+        let Today { types, zones, accepted } = &current.today;
+        if self.found_fields.is_empty() || accepted.contains(&self.hash) {
+            return;
+        }
+
+        let lost_field = |Checked { program, absent, .. }| {
+            let path = self.found_fields.get(&program.to_string())?.intersection(&absent).next()?.clone();
+            Some((program, path))
+        };
+        self.lost_fields =
+            check(self, types, &current.names, zones).into_iter().filter_map(lost_field).collect_tree();
+    }
+
+    /// Why a program must not run: it would take a field for absent that was only renamed or removed, and give a wrong value.
+    #[must_use]
+    pub fn why_unfit(&self, program: impl FnOnce() -> ProgramName) -> Option<String> {
+        if self.lost_fields.is_empty() {
+            return None;
+        }
+
+        let (program, path) = self.lost_fields.get_key_value(&program())?;
+        Some(format!(
+            "saga {}, `{program}` of an earlier definition: {}; restore the field, or migrate the instance",
+            self.name,
+            lacks(path)
+        ))
+    }
+}
+
+impl App {
+    /// What keeps the instances of a definition from working with this application.
+    #[must_use]
+    pub fn misfits_of(&self, def: &SagaDef) -> BTreeSet<Misfit> {
+        let mut misfits = self.misfits(check(def, &self.types, &self.event_names(), &self.zones));
+        misfits.extend(self.missing_names(def).into_iter().map(|message| Misfit { program: None, message }));
+        misfits.extend(self.misfits_of_responses(def));
+        misfits
+    }
+
+    /// What keeps the instances of a definition from working after their migration. `before` is the application that they have.
+    #[must_use]
+    pub fn misfits_after_migration(&self, earlier: &SagaDef, before: &Self) -> BTreeSet<Misfit> {
+        let Some(current) = self.sagas.get(&earlier.name) else { return BTreeSet::new() };
+        let subject = Subject::Instance(earlier.name.clone());
+
+        let mut earlier = earlier.clone();
+        let mut of_earlier = Frozen::new(&earlier, &before.types, &before.event_names(), &before.zones);
+        of_earlier.grow(&mut earlier, Starts::Typed);
+        let state = of_earlier.inference.types.of(&subject);
+
+        let mut def = SagaDef::clone(current);
+        let mut frozen = Frozen::new(&def, &self.types, &self.event_names(), &self.zones);
+        frozen.inference.types.add(subject, &state);
+        let items = self.types.written.iter().filter(|(subject, _)| matches!(subject, Subject::Item(..)));
+        items.for_each(|(subject, item)| frozen.inference.types.add(subject.clone(), item));
+
+        // `migrate` serves all earlier definitions, so it may read what this one lacks. The dry run finds its failures.
+        frozen.inference.migration(
+            &mut def,
+            &state.or(&Type::dynamic()),
+            &mut Reader::new("", &mut Vec::new()),
+        );
+        frozen.inference.sent.clear();
+        frozen.grow(&mut def, Starts::Skipped);
+
+        let migrated = self.misfits(frozen.check(&mut def, Starts::Skipped));
+        &migrated - &self.misfits(check(current, &self.types, &self.event_names(), &self.zones))
+    }
+
+    /// The programs of a definition that types cannot check, if the change from `before` concerns them. Each has its reason.
+    #[must_use]
+    pub fn unchecked_programs(&self, def: &SagaDef, before: &Self) -> Vec<(ProgramName, &'static str)> {
+        let mut unchecked = Vec::new();
+        for (trigger, program) in def.on_event.iter().filter(|(trigger, _)| !def.is_started_by(trigger)) {
+            let Some((subject, is_changed)) = self.source_of(def, trigger, before) else { continue };
+            let why = match program.as_written() {
+                None => Some("it is a native program"),
+                Some(program) => {
+                    let is_untyped = self.types.of(&subject).untyped_path().is_some();
+                    (is_untyped && program.reads.touches(&["event", "payload"]))
+                        .then_some("its payload has no schema")
+                }
+            };
+            unchecked
+                .extend(why.filter(|_| is_changed).map(|why| (ProgramName::Reaction(trigger.clone()), why)));
+        }
+        unchecked
+    }
+
+    /// The payload that a trigger has, and whether the manifest that gives it has changed.
+    fn source_of(&self, def: &SagaDef, trigger: &Trigger, before: &Self) -> Option<(Subject, bool)> {
+        let subject = match trigger {
+            Trigger::Event { aggregate, event } => Subject::Event(aggregate.clone(), event.clone()),
+            Trigger::Work { work, outcome } => {
+                let (kind, _) = def.works.get(work).filter(|(kind, _)| kind.outcomes().0 == *outcome)?;
+                returned_by(kind)
+            }
+            Trigger::Timer { .. }
+            | Trigger::Signal { .. }
+            | Trigger::Schedule { .. }
+            | Trigger::Parent { .. } => return None,
+        };
+
+        let is_changed =
+            if let Subject::Event(name, _) | Subject::Reply(name, _) | Subject::State(name) = &subject {
+                self.aggregates.get(name).map(|def| &def.commands)
+                    != before.aggregates.get(name).map(|def| &def.commands)
+            } else if let Subject::Response(name) = &subject {
+                self.effects.get(name).map(|def| &def.hash) != before.effects.get(name).map(|def| &def.hash)
+            } else {
+                false
+            };
+        let has_other_type = self.types.of(&subject) != before.types.of(&subject);
+        Some((subject, is_changed || has_other_type))
+    }
+
+    fn misfits(&self, checked: Vec<Checked>) -> BTreeSet<Misfit> {
+        let mut all = BTreeSet::new();
+        for Checked { program, findings, absent, sent } in checked {
+            // The checker has reported a field if another one has a similar name.
+            let is_reported = |path: &&String| {
+                let field = path.rsplit('.').next().unwrap_or_default();
+                findings.iter().any(|finding| finding.ends_with(&format!("has no field `{field}`")))
+            };
+            let absent =
+                Vec::from_iter(absent.iter().filter(|path| !is_reported(path)).map(|path| lacks(path)));
+            let sent = sent.iter().flat_map(|sent| self.misfits_of_sent(sent));
+            let messages = findings.into_iter().chain(absent).chain(sent);
+            all.extend(messages.map(|message| Misfit { program: Some(program.clone()), message }));
+        }
+        all
+    }
+
+    fn misfits_of_sent(&self, sent: &Sent) -> Vec<String> {
+        let Some((receiver, variable, readers)) = self.receiver_of(&sent.subject) else { return Vec::new() };
+        let mut misfits = if let Subject::Start(_) = sent.subject {
+            conformity::missing_fields(&receiver, &sent.value, &readers, true)
+        } else {
+            let aggregates = |name: &_| self.aggregates.get(name).map(Arc::as_ref);
+            sent.misfits(&self.types, aggregates, |name| self.effects.get(name).map(Arc::as_ref))
+        };
+
+        // A receiver that asks for a field with `.?` does not fail if it gets the former name.
+        let fields = |of: &Type| of.as_object().map(|object| object.fields.clone()).unwrap_or_default();
+        let is_named =
+            |field: &&String| readers.iter().any(|reads| reads.names(&[variable, "payload", field]));
+        let (own, today) = (fields(&sent.value), fields(&self.types.of(&sent.subject)));
+        let ignored = own.keys().find(|field| !today.contains_key(*field) && !is_named(field));
+        let missing = today.keys().filter(is_named).find(|field| !own.contains_key(*field));
+        if let Some((ignored, missing)) = ignored.zip(missing).filter(|_| misfits.is_empty()) {
+            misfits.push((format!("it sends `{ignored}`, but {receiver} reads `{missing}`"), None));
+        }
+        misfits.into_iter().map(|(message, _)| message).collect()
+    }
+
+    /// The name of what gets a payload, the variable in which it gets it, and what it reads.
+    fn receiver_of(&self, subject: &Subject) -> Option<(String, &'static str, Vec<&Reads>)> {
+        if let Subject::Command(aggregate, command) = subject {
+            let program = self.aggregates.get(aggregate)?.commands.get(command)?;
+            Some((format!("the command `{aggregate}.{command}`"), "command", vec![&program.reads]))
+        } else if let Subject::Call(effect) = subject {
+            Some((format!("the effect `{effect}`"), "command", self.effects.get(effect)?.reads()))
+        } else if let Subject::Start(saga) = subject {
+            let program = self.sagas.get(saga)?.on_event.get(&Trigger::PARENT_STARTED)?.as_written()?;
+            Some((format!("the child `{saga}`"), "event", vec![&program.reads]))
+        } else {
+            None
+        }
+    }
+
+    fn missing_names(&self, def: &SagaDef) -> Vec<String> {
+        let mut missing = Vec::new();
+        for (aggregate, event) in def.correlate.keys().filter(|event| !def.starts_on.contains(*event)) {
+            let own = self.aggregates.get(aggregate);
+            if !own.is_some_and(|own| own.has_event(event.as_str()) || own.event(event).is_some()) {
+                missing.push(format!("it waits for the event `{aggregate}.{event}`, which is removed"));
+            }
+        }
+
+        for (work, kind) in def.steps() {
+            let (exists, target) = match kind {
+                WorkKind::Command { aggregate, command } => (
+                    self.aggregates.get(aggregate).is_some_and(|own| own.commands.contains_key(command)),
+                    format!("command `{aggregate}.{command}`"),
+                ),
+                WorkKind::Effect { effect } => {
+                    (self.effects.contains_key(effect), format!("effect `{effect}`"))
+                }
+                WorkKind::Read { source: ReadSource::Aggregate(name) } => {
+                    (self.aggregates.contains_key(name), format!("aggregate `{name}`"))
+                }
+                WorkKind::Read { source: ReadSource::View(name) } => {
+                    (self.projections.contains_key(name), format!("view `{name}`"))
+                }
+                WorkKind::Saga { saga } => (
+                    self.sagas.get(saga).is_some_and(|child| child.starts_on_parent),
+                    format!("child `{saga}`"),
+                ),
+            };
+            missing
+                .extend((!exists).then(|| format!("its step `{work}` needs the {target}, which is removed")));
+        }
+        missing
+    }
+
+    /// An instance checks each response with the schema that its definition has.
+    fn misfits_of_responses(&self, def: &SagaDef) -> Vec<Misfit> {
+        let mut misfits = Vec::new();
+        for (trigger, program) in &def.on_event {
+            let Trigger::Work { work, outcome: WorkOutcome::Succeeded } = trigger else { continue };
+            let own = program.as_written().and_then(|program| program.schemas.payload.as_ref());
+            let today = def.effect_of(work).and_then(|effect| self.effects.get(effect)?.response.as_ref());
+            let Some((own, today)) = own.zip(today) else { continue };
+
+            let [own, today] = [own, today].map(|schema| schema.described().as_object());
+            let fields: BTreeMap<_, _> = today.map(|today| today.fields.clone()).unwrap_or_default();
+            let required = own.into_iter().flat_map(|own| &own.required);
+            misfits.extend(required.filter(|field| !fields.contains_key(*field)).map(|field| Misfit {
+                program: Some(ProgramName::Reaction(trigger.clone())),
+                message: format!(
+                    "its schema of the response requires `{field}`, which is not there any more"
+                ),
+            }));
+        }
+        misfits
+    }
+
+    fn event_names(&self) -> EventNames {
+        EventNames::of(self.aggregates.iter().map(|(name, def)| (name, def.as_ref())))
+    }
+}

@@ -1,0 +1,212 @@
+//! The part of the [inference](super::inference) for the programs of a saga.
+
+use super::Subject;
+use super::inference::{Inference, before_first_write, field_or_null, may_be_named};
+use super::inputs::{self, variables};
+use crate::cel::Type;
+use crate::manifest::{SagaDef, SagaProgram, Trigger, WorkKind, WorkOutcome};
+use crate::program::contract::ReadSource;
+use crate::program::dag::Written;
+use crate::program::reader::Reader;
+use crate::source::yaml::Span;
+use cloudlysis_machine::CollectTree;
+use cloudlysis_machine::wire::id::Name;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Names one program of a saga.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum ProgramName {
+    Correlate(Name, Name),
+    Reaction(Trigger),
+    Compensation(Name),
+    Migrate,
+}
+
+impl ProgramName {
+    /// The keys that lead to it in the manifest.
+    #[must_use]
+    pub fn keys(&self) -> Vec<String> {
+        match self {
+            Self::Correlate(aggregate, event) => vec!["correlate".to_owned(), format!("{aggregate}.{event}")],
+            Self::Reaction(trigger) => vec!["on_event".to_owned(), trigger.to_string()],
+            Self::Compensation(work) => vec!["compensation".to_owned(), work.to_string()],
+            Self::Migrate => vec!["migrate".to_owned()],
+        }
+    }
+}
+
+/// As it is stored, and as messages name it: `on_event: order.placed`.
+impl std::fmt::Display for ProgramName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.keys().join(": "))
+    }
+}
+
+/// How the programs that start an instance are checked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Starts {
+    Typed,
+    /// They have run already, with payloads whose types are not known any more.
+    Untyped,
+    Skipped,
+}
+
+/// Is called after each program.
+pub(super) type AfterProgram<'a> = dyn FnMut(ProgramName, &mut Inference, &mut Reader<'_>) + 'a;
+
+impl Inference {
+    pub(super) fn saga(&mut self, def: &mut SagaDef, reader: &mut Reader<'_>) {
+        let mut found_fields = BTreeMap::new();
+        let mut checked = reader.optional_reads.len();
+        self.saga_programs(def, Starts::Typed, reader, &mut |program, _, reader| {
+            let found = reader.optional_reads[checked..].iter().filter(|read| read.is_found);
+            let paths: BTreeSet<String> = found.map(|read| read.path.clone()).collect_tree();
+            found_fields.extend((!paths.is_empty()).then(|| (program.to_string(), paths)));
+            checked = reader.optional_reads.len();
+        });
+        def.found_fields = found_fields;
+
+        // The states of earlier definitions can have any fields.
+        let state = self.types.of(&Subject::Instance(def.name.clone())).or(&Type::dynamic());
+        self.migration(def, &state, reader);
+    }
+
+    /// Checks `migrate` with the type of the states that it gets.
+    pub(super) fn migration(&mut self, def: &mut SagaDef, state: &Type, reader: &mut Reader<'_>) {
+        let Some(program) = &mut def.migrate else { return };
+        let written = program.infer(&variables([("state", before_first_write(state))]), reader);
+        self.write_value(&Subject::Instance(def.name.clone()), &written, false, reader);
+    }
+
+    /// Checks all programs but `migrate` once.
+    pub(super) fn saga_programs(
+        &mut self,
+        def: &mut SagaDef,
+        starts: Starts,
+        reader: &mut Reader<'_>,
+        after: &mut AfterProgram<'_>,
+    ) {
+        for ((aggregate, event), correlation) in &mut def.correlate {
+            let input = inputs::with_known(
+                &self.event(aggregate, event),
+                &[("type", &format!("{aggregate}.{event}"))],
+            );
+            correlation.infer(&variables([("event", input)]), reader);
+            after(ProgramName::Correlate(aggregate.clone(), event.clone()), self, reader);
+        }
+
+        let are_starts = Vec::from_iter(def.on_event.keys().map(|trigger| def.is_started_by(trigger)));
+        let SagaDef { name, on_event, compensation, works, .. } = def;
+        let saga = Saga { name, works };
+        for ((trigger, program), is_start) in on_event.iter_mut().zip(are_starts) {
+            let full_name = trigger.to_string();
+            let (_, name) = full_name.split_once('.').unwrap_or_default();
+            let event = match if is_start { starts } else { Starts::Typed } {
+                Starts::Typed => {
+                    inputs::with_known(&self.trigger(saga, trigger), &[("type", &full_name), ("name", name)])
+                }
+                Starts::Untyped => Type::dynamic(),
+                Starts::Skipped => continue,
+            };
+            self.saga_program(saga, program, event, is_start, reader);
+            after(ProgramName::Reaction(trigger.clone()), self, reader);
+        }
+
+        for (work, program) in compensation {
+            // A step is also undone if it has failed in doubt, or has not ended.
+            let done = works
+                .get(work)
+                .map(|(kind, _)| Trigger::Work { work: work.clone(), outcome: kind.outcomes().0 });
+            let event = done.map(|done| self.trigger(saga, &done)).unwrap_or_default().or(&Type::dynamic());
+            self.saga_program(saga, program, event, false, reader);
+            after(ProgramName::Compensation(work.clone()), self, reader);
+        }
+    }
+
+    /// The type of `event` for a trigger.
+    fn trigger(&self, saga: Saga<'_>, trigger: &Trigger) -> Type {
+        match trigger {
+            Trigger::Event { aggregate, event } => self.event(aggregate, event),
+            Trigger::Timer { .. } => inputs::timer(),
+            Trigger::Signal { signal } => {
+                inputs::signal(self.types.of(&Subject::Signal(saga.name.clone(), signal.clone())))
+            }
+            Trigger::Schedule { schedule } => {
+                inputs::scheduled(self.types.of(&Subject::Occurrence(schedule.clone())))
+            }
+            Trigger::Parent { .. } => inputs::started(self.types.of(&Subject::Start(saga.name.clone()))),
+            Trigger::Work { work, outcome } => {
+                let value = saga
+                    .works
+                    .get(work)
+                    .map_or_else(Type::dynamic, |(kind, _)| self.types.of(&returned_by(kind)));
+                let payload = match outcome {
+                    WorkOutcome::Accepted => inputs::accepted(value),
+                    WorkOutcome::Refused => inputs::refused(),
+                    WorkOutcome::Failed => inputs::failed(),
+                    WorkOutcome::Succeeded => value,
+                };
+                inputs::outcome(payload, self.types.of(&Subject::Item(saga.name.clone(), work.clone())))
+            }
+        }
+    }
+
+    fn saga_program(
+        &mut self,
+        saga: Saga<'_>,
+        program: &mut SagaProgram,
+        event: Type,
+        is_start: bool,
+        reader: &mut Reader<'_>,
+    ) {
+        let state = Subject::Instance(saga.name.clone());
+        let written = match program {
+            SagaProgram::Written(program) => program.infer(
+                &variables([("state", before_first_write(&self.types.of(&state))), ("event", event)]),
+                reader,
+            ),
+            SagaProgram::Native(_) => ["state", "work", "result"]
+                .map(|section| Written { section, value: Type::dynamic(), span: Span::default() })
+                .into(),
+        };
+        self.write_value(&state, &written, !is_start, reader);
+        self.add_section(Subject::Result(saga.name.clone()), "result", &written);
+
+        for Written { value, span, .. } in written.into_iter().filter(|written| written.section == "work") {
+            for (work, (kind, _)) in
+                saga.works.iter().filter(|(work, _)| may_be_named(&value.field("name"), work))
+            {
+                self.types
+                    .add(Subject::Item(saga.name.clone(), work.clone()), &field_or_null(&value, "item"));
+
+                let (subject, target) = match kind {
+                    WorkKind::Command { aggregate, command } => {
+                        (Subject::Command(aggregate.clone(), command.clone()), "command")
+                    }
+                    WorkKind::Effect { effect } => (Subject::Call(effect.clone()), "effect"),
+                    WorkKind::Saga { saga } => (Subject::Start(saga.clone()), "saga"),
+                    WorkKind::Read { .. } => continue,
+                };
+                self.write(subject, field_or_null(&value.field(target), "payload"), (span, true), reader);
+            }
+        }
+    }
+}
+
+/// The parts of a saga that its programs need while they are changed.
+#[derive(Clone, Copy)]
+struct Saga<'s> {
+    name: &'s Name,
+    works: &'s BTreeMap<Name, (WorkKind, Span)>,
+}
+
+/// What a saga gets from a work item that is done.
+pub(super) fn returned_by(kind: &WorkKind) -> Subject {
+    match kind.clone() {
+        WorkKind::Command { aggregate, command } => Subject::Reply(aggregate, command),
+        WorkKind::Effect { effect } => Subject::Response(effect),
+        WorkKind::Read { source: ReadSource::Aggregate(aggregate) } => Subject::State(aggregate),
+        WorkKind::Read { source: ReadSource::View(view) } => Subject::Row(view),
+        WorkKind::Saga { saga } => Subject::Result(saga),
+    }
+}

@@ -1,0 +1,116 @@
+//! `auto_migrate`: open instances change to the current definition without an operator.
+//!
+//! An instance is migrated before its next message. A scan after each recovery takes the others, because `migrate` may give them
+//! timers. An instance that cannot be migrated keeps its definition, and is tried again at each message.
+//!
+//! Not persisted: the place of the scan.
+
+use super::{Cx, Input, Runner};
+use crate::saga::queries::{self, InstanceFilter, Order};
+use crate::saga::{Incoming, InstanceKey, Operation, Sagas, Verb};
+use cloudlysis_machine::operator::{Reason, response_of};
+use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::{CollectTree, Mono, Now, Result};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The instances that the scan migrates in one turn.
+const PAGE: usize = 64;
+
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(super) struct Migrations {
+    /// The sagas that had instances to migrate at the recovery.
+    sagas: BTreeSet<Name>,
+    /// The cursor of each saga whose scan has not ended.
+    scans: BTreeMap<Name, Vec<u8>>,
+    /// By the key of an instance, how many of its messages wait for a later step of this turn.
+    waiting: BTreeMap<Vec<u8>, usize>,
+}
+
+impl Migrations {
+    pub(super) fn of(sagas: &Sagas) -> Self {
+        let sagas: BTreeSet<Name> = sagas.definitions.to_migrate().map(|def| def.name.clone()).collect_tree();
+        let scans = sagas.iter().map(|saga| (saga.clone(), Vec::new())).collect_tree();
+        Self { sagas, scans, waiting: BTreeMap::new() }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Mono> {
+        (!self.scans.is_empty()).then_some(Mono::ZERO)
+    }
+}
+
+impl Runner {
+    /// Migrates the instance of a message first, if that is due. A step does not see its own writes, so the message then waits
+    /// for a later step, and all others for that instance wait behind it.
+    pub(super) fn migrate_and_receive(
+        &mut self,
+        now: Now,
+        incoming: Incoming,
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
+        let (_, saga, _) = incoming.subject();
+        if !self.migrations.sagas.contains(saga) {
+            return self.on_received(now, &incoming, cx);
+        }
+
+        let key = incoming.instance_key();
+        if !self.migrations.waiting.contains_key(&key) && !self.auto_migrate(now, incoming.subject(), cx)? {
+            return self.on_received(now, &incoming, cx);
+        }
+
+        *self.migrations.waiting.entry(key).or_default() += 1;
+        cx.then(Input::ReceivedAfterMigration(incoming));
+        Ok(())
+    }
+
+    pub(super) fn on_received_after_migration(
+        &mut self,
+        now: Now,
+        incoming: &Incoming,
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
+        let key = incoming.instance_key();
+        let others = self.migrations.waiting.remove(&key).filter(|count| *count > 1);
+        self.migrations.waiting.extend(others.map(|count| (key, count - 1)));
+
+        self.on_received(now, incoming, cx)
+    }
+
+    /// Requests the migration of the next page of instances.
+    pub(super) fn continue_migrations(&mut self, cx: &mut Cx<'_>) -> Result<()> {
+        let Some((saga, from)) = self.migrations.scans.pop_first() else { return Ok(()) };
+        let which = InstanceFilter {
+            saga: Some(saga.clone()),
+            open: true,
+            order: Some(Order::Id),
+            ..InstanceFilter::default()
+        };
+        let page = queries::list(cx.txn(), &self.config.natives, &which, &from, PAGE)?;
+
+        self.migrations.scans.extend(page.next.map(|next| (saga, next)));
+        for listed in page.instances {
+            cx.then(Input::MigrationDue(Box::new((listed.tenant_id, listed.saga, listed.correlation))));
+        }
+        Ok(())
+    }
+
+    /// Returns whether the instance was migrated now.
+    pub(super) fn auto_migrate(&mut self, now: Now, key: InstanceKey<'_>, cx: &mut Cx<'_>) -> Result<bool> {
+        let (tenant, saga, correlation) = key;
+        let current = self.sagas.definitions.hash_of(saga);
+        let instance = queries::row(cx.txn(), tenant, saga, correlation)?;
+
+        let is_due = instance
+            .is_some_and(|instance| !instance.status.is_final() && Some(instance.definition) != current);
+        if !is_due || !self.config.tenants.has(tenant) {
+            return Ok(false);
+        }
+
+        let verb = Verb::Migrate { reason: Reason::parse("auto_migrate").expect("a reason") };
+        let operation =
+            Operation { tenant: tenant.clone(), saga: saga.clone(), correlation: correlation.clone(), verb };
+        let Ok(result) = response_of(self.sagas.operate(now, &operation, cx))? else { return Ok(false) };
+
+        self.on_requested(now, result.asked, cx);
+        Ok(result.operated.changed)
+    }
+}

@@ -1,0 +1,83 @@
+//! `migrate` and `auto_migrate`, and results after a change, tested with the whole runner.
+
+use super::{World, order_events};
+use crate::saga::queries::result::{self, Progress};
+use serde_json::{Value, json};
+
+const FIRST: &str = "
+saga: odd
+correlate: { order.order_placed: event.aggregate_id, order.order_shipped: event.aggregate_id }
+starts_on: [order.order_placed]
+on_event:
+  order.order_placed: { set: { n: 1 } }
+  order.order_shipped: { set: { shipped: = state.n }, complete: true }
+";
+
+const MIGRATION: &str = "
+  review.fired: { set: { reviewed: true } }
+auto_migrate: true
+migrate: { set: { n: = state.n + 1 }, timers: [{ name: review, after: 2s }] }
+";
+
+fn with_open_instance() -> World {
+    let mut world = World::with_odd_saga(FIRST);
+    world.place_order("acme", "o-1");
+    world.run();
+    world
+}
+
+fn state(world: &World) -> Value {
+    world.instance("odd", "acme", "o-1").expect("an instance").state
+}
+
+#[test]
+pub(super) fn an_instance_is_migrated_once_and_gets_its_timer() {
+    let mut world = with_open_instance().restarted_with(&[FIRST, MIGRATION].concat());
+    world.live(500);
+    assert_eq!(state(&world), json!({ "n": 2 }));
+
+    world.restart();
+    world.live(3_000);
+    assert_eq!(state(&world), json!({ "n": 2, "reviewed": true }), "INV-DEP-8");
+}
+
+#[test]
+fn an_instance_is_migrated_before_a_message_that_waits_for_it() {
+    let mut world = with_open_instance();
+    world.publish(&order_events("acme", "o-1", 2, &["order_shipped"]));
+
+    let mut world = world.restarted_with(&[FIRST, MIGRATION].concat());
+    world.live(500);
+    assert_eq!(state(&world), json!({ "n": 2, "shipped": 2 }));
+}
+
+#[test]
+fn a_migration_that_fails_changes_nothing() {
+    let failing = MIGRATION.replace("state.n + 1", "1 / (state.n - 1)");
+    let mut world = with_open_instance().restarted_with(&[FIRST, &failing].concat());
+    world.live(3_000);
+    assert_eq!(state(&world), json!({ "n": 1 }));
+
+    world.store_event("o-1", 2, "order_shipped");
+    world.live(500);
+    assert_eq!(state(&world), json!({ "n": 1, "shipped": 1 }));
+}
+
+#[test]
+fn a_result_is_found_after_its_saga_has_got_another_correlate() {
+    let world =
+        with_open_instance().restarted_with(&FIRST.replace("event.aggregate_id", "event.payload.parcel"));
+    let current = world.harness.machine().sagas.definitions.current(&"odd".parse().expect("a name"));
+    let start = order_events("acme", "o-1", 1, &["order_placed"]);
+
+    let found = result::of_command(
+        &world.harness.store,
+        current.expect("a definition"),
+        &Default::default(),
+        &start,
+        1,
+    );
+    let (id, progress) = found.expect("reads");
+    assert_eq!(id.as_ref().map(|id| id.as_str()), Some("o-1"), "INV-DEP-6");
+    assert!(matches!(progress, Progress::Started { .. }), "{progress:?}");
+}

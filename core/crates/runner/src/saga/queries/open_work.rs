@@ -1,0 +1,158 @@
+//! The work of a partition that has begun, as far as a change of the application concerns it.
+//!
+//! Reads committed rows only, so it can run while the machine runs.
+//!
+//! Limit: a migration is tried for [`TRIED_MAX`] instances of each saga.
+
+use super::{InstanceFilter, Order, list, row};
+use crate::saga::definitions::{text, types_key, user_count};
+use crate::saga::recovery::Age;
+use crate::saga::transition::{Settings, Transition};
+use crate::saga::{Dispatch, Instance, InstanceKey, LISTED_SOURCES_MAX, migration_obstacle};
+use cloudlysis_delivery::effect::{self, Phase};
+use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::{InjectedFaults, Now, ReadTxn, Result, Table};
+use cloudlysis_manifest::manifest::{App, SagaDef};
+use cloudlysis_manifest::program::GAS_MAX_DEFAULT;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+pub const TRIED_MAX: usize = 1_000;
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct OpenWork {
+    /// The definitions of open instances, by hash.
+    pub definitions: BTreeMap<String, OpenDefinition>,
+    /// The effects that are not settled.
+    pub effects: BTreeMap<Name, OpenEffects>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct OpenDefinition {
+    pub canonical: String,
+    pub types: Option<String>,
+    pub instances: u64,
+    /// For how many of them a migration was tried.
+    pub tried: u64,
+    /// How many of those cannot be migrated.
+    pub refused: u64,
+    /// Why the first one cannot.
+    pub refusal: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct OpenEffects {
+    pub all: u64,
+    /// The jobs, and the calls that may have been carried out. They keep their definition.
+    pub pinned: u64,
+}
+
+impl OpenWork {
+    /// Reads the work of a partition. With `next`, it tries the migrations of its sagas with `auto_migrate`.
+    pub fn read(txn: &dyn ReadTxn, next: Option<&App>, now: Now) -> Result<Self> {
+        let mut work = Self::default();
+        for row in Table::SagaDefinition.rows(txn, b"") {
+            let (key, canonical) = row?;
+            let hash = text(&key)?;
+            let definition = OpenDefinition {
+                canonical: text(&canonical)?.to_owned(),
+                types: txn.get(Table::Meta, &types_key(hash))?.map(text).transpose()?.map(str::to_owned),
+                instances: user_count(txn.get(Table::SagaPinned, &key)?),
+                ..OpenDefinition::default()
+            };
+            work.definitions.insert(hash.to_owned(), definition);
+        }
+
+        let Some(next) = next else { return Ok(work) };
+        effect::queries::for_each_unsettled(txn, &mut |row| {
+            let is_pinned =
+                row.ambiguous > 0 || row.job.is_some() || matches!(row.phase, Phase::Started { .. });
+            work.effects.entry(row.effect).or_default().add(OpenEffects { all: 1, pinned: is_pinned.into() });
+        })?;
+        for current in next.sagas.values().filter(|saga| saga.auto_migrate) {
+            work.try_migrations(txn, next, current, now)?;
+        }
+        Ok(work)
+    }
+
+    fn try_migrations(&mut self, txn: &dyn ReadTxn, next: &App, current: &SagaDef, now: Now) -> Result<()> {
+        let mut earlier = BTreeMap::new();
+        for (hash, open) in self.definitions.iter().filter(|(hash, _)| **hash != current.hash) {
+            let compiled = SagaDef::of_canonical(&open.canonical, open.types.as_deref(), &next.natives);
+            earlier
+                .extend(compiled.ok().filter(|def| def.name == current.name).map(|def| (hash.clone(), def)));
+        }
+
+        let saga = Some(current.name.clone());
+        let which = InstanceFilter { saga, open: true, order: Some(Order::Id), ..InstanceFilter::default() };
+        let mut left = TRIED_MAX;
+        let mut from = (!earlier.is_empty()).then(Vec::new);
+        while let Some(cursor) = from.filter(|_| left > 0) {
+            let page = list(txn, &next.natives, &which, &cursor, left)?;
+            from = page.next;
+            left -= page.instances.len();
+
+            for listed in page.instances {
+                let Some(instance) = row(txn, &listed.tenant_id, &listed.saga, &listed.correlation)? else {
+                    continue;
+                };
+                let hash = &instance.definition;
+                let Some((own, open)) = earlier.get(hash).zip(self.definitions.get_mut(hash)) else {
+                    continue;
+                };
+
+                let key = (&listed.tenant_id, &listed.saga, &listed.correlation);
+                let refusal = why_not_migrated(txn, key, instance, (own, current), now)?;
+                open.tried += 1;
+                open.refused += u64::from(refusal.is_some());
+                open.refusal = open.refusal.take().or(refusal);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the work of another partition.
+    pub fn add(&mut self, other: Self) {
+        for (hash, other) in other.definitions {
+            let own = self.definitions.remove(&hash).unwrap_or_default();
+            let sum = OpenDefinition {
+                instances: own.instances + other.instances,
+                tried: own.tried + other.tried,
+                refused: own.refused + other.refused,
+                refusal: own.refusal.or(other.refusal),
+                ..other
+            };
+            self.definitions.insert(hash, sum);
+        }
+        for (effect, other) in other.effects {
+            self.effects.entry(effect).or_default().add(other);
+        }
+    }
+}
+
+impl OpenEffects {
+    const fn add(&mut self, other: Self) {
+        self.all += other.all;
+        self.pinned += other.pinned;
+    }
+}
+
+fn why_not_migrated(
+    txn: &dyn ReadTxn,
+    key: InstanceKey<'_>,
+    mut instance: Instance,
+    (own, current): (&SagaDef, &SagaDef),
+    now: Now,
+) -> Result<Option<String>> {
+    let (tenant, _, correlation) = key;
+    let settings = Settings {
+        dispatch: Dispatch::Commit,
+        gas_max: GAS_MAX_DEFAULT,
+        listed_sources_max: LISTED_SOURCES_MAX,
+        faults: InjectedFaults::NONE,
+    };
+    let transition = Transition::new(key, b"", own, "", (now, Age::New), settings);
+
+    let obstacle = migration_obstacle(txn, tenant, correlation, &instance, own, current)?;
+    Ok(obstacle.or_else(|| transition.prepare_for(current, &mut instance).err()))
+}

@@ -1,0 +1,380 @@
+//! Runs the programs of both applications on stored events, and reports what only the next one gets wrong.
+//!
+//! | check | on |
+//! |---|---|
+//! | the event type is declared, and keeps the types of its decimals and times | the index |
+//! | the upcast works, and its payload has the fields that programs read | each example |
+//! | states can be computed and stay the same; rows and unique values can be computed | histories |
+
+use super::forms::{self, Forms};
+use super::parts::with_new_unique_values;
+use super::places::Place;
+use super::{Finding, Section, Severity};
+use crate::cel::Shape;
+use crate::manifest::{AggregateDef, App, ProjectionDef, Subject, UniqueValue};
+use crate::program::{GAS_MAX_DEFAULT, Gas, contract};
+use crate::projection::project_in_memory;
+use crate::wire::envelope::{COMMAND_REFUSED, EventMessage};
+use crate::wire::id::{EntityId, Name, TenantId};
+use serde_json::{Map, Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A message of the stream.
+#[derive(Clone, Debug)]
+pub struct StoredEvent {
+    pub seq: u64,
+    pub message: EventMessage,
+}
+
+/// The messages of one aggregate, from its first one on. It is not erased.
+#[derive(Clone, Debug)]
+pub struct History {
+    pub messages: Vec<StoredEvent>,
+    pub is_whole: bool,
+}
+
+/// A finding, and what it was found in.
+#[derive(Debug)]
+struct Found {
+    finding: Finding,
+    first_seq: u64,
+    /// The number of events by the hash of their form, or 1 for each aggregate.
+    counts: BTreeMap<String, u64>,
+}
+
+#[derive(Debug)]
+pub(super) struct EventChecks<'a> {
+    active: &'a App,
+    next: &'a App,
+    forms: &'a Forms,
+    /// By what has failed. A message can quote a value, so only the first one counts.
+    found: BTreeMap<String, Found>,
+    /// The event types and forms that were tried.
+    tried: BTreeSet<(Name, Name, String)>,
+    histories: u64,
+    unique: BTreeSet<(TenantId, EntityId)>,
+    with_new_unique_values: BTreeSet<Name>,
+}
+
+/// A program that fails: the position of its message in the history, and why.
+type Failure = (usize, String);
+
+impl<'a> EventChecks<'a> {
+    pub(super) fn new(active: &'a App, next: &'a App, forms: &'a Forms) -> Self {
+        Self {
+            active,
+            next,
+            forms,
+            found: BTreeMap::new(),
+            tried: BTreeSet::new(),
+            histories: 0,
+            unique: BTreeSet::new(),
+            with_new_unique_values: with_new_unique_values(active, next),
+        }
+    }
+
+    pub(super) fn concerns(&self, aggregate: &Name) -> bool {
+        let Some(next) = self.next.aggregates.get(aggregate) else { return false };
+        let has_type = |event: &Name| {
+            let subject = Subject::Event(aggregate.clone(), event.clone());
+            self.active.types.of(&subject) == self.next.types.of(&subject)
+        };
+        let is_same = self.active.aggregates.get(aggregate).is_some_and(|active| {
+            active.fold == next.fold && active.unique == next.unique && next.events.keys().all(has_type)
+        });
+        !is_same || self.changed_views(aggregate).next().is_some()
+    }
+
+    fn changed_views(&self, aggregate: &Name) -> impl Iterator<Item = &'a ProjectionDef> {
+        let active = self.active;
+        let is_changed = move |view: &&ProjectionDef| {
+            active.projections.get(&view.name).is_none_or(|own| own.hash != view.hash)
+        };
+        let views = self.next.projections.values().map(AsRef::as_ref).filter(is_changed);
+        views.filter(move |view| view.aggregates().contains(aggregate))
+    }
+
+    fn add(
+        &mut self,
+        key: String,
+        finding: impl FnOnce() -> Finding,
+        seq: u64,
+        (what, count): (String, u64),
+    ) {
+        let new = || Found { finding: finding(), first_seq: seq, counts: BTreeMap::new() };
+        let found = self.found.entry(key).or_insert_with(new);
+        found.first_seq = found.first_seq.min(seq);
+        found.counts.insert(what, count);
+    }
+
+    pub(super) fn check_example(&mut self, StoredEvent { seq, message }: &StoredEvent) {
+        let (aggregate, next) = (&message.aggregate, self.next);
+        for (nth, event) in message.events.iter().enumerate() {
+            let form = forms::hash_of(&event.payload);
+            let count = self.forms.count_of(aggregate, &event.kind, &form);
+            self.tried.insert((aggregate.clone(), event.kind.clone(), form.clone()));
+
+            let Some((name, misfits)) = misfits(next, message, nth) else { continue };
+            let before =
+                self::misfits(self.active, message, nth).map(|(_, misfits)| misfits).unwrap_or_default();
+            for misfit in misfits.difference(&before) {
+                let text = format!("stored `{aggregate}.{}` events: {misfit}", event.kind);
+                let finding = || {
+                    Finding::new(Section::Events, Severity::Error, text.clone())
+                        .at(Place::of(next, "aggregate", aggregate, &["events", name.as_str()]))
+                        .with_remedy(format!(
+                            "give `{name}` an `upcast` that converts them, or keep their form"
+                        ))
+                };
+                self.add(format!("{text:.160}"), finding, *seq, (form.clone(), count));
+            }
+        }
+    }
+
+    pub(super) fn check_history(&mut self, history: &History) {
+        let Some(StoredEvent { message: first, .. }) = history.messages.first() else { return };
+        let Some(next) = self.next.aggregates.get(&first.aggregate) else { return };
+        self.histories += 1;
+
+        let before = self.active.aggregates.get(&next.name).map(|active| fold(active, history));
+        match (fold(next, history), before) {
+            (Err(_), Some(Err(_))) => {}
+            (Err((at, why)), _) => self.add_failure(history, at, ("aggregate", &next.name), &why),
+            (Ok(state), before) => {
+                before
+                    .and_then(Result::ok)
+                    .into_iter()
+                    .for_each(|before| self.compare(history, &before, &state));
+                self.check_unique_values(next, history, &state);
+            }
+        }
+
+        for view in Vec::from_iter(self.changed_views(&next.name)) {
+            let Some((at, why)) = project(view, history) else { continue };
+            let has_failed =
+                self.active.projections.get(&view.name).is_some_and(|own| project(own, history).is_some());
+            if !has_failed && has_only_own_rows(view) {
+                self.add_failure(history, at, ("projection", &view.name), &why);
+            }
+        }
+    }
+
+    fn add_to_aggregate(
+        &mut self,
+        key: String,
+        history: &History,
+        at: usize,
+        finding: impl FnOnce() -> Finding,
+    ) {
+        let first_seq = history.messages[0].seq;
+        self.add(key, finding, history.messages[at].seq, (first_seq.to_string(), 1));
+    }
+
+    fn add_failure(&mut self, history: &History, at: usize, (kind, name): (&str, &Name), why: &str) {
+        let EventMessage { aggregate, events, .. } = &history.messages[at].message;
+        let event = events.first().map_or("", |event| event.kind.as_str());
+        let (section, keys) = if kind == "aggregate" {
+            (Section::Events, ["events".to_owned(), event.to_owned()])
+        } else {
+            (Section::Views, ["on".to_owned(), format!("{aggregate}.{event}")])
+        };
+
+        let next = self.next;
+        let text = format!("{kind} `{name}` fails on stored `{aggregate}.{event}` events");
+        self.add_to_aggregate(text.clone(), history, at, || {
+            Finding::new(section, Severity::Error, text)
+                .with_detail(&format!(": {why}"))
+                .at(Place::of(next, kind, name, &keys))
+                .with_remedy(
+                    "correct the program, or give the event an `upcast` that converts its earlier form",
+                )
+        });
+    }
+
+    /// A field that is added or removed changes no meaning.
+    fn compare(&mut self, history: &History, before: &Value, after: &Value) {
+        let (aggregate, next) = (&history.messages[0].message.aggregate, self.next);
+        let differs = |(field, value): &(&String, &Value)| after.get(field).is_some_and(|own| own != *value);
+        for (field, _) in before.as_object().into_iter().flatten().filter(differs) {
+            let text = format!("the stored events of `{aggregate}` would give another `state.{field:.64}`");
+            self.add_to_aggregate(text.clone(), history, 0, || {
+                Finding::new(Section::Events, Severity::Error, text)
+                    .at(Place::of(next, "aggregate", aggregate, &["events"]))
+                    .with_remedy("keep what the old events mean, and use a new event or a field in its payload for the new rule")
+            });
+        }
+    }
+
+    fn check_unique_values(&mut self, def: &AggregateDef, history: &History, state: &Value) {
+        if !history.is_whole || !self.with_new_unique_values.contains(&def.name) {
+            return;
+        }
+
+        let tenant = &history.messages[0].message.tenant;
+        let problems: Vec<(Name, &str)> = match def.unique_values(state, GAS_MAX_DEFAULT) {
+            Ok(values) => {
+                let is_taken =
+                    |value: &UniqueValue| !self.unique.insert((tenant.clone(), value.claim.clone()));
+                values
+                    .into_iter()
+                    .filter(is_taken)
+                    .map(|value| (value.name, "is the same in several"))
+                    .collect()
+            }
+            Err((name, _)) => vec![(name, "cannot be computed for some")],
+        };
+
+        let next = self.next;
+        for (name, problem) in problems {
+            let text = format!("the unique value `{name}` {problem} stored `{}` aggregates", def.name);
+            self.add_to_aggregate(text.clone(), history, 0, || {
+                Finding::new(Section::Unique, Severity::Error, text)
+                    .at(Place::of(next, "aggregate", &def.name, &["unique", name.as_str()]))
+                    .with_remedy("change these aggregates first, or let the expression give null for them")
+            });
+        }
+    }
+
+    pub(super) fn finish(self) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        let mut events = 0;
+        for (aggregate, event, forms) in self.forms.types() {
+            let count = forms.values().sum();
+            events += count;
+            findings.extend(self.check_type(aggregate, event).map(|finding| finding.counting(count)));
+
+            let is_tried =
+                |hash: &&str| self.tried.contains(&(aggregate.clone(), event.clone(), (*hash).to_owned()));
+            if self.concerns(aggregate) && !forms.keys().all(is_tried) {
+                let why =
+                    if forms::has_further(&forms) { "they have too many" } else { "no example was read" };
+                findings.push(Finding::note(
+                    Section::Unchecked,
+                    format!("some forms of `{aggregate}.{event}`: {why}"),
+                ));
+            }
+        }
+
+        let summary = format!(
+            "{events} stored; {} form(s) and {} aggregate(s) tried",
+            self.tried.len(),
+            self.histories
+        );
+        findings.push(Finding::note(Section::Events, summary));
+        findings.extend(self.found.into_values().map(|Found { finding, first_seq, counts }| {
+            finding
+                .counting(counts.values().sum())
+                .with_detail(&format!("; for example at sequence {first_seq}"))
+        }));
+        findings
+    }
+
+    /// Checks what all stored events of a type have in common.
+    fn check_type(&self, aggregate: &Name, stored: &Name) -> Option<Finding> {
+        let type_in = |app: &App| {
+            let (name, _) = app.aggregates.get(aggregate)?.event(stored)?;
+            Some((name.clone(), app.types.of(&Subject::Event(aggregate.clone(), name.clone()))))
+        };
+        let (_, before) = type_in(self.active)?;
+        let error = |message, keys: &[&str]| {
+            let place = [self.next, self.active]
+                .into_iter()
+                .find_map(|app| Place::of(app, "aggregate", aggregate, keys));
+            Finding::new(Section::Events, Severity::Error, message).at(place)
+        };
+
+        let Some((name, after)) = type_in(self.next) else {
+            let message = format!(
+                "no manifest declares the stored `{aggregate}.{stored}` events, so their aggregates cannot be read"
+            );
+            let remedy = format!("keep the event, or give the one that replaces it `renamed_from: {stored}`");
+            return Some(error(message, &["events"]).with_remedy(remedy));
+        };
+
+        let has_typed_strings = |shape: &Shape| shape.contains(Shape::is_typed_string);
+        let loses_types =
+            after.is_dynamic() && has_typed_strings(&before.shape()) && !has_typed_strings(&after.shape());
+        loses_types.then(|| {
+            let message = format!(
+                "the decimals and times of the stored `{aggregate}.{stored}` events become plain strings"
+            );
+            let remedy = format!("add `schemas: {{ events: {{ {name}: {} }} }}`", schema_of(&before.shape()));
+            error(message, &["events", name.as_str()]).with_remedy(remedy)
+        })
+    }
+}
+
+/// The sequence at which an application cannot compute the state of an aggregate, and why.
+#[must_use]
+pub fn why_unreadable(app: &App, history: &History) -> Option<(u64, String)> {
+    let def = app.aggregates.get(&history.messages.first()?.message.aggregate)?;
+    let (at, why) = fold(def, history).err()?;
+    Some((history.messages[at].seq, why))
+}
+
+/// The name that an application has for an event, and why the event does not fit it. `None` if it has no such event.
+fn misfits<'a>(app: &'a App, message: &EventMessage, nth: usize) -> Option<(&'a Name, BTreeSet<String>)> {
+    let def = app.aggregates.get(&message.aggregate)?;
+    let (name, _) = def.event(&message.events[nth].kind)?;
+
+    Some(match input_of(def, message, nth, name) {
+        Ok(input) => (name, app.misfits_of_payload(&def.name, name, &input["payload"])),
+        Err(why) => (name, crate::CollectTree::collect_tree([format!("the upcast fails: {why}")])),
+    })
+}
+
+/// The `event` of programs, after its upcast.
+fn input_of(def: &AggregateDef, message: &EventMessage, nth: usize, name: &Name) -> Result<Value, String> {
+    let input = message.program_input(name, &message.events[nth].payload, message.version + nth as u64);
+    let Some(upcast) = def.upcasts.get(name) else { return Ok(input) };
+    upcast.apply(input, &mut Gas::new(GAS_MAX_DEFAULT)).map_err(|error| error.describe(def.hides_values))
+}
+
+/// The state after a history. An unknown event ends it with null, because the index reports that.
+fn fold(def: &AggregateDef, history: &History) -> Result<Value, Failure> {
+    let mut state = def.initial_state.clone();
+    for (at, StoredEvent { message, .. }) in history.messages.iter().enumerate() {
+        for (nth, event) in
+            message.events.iter().enumerate().filter(|(_, event)| event.kind.as_str() != COMMAND_REFUSED)
+        {
+            let Some((name, program)) = def.event(&event.kind) else { return Ok(Value::Null) };
+            let input = input_of(def, message, nth, name).map_err(|why| (at, why))?;
+
+            let next = contract::evolve(program, &state, &input, &mut Gas::new(GAS_MAX_DEFAULT));
+            state = next.map_err(|error| (at, error.describe(def.hides_values)))?;
+        }
+    }
+    Ok(state)
+}
+
+fn project(view: &ProjectionDef, history: &History) -> Option<Failure> {
+    let mut rows = BTreeMap::new();
+    let mut messages = history.messages.iter().enumerate();
+    messages.find_map(|(at, stored)| Some((at, project_in_memory(view, &stored.message, &mut rows).err()?)))
+}
+
+/// Whether the history of one aggregate is all that its programs can need. Otherwise they may read a row that another has created.
+fn has_only_own_rows(view: &ProjectionDef) -> bool {
+    let is_by_aggregate =
+        view.aggregates().len() == 1 && view.on.values().all(|source| source.has_aggregate_id());
+    is_by_aggregate || !view.requires_rows()
+}
+
+/// A JSON Schema that gives a payload this shape.
+fn schema_of(shape: &Shape) -> Value {
+    let string = |format: &str| json!({ "type": "string", "format": format });
+    match shape {
+        Shape::Unknown => json!({}),
+        Shape::String => json!({ "type": "string" }),
+        Shape::Integer => json!({ "type": "integer" }),
+        Shape::Decimal => string("decimal"),
+        Shape::Timestamp | Shape::DateTime | Shape::PlatformTime => string("date-time"),
+        Shape::Duration => string("duration"),
+        Shape::List(item) => json!({ "type": "array", "items": schema_of(item) }),
+        Shape::Object(fields, _) => {
+            let properties: Map<_, _> =
+                fields.iter().map(|(name, field)| (name.clone(), schema_of(field))).collect();
+            json!({ "type": "object", "properties": properties })
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! The plan of a deployment: what a change of an application does to its stored events, its open work and its clients.
+//!
+//! | module | compares the next application with |
+//! |---|---|
+//! | [`forms`], `events` | examples of each form of the stored events, and the histories of some aggregates |
+//! | `instances` | the definitions of open instances |
+//! | `parts` | the active application: its programs, views, effects, unique values and interfaces |
+//!
+//! Only what the change causes is reported. So each check also runs for the active application, and what it finds there is left
+//! out. What depends on values is only sampled.
+//!
+//! - INV-DEP-7: after a plan without errors, no checked program meets a missing name or field. The simulator tests that.
+
+mod events;
+pub mod forms;
+mod instances;
+mod parts;
+mod places;
+
+pub use events::{History, StoredEvent, why_unreadable};
+pub use instances::unfit_definitions;
+pub use parts::changed_parts;
+
+use crate::manifest::{App, Deployment};
+use crate::saga::queries::open_work::OpenWork;
+use crate::wire::id::{Name, derive_hex};
+use events::EventChecks;
+use forms::Forms;
+use places::Place;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// A version remembers where this number of definitions came from.
+const DEFINITIONS_MAX: usize = 2_000;
+
+/// In the order in which a plan shows them.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Section {
+    Manifests,
+    Events,
+    Views,
+    Instances,
+    Effects,
+    Jobs,
+    Unique,
+    Clients,
+    Unchecked,
+    Rollback,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    Note,
+    Warning,
+    /// It stops a deployment, unless the deployer accepts it.
+    Error,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Finding {
+    /// For `--accept`. It does not depend on counts.
+    pub id: String,
+    pub section: Section,
+    pub severity: Severity,
+    pub message: String,
+    /// The beginning of `message`, which has no stored value. A version keeps it.
+    #[serde(skip)]
+    pub title: String,
+    pub file: Option<String>,
+    pub line: Option<usize>,
+    /// The events, instances or effects that it concerns.
+    pub count: Option<u64>,
+    pub remedy: Option<String>,
+    /// The hash of the definition whose instances it concerns.
+    pub definition: Option<String>,
+}
+
+impl Finding {
+    fn new(section: Section, severity: Severity, message: String) -> Self {
+        let id = format!("{:.6}", derive_hex(&["finding", &message]));
+        Self {
+            id,
+            section,
+            severity,
+            title: message.clone(),
+            message,
+            file: None,
+            line: None,
+            count: None,
+            remedy: None,
+            definition: None,
+        }
+    }
+
+    fn note(section: Section, message: String) -> Self {
+        Self::new(section, Severity::Note, message)
+    }
+
+    fn at(self, place: Option<Place>) -> Self {
+        let (file, line) = place.map(|Place { file, line }| (file, line)).unzip();
+        Self { file, line, ..self }
+    }
+
+    fn counting(self, count: u64) -> Self {
+        Self { count: Some(count), ..self }
+    }
+
+    fn with_remedy(self, remedy: impl Into<String>) -> Self {
+        Self { remedy: Some(remedy.into()), ..self }
+    }
+
+    /// Adds what changes from one plan to the next, and so is no part of the id.
+    fn with_detail(self, detail: &str) -> Self {
+        Self { message: format!("{}{detail}", self.message), ..self }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Plan {
+    /// The active version; 0 if the nodes run a folder.
+    pub from_version: u32,
+    /// See [`changed_parts`].
+    pub changes: Vec<String>,
+    pub findings: Vec<Finding>,
+    /// The aggregate types that get a unique value.
+    pub unclaimed: BTreeSet<Name>,
+}
+
+impl Plan {
+    pub fn with_severity(&self, severity: Severity) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().filter(move |finding| finding.severity == severity)
+    }
+
+    /// The findings that stop a deployment: the errors, or also the warnings, whose ids are not accepted.
+    pub fn obstacles(&self, is_strict: bool, accepted: &BTreeSet<String>) -> impl Iterator<Item = &Finding> {
+        let lowest = if is_strict { Severity::Warning } else { Severity::Error };
+        self.findings
+            .iter()
+            .filter(move |finding| finding.severity >= lowest && !accepted.contains(&finding.id))
+    }
+
+    /// What the next application has as this version, if all errors are accepted.
+    #[must_use]
+    pub fn deployment(&self, active: &App, next: &App, version: u32) -> Deployment {
+        let mut deployment = Deployment { version, ..active.deployment.clone() };
+        deployment
+            .accepted
+            .extend(self.with_severity(Severity::Error).filter_map(|error| error.definition.clone()));
+        deployment.unclaimed.extend(self.unclaimed.iter().cloned());
+        deployment
+            .unclaimed
+            .retain(|kind| next.aggregates.get(kind).is_some_and(|def| !def.unique.is_empty()));
+
+        let definitions = &mut deployment.definitions;
+        for saga in next.sagas.values() {
+            definitions.entry(saga.hash.clone()).or_insert(version);
+        }
+        let mut versions = Vec::from_iter(definitions.values().copied());
+        versions.sort_unstable();
+        let oldest = versions.iter().rev().take(DEFINITIONS_MAX).min().copied().unwrap_or_default();
+        definitions
+            .retain(|hash, since| *since >= oldest || next.sagas.values().any(|saga| saga.hash == *hash));
+        deployment
+    }
+}
+
+/// Makes a plan. The caller reads the stored events, and gives it their histories one by one.
+#[derive(Debug)]
+pub struct Planner<'a> {
+    active: &'a App,
+    next: &'a App,
+    events: EventChecks<'a>,
+}
+
+impl<'a> Planner<'a> {
+    /// Both applications must have their warnings.
+    #[must_use]
+    pub fn new(active: &'a App, next: &'a App, forms: &'a Forms) -> Self {
+        Self { active, next, events: EventChecks::new(active, next, forms) }
+    }
+
+    /// Whether the change can alter what the stored events of an aggregate type mean.
+    #[must_use]
+    pub fn concerns(&self, aggregate: &Name) -> bool {
+        self.events.concerns(aggregate)
+    }
+
+    /// Checks one message. It need not be in a history.
+    pub fn check_example(&mut self, example: &StoredEvent) {
+        self.events.check_example(example);
+    }
+
+    pub fn check_history(&mut self, history: &History) {
+        self.events.check_history(history);
+    }
+
+    #[must_use]
+    pub fn finish(self, work: &OpenWork) -> Plan {
+        let Self { active, next, events } = self;
+        let unclaimed = parts::with_new_unique_values(active, next);
+
+        let mut findings = events.finish();
+        findings.extend(instances::check(active, next, work));
+        findings.extend(parts::check(active, next, work, &unclaimed));
+        findings.sort_by_key(|finding| (finding.section, finding.severity));
+
+        let mut seen = BTreeSet::new();
+        findings.retain(|finding| seen.insert(finding.id.clone()));
+        Plan { from_version: active.version(), changes: changed_parts(active, next), findings, unclaimed }
+    }
+}

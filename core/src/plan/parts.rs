@@ -1,0 +1,244 @@
+//! Compares the manifests of the active and the next application.
+
+use super::places::Place;
+use super::{Finding, Section, Severity};
+use crate::CollectTree;
+use crate::cel::Type;
+use crate::manifest::{App, Subject, Trigger};
+use crate::saga::queries::open_work::{OpenEffects, OpenWork};
+use crate::wire::id::Name;
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) fn check(active: &App, next: &App, work: &OpenWork, unclaimed: &BTreeSet<Name>) -> Vec<Finding> {
+    let unique = unclaimed.iter().map(|kind| {
+        let message = format!("`{kind}` gets a unique value: commands that take a new one wait until the stored ones are claimed");
+        Finding::note(Section::Unique, message)
+    });
+
+    let mut findings = new_type_findings(active, next);
+    findings.extend(lost_fields(active, next));
+    findings.extend(views(active, next));
+    findings.extend(effects(active, next, work));
+    findings.extend(unique);
+    findings.extend(clients(active, next));
+    findings.push(rollback(active, next));
+    findings
+}
+
+/// The files and variables that differ, such as `sagas/checkout.yaml changed`.
+#[must_use]
+pub fn changed_parts(active: &App, next: &App) -> Vec<String> {
+    let [before, after] = [active, next].map(|app| app.sources.texts());
+    let paths: BTreeSet<&String> = before.keys().chain(after.keys()).collect_tree();
+
+    let describe = |path: &String| match (before.get(path), after.get(path)) {
+        (None, _) => Some(format!("{path} added")),
+        (_, None) => Some(format!("{path} removed")),
+        (Some(before), Some(after)) => (!before.lines().eq(after.lines())).then(|| format!("{path} changed")),
+    };
+    let names: BTreeSet<&String> = active.variables.keys().chain(next.variables.keys()).collect_tree();
+    let variables = names.into_iter().filter(|name| active.variables.get(*name) != next.variables.get(*name));
+    paths
+        .into_iter()
+        .filter_map(describe)
+        .chain(variables.map(|name| format!("variable {name} changed")))
+        .collect()
+}
+
+pub(super) fn with_new_unique_values(active: &App, next: &App) -> BTreeSet<Name> {
+    let has_new = |kind: &&Name| {
+        let Some(before) = active.aggregates.get(*kind) else { return false };
+        next.aggregates[*kind].unique.iter().any(|(name, value)| before.unique.get(name) != Some(value))
+    };
+    next.aggregates.keys().filter(has_new).cloned().collect_tree()
+}
+
+/// The checker only warns, because a node must load what earlier releases accepted. A change must not add such a warning.
+fn new_type_findings(active: &App, next: &App) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for new in &next.warnings {
+        if active.warnings.iter().any(|old| old.file == new.file && old.message == new.message) {
+            continue;
+        }
+
+        let severity = if new.finding.is_some() { Severity::Error } else { Severity::Warning };
+        let place = Place::at(next, &new.file, new.span.start);
+        let finding = Finding::new(Section::Manifests, severity, format!("{}: {}", new.file, new.message));
+        findings.push(Finding {
+            message: new.message.clone(),
+            remedy: new.help.clone(),
+            ..finding.at(Some(place))
+        });
+    }
+    findings
+}
+
+/// The expressions that stay as they are, and ask for a field that the change removes. They would silently use their default.
+fn lost_fields(active: &App, next: &App) -> Vec<Finding> {
+    let file_of = |line: &str| Place::parse(line).map(|place| place.file);
+    let found = active.types.optional_reads.iter().filter(|read| read.is_found);
+    let found: BTreeSet<_> =
+        found.map(|read| (file_of(&read.line), &read.expression, &read.path)).collect_tree();
+
+    let mut findings = Vec::new();
+    for read in next.types.optional_reads.iter().filter(|read| !read.is_found) {
+        let file = file_of(&read.line);
+        if found.contains(&(file.clone(), &read.expression, &read.path)) {
+            let message = format!(
+                "{} still reads `{}`, which is not there any more",
+                file.unwrap_or_default(),
+                read.path
+            );
+            let finding = Finding::new(Section::Manifests, Severity::Error, message);
+            findings.push(
+                finding
+                    .at(Place::parse(&read.line))
+                    .with_remedy("change the expression too, or keep the field"),
+            );
+        }
+    }
+    findings
+}
+
+fn views(active: &App, next: &App) -> Vec<Finding> {
+    let describe = |(name, view): (&Name, &std::sync::Arc<crate::manifest::ProjectionDef>)| match active
+        .projections
+        .get(name)
+    {
+        None => Some(format!("`{name}` is built from the stored events")),
+        Some(before) if before.hash == view.hash => None,
+        Some(_) if view.is_promoted_manually => {
+            Some(format!("`{name}` is built again, and waits for `view promote`"))
+        }
+        Some(_) => Some(format!("`{name}` is built again; its earlier version responds until then")),
+    };
+    next.projections
+        .iter()
+        .filter_map(describe)
+        .map(|message| Finding::note(Section::Views, message))
+        .collect()
+}
+
+fn effects(active: &App, next: &App, work: &OpenWork) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (name, OpenEffects { all, pinned }) in &work.effects {
+        let Some(before) = active.effects.get(name) else { continue };
+        let is_job = before.worker().is_some();
+        let section = if is_job { Section::Jobs } else { Section::Effects };
+        let error = |message: &str, app| {
+            let finding = Finding::new(section, Severity::Error, format!("effect `{name}` {message}"));
+            finding
+                .at(Place::of(app, "effect", name, &[""; 0]))
+                .counting(*all)
+                .with_remedy("keep it until they have ended")
+        };
+
+        findings.extend(match next.effects.get(name) {
+            None => Some(error("is removed, but some are not settled", active)),
+            Some(after) if after.hash == before.hash => None,
+            Some(after) if is_job && after.worker().is_none() => {
+                Some(error("loses its `worker`, but has jobs", next))
+            }
+            Some(_) if is_job => {
+                Some(Finding::note(section, format!("`{name}`: {pinned} keep the schema of their result")))
+            }
+            Some(_) => {
+                let message = format!(
+                    "`{name}`: {pinned} in doubt keep their request; {} get the new one",
+                    all - pinned
+                );
+                Some(Finding::note(section, message))
+            }
+        });
+    }
+    findings
+}
+
+/// What clients can name, with the type of what they send or get.
+fn interface(app: &App) -> BTreeMap<(&'static str, String), Type> {
+    let mut all = BTreeMap::new();
+    for (kind, aggregate) in &app.aggregates {
+        for name in aggregate.commands.keys() {
+            all.insert(
+                ("command", format!("{kind}.{name}")),
+                app.types.of(&Subject::Command(kind.clone(), name.clone())),
+            );
+        }
+    }
+    for (saga, def) in &app.sagas {
+        for trigger in def.on_event.keys() {
+            let Trigger::Signal { signal } = trigger else { continue };
+            all.insert(
+                ("signal", format!("{saga}.{signal}")),
+                app.types.of(&Subject::Signal(saga.clone(), signal.clone())),
+            );
+        }
+    }
+
+    all.extend(
+        app.projections
+            .keys()
+            .map(|view| (("view", view.to_string()), app.types.of(&Subject::Row(view.clone())))),
+    );
+    all.extend(
+        app.jobs()
+            .map(|job| (("job", job.name.to_string()), app.types.of(&Subject::Response(job.name.clone())))),
+    );
+    all.extend(app.webhooks.keys().map(|name| (("webhook", name.to_string()), Type::never())));
+    all.extend(app.roles.keys().map(|name| (("role", name.to_string()), Type::never())));
+    all
+}
+
+fn clients(active: &App, next: &App) -> Vec<Finding> {
+    let after = interface(next);
+    let mut messages = Vec::new();
+    for (key, before) in interface(active) {
+        let (kind, name) = &key;
+        let Some(after) = after.get(&key) else {
+            messages.push(format!("the {kind} `{name}` is removed"));
+            continue;
+        };
+
+        let [before, after] = [&before, after].map(|of| of.as_object().cloned().unwrap_or_default());
+        if *kind == "view" {
+            let removed = before
+                .fields
+                .keys()
+                .filter(|field| !after.fields.contains_key(*field) && !after.fields.is_empty());
+            messages.extend(removed.map(|field| format!("the rows of `{name}` lose `{field}`")));
+        } else {
+            let required = after.required.difference(&before.required);
+            messages.extend(required.map(|field| format!("the {kind} `{name}` now requires `{field}`")));
+        }
+    }
+    messages.into_iter().map(|message| Finding::new(Section::Clients, Severity::Warning, message)).collect()
+}
+
+/// Until when the active version can read all stored events.
+fn rollback(active: &App, next: &App) -> Finding {
+    let mut unreadable = Vec::new();
+    for (kind, aggregate) in &next.aggregates {
+        for event in aggregate.events.keys() {
+            let fields_in = |app: &App, name: &Name| {
+                let payload = app.types.of(&Subject::Event(kind.clone(), name.clone()));
+                payload.as_object().map(|object| object.fields.clone()).unwrap_or_default()
+            };
+            let known = active.aggregates.get(kind).and_then(|before| before.event(event));
+            let after = fields_in(next, event);
+            let has_field = |(field, of): (&String, &Type)| {
+                after.get(field).is_some_and(|own| own.kinds().eq(of.kinds()))
+            };
+
+            if !known.is_some_and(|(name, _)| fields_in(active, name).iter().all(has_field)) {
+                unreadable.push(format!("`{kind}.{event}`"));
+            }
+        }
+    }
+
+    let message = if unreadable.is_empty() {
+        "stays possible, unless new instances need what the earlier version lacks".to_owned()
+    } else {
+        format!("may end with the first new {}", unreadable.join(" or "))
+    };
+    Finding::note(Section::Rollback, message)
+}

@@ -1,0 +1,48 @@
+//! Finds the line of a key in the files of an application.
+
+use crate::manifest::App;
+use crate::source::yaml::{self, Node, Yaml};
+use crate::wire::id::Name;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Place {
+    pub(super) file: String,
+    pub(super) line: usize,
+}
+
+impl Place {
+    /// The last of `keys` that the manifest of this kind and name has, one inside the other.
+    pub(super) fn of(app: &App, kind: &str, name: &Name, keys: &[impl AsRef<str>]) -> Option<Self> {
+        let mut files = app.sources.texts().iter().filter(|(file, _)| file.starts_with(kind));
+        files.find_map(|(file, text)| {
+            let manifest = yaml::parse(file, text).ok()?;
+            let (start, _) = entry(&manifest, kind).filter(|(_, own)| own.to_json() == name.as_str())?;
+
+            let mut found = (start, &manifest);
+            for key in keys {
+                let Some(inner) = entry(found.1, key.as_ref()) else { break };
+                found = inner;
+            }
+            Some(Self::at(app, file, found.0))
+        })
+    }
+
+    /// The place of a byte.
+    pub(super) fn at(app: &App, file: &str, offset: usize) -> Self {
+        let text = app.sources.texts().get(file).map_or("", String::as_str);
+        let line = 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
+        Self { file: file.to_owned(), line }
+    }
+
+    /// Reads `FILE:LINE`.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let (file, line) = text.rsplit_once(':')?;
+        Some(Self { file: file.to_owned(), line: line.parse().ok()? })
+    }
+}
+
+/// The position of a key, and its value.
+fn entry<'n>(node: &'n Node, key: &str) -> Option<(usize, &'n Node)> {
+    let Yaml::Map(entries) = &node.value else { return None };
+    entries.iter().find(|(own, _)| own.text == key).map(|(own, value)| (own.span.start, value))
+}

@@ -1,0 +1,422 @@
+//! Plans and deployments. An aggregate node makes them, because it has the native programs and can read the events.
+//!
+//! ```text
+//! candidate ─► every process: can it run this? ─► every partition: its open work ─► plan ─► the version is added
+//! ```
+//!
+//! The command line makes these requests one after the other. Only the last one changes something.
+//!
+//! Limit: one request extends the index of forms for [`INDEX_WITHIN`].
+
+use super::messages::versions::{
+    Candidate, CandidateBody, DeployBody, ListedVersion, OpenInstances, Planned, VersionsPage,
+};
+use super::rows;
+use super::verbs::Operation;
+use crate::runner::Application;
+use crate::upstream::{Call, Retry, Upstream, denial_of};
+use crate::versions::stored_events::{self, NoResponse, Sample};
+use crate::versions::{self, AskNode, Unanswered, Versions};
+use cloudlysis_core::access::DEPLOYER_ROLE;
+use cloudlysis_core::manifest::{App, Overrides, StoredApp};
+use cloudlysis_core::plan::forms::Forms;
+use cloudlysis_core::plan::{Finding, Plan, Planner, Severity, unfit_definitions};
+use cloudlysis_core::saga::queries::open_work::OpenWork;
+use cloudlysis_core::{CollectTree, json};
+use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::clock::Clock;
+use cloudlysis_io_nats::store::Snapshots;
+use cloudlysis_io_nats::task;
+use cloudlysis_io_nats::versions::{Bucket, Origin, VERSION_BYTES_MAX, Version, VersionsError};
+use cloudlysis_process::admin_error::{AdminError, Kind};
+use cloudlysis_process::application::{self, ApplicationError};
+use cloudlysis_process::operator;
+use cloudlysis_proto::node::{OperateRequest, OperateResponse};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::{Mutex, watch};
+use tokio::time::Instant;
+
+const INDEX_WITHIN: Duration = Duration::from_secs(3);
+/// The index is stored in the bucket when it has grown by this number of messages.
+const STORE_INDEX_AFTER: u64 = 20_000;
+const PAGE_MAX: usize = 100;
+const ASK_WITHIN: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Debug)]
+pub struct Deployments {
+    pub(super) versions: Versions,
+    bucket: Bucket,
+    /// The index, and its last sequence in the bucket.
+    forms: Arc<Mutex<(Forms, u64)>>,
+}
+
+fn invalid(error: &ApplicationError) -> AdminError {
+    AdminError::new(Kind::Invalid, "invalid_manifests", format!("the application has errors:\n{error}"))
+}
+
+fn of_bucket(error: VersionsError) -> AdminError {
+    let (kind, code) = match error {
+        VersionsError::NoResponse => (Kind::Unavailable, "broker_away"),
+        VersionsError::Refused(_) | VersionsError::Unreadable { .. } => {
+            (Kind::BrokerRefused, "broker_refused")
+        }
+    };
+    AdminError::new(kind, code, error.to_string())
+}
+
+fn of_stream(error: NoResponse) -> AdminError {
+    AdminError::new(Kind::Unavailable, "broker_away", error.to_string())
+}
+
+fn conflict(detail: String) -> AdminError {
+    AdminError::new(Kind::Refused, "version_conflict", detail)
+}
+
+async fn load(stored: StoredApp, versions: &Versions) -> Result<App, AdminError> {
+    let own = versions.latest();
+    let loaded = task::blocking(move || application::load_stored(&stored, &own.zones)).await;
+    loaded.map_err(AdminError::unreadable)?.map_err(|error| invalid(&error))
+}
+
+impl Deployments {
+    #[must_use]
+    pub fn new(versions: Versions, broker: JetStreamClient) -> Self {
+        Self { versions, bucket: Bucket(broker), forms: Arc::default() }
+    }
+
+    /// The active version, or else the folder of this node.
+    async fn active(&self) -> Result<StoredApp, AdminError> {
+        let active = versions::active(&self.bucket).await.map_err(of_bucket)?;
+        Ok(active.unwrap_or_else(|| self.versions.latest().stored()))
+    }
+
+    pub(super) async fn list(
+        &self,
+        before: Option<u32>,
+        limit: Option<usize>,
+    ) -> Result<VersionsPage, AdminError> {
+        let Some(active) = self.bucket.active().await.map_err(of_bucket)? else {
+            return Ok(VersionsPage { versions: Vec::new(), next: None });
+        };
+        let active = active.app.deployment.version;
+
+        let mut page = VersionsPage { versions: Vec::new(), next: None };
+        for number in (0..before.unwrap_or(u32::MAX).min(active + 1))
+            .rev()
+            .take(limit.unwrap_or(PAGE_MAX).clamp(1, PAGE_MAX))
+        {
+            page.next = (number > 0).then_some(number);
+            let Some(Version { app, origin }) = self.bucket.version(number).await.map_err(of_bucket)? else {
+                continue;
+            };
+
+            let has_claims = !app.deployment.unclaimed.is_empty();
+            let claims =
+                if has_claims { Some(self.bucket.claims(number).await.map_err(of_bucket)?) } else { None };
+            let Origin { author, at, changes, accepted, rollback_to } = origin;
+            let (at, active) = (at.rfc3339(), number == active);
+            page.versions.push(ListedVersion {
+                version: number,
+                active,
+                author,
+                at,
+                changes,
+                accepted,
+                rollback_to,
+                claims,
+            });
+        }
+        Ok(page)
+    }
+
+    /// The application that a request names, with the variables that it inherits.
+    pub(super) async fn candidate(&self, body: CandidateBody) -> Result<Candidate, AdminError> {
+        let CandidateBody { files, version, variables, reset } = body;
+        let active = self.active().await?;
+        let from_version = active.deployment.version;
+        let (mut app, rollback_to) = match files {
+            Some(files) => (StoredApp { files, ..active }, None),
+            None => {
+                let number = version.unwrap_or(from_version.saturating_sub(1));
+                let missing = || {
+                    let detail = format!("there is no version {number}: `cloudlysis versions` lists them");
+                    AdminError::new(Kind::NotFound, "version_not_found", detail)
+                };
+                (self.bucket.version(number).await.map_err(of_bucket)?.ok_or_else(missing)?.app, Some(number))
+            }
+        };
+
+        if let Some(name) = reset.iter().find(|name| app.variables.remove(*name).is_none()) {
+            return Err(AdminError::invalid("reset", format!("no deployment has set the variable `{name}`")));
+        }
+
+        let own = self.versions.latest();
+        let files = app.source_files();
+        let overrides = Overrides {
+            explicit: variables,
+            environment: app.variables,
+            zones: own.zones.clone(),
+            shows_values: false,
+        };
+        let loaded = task::blocking(move || application::load_files(&files, &overrides)).await;
+        let (loaded, mut warnings) =
+            loaded.map_err(AdminError::unreadable)?.map_err(|error| invalid(&error))?;
+
+        // What a node has run can come back.
+        if let Some(errors) = warnings.take_certain().filter(|_| rollback_to.is_none()) {
+            return Err(invalid(&ApplicationError::Diagnostics(errors)));
+        }
+        if loaded.name != own.name {
+            return Err(AdminError::invalid(
+                "app",
+                format!("the nodes run `{}`, and not `{}`", own.name, loaded.name),
+            ));
+        }
+        if loaded.roles.keys().any(|role| role.as_str() == DEPLOYER_ROLE) {
+            let detail = format!(
+                "`{DEPLOYER_ROLE}` would hide the built-in role, so nobody could deploy again: rename it"
+            );
+            return Err(AdminError::invalid("role", detail));
+        }
+
+        let app = loaded.stored();
+        let bytes = json::encode(&app).len();
+        if bytes > VERSION_BYTES_MAX {
+            return Err(AdminError::too_large("files", bytes, VERSION_BYTES_MAX));
+        }
+        Ok(Candidate { app, from_version, rollback_to })
+    }
+
+    pub(super) async fn plan(&self, next: StoredApp, work: OpenWork) -> Result<Planned, AdminError> {
+        self.plan_from(self.active().await?, next, work).await
+    }
+
+    /// The plan for a change between two applications.
+    ///
+    /// # Errors
+    /// If one of them is invalid, or the broker does not respond.
+    pub async fn plan_from(
+        &self,
+        active: StoredApp,
+        next: StoredApp,
+        work: OpenWork,
+    ) -> Result<Planned, AdminError> {
+        let (active, next) = self.load_both(active, next).await?;
+        Ok(self.make_plan(&active, &next, work).await?.map_or_else(|indexing| indexing, Planned::Planned))
+    }
+
+    async fn load_both(
+        &self,
+        active: StoredApp,
+        next: StoredApp,
+    ) -> Result<(Arc<App>, Arc<App>), AdminError> {
+        // A version that this node cannot load must not prevent the rollback.
+        let deployment = active.deployment.clone();
+        let active = match load(active, &self.versions).await {
+            Ok(active) => active,
+            Err(_) => App::clone(&self.versions.latest()).deployed(deployment),
+        };
+        Ok((Arc::new(active), Arc::new(load(next, &self.versions).await?)))
+    }
+
+    /// The inner error is the progress of the index.
+    async fn make_plan(
+        &self,
+        active: &Arc<App>,
+        next: &Arc<App>,
+        work: OpenWork,
+    ) -> Result<Result<Plan, Planned>, AdminError> {
+        let (forms, end) = self.extend_index().await?;
+        if forms.last_seq < end {
+            return Ok(Err(Planned::Indexing { read: forms.last_seq, of: end }));
+        }
+
+        let (active, next, broker) = (Arc::clone(active), Arc::clone(next), self.bucket.0.clone());
+        let runtime = Handle::current();
+        let plan = task::blocking(move || {
+            let mut planner = Planner::new(&active, &next, &forms);
+            let kinds = next.aggregates.keys().filter(|kind| planner.concerns(kind)).cloned().collect_tree();
+            runtime.block_on(stored_events::sample(&broker, &forms, &kinds, |sample| match sample {
+                Sample::Example(example) => planner.check_example(&example),
+                Sample::History(history) => planner.check_history(&history),
+            }))?;
+            Ok(planner.finish(&work))
+        });
+        plan.await.map_err(AdminError::unreadable)?.map(Ok).map_err(of_stream)
+    }
+
+    /// Returns the index, and the sequence that it must reach.
+    async fn extend_index(&self) -> Result<(Forms, u64), AdminError> {
+        let (stream, end) = stored_events::extent(&self.bucket.0).await.map_err(of_stream)?;
+        let (forms, stored_seq) = &mut *self.forms.lock().await;
+
+        let is_valid = |forms: &Forms| forms.stream == stream && forms.last_seq <= end;
+        if !is_valid(forms) {
+            (*forms, *stored_seq) = (Forms::of_stream(stream.clone()), 0);
+        }
+        if end - forms.last_seq >= STORE_INDEX_AFTER
+            && let Ok(Some(stored)) = self.bucket.forms().await
+            && is_valid(&stored)
+            && stored.last_seq > forms.last_seq
+        {
+            (*stored_seq, *forms) = (stored.last_seq, stored);
+        }
+
+        stored_events::index(&self.bucket.0, forms, end, Instant::now() + INDEX_WITHIN)
+            .await
+            .map_err(of_stream)?;
+        if forms.last_seq - *stored_seq >= STORE_INDEX_AFTER {
+            *stored_seq = forms.last_seq;
+            if let Err(error) = self.bucket.set_forms(forms).await {
+                tracing::warn!(%error, "the index of `plan` is kept only in memory");
+            }
+        }
+        Ok((forms.clone(), end))
+    }
+
+    /// Adds a version, unless its plan has an error that is not accepted. A repetition adds none.
+    pub(super) async fn deploy(&self, body: DeployBody) -> Result<Planned, AdminError> {
+        let DeployBody { app, work, accept, strict, expect, rollback_to } = body;
+        let stored = self.active().await?;
+        let from = stored.deployment.version;
+
+        // Numbers must rise, also after the loss of the bucket.
+        let in_events = stored_events::last_version(&self.bucket.0).await.map_err(of_stream)?.unwrap_or(0);
+        let highest = from.max(in_events).max(self.versions.highest());
+        if from > 0
+            && from == highest
+            && app.fingerprint() == stored.fingerprint()
+            && app.variables == stored.variables
+        {
+            return Ok(Planned::Active {
+                version: from,
+                plan: Plan { from_version: from, ..Plan::default() },
+            });
+        }
+        if let Some(expected) = expect.filter(|expected| *expected != from) {
+            return Err(conflict(format!(
+                "version {from} is active, and not {expected}: somebody else has deployed"
+            )));
+        }
+
+        let (active, next) = self.load_both(stored.clone(), app).await?;
+        let plan = match self.make_plan(&active, &next, work).await? {
+            Ok(plan) if plan.obstacles(strict, &accept).next().is_none() => plan,
+            Ok(plan) => return Ok(Planned::Planned(plan)),
+            Err(indexing) => return Ok(indexing),
+        };
+
+        // `highest` can be that of a deployment that has just overtaken this one.
+        if self.active().await?.deployment.version != from {
+            return Err(conflict("somebody else has deployed meanwhile: plan again".to_owned()));
+        }
+
+        let version = highest + 1;
+        let app = StoredApp { deployment: plan.deployment(&active, &next, version), ..next.stored() };
+        let accepted = plan.with_severity(Severity::Error).map(|error| error.title.clone()).collect();
+        let at = Clock::default().now().wall;
+        let origin =
+            Origin { author: operator::caller(), at, changes: plan.changes.clone(), accepted, rollback_to };
+        self.add(stored, Version { app, origin }).await?;
+        Ok(Planned::Active { version, plan })
+    }
+
+    async fn add(&self, before: StoredApp, version: Version) -> Result<(), AdminError> {
+        self.bucket.create_if_missing().await.map_err(of_bucket)?;
+        if before.deployment.version == 0 && self.versions.has_folder() {
+            let origin = Origin { at: version.origin.at, ..Origin::default() };
+            self.bucket.add(&Version { app: before, origin }).await.map_err(of_bucket)?;
+        }
+
+        if !self.bucket.add(&version).await.map_err(of_bucket)? {
+            return Err(conflict("somebody else has deployed meanwhile: plan again".to_owned()));
+        }
+
+        let number = version.app.deployment.version;
+        let Origin { author, accepted, rollback_to, .. } = version.origin;
+        tracing::info!(
+            version = number,
+            author,
+            rollback_to,
+            ?accepted,
+            "a version of the application is deployed"
+        );
+        self.versions.expect(number);
+        Ok(())
+    }
+}
+
+/// How a gateway without a connection to NATS learns of deployments.
+#[must_use]
+pub fn ask_node(node: Upstream) -> AskNode {
+    Box::new(move |after| Box::pin(active_at(node.clone(), after)))
+}
+
+async fn active_at(node: Upstream, after: u32) -> Result<Option<StoredApp>, Unanswered> {
+    let target = format!("{}?after={after}", Operation::VersionActive.route());
+    let request = OperateRequest { target, ..OperateRequest::default() };
+    let call = Call { is_shortened: true, ..Call::within(ASK_WITHIN) };
+
+    let response = node.call("/node.admin.v1.NodeAdmin/Operate", &request, Retry::IfNotSent, call).await;
+    let OperateResponse { status, body, .. } = response.map_err(|status| Unanswered {
+        why: status.message().to_owned(),
+        is_refused: denial_of(&status).is_some(),
+    })?;
+    let active = serde_json::from_slice(&body).ok().filter(|_| status == 200);
+    active.ok_or_else(|| Unanswered { why: format!("status {status}"), is_refused: false })
+}
+
+/// The open work of one partition of a runner.
+#[derive(Clone, Debug)]
+pub struct Work {
+    pub versions: Versions,
+    pub snapshots: Snapshots,
+}
+
+impl Work {
+    /// # Errors
+    /// If the application is invalid, or the store cannot be read.
+    pub async fn for_plan(&self, next: StoredApp) -> Result<OpenWork, AdminError> {
+        self.read(Some(load(next, &self.versions).await?)).await
+    }
+
+    /// Logs the open instances that do not fit the application, now and after each change. Runs until the runner ends.
+    pub async fn warn_of_unfit(self, mut application: watch::Receiver<Application>) {
+        loop {
+            let app = Arc::clone(&application.borrow_and_update().app);
+            let work = self.read(None).await.unwrap_or_default();
+            let findings = task::blocking(move || unfit_definitions(&app, &work)).await.unwrap_or_default();
+            for Finding { message, count, remedy, .. } in findings {
+                tracing::warn!(
+                    instances = count,
+                    remedy,
+                    "open instances do not fit the manifests: {message}"
+                );
+            }
+
+            if application.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    pub(super) async fn instances(&self) -> Result<OpenInstances, AdminError> {
+        let app = self.versions.latest();
+        let mut open = OpenInstances::default();
+        for (hash, definition) in self.read(None).await?.definitions {
+            let version = app.deployment.definitions.get(&hash).copied().unwrap_or(0);
+            *open.instances.entry(version).or_default() += definition.instances;
+        }
+        Ok(open)
+    }
+
+    async fn read(&self, next: Option<App>) -> Result<OpenWork, AdminError> {
+        let now = Clock::default().now();
+        rows::read_in_thread(&self.snapshots.up_to_date().await, move |txn| {
+            OpenWork::read(txn, next.as_ref(), now)
+        })
+        .await
+    }
+}

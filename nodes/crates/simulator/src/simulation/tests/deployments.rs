@@ -1,0 +1,295 @@
+//! Deployments in the middle of worlds, and whether their plans have foreseen what goes wrong.
+//!
+//! An application is a template. Each of its names occurs in several places, and a change renames it in some of them.
+
+use super::{Example, explore, passes};
+use crate::simulation::{Profile, Simulation};
+use cloudlysis_core::manifest::{App, SourceFile};
+use cloudlysis_core::registry::faults;
+use cloudlysis_core::{InjectedFault, InjectedFaults, quick_or_full};
+use cloudlysis_io_sim::rng::Rng;
+use std::collections::BTreeMap;
+
+/// `<name>` is where something is produced, `<name.reader>` where it is read, and `<name+>` keeps the earlier name working.
+const FILES: [(&str, &str); 8] = [
+    ("app.yaml", "app: escrow\negress: ['bank.example:443']\n"),
+    (
+        "aggregates/job.yaml",
+        "aggregate: job
+initial_state: { released: 0, paid: 0 }
+commands:
+  fund: { events: [{ type: funded, payload: { <sum>: 900 } }] }
+  release: { events: [{ type: <released>, payload: { <net>: 900<net+both> } }] }
+  <pay>: { events: [{ type: paid, payload: { cents: = command.payload.<cents.reader> } }] }
+  <pay+>
+events:
+  funded: { <sum+> }
+  <released>: { set: { released: = event.payload.<net.fold> }, <net+> <released+> }
+  paid: { set: { paid: = event.payload.cents } }
+",
+    ),
+    (
+        "sagas/hold.yaml",
+        "saga: hold
+<migration>
+correlate: { job.funded: event.aggregate_id, job.<released>: event.aggregate_id }
+starts_on: [job.funded]
+on_event:
+  job.funded:
+    state: { <key>: = event.aggregate_id, sum: = event.payload.<sum.reader> }
+    timers: [{ name: <late>, after: 1h }]
+  job.<released>:
+    set: { amount: '= event.payload.?<net.reader>.orValue(0)' }
+    cancel: [<late>]
+    work: [{ name: <send>, effect: { name: <wire>, payload: { <total>: = state.sum } } }]
+  <send>.succeeded:
+    work: [{ name: tell, saga: { name: <notify>, payload: { <text>: = event.payload.<receipt.reader> } } }]
+  <send>.failed: { complete: true }
+  tell.succeeded:
+    work:
+      - name: book
+        command: { aggregate: job, id: = state.<key>, name: <pay>, payload: { <cents>: = state.amount } }
+  tell.failed: { complete: true }
+  book.accepted: { complete: true }
+  book.refused: { complete: true }
+  <late>.fired: { complete: true }
+",
+    ),
+    (
+        "sagas/notify.yaml",
+        "saga: <notify>
+starts_on: [parent.started]
+on_event:
+  parent.started: { state: { text: = event.payload.<text.reader> }, timers: [{ name: sent, after: 20ms }] }
+  sent.fired: { complete: true }
+",
+    ),
+    (
+        "effects/wire.yaml",
+        "effect: <wire>
+http: { method: POST, url: 'https://bank.example/wires', body: { cents: = command.payload.<total.reader>, fee: <fee> } }
+schemas:
+  response: { type: object, required: [<receipt>], properties: { <receipt>: { type: string } } }
+",
+    ),
+    (
+        "projections/funds.yaml",
+        "projection: funds
+on:
+  job.funded: { view_id: event.aggregate_id, project: { view: { sum: = event.payload.<sum.view> } } }
+",
+    ),
+    (
+        "sagas/audit.yaml",
+        "saga: <audit>
+correlate: { job.paid: event.aggregate_id }
+starts_on: [job.paid]
+on_event: { job.paid: { complete: true } }
+",
+    ),
+    (
+        "simulation/jobs.yaml",
+        "simulation: jobs
+clients:
+  - { command: job.fund, times: 3, then: [{ command: job.release, within: 10s }] }
+always:
+  nobody is paid too little: job.paid in [0, 900]
+allow: { not_undone: [<wire>] }
+",
+    ),
+];
+
+const NAMES: [&str; 16] = [
+    "sum",
+    "released",
+    "net",
+    "pay",
+    "cents",
+    "key",
+    "late",
+    "send",
+    "wire",
+    "total",
+    "notify",
+    "text",
+    "receipt",
+    "audit",
+    "fee",
+    "migration",
+];
+
+/// How the next version treats a name.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Change {
+    Everywhere,
+    /// Also with an upcast, `renamed_from`, `migrate`, or the earlier command beside the new one.
+    Carefully,
+    /// Events have both fields for a while.
+    WithBoth,
+    OnlyWhereProduced,
+}
+
+fn text_for(slot: &str, changes: &BTreeMap<&str, Change>) -> String {
+    let name = slot.split(['.', '+']).next().expect("a name");
+    let change = changes.get(name).copied();
+    let is_careful = matches!(change, Some(Change::Carefully | Change::WithBoth));
+    let upcast =
+        |payload| format!("upcast: [{{ when: '!has(event.payload.{name}2)', payload: {payload} }}],");
+
+    match slot {
+        "fee" => if change.is_some() { "2" } else { "1" }.to_owned(),
+        "migration" if change.is_none() => String::new(),
+        "migration" if changes.get("key") == Some(&Change::Carefully) => {
+            "auto_migrate: true\nmigrate: [{ when: has(state.key), set: { key2: = state.key } }]".to_owned()
+        }
+        "migration" => "auto_migrate: true".to_owned(),
+        "net+both" if change == Some(Change::WithBoth) => ", net: 900".to_owned(),
+        "net+" | "sum+" if is_careful => {
+            upcast(format!("{{ {name}: = event.payload.{name}, {name}2: = event.payload.{name} }}"))
+        }
+        "released+" if is_careful => "renamed_from: released".to_owned(),
+        "pay+" if is_careful => {
+            "pay: { events: [{ type: paid, payload: { cents: = command.payload.cents } }] }".to_owned()
+        }
+        _ if slot.contains('+') => String::new(),
+        _ if change.is_none() || (change == Some(Change::OnlyWhereProduced) && slot.contains('.')) => {
+            name.to_owned()
+        }
+        _ => format!("{name}2"),
+    }
+}
+
+fn version(changes: &[(&str, Change)]) -> Example {
+    let changes = changes.iter().copied().collect();
+    let fill = |(path, template): (&str, &str)| {
+        let mut parts = template.split(['<', '>']);
+        let mut text = String::new();
+        while let Some(plain) = parts.next() {
+            text += plain;
+            text.extend(parts.next().map(|slot| text_for(slot, &changes)));
+        }
+        SourceFile { path: path.to_owned(), text }
+    };
+
+    let (simulations, manifests) =
+        FILES.map(fill).into_iter().partition(|file| file.path.starts_with("simulation"));
+    Example { manifests, simulations }
+}
+
+fn deploying(changes: &[(&str, Change)], rolls_back: bool) -> Simulation {
+    version(&[]).simulation().deploying(&version(changes).simulation(), rolls_back)
+}
+
+#[test]
+fn careful_changes_hold_with_crashes_and_late_nodes() {
+    let changes = [
+        ("net", Change::WithBoth),
+        ("sum", Change::Carefully),
+        ("pay", Change::Carefully),
+        ("fee", Change::Everywhere),
+    ];
+    passes(&deploying(&changes, false), quick_or_full(40, 400), Profile::Contract);
+
+    let migrated =
+        [("key", Change::Carefully), ("migration", Change::Everywhere), ("audit", Change::Everywhere)];
+    passes(&deploying(&migrated, false), quick_or_full(40, 400), Profile::Contract);
+    passes(
+        &deploying(&[("fee", Change::Everywhere), ("key", Change::Everywhere)], true),
+        quick_or_full(40, 400),
+        Profile::Contract,
+    );
+}
+
+#[test]
+fn a_field_that_open_instances_read_cannot_be_renamed_even_with_an_upcast() {
+    let failure = explore(&deploying(&[("net", Change::Carefully)], false), 200, Profile::Contract).failure;
+    insta::assert_snapshot!("renamed-field", failure.expect("a failure").story.to_string());
+}
+
+/// The worlds hold, but not with the fault.
+fn catches(fault: InjectedFault, [first, next]: [Example; 2], expected: &str) {
+    let (first, next) = (first.simulation(), next.simulation());
+    passes(&first.deploying(&next, false), quick_or_full(40, 400), Profile::Contract);
+
+    let faulty = Simulation { injected: InjectedFaults::planted(fault), ..first };
+    let story =
+        explore(&faulty.deploying(&next, false), 2_000, Profile::Contract).failure.expect("a failure").story;
+    assert!(story.to_string().contains(expected), "{story}");
+}
+
+#[test]
+fn a_call_in_doubt_that_follows_the_new_manifest_is_caught() {
+    let versions = [version(&[]), version(&[("fee", Change::Everywhere)])];
+    catches(faults::EFFECT_FOLLOWS_MANIFEST, versions, "repeated with another request");
+}
+
+#[test]
+fn a_job_that_follows_the_new_manifest_is_caught() {
+    let as_job = |example: Example| {
+        let call = "http: { method: POST, url: 'https://bank.example/wires', body: { cents: = command.payload.total, fee: 1 } }";
+        example.with("effects/wire.yaml", call, "worker: {}")
+    };
+    let first = as_job(version(&[])).with(
+        "simulation/jobs.yaml",
+        "always:",
+        "services: { wire: { latency: 2s } }\nalways:",
+    );
+    let next = first.clone().with("effects/wire.yaml", "required: [receipt]", "required: [receipt, bank]");
+    catches(faults::EFFECT_FOLLOWS_MANIFEST, [first, next], "is refused");
+}
+
+#[test]
+fn a_migration_sets_its_timer_once_whatever_crashes() {
+    let migration = "saga: hold
+auto_migrate: true
+migrate: [{ when: '!has(state.reviews)', set: { reviews: 0 }, timers: [{ name: review, after: 1s }] }]";
+    let next = version(&[])
+        .with("sagas/hold.yaml", "saga: hold", migration)
+        .with("sagas/hold.yaml", "state: { key:", "state: { reviews: 0, key:")
+        .with(
+            "sagas/hold.yaml",
+            "  late.fired:",
+            "  review.fired: { set: { reviews: = state.reviews + 1 } }\n  late.fired:",
+        )
+        .with(
+            "simulation/jobs.yaml",
+            "always:",
+            "always:\n  one review: hold.state.?reviews.orValue(0) <= 1",
+        );
+    catches(faults::MIGRATION_FORGETS_TIMERS, [version(&[]), next], "timer");
+}
+
+/// INV-DEP-7, and more: after a plan without errors and without unchecked parts, the world does not fail at all.
+#[test]
+fn a_clean_plan_is_followed_by_no_failure() {
+    let pairs = quick_or_full(100, 20_000);
+    let first = version(&[]).simulation();
+    let kinds = [
+        Change::Everywhere,
+        Change::Carefully,
+        Change::Carefully,
+        Change::WithBoth,
+        Change::OnlyWhereProduced,
+    ];
+
+    let (mut seed, mut tried, mut clean) = (0, 0, 0);
+    while tried < pairs {
+        seed += 1;
+        let rng = &mut Rng::new(Rng::new(seed).next_u64());
+        let count = rng.within(1, 4);
+        let changes = Vec::from_iter((0..count).map(|_| (*rng.pick(&NAMES), *rng.pick(&kinds))));
+
+        // `deploy` refuses files with errors before it plans.
+        let next = version(&changes);
+        if App::load(&next.manifests, &BTreeMap::new()).is_err() {
+            continue;
+        }
+        tried += 1;
+
+        let story = first.deploying(&next.simulation(), rng.one_in(2)).tell_seed(seed, Profile::Contract);
+        let is_clean = !story.lines.iter().any(|line| line.text.starts_with("  `plan`"));
+        clean += u64::from(is_clean);
+        assert!(!is_clean || story.violation.is_none(), "seed {seed}, {changes:?}:\n{story}");
+    }
+    assert!(clean > pairs / 5, "only {clean} of {pairs} plans were clean");
+}
