@@ -123,7 +123,7 @@ impl<'a> EventChecks<'a> {
                     Finding::new(Section::Events, Severity::Error, text.clone())
                         .at(Place::of(next, "aggregate", aggregate, &["events", name.as_str()]))
                         .with_remedy(format!(
-                            "give `{name}` an `upcast` that converts them, or keep their form"
+                            "give `{name}` an `upcast` that converts them, or read only the fields that they have"
                         ))
                 };
                 self.add(format!("{text:.160}"), finding, *seq, (form.clone(), count));
@@ -287,7 +287,11 @@ impl<'a> EventChecks<'a> {
             let message = format!(
                 "no manifest declares the stored `{aggregate}.{stored}` events, so their aggregates cannot be read"
             );
-            let remedy = format!("keep the event, or give the one that replaces it `renamed_from: {stored}`");
+            let remedy = if self.next.aggregates.contains_key(aggregate) {
+                format!("keep the event, or give the one that replaces it `renamed_from: {stored}`")
+            } else {
+                format!("keep `{aggregate}`: an aggregate type cannot be renamed")
+            };
             return Some(error(message, &["events"]).with_remedy(remedy));
         };
 

@@ -4,13 +4,16 @@
 
 use super::places::Place;
 use super::{Finding, Section, Severity};
-use crate::manifest::{App, Misfit, ProgramName, SagaDef, Trigger};
+use crate::CollectTree;
+use crate::manifest::{App, Misfit, ProgramName, SagaDef, Trigger, WorkKind};
 use crate::saga::DEFINITIONS_MAX;
 use crate::saga::queries::open_work::{OpenDefinition, OpenWork};
+use crate::wire::id::Name;
+use serde_json::Value;
 use std::collections::BTreeSet;
 
-const KEEP_OR_MIGRATE: &str = "keep what they need beside its replacement until they have finished, or give the saga \
-                               `auto_migrate: true`";
+const KEEP_OR_MIGRATE: &str = "keep the earlier name or field beside the new one until these instances have finished, or give \
+                               the saga `auto_migrate: true`";
 
 pub(super) fn check(active: &App, next: &App, work: &OpenWork) -> Vec<Finding> {
     let mut definitions = work.definitions.clone();
@@ -83,16 +86,20 @@ impl Earlier<'_> {
 
         let mut findings = Vec::new();
         if open.instances > 0 {
-            let fate = if migrates { "are migrated" } else { "keep it" };
-            let message = format!("{}: {} open, which {fate}", self.name(), open.instances);
+            let fate = if migrates { "are migrated" } else { "continue with it" };
+            let message = format!("{}: {} open instance(s) {fate}", self.name(), open.instances);
             findings.push(Finding::note(Section::Instances, message));
         }
         if successor.is_none() && open.instances > 0 {
-            let remedy = "keep the saga with an empty `starts_on` until they have finished, or cancel them";
+            let remedy = "keep the saga with an empty `starts_on` until they have finished";
             findings.push(self.finding(None, "the saga is removed").with_remedy(remedy));
         }
 
         findings.extend(self.misfits_except(&active.misfits_of(def)));
+        if open.instances > 0 && !migrates {
+            findings.extend(self.lost_events());
+            findings.extend(self.moved_steps());
+        }
 
         if let Some(successor) = successor.filter(|_| open.instances > 0) {
             findings.extend(self.lost_signals(successor));
@@ -169,9 +176,77 @@ impl Earlier<'_> {
         self.def.on_event.keys().filter(is_lost).map(finding).collect()
     }
 
+    /// An instance would wait in vain for an event that a command has stopped writing.
+    fn lost_events(&self) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for trigger in self.def.on_event.keys().filter(|trigger| !self.def.is_started_by(trigger)) {
+            let Trigger::Event { aggregate, event } = trigger else { continue };
+            let [before, after] = [self.active, self.next].map(|app| writers_of(app, aggregate, event));
+            let still_exists = |command: &&&Name| {
+                self.next.aggregates.get(aggregate).is_some_and(|def| def.commands.contains_key(**command))
+            };
+
+            for command in before.difference(&after).filter(still_exists) {
+                let message =
+                    format!("it waits for `{trigger}`, which the command `{command}` no longer writes");
+                findings.push(self.finding(None, &message).with_remedy(KEEP_OR_MIGRATE));
+            }
+        }
+        findings
+    }
+
+    /// A step that moves to another saga would be done twice for an open instance. One that comes from there would be left out.
+    fn moved_steps(&self) -> Vec<Finding> {
+        let of_others = |app: &App| -> BTreeSet<(Trigger, WorkKind)> {
+            app.sagas
+                .values()
+                .filter(|saga| saga.name != self.def.name)
+                .flat_map(|saga| steps_on_events(saga))
+                .collect_tree()
+        };
+        let (before, after) = (of_others(self.active), of_others(self.next));
+        let own = steps_on_events(self.def);
+        let of_successor =
+            self.next.sagas.get(&self.def.name).map(|saga| steps_on_events(saga)).unwrap_or_default();
+
+        let twice = &(&own - &of_successor) & &(&after - &before);
+        let never = &(&of_successor - &own) & &(&before - &after);
+        let finding = |(trigger, step): &(Trigger, WorkKind), harm: &str| {
+            self.finding(
+                Some(&ProgramName::Reaction(trigger.clone())),
+                &format!("{} moves between sagas, so it {harm}", describe(step)),
+            )
+            .with_remedy("give this saga `auto_migrate: true`")
+        };
+        let twice = twice.iter().map(|step| finding(step, "would be requested twice"));
+        twice.chain(never.iter().map(|step| finding(step, "would not be requested"))).collect()
+    }
+
+    /// An instance keeps its id. With another `correlate`, its events would go to another one.
+    fn changed_ids(&self, successor: &SagaDef) -> Vec<Finding> {
+        let [before, after] = [self.def, successor]
+            .map(|def| serde_json::from_str::<Value>(&def.canonical).unwrap_or_default());
+        let mut findings = Vec::new();
+        for (aggregate, event) in self.def.starts_on.intersection(&successor.starts_on) {
+            let key = format!("{aggregate}.{event}");
+            if before["correlate"][&key] != after["correlate"][&key] {
+                let program = ProgramName::Correlate(aggregate.clone(), event.clone());
+                let finding = self.finding(
+                    Some(&program),
+                    "after the migration, events may be sent to other ids than those of the instances",
+                );
+                findings.push(
+                    finding
+                        .with_remedy("leave `auto_migrate` out; accept this only if the ids stay the same"),
+                );
+            }
+        }
+        findings
+    }
+
     fn check_migration(&self, successor: &SagaDef) -> Vec<Finding> {
         let OpenDefinition { instances, tried, refused, refusal, .. } = self.open;
-        let mut findings = Vec::new();
+        let mut findings = self.changed_ids(successor);
         if let Some(why) = refusal {
             let finding = self.finding(Some(&ProgramName::Migrate), "instances cannot be migrated");
             findings.push(
@@ -203,7 +278,7 @@ impl Earlier<'_> {
                 findings.push(
                     self.finding(None, &message)
                         .counting(pinned)
-                        .with_remedy("deploy without `auto_migrate` first"),
+                        .with_remedy("keep the schema until these effects have ended"),
                 );
             }
         }
@@ -217,5 +292,38 @@ impl Earlier<'_> {
             Finding::note(Section::Unchecked, format!("{}, `{program}`: {why}", self.name()))
         };
         unchecked.map(note).collect()
+    }
+}
+
+/// The commands that can write an event, under any of its names.
+fn writers_of<'a>(app: &'a App, aggregate: &Name, event: &Name) -> BTreeSet<&'a Name> {
+    let Some(def) = app.aggregates.get(aggregate) else { return BTreeSet::new() };
+    let Some((name, _)) = def.event(event) else { return BTreeSet::new() };
+    let commands = def.commands.iter().filter(|(_, program)| program.event_types().contains(name.as_str()));
+    commands.map(|(command, _)| command).collect_tree()
+}
+
+/// What a saga can request when it gets each event of an aggregate. Reads change nothing.
+fn steps_on_events(saga: &SagaDef) -> BTreeSet<(Trigger, WorkKind)> {
+    let mut all = BTreeSet::new();
+    for (trigger, program) in saga.outline().on_event {
+        let steps = saga
+            .steps()
+            .filter(|(name, kind)| program.steps.contains(name) && !matches!(kind, WorkKind::Read { .. }));
+        all.extend(
+            steps
+                .filter(|_| matches!(trigger, Trigger::Event { .. }))
+                .map(|(_, kind)| (trigger.clone(), kind.clone())),
+        );
+    }
+    all
+}
+
+fn describe(step: &WorkKind) -> String {
+    match step {
+        WorkKind::Command { aggregate, command } => format!("the command `{aggregate}.{command}`"),
+        WorkKind::Effect { effect } => format!("the effect `{effect}`"),
+        WorkKind::Saga { saga } => format!("the child saga `{saga}`"),
+        WorkKind::Read { .. } => "a read".to_owned(),
     }
 }

@@ -21,7 +21,7 @@ pub(super) fn check(active: &App, next: &App, work: &OpenWork, unclaimed: &BTree
     findings.extend(effects(active, next, work));
     findings.extend(unique);
     findings.extend(clients(active, next));
-    findings.push(rollback(active, next));
+    findings.extend((!active.aggregates.is_empty()).then(|| rollback(active, next)));
     findings
 }
 
@@ -121,7 +121,7 @@ fn views(active: &App, next: &App) -> Vec<Finding> {
 
 fn effects(active: &App, next: &App, work: &OpenWork) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for (name, OpenEffects { all, pinned }) in &work.effects {
+    for (name, OpenEffects { all, pinned, unfit }) in &work.effects {
         let Some(before) = active.effects.get(name) else { continue };
         let is_job = before.worker().is_some();
         let section = if is_job { Section::Jobs } else { Section::Effects };
@@ -139,12 +139,18 @@ fn effects(active: &App, next: &App, work: &OpenWork) -> Vec<Finding> {
             Some(after) if is_job && after.worker().is_none() => {
                 Some(error("loses its `worker`, but has jobs", next))
             }
+            Some(_) if *unfit > 0 => {
+                let finding = error("cannot build its request from the payloads of calls that wait", next).counting(*unfit);
+                Some(finding.with_remedy(
+                    "wait until they have ended, or read both fields: `command.payload.?new.orValue(command.payload.?old.orValue(null))`",
+                ))
+            }
             Some(_) if is_job => {
-                Some(Finding::note(section, format!("`{name}`: {pinned} keep the schema of their result")))
+                Some(Finding::note(section, format!("`{name}`: {pinned} open job(s) keep the earlier schema of their result")))
             }
             Some(_) => {
                 let message = format!(
-                    "`{name}`: {pinned} in doubt keep their request; {} get the new one",
+                    "`{name}`: {pinned} call(s) may have been sent, and are repeated unchanged; {} use the new definition",
                     all - pinned
                 );
                 Some(Finding::note(section, message))
@@ -238,7 +244,7 @@ fn rollback(active: &App, next: &App) -> Finding {
     let message = if unreadable.is_empty() {
         "stays possible, unless new instances need what the earlier version lacks".to_owned()
     } else {
-        format!("may end with the first new {}", unreadable.join(" or "))
+        format!("may be refused once a new {} is stored", unreadable.join(" or "))
     };
     Finding::note(Section::Rollback, message)
 }

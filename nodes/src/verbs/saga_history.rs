@@ -134,7 +134,7 @@ fn preview_text(instance: &SagaInstance, preview: MigrationPreview) -> String {
     if !different_state.is_empty() {
         let fields = different_state.join(", ");
         lines.push(format!("warning: the current manifest expects other values in {fields}"));
-        lines.push("  A migration keeps the stored state, so a program that reads them may fail.".to_owned());
+        lines.push("  Unless `migrate` sets them, a program that reads them may fail.".to_owned());
     }
     lines.join("\n")
 }

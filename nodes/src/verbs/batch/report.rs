@@ -161,7 +161,7 @@ async fn warn_of_different_states(node: &NodeArguments, id: &BatchId) -> Result<
                 "  warning: for {name}, the current manifest expects other values in {}",
                 cell(&fields)
             ));
-            print("  A migration keeps the stored state, so a program that reads them may fail.");
+            print("  Unless `migrate` sets them, a program that reads them may fail.");
             break;
         }
     }

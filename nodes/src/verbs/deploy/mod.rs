@@ -43,9 +43,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 pub enum DeployError {
     #[error("{0}")]
     Files(#[from] ApplicationError),
-    #[error(
-        "nothing was deployed: correct the {0} finding(s), or name those that you accept with --accept ID"
-    )]
+    #[error("{0} finding(s) stop this change: correct them, or name those that you accept with --accept ID")]
     Findings(usize),
     #[error("nothing was deployed, because {name} cannot run it: {problem}")]
     Node { name: String, problem: String },
@@ -123,6 +121,10 @@ async fn run(
     let accept = accept.into_iter().collect_tree();
     let body = DeployBody { app, work, accept, strict, expect: expect.or(Some(from_version)), rollback_to };
     let (plan, version) = send(node, operation, &body).await?;
+
+    for id in body.accept.iter().filter(|id| plan.findings.iter().all(|finding| finding.id != **id)) {
+        progress(&format!("warning: --accept: the plan has no finding `{id}`"));
+    }
 
     let obstacles = plan.obstacles(strict, &body.accept).count();
     Report { ok: obstacles == 0, version, rollback_to, plan, absent }.print(node.json);

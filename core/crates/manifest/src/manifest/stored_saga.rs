@@ -5,6 +5,7 @@
 
 use super::types::stored::StoredTypes;
 use super::{SagaDef, SagaProgram, Trigger, WorkKind, WorkOutcome};
+use crate::program::dag::DagProgram;
 use crate::program::payload::PayloadSchema;
 use crate::program::reader::Reader;
 use crate::program::{Natives, Reads, shared_definitions};
@@ -56,6 +57,26 @@ impl SagaDef {
         let manifest: Value = serde_json::from_str(&self.canonical).unwrap_or_default();
         let parts = ["correlate", "starts_on", "runs", "define"].map(|field| manifest[field].to_string());
         derive_hex(&parts.each_ref().map(String::as_str))
+    }
+
+    /// A field that its programs read, and that a migration has removed, or has left out although every new instance has it.
+    #[must_use]
+    pub fn lost_in_migration<'a>(&'a self, before: &'a Value, after: &Value) -> Option<&'a str> {
+        let programs =
+            || self.on_event.values().chain(self.compensation.values()).filter_map(SagaProgram::as_written);
+        let is_missing = |field: &&str| after.get(field).is_none();
+
+        let earlier = before.as_object().into_iter().flatten().map(|(field, _)| field.as_str());
+        let removed = earlier
+            .filter(is_missing)
+            .find(|field| programs().any(|program| program.reads.names(&["state", field])));
+
+        let starts = self.on_event.iter().filter(|(trigger, _)| self.is_started_by(trigger));
+        let of_starts = starts
+            .map(|(_, start)| start.as_written().map(DagProgram::fields_always_set).unwrap_or_default());
+        let usual = of_starts.reduce(|all, others| &all & &others).unwrap_or_default();
+        let is_required = |field: &&str| programs().any(|program| program.reads.requires(&["state", field]));
+        removed.or_else(|| usual.into_iter().filter(is_missing).find(is_required))
     }
 
     /// Records the inferred types. `responses` are the schemas of all effects, and `files` all schema files.

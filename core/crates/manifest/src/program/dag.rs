@@ -37,8 +37,10 @@ use super::reader::{Fields, Reader};
 use super::template::{Template, is_identifier};
 use super::{Expected, Reads, sections};
 use crate::source::yaml::{Node, Span, Yaml, first_of};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::calendar::Zones;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// The maximum number of steps in one program.
@@ -268,6 +270,25 @@ impl DagProgram {
             }
         }
         values
+    }
+
+    /// The types of the events that a command can write.
+    #[must_use]
+    pub fn event_types(&self) -> BTreeSet<&str> {
+        let outputs = self.cases.iter().flat_map(|case| &case.sections);
+        let events = outputs.filter(|(section, _)| *section == "events");
+        events.flat_map(|(_, output)| output.strings_of_items("type")).collect_tree()
+    }
+
+    /// The fields that every case with a `state` or a `set` writes there.
+    pub(crate) fn fields_always_set(&self) -> BTreeSet<&str> {
+        let outputs = self.cases.iter().flat_map(|case| &case.sections);
+        let states = outputs.filter(|(section, _)| ["state", "set"].contains(section));
+        let fields = states.map(|(_, output)| match output {
+            Template::Object(fields) => fields.iter().map(|(name, _)| name.as_str()).collect_tree(),
+            Template::Literal(_) | Template::Expr(_) | Template::List(_) => BTreeSet::new(),
+        });
+        fields.reduce(|all, others| &all & &others).unwrap_or_default()
     }
 
     /// The number of cases that have this output section.

@@ -39,6 +39,9 @@ const PLATFORM_FIELDS: [&str; 21] = [
 pub(super) fn check(node: &Node, text: &str, known: &[&str], reader: &mut Reader<'_>) {
     check_placeholder(node, text, known, reader);
 
+    // `migrate` reads the fields of earlier manifests, and no rollback undoes its mistakes.
+    let is_migration = known.contains(&"state") && !known.contains(&"event") && !known.contains(&"command");
+
     let reads = |variable: &&str| {
         // The application chooses the fields of `state` and `view`, so any key in the same file counts as one.
         let is_app_data = matches!(*variable, "state" | "view");
@@ -48,7 +51,7 @@ pub(super) fn check(node: &Node, text: &str, known: &[&str], reader: &mut Reader
         is_subscript
             || reads_field(text, variable, |field| {
                 if is_app_data {
-                    reader.has_key(field)
+                    is_migration || reader.has_key(field)
                 } else {
                     is_of_sender || PLATFORM_FIELDS.contains(&field)
                 }
@@ -61,7 +64,12 @@ pub(super) fn check(node: &Node, text: &str, known: &[&str], reader: &mut Reader
 
     let quoted = text.replace('\\', "\\\\").replace('\'', "\\'");
     let help = format!("write `= {text}` for an expression, or `= '{quoted}'` for exactly this string");
-    reader.warning(node.span, format!("`{text}` is a string, not an expression: `=` is missing"), Some(help));
+    let message = format!("`{text}` is a string, not an expression: `=` is missing");
+    if is_migration {
+        reader.error(node.span, message, Some(help));
+    } else {
+        reader.warning(node.span, message, Some(help));
+    }
 }
 
 /// Adds a warning for a placeholder of a template language, such as `{{command.payload.id}}`.

@@ -24,6 +24,26 @@ pub(super) enum Template {
     Object(Vec<(String, Template)>),
 }
 
+impl Template {
+    /// The strings that are written in one field of the items of a list.
+    pub(super) fn strings_of_items(&self, field: &str) -> Vec<&str> {
+        match self {
+            Self::List(items) => {
+                items.iter().flat_map(|item| item.template.strings_of_items(field)).collect()
+            }
+            Self::Object(fields) => {
+                let written = fields.iter().filter(|(name, _)| name == field);
+                written
+                    .filter_map(
+                        |(_, value)| if let Self::Literal(value) = value { value.as_str() } else { None },
+                    )
+                    .collect()
+            }
+            Self::Literal(_) | Self::Expr(_) => Vec::new(),
+        }
+    }
+}
+
 /// A list item, with an optional condition.
 #[derive(Clone, Debug)]
 pub(super) struct Item {

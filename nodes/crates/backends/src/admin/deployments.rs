@@ -141,7 +141,9 @@ impl Deployments {
             None => {
                 let number = version.unwrap_or(from_version.saturating_sub(1));
                 let missing = || {
-                    let detail = format!("there is no version {number}: `cloudlysis versions` lists them");
+                    let which =
+                        version.map_or("earlier version".to_owned(), |number| format!("version {number}"));
+                    let detail = format!("there is no {which}: `cloudlysis versions` lists them");
                     AdminError::new(Kind::NotFound, "version_not_found", detail)
                 };
                 (self.bucket.version(number).await.map_err(of_bucket)?.ok_or_else(missing)?.app, Some(number))

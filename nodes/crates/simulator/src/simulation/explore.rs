@@ -260,7 +260,10 @@ impl Simulation {
     /// The number of steps in all sagas.
     #[must_use]
     pub fn steps(&self) -> usize {
-        self.app.sagas.values().map(|def| def.steps().count()).sum()
+        let sagas = self.versions().flat_map(|version| version.app.sagas.values());
+        let steps: BTreeSet<_> =
+            sagas.flat_map(|def| def.steps().map(|(step, _)| (&def.name, step))).collect_tree();
+        steps.len()
     }
 
     /// The cases that all simulations of the application have reached so far.

@@ -108,6 +108,12 @@ impl Transition<'_> {
                     format!("`migrate` fails: {}", error.describe(current.names.hides_values))
                 })?;
 
+            if let Some(field) = current.lost_in_migration(&instance.state, &reaction.state) {
+                return Err(format!(
+                    "after `migrate`, the state would lack `{field}`, which the current definition reads"
+                ));
+            }
+
             // The state no longer follows from the messages.
             if reaction.state != instance.state {
                 instance.truncate_history();

@@ -9,11 +9,11 @@ use crate::saga::definitions::{text, types_key, user_count};
 use crate::saga::recovery::Age;
 use crate::saga::transition::{Settings, Transition};
 use crate::saga::{Dispatch, Instance, InstanceKey, LISTED_SOURCES_MAX, migration_obstacle};
-use cloudlysis_delivery::effect::{self, Phase};
-use cloudlysis_machine::wire::id::Name;
+use cloudlysis_delivery::effect::{self, LedgerRow, Phase};
+use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_machine::{InjectedFaults, Now, ReadTxn, Result, Table};
-use cloudlysis_manifest::manifest::{App, SagaDef};
-use cloudlysis_manifest::program::GAS_MAX_DEFAULT;
+use cloudlysis_manifest::manifest::{App, EffectDef, SagaDef};
+use cloudlysis_manifest::program::{GAS_MAX_DEFAULT, Gas};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -45,6 +45,8 @@ pub struct OpenEffects {
     pub all: u64,
     /// The jobs, and the calls that may have been carried out. They keep their definition.
     pub pinned: u64,
+    /// The other calls whose request the next definition cannot build from their payload.
+    pub unfit: u64,
 }
 
 impl OpenWork {
@@ -67,7 +69,10 @@ impl OpenWork {
         effect::queries::for_each_unsettled(txn, &mut |row| {
             let is_pinned =
                 row.ambiguous > 0 || row.job.is_some() || matches!(row.phase, Phase::Started { .. });
-            work.effects.entry(row.effect).or_default().add(OpenEffects { all: 1, pinned: is_pinned.into() });
+            let is_unfit =
+                !is_pinned && next.effects.get(&row.effect).is_some_and(|def| !can_request(def, &row));
+            let open = OpenEffects { all: 1, pinned: is_pinned.into(), unfit: is_unfit.into() };
+            work.effects.entry(row.effect).or_default().add(open);
         })?;
         for current in next.sagas.values().filter(|saga| saga.auto_migrate) {
             work.try_migrations(txn, next, current, now)?;
@@ -134,7 +139,19 @@ impl OpenEffects {
     const fn add(&mut self, other: Self) {
         self.all += other.all;
         self.pinned += other.pinned;
+        self.unfit += other.unfit;
     }
+}
+
+/// Only the payload matters, so the ids are made up.
+fn can_request(def: &EffectDef, row: &LedgerRow) -> bool {
+    let payload = row.call.as_ref().map(|call| call.payload.clone()).unwrap_or_default();
+    let command = row.command(
+        &TenantId::parse("tenant").expect("an id"),
+        &CommandId::parse("id").expect("an id"),
+        payload,
+    );
+    def.request(&command, &mut Gas::new(GAS_MAX_DEFAULT)).is_ok()
 }
 
 fn why_not_migrated(

@@ -259,6 +259,62 @@ migrate: [{ when: '!has(state.reviews)', set: { reviews: 0 }, timers: [{ name: r
     catches(faults::MIGRATION_FORGETS_TIMERS, [version(&[]), next], "timer");
 }
 
+/// What the plans of some worlds say about a change.
+fn plans_of(next: &Example) -> String {
+    let simulation = version(&[]).simulation().deploying(&next.simulation(), false);
+    let lines = (1..30).flat_map(|seed| simulation.tell_seed(seed, Profile::Contract).lines);
+    lines.map(|line| line.text + "\n").filter(|text| text.starts_with("  `plan`")).collect()
+}
+
+#[test]
+fn a_plan_stops_changes_whose_names_and_types_all_fit() {
+    let hold = |from, to| version(&[]).with("sagas/hold.yaml", from, to);
+    let migrated = |example: Example, migrate: &str| {
+        example.with("sagas/hold.yaml", "saga: hold", &format!("saga: hold\nauto_migrate: true\n{migrate}"))
+    };
+    let with_key2 = |migrate| migrated(version(&[("key", Change::Everywhere)]), migrate);
+
+    let other_event = hold(
+        "job.released: event.aggregate_id",
+        "job.released: event.aggregate_id, job.approved: event.aggregate_id",
+    )
+    .with("sagas/hold.yaml", "  late.fired:", "  job.approved: { complete: true }\n  late.fired:")
+    .with("aggregates/job.yaml", "type: released", "type: approved")
+    .with("aggregates/job.yaml", "  paid: {", "  approved: {}\n  paid: {")
+    .with(
+        "aggregates/job.yaml",
+        "commands:",
+        "commands:\n  expire: { events: [{ type: released, payload: { net: 1 } }] }",
+    );
+    let mut moved_step =
+        hold("effect: { name: wire, payload: { total: = state.sum } }", "effect: { name: idle }");
+    let saga =
+        "saga: wiring\ncorrelate: { job.released: event.aggregate_id }\nstarts_on: [job.released]\non_event:
+  job.released: { work: [{ name: send, effect: { name: wire, payload: { total: 900 } } }], complete: true }";
+    for (path, text) in [("sagas/wiring.yaml", saga), ("effects/idle.yaml", "effect: idle\nworker: {}")] {
+        moved_step.manifests.push(SourceFile { path: path.to_owned(), text: text.to_owned() });
+    }
+
+    let changes = [
+        (
+            migrated(hold("job.funded: event.aggregate_id", "job.funded: \"'j' + event.aggregate_id\""), ""),
+            "sent to other ids",
+        ),
+        (with_key2("migrate: [{ when: has(state.key), state: { key2: = state.key } }]"), "would lack `sum`"),
+        (with_key2("migrate: [{ when: has(state.key2), set: { key2: = state.key } }]"), "would lack `key2`"),
+        (other_event, "`release` no longer writes"),
+        (moved_step, "would be requested twice"),
+    ];
+    for (next, expected) in changes {
+        let plans = plans_of(&next);
+        assert!(plans.contains(expected), "{expected}:\n{plans}");
+    }
+
+    let without_equals = with_key2("migrate: { set: { key2: state.key } }");
+    let errors = App::load(&without_equals.manifests, &BTreeMap::new()).expect_err("it is invalid");
+    assert!(errors[0].message.contains("`=` is missing"), "{errors:?}");
+}
+
 /// INV-DEP-7, and more: after a plan without errors and without unchecked parts, the world does not fail at all.
 #[test]
 fn a_clean_plan_is_followed_by_no_failure() {
