@@ -58,6 +58,8 @@ pub struct Claims {
     /// The aggregates of all events up to this sequence have claimed their values.
     pub after: u64,
     pub is_done: bool,
+    /// Identifies the node that makes the claims.
+    pub worker: Option<u64>,
     /// Some of the aggregates that have not got a value.
     pub conflicts: Vec<String>,
 }

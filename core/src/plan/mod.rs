@@ -148,10 +148,14 @@ impl Plan {
         deployment
             .accepted
             .extend(self.with_severity(Severity::Error).filter_map(|error| error.definition.clone()));
-        deployment.unclaimed.extend(self.unclaimed.iter().cloned());
-        deployment
-            .unclaimed
-            .retain(|kind| next.aggregates.get(kind).is_some_and(|def| !def.unique.is_empty()));
+        for kind in &self.unclaimed {
+            let names = parts::new_unique_values(active, next, kind).cloned();
+            deployment.unclaimed.entry(kind.clone()).or_default().extend(names);
+        }
+        deployment.unclaimed.retain(|kind, names| {
+            names.retain(|name| next.aggregates.get(kind).is_some_and(|def| def.unique.contains_key(name)));
+            !names.is_empty()
+        });
 
         let definitions = &mut deployment.definitions;
         for saga in next.sagas.values() {

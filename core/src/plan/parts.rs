@@ -45,11 +45,24 @@ pub fn changed_parts(active: &App, next: &App) -> Vec<String> {
         .collect()
 }
 
+/// The names of the unique values that an existing aggregate type gets, or whose expressions change.
+pub(super) fn new_unique_values<'a>(
+    active: &'a App,
+    next: &'a App,
+    kind: &Name,
+) -> impl Iterator<Item = &'a Name> + use<'a> {
+    let both = active.aggregates.get(kind).zip(next.aggregates.get(kind));
+    both.into_iter().flat_map(|(before, after)| {
+        after
+            .unique
+            .iter()
+            .filter(|(name, value)| before.unique.get(*name) != Some(value))
+            .map(|(name, _)| name)
+    })
+}
+
 pub(super) fn with_new_unique_values(active: &App, next: &App) -> BTreeSet<Name> {
-    let has_new = |kind: &&Name| {
-        let Some(before) = active.aggregates.get(*kind) else { return false };
-        next.aggregates[*kind].unique.iter().any(|(name, value)| before.unique.get(name) != Some(value))
-    };
+    let has_new = |kind: &&Name| new_unique_values(active, next, kind).next().is_some();
     next.aggregates.keys().filter(has_new).cloned().collect_tree()
 }
 
@@ -242,7 +255,8 @@ fn rollback(active: &App, next: &App) -> Finding {
     }
 
     let message = if unreadable.is_empty() {
-        "stays possible, unless new instances need what the earlier version lacks".to_owned()
+        "is possible, unless instances that start from now on need something that the earlier version lacks"
+            .to_owned()
     } else {
         format!("may be refused once a new {} is stored", unreadable.join(" or "))
     };

@@ -31,6 +31,8 @@ pub(super) struct NodeInfo {
     pub(super) version: String,
     pub(super) commit: Option<String>,
     pub(super) application: String,
+    /// 0 while it runs a folder.
+    pub(super) application_version: u32,
     pub(super) manifests: Option<ManifestsInfo>,
     /// By kind of node. A gateway has none, and `dev` has three.
     pub(super) nodes: BTreeMap<String, StoreInfo>,

@@ -6,6 +6,7 @@ use crate::serve_all::{WITHOUT_DELAY, lines, path, ship};
 use crate::world::fleet::STREAM_SIZES;
 use crate::world::{Fleet, Node, SHOP, World, cloudlysis, shop_with, write_secret};
 use cloudlysis_testkit::audit::FinalState;
+use cloudlysis_testkit::process::Signal;
 use cloudlysis_testkit::shop::{Command, Shop};
 use cloudlysis_testkit::workload::{Order, Workload};
 use cloudlysis_testkit::{eventually, note, seeded_rng};
@@ -118,6 +119,10 @@ pub(crate) async fn three_processes_take_ten_deployments_with_kills(world: World
     let start = |data| without_folder(&world, "shop", data, &broker);
     let mut nodes: [Node; 3] = tokio::join!(start("a"), start("b"), start("c")).into();
 
+    let too_early =
+        nodes[0].shop().post_with("/v1/commands/stock/tea", &[], &json!({ "command": "add" })).await;
+    assert_eq!((too_early.status, &too_early.body["retryable"]), (503, &json!(true)), "{too_early:?}");
+
     let variables = world.services.arguments();
     let first = Vec::from_iter(["deploy", SHOP].into_iter().chain(variables.iter().map(String::as_str)));
     says(&world, &nodes[0], &first, 0, "version 1 is active").await;
@@ -151,6 +156,7 @@ pub(crate) async fn three_processes_take_ten_deployments_with_kills(world: World
     state.assert_consistent(&workload);
 
     says(&world, &nodes[1], &["rollback", "1"], 0, "version 13 is active").await;
+    says(&world, &nodes[0], &["rollback"], 4, "is a rollback to version 1 already").await;
     ship(&nodes[2], "acme", "last").await;
     assert_eq!(lines(&world, &nodes[2], &["versions"], 13).await[0]["rollback_to"], 1);
 }
@@ -217,7 +223,7 @@ pub(crate) async fn a_runner_that_cannot_switch_misses_no_event_of_the_next_vers
     ];
     let mut gateway = world.serve_gateway(&upstreams).await;
     gateway.ready().await;
-    says(&world, &gateway, &["deploy", text(&next)], 4, "cannot run it").await;
+    says(&world, &gateway, &["deploy", text(&next)], 4, "cannot run these files").await;
 
     // This request skips the check of the nodes.
     let files = cloudlysis_process::application::read_manifests(next.path()).expect("manifests");
@@ -375,4 +381,43 @@ async fn dev_prints_the_errors_of_a_saved_change() {
     write(&folder, &[("aggregates/job.yaml", &JOB.replace("owner", "client"))]);
     let is_printed = || node.out().contains("give `funded` an `upcast`");
     eventually("the plan is printed", async || is_printed().then_some(()).ok_or_else(|| node.out())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_process_that_cannot_run_the_active_version_serves_no_caller() {
+    let world = World::on_our_server().await;
+    let (folder, secrets) = (world.data("app"), path(&world, "secrets"));
+    let view =
+        "projection: jobs\non: { job.funded: { view_id: event.aggregate_id, project: { view: { a: 1 } } } }";
+    write(
+        &folder,
+        &[
+            ("app.yaml", "app: escrow\negress: ['127.0.0.1:1']\n"),
+            ("aggregates/job.yaml", JOB),
+            ("projections/jobs.yaml", view),
+        ],
+    );
+    write_secret(Path::new(&secrets), "bank", "key");
+
+    let broker = ["--broker", &world.broker_url()];
+    let with_secret = [&broker[..], &["--secrets-dir", &secrets]].concat();
+    let first = without_folder(&world, "escrow", "a", &with_secret).await;
+    let deploy = ["deploy", folder.to_str().expect("text")];
+    says(&world, &first, &deploy, 0, "version 1 is active").await;
+    let second = without_folder(&world, "escrow", "b", &broker).await;
+    says(&world, &second, &["query", "jobs"], 0, "").await;
+
+    second.signal(Signal::STOP);
+    let effect = "effect: wire\nhttp: { method: POST, url: 'http://127.0.0.1:1/', headers: { authorization: '${secret:bank}' } }";
+    write(&folder, &[("effects/wire.yaml", effect)]);
+    says(&world, &first, &deploy, 0, "version 2 is active").await;
+    second.signal(Signal::CONT);
+
+    eventually("it refuses queries", async || {
+        let (status, body) = second.shop().get("/v1/query/jobs").await?;
+        (status == 503 && body.to_string().contains("cannot run the active version"))
+            .then_some(())
+            .ok_or(body.to_string())
+    })
+    .await;
 }

@@ -37,7 +37,9 @@ const RETRY_AFTER: Duration = Duration::from_millis(250);
 const RESPONSE_WITHIN: Duration = Duration::from_secs(90);
 /// A runner waits for its calls in flight before it switches.
 const SWITCH_WITHIN: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// After its switch, a node binds its consumers again. One that needs longer has another problem.
+const READY_WITHIN: Duration = Duration::from_secs(3);
+const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Error)]
 pub enum DeployError {
@@ -45,7 +47,7 @@ pub enum DeployError {
     Files(#[from] ApplicationError),
     #[error("{0} finding(s) stop this change: correct them, or name those that you accept with --accept ID")]
     Findings(usize),
-    #[error("nothing was deployed, because {name} cannot run it: {problem}")]
+    #[error("nothing was changed, because {name} cannot run these files: {problem}")]
     Node { name: String, problem: String },
     #[error("version {active} is active, and not {expected}: somebody else has deployed")]
     Overtaken { active: u32, expected: u32 },
@@ -187,7 +189,7 @@ async fn check_nodes(node: &NodeArguments, app: &StoredApp) -> Result<Vec<String
     let Nodes { nodes } = ask(node, Operation::PlanNodes, &body).await?;
 
     let mut absent = Vec::new();
-    for NodeVersion { name, version, problem } in nodes {
+    for NodeVersion { name, version, problem, .. } in nodes {
         if let Some(problem) = problem {
             return Err(DeployError::Node { name, problem }.into());
         }
@@ -234,16 +236,23 @@ async fn finish(node: &NodeArguments, version: u32) -> Result<(), VerbError> {
 /// A process that does not respond reads the active version before it serves again.
 async fn wait_for_nodes(node: &NodeArguments, version: u32) -> Result<(), VerbError> {
     let deadline = Instant::now() + SWITCH_WITHIN;
+    let mut switched_at = None;
     loop {
-        let Nodes { nodes } = ask(node, Operation::PlanNodes, &NodeVersionBody::default()).await?;
-        let is_late = |node: &NodeVersion| node.version.is_some_and(|own| own < version);
-        let Some(NodeVersion { name, problem, .. }) = nodes.into_iter().find(is_late) else { return Ok(()) };
+        let Nodes::<NodeVersion> { mut nodes } =
+            ask(node, Operation::PlanNodes, &NodeVersionBody::default()).await?;
+        nodes.retain(|node| node.version.is_some());
+        let are_ready = nodes.iter().all(|node| node.is_ready);
 
-        if problem.is_some() || Instant::now() >= deadline {
-            let why = problem.unwrap_or_else(|| "`cloudlysis node ls` shows its state".to_owned());
-            return Err(DeployError::Late { version, name, why }.into());
+        match nodes.into_iter().find(|node| node.version < Some(version)) {
+            None if are_ready || switched_at.get_or_insert_with(Instant::now).elapsed() >= READY_WITHIN => {
+                return Ok(());
+            }
+            Some(NodeVersion { name, problem, .. }) if problem.is_some() || Instant::now() >= deadline => {
+                let why = problem.unwrap_or_else(|| "`cloudlysis node ls` shows its state".to_owned());
+                return Err(DeployError::Late { version, name, why }.into());
+            }
+            None | Some(_) => sleep(LOOK_EVERY).await,
         }
-        sleep(LOOK_EVERY).await;
     }
 }
 

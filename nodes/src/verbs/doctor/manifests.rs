@@ -52,7 +52,9 @@ struct Holders<'f> {
 }
 
 pub(super) fn findings(facts: &Facts) -> impl Iterator<Item = Finding> {
-    PARTS.iter().filter_map(|part| compare(part, &facts.nodes))
+    // A node that lacks a deployed version says so itself.
+    let has_folders = facts.nodes.iter().all(|node| node.info.application_version == 0);
+    PARTS.iter().filter(move |_| has_folders).filter_map(|part| compare(part, &facts.nodes))
 }
 
 fn compare(part: &Part, nodes: &[Node]) -> Option<Finding> {

@@ -21,8 +21,8 @@ pub struct Deployment {
     pub version: u32,
     /// The hashes of the definitions of sagas whose errors a deployer has accepted. Their programs run although they lack a field.
     pub accepted: BTreeSet<String>,
-    /// The aggregate types that have got a unique value, which their stored aggregates must claim first.
-    pub unclaimed: BTreeSet<Name>,
+    /// By aggregate type, the names of the new unique values, which the stored aggregates must claim first.
+    pub unclaimed: BTreeMap<Name, BTreeSet<Name>>,
     /// By the hash of the definition of a saga, the version that has brought it.
     pub definitions: BTreeMap<String, u32>,
 }
@@ -74,7 +74,7 @@ impl App {
     #[must_use]
     pub fn deployed(mut self, deployment: Deployment) -> Self {
         for (name, aggregate) in &mut self.aggregates {
-            Arc::make_mut(aggregate).awaits_claims = deployment.unclaimed.contains(name);
+            Arc::make_mut(aggregate).awaits_claims = deployment.unclaimed.contains_key(name);
         }
         for saga in self.sagas.values_mut() {
             Arc::make_mut(saga).today.accepted.clone_from(&deployment.accepted);

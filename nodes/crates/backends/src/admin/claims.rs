@@ -1,7 +1,7 @@
 //! Lets the stored aggregates claim the unique values that a deployment has added. Until then, no command takes a new value.
 //!
-//! Each aggregate node reads the stream from the cursor in the bucket, so the work survives the loss of any of them. A claim can
-//! be repeated, and of two aggregates with the same value, the older one gets it.
+//! One aggregate node reads the stream from the cursor in the bucket. If the cursor stands still, another one continues. A claim can
+//! be repeated, so it does no harm if two of them work for a moment.
 //!
 //! A node that has missed the deployment can store values without a claim until its lease is over. So the last read follows that.
 //!
@@ -17,8 +17,10 @@ use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::wire::subject::Route;
 use cloudlysis_io_nats::client::MessageSelector;
-use cloudlysis_io_nats::versions::Bucket;
+use cloudlysis_io_nats::versions::{Bucket, Claims};
 use cloudlysis_process::admin_error::{AdminError, Kind};
+use cloudlysis_process::random::unique_id;
+use futures_util::{StreamExt, stream};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +29,10 @@ use tokio::time::{Instant, sleep};
 const PAUSE: Duration = Duration::from_millis(500);
 /// For the commands that a late node has in flight.
 const MARGIN: Duration = Duration::from_secs(2);
+const TAKE_OVER_AFTER: Duration = Duration::from_secs(5);
+/// The aggregates after which the cursor is stored.
+const BATCH: usize = 128;
+const CLAIMS_AT_ONCE: usize = 16;
 /// The conflicts that the bucket lists. The log has all.
 pub const CONFLICTS_MAX: usize = 100;
 /// The messages in which a node with a folder looks for a value without a claim.
@@ -34,6 +40,7 @@ const LOOKS_MAX: usize = 16;
 
 /// Runs until the node ends.
 pub async fn follow(aggregates: Aggregates) {
+    let own = unique_id();
     let mut changing = aggregates.app.clone();
     loop {
         let app = Arc::clone(&changing.borrow_and_update());
@@ -43,7 +50,7 @@ pub async fn follow(aggregates: Aggregates) {
             }
 
             let complete_at = Instant::now() + LEASE + MARGIN;
-            while let Err(error) = claim_all(&aggregates, &app, complete_at).await {
+            while let Err(error) = claim_all(&aggregates, &app, own, complete_at).await {
                 tracing::warn!(%error, "the claims of new unique values continue soon");
                 sleep(PAUSE).await;
             }
@@ -64,44 +71,84 @@ fn unavailable(error: impl ToString) -> AdminError {
     AdminError::new(Kind::Unavailable, "broker_away", error.to_string())
 }
 
-async fn claim_all(aggregates: &Aggregates, app: &App, complete_at: Instant) -> Result<(), AdminError> {
-    let kinds = &app.deployment.unclaimed;
-    if kinds.is_empty() {
+async fn claim_all(
+    aggregates: &Aggregates,
+    app: &App,
+    own: u64,
+    complete_at: Instant,
+) -> Result<(), AdminError> {
+    if app.deployment.unclaimed.is_empty() {
         return Ok(());
     }
 
     let bucket = Bucket(aggregates.broker.clone());
+    let mut unchanged = (Claims::default(), Instant::now());
     let mut end = None;
     loop {
-        let mut claims = bucket.claims(app.version()).await.map_err(unavailable)?;
+        let claims = bucket.claims(app.version()).await.map_err(unavailable)?;
         if claims.is_done {
             aggregates.commands.gate().versions().expect(app.version());
             return Ok(());
         }
-
-        if end.is_none() && Instant::now() >= complete_at {
-            end = Some(extent(&aggregates.broker).await.map_err(unavailable)?.1);
+        if claims != unchanged.0 {
+            unchanged = (claims.clone(), Instant::now());
         }
-        let messages = read_after(&aggregates.broker, claims.after).await.map_err(unavailable)?;
 
-        let mut seen = BTreeSet::new();
-        let keys = messages.iter().filter_map(decode).map(key_of).filter(|key| kinds.contains(&key.kind));
-        for key in Vec::from_iter(keys.filter(|key| seen.insert(key.clone()))) {
-            let conflict =
-                claim(aggregates, key).await?.filter(|conflict| !claims.conflicts.contains(conflict));
+        if claims.worker == Some(own) {
+            if end.is_none() && Instant::now() >= complete_at {
+                end = Some(extent(&aggregates.broker).await.map_err(unavailable)?.1);
+            }
+            if claim_next(aggregates, app, claims, end).await? {
+                continue;
+            }
+        } else if claims.worker.is_none() || unchanged.1.elapsed() >= TAKE_OVER_AFTER {
+            // Of several nodes, the one that writes last finds itself there after the pause.
+            bucket
+                .set_claims(app.version(), &Claims { worker: Some(own), ..claims })
+                .await
+                .map_err(unavailable)?;
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// Claims for the next messages of the stream, and stores the cursor. Returns whether more work is waiting.
+async fn claim_next(
+    aggregates: &Aggregates,
+    app: &App,
+    mut claims: Claims,
+    end: Option<u64>,
+) -> Result<bool, AdminError> {
+    let bucket = Bucket(aggregates.broker.clone());
+    let messages = read_after(&aggregates.broker, claims.after).await.map_err(unavailable)?;
+
+    let mut seen = BTreeSet::new();
+    let keys = messages.iter().filter_map(decode).map(|event| (event.seq, key_of(event)));
+    let keys = Vec::from_iter(
+        keys.filter(|(_, key)| app.deployment.unclaimed.contains_key(&key.kind) && seen.insert(key.clone())),
+    );
+    for batch in keys.chunks(BATCH) {
+        let results =
+            stream::iter(batch.to_vec()).map(|(_, key)| claim(aggregates, key)).buffered(CLAIMS_AT_ONCE);
+        for conflict in results.collect::<Vec<_>>().await {
+            let conflict = conflict?.filter(|conflict| !claims.conflicts.contains(conflict));
             claims.conflicts.extend(conflict);
         }
-
         claims.conflicts.truncate(CONFLICTS_MAX);
-        claims.after = messages.last().map_or(claims.after, |last| last.seq);
-        claims.is_done = end.is_some_and(|end| messages.is_empty() || claims.after >= end);
-        if claims.is_done || !messages.is_empty() {
-            bucket.set_claims(app.version(), &claims).await.map_err(unavailable)?;
+        claims.after = batch.last().map_or(claims.after, |(seq, _)| *seq);
+
+        if bucket.claims(app.version()).await.map_err(unavailable)?.worker != claims.worker {
+            return Ok(false);
         }
-        if end.is_none() && messages.len() < LOOKS_MAX {
-            sleep(PAUSE).await;
-        }
+        bucket.set_claims(app.version(), &claims).await.map_err(unavailable)?;
     }
+
+    claims.after = messages.last().map_or(claims.after, |last| last.seq);
+    claims.is_done = end.is_some_and(|end| messages.is_empty() || claims.after >= end);
+    if claims.is_done || !messages.is_empty() {
+        bucket.set_claims(app.version(), &claims).await.map_err(unavailable)?;
+    }
+    Ok(end.is_some() || messages.len() >= BATCH)
 }
 
 /// Returns why an aggregate has not got its values, if so. The text has no id, because an erasure would not remove it.

@@ -27,7 +27,7 @@ use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::store::Snapshots;
 use cloudlysis_io_nats::task;
-use cloudlysis_io_nats::versions::{Bucket, Origin, VERSION_BYTES_MAX, Version, VersionsError};
+use cloudlysis_io_nats::versions::{Bucket, Claims, Origin, VERSION_BYTES_MAX, Version, VersionsError};
 use cloudlysis_process::admin_error::{AdminError, Kind};
 use cloudlysis_process::application::{self, ApplicationError};
 use cloudlysis_process::operator;
@@ -139,7 +139,10 @@ impl Deployments {
         let (mut app, rollback_to) = match files {
             Some(files) => (StoredApp { files, ..active }, None),
             None => {
-                let number = version.unwrap_or(from_version.saturating_sub(1));
+                let number = match version {
+                    Some(number) => number,
+                    None => self.previous(from_version).await?,
+                };
                 let missing = || {
                     let which =
                         version.map_or("earlier version".to_owned(), |number| format!("version {number}"));
@@ -189,6 +192,17 @@ impl Deployments {
             return Err(AdminError::too_large("files", bytes, VERSION_BYTES_MAX));
         }
         Ok(Candidate { app, from_version, rollback_to })
+    }
+
+    /// The target of a rollback without a number. Its repetition must not bring back what it has removed.
+    async fn previous(&self, active: u32) -> Result<u32, AdminError> {
+        let stored = self.bucket.version(active).await.map_err(of_bucket)?;
+        match stored.and_then(|stored| stored.origin.rollback_to) {
+            Some(earlier) => Err(conflict(format!(
+                "version {active} is a rollback to version {earlier} already: name the version that you want"
+            ))),
+            None => Ok(active.saturating_sub(1)),
+        }
     }
 
     pub(super) async fn plan(&self, next: StoredApp, work: OpenWork) -> Result<Planned, AdminError> {
@@ -321,7 +335,13 @@ impl Deployments {
         let at = Clock::default().now().wall;
         let origin =
             Origin { author: operator::caller(), at, changes: plan.changes.clone(), accepted, rollback_to };
+        let continues_claims = plan.unclaimed.is_empty() && !app.deployment.unclaimed.is_empty();
         self.add(stored, Version { app, origin }).await?;
+
+        // Without the cursor, the claims only begin again.
+        if continues_claims && let Ok(claims) = self.bucket.claims(from).await {
+            drop(self.bucket.set_claims(version, &Claims { worker: None, ..claims }).await);
+        }
         Ok(Planned::Active { version, plan })
     }
 

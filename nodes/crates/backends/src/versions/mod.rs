@@ -39,6 +39,8 @@ const POLL_PAUSE_MIN: Duration = Duration::from_millis(25);
 /// An aggregate node decides nothing if it could not read the bucket for this time.
 pub const LEASE: Duration = Duration::from_secs(10);
 
+const NOT_DEPLOYED: &str = "no version of the application is deployed: use `cloudlysis deploy`";
+
 /// Says why a process cannot run an application, for example because a secret is missing.
 pub type Check = Arc<dyn Fn(&App) -> Result<(), String> + Send + Sync>;
 
@@ -163,6 +165,18 @@ impl Versions {
         self.state().problem.clone()
     }
 
+    /// Why the roles and the routes of this process are not those of the active version.
+    #[must_use]
+    pub fn why_unusable(&self) -> Option<&'static str> {
+        let has_version = self.0.latest.borrow().version() > 0;
+        let state = self.state();
+        if state.problem.is_some() {
+            Some("this process cannot run the active version of the application")
+        } else {
+            (!has_version && state.folder.is_none()).then_some(NOT_DEPLOYED)
+        }
+    }
+
     /// Whether the process may have missed a deployment.
     #[must_use]
     pub fn is_lease_over(&self) -> bool {
@@ -182,7 +196,15 @@ impl Versions {
         let State { problem, seen, folder, .. } = &*self.state();
 
         let mut warnings = Vec::new();
-        if *seen > version {
+        if version == 0 && folder.is_none() {
+            warnings.push(NOT_DEPLOYED.to_owned());
+        }
+        for kind in latest.deployment.unclaimed.keys() {
+            warnings.push(format!(
+                "commands that take a unique value of `{kind}` wait until the stored values are claimed"
+            ));
+        }
+        if *seen > version && problem.is_none() {
             warnings.push(format!(
                 "work of version {seen} of the application waits, because the bucket {BUCKET} has only version {version}: if that \
                  lasts, restore or mirror the bucket, or deploy again"

@@ -112,6 +112,12 @@ pub(super) const fn is_for_operators(verb: AdminVerb) -> bool {
     !matches!(verb, AdminVerb::NodeInfo | AdminVerb::NodeMetrics | AdminVerb::Openapi)
 }
 
+/// The verbs that find out why a process lacks the active version, or give it one.
+const fn helps_without_version(verb: AdminVerb) -> bool {
+    use AdminVerb::{Deploy, NodeInfo, NodeList, NodeMetrics, Plan, Rollback, VersionList};
+    matches!(verb, Plan | Deploy | Rollback | VersionList | NodeList | NodeInfo | NodeMetrics)
+}
+
 impl Gateway {
     pub fn start(
         settings: &Settings,
@@ -383,6 +389,14 @@ impl Incoming {
         Ok(Self { identity: self.authenticate(request).await?, is_continued: true, ..self.clone() })
     }
 
+    /// Earlier roles would allow what the active version forbids. Without any, callers would be refused for good.
+    pub(super) fn check_version(&self) -> Result<(), Problem> {
+        let why = self.gateway.versions.why_unusable();
+        why.map_or(Ok(()), |why| {
+            Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy", why).retryable(1_000))
+        })
+    }
+
     /// Decides about the action of this request. `requested` is the tenant that the request names.
     pub(super) fn permit(
         &self,
@@ -390,6 +404,10 @@ impl Incoming {
         action: Action<'_>,
         ids: Ids<'_>,
     ) -> Result<Permit<'_>, Problem> {
+        if !matches!(action, Action::Admin(verb) if helps_without_version(verb)) {
+            self.check_version()?;
+        }
+
         let has_only_default = self.gateway.tenancy == Tenancy::Single && action.scope() == Scope::Tenant;
         let requested =
             requested.or_else(|| (has_only_default && !self.has_one_tenant()).then(TenantId::default_tenant));

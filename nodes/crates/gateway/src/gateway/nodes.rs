@@ -91,7 +91,7 @@ pub(super) async fn versions(
     let others =
         stream::iter(other_processes(&permit)).map(|node| ask_for_version(node, &request, permit.call));
 
-    let mut nodes = vec![NodeVersion::of(probes.name(), permit.versions(), parsed).await];
+    let mut nodes = vec![NodeVersion::of(probes, permit.versions(), parsed).await];
     nodes.extend(others.buffered(FAN_OUT_MAX).concat().await);
     Ok(Json(Nodes { nodes }).into_response())
 }
@@ -111,5 +111,5 @@ async fn ask_for_version(node: Upstream, request: &OperateRequest, call: Call<'_
         Err(_) => None,
     };
     let name = node.process().or_else(|| node.name().map(str::to_owned)).unwrap_or_default();
-    vec![NodeVersion { name, version: None, problem }]
+    vec![NodeVersion { name, version: None, is_ready: false, problem }]
 }

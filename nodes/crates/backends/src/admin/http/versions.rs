@@ -46,7 +46,7 @@ pub(super) async fn of_node(
     request: Request,
 ) -> Response<Nodes<NodeVersion>> {
     let body: NodeVersionBody = request.body()?;
-    Ok(Json(Nodes { nodes: vec![NodeVersion::of(probes.name(), &versions, body).await] }))
+    Ok(Json(Nodes { nodes: vec![NodeVersion::of(&probes, &versions, body).await] }))
 }
 
 pub(super) async fn work(work: Work, request: Request) -> Response<OpenWork> {

@@ -5,6 +5,7 @@ use cloudlysis_core::manifest::StoredApp;
 use cloudlysis_core::plan::Plan;
 use cloudlysis_core::saga::queries::open_work::OpenWork;
 use cloudlysis_io_nats::versions::Claims;
+use cloudlysis_process::probes::Probes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -109,12 +110,13 @@ pub struct NodeVersion {
     pub name: String,
     /// `None` if the process has not responded.
     pub version: Option<u32>,
+    pub is_ready: bool,
     /// Why it cannot run the application of the request, or else the active version.
     pub problem: Option<String>,
 }
 
 impl NodeVersion {
-    pub async fn of(name: String, versions: &Versions, body: NodeVersionBody) -> Self {
+    pub async fn of(probes: &Probes, versions: &Versions, body: NodeVersionBody) -> Self {
         let problem = match body.app {
             Some(app) => versions.load(app).await.err(),
             None => {
@@ -123,6 +125,11 @@ impl NodeVersion {
                 versions.problem()
             }
         };
-        Self { name, version: Some(versions.running()), problem }
+        Self {
+            name: probes.name(),
+            version: Some(versions.running()),
+            is_ready: probes.not_ready().is_empty(),
+            problem,
+        }
     }
 }

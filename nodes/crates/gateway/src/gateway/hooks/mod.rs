@@ -216,6 +216,8 @@ fn challenge_response(challenge: String) -> Response {
 
 /// The webhook of a path, and the tenant whose key applies.
 fn find(incoming: &Incoming, path: Path) -> Result<(Arc<WebhookDef>, TenantId), Problem> {
+    incoming.check_version()?;
+
     let unknown = |detail: String| Problem::new(StatusCode::NOT_FOUND, "unknown_webhook", detail);
     let webhook = Name::parse(&path.webhook).ok().and_then(|name| incoming.webhook(&name));
     let webhook = webhook.ok_or_else(|| unknown("the application has no such webhook".to_owned()))?;
