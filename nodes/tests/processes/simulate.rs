@@ -109,7 +109,8 @@ async fn a_history_survives_a_kill_and_is_compared_with_changed_manifests() {
         if table.matches("compensated").count() == 2 { Ok(table) } else { Err(table) }
     })
     .await;
-    let without_time = |line: &str| line.rsplit_once(' ').map(|(columns, _)| columns.trim_end().to_owned());
+    let time_at = table.find("STARTED").expect("a header");
+    let without_time = |line: &str| line.get(..time_at).map(|columns| columns.trim_end().to_owned());
     insta::assert_snapshot!("saga_ls", table.lines().filter_map(without_time).collect::<Vec<_>>().join("\n"));
     let file = world.data("histories.json");
     fs::write(&file, run(0, &["saga", "export", "checkout", "--node", &url]).await.0).expect("written");
