@@ -73,7 +73,7 @@ test("each button works, and names a command that exists", async ({ page, system
   await go(page, "Overview");
   await link(page, "Stuck: 1 saga instance").click();
   await expect(page.locator("[data-row]")).toHaveText([/checkout o-1.*running.*stuck/]);
-  expect(system.shell("cloudlysis saga ls --status stuck").output).toMatch(/STARTED\n.* o-1 +running, stuck .*\n$/);
+  expect(system.shell("cloudlysis saga ls --status stuck").output).toMatch(/VERSION\n.* o-1 +running, stuck .*\n$/);
   for (const [verb, result] of Object.entries({ unselect: "still blocked: 1 key", discard: "1 discarded" })) {
     await go(page, "Dead letters");
     await press(page, "dlq select", "Selected: 1 key");

@@ -30,6 +30,6 @@ test("a version has its changes, and leads to its open instances", async ({ page
   await expect(page.getByRole("row", { name: "2, active" })).toContainText("sagas/hold.yaml changed");
 
   await page.getByRole("row", { name: "sagas/hold.yaml added" }).getByRole("link").click();
-  await expect(link(page, "o-1")).toBeVisible();
-  await expect(link(page, "o-2")).toHaveCount(0);
+  await expect(link(page, "hold o-1")).toBeVisible();
+  await expect(link(page, "hold o-2")).toHaveCount(0);
 });

@@ -130,7 +130,7 @@ function SearchForm({ parameters, paths }: { parameters: Route; paths: string[] 
     <form key={JSON.stringify([parameters, isUtc])} class="filters" aria-label="Find instances" onSubmit={submit}>
       {text("Id begins with", "prefix")}
       {paths.map((path) => text(path, FIELD + path))}
-      {text("Version", "version")}
+      {parameters["version"] !== undefined && text("Version", "version")}
       {time("Started from", "since")}
       {time("Started before", "until")}
       <button>Find</button>
@@ -184,7 +184,11 @@ function columnsOf(tab: string, paths: string[], hasTenant: boolean, hasVersions
     tab !== "finished" && ["Step", ({ step }) => step ?? "–"],
     tab !== "finished" && ["Waits for", ({ cause }) => (cause ? <CauseName cause={cause} /> : "–")],
     ...paths.map(ofField),
-    hasVersions && ["Version", ({ version }) => version ?? "–"],
+    hasVersions && [
+      "Version",
+      ({ version }) =>
+        version === undefined ? "–" : <a href={href("sagas", { version: String(version) })}>{version}</a>,
+    ],
     ["Started", ({ started_at }) => <Time at={started_at} />],
     tab === "finished" && ["Finished", ({ ended_at }) => <Time at={ended_at} />],
     [

@@ -34,7 +34,6 @@ use cloudlysis_process::operator;
 use cloudlysis_proto::node::{OperateRequest, OperateResponse};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::runtime::Handle;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
@@ -249,18 +248,27 @@ impl Deployments {
             return Ok(Err(Planned::Indexing { read: forms.last_seq, of: end }));
         }
 
-        let (active, next, broker) = (Arc::clone(active), Arc::clone(next), self.bucket.0.clone());
-        let runtime = Handle::current();
+        let kinds = {
+            let planner = Planner::new(active, next, &forms);
+            next.aggregates.keys().filter(|kind| planner.concerns(kind)).cloned().collect_tree()
+        };
+        let mut samples = Vec::new();
+        stored_events::sample(&self.bucket.0, &forms, &kinds, |sample| samples.push(sample))
+            .await
+            .map_err(of_stream)?;
+
+        let (active, next) = (Arc::clone(active), Arc::clone(next));
         let plan = task::blocking(move || {
             let mut planner = Planner::new(&active, &next, &forms);
-            let kinds = next.aggregates.keys().filter(|kind| planner.concerns(kind)).cloned().collect_tree();
-            runtime.block_on(stored_events::sample(&broker, &forms, &kinds, |sample| match sample {
-                Sample::Example(example) => planner.check_example(&example),
-                Sample::History(history) => planner.check_history(&history),
-            }))?;
-            Ok(planner.finish(&work))
+            for sample in samples {
+                match sample {
+                    Sample::Example(example) => planner.check_example(&example),
+                    Sample::History(history) => planner.check_history(&history),
+                }
+            }
+            planner.finish(&work)
         });
-        plan.await.map_err(AdminError::unreadable)?.map(Ok).map_err(of_stream)
+        Ok(Ok(plan.await.map_err(AdminError::unreadable)?))
     }
 
     /// Returns the index, and the sequence that it must reach.

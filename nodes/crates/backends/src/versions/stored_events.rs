@@ -1,7 +1,8 @@
 //! Reads the stream of events for a plan: all new messages for the index of forms, and the histories of some aggregates.
 //!
 //! Limits: the first [`HISTORY_MAX`] messages of an aggregate. Beside those of the examples, up to [`SAMPLES_MAX`] aggregates that
-//! are spread over the stream, as far as they can be read in [`SAMPLES_WITHIN`].
+//! are spread over the stream, as far as they can be read in [`SAMPLES_WITHIN`]. All histories have at most about
+//! [`HISTORIES_BYTES_MAX`], because a plan keeps them in memory.
 
 use super::gate::version_in;
 use crate::load;
@@ -15,7 +16,7 @@ use cloudlysis_core::wire::subject::Filter;
 use cloudlysis_core::{CollectTree, Outcome};
 use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient, MessageSelector, StoredMessage};
 use cloudlysis_io_nats::subject_reader::SubjectReader;
-use futures_util::{StreamExt, stream};
+use futures_util::future::join_all;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,6 +26,7 @@ use tokio::time::Instant;
 pub const HISTORY_MAX: usize = 1_000;
 pub const SAMPLES_MAX: u64 = 1_000;
 pub const SAMPLES_WITHIN: Duration = Duration::from_secs(2);
+pub const HISTORIES_BYTES_MAX: usize = 64 << 20;
 /// The examples that are not read in this time count as unchecked.
 const EXAMPLES_WITHIN: Duration = Duration::from_secs(40);
 /// The messages that one consumer reads.
@@ -114,6 +116,7 @@ pub async fn sample(
     mut visit: impl FnMut(Sample),
 ) -> Result<(), NoResponse> {
     let mut subjects = BTreeSet::new();
+    let mut bytes = 0;
     let examples = forms.examples().into_iter().filter(|(kind, _)| kinds.contains(*kind));
     let examples = Vec::from_iter(examples.map(|(kind, seq)| (kind.clone(), seq)));
     let with_events: BTreeSet<Name> = examples.iter().map(|(kind, _)| kind.clone()).collect_tree();
@@ -126,20 +129,25 @@ pub async fn sample(
 
     for (places, within) in [(examples, EXAMPLES_WITHIN), (samples, SAMPLES_WITHIN)] {
         let deadline = Instant::now() + within;
-        for places in places.chunks(READS_AT_ONCE).take_while(|_| Instant::now() < deadline) {
-            let firsts =
-                stream::iter(places).map(|(kind, seq)| next_of(broker, kind, *seq)).buffered(READS_AT_ONCE);
+        for places in places.chunks(READS_AT_ONCE) {
+            if Instant::now() >= deadline {
+                break;
+            }
+
             let mut new = Vec::new();
-            for message in firsts.collect::<Vec<_>>().await {
+            for message in join_all(places.iter().map(|(kind, seq)| next_of(broker, kind, *seq))).await {
                 let Some(message) = message? else { continue };
                 decode(&message).map(Box::new).map(Sample::Example).into_iter().for_each(&mut visit);
                 new.extend(subjects.insert(message.subject.clone()).then_some(message.subject));
             }
 
-            let histories =
-                stream::iter(&new).map(|subject| history(broker, subject)).buffered(READS_AT_ONCE);
-            for history in histories.collect::<Vec<_>>().await {
-                history?.map(Sample::History).into_iter().for_each(&mut visit);
+            if bytes > HISTORIES_BYTES_MAX {
+                continue;
+            }
+            for history in join_all(new.iter().map(|subject| history(broker, subject))).await {
+                let Some((history, size)) = history? else { continue };
+                bytes += size;
+                visit(Sample::History(history));
             }
         }
     }
@@ -155,8 +163,8 @@ pub(crate) async fn next_of(
     message(broker, MessageSelector::NextOn(&Filter::aggregates(kind).to_string(), seq)).await
 }
 
-/// `None` if the aggregate is erased, or lacks its first events.
-async fn history(broker: &JetStreamClient, subject: &str) -> Result<Option<History>, NoResponse> {
+/// A history and its size. `None` if the aggregate is erased, or lacks its first events.
+async fn history(broker: &JetStreamClient, subject: &str) -> Result<Option<(History, usize)>, NoResponse> {
     let Outcome::Done(tail) = load::tail(broker, subject, 1, HISTORY_MAX).await else {
         return Err(NoResponse);
     };
@@ -168,5 +176,6 @@ async fn history(broker: &JetStreamClient, subject: &str) -> Result<Option<Histo
 
     let has_first = messages.first().is_some_and(|first| first.message.version <= 1);
     let is_usable = has_first && !messages.iter().any(|stored| stored.message.is_erasure());
-    Ok(is_usable.then_some(History { messages, is_whole: tail.complete }))
+    let size = tail.messages.iter().map(|stored| stored.payload.len()).sum();
+    Ok(is_usable.then_some((History { messages, is_whole: tail.complete }, size)))
 }
