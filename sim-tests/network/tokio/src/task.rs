@@ -78,6 +78,10 @@ impl<T: Send + 'static> JoinSet<T> {
         self.0.join_next().await
     }
 
+    pub async fn shutdown(&mut self) {
+        self.0.shutdown().await;
+    }
+
     pub fn len(&self) -> usize {
         self.0.len()
     }
