@@ -6,7 +6,7 @@
 //!
 //! The command line makes these requests one after the other. Only the last one changes something.
 //!
-//! Limit: one request extends the index of forms for [`INDEX_WITHIN`].
+//! Limit: one request extends the index of forms for `INDEX_WITHIN`.
 
 use super::messages::versions::{
     Candidate, CandidateBody, DeployBody, ListedVersion, OpenInstances, Planned, VersionsPage,

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Deadlines go on while no runner is up, so a signal must be stored in time then too. It becomes a dead letter if it has no
-//! instance, and too many of those halt a partition. So a node accepts [`UNCHECKED_MAX`] such signals in an hour.
+//! instance, and too many of those halt a partition. So a node accepts `UNCHECKED_MAX` such signals in an hour.
 
 use super::signal_stream::{Checked, SignalStream};
 use crate::admin::sagas::{Key, Sagas};
