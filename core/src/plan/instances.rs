@@ -14,6 +14,8 @@ use std::collections::BTreeSet;
 
 const KEEP_OR_MIGRATE: &str = "keep the earlier name or field beside the new one until these instances have finished, or give \
                                the saga `auto_migrate: true`";
+const KEEP_COMMAND: &str =
+    "let the command also work as before, until these instances have finished or are migrated";
 
 pub(super) fn check(active: &App, next: &App, work: &OpenWork) -> Vec<Finding> {
     let mut definitions = work.definitions.clone();
@@ -111,11 +113,20 @@ impl Earlier<'_> {
     fn misfits_except(&self, known: &BTreeSet<Misfit>) -> Vec<Finding> {
         let migrates = self.next.sagas.get(&self.def.name).is_some_and(|saga| saga.auto_migrate);
 
-        // After a migration, only its `correlate` is still used.
-        let is_used =
-            |misfit: &&Misfit| !migrates || matches!(misfit.program, Some(ProgramName::Correlate(..)));
+        // After a migration, only its `correlate` is still used, and the commands that it has in flight.
+        let is_used = |misfit: &&Misfit| {
+            !migrates
+                || matches!(misfit.program, Some(ProgramName::Correlate(..)))
+                || self.names_command(misfit)
+        };
         let misfits = self.next.misfits_of(self.def);
         misfits.difference(known).filter(is_used).filter_map(|misfit| self.of_misfit(misfit)).collect()
+    }
+
+    fn names_command(&self, misfit: &Misfit) -> bool {
+        self.def.steps().any(|(_, step)| {
+            matches!(step, WorkKind::Command { aggregate, command } if misfit.message.contains(&format!("`{aggregate}.{command}`")))
+        })
     }
 
     fn name(&self) -> String {
@@ -140,8 +151,9 @@ impl Earlier<'_> {
         Finding { definition: Some(self.def.hash.clone()), ..finding.at(place).counting(self.open.instances) }
     }
 
-    fn of_misfit(&self, Misfit { program, message }: &Misfit) -> Option<Finding> {
-        let finding = self.finding(program.as_ref(), message).with_remedy(KEEP_OR_MIGRATE);
+    fn of_misfit(&self, misfit @ Misfit { program, message }: &Misfit) -> Option<Finding> {
+        let remedy = if self.names_command(misfit) { KEEP_COMMAND } else { KEEP_OR_MIGRATE };
+        let finding = self.finding(program.as_ref(), message).with_remedy(remedy);
         let is_start_event = |aggregate: &_, event: &_| {
             self.def.starts_on.iter().any(|start| (&start.0, &start.1) == (aggregate, event))
         };

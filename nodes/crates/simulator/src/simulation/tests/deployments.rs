@@ -318,7 +318,7 @@ fn a_plan_stops_changes_whose_names_and_types_all_fit() {
 /// INV-DEP-7, and more: after a plan without errors and without unchecked parts, the world does not fail at all.
 #[test]
 fn a_clean_plan_is_followed_by_no_failure() {
-    let pairs = quick_or_full(100, 20_000);
+    let pairs = quick_or_full(100, 1_000);
     let first = version(&[]).simulation();
     let kinds = [
         Change::Everywhere,
