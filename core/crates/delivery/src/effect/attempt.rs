@@ -175,7 +175,7 @@ impl Effects {
         payload: Value,
         cx: &mut Cx<'_, I, Output>,
     ) -> Ended {
-        let earlier_definition = self.earlier_definition(&entry.row).is_some();
+        let earlier_definition = self.has_earlier_definition(&entry.row);
 
         // A settled row does not keep its call. The result takes from it the saga and the way back.
         let call = entry.row.call.take();

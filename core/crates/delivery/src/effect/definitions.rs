@@ -98,6 +98,12 @@ impl Effects {
         self.definitions.earlier.get(row.call.as_ref()?.definition.as_ref()?)
     }
 
+    /// Whether the result of this effect need not match the current schema.
+    #[must_use]
+    pub fn has_earlier_definition(&self, row: &LedgerRow) -> bool {
+        self.earlier_definition(row).is_some()
+    }
+
     /// The definition of the attempt in flight, or else of the next one.
     pub(super) fn definition_of(&self, row: &LedgerRow) -> Option<&Arc<EffectDef>> {
         let may_be_done = row.ambiguous > 0 || matches!(row.phase, Phase::Started { .. });

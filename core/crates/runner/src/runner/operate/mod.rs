@@ -284,10 +284,12 @@ impl Runner {
         let effect::operate::Operation { tenant, command_id, .. } = operation;
         let row = effect::queries::show(txn, tenant, command_id)?;
         let open = row.filter(|row| !matches!(row.phase, effect::Phase::Settled { .. }));
+        let earlier_definition = open.as_ref().is_some_and(|row| self.effects.has_earlier_definition(row));
         let Some(saga) = open.and_then(|row| row.call?.saga) else { return Ok(()) };
 
         let work = WorkRef { tenant: tenant.clone(), saga, work_id: command_id.clone() };
-        let ended = WorkEnded::new(work, work_outcome(outcome), payload.clone());
+        let ended =
+            WorkEnded { earlier_definition, ..WorkEnded::new(work, work_outcome(outcome), payload.clone()) };
         let Some(Cause { detail, .. }) = self.sagas.program_error(now, &ended, txn)? else { return Ok(()) };
         Err(Refusal::Invalid { field: "payload", detail: format!("the saga cannot process it: {detail}") }
             .into())
