@@ -108,7 +108,8 @@ impl<'a> EventChecks<'a> {
     }
 
     pub(super) fn check_example(&mut self, StoredEvent { seq, message }: &StoredEvent) {
-        let (aggregate, next) = (&message.aggregate, self.next);
+        let aggregate = &message.aggregate;
+        let next = self.next;
         for (nth, event) in message.events.iter().enumerate() {
             let form = forms::hash_of(&event.payload);
             let count = self.forms.count_of(aggregate, &event.kind, &form);
@@ -193,7 +194,8 @@ impl<'a> EventChecks<'a> {
 
     /// A field that is added or removed changes no meaning.
     fn compare(&mut self, history: &History, before: &Value, after: &Value) {
-        let (aggregate, next) = (&history.messages[0].message.aggregate, self.next);
+        let aggregate = &history.messages[0].message.aggregate;
+        let next = self.next;
         let differs = |(field, value): &(&String, &Value)| after.get(field).is_some_and(|own| own != *value);
         for (field, _) in before.as_object().into_iter().flatten().filter(differs) {
             let text = format!("the stored events of `{aggregate}` would give another `state.{field:.64}`");

@@ -98,7 +98,7 @@ impl Earlier<'_> {
         }
 
         findings.extend(self.misfits_except(&active.misfits_of(def)));
-        if open.instances > 0 && !migrates {
+        if !migrates {
             findings.extend(self.lost_events());
             findings.extend(self.moved_steps());
         }

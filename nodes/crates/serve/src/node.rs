@@ -279,7 +279,8 @@ fn follow_versions(
     own_part: impl Fn(Arc<App>) -> Arc<App> + Send + 'static,
 ) {
     gate.follow(reloads.clone(), common.settings.time(Key::DrainDeadlineMs), move |app| {
-        let (current, app) = (current.clone(), own_part(app));
+        let current = current.clone();
+        let app = own_part(app);
         Some(move || drop(current.send_replace(app)))
     });
 }

@@ -405,7 +405,8 @@ impl ReloadContext {
         }
 
         let app = Arc::clone(&next.app);
-        let (current, versions) = (self.current, self.versions);
+        let current = self.current;
+        let versions = self.versions;
         let swap = move || {
             versions.reloaded(Arc::clone(&next.app));
             current.send_replace(next);

@@ -208,7 +208,8 @@ pub(super) fn follow_versions(
     (current, switched): (watch::Sender<Application>, watch::Sender<Arc<App>>),
     proxy: Option<Proxy>,
 ) {
-    let (connection, secrets) = (common.broker.connection().clone(), common.secrets.clone());
+    let connection = common.broker.connection().clone();
+    let secrets = common.secrets.clone();
     gate.follow(reloads, common.settings.time(Key::DrainDeadlineMs), move |app| {
         let next = Application::new(Arc::clone(&app), &connection, &secrets, proxy.clone());
         let next = next.inspect_err(|error| tracing::error!(%error, "the runner cannot switch yet")).ok()?;

@@ -279,7 +279,8 @@ impl App {
         let fields = |of: &Type| of.as_object().map(|object| object.fields.clone()).unwrap_or_default();
         let is_named =
             |field: &&String| readers.iter().any(|reads| reads.names(&[variable, "payload", field]));
-        let (own, today) = (fields(&sent.value), fields(&self.types.of(&sent.subject)));
+        let own = fields(&sent.value);
+        let today = fields(&self.types.of(&sent.subject));
         let ignored = own.keys().find(|field| !today.contains_key(*field) && !is_named(field));
         let missing = today.keys().filter(is_named).find(|field| !own.contains_key(*field));
         if let Some((ignored, missing)) = ignored.zip(missing).filter(|_| misfits.is_empty()) {

@@ -126,7 +126,8 @@ impl World<'_> {
 
         let fault = self.fault_of_call(&key, &effect);
         let timeout_at_ms = self.now_ms() + timeout_ms;
-        let (definition, payload) = (stored.definition, stored.payload);
+        let definition = stored.definition;
+        let payload = stored.payload;
         self.send_call(Call { key, token, effect, definition, payload, request, fault, timeout_at_ms });
         Ok(())
     }
