@@ -16,13 +16,17 @@ pub struct Exemption {
 }
 
 /// The injected faults that the test of an exemption catches.
-pub const EXEMPT_FAULTS: &[InjectedFault] =
-    &[faults::EFFECT_FOLLOWS_MANIFEST, faults::MIGRATION_FORGETS_TIMERS];
+pub const EXEMPT_FAULTS: &[InjectedFault] = &[
+    faults::EFFECT_FOLLOWS_MANIFEST,
+    faults::MIGRATION_FORGETS_TIMERS,
+    faults::PLAN_IGNORES_INSTANCES,
+    faults::RESULT_FOLLOWS_MANIFEST,
+];
 
 const DEPLOYED_ELSEWHERE: &str =
-    "The worlds of `simulate --deploy` change effects and migrate instances; these worlds do not.";
-const IN_ADAPTERS: &str =
-    "The switch between versions is asynchronous code of the adapters, which worlds do not run.";
+    "The worlds of `simulate --deploy` have a fault for this invariant. These worlds do not deploy.";
+const IN_ADAPTERS: &str = "The switch between versions is asynchronous code. The network simulation runs it, and has a fault for this invariant.";
+const NETWORK_SCENARIO: &str = "sim-tests/network/src/deployments.rs";
 const DEPLOYMENT_TESTS: &str = "nodes/crates/simulator/src/simulation/tests/deployments.rs";
 
 pub const EXEMPT_INVARIANTS: &[Exemption] = &[
@@ -68,20 +72,20 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
     Exemption {
         invariant: invariants::DEP_1,
         reason: IN_ADAPTERS,
-        file: "nodes/tests/processes/deployments.rs",
-        test: "a_takeover_keeps_the_manifests_that_have_replaced_its_folder",
+        file: NETWORK_SCENARIO,
+        test: "take_over_with_old_folder",
     },
     Exemption {
         invariant: invariants::DEP_2,
         reason: IN_ADAPTERS,
-        file: "nodes/tests/processes/deployments.rs",
-        test: "a_runner_that_cannot_switch_misses_no_event_of_the_next_version",
+        file: NETWORK_SCENARIO,
+        test: "saga_has_orders",
     },
     Exemption {
         invariant: invariants::DEP_3,
         reason: IN_ADAPTERS,
-        file: "nodes/tests/processes/deployments.rs",
-        test: "three_processes_take_ten_deployments_with_kills",
+        file: NETWORK_SCENARIO,
+        test: "runs_version",
     },
     Exemption {
         invariant: invariants::DEP_4,
@@ -97,15 +101,15 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
     },
     Exemption {
         invariant: invariants::DEP_6,
-        reason: "Results are found by a plain function, which has no configuration that could carry a fault.",
-        file: "core/crates/runner/src/runner/tests/migrations.rs",
-        test: "a_result_is_found_after_its_saga_has_got_another_correlate",
+        reason: DEPLOYED_ELSEWHERE,
+        file: DEPLOYMENT_TESTS,
+        test: "a_result_that_follows_the_new_manifest_is_caught",
     },
     Exemption {
         invariant: invariants::DEP_7,
-        reason: "A plan is a plain function, which has no configuration that could carry a fault.",
-        file: DEPLOYMENT_TESTS,
-        test: "a_clean_plan_is_followed_by_no_failure",
+        reason: DEPLOYED_ELSEWHERE,
+        file: "sim-tests/tests/simulator/deployments.rs",
+        test: "a_plan_that_ignores_instances_is_caught",
     },
     Exemption {
         invariant: invariants::DEP_8,

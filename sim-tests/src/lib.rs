@@ -26,6 +26,7 @@
 //! | [`report`] | the text output for `sim` and for the tests |
 //! | [`app`] | the applications that worlds run: the example shop, the club, the hotel, and generated ones |
 //! | [`generated`] | the manifests and the requests of an application that a seed generates |
+//! | [`deployments`] | pairs of generated applications, and whether the plan of their deployment foresees what goes wrong |
 //! | [`failover`] | worlds of their own for the journal in a stream: its owner, standbys and takeovers |
 //! | [`club`] | the members, outages and troubles of a world with the club |
 //! | [`hotel`] | the guests of a world with the hotel, and when they are erased |
@@ -43,6 +44,7 @@ pub mod chance;
 pub mod club;
 pub mod crashes;
 pub mod departure;
+pub mod deployments;
 pub mod disaster;
 pub mod exemptions;
 pub mod failover;

@@ -4,12 +4,13 @@
 //! |---|---|
 //! | the event type is declared, and keeps the types of its decimals and times | the index |
 //! | the upcast works, and its payload has the fields that programs read | each example |
-//! | states can be computed and stay the same; rows and unique values can be computed | histories |
+//! | states can be computed, stay the same, and have the fields that commands read; rows and unique values can be computed | histories |
 
 use super::forms::{self, Forms};
 use super::parts::with_new_unique_values;
 use super::places::Place;
 use super::{Finding, Section, Severity};
+use crate::CollectTree;
 use crate::cel::Shape;
 use crate::manifest::{AggregateDef, App, ProjectionDef, Subject, UniqueValue};
 use crate::program::{GAS_MAX_DEFAULT, Gas, contract};
@@ -52,6 +53,7 @@ pub(super) struct EventChecks<'a> {
     /// The event types and forms that were tried.
     tried: BTreeSet<(Name, Name, String)>,
     histories: u64,
+    pub(super) skipped_histories: u64,
     unique: BTreeSet<(TenantId, EntityId)>,
     with_new_unique_values: BTreeSet<Name>,
 }
@@ -68,6 +70,7 @@ impl<'a> EventChecks<'a> {
             found: BTreeMap::new(),
             tried: BTreeSet::new(),
             histories: 0,
+            skipped_histories: 0,
             unique: BTreeSet::new(),
             with_new_unique_values: with_new_unique_values(active, next),
         }
@@ -80,7 +83,10 @@ impl<'a> EventChecks<'a> {
             self.active.types.of(&subject) == self.next.types.of(&subject)
         };
         let is_same = self.active.aggregates.get(aggregate).is_some_and(|active| {
-            active.fold == next.fold && active.unique == next.unique && next.events.keys().all(has_type)
+            active.fold == next.fold
+                && active.unique == next.unique
+                && next.fields_that_commands_require().is_subset(&active.fields_that_commands_require())
+                && next.events.keys().all(has_type)
         });
         !is_same || self.changed_views(aggregate).next().is_some()
     }
@@ -142,10 +148,10 @@ impl<'a> EventChecks<'a> {
             (Err(_), Some(Err(_))) => {}
             (Err((at, why)), _) => self.add_failure(history, at, ("aggregate", &next.name), &why),
             (Ok(state), before) => {
-                before
-                    .and_then(Result::ok)
-                    .into_iter()
-                    .for_each(|before| self.compare(history, &before, &state));
+                if let Some(Ok(before)) = before {
+                    self.compare(history, &before, &state);
+                    self.check_commands(next, history, &before, &state);
+                }
                 self.check_unique_values(next, history, &state);
             }
         }
@@ -207,6 +213,35 @@ impl<'a> EventChecks<'a> {
         }
     }
 
+    /// A field that an aggregate has not got yet is missing for new aggregates too. So only one that it has missed counts.
+    fn check_commands(&mut self, def: &AggregateDef, history: &History, before: &Value, after: &Value) {
+        let Some(active) = self.active.aggregates.get(&def.name).filter(|_| history.is_whole) else { return };
+        let events = history.messages.iter().flat_map(|stored| &stored.message.events);
+        let stored: BTreeSet<&Name> = events.map(|event| &event.kind).collect_tree();
+        let required_before = active.fields_that_commands_require();
+
+        let next = self.next;
+        for (command, field) in def.fields_that_commands_require() {
+            let has_lost_it = before.get(field).is_some();
+            let is_new = !required_before.contains(&(command, field));
+            let is_missed = has_lost_it || (is_new && def.would_have_set(field, &stored, active));
+            if !after.is_object() || after.get(field).is_some() || !is_missed {
+                continue;
+            }
+
+            let name = &def.name;
+            let text =
+                format!("the command `{name}.{command}` reads `state.{field}`, which stored aggregates lack");
+            self.add_to_aggregate(text.clone(), history, 0, || {
+                Finding::new(Section::Events, Severity::Error, text)
+                    .at(Place::of(next, "aggregate", name, &["commands", command.as_str()]))
+                    .with_remedy(format!(
+                        "give `{field}` a value in `initial_state`, or read `state.?{field}`"
+                    ))
+            });
+        }
+    }
+
     fn check_unique_values(&mut self, def: &AggregateDef, history: &History, state: &Value) {
         if !history.is_whole || !self.with_new_unique_values.contains(&def.name) {
             return;
@@ -257,6 +292,12 @@ impl<'a> EventChecks<'a> {
             }
         }
 
+        if self.skipped_histories > 0 {
+            let message =
+                format!("the histories of {} example(s): they are too large", self.skipped_histories);
+            findings.push(Finding::note(Section::Unchecked, message));
+        }
+
         let summary = format!(
             "{events} stored; {} form(s) and {} aggregate(s) tried",
             self.tried.len(),
@@ -277,7 +318,7 @@ impl<'a> EventChecks<'a> {
             let (name, _) = app.aggregates.get(aggregate)?.event(stored)?;
             Some((name.clone(), app.types.of(&Subject::Event(aggregate.clone(), name.clone()))))
         };
-        let (_, before) = type_in(self.active)?;
+        let (name_before, before) = type_in(self.active)?;
         let error = |message, keys: &[&str]| {
             let place = [self.next, self.active]
                 .into_iter()
@@ -296,6 +337,16 @@ impl<'a> EventChecks<'a> {
             };
             return Some(error(message, &["events"]).with_remedy(remedy));
         };
+
+        let upcast_in = |app: &'a App, name| app.aggregates.get(aggregate)?.upcasts.get(name);
+        let is_converted = upcast_in(self.next, &name) != upcast_in(self.active, &name_before);
+        if let Some(path) = retyped_string(&before.shape(), &after.shape()).filter(|_| !is_converted) {
+            let message =
+                format!("`payload{path}` of the stored `{aggregate}.{stored}` events would get another type");
+            let remedy =
+                format!("use a new field, or give `{name}` an `upcast` that converts the stored values");
+            return Some(error(message, &["events", name.as_str()]).with_remedy(remedy));
+        }
 
         let has_typed_strings = |shape: &Shape| shape.contains(Shape::is_typed_string);
         let loses_types =
@@ -325,7 +376,7 @@ fn misfits<'a>(app: &'a App, message: &EventMessage, nth: usize) -> Option<(&'a 
 
     Some(match input_of(def, message, nth, name) {
         Ok(input) => (name, app.misfits_of_payload(&def.name, name, &input["payload"])),
-        Err(why) => (name, crate::CollectTree::collect_tree([format!("the upcast fails: {why}")])),
+        Err(why) => (name, BTreeSet::from([format!("the upcast fails: {why}")])),
     })
 }
 
@@ -364,6 +415,22 @@ fn has_only_own_rows(view: &ProjectionDef) -> bool {
     let is_by_aggregate =
         view.aggregates().len() == 1 && view.on.values().all(|source| source.has_aggregate_id());
     is_by_aggregate || !view.requires_rows()
+}
+
+/// The path of a decimal, a time or a duration that becomes another kind of string. JSON does not show that.
+fn retyped_string(before: &Shape, after: &Shape) -> Option<String> {
+    let is_time = |shape: &Shape| matches!(shape, Shape::Timestamp | Shape::DateTime | Shape::PlatformTime);
+    if let (Shape::Object(before, _), Shape::Object(after, _)) = (before, after) {
+        let of_field =
+            |(field, before)| Some(format!(".{field}{}", retyped_string(before, after.get(field)?)?));
+        return before.iter().find_map(of_field);
+    }
+    if let (Shape::List(before), Shape::List(after)) = (before, after) {
+        return retyped_string(before, after).map(|path| format!("[]{path}"));
+    }
+
+    let are_strings = before.is_typed_string() && (after.is_typed_string() || *after == Shape::String);
+    (are_strings && before != after && !(is_time(before) && is_time(after))).then(String::new)
 }
 
 /// A JSON Schema that gives a payload this shape.

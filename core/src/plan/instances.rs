@@ -1,23 +1,29 @@
 //! Checks the definitions of open instances against the next application.
 //!
 //! An instance can start between a plan and its deployment. So the active definitions are checked too, even without instances.
+//! What would be an error for an instance is then a warning, and goes into the version: the runner does not run that program.
 
 use super::places::Place;
 use super::{Finding, Section, Severity};
 use crate::CollectTree;
-use crate::manifest::{App, Misfit, ProgramName, SagaDef, Trigger, WorkKind};
+use crate::manifest::{App, Misfit, MisfitCause, ProgramName, SagaDef, Trigger, UnfitPrograms, WorkKind};
 use crate::saga::DEFINITIONS_MAX;
 use crate::saga::queries::open_work::{OpenDefinition, OpenWork};
 use crate::wire::id::Name;
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 const KEEP_OR_MIGRATE: &str = "keep the earlier name or field beside the new one until these instances have finished, or give \
                                the saga `auto_migrate: true`";
-const KEEP_COMMAND: &str =
-    "let the command also work as before, until these instances have finished or are migrated";
+const KEEP_RECEIVER: &str = "let it also work as before, until these instances have finished or are migrated";
+const OTHER_IDS: &str = "after a migration, events may be sent to other ids than those of the instances";
 
-pub(super) fn check(active: &App, next: &App, work: &OpenWork) -> Vec<Finding> {
+/// Returns the findings, and the programs that must not run.
+pub(super) fn check(
+    active: &App,
+    next: &App,
+    work: &OpenWork,
+) -> (Vec<Finding>, BTreeMap<String, UnfitPrograms>) {
     let mut definitions = work.definitions.clone();
     for saga in active.sagas.values() {
         let without_instances = || OpenDefinition {
@@ -39,9 +45,15 @@ pub(super) fn check(active: &App, next: &App, work: &OpenWork) -> Vec<Finding> {
         );
     }
 
+    let mut unfit = BTreeMap::new();
     for (hash, open) in &definitions {
         match SagaDef::of_canonical(&open.canonical, open.types.as_deref(), &next.natives) {
-            Ok(def) => findings.extend(Earlier { active, next, def: &def, open, work }.check()),
+            Ok(def) => {
+                let earlier = Earlier { active, next, def: &def, open, work };
+                let hazards = earlier.hazards();
+                findings.extend(earlier.check(&hazards));
+                unfit.insert(hash.clone(), earlier.unfit_programs(&hazards));
+            }
             Err(why) => {
                 let message = format!("the definition {hash:.6} of open instances cannot be read: {why}");
                 findings.push(
@@ -50,7 +62,9 @@ pub(super) fn check(active: &App, next: &App, work: &OpenWork) -> Vec<Finding> {
             }
         }
     }
-    findings
+
+    unfit.retain(|_, programs| programs.first().is_some());
+    (findings, unfit)
 }
 
 /// The errors of the open instances with an application that runs already. A change of a folder has no plan.
@@ -63,11 +77,12 @@ pub fn unfit_definitions(app: &App, work: &OpenWork) -> Vec<Finding> {
         let Ok(def) = SagaDef::of_canonical(&open.canonical, open.types.as_deref(), &app.natives) else {
             continue;
         };
-        findings.extend(
-            Earlier { active: app, next: app, def: &def, open, work }.misfits_except(&BTreeSet::new()),
-        );
+
+        let earlier = Earlier { active: app, next: app, def: &def, open, work };
+        let misfits = earlier.misfits_except(&BTreeSet::new());
+        findings.extend(earlier.findings_of(&misfits).filter(|finding| finding.severity == Severity::Error));
+        findings.extend(earlier.still_unfit());
     }
-    findings.retain(|finding| finding.severity == Severity::Error);
     findings
 }
 
@@ -80,53 +95,144 @@ struct Earlier<'a> {
     work: &'a OpenWork,
 }
 
-impl Earlier<'_> {
-    fn check(&self) -> Vec<Finding> {
-        let Self { active, next, def, open, .. } = self;
-        let successor = next.sagas.get(&def.name);
-        let migrates = successor.is_some_and(|saga| saga.auto_migrate);
+/// What an instance of an earlier definition would get wrong.
+struct Hazard {
+    misfit: Misfit,
+    remedy: &'static str,
+    /// It is in a program that starts an instance, so an open one has run it already.
+    is_past: bool,
+}
 
-        let mut findings = Vec::new();
-        if open.instances > 0 {
-            let fate = if migrates { "are migrated" } else { "continue with it" };
-            let message = format!("{}: {} open instance(s) {fate}", self.name(), open.instances);
-            findings.push(Finding::note(Section::Instances, message));
+impl Hazard {
+    fn new(program: Option<ProgramName>, message: String, remedy: &'static str) -> Self {
+        Self { misfit: Misfit { program, message, cause: MisfitCause::Other }, remedy, is_past: false }
+    }
+
+    /// After a migration, only its `correlate` is still used, and what it has in flight.
+    fn outlasts_migration(&self) -> bool {
+        matches!(self.misfit.program, Some(ProgramName::Correlate(..)))
+            || self.misfit.cause == MisfitCause::Receiver
+    }
+}
+
+impl Earlier<'_> {
+    fn successor(&self) -> Option<&SagaDef> {
+        self.next.sagas.get(&self.def.name).map(AsRef::as_ref)
+    }
+
+    fn migrates(&self) -> bool {
+        self.successor().is_some_and(|saga| saga.auto_migrate)
+    }
+
+    fn check(&self, hazards: &[Hazard]) -> Vec<Finding> {
+        let instances = self.open.instances;
+        let mut findings = Vec::from_iter(self.findings_of(hazards));
+        if self.migrates() {
+            findings.extend(self.changed_ids().into_iter().map(|program| {
+                self.finding(Some(&program), OTHER_IDS)
+                    .with_remedy("leave `auto_migrate` out; accept this only if the ids stay the same")
+            }));
         }
-        if successor.is_none() && open.instances > 0 {
+        if instances == 0 {
+            return findings;
+        }
+
+        let fate = if self.migrates() { "are migrated" } else { "continue with it" };
+        findings.push(Finding::note(
+            Section::Instances,
+            format!("{}: {instances} open instance(s) {fate}", self.name()),
+        ));
+        findings.extend(self.still_unfit().filter(|_| !self.migrates()));
+
+        let Some(successor) = self.successor() else {
             let remedy = "keep the saga with an empty `starts_on` until they have finished";
             findings.push(self.finding(None, "the saga is removed").with_remedy(remedy));
-        }
-
-        findings.extend(self.misfits_except(&active.misfits_of(def)));
-        if !migrates {
-            findings.extend(self.lost_events());
-            findings.extend(self.moved_steps());
-        }
-
-        if let Some(successor) = successor.filter(|_| open.instances > 0) {
-            findings.extend(self.lost_signals(successor));
-            findings.extend(if migrates { self.check_migration(successor) } else { self.unchecked() });
-        }
+            return findings;
+        };
+        findings.extend(self.lost_signals(successor));
+        findings.extend(if self.migrates() { self.check_migration(successor) } else { self.unchecked() });
         findings
     }
 
-    fn misfits_except(&self, known: &BTreeSet<Misfit>) -> Vec<Finding> {
-        let migrates = self.next.sagas.get(&self.def.name).is_some_and(|saga| saga.auto_migrate);
-
-        // After a migration, only its `correlate` is still used, and the commands that it has in flight.
-        let is_used = |misfit: &&Misfit| {
-            !migrates
-                || matches!(misfit.program, Some(ProgramName::Correlate(..)))
-                || self.names_command(misfit)
-        };
-        let misfits = self.next.misfits_of(self.def);
-        misfits.difference(known).filter(is_used).filter_map(|misfit| self.of_misfit(misfit)).collect()
+    fn hazards(&self) -> Vec<Hazard> {
+        let mut hazards = self.misfits_except(&self.active.misfits_of(self.def));
+        hazards.extend(self.lost_events());
+        hazards.extend(self.moved_steps());
+        hazards
     }
 
-    fn names_command(&self, misfit: &Misfit) -> bool {
-        self.def.steps().any(|(_, step)| {
-            matches!(step, WorkKind::Command { aggregate, command } if misfit.message.contains(&format!("`{aggregate}.{command}`")))
+    fn misfits_except(&self, known: &BTreeSet<Misfit>) -> Vec<Hazard> {
+        let is_start_event = |aggregate: &_, event: &_| {
+            self.def.starts_on.iter().any(|start| (&start.0, &start.1) == (aggregate, event))
+        };
+
+        // A parent starts an instance only once. A `correlate` that fails is replaced by the current one.
+        let can_run = |misfit: &&Misfit| match &misfit.program {
+            Some(ProgramName::Reaction(Trigger::Parent { .. })) => misfit.cause == MisfitCause::Receiver,
+            Some(ProgramName::Correlate(aggregate, event)) => {
+                !is_start_event(aggregate, event) || self.successor().is_none()
+            }
+            Some(ProgramName::Reaction(_) | ProgramName::Compensation(_) | ProgramName::Migrate) | None => {
+                true
+            }
+        };
+        let hazard = |misfit: &Misfit| {
+            let is_start = matches!(&misfit.program, Some(ProgramName::Reaction(trigger)) if self.def.is_started_by(trigger));
+            let is_in_flight = misfit.cause == MisfitCause::Receiver;
+            let remedy = if is_in_flight { KEEP_RECEIVER } else { KEEP_OR_MIGRATE };
+            Hazard { misfit: misfit.clone(), remedy, is_past: is_start && !is_in_flight }
+        };
+        self.next.misfits_of(self.def).difference(known).filter(can_run).map(hazard).collect()
+    }
+
+    fn findings_of(&self, hazards: &[Hazard]) -> impl Iterator<Item = Finding> {
+        let remaining = hazards.iter().filter(|hazard| !self.migrates() || hazard.outlasts_migration());
+        remaining.filter_map(|hazard| {
+            let Misfit { program, message, cause } = &hazard.misfit;
+            let mut finding = self.finding(program.as_ref(), message).with_remedy(hazard.remedy);
+            if let MisfitCause::LostField(path) = cause {
+                finding.lost_field = Some(self.def.key_of_field(path));
+            }
+            if !hazard.is_past {
+                return Some(finding);
+            }
+
+            let warning = Finding { severity: Severity::Warning, ..finding };
+            (self.open.instances > 0)
+                .then(|| warning.with_detail("; this matters only if an open instance gets its start again"))
         })
+    }
+
+    /// What the plan does not show as an error, so that no deployer has accepted it.
+    fn unfit_programs(&self, hazards: &[Hazard]) -> UnfitPrograms {
+        let has_instances = self.open.instances > 0;
+        let mut unfit = self.active.deployment.unfit.get(&self.def.hash).cloned().unwrap_or_default();
+
+        for hazard in hazards.iter().filter(|hazard| !hazard.is_past) {
+            let is_error = has_instances && (!self.migrates() || hazard.outlasts_migration());
+            // It runs for the events of all instances, and has a guard of its own.
+            let is_correlate = matches!(hazard.misfit.program, Some(ProgramName::Correlate(..)));
+            if !is_error && !is_correlate {
+                unfit.add(hazard.misfit.program.as_ref(), &hazard.misfit.message);
+            }
+        }
+
+        // This depends on the successor, so each plan decides it again.
+        unfit.remove(&ProgramName::Migrate);
+        let is_accepted = has_instances && self.migrates();
+        if !is_accepted && !self.changed_ids().is_empty() {
+            unfit.add(Some(&ProgramName::Migrate), OTHER_IDS);
+        }
+        unfit
+    }
+
+    /// The instances that an earlier plan has not counted.
+    fn still_unfit(&self) -> Option<Finding> {
+        let mut unfit = self.active.deployment.unfit.get(&self.def.hash)?.clone();
+        unfit.remove(&ProgramName::Migrate);
+
+        let finding = self.finding(None, &format!("an earlier plan has found that {}", unfit.first()?));
+        Some(Finding { severity: Severity::Warning, ..finding }.with_remedy("migrate these instances"))
     }
 
     fn name(&self) -> String {
@@ -151,31 +257,6 @@ impl Earlier<'_> {
         Finding { definition: Some(self.def.hash.clone()), ..finding.at(place).counting(self.open.instances) }
     }
 
-    fn of_misfit(&self, misfit @ Misfit { program, message }: &Misfit) -> Option<Finding> {
-        let remedy = if self.names_command(misfit) { KEEP_COMMAND } else { KEEP_OR_MIGRATE };
-        let finding = self.finding(program.as_ref(), message).with_remedy(remedy);
-        let is_start_event = |aggregate: &_, event: &_| {
-            self.def.starts_on.iter().any(|start| (&start.0, &start.1) == (aggregate, event))
-        };
-
-        // An open instance has got its start already. A `correlate` that fails is replaced by the current one.
-        match program {
-            Some(ProgramName::Reaction(Trigger::Parent { .. })) => None,
-            Some(ProgramName::Reaction(trigger)) if self.def.is_started_by(trigger) => {
-                let finding = Finding { severity: Severity::Warning, ..finding };
-                (self.open.instances > 0).then(|| {
-                    finding.with_detail("; this matters only if an open instance gets its start again")
-                })
-            }
-            Some(ProgramName::Correlate(aggregate, event))
-                if is_start_event(aggregate, event) && self.next.sagas.contains_key(&self.def.name) =>
-            {
-                None
-            }
-            Some(_) | None => Some(finding),
-        }
-    }
-
     /// Roles and webhooks can only name the signals of the current definition.
     fn lost_signals(&self, successor: &SagaDef) -> Vec<Finding> {
         let is_lost = |trigger: &&Trigger| {
@@ -189,11 +270,13 @@ impl Earlier<'_> {
     }
 
     /// An instance would wait in vain for an event that a command has stopped writing.
-    fn lost_events(&self) -> Vec<Finding> {
-        let mut findings = Vec::new();
+    fn lost_events(&self) -> Vec<Hazard> {
+        let mut hazards = Vec::new();
         for trigger in self.def.on_event.keys().filter(|trigger| !self.def.is_started_by(trigger)) {
             let Trigger::Event { aggregate, event } = trigger else { continue };
-            let [before, after] = [self.active, self.next].map(|app| writers_of(app, aggregate, event));
+            let [before, after] = [self.active, self.next].map(|app| {
+                app.aggregates.get(aggregate).map(|def| def.writers_of(event)).unwrap_or_default()
+            });
             let still_exists = |command: &&&Name| {
                 self.next.aggregates.get(aggregate).is_some_and(|def| def.commands.contains_key(**command))
             };
@@ -201,14 +284,14 @@ impl Earlier<'_> {
             for command in before.difference(&after).filter(still_exists) {
                 let message =
                     format!("it waits for `{trigger}`, which the command `{command}` no longer writes");
-                findings.push(self.finding(None, &message).with_remedy(KEEP_OR_MIGRATE));
+                hazards.push(Hazard::new(None, message, KEEP_OR_MIGRATE));
             }
         }
-        findings
+        hazards
     }
 
     /// A step that moves to another saga would be done twice for an open instance. One that comes from there would be left out.
-    fn moved_steps(&self) -> Vec<Finding> {
+    fn moved_steps(&self) -> Vec<Hazard> {
         let of_others = |app: &App| -> BTreeSet<(Trigger, WorkKind)> {
             app.sagas
                 .values()
@@ -218,47 +301,39 @@ impl Earlier<'_> {
         };
         let (before, after) = (of_others(self.active), of_others(self.next));
         let own = steps_on_events(self.def);
-        let of_successor =
-            self.next.sagas.get(&self.def.name).map(|saga| steps_on_events(saga)).unwrap_or_default();
+        let of_successor = self.successor().map(steps_on_events).unwrap_or_default();
 
         let twice = &(&own - &of_successor) & &(&after - &before);
         let never = &(&of_successor - &own) & &(&before - &after);
-        let finding = |(trigger, step): &(Trigger, WorkKind), harm: &str| {
-            self.finding(
-                Some(&ProgramName::Reaction(trigger.clone())),
-                &format!("{} moves between sagas, so it {harm}", describe(step)),
+        let hazard = |(trigger, step): &(Trigger, WorkKind), harm: &str| {
+            let message = format!("{} moves between sagas, so it {harm}", describe(step));
+            Hazard::new(
+                Some(ProgramName::Reaction(trigger.clone())),
+                message,
+                "give this saga `auto_migrate: true`",
             )
-            .with_remedy("give this saga `auto_migrate: true`")
         };
-        let twice = twice.iter().map(|step| finding(step, "would be requested twice"));
-        twice.chain(never.iter().map(|step| finding(step, "would not be requested"))).collect()
+        let twice = twice.iter().map(|step| hazard(step, "would be requested twice"));
+        twice.chain(never.iter().map(|step| hazard(step, "would not be requested"))).collect()
     }
 
     /// An instance keeps its id. With another `correlate`, its events would go to another one.
-    fn changed_ids(&self, successor: &SagaDef) -> Vec<Finding> {
+    fn changed_ids(&self) -> Vec<ProgramName> {
+        let Some(successor) = self.successor() else { return Vec::new() };
         let [before, after] = [self.def, successor]
             .map(|def| serde_json::from_str::<Value>(&def.canonical).unwrap_or_default());
-        let mut findings = Vec::new();
-        for (aggregate, event) in self.def.starts_on.intersection(&successor.starts_on) {
+
+        let is_changed = |(aggregate, event): &&(Name, Name)| {
             let key = format!("{aggregate}.{event}");
-            if before["correlate"][&key] != after["correlate"][&key] {
-                let program = ProgramName::Correlate(aggregate.clone(), event.clone());
-                let finding = self.finding(
-                    Some(&program),
-                    "after the migration, events may be sent to other ids than those of the instances",
-                );
-                findings.push(
-                    finding
-                        .with_remedy("leave `auto_migrate` out; accept this only if the ids stay the same"),
-                );
-            }
-        }
-        findings
+            before["correlate"][&key] != after["correlate"][&key]
+        };
+        let changed = self.def.starts_on.intersection(&successor.starts_on).filter(is_changed);
+        changed.map(|(aggregate, event)| ProgramName::Correlate(aggregate.clone(), event.clone())).collect()
     }
 
     fn check_migration(&self, successor: &SagaDef) -> Vec<Finding> {
         let OpenDefinition { instances, tried, refused, refusal, .. } = self.open;
-        let mut findings = self.changed_ids(successor);
+        let mut findings = Vec::new();
         if let Some(why) = refusal {
             let finding = self.finding(Some(&ProgramName::Migrate), "instances cannot be migrated");
             findings.push(
@@ -273,7 +348,7 @@ impl Earlier<'_> {
             findings.push(Finding::note(Section::Unchecked, message));
         }
 
-        for Misfit { program, message } in self.next.misfits_after_migration(self.def, self.active) {
+        for Misfit { program, message, .. } in self.next.misfits_after_migration(self.def, self.active) {
             let finding = self.finding(program.as_ref(), &format!("after the migration, {message}"));
             findings.push(finding.with_remedy("set the field in `migrate`"));
         }
@@ -305,14 +380,6 @@ impl Earlier<'_> {
         };
         unchecked.map(note).collect()
     }
-}
-
-/// The commands that can write an event, under any of its names.
-fn writers_of<'a>(app: &'a App, aggregate: &Name, event: &Name) -> BTreeSet<&'a Name> {
-    let Some(def) = app.aggregates.get(aggregate) else { return BTreeSet::new() };
-    let Some((name, _)) = def.event(event) else { return BTreeSet::new() };
-    let commands = def.commands.iter().filter(|(_, program)| program.event_types().contains(name.as_str()));
-    commands.map(|(command, _)| command).collect_tree()
 }
 
 /// What a saga can request when it gets each event of an aggregate. Reads change nothing.

@@ -16,19 +16,23 @@ pub mod forms;
 mod instances;
 mod parts;
 mod places;
+#[cfg(test)]
+mod tests;
 
 pub use events::{History, StoredEvent, why_unreadable};
 pub use instances::unfit_definitions;
 pub use parts::changed_parts;
 
-use crate::manifest::{App, Deployment};
+use crate::InjectedFaults;
+use crate::manifest::{App, Deployment, UnfitPrograms};
+use crate::registry::faults;
 use crate::saga::queries::open_work::OpenWork;
 use crate::wire::id::{Name, derive_hex};
 use events::EventChecks;
 use forms::Forms;
 use places::Place;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A version remembers where this number of definitions came from.
 const DEFINITIONS_MAX: usize = 2_000;
@@ -75,6 +79,9 @@ pub struct Finding {
     pub remedy: Option<String>,
     /// The hash of the definition whose instances it concerns.
     pub definition: Option<String>,
+    /// The entry of [`Deployment::accepted`] that a deployer adds by accepting it.
+    #[serde(skip)]
+    lost_field: Option<String>,
 }
 
 impl Finding {
@@ -91,6 +98,7 @@ impl Finding {
             count: None,
             remedy: None,
             definition: None,
+            lost_field: None,
         }
     }
 
@@ -126,6 +134,9 @@ pub struct Plan {
     pub findings: Vec<Finding>,
     /// The aggregate types that get a unique value.
     pub unclaimed: BTreeSet<Name>,
+    /// See [`Deployment::unfit`].
+    #[serde(skip)]
+    pub unfit: BTreeMap<String, UnfitPrograms>,
 }
 
 impl Plan {
@@ -144,10 +155,10 @@ impl Plan {
     /// What the next application has as this version, if all errors are accepted.
     #[must_use]
     pub fn deployment(&self, active: &App, next: &App, version: u32) -> Deployment {
-        let mut deployment = Deployment { version, ..active.deployment.clone() };
+        let mut deployment = Deployment { version, unfit: self.unfit.clone(), ..active.deployment.clone() };
         deployment
             .accepted
-            .extend(self.with_severity(Severity::Error).filter_map(|error| error.definition.clone()));
+            .extend(self.with_severity(Severity::Error).filter_map(|error| error.lost_field.clone()));
         for kind in &self.unclaimed {
             let names = parts::new_unique_values(active, next, kind).cloned();
             deployment.unclaimed.entry(kind.clone()).or_default().extend(names);
@@ -176,13 +187,19 @@ pub struct Planner<'a> {
     active: &'a App,
     next: &'a App,
     events: EventChecks<'a>,
+    faults: InjectedFaults,
 }
 
 impl<'a> Planner<'a> {
     /// Both applications must have their warnings.
     #[must_use]
     pub fn new(active: &'a App, next: &'a App, forms: &'a Forms) -> Self {
-        Self { active, next, events: EventChecks::new(active, next, forms) }
+        Self { active, next, events: EventChecks::new(active, next, forms), faults: InjectedFaults::NONE }
+    }
+
+    #[must_use]
+    pub fn with_faults(self, faults: InjectedFaults) -> Self {
+        Self { faults, ..self }
     }
 
     /// Whether the change can alter what the stored events of an aggregate type mean.
@@ -200,18 +217,35 @@ impl<'a> Planner<'a> {
         self.events.check_history(history);
     }
 
+    /// Notes that the history of an example was not read.
+    pub fn skip_history(&mut self) {
+        self.events.skipped_histories += 1;
+    }
+
     #[must_use]
     pub fn finish(self, work: &OpenWork) -> Plan {
-        let Self { active, next, events } = self;
+        let Self { active, next, events, faults } = self;
         let unclaimed = parts::with_new_unique_values(active, next);
 
+        let (mut of_instances, unfit) = instances::check(active, next, work);
+        // Injected fault: the programs of open instances are not checked.
+        if faults.has(faults::PLAN_IGNORES_INSTANCES) {
+            of_instances.clear();
+        }
+
         let mut findings = events.finish();
-        findings.extend(instances::check(active, next, work));
+        findings.extend(of_instances);
         findings.extend(parts::check(active, next, work, &unclaimed));
         findings.sort_by_key(|finding| (finding.section, finding.severity));
 
         let mut seen = BTreeSet::new();
         findings.retain(|finding| seen.insert(finding.id.clone()));
-        Plan { from_version: active.version(), changes: changed_parts(active, next), findings, unclaimed }
+        Plan {
+            from_version: active.version(),
+            changes: changed_parts(active, next),
+            findings,
+            unclaimed,
+            unfit,
+        }
     }
 }

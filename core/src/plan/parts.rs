@@ -4,10 +4,28 @@ use super::places::Place;
 use super::{Finding, Section, Severity};
 use crate::CollectTree;
 use crate::cel::Type;
-use crate::manifest::{App, Subject, Trigger};
+use crate::manifest::{App, Subject, Trigger, WorkKind};
 use crate::saga::queries::open_work::{OpenEffects, OpenWork};
 use crate::wire::id::Name;
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The keywords of JSON Schema that limit values, and not their types.
+const LIMITING_KEYWORDS: [&str; 13] = [
+    "minimum",
+    "maximum",
+    "exclusiveMinimum",
+    "exclusiveMaximum",
+    "multipleOf",
+    "minLength",
+    "maxLength",
+    "pattern",
+    "minItems",
+    "maxItems",
+    "uniqueItems",
+    "enum",
+    "const",
+];
 
 pub(super) fn check(active: &App, next: &App, work: &OpenWork, unclaimed: &BTreeSet<Name>) -> Vec<Finding> {
     let unique = unclaimed.iter().map(|kind| {
@@ -21,6 +39,13 @@ pub(super) fn check(active: &App, next: &App, work: &OpenWork, unclaimed: &BTree
     findings.extend(effects(active, next, work));
     findings.extend(unique);
     findings.extend(clients(active, next));
+    findings.extend(new_limits(active, next));
+    findings.extend(next.new_untyped_reads(active).into_iter().map(|(name, field)| {
+        let message = format!(
+            "whether each `{name}` has `{field}`, which programs now read: its payload has no schema"
+        );
+        Finding::note(Section::Unchecked, message)
+    }));
     findings.extend((!active.aggregates.is_empty()).then(|| rollback(active, next)));
     findings
 }
@@ -231,6 +256,46 @@ fn clients(active: &App, next: &App) -> Vec<Finding> {
         }
     }
     messages.into_iter().map(|message| Finding::new(Section::Clients, Severity::Warning, message)).collect()
+}
+
+/// No type shows whether the values that clients and sagas send are within a new limit.
+fn new_limits(active: &App, next: &App) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (aggregate, def) in &next.aggregates {
+        let Some(earlier) = active.aggregates.get(aggregate) else { continue };
+        for command in def.commands.keys().filter(|command| earlier.commands.contains_key(*command)) {
+            let [before, after] = [earlier, def].map(|def| {
+                let schema = def.schemas.commands.get(command);
+                schema.map(|schema| limits_in(&schema.source, "payload")).unwrap_or_default()
+            });
+
+            let step = WorkKind::Command { aggregate: aggregate.clone(), command: command.clone() };
+            let sender = active.sagas.values().find(|saga| saga.steps().any(|(_, own)| *own == step));
+            for (path, keyword, _) in after.difference(&before) {
+                let message =
+                    format!("the command `{aggregate}.{command}` has a new `{keyword}` for `{path}`");
+                findings.extend(sender.map(|saga| {
+                    Finding::note(Section::Unchecked, format!("what saga `{}` sends: {message}", saga.name))
+                }));
+                findings.push(Finding::new(Section::Clients, Severity::Warning, message));
+            }
+        }
+    }
+    findings
+}
+
+/// The path of each limited value, with the keyword and its argument.
+fn limits_in(schema: &Value, path: &str) -> BTreeSet<(String, &'static str, String)> {
+    let own = |keyword| Some((path.to_owned(), keyword, schema.get(keyword)?.to_string()));
+    let mut limits: BTreeSet<_> = LIMITING_KEYWORDS.into_iter().filter_map(own).collect_tree();
+
+    for (field, of_field) in schema["properties"].as_object().into_iter().flatten() {
+        limits.extend(limits_in(of_field, &format!("{path}.{field}")));
+    }
+    if let Some(item) = schema.get("items") {
+        limits.extend(limits_in(item, &format!("{path}[]")));
+    }
+    limits
 }
 
 /// Until when the active version can read all stored events.

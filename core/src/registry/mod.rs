@@ -95,6 +95,7 @@ pub mod marks {
 pub mod faults {
     use cloudlysis_machine::InjectedFault;
 
+    pub use super::system::faults::*;
     pub use cloudlysis_aggregate::aggregate::registry::faults::*;
     pub use cloudlysis_consumer::consumer::registry::faults::*;
     pub use cloudlysis_consumer::dead_letters::registry::faults::*;
@@ -132,6 +133,7 @@ pub mod faults {
         cloudlysis_journal::registry::faults::ALL,
         cloudlysis_runner::batch::registry::faults::ALL,
         cloudlysis_consumer::erasure::registry::faults::ALL,
+        super::system::faults::ALL,
     ];
 
     pub fn all() -> impl Iterator<Item = InjectedFault> {

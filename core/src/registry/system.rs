@@ -13,4 +13,8 @@ cloudlysis_machine::register! {
         DEP_6 = "INV-DEP-6", "no deployment changes a final result";
         DEP_7 = "INV-DEP-7", "after a plan without errors, no checked program meets a missing name or field";
     }
+
+    faults: InjectedFault {
+        PLAN_IGNORES_INSTANCES = "PlanIgnoresInstances", "a plan does not check the definitions of open instances";
+    }
 }

@@ -1,6 +1,9 @@
 # The image of the application. A digest is used before the tag.
 image: { repository: cloudlysis-shop, tag: "0.3.0", digest: "", pullSecrets: [] }
 
+# The name of the application, if the image has no folder. The nodes then wait for `cloudlysis deploy`, and take no `vars`.
+app: ""
+
 # The Secret with the folder `node` of `cloudlysis setup`. For separate nodes: with the files of deploy/make-secrets.
 secret: cloudlysis
 # Optional: a Secret with the secrets of effects.

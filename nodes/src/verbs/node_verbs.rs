@@ -27,22 +27,24 @@ pub(super) async fn run(command: NodeVerb) -> Result<(), VerbError> {
 async fn list(node: &NodeArguments) -> Result<(), VerbError> {
     let response: NodeResponse<Nodes<NodeResponse<NodeStatus>>> =
         call(node, Operation::NodeList, &[], &()).await?;
-    let mut table = Table::new(columns("NAME", "VERSION", "STATE"));
+    let mut table = Table::new(columns("NAME", "VERSION", "DEPLOYED", "STATE"));
     for status in response.read()?.nodes {
         status.print_row(node, &mut table, row)?;
     }
     Ok(())
 }
 
-fn columns(name: &str, version: &str, state: &str) -> String {
-    format!("{name:<24} {version:<10} {state}")
+fn columns(name: &str, version: &str, deployed: &str, state: &str) -> String {
+    format!("{name:<24} {version:<10} {deployed:<8} {state}")
 }
 
 fn row(status: NodeStatus) -> String {
     let NodeStatus { name, ready, reasons, warnings, catching_up, info, .. } = status;
     let readiness = if ready { "ready" } else { "not ready" };
     let state = [vec![readiness.to_owned()], reasons, warnings, catching_up].concat().join("; ");
-    columns(&name, info["version"].as_str().unwrap_or("-"), &state)
+    let deployed = info["application_version"].as_u64().filter(|version| *version > 0);
+    let deployed = deployed.map_or_else(|| "-".to_owned(), |version| version.to_string());
+    columns(&name, info["version"].as_str().unwrap_or("-"), &deployed, &state)
 }
 
 async fn call_with_deadline<T>(

@@ -32,7 +32,7 @@ fn write(folder: &Path, files: &[(&str, &str)]) {
 }
 
 /// The shop with another definition of its saga, and with a saga that only this edition has.
-fn edition(number: usize) -> TempDir {
+pub(crate) fn edition(number: usize) -> TempDir {
     let folder =
         shop_with("sagas/checkout.yaml", "charge: null", &format!("charge: null\n      edition: {number}"));
     let saga = format!(
@@ -61,12 +61,34 @@ async fn says(world: &World, node: &Node, words: &[&str], code: i32, expected: &
     out
 }
 
-async fn runs_version(node: &Node, version: usize) {
+pub(crate) async fn runs_version(node: &Node, version: usize) {
     eventually(&format!("the process runs version {version}"), async || {
         let (_, info) = node.shop().get("/info").await?;
         (info["application_version"] == version).then_some(()).ok_or_else(|| node.log())
     })
     .await;
+}
+
+pub(crate) fn files_in(folder: &Path) -> Value {
+    let files = cloudlysis_process::application::read_manifests(folder).expect("manifests");
+    json!({ "files": Value::from_iter(files.into_iter().map(|file| (file.path, file.text))) })
+}
+
+/// Deploys files or an earlier version. Unlike the command line, it asks no other node, and waits for none.
+pub(crate) async fn deploy_unchecked(aggregate: &Node, source: Value) {
+    let post = async |path, body: Value| aggregate.shop().post_with(path, &[], &body).await.body;
+    let app = post("/admin/plan/candidate", source).await["app"].take();
+    let deployed =
+        post("/admin/deploy", json!({ "app": app, "work": { "definitions": {}, "effects": {} } })).await;
+    assert!(deployed["version"].is_u64(), "{deployed}");
+}
+
+async fn gateway_for(world: &World, fleet: &Fleet, runner: &Node) -> Node {
+    let [aggregate, projection, runner] = [&fleet.aggregate, &fleet.projection, runner].map(Node::url);
+    let upstreams = ["--aggregate", &aggregate, "--projection", &projection, "--runner", &runner];
+    let mut gateway = world.serve_gateway(&upstreams).await;
+    gateway.ready().await;
+    gateway
 }
 
 fn count(nodes: &[Node], line: &str) -> usize {
@@ -99,6 +121,14 @@ async fn deploy_with_kill(world: &World, nodes: &mut [Node], folder: &str, (vict
     if deploy.exit().await.code() != Some(0) {
         assert!(victim == 0 && phase < 2, "{}", deploy.out() + &deploy.log());
         says(world, &nodes[0], &["deploy", folder], 0, "is active").await;
+    }
+}
+
+async fn until_not_ready(shop: &Shop) -> String {
+    loop {
+        if let Err(reason) = shop.check_ready().await {
+            return reason;
+        }
     }
 }
 
@@ -137,7 +167,11 @@ pub(crate) async fn three_processes_take_ten_deployments_with_kills(world: World
                 return deploy_with_kill(&world, &mut nodes, text(&folder), (nth % 3, nth % 5)).await;
             }
             let began = Instant::now();
-            says(&world, &nodes[0], &["deploy", text(&folder)], 0, "version 12 is active").await;
+            let words = ["deploy", text(&folder)];
+            tokio::select! {
+                _ = says(&world, &nodes[0], &words, 0, "version 12 is active") => {}
+                reason = until_not_ready(&shops[0]) => panic!("a deployment makes a process unready: {reason}"),
+            }
             note(&format!("a deployment without a kill took {:?}", began.elapsed()));
         };
         tokio::join!(place_one_by_one(orders, &shops[nth % 2]), deploy);
@@ -164,16 +198,7 @@ pub(crate) async fn three_processes_take_ten_deployments_with_kills(world: World
 pub(crate) async fn separate_nodes_follow_versions_and_a_late_one_catches_up(world: World) {
     let mut fleet = Fleet::start(&world).await;
     let mut runner = fleet.runner(&world, &[]).await;
-    let upstreams = [
-        "--aggregate",
-        &fleet.aggregate.url(),
-        "--projection",
-        &fleet.projection.url(),
-        "--runner",
-        &runner.url(),
-    ];
-    let mut gateway = world.serve_gateway(&upstreams).await;
-    gateway.ready().await;
+    let gateway = gateway_for(&world, &fleet, &runner).await;
     ship(&gateway, "acme", "o-1").await;
 
     fleet.projection.kill();
@@ -213,27 +238,10 @@ pub(crate) async fn a_runner_that_cannot_switch_misses_no_event_of_the_next_vers
 
     let secrets = path(&world, "secrets");
     let mut runner = fleet.runner(&world, &["--secrets-dir", &secrets]).await;
-    let upstreams = [
-        "--aggregate",
-        &fleet.aggregate.url(),
-        "--projection",
-        &fleet.projection.url(),
-        "--runner",
-        &runner.url(),
-    ];
-    let mut gateway = world.serve_gateway(&upstreams).await;
-    gateway.ready().await;
+    let gateway = gateway_for(&world, &fleet, &runner).await;
     says(&world, &gateway, &["deploy", text(&next)], 4, "cannot run these files").await;
 
-    // This request skips the check of the nodes.
-    let files = cloudlysis_process::application::read_manifests(next.path()).expect("manifests");
-    let files = Value::from_iter(files.into_iter().map(|file| (file.path, file.text)));
-    let post = async |path, body: Value| fleet.aggregate.shop().post_with(path, &[], &body).await.body;
-    let app = post("/admin/plan/candidate", json!({ "files": files })).await["app"].take();
-    let deployed =
-        post("/admin/deploy", json!({ "app": app, "work": { "definitions": {}, "effects": {} } })).await;
-    assert_eq!(deployed["version"], 1, "{deployed}");
-
+    deploy_unchecked(&fleet.aggregate, files_in(next.path())).await;
     runs_version(&fleet.aggregate, 1).await;
     let shop = gateway.shop();
     shop.accepted(&Command::add_stock("acme", "tea", 5)).await;
@@ -245,7 +253,19 @@ pub(crate) async fn a_runner_that_cannot_switch_misses_no_event_of_the_next_vers
     })
     .await;
 
-    write_secret(Path::new(&secrets), "card", "key");
+    // Its next start waits for the secret, and says so.
+    runner.keep_address();
+    runner.kill();
+    let starting = runner.shop();
+    let add_secret = async {
+        eventually("`/ready` names the secret", async || {
+            let (_, ready) = starting.get("/ready").await?;
+            ready["reasons"].to_string().contains("`card`").then_some(()).ok_or_else(|| ready.to_string())
+        })
+        .await;
+        write_secret(Path::new(&secrets), "card", "key");
+    };
+    tokio::join!(runner.restart(), add_secret);
     runner.ready().await;
     shop.order_becomes("acme", "o-1", "shipped").await;
     lines(&world, &gateway, &["saga", "ls", "--saga", "since_1"], 1).await;

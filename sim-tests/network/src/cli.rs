@@ -5,6 +5,7 @@
 #![expect(clippy::print_stdout, reason = "this is the output of the command")]
 
 use crate::Simulator;
+use crate::deployments::MUTANTS;
 use crate::scenario::Scenario;
 use clap::{Parser, ValueEnum};
 use std::process::{Command, ExitCode, ExitStatus};
@@ -30,6 +31,12 @@ struct Arguments {
     /// Run every seed twice, and compare the logs.
     #[arg(long)]
     twice: bool,
+    /// Inject each fault of the scenario `deployments`, and check that one of the seeds catches it.
+    #[arg(long, conflicts_with_all = ["scenario", "twice"])]
+    mutants: bool,
+    /// The position of the injected fault in their list.
+    #[arg(long, hide = true, requires = "child")]
+    fault: Option<usize>,
     /// Run in this process and in the current directory.
     #[arg(long, hide = true, requires = "seed")]
     child: bool,
@@ -48,7 +55,11 @@ enum Failure {
 pub fn main<S: Simulator>() -> ExitCode {
     let arguments = Arguments::parse();
     if let Arguments { child: true, scenario: Some(scenario), seed: Some(seed), .. } = arguments {
+        arguments.fault.into_iter().for_each(|nth| MUTANTS[nth].0.inject());
         crate::run::run::<S>(scenario, seed);
+    }
+    if arguments.mutants {
+        return catch_mutants(arguments.seeds);
     }
 
     let scenarios = Scenario::value_variants()
@@ -96,12 +107,35 @@ pub fn main<S: Simulator>() -> ExitCode {
     ExitCode::from(u8::from(failed > 0))
 }
 
+fn catch_mutants(seeds: u64) -> ExitCode {
+    let catch = |nth: usize| {
+        let (fault, invariant) = MUTANTS[nth];
+        let is_caught = |seed: &u64| {
+            let result = run_child(Scenario::Deployments, *seed, Some(nth), false);
+            matches!(result, Err(Failure::Run { last_lines, .. }) if last_lines.contains(invariant))
+        };
+
+        let seed = (1..=seeds).find(is_caught);
+        match seed {
+            Some(seed) => println!("{fault:?} is caught by seed {seed}"),
+            None => println!("{fault:?} is NOT caught by {invariant}"),
+        }
+        seed.is_some()
+    };
+
+    let all_are_caught = std::thread::scope(|scope| {
+        let runs = Vec::from_iter((0..MUTANTS.len()).map(|nth| scope.spawn(move || catch(nth))));
+        runs.into_iter().all(|run| run.join().is_ok_and(|is_caught| is_caught))
+    });
+    ExitCode::from(u8::from(!all_are_caught))
+}
+
 /// Returns the summary of a run that passed.
 fn check(scenario: Scenario, seed: u64, twice: bool, shows_log: bool) -> Result<String, Failure> {
-    let log = run_child(scenario, seed, shows_log)?;
+    let log = run_child(scenario, seed, None, shows_log)?;
     if twice {
         // Each log ends with its summary, so none is a prefix of another.
-        let again = run_child(scenario, seed, false)?;
+        let again = run_child(scenario, seed, None, false)?;
         if let Some((first, second)) = log.lines().zip(again.lines()).find(|(first, second)| first != second)
         {
             return Err(Failure::NotDeterministic { first: first.into(), second: second.into() });
@@ -111,12 +145,18 @@ fn check(scenario: Scenario, seed: u64, twice: bool, shows_log: bool) -> Result<
 }
 
 /// Returns the log of a run that passed.
-fn run_child(scenario: Scenario, seed: u64, shows_log: bool) -> Result<String, Failure> {
+fn run_child(
+    scenario: Scenario,
+    seed: u64,
+    fault: Option<usize>,
+    shows_log: bool,
+) -> Result<String, Failure> {
     let directory = tempfile::tempdir()?;
     // Other variables could change the settings of the nodes.
     let kept = ["RUST_LOG", "RUST_BACKTRACE"];
     let output = Command::new(std::env::current_exe()?)
         .args(["--child", "--scenario", &scenario.to_string(), "--seed", &seed.to_string()])
+        .args(fault.map(|nth| format!("--fault={nth}")))
         .env_clear()
         .envs(std::env::vars_os().filter(|(name, _)| shows_log && kept.iter().any(|kept| name == kept)))
         .current_dir(&directory)

@@ -11,7 +11,7 @@
 //! |---|---|
 //! | `cli` | starts a process for each run, and checks that the same seed gives the same run |
 //! | `run`, `system` | one run, and the functions of the C library that it replaces |
-//! | `scenario`, `faults`, `half_close`, `takeovers`, `shop` | what happens in a run |
+//! | `scenario`, `faults`, `half_close`, `takeovers`, `deployments`, `shop` | what happens in a run |
 //! | `stream` | connections that can be lost |
 //! | `node`, `world` | the processes, and their supervisor |
 //! | `cloudlysis-testkit` | the orders and the oracles of the process tests |
@@ -27,6 +27,7 @@
 //! - No TLS, DNS or TCP keepalive. Linux only.
 
 mod cli;
+mod deployments;
 mod faults;
 mod half_close;
 mod node;

@@ -9,10 +9,11 @@ use cloudlysis_io_nats::connect::{Connection, Options};
 use cloudlysis_nodes::cli::Cli;
 use cloudlysis_testkit::shop::Shop;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::Path;
 use std::process::ExitCode;
 use tokio::net::TcpListener;
 
-const SHOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/shop");
+pub(crate) const SHOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/shop");
 
 /// The simulated host of customers and operators. It and its links never fail.
 pub const CLIENT_IP: IpAddr = host_ip(Node::ALL.len() as u8);
@@ -83,6 +84,11 @@ impl Node {
         JetStreamClient::new(Connection::open(&options).await.expect("the broker runs"))
     }
 
+    /// If a scenario creates this folder, the process runs it instead of the example.
+    pub(crate) fn own_folder(self) -> String {
+        format!("{}-app", self.name())
+    }
+
     /// Runs the process until it exits. Its files are in the current directory.
     pub(crate) async fn run(self, journal: Journal) -> ExitCode {
         let [broker, aggregate, projection, runner, gateway, services, second_runner] =
@@ -115,7 +121,9 @@ impl Node {
 
         let line = format!("cloudlysis serve {options} --listen {}", self.address());
         // The path is inserted last, because it may contain spaces.
-        let words = line.split(' ').map(|word| if word == "SHOP" { SHOP } else { word });
+        let own = self.own_folder();
+        let folder = if Path::new(&own).exists() { &own } else { SHOP };
+        let words = line.split(' ').map(|word| if word == "SHOP" { folder } else { word });
         cloudlysis_nodes::verbs::run(Cli::parse_from(words)).await
     }
 }

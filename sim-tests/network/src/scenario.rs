@@ -7,7 +7,7 @@ use crate::faults::{Fault, SLOW, shuffled};
 use crate::node::Journal;
 use crate::shop::{ORDERS_PER_ROUND, check_final_state, customers, start_shop, wait_until_ready};
 use crate::world::World;
-use crate::{LinkFault, Node, half_close, takeovers};
+use crate::{LinkFault, Node, deployments, half_close, takeovers};
 use clap::ValueEnum;
 use cloudlysis_io_sim::rng::Rng;
 use cloudlysis_testkit::workload::Workload;
@@ -36,11 +36,13 @@ pub(crate) enum Scenario {
     HalfClose,
     /// The owner of a journal fails in each way, and its standby takes over.
     Takeovers,
+    /// Versions are deployed and rolled back, while nodes are late, crash and take over.
+    Deployments,
 }
 
 impl Scenario {
     pub(crate) fn journal(self) -> Journal {
-        if self == Self::Takeovers { Journal::Stream } else { Journal::Local }
+        if matches!(self, Self::Takeovers | Self::Deployments) { Journal::Stream } else { Journal::Local }
     }
 
     /// Panics if the scenario fails.
@@ -55,6 +57,7 @@ impl Scenario {
             Self::Crashes => one_by_one(Node::SHOP.map(Fault::Crash).into()),
             Self::Stops => one_by_one(Node::SHOP.map(Fault::Stop).into()),
             Self::Takeovers => return takeovers::run(world, rng).await,
+            Self::Deployments => return deployments::run(world, rng).await,
             Self::HalfClose => {
                 return half_close::run(world, rng).await.expect("the subscriber gets all messages");
             }

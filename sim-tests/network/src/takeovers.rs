@@ -43,7 +43,7 @@ pub(crate) async fn run(world: &World, rng: &mut Rng) {
     shop::check_final_state(world, owner, &workload).await;
 }
 
-async fn wait_for_role(world: &World, runner: Node, role: &str) {
+pub(crate) async fn wait_for_role(world: &World, runner: Node, role: &str) {
     eventually(&format!("{runner:?} is the {role}"), async || {
         let (_, info) = world.client(runner).get("/info").await?;
         if info["partitions"][0]["role"] == role { Ok(()) } else { Err(info.to_string()) }

@@ -13,11 +13,13 @@
 //!                                       reduces a failing run to a small script
 //! sim failover [--seeds N] [--seed S] [--fault FAULT]
 //!                                       worlds with the replicas of a journal in a stream
+//! sim deployments [--seeds N] [--seed S] [--fault FAULT]
+//!                                       pairs of generated applications; fails if a clean plan is followed by a failure
 //! sim mutants [--only FAULT]            every injected fault; fails if its oracle does not catch it within its budget
 //! ```
 
 use clap::{Args, Parser, Subcommand};
-use cloudlysis_core::faults::InjectedFault;
+use cloudlysis_core::faults::{InjectedFault, InjectedFaults};
 use cloudlysis_core::registry::faults;
 use sim_tests::app::Application;
 use sim_tests::plan::Scenario;
@@ -104,6 +106,14 @@ enum Command {
     },
     /// Runs worlds in which the replicas of a partition take over from each other.
     Failover {
+        #[command(flatten)]
+        seeds: Seeds,
+        /// A fault to inject.
+        #[arg(long, value_parser = fault)]
+        fault: Option<InjectedFault>,
+    },
+    /// Runs worlds that deploy a generated change, and compares them with their plans.
+    Deployments {
         #[command(flatten)]
         seeds: Seeds,
         /// A fault to inject.
@@ -231,6 +241,14 @@ fn main() -> io::Result<ExitCode> {
                 None => write!(out, "{}", shrunk.script)?,
             }
             true
+        }
+        Command::Deployments { seeds, fault } => {
+            let faults = fault.map_or(InjectedFaults::NONE, InjectedFaults::planted);
+            sim_tests::deployments::report(
+                &mut out,
+                seeds.seed..seeds.seed.saturating_add(seeds.seeds),
+                faults,
+            )?
         }
         Command::Failover { seeds: Seeds { seed, seeds }, fault } => {
             sim_tests::failover::report(&mut out, seed, seeds, fault)?.is_some()

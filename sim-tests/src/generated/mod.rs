@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! seed ─► shape ─┬─► manifests: sagas with random steps, and what those use
-//!                └─► requests of clients
+//!                ├─► requests of clients
+//!                └─► changes of these manifests
 //! ```
 //!
 //! Each step and each entity has its own random numbers. So a smaller shape leaves the rest as it is, and `sim shrink` can
@@ -10,6 +11,7 @@
 //!
 //! Limit: in a world that loses its runner, the events of an erased aggregate stay in the stream.
 
+pub mod changes;
 pub mod manifests;
 pub mod requests;
 mod saga;

@@ -249,6 +249,10 @@ impl<'s> Saga<'s> {
         })
     }
 
+    pub(super) fn compensates_with_child(&self) -> bool {
+        self.steps.iter().any(|step| step.compensation == Some(Work::Child))
+    }
+
     pub(super) fn manifest(&self, edition: u8) -> Value {
         let mut on_event = Map::new();
         let mut add = |trigger: String, case: Value| {

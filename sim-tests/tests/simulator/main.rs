@@ -1,6 +1,7 @@
 //! The tests of the simulator. They are one program, so they are linked once and share the cores.
 
 mod chance;
+mod deployments;
 mod determinism;
 mod failover;
 mod isolation;

@@ -58,6 +58,9 @@ spec:
       args:
         - serve
         - {{ .kind }}
+        {{- if $values.app }}
+        - {{ printf "--app=%s" $values.app | quote }}
+        {{- end }}
         - --config=/etc/cloudlysis/{{ $config }}
         - --admin-token-file=/etc/cloudlysis/admin-token
         {{- if ne .kind "gateway" }}

@@ -364,6 +364,7 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         tracing::error!(partition = self.name, why, "stopped");
         self.status.send_modify(|status| {
             status.halted = Some(why.to_owned());
+            status.is_switching = false;
             status.not_ready = vec![crate::status::halt_reason(why)];
         });
     }
@@ -607,6 +608,7 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         let new_status = Status {
             not_ready: self.adapter.not_ready(driver.machine()),
             catching_up: self.adapter.catching_up(driver.machine()),
+            is_switching: self.stop.borrow().is_none() && (self.reload.is_some() || self.held.is_waiting()),
             halted: None,
             store_error: self.store_error.clone(),
             drained,

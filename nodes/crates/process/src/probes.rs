@@ -220,7 +220,9 @@ impl Probes {
 
         for (name, status) in &self.inner.partitions {
             let status = status.borrow();
-            reasons.extend(status.not_ready.iter().map(|reason| format!("{name}: {reason}")));
+            // All processes switch at the same time, so a load balancer would have none left.
+            let own = status.not_ready.iter().filter(|_| !status.is_switching);
+            reasons.extend(own.map(|reason| format!("{name}: {reason}")));
             reasons.extend(status.store_error.iter().map(|error| format!("{name}: {error}")));
         }
         reasons
@@ -230,9 +232,18 @@ impl Probes {
     fn catching_up(&self) -> Vec<String> {
         let mut parts = Vec::new();
         for (name, status) in &self.inner.partitions {
-            parts.extend(status.borrow().catching_up.iter().map(|part| format!("{name}: {part}")));
+            let status = status.borrow();
+            let passing = status.not_ready.iter().filter(|_| status.is_switching);
+            parts.extend(status.catching_up.iter().chain(passing).map(|part| format!("{name}: {part}")));
         }
         parts
+    }
+
+    /// Whether the process is ready, also with the machines that have just replaced others.
+    #[must_use]
+    pub fn is_settled(&self) -> bool {
+        let are_ready = self.inner.partitions.iter().all(|(_, status)| status.borrow().not_ready.is_empty());
+        are_ready && self.not_ready().is_empty()
     }
 
     /// Whether the process is shutting down, and later changes.

@@ -9,6 +9,8 @@ pub struct Status {
     pub not_ready: Vec<String>,
     /// The parts of its work that it cannot do yet although it is ready, with reasons.
     pub catching_up: Vec<String>,
+    /// Its machine is being replaced, and requests wait for the next one.
+    pub is_switching: bool,
     /// Why it has stopped permanently.
     pub halted: Option<String>,
     /// Why the store cannot be written: set when a commit fails, and cleared when one succeeds.

@@ -12,6 +12,7 @@ use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use cloudlysis_backends::upstream::not_processed;
+use cloudlysis_backends::versions::Versions;
 use cloudlysis_io_nats::connect::Connection;
 use cloudlysis_process::probes::{self, Findings, Probes};
 use cloudlysis_process::problem::Problem;
@@ -97,6 +98,7 @@ impl Starting {
         endpoint: Endpoint<'_>,
         broker: &Connection,
         metrics: &PrometheusHandle,
+        versions: &Versions,
     ) -> Result<Self, ServeError> {
         let probes = Probes::new(probes::Parts {
             broker: Some(broker.clone()),
@@ -106,9 +108,9 @@ impl Starting {
             metrics: metrics.clone(),
             info: Arc::new(move || json!({ "node": name, "starting": true })),
         });
-        let broker = broker.clone();
+        let (broker, versions) = (broker.clone(), versions.clone());
         let probes = probes.with_findings(move || Findings {
-            not_ready: Vec::from_iter(broker.missing_jetstream()),
+            not_ready: broker.missing_jetstream().into_iter().chain(versions.problem()).collect(),
             warnings: Vec::new(),
         });
 

@@ -85,6 +85,7 @@ fn act(action: &Action, world: &mut World) -> Result<Response, NotDone> {
         Action::Signal { saga, name, id, payload } => world.signal(saga, id, name, payload),
         Action::Webhook { webhook, body, headers } => world.webhook(webhook, body, headers),
         Action::Schedule { schedule } => world.trigger(schedule),
+        Action::Migrate { saga, id, state } => world.migrate(saga, id, state),
         Action::Response { responses } => world.respond(responses).map(done),
         Action::Wait { ms, .. } => world.wait(*ms).map(done),
         Action::Until { at } => world.wait_until(*at).map(done),

@@ -57,6 +57,7 @@ on_event:
   reminder.fired: { set: { reminded: true } }
   patience.fired: { complete: true }
   signal.hurry: { set: { hurried: = event.payload.by } }
+migrate: [{ when: has(state.box), set: { parcel: = state.box }, timers: [{ name: reminder, after: 5m }] }]
 ",
     ),
     (
@@ -262,6 +263,26 @@ fn an_endless_step_ends_with_an_explanation() {
         outcome("- { test: t, command: parcel.echo, id: p }\n- { test: t, tenant: busy, wait: 2400h }");
     assert_eq!(found.len(), 2);
     assert!(found.iter().all(|line| line.contains("does not come to its end")), "{found:?}");
+}
+
+#[test]
+fn a_step_migrates_an_instance_with_an_earlier_state() {
+    let tests = "
+- test: it gets the field and the timer
+  steps:
+    - migrate: delivery
+      id: p
+      state: { box: p }
+      then: { events: [], timers: [reminder], sagas: { delivery/p: { state: { parcel: p } } } }
+    - wait: 5m
+      then: { sagas: { delivery/p: { state: { reminded: true } } } }
+";
+    assert_eq!(outcome(tests), [""; 0]);
+
+    let found = outcome("- { test: t, migrate: delivery, id: p, state: 5 }");
+    assert!(found[0].contains("`migrate` fails"), "{found:?}");
+    let errors = load("- { test: t, migrate: delivery, id: p }").expect_err("it has no state");
+    assert_eq!(errors[0].message, "`migrate` needs `id` and `state`");
 }
 
 #[test]

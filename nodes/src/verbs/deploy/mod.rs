@@ -21,7 +21,7 @@ use cloudlysis_backends::admin::nodes::Nodes;
 use cloudlysis_backends::admin::verbs::Operation;
 use cloudlysis_core::CollectTree;
 use cloudlysis_core::manifest::StoredApp;
-use cloudlysis_core::plan::Plan;
+use cloudlysis_core::plan::{Finding, Plan};
 use cloudlysis_core::saga::queries::open_work::OpenWork;
 use cloudlysis_process::application::{self, ApplicationError};
 use report::Report;
@@ -129,9 +129,14 @@ async fn run(
     }
 
     let obstacles = plan.obstacles(strict, &body.accept).count();
+    let of_no_instance = |finding: &&Finding| finding.definition.is_some() && finding.count == Some(0);
+    let hazards = Vec::from_iter(plan.findings.iter().filter(of_no_instance).cloned());
     Report { ok: obstacles == 0, version, rollback_to, plan, absent }.print(node.json);
     match version {
-        Some(version) => finish(node, version).await,
+        Some(version) => {
+            finish(node, version).await?;
+            Ok(warn_of_late_instances(node, &body.app, &hazards).await?)
+        }
         None if obstacles > 0 => Err(DeployError::Findings(obstacles).into()),
         None => Ok(()),
     }
@@ -229,6 +234,27 @@ async fn finish(node: &NodeArguments, version: u32) -> Result<(), VerbError> {
     wait_for_claims(node, version).await?;
     if !node.json {
         print(&format!("version {version} is active"));
+    }
+    Ok(())
+}
+
+/// Names the warnings of a plan that have got instances since. The runners stop these with dead letters.
+async fn warn_of_late_instances(
+    node: &NodeArguments,
+    app: &StoredApp,
+    hazards: &[Finding],
+) -> Result<(), RequestError> {
+    if hazards.is_empty() {
+        return Ok(());
+    }
+
+    let work = open_work(node, app).await?;
+    for Finding { definition, message, .. } in hazards {
+        let Some(open) = definition.as_ref().and_then(|hash| work.definitions.get(hash)) else { continue };
+        progress(&format!(
+            "warning: {} instance(s) began after the plan, and need `saga migrate`: {message}",
+            open.instances
+        ));
     }
     Ok(())
 }

@@ -15,7 +15,7 @@ use super::{manifest_reader, secrets};
 use crate::cli::NodeFlags;
 use crate::verbs::VerbError;
 use cloudlysis_backends::admin::reload::{Read, why_not_reloadable};
-use cloudlysis_backends::versions::Versions;
+use cloudlysis_backends::versions::{Fault, Versions};
 use cloudlysis_core::manifest::{self, App, SourceFile};
 use cloudlysis_core::runner::stored_app::{self, Row};
 use cloudlysis_core::{Halt, ReadTxn};
@@ -92,6 +92,10 @@ impl<'f> Manifests<'f> {
         let Some(Row { app: stored, replaced }) = read_store(store, stored_app::read)? else {
             return Ok(own);
         };
+
+        if Fault::TakeoverIgnoresJournal.is_injected() {
+            return Ok(own);
+        }
 
         let version = stored.deployment.version;
         if version > own.version() {

@@ -93,7 +93,14 @@ impl<'f> Process<'f> {
     /// Answers the probes while the node waits for the broker.
     pub(super) fn respond_to_probes(&self) -> Result<Starting, VerbError> {
         let name = self.settings.node().name();
-        Ok(Starting::respond(name, &self.socket, self.endpoint(), self.broker.connection(), &self.metrics)?)
+        Ok(Starting::respond(
+            name,
+            &self.socket,
+            self.endpoint(),
+            self.broker.connection(),
+            &self.metrics,
+            &self.versions,
+        )?)
     }
 
     /// Responds only to `/health` and `/ready`, with these probes.

@@ -6,11 +6,13 @@ mod server;
 mod setup;
 
 use crate::access::openssl;
+use crate::deployments::{deploy_unchecked, files_in};
 use crate::world::{Node, cloudlysis};
 use cloudlysis_testkit::eventually;
 use serde_json::json;
 use server::PASSWORD;
 use setup::{Setup, VIEW, until_checkpoint, until_metric, until_ready_says};
+use std::path::Path;
 
 const COLUMNS: &str = "SELECT string_agg(column_name || ' ' || udt_name, ', ' ORDER BY column_name COLLATE \"C\") \
     FROM information_schema.columns WHERE table_name = 'items'";
@@ -53,6 +55,25 @@ async fn erase_tenant(setup: &Setup, wait_seconds: &str) -> Option<i32> {
         &broker,
     ];
     cloudlysis("erase", &arguments.map(str::to_owned), setup.world.dir()).exit().await.code()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn a_sink_follows_a_deployment_and_its_rollback() {
+    let (_sink, setup) = with_two_items().await;
+
+    setup.set_view(&VIEW.replace(
+        "qty: = event.payload.qty",
+        "qty: = event.payload.qty\n        twice: = event.payload.qty * 2",
+    ));
+    deploy_unchecked(&setup.aggregate, files_in(Path::new(&setup.app))).await;
+    setup.put("acme", "b", json!({})).await;
+    setup.table_equals_view(3).await;
+    assert_eq!(setup.postgres.value("SELECT sum(twice)::text FROM items").await, "26");
+
+    deploy_unchecked(&setup.aggregate, json!({ "version": 0 })).await;
+    setup.put("acme", "c", json!({})).await;
+    setup.table_equals_view(4).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,6 +7,7 @@
 
 use super::{make_hub, reconfigure, wait_for_reason};
 use crate::backup::expect;
+use crate::deployments::{deploy_unchecked, edition, files_in, runs_version};
 use crate::world::{Fleet, World, cloudlysis, copy_folder};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_testkit::audit::ask;
@@ -250,6 +251,34 @@ async fn the_events_of_an_erased_aggregate_leave_the_mirror_and_its_views_go_on(
     shop.accepted(&Command::place("acme", "o-3")).await;
     queries.shop().order_becomes("acme", "o-3", "placed").await;
     assert_eq!(queries.shop().row("acme", "order_summary", "o-2").await, Ok(None));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs nats-server"]
+async fn a_second_region_follows_deployments_and_keeps_them_after_a_failover() {
+    let (mut hub, mut edge) = linked_regions().await;
+    let at_edge = edge.broker_url();
+
+    // The mirrors are older than the first deployment.
+    let fleet = Fleet::start(&hub).await;
+    let mirror = ["stream", "mirror", "--origin-domain", "hub", "--broker", &at_edge];
+    expect(&edge, &mirror, 0, "AGGREGATE_EVENTS").await;
+    let mut projection = edge.serve("projection", "data", &[]).await;
+    for version in [1, 2] {
+        deploy_unchecked(&fleet.aggregate, files_in(edition(version).path())).await;
+        runs_version(&projection, version).await;
+    }
+
+    projection.kill();
+    drop(fleet);
+    hub.stop_broker();
+    reconfigure(&mut edge, EDGE).await;
+    expect(&edge, &["stream", "promote", "--broker", &at_edge], 0, "AGGREGATE_EVENTS").await;
+
+    let fleet = Fleet::start(&edge).await;
+    runs_version(&fleet.aggregate, 2).await;
+    deploy_unchecked(&fleet.aggregate, serde_json::json!({ "version": 1 })).await;
+    runs_version(&fleet.projection, 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -51,6 +51,10 @@ pub struct Checker<'c> {
     /// The paths for which a condition asks. It is no mistake to read them, even if no program of today writes them.
     pub asked: BTreeSet<Vec<String>>,
     pub findings: Vec<Finding>,
+    /// The paths of the existing fields that the expression has named so far.
+    named: BTreeSet<Vec<String>>,
+    /// The findings that only suspect a typing mistake: their places, and the path that may be meant.
+    suspected: Vec<(Range<usize>, Vec<String>)>,
     /// The operands of comparisons and calculations whose type is unknown.
     pub untyped: Vec<Range<usize>>,
     /// The [spellings](Type::spellings) of the values that become a part of a string.
@@ -67,6 +71,8 @@ impl<'c> Checker<'c> {
             locals: Vec::new(),
             asked: BTreeSet::new(),
             findings: Vec::new(),
+            named: BTreeSet::new(),
+            suspected: Vec::new(),
             untyped: Vec::new(),
             joined: Vec::new(),
             optional_reads: Vec::new(),
@@ -197,24 +203,52 @@ impl<'c> Checker<'c> {
         }
 
         let object = container.as_object().filter(|object| !object.is_open && !container.is_dynamic());
-        if let Some(object) = object.filter(|object| !object.fields.contains_key(field)) {
-            // An expression may ask for a field that only old events have. But a similar name is a typing mistake.
-            let close = closest(field, object.fields.keys().map(String::as_str));
-            let is_asked = || {
-                owned_path(node).is_some_and(|path| self.asked.iter().any(|asked| asked.starts_with(&path)))
-            };
-            let is_mistake = if is_optional { close.is_some() } else { !is_asked() };
-            if is_mistake {
-                let certainty = if object.is_exact { Certainty::Certain } else { Certainty::Probable };
-                self.report_with(
-                    certainty,
-                    node,
-                    format!("{parent} has no field `{field}`"),
-                    Some(fields_help(field, object)),
-                );
-            }
+        match object {
+            Some(object) if object.fields.contains_key(field) => self.note_named(node),
+            Some(object) => self.check_absent(node, (&parent, object), field, is_optional),
+            None => {}
         }
         if is_optional { Type::optional(found) } else { found }
+    }
+
+    /// An expression that names both of two similar fields has no typing mistake: it reads an earlier and a later name.
+    fn note_named(&mut self, node: &Node) {
+        let Some(path) = owned_path(node) else { return };
+        for (span, _) in self.suspected.extract_if(.., |(_, meant)| *meant == path) {
+            self.findings.retain(|finding| finding.span != span);
+        }
+        self.named.insert(path);
+    }
+
+    /// An expression may ask for a field that only old events have. But a similar name is a typing mistake.
+    fn check_absent(
+        &mut self,
+        node: &Node,
+        (parent, object): (&str, &Object),
+        field: &str,
+        is_optional: bool,
+    ) {
+        let path = owned_path(node);
+        let close = closest(field, object.fields.keys().map(String::as_str));
+        let meant = path
+            .as_ref()
+            .zip(close)
+            .map(|(path, close)| [&path[..path.len() - 1], &[close.to_owned()]].concat());
+
+        let is_asked = |path: &Vec<String>| self.asked.iter().any(|asked| asked.starts_with(path));
+        let is_mistake = if is_optional {
+            close.is_some() && !meant.as_ref().is_some_and(|meant| self.named.contains(meant))
+        } else {
+            !path.iter().chain(&meant).any(is_asked)
+        };
+        if !is_mistake {
+            return;
+        }
+
+        self.suspected.extend(meant.filter(|_| is_optional).map(|meant| (node.span.clone(), meant)));
+        let certainty = if object.is_exact { Certainty::Certain } else { Certainty::Probable };
+        let help = Some(fields_help(field, object));
+        self.report_with(certainty, node, format!("{parent} has no field `{field}`"), help);
     }
 
     fn note_optional_read(&mut self, operand: &Node, container: &Type, field: &str) {

@@ -126,24 +126,9 @@ impl SagaDef {
         fields.finish(reader);
 
         // Collect all work items and timers first: a trigger can name one that a later program starts.
-        let mut works = BTreeMap::new();
-        for section in on_event_node.into_iter().chain(compensation_node) {
-            for (_, program) in reader.entries(section) {
-                collect_works(program, &mut works, reader);
-            }
-        }
-
-        let mut timers = BTreeMap::new();
+        let works = collect_all_works(on_event_node.into_iter().chain(compensation_node), reader);
         let programs = on_event_node.map(|node| reader.entries(node)).unwrap_or_default();
-        for (_, program) in programs {
-            timer::collect(program, &mut timers, reader);
-            native::timers_set(program, &mut timers, reader);
-        }
-        // `migrate` also cancels the timers of earlier definitions, so those names are not checked.
-        migrate_node.into_iter().for_each(|program| timer::collect(program, &mut timers, reader));
-        for (_, program) in programs {
-            timer::check_cancelled(program, &timers, reader);
-        }
+        let timers = collect_timers(programs, migrate_node, reader);
 
         let correlate = read_correlate(correlate_node, reader);
         let StartsOn { events: starts_on, schedules: starts_on_schedules, parent } =
@@ -298,6 +283,38 @@ fn canonical_form(manifest: &Node) -> String {
         fields.remove(searchable::FIELD);
     }
     json.to_string()
+}
+
+fn collect_all_works<'n>(
+    sections: impl Iterator<Item = &'n Node>,
+    reader: &mut Reader<'_>,
+) -> BTreeMap<Name, (WorkKind, Span)> {
+    let mut works = BTreeMap::new();
+    for section in sections {
+        for (_, program) in reader.entries(section) {
+            collect_works(program, &mut works, reader);
+        }
+    }
+    works
+}
+
+fn collect_timers(
+    programs: &[(Key, Node)],
+    migrate: Option<&Node>,
+    reader: &mut Reader<'_>,
+) -> BTreeMap<Name, Span> {
+    let mut timers = BTreeMap::new();
+    for (_, program) in programs {
+        timer::collect(program, &mut timers, reader);
+        native::timers_set(program, &mut timers, reader);
+    }
+
+    // `migrate` also cancels the timers of earlier definitions, so those names are not checked.
+    migrate.into_iter().for_each(|program| timer::collect(program, &mut timers, reader));
+    for (_, program) in programs {
+        timer::check_cancelled(program, &timers, reader);
+    }
+    timers
 }
 
 /// Checks that the saga reacts to each of its timers, and to each schedule that starts it.

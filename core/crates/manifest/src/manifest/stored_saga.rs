@@ -79,6 +79,32 @@ impl SagaDef {
         removed.or_else(|| usual.into_iter().filter(is_missing).find(is_required))
     }
 
+    /// Whether it can take the end of a step that an earlier definition has begun. `has_item`: that step is one of a list.
+    #[must_use]
+    pub fn can_end_step_of(&self, earlier: &Self, step: &Name, has_item: bool) -> bool {
+        let [own, before] = [self, earlier].map(|def| def.works.get(step).map(|(kind, _)| kind));
+        let is_end = |trigger: &Trigger| matches!(trigger, Trigger::Work { work, .. } if work == step);
+        let requires = |field| {
+            let ends = self.on_event.iter().filter(|(trigger, _)| is_end(trigger));
+            ends.filter_map(|(_, program)| program.as_written())
+                .any(|program| program.reads.requires(&["event", field]))
+        };
+
+        let has_same_outcomes = own.map(WorkKind::outcomes) == before.map(WorkKind::outcomes);
+        let fits =
+            has_same_outcomes && (own == before || !requires("payload")) && (has_item || !requires("item"));
+        !earlier.on_event.keys().any(is_end) || (self.on_event.keys().any(is_end) && fits)
+    }
+
+    /// The same for the compensation of that step.
+    #[must_use]
+    pub fn can_compensate_step_of(&self, earlier: &Self, step: &Name, has_item: bool) -> bool {
+        let Some(program) = self.compensation.get(step) else {
+            return !earlier.compensation.contains_key(step);
+        };
+        has_item || !program.as_written().is_some_and(|program| program.reads.requires(&["event", "item"]))
+    }
+
     /// Records the inferred types. `responses` are the schemas of all effects, and `files` all schema files.
     pub(super) fn set_types(
         &mut self,

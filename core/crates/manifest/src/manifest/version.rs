@@ -5,7 +5,7 @@
 //! Variables are replaced before anything is hashed, so they belong to the version. Secrets, settings and time zones stay with
 //! the nodes.
 
-use super::{App, Diagnostic, Overrides, SourceFile};
+use super::{App, Diagnostic, Overrides, ProgramName, SourceFile};
 use crate::program::Natives;
 use cloudlysis_machine::calendar::Zones;
 use cloudlysis_machine::wire::id::Name;
@@ -19,12 +19,50 @@ use std::sync::Arc;
 pub struct Deployment {
     /// The first one is 1.
     pub version: u32,
-    /// The hashes of the definitions of sagas whose errors a deployer has accepted. Their programs run although they lack a field.
+    /// The fields that earlier definitions of sagas may lack, because a deployer has accepted that: `HASH/PATH`. A hash alone
+    /// stands for all fields.
     pub accepted: BTreeSet<String>,
+    /// By the hash of an earlier definition, what its instances must not do. No plan has counted these instances: they began
+    /// after it, or it expected their migration.
+    pub unfit: BTreeMap<String, UnfitPrograms>,
     /// By aggregate type, the names of the new unique values, which the stored aggregates must claim first.
     pub unclaimed: BTreeMap<Name, BTreeSet<Name>>,
     /// By the hash of the definition of a saga, the version that has brought it.
     pub definitions: BTreeMap<String, u32>,
+}
+
+/// Why programs of one definition must not run, by their names.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct UnfitPrograms(BTreeMap<String, String>);
+
+impl UnfitPrograms {
+    /// The key of a reason that concerns all reactions and compensations.
+    const ALL: &str = "*";
+
+    /// Without a program, it concerns the whole definition.
+    pub fn add(&mut self, program: Option<&ProgramName>, why: &str) {
+        let key = program.map_or_else(|| Self::ALL.to_owned(), ProgramName::to_string);
+        self.0.entry(key).or_insert_with(|| why.to_owned());
+    }
+
+    pub fn remove(&mut self, program: &ProgramName) {
+        self.0.remove(&program.to_string());
+    }
+
+    #[must_use]
+    pub fn why(&self, program: &ProgramName) -> Option<&str> {
+        let of_all = match program {
+            ProgramName::Reaction(_) | ProgramName::Compensation(_) => self.0.get(Self::ALL),
+            ProgramName::Correlate(..) | ProgramName::Migrate => None,
+        };
+        self.0.get(&program.to_string()).or(of_all).map(String::as_str)
+    }
+
+    /// One of the reasons.
+    #[must_use]
+    pub fn first(&self) -> Option<&str> {
+        self.0.values().next().map(String::as_str)
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -76,8 +114,10 @@ impl App {
         for (name, aggregate) in &mut self.aggregates {
             Arc::make_mut(aggregate).awaits_claims = deployment.unclaimed.contains_key(name);
         }
+
+        let shared = Arc::new(deployment.clone());
         for saga in self.sagas.values_mut() {
-            Arc::make_mut(saga).today.accepted.clone_from(&deployment.accepted);
+            Arc::make_mut(saga).today.deployment = Arc::clone(&shared);
         }
         Self { deployment, ..self }
     }

@@ -282,13 +282,21 @@ impl DagProgram {
 
     /// The fields that every case with a `state` or a `set` writes there.
     pub(crate) fn fields_always_set(&self) -> BTreeSet<&str> {
+        self.fields_by_case().reduce(|all, others| &all & &others).unwrap_or_default()
+    }
+
+    /// The fields that any case writes there.
+    pub(crate) fn fields_set(&self) -> BTreeSet<&str> {
+        self.fields_by_case().flatten().collect_tree()
+    }
+
+    fn fields_by_case(&self) -> impl Iterator<Item = BTreeSet<&str>> {
         let outputs = self.cases.iter().flat_map(|case| &case.sections);
         let states = outputs.filter(|(section, _)| ["state", "set"].contains(section));
-        let fields = states.map(|(_, output)| match output {
+        states.map(|(_, output)| match output {
             Template::Object(fields) => fields.iter().map(|(name, _)| name.as_str()).collect_tree(),
             Template::Literal(_) | Template::Expr(_) | Template::List(_) => BTreeSet::new(),
-        });
-        fields.reduce(|all, others| &all & &others).unwrap_or_default()
+        })
     }
 
     /// The number of cases that have this output section.

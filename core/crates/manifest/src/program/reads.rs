@@ -152,6 +152,14 @@ impl Reads {
         self.required.iter().any(is_inside) && !self.asked.iter().any(is_inside)
     }
 
+    /// The fields of a variable without which it can fail.
+    pub(crate) fn required_fields(&self, variable: &str) -> impl Iterator<Item = &str> {
+        let inside = self.required.iter().filter(move |path| path[0] == variable);
+        inside
+            .filter_map(|path| path.get(1).map(String::as_str))
+            .filter(move |field| self.requires(&[variable, field]))
+    }
+
     /// The fields of a variable that it reads, unless it tests the variable or any of its fields.
     pub(crate) fn unguarded_fields(&self, variable: &str) -> impl Iterator<Item = &str> {
         let is_guarded =

@@ -1,7 +1,7 @@
 //! Finds the instance of a saga that an event is for.
 
 use super::InstanceEvent;
-use super::transition::FIELD_REMOVED;
+use super::transition::check_fit;
 use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_machine::Wall;
 use cloudlysis_machine::wire::envelope::EventMessage;
@@ -26,9 +26,7 @@ pub(crate) fn correlated(
 
     let failure =
         |detail: String| Cause { kind: "correlate".into(), detail: format!("saga {}: {detail}", saga.name) };
-    if let Some(detail) = saga.why_unfit(|| ProgramName::Correlate(aggregate.clone(), event_name.clone())) {
-        return Err(Cause { kind: FIELD_REMOVED.into(), detail });
-    }
+    check_fit(saga, || ProgramName::Correlate(aggregate.clone(), event_name.clone()))?;
 
     let upcast = saga.names.upcast(&message.aggregate, event_name, seen, &mut Gas::new(gas_max));
     let mut seen = upcast.map_err(|error| failure(error.describe(saga.names.hides_values)))?;

@@ -8,6 +8,7 @@
 //! Limit: `STARTS_MAX` sets for one saga. The oldest is removed first.
 
 use super::Definitions;
+use super::registry::faults;
 use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::{ReadTxn, Result, Table, json};
 use cloudlysis_manifest::manifest::SagaDef;
@@ -49,6 +50,11 @@ fn rows(saga: &Name, txn: &dyn ReadTxn) -> Result<Vec<(Vec<u8>, Row)>> {
 /// The rows to write, and to delete, so that the store has the rules of all definitions in use.
 pub(crate) fn changes(definitions: &Definitions, txn: &dyn ReadTxn) -> Result<Vec<RowChange>> {
     let mut changes = Vec::new();
+    // Injected fault: no rules are stored.
+    if definitions.faults.has(faults::RESULT_FOLLOWS_MANIFEST) {
+        return Ok(changes);
+    }
+
     for definition in definitions.in_use().filter(|definition| !definition.starts_on.is_empty()) {
         let key = key(definition);
         if txn.get(Table::Meta, &key)?.is_some() {

@@ -36,6 +36,7 @@ cloudlysis_machine::register! {
 
     faults: InjectedFault {
         MIGRATION_FORGETS_TIMERS = "MigrationForgetsTimers", "the timers that `migrate` sets are only in the row of their instance";
+        RESULT_FOLLOWS_MANIFEST = "ResultFollowsManifest", "the instance of a result is only searched with the current `correlate`";
         SAGA_SKIP_DEDUPE = "SagaSkipDedupe", "an instance does not remember what it has applied";
         SAGA_FORGET_IN_FLIGHT = "SagaForgetInFlight", "compensation does not wait for work that is still in flight";
         SAGA_COMPENSATE_FORWARDS = "SagaCompensateForwards", "compensation starts with the first step";

@@ -264,6 +264,7 @@ impl Deployments {
                 match sample {
                     Sample::Example(example) => planner.check_example(&example),
                     Sample::History(history) => planner.check_history(&history),
+                    Sample::Skipped => planner.skip_history(),
                 }
             }
             planner.finish(&work)

@@ -4,7 +4,8 @@ use super::rows;
 use super::sagas::{Key, Sagas};
 use cloudlysis_core::CollectTree;
 use cloudlysis_core::saga::history::{self, Comparison, SagaHistory};
-use cloudlysis_core::saga::{self, queries};
+use cloudlysis_core::saga::queries::{self, open_work::why_not_migrated};
+use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::task;
 use cloudlysis_process::admin_error::{AdminError, Kind};
 use serde::{Deserialize, Serialize};
@@ -55,7 +56,8 @@ impl Sagas {
 
         let obstacle = match old {
             Some(old) if !instance.status.is_final() => rows::read(&self.snapshots, |txn| {
-                saga::migration_obstacle(txn, &key.tenant, &key.correlation, &instance, &old, &current)
+                let subject = (&key.tenant, &key.saga, &key.correlation);
+                why_not_migrated(txn, subject, instance.clone(), (&old, &current), Clock::default().now())
             })?,
             Some(_) | None => Some("the instance has finished".to_owned()),
         };

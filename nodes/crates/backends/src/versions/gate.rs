@@ -9,7 +9,7 @@
 //!
 //! - INV-DEP-2: no node handles a message or a response of a later version.
 
-use super::Versions;
+use super::{Fault, OUTDATED, Versions};
 use crate::unprocessed::not_processed;
 use axum::Router;
 use axum::extract::Request;
@@ -93,7 +93,7 @@ impl Gate {
 
     /// Whether a machine with this version must not get a message. Then the process looks for the later one.
     pub(crate) fn is_later(&self, headers: &Headers, own: u32) -> bool {
-        let version = version_in(headers);
+        let version = if Fault::GateIsOpen.is_injected() { 0 } else { version_in(headers) };
         if version > own {
             self.versions.expect(version);
         }
@@ -115,6 +115,9 @@ impl Gate {
 
     /// See [`admit`].
     pub(crate) async fn admit(&self, caller: Option<u32>) -> Result<(), Status> {
+        if caller.is_some() && self.versions.may_have_outdated_roles() {
+            return Err(not_processed(OUTDATED));
+        }
         if let Some(caller) = caller.filter(|caller| *caller > self.version()) {
             self.versions.expect(caller);
         }

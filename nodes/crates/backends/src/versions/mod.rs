@@ -11,9 +11,11 @@
 //!
 //! - INV-DEP-3: a version has no effect before it is in the bucket, and then every running node reaches it.
 
+mod fault;
 mod gate;
 pub mod stored_events;
 
+pub use fault::Fault;
 pub use gate::{Gate, VERSION_HEADER, admit};
 
 use cloudlysis_core::manifest::{App, StoredApp};
@@ -38,7 +40,11 @@ const POLL_IN_VAIN_EVERY: Duration = Duration::from_secs(30);
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(25);
 /// An aggregate node decides nothing if it could not read the bucket for this time.
 pub const LEASE: Duration = Duration::from_secs(10);
+/// After this time it lets no caller in either, if the application has roles. That is longer than a failover of NATS.
+pub const LEASE_OF_ROLES: Duration = Duration::from_secs(60);
 
+const OUTDATED: &str =
+    "this process cannot read the active version of the application, which may have other roles";
 const NOT_DEPLOYED: &str = "no version of the application is deployed: use `cloudlysis deploy`";
 
 /// Says why a process cannot run an application, for example because a secret is missing.
@@ -73,6 +79,8 @@ struct State {
     seen: u32,
     /// When the last successful poll began.
     polled_at: Option<Instant>,
+    /// A separate gateway does not, and relies on the nodes to refuse its calls.
+    reads_bucket: bool,
     /// The fingerprint of the folder at the start. `None` if the process has none.
     folder: Option<String>,
     /// The applications of the running nodes.
@@ -168,6 +176,10 @@ impl Versions {
     /// Why the roles and the routes of this process are not those of the active version.
     #[must_use]
     pub fn why_unusable(&self) -> Option<&'static str> {
+        if self.may_have_outdated_roles() {
+            return Some(OUTDATED);
+        }
+
         let has_version = self.0.latest.borrow().version() > 0;
         let state = self.state();
         if state.problem.is_some() {
@@ -181,6 +193,12 @@ impl Versions {
     #[must_use]
     pub fn is_lease_over(&self) -> bool {
         self.0.latest.borrow().version() > 0 && self.state().polled_at.is_some_and(|at| at.elapsed() > LEASE)
+    }
+
+    fn may_have_outdated_roles(&self) -> bool {
+        let State { reads_bucket, polled_at, .. } = *self.state();
+        let is_over = reads_bucket && polled_at.is_some_and(|at| at.elapsed() > LEASE_OF_ROLES);
+        is_over && self.deployed().is_some_and(|app| !app.roles.is_empty())
     }
 
     /// Lets `/ready` report a version that cannot be used, one that is missing, and a folder that is ignored.
@@ -257,6 +275,7 @@ impl Versions {
             sleep(POLL_FOLDER_EVERY).await;
         }
         self.state().polled_at = Some(Instant::now());
+        self.state().reads_bucket = true;
 
         // An empty application would remove the views, and ignore the events.
         if !self.has_folder()
@@ -330,7 +349,10 @@ async fn follow(shared: Weak<Shared>, mut source: Source) {
             Source::Node { .. } | Source::Bucket { .. } => POLL_FOLDER_EVERY,
         };
         sleep(POLL_PAUSE_MIN).await;
-        drop(timeout(pause - POLL_PAUSE_MIN, versions.0.wake.notified()).await);
+        let is_woken = timeout(pause - POLL_PAUSE_MIN, versions.0.wake.notified()).await.is_ok();
+        if !is_woken && Fault::PollsOnlyOnDemand.is_injected() {
+            continue;
+        }
 
         if let Err(error) = versions.poll(&mut source).await {
             tracing::debug!("the active version is unknown: {error}");

@@ -44,6 +44,8 @@ pub struct NoResponse;
 pub enum Sample {
     Example(Box<StoredEvent>),
     History(History),
+    /// The history of an example is beyond [`HISTORIES_BYTES_MAX`].
+    Skipped,
 }
 
 async fn message(
@@ -127,7 +129,9 @@ pub async fn sample(
     let samples = spread.flat_map(|seq| with_events.iter().map(move |kind| (kind.clone(), seq)));
     let samples = Vec::from_iter(samples.take(SAMPLES_MAX.min(forms.last_seq * 2) as usize));
 
-    for (places, within) in [(examples, EXAMPLES_WITHIN), (samples, SAMPLES_WITHIN)] {
+    for (places, within, are_examples) in
+        [(examples, EXAMPLES_WITHIN, true), (samples, SAMPLES_WITHIN, false)]
+    {
         let deadline = Instant::now() + within;
         for places in places.chunks(READS_AT_ONCE) {
             if Instant::now() >= deadline {
@@ -142,6 +146,7 @@ pub async fn sample(
             }
 
             if bytes > HISTORIES_BYTES_MAX {
+                new.iter().filter(|_| are_examples).for_each(|_| visit(Sample::Skipped));
                 continue;
             }
             for history in join_all(new.iter().map(|subject| history(broker, subject))).await {

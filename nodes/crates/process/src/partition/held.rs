@@ -42,6 +42,10 @@ impl<I> HeldRequests<I> {
         self.starting_until.is_some()
     }
 
+    pub(super) const fn is_waiting(&self) -> bool {
+        self.starting_until.is_some()
+    }
+
     /// Takes the requests out of the backlog.
     pub(super) fn hold(&mut self, backlog: &mut Backlog<I>, is_request: fn(&I) -> bool) {
         backlog.take(&mut self.requests, HELD_MAX, is_request);

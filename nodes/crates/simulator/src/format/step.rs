@@ -11,6 +11,9 @@
 //!   body: { id: evt_1 }
 //! - schedule: nightly                      # fires one occurrence now
 //! - respond: { charge: { succeeded: {} } }  # as `effects` of a test, from now on; calls in flight are answered first
+//! - migrate: reservation                   # an open instance of an earlier definition, with this state
+//!   id: b-1
+//!   state: { room: r-1 }
 //! - wait: 15m
 //! - until: 2026-06-02T02:30:00Z
 //! ```
@@ -30,9 +33,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 /// The fields that a step may have.
-const FIELDS: [&str; 15] = [
+const FIELDS: [&str; 17] = [
     "command", "event", "signal", "webhook", "body", "headers", "schedule", "respond", "answer", "wait",
-    "until", "id", "payload", "caller", "then",
+    "until", "id", "payload", "caller", "then", "migrate", "state",
 ];
 
 /// The year 2500. The broker counts nanoseconds in 64 bits, which end in 2554.
@@ -79,6 +82,11 @@ pub(crate) enum Action {
     Schedule {
         schedule: Name,
     },
+    Migrate {
+        saga: Name,
+        id: EntityId,
+        state: Value,
+    },
     Response {
         responses: BTreeMap<Name, Responses>,
     },
@@ -100,6 +108,7 @@ impl fmt::Display for Action {
             Self::Signal { saga, name, id, .. } => write!(f, "signal {saga}.{name} {id}"),
             Self::Webhook { webhook, .. } => write!(f, "webhook {webhook}"),
             Self::Schedule { schedule } => write!(f, "schedule {schedule}"),
+            Self::Migrate { saga, id, .. } => write!(f, "migrate {saga} {id}"),
             Self::Response { responses } => {
                 let effects: Vec<&str> = responses.keys().map(Name::as_str).collect();
                 write!(f, "respond {}", effects.join(", "))
@@ -113,24 +122,25 @@ impl fmt::Display for Action {
 /// The fields of a step, before they are read.
 #[derive(Default)]
 pub(crate) struct Parts<'n> {
-    actions: [(&'static str, Option<&'n Node>); 8],
+    actions: [(&'static str, Option<&'n Node>); 9],
     id: Option<&'n Node>,
     payload: Option<&'n Node>,
     caller: Option<&'n Node>,
     body: Option<&'n Node>,
     headers: Option<&'n Node>,
+    state: Option<&'n Node>,
     then: Option<&'n Node>,
 }
 
 impl<'n> Parts<'n> {
     pub(crate) fn of(fields: &mut Fields<'n>) -> Self {
         let actions =
-            ["command", "event", "signal", "webhook", "schedule", "respond", "wait", "until"].map(|name| {
-                match name {
+            ["command", "event", "signal", "webhook", "schedule", "respond", "wait", "until", "migrate"].map(
+                |name| match name {
                     "respond" => (name, fields.optional_with_alias(name, "answer")),
                     _ => (name, fields.optional(name)),
-                }
-            });
+                },
+            );
         Self {
             actions,
             id: fields.optional("id"),
@@ -138,6 +148,7 @@ impl<'n> Parts<'n> {
             caller: fields.optional("caller"),
             body: fields.optional("body"),
             headers: fields.optional("headers"),
+            state: fields.optional("state"),
             then: fields.optional("then"),
         }
     }
@@ -160,7 +171,7 @@ impl<'n> Parts<'n> {
             [] if has_unknown_field(node, &[&FIELDS[..], &TEST_FIELDS].concat()) => return None,
             [] => {
                 let help =
-                    "add `command`, `event`, `signal`, `webhook`, `schedule`, `respond`, `wait` or `until`"
+                    "add `command`, `event`, `signal`, `webhook`, `schedule`, `migrate`, `respond`, `wait` or `until`"
                         .to_owned();
                 reader.error(first_byte(node), "this step does nothing".into(), Some(help));
                 return None;
@@ -189,6 +200,7 @@ impl<'n> Parts<'n> {
             ("body", self.body, "webhook"),
             ("headers", self.headers, "webhook"),
             ("caller", self.caller, "command"),
+            ("state", self.state, "migrate"),
         ];
         for (name, extra, owner) in extras {
             if let Some(extra) = extra.filter(|_| word != owner) {
@@ -203,7 +215,7 @@ impl<'n> Parts<'n> {
             return self.message(word, value, node, app, reader);
         }
 
-        for (name, extra) in [("id", self.id), ("payload", self.payload)] {
+        for (name, extra) in [("id", self.id.filter(|_| word != "migrate")), ("payload", self.payload)] {
             if let Some(extra) = extra {
                 reader.error(extra.span, format!("`{word}` has no `{name}`"), None);
             }
@@ -223,10 +235,23 @@ impl<'n> Parts<'n> {
                     headers.iter().map(|(key, value)| (key.text.as_str(), value.to_json())).collect();
                 Action::Webhook { webhook, body: self.body.map_or(Value::Null, Node::to_json), headers }
             }
+            "migrate" => self.migration(value, node, app, reader)?,
             "respond" => Action::Response { responses: responses::read(value, app, reader) },
             "wait" => Action::Wait { ms: duration(word, value, reader)?, text: reader.text(value)? },
             _ => Action::Until { at: time(value, reader)? },
         })
+    }
+
+    fn migration(&self, value: &Node, node: &Node, app: &App, reader: &mut Reader<'_>) -> Option<Action> {
+        let text = reader.text(value)?;
+        let (saga, _) = names::find("saga", &text, &app.sagas, value.span, reader)?;
+        let Some((id, state)) = self.id.zip(self.state) else {
+            let help =
+                "write the id of an open instance, and the state that its earlier definition has given it";
+            reader.error(first_byte(node), "`migrate` needs `id` and `state`".into(), Some(help.into()));
+            return None;
+        };
+        Some(Action::Migrate { saga, id: names::id(id, reader)?, state: payload(state, reader)? })
     }
 
     /// Reads a command, an event or a signal.

@@ -128,8 +128,8 @@ impl Simulation {
         all
     }
 
-    /// The same simulation, in whose worlds `next` is deployed, and then perhaps rolled back. The rules, the services and the
-    /// allowances of each version apply while it is active. The clients of both go on sending.
+    /// The same simulation, in whose worlds `next` is deployed, and then perhaps rolled back. The rules and the services
+    /// of each version apply while it is active. The clients of both go on sending.
     #[must_use]
     pub fn deploying(&self, next: &Self, rolls_back: bool) -> Self {
         let third = rolls_back.then(|| self.as_version(3, next, None));
@@ -137,12 +137,20 @@ impl Simulation {
         self.as_version(1, self, Some(second))
     }
 
-    /// The services of the version before it still get the calls that have begun.
+    /// The same with a fault in the platform, which its checks must catch.
+    #[must_use]
+    pub fn with_faults(self, injected: InjectedFaults) -> Self {
+        Self { injected, ..self }
+    }
+
+    /// The services and the allowances of the version before it still apply to the work that has begun.
     fn as_version(&self, version: u32, before: &Self, next: Option<Self>) -> Self {
         let app = App::clone(&self.app).deployed(Deployment { version, ..Deployment::default() });
         let mut services = before.services.clone();
         services.extend(self.services.clone());
-        Self { app: Arc::new(app), services, next: next.map(Arc::new), ..self.clone() }
+
+        let allowed = self.allowed.or(&before.allowed);
+        Self { app: Arc::new(app), services, allowed, next: next.map(Arc::new), ..self.clone() }
     }
 
     /// This version, and those that follow it.

@@ -38,6 +38,8 @@ pub(crate) enum NotDone {
     NotUnique { message: String },
     #[error("the command has no response: {reason}")]
     WithoutResponse { reason: String },
+    #[error("an instance with this id exists already")]
+    InstanceExists,
     #[error("it is {now} already")]
     Past { now: String },
     #[error("this is more than ten years later")]
@@ -239,7 +241,11 @@ impl World {
         let verb = schedules::Verb::Trigger { key: self.next_id(), reason };
         let operation =
             schedules::Operation { schedule: schedule.clone(), tenant: self.tenant.clone(), verb };
-        self.cluster.operate(Operation::Schedule(operation));
+        self.operate(Operation::Schedule(operation))
+    }
+
+    pub(super) fn operate(&mut self, operation: Operation) -> Result<Response, NotDone> {
+        self.cluster.operate(operation);
         self.run_until(self.cluster.now_ns)?;
 
         let response = self.operated.take().map(|responded| responded.response);

@@ -13,10 +13,12 @@
 //!
 //! - `calls`: the requests of effects, and their responses
 //! - `act`: what a test does
+//! - `migration`: instances of earlier definitions
 //! - `observe`: what a test can see
 
 mod act;
 mod calls;
+mod migration;
 mod observe;
 
 pub(crate) use act::{NotDone, Response};

@@ -6,8 +6,8 @@ use super::parts::{
 use serde_json::{Value, json};
 
 /// The fields of which a step has exactly one.
-const ACTIONS: [&str; 9] =
-    ["command", "event", "signal", "webhook", "schedule", "respond", "answer", "wait", "until"];
+const ACTIONS: [&str; 10] =
+    ["command", "event", "signal", "webhook", "schedule", "migrate", "respond", "answer", "wait", "until"];
 
 pub(super) fn tests() -> Value {
     let steps = with_one_of(object("step", step()), &ACTIONS);
@@ -54,6 +54,8 @@ fn step() -> Vec<Field> {
         field("body", "none", "the body of the `webhook`", value()),
         field("headers", "none", "the headers of the `webhook`", json!({ "type": "object" })),
         field("schedule", "", "fires one occurrence of this schedule", name()),
+        field("migrate", "", "migrates an open instance of an earlier definition of this saga", name()),
+        field("state", "none", "the state that the instance has before `migrate`", value()),
         alias("answer", "respond", responses()),
         field(
             "respond",

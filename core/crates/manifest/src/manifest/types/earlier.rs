@@ -10,7 +10,7 @@ use super::sagas::{ProgramName, Starts, returned_by};
 use super::sent::Sent;
 use super::{Subject, Types};
 use crate::cel::Type;
-use crate::manifest::{App, EventNames, SagaDef, Trigger, WorkKind, WorkOutcome};
+use crate::manifest::{App, Deployment, EventNames, SagaDef, Trigger, WorkKind, WorkOutcome};
 use crate::program::Reads;
 use crate::program::contract::ReadSource;
 use crate::program::reader::Reader;
@@ -26,6 +26,24 @@ pub struct Misfit {
     /// `None` if it concerns the whole definition.
     pub program: Option<ProgramName>,
     pub message: String,
+    pub cause: MisfitCause,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum MisfitCause {
+    /// It reads this path with `.?` or `has`, and the path is gone.
+    LostField(String),
+    /// A command or a child saga cannot take what it sends. That may be in flight already.
+    Receiver,
+    Other,
+}
+
+/// Why a program of an earlier definition must not run.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Unfit {
+    /// The kind of its dead letter.
+    pub kind: &'static str,
+    pub detail: String,
 }
 
 /// What earlier definitions need of today's application. It is no part of what a definition does, so all values are equal.
@@ -33,8 +51,7 @@ pub struct Misfit {
 pub(crate) struct Today {
     pub(in crate::manifest) types: Arc<Types>,
     pub(in crate::manifest) zones: Zones,
-    /// See [`Deployment::accepted`](crate::manifest::Deployment::accepted).
-    pub(in crate::manifest) accepted: BTreeSet<String>,
+    pub(in crate::manifest) deployment: Arc<Deployment>,
 }
 
 impl PartialEq for Today {
@@ -133,32 +150,53 @@ impl SagaDef {
         self.names = current.names.clone();
         self.step_sources = Arc::clone(&current.step_sources);
 
-        let Today { types, zones, accepted } = &current.today;
-        if self.found_fields.is_empty() || accepted.contains(&self.hash) {
+        self.today = current.today.clone();
+
+        let Today { types, zones, deployment } = &current.today;
+        if self.found_fields.is_empty() || deployment.accepted.contains(&self.hash) {
             return;
         }
 
+        let is_guarded = |path: &&String| !deployment.accepted.contains(&self.key_of_field(path));
         let lost_field = |Checked { program, absent, .. }| {
-            let path = self.found_fields.get(&program.to_string())?.intersection(&absent).next()?.clone();
+            let found = self.found_fields.get(&program.to_string())?;
+            let path = found.intersection(&absent).find(is_guarded)?.clone();
             Some((program, path))
         };
         self.lost_fields =
             check(self, types, &current.names, zones).into_iter().filter_map(lost_field).collect_tree();
     }
 
-    /// Why a program must not run: it would take a field for absent that was only renamed or removed, and give a wrong value.
+    /// How [`Deployment::accepted`] names a field that this definition reads.
     #[must_use]
-    pub fn why_unfit(&self, program: impl FnOnce() -> ProgramName) -> Option<String> {
-        if self.lost_fields.is_empty() {
+    pub fn key_of_field(&self, path: &str) -> String {
+        format!("{}/{path}", self.hash)
+    }
+
+    /// Why a program must not run. It would take a removed field for absent, or do what the plan of a deployment has found.
+    #[must_use]
+    pub fn why_unfit(&self, program: impl FnOnce() -> ProgramName) -> Option<Unfit> {
+        let of_plan = self.today.deployment.unfit.get(&self.hash);
+        if self.lost_fields.is_empty() && of_plan.is_none() {
             return None;
         }
 
-        let (program, path) = self.lost_fields.get_key_value(&program())?;
-        Some(format!(
-            "saga {}, `{program}` of an earlier definition: {}; restore the field, or migrate the instance",
-            self.name,
-            lacks(path)
-        ))
+        let program = program();
+        let (kind, why, remedy) = match self.lost_fields.get(&program) {
+            Some(path) => ("field_removed", lacks(path), "restore the field"),
+            None => ("definition_unfit", of_plan?.why(&program)?.to_owned(), "roll back"),
+        };
+        let name = &self.name;
+        let detail = format!(
+            "saga {name}, `{program}` of an earlier definition: {why}; {remedy}, or migrate the instance"
+        );
+        Some(Unfit { kind, detail })
+    }
+
+    /// Why the plan of a deployment allows no migration from an earlier definition to this one.
+    #[must_use]
+    pub fn why_no_successor_of(&self, earlier: &Self) -> Option<&str> {
+        self.today.deployment.unfit.get(&earlier.hash)?.why(&ProgramName::Migrate)
     }
 }
 
@@ -167,7 +205,7 @@ impl App {
     #[must_use]
     pub fn misfits_of(&self, def: &SagaDef) -> BTreeSet<Misfit> {
         let mut misfits = self.misfits(check(def, &self.types, &self.event_names(), &self.zones));
-        misfits.extend(self.missing_names(def).into_iter().map(|message| Misfit { program: None, message }));
+        misfits.extend(self.missing_names(def));
         misfits.extend(self.misfits_of_responses(def));
         misfits
     }
@@ -252,16 +290,30 @@ impl App {
     fn misfits(&self, checked: Vec<Checked>) -> BTreeSet<Misfit> {
         let mut all = BTreeSet::new();
         for Checked { program, findings, absent, sent } in checked {
+            let mut add =
+                |message, cause| all.insert(Misfit { program: Some(program.clone()), message, cause });
+
             // The checker has reported a field if another one has a similar name.
-            let is_reported = |path: &&String| {
+            let reports = |finding: &str, path: &str| {
                 let field = path.rsplit('.').next().unwrap_or_default();
-                findings.iter().any(|finding| finding.ends_with(&format!("has no field `{field}`")))
+                finding.ends_with(&format!("has no field `{field}`"))
             };
-            let absent =
-                Vec::from_iter(absent.iter().filter(|path| !is_reported(path)).map(|path| lacks(path)));
-            let sent = sent.iter().flat_map(|sent| self.misfits_of_sent(sent));
-            let messages = findings.into_iter().chain(absent).chain(sent);
-            all.extend(messages.map(|message| Misfit { program: Some(program.clone()), message }));
+            for path in &absent {
+                let reported = findings.iter().find(|finding| reports(finding, path));
+                add(reported.cloned().unwrap_or_else(|| lacks(path)), MisfitCause::LostField(path.clone()));
+            }
+            for finding in findings.iter().filter(|finding| !absent.iter().any(|path| reports(finding, path)))
+            {
+                add(finding.clone(), MisfitCause::Other);
+            }
+
+            // A call is planned with its effect.
+            for sent in &sent {
+                let is_received = matches!(sent.subject, Subject::Command(..) | Subject::Start(_));
+                for message in self.misfits_of_sent(sent) {
+                    add(message, if is_received { MisfitCause::Receiver } else { MisfitCause::Other });
+                }
+            }
         }
         all
     }
@@ -304,12 +356,16 @@ impl App {
         }
     }
 
-    fn missing_names(&self, def: &SagaDef) -> Vec<String> {
+    fn missing_names(&self, def: &SagaDef) -> Vec<Misfit> {
         let mut missing = Vec::new();
+        let mut add = |message, cause| missing.push(Misfit { program: None, message, cause });
         for (aggregate, event) in def.correlate.keys().filter(|event| !def.starts_on.contains(*event)) {
             let own = self.aggregates.get(aggregate);
             if !own.is_some_and(|own| own.has_event(event.as_str()) || own.event(event).is_some()) {
-                missing.push(format!("it waits for the event `{aggregate}.{event}`, which is removed"));
+                add(
+                    format!("it waits for the event `{aggregate}.{event}`, which is removed"),
+                    MisfitCause::Other,
+                );
             }
         }
 
@@ -333,8 +389,11 @@ impl App {
                     format!("child `{saga}`"),
                 ),
             };
-            missing
-                .extend((!exists).then(|| format!("its step `{work}` needs the {target}, which is removed")));
+            if !exists {
+                let is_call = matches!(kind, WorkKind::Effect { .. });
+                let cause = if is_call { MisfitCause::Other } else { MisfitCause::Receiver };
+                add(format!("its step `{work}` needs the {target}, which is removed"), cause);
+            }
         }
         missing
     }
@@ -356,6 +415,7 @@ impl App {
                 message: format!(
                     "its schema of the response requires `{field}`, which is not there any more"
                 ),
+                cause: MisfitCause::Other,
             }));
         }
         misfits

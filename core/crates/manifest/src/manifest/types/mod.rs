@@ -20,7 +20,7 @@ mod sent;
 pub(super) mod stored;
 mod writers;
 
-pub use earlier::Misfit;
+pub use earlier::{Misfit, MisfitCause, Unfit};
 pub(super) use inference::infer;
 pub use sagas::ProgramName;
 

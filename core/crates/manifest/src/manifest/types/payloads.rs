@@ -4,8 +4,9 @@
 
 use super::Subject;
 use crate::cel::{Kind, Object, Type};
-use crate::manifest::{App, Trigger};
+use crate::manifest::{AggregateDef, App, Trigger};
 use crate::program::Reads;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::Name;
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
@@ -23,24 +24,109 @@ impl App {
     /// Why a payload does not fit its event, after its upcast. No message has a value of it.
     #[must_use]
     pub fn misfits_of_payload(&self, aggregate: &Name, event: &Name, payload: &Value) -> BTreeSet<String> {
-        let Some(def) = self.aggregates.get(aggregate) else { return BTreeSet::new() };
-        let trigger = Trigger::Event { aggregate: aggregate.clone(), event: event.clone() };
+        let mut readers = self.readers_of(aggregate, event);
+        let expected = self.types.of(&Subject::Event(aggregate.clone(), event.clone()));
+        readers.compare(&["event", "payload"], payload, &expected);
+        readers.misfits
+    }
 
+    fn readers_of(&self, aggregate: &Name, event: &Name) -> Readers<'_> {
+        let trigger = Trigger::Event { aggregate: aggregate.clone(), event: event.clone() };
         let mut sagas = Vec::new();
         for saga in self.sagas.values() {
             sagas.extend(saga.on_event.get(&trigger).and_then(|program| Some(&program.as_written()?.reads)));
             sagas.extend(saga.correlate.get(&(aggregate.clone(), event.clone())).map(|id| &id.reads));
         }
-        let folds = def.fold_reads(event, self.projections.values().map(AsRef::as_ref));
 
-        let mut readers = Readers { folds, sagas, misfits: BTreeSet::new() };
-        let expected = self.types.of(&Subject::Event(aggregate.clone(), event.clone()));
-        readers.compare(&["event", "payload"], payload, &expected);
-        readers.misfits
+        let views = self.projections.values().map(AsRef::as_ref);
+        let folds =
+            self.aggregates.get(aggregate).map(|def| def.fold_reads(event, views)).unwrap_or_default();
+        Readers { folds, sagas, misfits: BTreeSet::new() }
+    }
+
+    /// The fields that programs read from payloads without a type, and that those of `earlier` did not read. Each comes with the
+    /// name of its command or event. Nothing shows whether clients send them.
+    #[must_use]
+    pub fn new_untyped_reads(&self, earlier: &Self) -> Vec<(String, String)> {
+        let mut all = Vec::new();
+        for (aggregate, before) in &earlier.aggregates {
+            let Some(after) = self.aggregates.get(aggregate) else { continue };
+            let mut add = |subject: Subject, name: &Name, [before, after]: [BTreeSet<&str>; 2]| {
+                let new = after.difference(&before).filter(|_| self.types.of(&subject).is_dynamic());
+                all.extend(new.map(|field| (format!("{aggregate}.{name}"), (*field).to_owned())));
+            };
+
+            for (name, program) in &after.commands {
+                let Some(own) = before.commands.get(name) else { continue };
+                let fields = [own, program].map(|program| program.reads.payload_fields().collect_tree());
+                add(Subject::Command(aggregate.clone(), name.clone()), name, fields);
+            }
+            for name in after.events.keys() {
+                // Clients already send what becomes a new event of an existing command.
+                let precedes = |own: &&Name| {
+                    after.event(own).is_some_and(|(current, _)| current == name)
+                        || !before.writers_of(own).is_disjoint(&after.writers_of(name))
+                };
+                let known = Vec::from_iter(
+                    before.events.keys().filter(precedes).map(|own| earlier.readers_of(aggregate, own)),
+                );
+                if known.is_empty() {
+                    continue;
+                }
+
+                let readers = self.readers_of(aggregate, name);
+                let fields =
+                    [known.iter().flat_map(Readers::payload_fields).collect_tree(), readers.payload_fields()];
+                add(Subject::Event(aggregate.clone(), name.clone()), name, fields);
+            }
+        }
+        all
+    }
+}
+
+impl AggregateDef {
+    /// Each command, with the fields of the state that it reads without a test.
+    #[must_use]
+    pub fn fields_that_commands_require(&self) -> BTreeSet<(&Name, &str)> {
+        let mut all = BTreeSet::new();
+        for (command, program) in &self.commands {
+            all.extend(program.reads.required_fields("state").map(|field| (command, field)));
+        }
+        all
+    }
+
+    /// Whether an aggregate with these events would have a field, if its commands had run with this definition instead of
+    /// `earlier`.
+    #[must_use]
+    pub fn would_have_set(&self, field: &str, stored: &BTreeSet<&Name>, earlier: &Self) -> bool {
+        let replaces = |event: &Name, own: &Name| {
+            let new_writers = &self.writers_of(event) - &earlier.writers_of(event);
+            let is_retired = self.writers_of(own).is_empty() && earlier.event(event).is_none();
+            is_retired || !new_writers.is_disjoint(&earlier.writers_of(own))
+        };
+        let is_past = |event: &Name| {
+            stored
+                .iter()
+                .any(|own| self.event(own).is_some_and(|(name, _)| name == event || replaces(event, own)))
+        };
+        self.events.iter().any(|(event, program)| program.fields_set().contains(field) && is_past(event))
+    }
+
+    /// The commands that can write an event, under any of its names.
+    #[must_use]
+    pub fn writers_of(&self, event: &Name) -> BTreeSet<&Name> {
+        let Some((name, _)) = self.event(event) else { return BTreeSet::new() };
+        let writers =
+            self.commands.iter().filter(|(_, program)| program.event_types().contains(name.as_str()));
+        writers.map(|(command, _)| command).collect_tree()
     }
 }
 
 impl Readers<'_> {
+    fn payload_fields(&self) -> BTreeSet<&str> {
+        self.folds.iter().chain(&self.sagas).flat_map(|reads| reads.payload_fields()).collect_tree()
+    }
+
     fn any(&self, is_wanted: impl Fn(&Reads) -> bool) -> bool {
         self.folds.iter().chain(&self.sagas).any(|reads| is_wanted(reads))
     }

@@ -64,7 +64,17 @@ fn a_migration_that_fails_changes_nothing() {
 }
 
 #[test]
-fn a_result_is_found_after_its_saga_has_got_another_correlate() {
+fn an_instance_without_a_field_of_the_next_definition_is_not_migrated() {
+    let next = FIRST.replace("n: 1", "m: 1").replace("state.n", "state.m") + "auto_migrate: true\n";
+    let mut world = with_open_instance().restarted_with(&next);
+
+    world.store_event("o-1", 2, "order_shipped");
+    world.live(500);
+    assert_eq!(state(&world), json!({ "n": 1, "shipped": 1 }));
+}
+
+#[test]
+pub(super) fn a_result_is_found_after_its_saga_has_got_another_correlate() {
     let world =
         with_open_instance().restarted_with(&FIRST.replace("event.aggregate_id", "event.payload.parcel"));
     let current = world.harness.machine().sagas.definitions.current(&"odd".parse().expect("a name"));

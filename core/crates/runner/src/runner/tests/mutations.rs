@@ -19,6 +19,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
         dead_letter::an_entry_without_a_response_becomes_a_dead_letter_and_can_be_replayed,
     ),
     (MIGRATION_FORGETS_TIMERS, migrations::an_instance_is_migrated_once_and_gets_its_timer),
+    (RESULT_FOLLOWS_MANIFEST, migrations::a_result_is_found_after_its_saga_has_got_another_correlate),
     (BATCH_FORGETS_PROGRESS, batches::a_batch_keeps_its_rate_and_can_be_stopped),
     (SAGA_FORGET_DROPPED, dropped::discarded_work_is_compensated_when_its_saga_is_cancelled),
     (SAGA_REPLAY_FORGETS, replay::a_removed_instance_does_not_start_again),

@@ -9,6 +9,8 @@
 //! | in flight | a program for its end |
 //! | in flight, done or in doubt, and not compensated | its compensation |
 //!
+//! The name is not enough if the program expects another kind of step, or an `item` that the work item lacks.
+//!
 //! A definition with `migrate` or `auto_migrate` must also react to each pending timer, or cancel it.
 //!
 //! - INV-DEP-8: a migration changes definition, state and timers together, once.
@@ -100,20 +102,28 @@ impl Transition<'_> {
         current: &SagaDef,
         instance: &mut Instance,
     ) -> Result<Vec<TimerChange>, String> {
+        if !current.auto_migrate && current.migrate.is_none() {
+            return Ok(Vec::new());
+        }
+
+        let gas = &mut Gas::new(self.settings.gas_max);
+        let reaction = current
+            .migrate
+            .as_ref()
+            .map(|program| contract::react(program, &instance.state, &Value::Null, gas));
+        let reaction = reaction
+            .transpose()
+            .map_err(|error| format!("`migrate` fails: {}", error.describe(current.names.hides_values)))?;
+
+        let state = reaction.as_ref().map_or(&instance.state, |reaction| &reaction.state);
+        if let Some(field) = current.lost_in_migration(&instance.state, state) {
+            return Err(format!(
+                "after `migrate`, the state would lack `{field}`, which the current definition reads"
+            ));
+        }
+
         let mut changes = Vec::new();
-        if let Some(program) = &current.migrate {
-            let mut gas = Gas::new(self.settings.gas_max);
-            let reaction =
-                contract::react(program, &instance.state, &Value::Null, &mut gas).map_err(|error| {
-                    format!("`migrate` fails: {}", error.describe(current.names.hides_values))
-                })?;
-
-            if let Some(field) = current.lost_in_migration(&instance.state, &reaction.state) {
-                return Err(format!(
-                    "after `migrate`, the state would lack `{field}`, which the current definition reads"
-                ));
-            }
-
+        if let Some(reaction) = reaction {
             // The state no longer follows from the messages.
             if reaction.state != instance.state {
                 instance.truncate_history();
@@ -126,10 +136,9 @@ impl Transition<'_> {
             }
         }
 
-        let is_checked = current.auto_migrate || current.migrate.is_some();
         let is_lost =
             |name: &&Name| !current.on_event.contains_key(&Trigger::Timer { timer: (*name).clone() });
-        match instance.timers.iter().map(|timer| &timer.name).find(is_lost).filter(|_| is_checked) {
+        match instance.timers.iter().map(|timer| &timer.name).find(is_lost) {
             Some(name) => Err(format!(
                 "the current definition has no program for the pending timer `{name}`: keep it, or cancel it in `migrate`"
             )),
@@ -148,6 +157,11 @@ pub fn migration_obstacle(
     old: &SagaDef,
     current: &SagaDef,
 ) -> Result<Option<String>> {
+    if let Some(why) = current.why_no_successor_of(old) {
+        return Ok(Some(format!(
+            "{why}: if the ids stay the same, deploy the saga with `auto_migrate: true`"
+        )));
+    }
     Ok(MissingPrograms::find((tenant, &old.name, correlation), instance, old, current, txn)?.describe())
 }
 
@@ -160,24 +174,25 @@ impl MissingPrograms {
         current: &SagaDef,
         txn: &dyn ReadTxn,
     ) -> Result<Self> {
-        let loses_compensation =
-            |name: &Name| old.compensation.contains_key(name) && !current.compensation.contains_key(name);
+        let loses_compensation = |name: &Name, has_item| !current.can_compensate_step_of(old, name, has_item);
 
         let mut missing = Self::default();
-        for work in &instance.works {
-            let is_in_flight = work.state == WorkState::InFlight;
-            if is_in_flight && reacts_to(old, &work.name) && !reacts_to(current, &work.name) {
-                missing.ends.insert(work.name.clone());
+        for work @ Work { name, item, state, .. } in &instance.works {
+            if *state == WorkState::InFlight && !current.can_end_step_of(old, name, item.is_some()) {
+                missing.ends.insert(name.clone());
             }
-            if loses_compensation(&work.name) && may_be_undone(instance, work) {
-                missing.compensations.insert(work.name.clone());
+            if loses_compensation(name, item.is_some()) && may_be_undone(instance, work) {
+                missing.compensations.insert(name.clone());
             }
         }
 
-        // The work items outside the row are read only if some compensation is lost at all.
-        if instance.last_moved_out.is_some() && old.compensation.keys().any(loses_compensation) {
+        // The work items outside the row are read only if some compensation can be lost at all.
+        if instance.last_moved_out.is_some() && old.steps().any(|(name, _)| loses_compensation(name, false)) {
             for row in STORED_WORK.rows(txn, &moved_work::prefix(key, instance)) {
-                missing.compensations.extend(Some(row?.1.name).filter(loses_compensation));
+                let (_, work) = row?;
+                missing
+                    .compensations
+                    .extend(loses_compensation(&work.name, work.item.is_some()).then_some(work.name));
             }
         }
         Ok(missing)
@@ -202,17 +217,12 @@ impl MissingPrograms {
         let problems: Vec<String> = ends.into_iter().chain(compensations).collect();
         (!problems.is_empty()).then(|| {
             format!(
-                "the current definition {}: keep the names of these steps in the manifest, or wait until the \
+                "the current definition {}: keep the names and the kinds of these steps in the manifest, or wait until the \
                  instance has finished",
                 problems.join(", and ")
             )
         })
     }
-}
-
-/// Whether a definition has a program for an end of this work item.
-fn reacts_to(definition: &SagaDef, name: &Name) -> bool {
-    definition.on_event.keys().any(|trigger| matches!(trigger, Trigger::Work { work, .. } if work == name))
 }
 
 /// Whether the instance may still have to compensate this work item.

@@ -154,7 +154,8 @@ fn can_request(def: &EffectDef, row: &LedgerRow) -> bool {
     def.request(&command, &mut Gas::new(GAS_MAX_DEFAULT)).is_ok()
 }
 
-fn why_not_migrated(
+/// Tries the migration of an instance from its own to the current definition, and changes nothing.
+pub fn why_not_migrated(
     txn: &dyn ReadTxn,
     key: InstanceKey<'_>,
     mut instance: Instance,

@@ -34,6 +34,7 @@ use crate::saga::{Requests, TimerChange, WorkRequest};
 use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::{StoreCx, Table};
+use cloudlysis_manifest::manifest::ProgramName;
 use cloudlysis_manifest::program::Gas;
 use cloudlysis_manifest::program::contract::{self, WorkItem};
 use serde_json::Value;
@@ -152,6 +153,7 @@ impl Transition<'_> {
     ) -> Result<Vec<WorkItem>, Cause> {
         let Work { name, item, .. } = compensated;
         let Some(program) = self.definition.compensation.get(name) else { return Ok(Vec::new()) };
+        super::check_fit(self.definition, || ProgramName::Compensation(name.clone()))?;
 
         // The program reads the `item` of the work item that it compensates.
         let mut event = event.clone();

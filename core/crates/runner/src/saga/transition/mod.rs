@@ -15,11 +15,16 @@ use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_machine::wire::envelope::{DecodeError, SagaRef};
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_machine::{Halt, InjectedFaults, Now, Result, StoreCx, Table};
-use cloudlysis_manifest::manifest::SagaDef;
+use cloudlysis_manifest::manifest::{ProgramName, SagaDef, Unfit};
 use cloudlysis_manifest::program::ProgramError;
 
-/// The cause of a message whose program, of an earlier definition, asks for a field that a deployment has removed.
-pub(crate) const FIELD_REMOVED: &str = "field_removed";
+/// Refuses a program of an earlier definition that a deployment has made wrong.
+pub(crate) fn check_fit(definition: &SagaDef, program: impl FnOnce() -> ProgramName) -> Result<(), Cause> {
+    match definition.why_unfit(program) {
+        Some(Unfit { kind, detail }) => Err(Cause { kind: kind.into(), detail }),
+        None => Ok(()),
+    }
+}
 
 /// The settings that all transitions share.
 #[derive(Clone, Copy, PartialEq, Debug)]

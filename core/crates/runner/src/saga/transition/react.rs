@@ -3,7 +3,7 @@
 //! While an instance compensates, these programs only change its state. Work is then requested by the compensation
 //! programs.
 
-use super::{FIELD_REMOVED, NotApplied, Transition};
+use super::{NotApplied, Transition, check_fit};
 use crate::saga::instance::child::{Child, Parent, ToChild};
 use crate::saga::instance::ids::Step;
 use crate::saga::instance::{Instance, Status, Work, WorkState};
@@ -51,9 +51,7 @@ impl Transition<'_> {
         event: &Value,
     ) -> Result<Option<Reaction>, Cause> {
         let Some(program) = self.definition.on_event.get(trigger) else { return Ok(None) };
-        if let Some(detail) = self.definition.why_unfit(|| ProgramName::Reaction(trigger.clone())) {
-            return Err(Cause { kind: FIELD_REMOVED.into(), detail });
-        }
+        check_fit(self.definition, || ProgramName::Reaction(trigger.clone()))?;
 
         let mut gas = Gas::new(self.settings.gas_max);
         let mut reaction = contract::react(program, &instance.state, event, &mut gas)

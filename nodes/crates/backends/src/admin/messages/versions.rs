@@ -128,7 +128,7 @@ impl NodeVersion {
         Self {
             name: probes.name(),
             version: Some(versions.running()),
-            is_ready: probes.not_ready().is_empty(),
+            is_ready: probes.is_settled(),
             problem,
         }
     }

@@ -42,6 +42,19 @@ pub(super) struct Allowed {
     pub(super) kept: BTreeSet<Name>,
 }
 
+impl Allowed {
+    /// What one of the two allows.
+    pub(super) fn or(&self, other: &Self) -> Self {
+        Self {
+            waiting: &self.waiting | &other.waiting,
+            ignored_starts: &self.ignored_starts | &other.ignored_starts,
+            not_undone: &self.not_undone | &other.not_undone,
+            repeated: &self.repeated | &other.repeated,
+            kept: &self.kept | &other.kept,
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     /// The longest fault, apart from the next one.

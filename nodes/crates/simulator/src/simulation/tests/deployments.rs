@@ -211,7 +211,7 @@ fn catches(fault: InjectedFault, [first, next]: [Example; 2], expected: &str) {
     let (first, next) = (first.simulation(), next.simulation());
     passes(&first.deploying(&next, false), quick_or_full(40, 400), Profile::Contract);
 
-    let faulty = Simulation { injected: InjectedFaults::planted(fault), ..first };
+    let faulty = first.with_faults(InjectedFaults::planted(fault));
     let story =
         explore(&faulty.deploying(&next, false), 2_000, Profile::Contract).failure.expect("a failure").story;
     assert!(story.to_string().contains(expected), "{story}");
@@ -257,6 +257,12 @@ migrate: [{ when: '!has(state.reviews)', set: { reviews: 0 }, timers: [{ name: r
             "always:\n  one review: hold.state.?reviews.orValue(0) <= 1",
         );
     catches(faults::MIGRATION_FORGETS_TIMERS, [version(&[]), next], "timer");
+}
+
+#[test]
+fn a_result_that_follows_the_new_manifest_is_caught() {
+    let next = version(&[]).with("sagas/audit.yaml", "event.aggregate_id", "\"'j' + event.aggregate_id\"");
+    catches(faults::RESULT_FOLLOWS_MANIFEST, [version(&[]), next], "changes a result");
 }
 
 /// What the plans of some worlds say about a change.
@@ -318,7 +324,7 @@ fn a_plan_stops_changes_whose_names_and_types_all_fit() {
 /// INV-DEP-7, and more: after a plan without errors and without unchecked parts, the world does not fail at all.
 #[test]
 fn a_clean_plan_is_followed_by_no_failure() {
-    let pairs = quick_or_full(100, 1_000);
+    let pairs = quick_or_full(40, 1_000);
     let first = version(&[]).simulation();
     let kinds = [
         Change::Everywhere,

@@ -90,7 +90,10 @@ impl World<'_> {
 
     pub(super) fn on_command_event(&mut self, event: CommandEvent) -> CheckResult {
         match event {
-            CommandEvent::Due(at, pause_ms) => self.send_request(at, pause_ms)?,
+            CommandEvent::Due(at, pause_ms) => match self.postponed_switch_ms() {
+                Some(wait_ms) => self.after(wait_ms, Event::Command(event)),
+                None => self.send_request(at, pause_ms)?,
+            },
             CommandEvent::Repeated(sent) => self.send(sent.caller, sent.command),
             CommandEvent::Arrived(sent) => self.on_arrived(sent)?,
             CommandEvent::Responded(sent, reply) => self.on_responded(sent, reply)?,

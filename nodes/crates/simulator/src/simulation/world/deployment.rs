@@ -12,10 +12,12 @@ use crate::cluster::NodeId;
 use crate::named::Named as _;
 use crate::simulation::Simulation;
 use crate::simulation::scenario::Switch;
+use crate::simulation::story::Violation;
 use cloudlysis_core::manifest::{App, EffectDef, SagaDef};
 use cloudlysis_core::plan::forms::Forms;
 use cloudlysis_core::plan::{History, Plan, Planner, Section, Severity, StoredEvent};
 use cloudlysis_core::saga::queries::open_work::OpenWork;
+use cloudlysis_core::saga::queries::result::{self, Progress};
 use cloudlysis_core::wire::id::Name;
 use std::collections::BTreeMap;
 
@@ -36,6 +38,7 @@ impl<'s> World<'s> {
             return Ok(());
         }
         self.tell_of_switch(next)?;
+        self.check_results(&next.app)?;
 
         self.simulation = next;
         let has_new_views = self.cluster.deploy(&next.app, &next.tenants);
@@ -47,6 +50,18 @@ impl<'s> World<'s> {
 
         self.data.prepare_for(next, has_new_views);
         self.fold_again()
+    }
+
+    /// The time until a switch that has waited for the broker. Clients wait too, because some are those of the new version.
+    pub(super) fn postponed_switch_ms(&self) -> Option<u64> {
+        self.simulation.next.as_ref()?;
+        let (now_ms, began_ms) = (self.now_ms(), self.began_ms?);
+        let is_overdue =
+            |event: &Event| matches!(event, Event::Switch(switch) if began_ms + switch.at_ms <= now_ms);
+        self.queue
+            .iter()
+            .find(|(_, event)| is_overdue(event))
+            .map(|((at_ms, _), _)| at_ms.saturating_sub(now_ms))
     }
 
     fn tell_of_switch(&mut self, next: &Simulation) -> CheckResult {
@@ -61,6 +76,34 @@ impl<'s> World<'s> {
                 self.tell(None, || format!("  `plan` would have stopped it: {}", finding.message));
             } else if finding.section == Section::Unchecked {
                 self.tell(None, || format!("  `plan` could not check {}", finding.message));
+            } else if finding.section == Section::Clients {
+                self.tell(None, || format!("  `plan` warns that {}", finding.message));
+            }
+        }
+        Ok(())
+    }
+
+    /// INV-DEP-6: the event that has started a finished instance leads to the same result with the next version.
+    fn check_results(&self, next: &App) -> CheckResult {
+        let txn = &self.cluster.runner.store.committed();
+        let active = &self.simulation.app;
+        let events = self.events_from(1)?;
+
+        for (name, before) in &active.sagas {
+            let Some(after) = next.sagas.get(name).filter(|after| after.hash != before.hash) else {
+                continue;
+            };
+            for (seq, message) in &events {
+                let (id, known) = result::of_command(txn, before, &active.natives, message, *seq)?;
+                if !matches!(known, Progress::Started { .. }) || !known.is_final() {
+                    continue;
+                }
+
+                let (_, found) = result::of_command(txn, after, &next.natives, message, *seq)?;
+                if found != known && found != Progress::Pending {
+                    let detail = format!("{name}/{id:?} was {known:?}, and is {found:?}");
+                    return Err(Violation::of_platform("a deployment changes a result", detail));
+                }
             }
         }
         Ok(())
@@ -75,7 +118,7 @@ impl<'s> World<'s> {
             histories.entry(key).or_default().push(StoredEvent { seq, message });
         }
 
-        let mut planner = Planner::new(&self.simulation.app, next, &forms);
+        let mut planner = Planner::new(&self.simulation.app, next, &forms).with_faults(self.first.injected);
         for messages in histories.into_values() {
             messages.iter().for_each(|message| planner.check_example(message));
             if !messages.iter().any(|stored| stored.message.is_erasure()) {

@@ -44,6 +44,8 @@ use crate::cluster::{Cluster, MS, Observation};
 use crate::panics;
 use crate::sources::Location;
 use calls::{CallEvent, Execution};
+use cloudlysis_core::operator::Refusal;
+use cloudlysis_core::runner::operate::Responded;
 use cloudlysis_core::wire::id::{CommandId, TenantId};
 use commands::{CommandEvent, Commands};
 use data::Data;
@@ -285,7 +287,8 @@ impl<'s> World<'s> {
                     format!("effect {effect}"),
                 ));
             }
-            Observation::Operated(_) | Observation::ResultRefused(_) => {}
+            Observation::Operated(responded) => check_operated(&responded)?,
+            Observation::ResultRefused(_) => {}
         }
         Ok(())
     }
@@ -397,4 +400,10 @@ impl<'s> World<'s> {
 fn without_panic(run: impl FnOnce() -> CheckResult) -> CheckResult {
     panics::catch(run)
         .unwrap_or_else(|panic| Err(Violation::new("a program panics".to_owned(), None).with(panic)))
+}
+
+/// The operator would repeat a result that its saga cannot process for ever.
+fn check_operated(responded: &Responded) -> CheckResult {
+    let Err(Refusal::Invalid { detail, .. }) = &responded.response else { return Ok(()) };
+    Err(Violation::new("a parked effect cannot be settled".to_owned(), None).with(detail.clone()))
 }

@@ -1,0 +1,231 @@
+//! Tests of plans for one small application. The simulator tests generated pairs.
+
+use super::forms::Forms;
+use super::{History, Plan, Planner, Severity, StoredEvent};
+use crate::manifest::{App, ProgramName, SagaDef, SourceFile, Trigger};
+use crate::registry::faults;
+use crate::saga::queries::open_work::{OpenDefinition, OpenWork};
+use crate::wire::envelope::EventMessage;
+use cloudlysis_machine::testkit::{MutationTests, injected_faults, test_mutations};
+use serde_json::json;
+use std::collections::BTreeMap;
+
+const MUTATION_TESTS: MutationTests =
+    &[(faults::PLAN_IGNORES_INSTANCES, an_accepted_field_leaves_the_guard_of_the_others)];
+
+const FILES: &str = "app: escrow
+---
+aggregate: job
+initial_state: {}
+schemas: { commands: { pay: { type: object, properties: { cents: { type: integer } } } } }
+commands:
+  fund: { events: [{ type: funded, payload: { due: \"= timestamp('2026-01-01T00:00:00Z')\" } }] }
+  release: { events: [{ type: released, payload: { net: 900, fee: 9 } }] }
+  pay: { events: [{ type: paid }] }
+events: { funded: { set: { open: true } }, released: {}, paid: {} }
+---
+saga: hold
+correlate: { job.funded: event.aggregate_id, job.released: event.aggregate_id }
+starts_on: [job.funded]
+on_event:
+  job.funded: { state: {} }
+  job.released:
+    set: { amount: '= event.payload.?net.orValue(0) + event.payload.?fee.orValue(0)' }
+    work: [{ name: book, command: { aggregate: job, id: = event.aggregate_id, name: pay, payload: { cents: 1 } } }]
+  book.accepted: { complete: true }
+  book.refused: { complete: true }
+";
+
+const MOVED_STEP: [(&str, &str); 2] = [
+    ("name: pay, payload: { cents: 1 }", "name: fund"),
+    (
+        "book.refused: { complete: true }",
+        "book.refused: { complete: true }
+---
+saga: payer
+correlate: { job.released: event.aggregate_id }
+starts_on: [job.released]
+on_event:
+  job.released: { work: [{ name: book, command: { aggregate: job, id: = event.aggregate_id, name: pay, payload: {} } }], complete: true }",
+    ),
+];
+
+fn app_with(changes: &[(&str, &str)]) -> App {
+    let mut text = FILES.to_owned();
+    for (from, to) in changes {
+        assert!(text.contains(from), "{from}");
+        text = text.replace(from, to);
+    }
+
+    let paths = ["app.yaml", "aggregates/job.yaml", "sagas/hold.yaml", "sagas/payer.yaml"];
+    let files = paths.iter().zip(text.split("---\n"));
+    let files = Vec::from_iter(
+        files.map(|(path, text)| SourceFile { path: (*path).to_owned(), text: text.to_owned() }),
+    );
+    App::load(&files, &BTreeMap::new()).expect("valid manifests")
+}
+
+fn hold(app: &App) -> &SagaDef {
+    &app.sagas[&"hold".parse().expect("a name")]
+}
+
+/// The plan for one funded job, and this number of instances of the first definition.
+fn plan_of(active: &App, next: &App, instances: u64) -> Plan {
+    let stored = json!({
+        "tenant_id": "acme", "aggregate_type": "job", "aggregate_id": "j-1", "version": 1, "event_type": "funded",
+        "payload": { "due": "2026-01-01T00:00:00Z" },
+    });
+    let message =
+        EventMessage::decode_without_context("tenant.acme.aggregate.job.j-1", stored.to_string().as_bytes());
+    let event = StoredEvent { seq: 1, message: message.expect("a message") };
+    let mut forms = Forms::default();
+    forms.add(1, &event.message);
+
+    let SagaDef { hash, canonical, types, .. } = hold(&app_with(&[])).clone();
+    let open = OpenDefinition { canonical, types, instances, tried: instances, ..OpenDefinition::default() };
+    let definitions = [(hash, open)].into_iter().filter(|_| instances > 0).collect();
+
+    let mut planner = Planner::new(active, next, &forms).with_faults(injected_faults());
+    if planner.concerns(&event.message.aggregate) {
+        planner.check_example(&event);
+        planner.check_history(&History { messages: vec![event], is_whole: true });
+    }
+    planner.finish(&OpenWork { definitions, ..OpenWork::default() })
+}
+
+fn deploy(active: &App, changes: &[(&str, &str)], instances: u64) -> App {
+    let next = app_with(changes);
+    let deployment = plan_of(active, &next, instances).deployment(active, &next, active.version() + 1);
+    next.deployed(deployment)
+}
+
+fn messages(plan: &Plan, severity: Severity) -> String {
+    plan.with_severity(severity).map(|finding| format!("{}\n", finding.message)).collect()
+}
+
+/// Why a runner with this application does not give `job.released` to an instance of the first definition.
+fn why_refused(app: &App) -> Option<String> {
+    let first = app_with(&[]);
+    let SagaDef { canonical, types, .. } = hold(&first);
+    let mut earlier = SagaDef::of_canonical(canonical, types.as_deref(), &app.natives).expect("readable");
+    earlier.continue_beside(hold(app));
+
+    let (aggregate, event) = ("job".parse().expect("a name"), "released".parse().expect("a name"));
+    earlier.why_unfit(|| ProgramName::Reaction(Trigger::Event { aggregate, event })).map(|unfit| unfit.detail)
+}
+
+#[test]
+fn every_injected_fault_of_the_plan_is_noticed() {
+    test_mutations(MUTATION_TESTS);
+}
+
+#[test]
+fn an_accepted_field_leaves_the_guard_of_the_others() {
+    let accepted = deploy(&app_with(&[]), &[("net", "payout")], 1);
+    assert_eq!(why_refused(&accepted), None);
+
+    let unplanned = app_with(&[("net", "payout"), ("fee", "charge")]).deployed(accepted.deployment);
+    assert!(why_refused(&unplanned).is_some_and(|why| why.contains("`event.payload.fee`")));
+}
+
+#[test]
+fn an_instance_that_begins_after_the_plan_does_not_repeat_a_moved_step() {
+    let first = app_with(&[]);
+    let plan = plan_of(&first, &app_with(&MOVED_STEP), 0);
+    assert_eq!(messages(&plan, Severity::Error), "");
+    assert!(messages(&plan, Severity::Warning).contains("would be requested twice"));
+
+    let second = deploy(&first, &MOVED_STEP, 0);
+    assert!(why_refused(&second).is_some_and(|why| why.contains("would be requested twice")));
+
+    // Later plans repeat it, and later versions keep it.
+    let later = plan_of(&second, &app_with(&MOVED_STEP), 1);
+    assert!(messages(&later, Severity::Warning).contains("an earlier plan has found"));
+    assert!(why_refused(&deploy(&second, &MOVED_STEP, 1)).is_some());
+
+    let accepted = deploy(&first, &MOVED_STEP, 1);
+    assert_eq!(why_refused(&accepted), None);
+}
+
+#[test]
+fn only_a_deployer_can_allow_a_migration_to_other_ids() {
+    let first = app_with(&[]);
+    let other_ids = ("job.funded: event.aggregate_id", "job.funded: \"'j' + event.aggregate_id\"");
+    let migrating = [other_ids, ("saga: hold", "saga: hold\nauto_migrate: true")];
+    let is_allowed = |app: &App| hold(app).why_no_successor_of(hold(&first)).is_none();
+
+    assert!(!is_allowed(&deploy(&first, &migrating, 0)));
+    let manual = deploy(&first, &[other_ids], 1);
+    assert!(!is_allowed(&manual));
+    assert!(is_allowed(&deploy(&manual, &migrating, 1)));
+}
+
+#[test]
+fn a_plan_finds_what_names_and_kinds_of_values_do_not_show() {
+    let reads_tier = ("{ type: paid }", "{ type: paid, payload: { tier: = state.tier } }");
+    let migrating = ("saga: hold", "saga: hold\nauto_migrate: true");
+    let lacks_tier = "`job.pay` reads `state.tier`, which stored aggregates lack";
+    let cases: [(&[(&str, &str)], _, _); 6] = [
+        (
+            &[
+                reads_tier,
+                ("type: funded,", "type: rated }, { type: funded,"),
+                ("paid: {} }", "paid: {}, rated: { set: { tier: 1 } } }"),
+            ],
+            Severity::Error,
+            lacks_tier,
+        ),
+        (
+            &[
+                reads_tier,
+                (
+                    "{ set: { open: true } }",
+                    "[{ when: 'event.version > 1', set: { tier: 1 } }, { set: { open: true } }]",
+                ),
+            ],
+            Severity::Error,
+            lacks_tier,
+        ),
+        (
+            &[("timestamp('2026-01-01T00:00:00Z')", "'2026-01-01'")],
+            Severity::Error,
+            "`payload.due` of the stored",
+        ),
+        (
+            &[("net: 900", "net: = command.payload.net")],
+            Severity::Note,
+            "whether each `job.release` has `net`",
+        ),
+        (&[("type: integer", "type: integer, minimum: 5")], Severity::Note, "what saga `hold` sends"),
+        (
+            &[("cents", "amount"), ("type: object,", "type: object, required: [amount],"), migrating],
+            Severity::Error,
+            "`payload.amount` is missing",
+        ),
+    ];
+
+    let first = app_with(&[]);
+    for (changes, severity, expected) in cases {
+        let plan = plan_of(&first, &app_with(changes), 1);
+        assert!(messages(&plan, severity).contains(expected), "{expected}: {plan:#?}");
+    }
+
+    // The stored job has not reached the event that sets the field.
+    let later = app_with(&[reads_tier, ("released: {}", "released: { set: { tier: 1 } }")]);
+    assert_eq!(messages(&plan_of(&first, &later, 1), Severity::Error), "");
+}
+
+#[test]
+fn an_expression_may_read_an_earlier_and_a_similar_later_field() {
+    let read = "event.payload.?net.orValue(0) + event.payload.?fee.orValue(0)";
+    let warnings = |expression| app_with(&[("net: 900", "amounts: 900"), (read, expression)]).warnings.len();
+    assert_eq!(warnings("event.payload.?amount.orValue(0)"), warnings("0") + 1);
+
+    for both in [
+        "has(event.payload.amount) ? event.payload.amount : event.payload.amounts",
+        "has(event.payload.amounts) ? event.payload.amounts : event.payload.amount",
+        "event.payload.?amounts.orValue(event.payload.?amount.orValue(0))",
+    ] {
+        assert_eq!(warnings(both), warnings("0"), "{both}");
+    }
+}
