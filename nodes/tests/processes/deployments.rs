@@ -124,10 +124,13 @@ async fn deploy_with_kill(world: &World, nodes: &mut [Node], folder: &str, (vict
     }
 }
 
+/// Its runner does not count, because that may still take over after the last kill.
 async fn until_not_ready(shop: &Shop) -> String {
     loop {
-        if let Err(reason) = shop.check_ready().await {
-            return reason;
+        let (_, ready) = shop.get("/ready").await.expect("a response");
+        let mut reasons = ready["reasons"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        if let Some(reason) = reasons.find(|reason| !reason.starts_with("runner: ")) {
+            return reason.to_owned();
         }
     }
 }
@@ -170,7 +173,7 @@ pub(crate) async fn three_processes_take_ten_deployments_with_kills(world: World
             let words = ["deploy", text(&folder)];
             tokio::select! {
                 _ = says(&world, &nodes[0], &words, 0, "version 12 is active") => {}
-                reason = until_not_ready(&shops[0]) => panic!("a deployment makes a process unready: {reason}"),
+                reason = until_not_ready(&shops[1]) => panic!("a deployment makes a process unready: {reason}"),
             }
             note(&format!("a deployment without a kill took {:?}", began.elapsed()));
         };

@@ -68,12 +68,23 @@ async fn a_sink_follows_a_deployment_and_its_rollback() {
     ));
     deploy_unchecked(&setup.aggregate, files_in(Path::new(&setup.app))).await;
     setup.put("acme", "b", json!({})).await;
+    until_sum_of_twice(&setup, "26").await;
     setup.table_equals_view(3).await;
-    assert_eq!(setup.postgres.value("SELECT sum(twice)::text FROM items").await, "26");
 
     deploy_unchecked(&setup.aggregate, json!({ "version": 0 })).await;
     setup.put("acme", "c", json!({})).await;
+    until_sum_of_twice(&setup, "0").await;
     setup.table_equals_view(4).await;
+}
+
+/// It is 0 without that column.
+async fn until_sum_of_twice(setup: &Setup, expected: &str) {
+    let query = "SELECT coalesce(sum((to_jsonb(items) ->> 'twice')::int), 0)::text FROM items";
+    eventually("the table has the rows of the active version", async || {
+        let sum = setup.postgres.value(query).await;
+        if sum == expected { Ok(()) } else { Err(sum) }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
