@@ -49,7 +49,8 @@ initial_state: { n: 0 }
 commands:
   add:
     - events:
-        - type: added
+        - for: { copy: = command.payload.copies }
+          type: added
           payload: { numbers: = command.payload.numbers }
 events:
   added:
@@ -84,29 +85,30 @@ pub(crate) async fn slow_events_of_one_tenant_do_not_delay_the_others(world: Wor
     let mut node = world.start_dev_of(app.path().to_str().expect("text"), "data", &[]).await;
     node.ready().await;
     let shop = node.shop();
-    let numbers: Vec<u32> = (0..45).collect();
-    let last = 200;
+
+    // One message takes longer than a turn may, and much longer than its command.
+    let slow = json!({ "numbers": Vec::from_iter(0..45), "copies": Vec::from_iter(0..12) });
+    let last = 15;
     for id in 0..=last {
-        let add = Command::new("acme", "counter", &format!("c-{id}"), "add");
-        shop.accepted(&add.with(json!({ "numbers": numbers }))).await;
+        shop.accepted(&Command::new("acme", "counter", &format!("c-{id}"), "add").with(slow.clone())).await;
     }
-    let add = Command::new("globex", "counter", "c-1", "add").with(json!({ "numbers": [1] }));
-    shop.accepted(&add).await;
+    let quick = json!({ "numbers": [1], "copies": [1] });
+    shop.accepted(&Command::new("globex", "counter", "c-1", "add").with(quick)).await;
+
     let row = async |tenant, id: &str| Ok::<_, String>(shop.row(tenant, "slow", id).await?.is_some());
     eventually("the other tenant sees its event", async || {
         if row("globex", "c-1").await? { Ok(()) } else { Err("not yet".into()) }
     })
     .await;
-    let last = format!("c-{last}");
     assert!(
-        !row("acme", &last).await.expect("a response"),
-        "the other tenant did not wait for all these events"
+        !row("acme", &format!("c-{last}")).await.expect("a response"),
+        "the other tenant has waited for all these events"
     );
-    eventually(
-        "nothing is lost",
-        async || {
-            if row("acme", &last).await? { Ok(()) } else { Err("not yet".into()) }
-        },
-    )
-    .await;
+
+    for id in (0..=last).map(|id| format!("c-{id}")) {
+        eventually("nothing is lost", async || {
+            row("acme", &id).await?.then_some(()).ok_or_else(|| id.clone())
+        })
+        .await;
+    }
 }

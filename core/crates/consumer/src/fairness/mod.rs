@@ -160,8 +160,10 @@ impl Fairness {
         // Injected fault: with `FAIRNESS_OVERTAKES`, a message overtakes the deferred ones of its flow.
         let is_behind = self.queues.contains_key(flow) && !self.faults.has(faults::FAIRNESS_OVERTAKES);
 
+        let is_slow = self.slices.is_used_up(flow) || self.slices.was_used_up(flow);
+
         // With a full table, deferring would free no time: the flow would have to apply a message at once.
-        is_behind || (self.slices.is_used_up(flow) && !self.is_full())
+        is_behind || (is_slow && !self.is_full())
     }
 
     const fn is_full(&self) -> bool {

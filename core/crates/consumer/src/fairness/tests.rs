@@ -1,5 +1,6 @@
 //! Tests with tenants whose messages take long. On the harness, every step takes one nanosecond.
 
+use super::slices::TURN_NS_MAX;
 use super::{Due, Fairness, Flow, Limits, MESSAGES_PER_TURN};
 use crate::fairness::registry::{faults, marks};
 use cloudlysis_machine::cx::{Cx, Machine, Tick};
@@ -130,6 +131,26 @@ fn a_slow_tenant_does_not_delay_the_others() {
     assert_eq!(harness.turn(arrive("quick", 1..2)), ["quick 1", "slow 2", "slow 3"]);
     assert_eq!(harness.turn(arrive("quick", 2..3)), ["quick 2", "slow 4"]);
     assert_eq!((harness.deadline(), harness.machine().0.durable()), (None, (0, 0)));
+}
+
+#[test]
+fn messages_that_fill_their_turns_are_deferred() {
+    for tenants in [&["a"][..], &["a", "b", "c", "d"]] {
+        let mut fairness = Harness::<Reader>::new(Limits::default()).machine().0.clone();
+        for _ in 0..2 {
+            for tenant in tenants {
+                fairness.charge(flow(tenant));
+                fairness.took(TURN_NS_MAX / tenants.len() as u64);
+            }
+            fairness.next_turn();
+        }
+
+        assert!(fairness.must_defer(&flow("a")) && !fairness.must_defer(&flow("quick")));
+        assert!(fairness.is_due(&flow("a"), Due::TimeSlice(1)), "its deferred messages go on");
+
+        fairness.next_turn();
+        assert!(!fairness.must_defer(&flow("a")));
+    }
 }
 
 #[test]

@@ -2,11 +2,12 @@
 
 use cloudlysis_core::defaults::SLICE_NS;
 use cloudlysis_core::driver::TURN_INPUTS_MAX;
+use cloudlysis_core::fairness::slices::TURN_NS_MAX;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 /// After this time a turn handles no further input, so that the outputs of the turn are released.
-const TURN_MAX: Duration = Duration::from_millis(100);
+const TURN_MAX: Duration = Duration::from_nanos(TURN_NS_MAX);
 /// The same for more than the usual number of inputs. Their number alone must not use up the time slice of a tenant.
 const LARGE_TURN_MAX: Duration = Duration::from_nanos(SLICE_NS / 5 * 3);
 
