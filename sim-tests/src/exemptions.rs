@@ -21,6 +21,7 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     faults::MIGRATION_FORGETS_TIMERS,
     faults::PLAN_IGNORES_INSTANCES,
     faults::RESULT_FOLLOWS_MANIFEST,
+    faults::UNFIT_PROGRAM_RUNS,
 ];
 
 const DEPLOYED_ELSEWHERE: &str =
@@ -73,19 +74,19 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
         invariant: invariants::DEP_1,
         reason: IN_ADAPTERS,
         file: NETWORK_SCENARIO,
-        test: "take_over_with_old_folder",
+        test: "change_the_shop",
     },
     Exemption {
         invariant: invariants::DEP_2,
         reason: IN_ADAPTERS,
         file: NETWORK_SCENARIO,
-        test: "saga_has_orders",
+        test: "change_the_shop",
     },
     Exemption {
         invariant: invariants::DEP_3,
         reason: IN_ADAPTERS,
         file: NETWORK_SCENARIO,
-        test: "runs_version",
+        test: "change_the_shop",
     },
     Exemption {
         invariant: invariants::DEP_4,
@@ -116,6 +117,18 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
         reason: DEPLOYED_ELSEWHERE,
         file: DEPLOYMENT_TESTS,
         test: "a_migration_sets_its_timer_once_whatever_crashes",
+    },
+    Exemption {
+        invariant: invariants::DEP_9,
+        reason: DEPLOYED_ELSEWHERE,
+        file: DEPLOYMENT_TESTS,
+        test: "an_instance_that_repeats_a_moved_step_is_caught",
+    },
+    Exemption {
+        invariant: invariants::DEP_10,
+        reason: IN_ADAPTERS,
+        file: NETWORK_SCENARIO,
+        test: "change_the_shop",
     },
     Exemption {
         invariant: jetstream_registry::invariants::BRK_1,

@@ -2,8 +2,8 @@
 //!
 //! | check | on |
 //! |---|---|
-//! | the event type is declared, and keeps the types of its decimals and times | the index |
-//! | the upcast works, and its payload has the fields that programs read | each example |
+//! | the event type is declared, and has a type | the index |
+//! | the upcast works, and its payload has the fields and the types that programs expect | each example |
 //! | states can be computed, stay the same, and have the fields that commands read; rows and unique values can be computed | histories |
 
 use super::forms::{self, Forms};
@@ -121,7 +121,11 @@ impl<'a> EventChecks<'a> {
             let count = self.forms.count_of(aggregate, &event.kind, &form);
             self.tried.insert((aggregate.clone(), event.kind.clone(), form.clone()));
 
-            let Some((name, misfits)) = misfits(next, message, nth) else { continue };
+            let Some((name, mut misfits)) = misfits(next, message, nth) else { continue };
+            misfits.extend(
+                self.retyped_value(message, nth)
+                    .map(|path| format!("`payload{path}` would get another type")),
+            );
             let before =
                 self::misfits(self.active, message, nth).map(|(_, misfits)| misfits).unwrap_or_default();
             for misfit in misfits.difference(&before) {
@@ -136,6 +140,20 @@ impl<'a> EventChecks<'a> {
                 self.add(format!("{text:.160}"), finding, *seq, (form.clone(), count));
             }
         }
+    }
+
+    /// The path of a value that gets another type, and that no upcast converts.
+    fn retyped_value(&self, message: &EventMessage, nth: usize) -> Option<String> {
+        let payload_in = |app: &App| {
+            let def = app.aggregates.get(&message.aggregate)?;
+            let (name, _) = def.event(&message.events[nth].kind)?;
+            let shape = app.types.of(&Subject::Event(def.name.clone(), name.clone())).shape();
+            Some((shape, input_of(def, message, nth, name).ok()?["payload"].take()))
+        };
+
+        let (shape_before, before) = payload_in(self.active)?;
+        let (shape_after, after) = payload_in(self.next)?;
+        retyped_string([&shape_before, &shape_after], [&before, &after])
     }
 
     pub(super) fn check_history(&mut self, history: &History) {
@@ -318,7 +336,7 @@ impl<'a> EventChecks<'a> {
             let (name, _) = app.aggregates.get(aggregate)?.event(stored)?;
             Some((name.clone(), app.types.of(&Subject::Event(aggregate.clone(), name.clone()))))
         };
-        let (name_before, before) = type_in(self.active)?;
+        let (_, before) = type_in(self.active)?;
         let error = |message, keys: &[&str]| {
             let place = [self.next, self.active]
                 .into_iter()
@@ -337,16 +355,6 @@ impl<'a> EventChecks<'a> {
             };
             return Some(error(message, &["events"]).with_remedy(remedy));
         };
-
-        let upcast_in = |app: &'a App, name| app.aggregates.get(aggregate)?.upcasts.get(name);
-        let is_converted = upcast_in(self.next, &name) != upcast_in(self.active, &name_before);
-        if let Some(path) = retyped_string(&before.shape(), &after.shape()).filter(|_| !is_converted) {
-            let message =
-                format!("`payload{path}` of the stored `{aggregate}.{stored}` events would get another type");
-            let remedy =
-                format!("use a new field, or give `{name}` an `upcast` that converts the stored values");
-            return Some(error(message, &["events", name.as_str()]).with_remedy(remedy));
-        }
 
         let has_typed_strings = |shape: &Shape| shape.contains(Shape::is_typed_string);
         let loses_types =
@@ -417,20 +425,25 @@ fn has_only_own_rows(view: &ProjectionDef) -> bool {
     is_by_aggregate || !view.requires_rows()
 }
 
-/// The path of a decimal, a time or a duration that becomes another kind of string. JSON does not show that.
-fn retyped_string(before: &Shape, after: &Shape) -> Option<String> {
-    let is_time = |shape: &Shape| matches!(shape, Shape::Timestamp | Shape::DateTime | Shape::PlatformTime);
+/// The path of a decimal, a time or a duration that becomes another kind of string, but keeps its text. JSON does not show that.
+fn retyped_string([before, after]: [&Shape; 2], values: [&Value; 2]) -> Option<String> {
     if let (Shape::Object(before, _), Shape::Object(after, _)) = (before, after) {
-        let of_field =
-            |(field, before)| Some(format!(".{field}{}", retyped_string(before, after.get(field)?)?));
-        return before.iter().find_map(of_field);
+        return before.iter().find_map(|(field, before)| {
+            let path = retyped_string([before, after.get(field)?], values.map(|value| &value[field]))?;
+            Some(format!(".{field}{path}"))
+        });
     }
     if let (Shape::List(before), Shape::List(after)) = (before, after) {
-        return retyped_string(before, after).map(|path| format!("[]{path}"));
+        let mut items = values[0].as_array()?.iter().zip(values[1].as_array()?);
+        return items
+            .find_map(|pair| retyped_string([before, after], pair.into()))
+            .map(|path| format!("[]{path}"));
     }
 
+    let is_time = |shape: &Shape| matches!(shape, Shape::Timestamp | Shape::DateTime | Shape::PlatformTime);
     let are_strings = before.is_typed_string() && (after.is_typed_string() || *after == Shape::String);
-    (are_strings && before != after && !(is_time(before) && is_time(after))).then(String::new)
+    let is_retyped = are_strings && before != after && !(is_time(before) && is_time(after));
+    (is_retyped && values[0].is_string() && values[0] == values[1]).then(String::new)
 }
 
 /// A JSON Schema that gives a payload this shape.

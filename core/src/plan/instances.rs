@@ -10,15 +10,13 @@ use crate::manifest::{App, Misfit, MisfitCause, ProgramName, SagaDef, Trigger, U
 use crate::saga::DEFINITIONS_MAX;
 use crate::saga::queries::open_work::{OpenDefinition, OpenWork};
 use crate::wire::id::Name;
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 const KEEP_OR_MIGRATE: &str = "keep the earlier name or field beside the new one until these instances have finished, or give \
                                the saga `auto_migrate: true`";
 const KEEP_RECEIVER: &str = "let it also work as before, until these instances have finished or are migrated";
-const OTHER_IDS: &str = "after a migration, events may be sent to other ids than those of the instances";
 
-/// Returns the findings, and the programs that must not run.
+/// Returns the findings, and for each earlier definition the programs that must not run.
 pub(super) fn check(
     active: &App,
     next: &App,
@@ -62,8 +60,6 @@ pub(super) fn check(
             }
         }
     }
-
-    unfit.retain(|_, programs| programs.first().is_some());
     (findings, unfit)
 }
 
@@ -127,12 +123,6 @@ impl Earlier<'_> {
     fn check(&self, hazards: &[Hazard]) -> Vec<Finding> {
         let instances = self.open.instances;
         let mut findings = Vec::from_iter(self.findings_of(hazards));
-        if self.migrates() {
-            findings.extend(self.changed_ids().into_iter().map(|program| {
-                self.finding(Some(&program), OTHER_IDS)
-                    .with_remedy("leave `auto_migrate` out; accept this only if the ids stay the same")
-            }));
-        }
         if instances == 0 {
             return findings;
         }
@@ -191,7 +181,7 @@ impl Earlier<'_> {
             let Misfit { program, message, cause } = &hazard.misfit;
             let mut finding = self.finding(program.as_ref(), message).with_remedy(hazard.remedy);
             if let MisfitCause::LostField(path) = cause {
-                finding.lost_field = Some(self.def.key_of_field(path));
+                finding.lost_field = Some(path.clone());
             }
             if !hazard.is_past {
                 return Some(finding);
@@ -216,21 +206,12 @@ impl Earlier<'_> {
                 unfit.add(hazard.misfit.program.as_ref(), &hazard.misfit.message);
             }
         }
-
-        // This depends on the successor, so each plan decides it again.
-        unfit.remove(&ProgramName::Migrate);
-        let is_accepted = has_instances && self.migrates();
-        if !is_accepted && !self.changed_ids().is_empty() {
-            unfit.add(Some(&ProgramName::Migrate), OTHER_IDS);
-        }
         unfit
     }
 
     /// The instances that an earlier plan has not counted.
     fn still_unfit(&self) -> Option<Finding> {
-        let mut unfit = self.active.deployment.unfit.get(&self.def.hash)?.clone();
-        unfit.remove(&ProgramName::Migrate);
-
+        let unfit = self.active.deployment.unfit.get(&self.def.hash)?;
         let finding = self.finding(None, &format!("an earlier plan has found that {}", unfit.first()?));
         Some(Finding { severity: Severity::Warning, ..finding }.with_remedy("migrate these instances"))
     }
@@ -299,7 +280,8 @@ impl Earlier<'_> {
                 .flat_map(|saga| steps_on_events(saga))
                 .collect_tree()
         };
-        let (before, after) = (of_others(self.active), of_others(self.next));
+        let before = of_others(self.active);
+        let after = of_others(self.next);
         let own = steps_on_events(self.def);
         let of_successor = self.successor().map(steps_on_events).unwrap_or_default();
 
@@ -315,20 +297,6 @@ impl Earlier<'_> {
         };
         let twice = twice.iter().map(|step| hazard(step, "would be requested twice"));
         twice.chain(never.iter().map(|step| hazard(step, "would not be requested"))).collect()
-    }
-
-    /// An instance keeps its id. With another `correlate`, its events would go to another one.
-    fn changed_ids(&self) -> Vec<ProgramName> {
-        let Some(successor) = self.successor() else { return Vec::new() };
-        let [before, after] = [self.def, successor]
-            .map(|def| serde_json::from_str::<Value>(&def.canonical).unwrap_or_default());
-
-        let is_changed = |(aggregate, event): &&(Name, Name)| {
-            let key = format!("{aggregate}.{event}");
-            before["correlate"][&key] != after["correlate"][&key]
-        };
-        let changed = self.def.starts_on.intersection(&successor.starts_on).filter(is_changed);
-        changed.map(|(aggregate, event)| ProgramName::Correlate(aggregate.clone(), event.clone())).collect()
     }
 
     fn check_migration(&self, successor: &SagaDef) -> Vec<Finding> {

@@ -79,7 +79,7 @@ pub struct Finding {
     pub remedy: Option<String>,
     /// The hash of the definition whose instances it concerns.
     pub definition: Option<String>,
-    /// The entry of [`Deployment::accepted`] that a deployer adds by accepting it.
+    /// The path that this definition may lack, if a deployer accepts the finding.
     #[serde(skip)]
     lost_field: Option<String>,
 }
@@ -134,9 +134,9 @@ pub struct Plan {
     pub findings: Vec<Finding>,
     /// The aggregate types that get a unique value.
     pub unclaimed: BTreeSet<Name>,
-    /// See [`Deployment::unfit`].
+    /// By hash, all earlier definitions that can have instances, with their part of [`Deployment::unfit`].
     #[serde(skip)]
-    pub unfit: BTreeMap<String, UnfitPrograms>,
+    pub earlier: BTreeMap<String, UnfitPrograms>,
 }
 
 impl Plan {
@@ -155,10 +155,9 @@ impl Plan {
     /// What the next application has as this version, if all errors are accepted.
     #[must_use]
     pub fn deployment(&self, active: &App, next: &App, version: u32) -> Deployment {
-        let mut deployment = Deployment { version, unfit: self.unfit.clone(), ..active.deployment.clone() };
-        deployment
-            .accepted
-            .extend(self.with_severity(Severity::Error).filter_map(|error| error.lost_field.clone()));
+        let mut deployment = Deployment { version, ..active.deployment.clone() };
+        self.set_guards(&mut deployment);
+
         for kind in &self.unclaimed {
             let names = parts::new_unique_values(active, next, kind).cloned();
             deployment.unclaimed.entry(kind.clone()).or_default().extend(names);
@@ -178,6 +177,20 @@ impl Plan {
         definitions
             .retain(|hash, since| *since >= oldest || next.sagas.values().any(|saga| saga.hash == *hash));
         deployment
+    }
+
+    /// What was accepted for a definition ends with its instances, and when it becomes current again.
+    fn set_guards(&self, deployment: &mut Deployment) {
+        deployment.unfit.clone_from(&self.earlier);
+        deployment.unfit.retain(|_, programs| programs.first().is_some());
+
+        deployment.accepted_definitions.retain(|hash| self.earlier.contains_key(hash));
+        deployment.accepted_fields.retain(|hash, _| self.earlier.contains_key(hash));
+        for error in self.with_severity(Severity::Error) {
+            if let Some((hash, path)) = error.definition.clone().zip(error.lost_field.clone()) {
+                deployment.accepted_fields.entry(hash).or_default().insert(path);
+            }
+        }
     }
 }
 
@@ -227,7 +240,7 @@ impl<'a> Planner<'a> {
         let Self { active, next, events, faults } = self;
         let unclaimed = parts::with_new_unique_values(active, next);
 
-        let (mut of_instances, unfit) = instances::check(active, next, work);
+        let (mut of_instances, earlier) = instances::check(active, next, work);
         // Injected fault: the programs of open instances are not checked.
         if faults.has(faults::PLAN_IGNORES_INSTANCES) {
             of_instances.clear();
@@ -245,7 +258,7 @@ impl<'a> Planner<'a> {
             changes: changed_parts(active, next),
             findings,
             unclaimed,
-            unfit,
+            earlier,
         }
     }
 }

@@ -5,27 +5,10 @@ use super::{Finding, Section, Severity};
 use crate::CollectTree;
 use crate::cel::Type;
 use crate::manifest::{App, Subject, Trigger, WorkKind};
+use crate::program::payload::limits::Limit;
 use crate::saga::queries::open_work::{OpenEffects, OpenWork};
 use crate::wire::id::Name;
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The keywords of JSON Schema that limit values, and not their types.
-const LIMITING_KEYWORDS: [&str; 13] = [
-    "minimum",
-    "maximum",
-    "exclusiveMinimum",
-    "exclusiveMaximum",
-    "multipleOf",
-    "minLength",
-    "maxLength",
-    "pattern",
-    "minItems",
-    "maxItems",
-    "uniqueItems",
-    "enum",
-    "const",
-];
 
 pub(super) fn check(active: &App, next: &App, work: &OpenWork, unclaimed: &BTreeSet<Name>) -> Vec<Finding> {
     let unique = unclaimed.iter().map(|kind| {
@@ -36,6 +19,7 @@ pub(super) fn check(active: &App, next: &App, work: &OpenWork, unclaimed: &BTree
     let mut findings = new_type_findings(active, next);
     findings.extend(lost_fields(active, next));
     findings.extend(views(active, next));
+    findings.extend(serving_views(active, next));
     findings.extend(effects(active, next, work));
     findings.extend(unique);
     findings.extend(clients(active, next));
@@ -157,6 +141,30 @@ fn views(active: &App, next: &App) -> Vec<Finding> {
         .collect()
 }
 
+/// The earlier version of a view responds until its successor is built, and gets the new events meanwhile.
+fn serving_views(active: &App, next: &App) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (name, view) in &active.projections {
+        if next.projections.get(name).is_none_or(|successor| successor.hash == view.hash) {
+            continue;
+        }
+
+        for (event, path) in next.fields_that_view_loses(view, active) {
+            let message = format!(
+                "the earlier version of `{name}` responds until the new one is built, and would use its default for the removed `{path}` of `{event}`"
+            );
+            findings.push(
+                Finding::new(Section::Views, Severity::Error, message)
+                    .at(Place::of(next, "projection", name, &["on", &event]))
+                    .with_remedy(
+                        "let the commands write this field too, and remove it in a later deployment",
+                    ),
+            );
+        }
+    }
+    findings
+}
+
 fn effects(active: &App, next: &App, work: &OpenWork) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (name, OpenEffects { all, pinned, unfit }) in &work.effects {
@@ -263,15 +271,12 @@ fn new_limits(active: &App, next: &App) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (aggregate, def) in &next.aggregates {
         let Some(earlier) = active.aggregates.get(aggregate) else { continue };
-        for command in def.commands.keys().filter(|command| earlier.commands.contains_key(*command)) {
-            let [before, after] = [earlier, def].map(|def| {
-                let schema = def.schemas.commands.get(command);
-                schema.map(|schema| limits_in(&schema.source, "payload")).unwrap_or_default()
-            });
-
+        for (command, schema) in
+            def.schemas.commands.iter().filter(|(command, _)| earlier.commands.contains_key(*command))
+        {
             let step = WorkKind::Command { aggregate: aggregate.clone(), command: command.clone() };
             let sender = active.sagas.values().find(|saga| saga.steps().any(|(_, own)| *own == step));
-            for (path, keyword, _) in after.difference(&before) {
+            for Limit { path, keyword, .. } in schema.new_limits(earlier.schemas.commands.get(command)) {
                 let message =
                     format!("the command `{aggregate}.{command}` has a new `{keyword}` for `{path}`");
                 findings.extend(sender.map(|saga| {
@@ -282,20 +287,6 @@ fn new_limits(active: &App, next: &App) -> Vec<Finding> {
         }
     }
     findings
-}
-
-/// The path of each limited value, with the keyword and its argument.
-fn limits_in(schema: &Value, path: &str) -> BTreeSet<(String, &'static str, String)> {
-    let own = |keyword| Some((path.to_owned(), keyword, schema.get(keyword)?.to_string()));
-    let mut limits: BTreeSet<_> = LIMITING_KEYWORDS.into_iter().filter_map(own).collect_tree();
-
-    for (field, of_field) in schema["properties"].as_object().into_iter().flatten() {
-        limits.extend(limits_in(of_field, &format!("{path}.{field}")));
-    }
-    if let Some(item) = schema.get("items") {
-        limits.extend(limits_in(item, &format!("{path}[]")));
-    }
-    limits
 }
 
 /// Until when the active version can read all stored events.

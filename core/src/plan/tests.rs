@@ -24,6 +24,9 @@ commands:
   pay: { events: [{ type: paid }] }
 events: { funded: { set: { open: true } }, released: {}, paid: {} }
 ---
+projection: sums
+on: { job.released: { view_id: event.aggregate_id, project: { view: { sum: 0 } } } }
+---
 saga: hold
 correlate: { job.funded: event.aggregate_id, job.released: event.aggregate_id }
 starts_on: [job.funded]
@@ -57,7 +60,8 @@ fn app_with(changes: &[(&str, &str)]) -> App {
         text = text.replace(from, to);
     }
 
-    let paths = ["app.yaml", "aggregates/job.yaml", "sagas/hold.yaml", "sagas/payer.yaml"];
+    let paths =
+        ["app.yaml", "aggregates/job.yaml", "projections/sums.yaml", "sagas/hold.yaml", "sagas/payer.yaml"];
     let files = paths.iter().zip(text.split("---\n"));
     let files = Vec::from_iter(
         files.map(|(path, text)| SourceFile { path: (*path).to_owned(), text: text.to_owned() }),
@@ -148,16 +152,36 @@ fn an_instance_that_begins_after_the_plan_does_not_repeat_a_moved_step() {
 }
 
 #[test]
-fn only_a_deployer_can_allow_a_migration_to_other_ids() {
-    let first = app_with(&[]);
-    let other_ids = ("job.funded: event.aggregate_id", "job.funded: \"'j' + event.aggregate_id\"");
-    let migrating = [other_ids, ("saga: hold", "saga: hold\nauto_migrate: true")];
-    let is_allowed = |app: &App| hold(app).why_no_successor_of(hold(&first)).is_none();
+fn an_acceptance_ends_with_a_rollback() {
+    let renamed = [("net", "payout")];
+    let rolled_back = deploy(&deploy(&app_with(&[]), &renamed, 1), &[], 1);
+    assert_eq!(rolled_back.deployment.accepted_fields, BTreeMap::new());
+}
 
-    assert!(!is_allowed(&deploy(&first, &migrating, 0)));
-    let manual = deploy(&first, &[other_ids], 1);
-    assert!(!is_allowed(&manual));
-    assert!(is_allowed(&deploy(&manual, &migrating, 1)));
+#[test]
+fn only_an_upcast_of_the_value_allows_another_type() {
+    let errors_with = |payload: &str| {
+        let upcast = format!("funded: {{ upcast: [{{ when: event.version == 1, payload: {payload} }}], set:");
+        let next =
+            app_with(&[("timestamp('2026-01-01T00:00:00Z')", "'2026-01-01'"), ("funded: { set:", &upcast)]);
+        messages(&plan_of(&app_with(&[]), &next, 0), Severity::Error)
+    };
+    assert!(
+        errors_with("{ due: = event.payload.due, new: 1 }").contains("`payload.due` would get another type")
+    );
+    assert_eq!(errors_with("{ due: '2026-01-01' }"), "");
+}
+
+#[test]
+fn the_serving_version_of_a_view_keeps_the_fields_for_which_it_has_defaults() {
+    let errors_with = |read: &str, written: &str| {
+        let view = ("view: { sum: 0 }", &*format!("view: {{ sum: '= {read}' }}"));
+        let next = app_with(&[view, ("net", "payout"), ("payout: 900", written)]);
+        messages(&plan_of(&app_with(&[view]), &next, 0), Severity::Error)
+    };
+    assert!(errors_with("event.payload.?net.orValue(0)", "payout: 900").contains("would use its default"));
+    assert_eq!(errors_with("event.payload.?net.orValue(0)", "payout: 900, net: 900"), "");
+    assert_eq!(errors_with("event.payload.net", "payout: 900"), "");
 }
 
 #[test]
@@ -189,7 +213,7 @@ fn a_plan_finds_what_names_and_kinds_of_values_do_not_show() {
         (
             &[("timestamp('2026-01-01T00:00:00Z')", "'2026-01-01'")],
             Severity::Error,
-            "`payload.due` of the stored",
+            "`payload.due` would get another type",
         ),
         (
             &[("net: 900", "net: = command.payload.net")],

@@ -12,6 +12,7 @@ cloudlysis_machine::register! {
         DEP_3 = "INV-DEP-3", "a version has no effect before it is in the bucket, and then every running node reaches it";
         DEP_6 = "INV-DEP-6", "no deployment changes a final result";
         DEP_7 = "INV-DEP-7", "after a plan without errors, no checked program meets a missing name or field";
+        DEP_10 = "INV-DEP-10", "a node trusts the roles of a version only for a minute after it has last read the bucket";
     }
 
     faults: InjectedFault {

@@ -44,7 +44,7 @@ pub(crate) fn edition(number: usize) -> TempDir {
 }
 
 /// Starts `serve all` without a folder.
-async fn without_folder(world: &World, app: &str, data: &str, flags: &[&str]) -> Node {
+pub(crate) async fn without_folder(world: &World, app: &str, data: &str, flags: &[&str]) -> Node {
     let own = ["serve", "all", "--app", app, "--data", &path(world, data), "--listen", "127.0.0.1:0"];
     let words = [&own[..], &STREAM_SIZES, &WITHOUT_DELAY, flags].concat();
 
@@ -55,7 +55,7 @@ async fn without_folder(world: &World, app: &str, data: &str, flags: &[&str]) ->
     node
 }
 
-async fn says(world: &World, node: &Node, words: &[&str], code: i32, expected: &str) -> String {
+pub(crate) async fn says(world: &World, node: &Node, words: &[&str], code: i32, expected: &str) -> String {
     let (ended, out) = node.run(world, words[0], &words[1..]).await;
     assert!(ended == Some(code) && out.contains(expected), "{words:?} ends with {ended:?}: {out}");
     out

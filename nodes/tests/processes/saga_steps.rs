@@ -1,5 +1,6 @@
 //! Reads, child sagas and schedules for all tenants, on separate nodes and after the loss of the runner's store.
 
+use crate::deployments::{says, without_folder};
 use crate::world::fleet::STREAM_SIZES;
 use crate::world::{Node, World};
 use cloudlysis_testkit::eventually;
@@ -181,6 +182,50 @@ async fn a_read_waits_while_the_event_of_its_row_is_a_dead_letter() {
 
     let (_, why) = node.run_for_acme(&world, "saga", &["why", "publish", "n-1"]).await;
     assert!(why.contains("waits for work item `row`"), "{why}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_waits_for_the_version_of_its_view_that_has_its_fields() {
+    let world = World::on_our_server().await;
+    let view = |row: &str| {
+        format!(
+            "{{ projection: notes, promote: manual, on: {{ note.written: {{ view_id: event.aggregate_id, project: {{ view: {row} }} }} }} }}"
+        )
+    };
+    let saga = |field: &str| {
+        MANIFESTS[2]
+            .1
+            .replace("row: = event.payload.text", &format!("row: '= event.payload.?{field}.orValue(0)'"))
+    };
+    let node = without_folder(&world, "shop", "data", &["--broker", &world.broker_url()]).await;
+    let deploy = async |row, field| {
+        let app = world.application_with(&[
+            MANIFESTS[0],
+            (MANIFESTS[1].0, &view(row)),
+            (MANIFESTS[2].0, &saga(field)),
+            MANIFESTS[3],
+        ]);
+        says(&world, &node, &["deploy", app.to_str().expect("text")], 0, "is active").await;
+    };
+
+    deploy("{ net: 900 }", "net").await;
+    node.shop().accepted(&write("acme", "n-1", "hello")).await;
+    instance(&node, "publish", "n-1", "completed").await;
+
+    deploy("{ net: 900, fee: 9 }", "net").await;
+    node.shop().accepted(&write("acme", "n-2", "hello")).await;
+    assert_eq!(instance(&node, "publish", "n-2", "completed").await["result"]["row"], 900);
+
+    deploy("{ net: 900, fee: 9 }", "fee").await;
+    node.shop().accepted(&write("acme", "n-3", "hello")).await;
+    eventually("the read waits", async || {
+        let (_, why) = node.run_for_acme(&world, "saga", &["why", "publish", "n-3"]).await;
+        why.contains("the row lacks `fee`").then_some(()).ok_or(why)
+    })
+    .await;
+
+    says(&world, &node, &["view", "promote", "notes"], 0, "").await;
+    assert_eq!(instance(&node, "publish", "n-3", "completed").await["result"]["row"], 9);
 }
 
 #[tokio::test(flavor = "multi_thread")]

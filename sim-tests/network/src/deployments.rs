@@ -23,10 +23,11 @@ use std::fs;
 use std::path::Path;
 
 /// Each injected fault, with the invariant that must catch it.
-pub(crate) const MUTANTS: [(versions::Fault, &str); 3] = [
+pub(crate) const MUTANTS: [(versions::Fault, &str); 4] = [
     (versions::Fault::TakeoverIgnoresJournal, "INV-DEP-1"),
     (versions::Fault::GateIsOpen, "INV-DEP-2"),
     (versions::Fault::PollsOnlyOnDemand, "INV-DEP-3"),
+    (versions::Fault::RolesNeverExpire, "INV-DEP-10"),
 ];
 
 /// Each is made for the owner of the partition.
@@ -38,7 +39,7 @@ const FAULTS: [fn(Node) -> Fault; 3] = [
 const RUNNERS: [Node; 2] = [Node::Runner, Node::SecondRunner];
 
 /// Panics if the scenario fails.
-pub(crate) async fn run(world: &World, rng: &mut Rng) {
+pub(crate) async fn change_the_shop(world: &World, rng: &mut Rng) {
     let workload = Workload::random((FAULTS.len() + 2) * ORDERS_PER_ROUND, &mut Rng::new(rng.next_u64()));
     let mut rounds = workload.orders.chunks(ORDERS_PER_ROUND);
     let mut next_orders = || rounds.next().expect("orders for each round");
@@ -185,7 +186,7 @@ async fn refuse_queries_without_bucket(world: &World) {
     tokio::time::sleep(LEASE_OF_ROLES / 4).await;
     assert_eq!(query().await.status, 200);
     tokio::time::sleep(LEASE_OF_ROLES).await;
-    assert_eq!(query().await.status, 503);
+    assert_eq!(query().await.status, 503, "INV-DEP-10");
 
     fault.end(world);
     shop::wait_until_ready(world).await;

@@ -57,7 +57,7 @@ impl Scenario {
             Self::Crashes => one_by_one(Node::SHOP.map(Fault::Crash).into()),
             Self::Stops => one_by_one(Node::SHOP.map(Fault::Stop).into()),
             Self::Takeovers => return takeovers::run(world, rng).await,
-            Self::Deployments => return deployments::run(world, rng).await,
+            Self::Deployments => return deployments::change_the_shop(world, rng).await,
             Self::HalfClose => {
                 return half_close::run(world, rng).await.expect("the subscriber gets all messages");
             }

@@ -21,7 +21,8 @@ pub(crate) async fn run(world: &World, rng: &mut Rng) {
     let workload = Workload::random(FAULTS.len() * ORDERS_PER_ROUND, &mut Rng::new(rng.next_u64()));
     shop::start_shop(world, &workload).await;
 
-    let (mut owner, mut standby) = (Node::Runner, Node::SecondRunner);
+    let mut owner = Node::Runner;
+    let mut standby = Node::SecondRunner;
     world.start(standby);
     wait_for_role(world, standby, "standby").await;
 

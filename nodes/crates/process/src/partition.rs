@@ -605,10 +605,11 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
 
     /// Updates the status, and wakes its receivers only if it has changed. `drained` is the report of a finished drain.
     fn publish_status(&mut self, driver: &Driver<M>, drained: Option<Report>) {
+        let is_replaced = self.stop.borrow().is_none() && (self.reload.is_some() || self.held.is_waiting());
         let new_status = Status {
             not_ready: self.adapter.not_ready(driver.machine()),
             catching_up: self.adapter.catching_up(driver.machine()),
-            is_switching: self.stop.borrow().is_none() && (self.reload.is_some() || self.held.is_waiting()),
+            is_switching: is_replaced && self.status.borrow().accepts_work(),
             halted: None,
             store_error: self.store_error.clone(),
             drained,

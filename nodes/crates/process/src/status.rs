@@ -9,7 +9,7 @@ pub struct Status {
     pub not_ready: Vec<String>,
     /// The parts of its work that it cannot do yet although it is ready, with reasons.
     pub catching_up: Vec<String>,
-    /// Its machine is being replaced, and requests wait for the next one.
+    /// It was ready when the replacement of its machine began. Requests wait for the next one.
     pub is_switching: bool,
     /// Why it has stopped permanently.
     pub halted: Option<String>,
@@ -23,6 +23,10 @@ impl Status {
     /// Until the machine is recovered, the partition reports that it is not ready.
     pub fn starting() -> Self {
         Self { not_ready: vec!["starting".to_owned()], ..Self::default() }
+    }
+
+    pub(crate) fn accepts_work(&self) -> bool {
+        self.is_switching || self.not_ready.is_empty()
     }
 }
 

@@ -108,7 +108,8 @@ impl Starting {
             metrics: metrics.clone(),
             info: Arc::new(move || json!({ "node": name, "starting": true })),
         });
-        let (broker, versions) = (broker.clone(), versions.clone());
+        let broker = broker.clone();
+        let versions = versions.clone();
         let probes = probes.with_findings(move || Findings {
             not_ready: broker.missing_jetstream().into_iter().chain(versions.problem()).collect(),
             warnings: Vec::new(),

@@ -110,7 +110,8 @@ async fn run(
     // A version concerns all tenants.
     let node = &NodeArguments { tenant: None, ..node };
 
-    let (variables, reset) = (vars.into_iter().collect_tree(), reset_var.into_iter().collect_tree());
+    let variables = vars.into_iter().collect_tree();
+    let reset = reset_var.into_iter().collect_tree();
     let source = CandidateBody { variables, reset, ..source };
     let Candidate { app, from_version, rollback_to } = candidate(node, &source).await?;
     let overtaken = expect.filter(|expected| *expected != from_version && operation == Operation::Plan);

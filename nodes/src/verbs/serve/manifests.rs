@@ -44,7 +44,9 @@ pub(super) struct Manifests<'f> {
 
 impl<'f> Manifests<'f> {
     pub(super) fn new(process: &Process<'f>, partitions: Partitions) -> Self {
-        let (flags, settings, versions) = (process.flags, process.settings.clone(), process.versions.clone());
+        let flags = process.flags;
+        let settings = process.settings.clone();
+        let versions = process.versions.clone();
         let app = versions.latest();
         partitions.set_folder(Folder { fingerprint: app.fingerprint.clone(), has_error: false });
         Self {
@@ -69,7 +71,8 @@ impl<'f> Manifests<'f> {
             return read;
         }
 
-        let (own, folder) = (self.own(), self.flags.application.app_dir.clone());
+        let own = self.own();
+        let folder = self.flags.application.app_dir.clone();
         Arc::new(move || {
             let app = read()?;
             if app.fingerprint == own.fingerprint {

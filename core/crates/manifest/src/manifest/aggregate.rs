@@ -131,8 +131,7 @@ impl AggregateDef {
     ) -> Vec<&'d Reads> {
         let mut reads = Vec::from_iter(self.events.get(event).map(|program| &program.reads));
         for source in views.filter_map(|view| view.on.get(&(self.name.clone(), event.clone()))) {
-            reads.extend([&source.view_id.reads, &source.project.reads]);
-            reads.extend(source.for_each.as_ref().map(|list| &list.reads));
+            reads.extend(source.reads());
         }
         reads
     }

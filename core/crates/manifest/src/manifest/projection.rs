@@ -89,6 +89,13 @@ impl ProjectionSource {
         self.view_id.path().is_some_and(|path| path == ["event", "aggregate_id"])
     }
 
+    /// What each of its programs reads.
+    pub(super) fn reads(&self) -> impl Iterator<Item = &Reads> {
+        [&self.view_id.reads, &self.project.reads]
+            .into_iter()
+            .chain(self.for_each.as_ref().map(|list| &list.reads))
+    }
+
     /// Whether the items of `for_each` may come from this field of the payload.
     pub(super) fn has_items_of(&self, field: &str) -> bool {
         self.for_each.as_ref().is_some_and(|list| list.reads.touches(&["event", "payload", field]))

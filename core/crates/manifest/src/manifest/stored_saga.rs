@@ -59,6 +59,19 @@ impl SagaDef {
         derive_hex(&parts.each_ref().map(String::as_str))
     }
 
+    /// Whether an event that starts an earlier definition has another `correlate` in this one.
+    #[must_use]
+    pub fn has_other_ids_than(&self, earlier: &Self) -> bool {
+        let [before, after] =
+            [earlier, self].map(|def| serde_json::from_str::<Value>(&def.canonical).unwrap_or_default());
+        earlier.starts_on.iter().any(|(aggregate, former)| {
+            self.trigger(aggregate, former).is_some_and(|((_, event), _)| {
+                before["correlate"][format!("{aggregate}.{former}")]
+                    != after["correlate"][format!("{aggregate}.{event}")]
+            })
+        })
+    }
+
     /// A field that its programs read, and that a migration has removed, or has left out although every new instance has it.
     #[must_use]
     pub fn lost_in_migration<'a>(&'a self, before: &'a Value, after: &Value) -> Option<&'a str> {

@@ -19,9 +19,11 @@ use std::sync::Arc;
 pub struct Deployment {
     /// The first one is 1.
     pub version: u32,
-    /// The fields that earlier definitions of sagas may lack, because a deployer has accepted that: `HASH/PATH`. A hash alone
-    /// stands for all fields.
-    pub accepted: BTreeSet<String>,
+    /// By the hash of an earlier definition, the paths that it may lack, because a deployer has accepted that.
+    pub accepted_fields: BTreeMap<String, BTreeSet<String>>,
+    /// The hashes of the earlier definitions that may lack any field. Stored versions can have them, but no plan adds one.
+    #[serde(rename = "accepted")]
+    pub accepted_definitions: BTreeSet<String>,
     /// By the hash of an earlier definition, what its instances must not do. No plan has counted these instances: they began
     /// after it, or it expected their migration.
     pub unfit: BTreeMap<String, UnfitPrograms>,
@@ -43,10 +45,6 @@ impl UnfitPrograms {
     pub fn add(&mut self, program: Option<&ProgramName>, why: &str) {
         let key = program.map_or_else(|| Self::ALL.to_owned(), ProgramName::to_string);
         self.0.entry(key).or_insert_with(|| why.to_owned());
-    }
-
-    pub fn remove(&mut self, program: &ProgramName) {
-        self.0.remove(&program.to_string());
     }
 
     #[must_use]

@@ -70,6 +70,18 @@ impl KnownFields {
         }
     }
 
+    /// Whether a template names this field.
+    #[must_use]
+    pub fn names(&self, path: &[String]) -> bool {
+        match (self, path) {
+            (_, []) => true,
+            (Self::Only(fields), [first, rest @ ..]) => {
+                fields.get(first).is_some_and(|inner| inner.names(rest))
+            }
+            (Self::Any, _) => false,
+        }
+    }
+
     /// The message and the help for a read of a field that does not exist.
     pub fn missing(&self, path: &[String]) -> Option<(String, String)> {
         let mut fields = self;

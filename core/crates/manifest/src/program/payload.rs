@@ -7,6 +7,7 @@
 mod exact;
 mod integers;
 pub(crate) mod keywords;
+pub mod limits;
 mod types;
 
 use super::ProgramError;

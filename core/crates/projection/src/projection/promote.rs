@@ -105,7 +105,7 @@ impl Projection {
         let catalog = &self.catalogs[view];
         let has_expired =
             |record: &&VersionRecord| self.kept_until(record).is_some_and(|until| until <= now.wall);
-        if let Some(old) = catalog.versions.iter().find(has_expired) {
+        if let Some(old) = catalog.versions.iter().find(has_expired).or(self.outdated(view, cx.txn())?) {
             self.remove(&old.name.clone(), cx.txn())?;
             self.save(view, cx);
         } else if let Some(candidate) = catalog.find(Role::is_candidate).cloned()
@@ -122,6 +122,25 @@ impl Projection {
             }
         }
         Ok(())
+    }
+
+    /// The retired version, if it fails on events that the serving one has applied. That is usual after a field was renamed, and its
+    /// dead letters would raise alerts. With `promote: manual`, an operator drops it.
+    fn outdated(&self, view: &Name, txn: &dyn ReadTxn) -> Result<Option<&VersionRecord>, Halt> {
+        if self.dead_letters.keys() == 0 || self.config.definitions[view].is_promoted_manually {
+            return Ok(None);
+        }
+        let catalog = &self.catalogs[view];
+        let Some((retired, serving)) = catalog.find(Role::is_retired).zip(catalog.find(Role::is_serving))
+        else {
+            return Ok(None);
+        };
+
+        let seen = self.versions[&retired.name].last_events.iter().map(|last| last.seq).max().unwrap_or(0);
+        let has_applied_all = self.versions[&serving.name].consumer.reach() >= Some(seen)
+            && !self.fairness.lacks(&serving.name, seen);
+        let is_outdated = has_applied_all && retired.blocked(txn, 1)? > serving.blocked(txn, 1)?;
+        Ok(is_outdated.then_some(retired))
     }
 
     /// Answers an operator's promotion or rollback, once the version has caught up or the time is over.

@@ -7,19 +7,21 @@
 //!   type, or an operator has dropped them. It never reaches a position that a restore has lost.
 
 use super::View;
-use crate::projection;
+use crate::projection::keys::ViewMeta;
 use crate::projection::registry::faults;
 use crate::projection::rows::may_change_row;
+use crate::projection::{self, ViewRow};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use cloudlysis_consumer::consumer::{Members, keys};
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_consumer::fairness::{self, Flow};
 use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::json;
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::wire::id::{EntityId, Name};
 use cloudlysis_machine::wire::subject::Route;
-use cloudlysis_manifest::manifest::ProjectionDef;
+use cloudlysis_manifest::manifest::{App, ProjectionDef};
 use std::fmt;
 use std::str::FromStr;
 use thiserror::Error;
@@ -130,6 +132,37 @@ impl View {
             }
         }
         Ok(if self.as_of(txn)?.seq >= position.seq { PositionStatus::Yes } else { PositionStatus::NotYet })
+    }
+
+    /// A field that sagas use, and that a row may lack only because an earlier version of the view serves. A saga does not read
+    /// such a row: it would fail, or take a default.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn field_of_later_version(
+        &self,
+        txn: &dyn ReadTxn,
+        app: &App,
+        id: &EntityId,
+    ) -> Result<Option<String>, Halt> {
+        let Some(current) =
+            app.projections.get(&self.name).filter(|current| current.hash != self.version.hash)
+        else {
+            return Ok(None);
+        };
+        let Some(row) = self.stored(txn, id)?.map(ViewRow::decode).transpose()? else { return Ok(None) };
+
+        let mut absent = app.row_paths_of_sagas(&self.name);
+        absent.retain(|path| path.iter().try_fold(&row.value, |value, field| value.get(field)).is_none());
+        if absent.is_empty() {
+            return Ok(None);
+        }
+
+        // The others are optional in the earlier version too.
+        let manifest = json::read_meta(txn, &ViewMeta::Manifest.of(&self.version.name))?;
+        let own = manifest.and_then(|manifest| current.earlier(&manifest, None, &self.version.hash));
+        let is_new = |path: &&Vec<String>| !own.as_ref().is_some_and(|own| own.nested_row.names(path));
+        Ok(absent.iter().find(is_new).map(|path| path.join(".")))
     }
 
     /// The blocked key with an event that a row may lack, if there is one (INV-PRJ-8). A saga does not read such a row.

@@ -32,10 +32,12 @@ cloudlysis_machine::register! {
         SAGA_24 = "INV-SAGA-24", "if the streams show how an instance has finished, its rebuild needs no decision";
         SAGA_25 = "INV-SAGA-25", "a new call that follows a repeated read is made only if an operator allows that";
         DEP_8 = "INV-DEP-8", "a migration changes definition, state and timers together, once";
+        DEP_9 = "INV-DEP-9", "no instance runs a program that a plan has found unfit, unless a deployer has accepted that";
     }
 
     faults: InjectedFault {
         MIGRATION_FORGETS_TIMERS = "MigrationForgetsTimers", "the timers that `migrate` sets are only in the row of their instance";
+        UNFIT_PROGRAM_RUNS = "UnfitProgramRuns", "an instance that began after a plan reacts as if nothing had changed";
         RESULT_FOLLOWS_MANIFEST = "ResultFollowsManifest", "the instance of a result is only searched with the current `correlate`";
         SAGA_SKIP_DEDUPE = "SagaSkipDedupe", "an instance does not remember what it has applied";
         SAGA_FORGET_IN_FLIGHT = "SagaForgetInFlight", "compensation does not wait for work that is still in flight";

@@ -115,7 +115,8 @@ impl Deployments {
             let claims =
                 if has_claims { Some(self.bucket.claims(number).await.map_err(of_bucket)?) } else { None };
             let Origin { author, at, changes, accepted, rollback_to } = origin;
-            let (at, active) = (at.rfc3339(), number == active);
+            let at = at.rfc3339();
+            let active = number == active;
             page.versions.push(ListedVersion {
                 version: number,
                 active,
@@ -257,7 +258,8 @@ impl Deployments {
             .await
             .map_err(of_stream)?;
 
-        let (active, next) = (Arc::clone(active), Arc::clone(next));
+        let active = Arc::clone(active);
+        let next = Arc::clone(next);
         let plan = task::blocking(move || {
             let mut planner = Planner::new(&active, &next, &forms);
             for sample in samples {

@@ -300,19 +300,12 @@ impl Queries {
             parsed.snapshots = parsed.snapshots.up_to_date().await;
         }
 
-        let definition = self.0.app.borrow().projections.get(&parsed.view).filter(|_| *is_complete).cloned();
+        let app = is_complete.then(|| Arc::clone(&self.0.app.borrow()));
         self.0.search(&parsed, |search| {
             let Search { txn, view, .. } = *search;
-            if let Some(key) = definition
-                .map(|definition| view.dead_letter_of_row(txn, &definition, &id))
-                .transpose()?
-                .flatten()
+            if let Some(app) = app
+                && let Some(detail) = why_incomplete(search, &app, &id)?
             {
-                let detail = format!(
-                    "the row lacks an event that view `{}` cannot apply: see `dlq show '{}'`",
-                    view.name,
-                    key.display()
-                );
                 return Ok(Err(BLOCKED.status(detail)));
             }
 
@@ -395,6 +388,24 @@ impl QueryService for Queries {
         log_call("Watch", request.metadata().as_ref());
         self.poll(request.into_inner()).await.map(Response::new)
     }
+}
+
+/// Why a saga must not read a row yet.
+fn why_incomplete(search: &Search<'_>, app: &App, id: &EntityId) -> Result<Option<String>, QueryError> {
+    let Search { txn, view, .. } = *search;
+    let name = &view.name;
+    let Some(definition) = app.projections.get(name) else { return Ok(None) };
+
+    if let Some(key) = view.dead_letter_of_row(txn, definition, id)? {
+        return Ok(Some(format!(
+            "the row lacks an event that view `{name}` cannot apply: see `dlq show '{}'`",
+            key.display()
+        )));
+    }
+    let field = view.field_of_later_version(txn, app, id)?;
+    Ok(field.map(|field| {
+        format!("the row lacks `{field}` until the new version of view `{name}` serves: see `view ls`")
+    }))
 }
 
 pub(super) fn row_message(row: query::Row) -> wire::Row {

@@ -13,6 +13,8 @@ pub enum Fault {
     GateIsOpen,
     /// INV-DEP-3: a process reads the bucket only when it meets a later version.
     PollsOnlyOnDemand,
+    /// INV-DEP-10: a process that cannot read the bucket keeps its roles.
+    RolesNeverExpire,
 }
 
 impl Fault {

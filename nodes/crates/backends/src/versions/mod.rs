@@ -10,6 +10,7 @@
 //! order safe. A separate gateway has no connection to NATS, and polls an aggregate node.
 //!
 //! - INV-DEP-3: a version has no effect before it is in the bucket, and then every running node reaches it.
+//! - INV-DEP-10: a node trusts the roles of a version only for a minute after it has last read the bucket.
 
 mod fault;
 mod gate;
@@ -198,7 +199,9 @@ impl Versions {
     fn may_have_outdated_roles(&self) -> bool {
         let State { reads_bucket, polled_at, .. } = *self.state();
         let is_over = reads_bucket && polled_at.is_some_and(|at| at.elapsed() > LEASE_OF_ROLES);
-        is_over && self.deployed().is_some_and(|app| !app.roles.is_empty())
+        is_over
+            && !Fault::RolesNeverExpire.is_injected()
+            && self.deployed().is_some_and(|app| !app.roles.is_empty())
     }
 
     /// Lets `/ready` report a version that cannot be used, one that is missing, and a folder that is ignored.
@@ -242,7 +245,8 @@ impl Versions {
     /// # Errors
     /// Why it cannot.
     pub async fn load(&self, stored: StoredApp) -> Result<Arc<App>, String> {
-        let (own, check) = (self.latest(), Arc::clone(&self.0.check));
+        let own = self.latest();
+        let check = Arc::clone(&self.0.check);
         let load = move || {
             let app = application::load_stored(&stored, &own.zones).map_err(|error| error.to_string())?;
             if app.name != own.name {

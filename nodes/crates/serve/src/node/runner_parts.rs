@@ -214,7 +214,8 @@ pub(super) fn follow_versions(
         let next = Application::new(Arc::clone(&app), &connection, &secrets, proxy.clone());
         let next = next.inspect_err(|error| tracing::error!(%error, "the runner cannot switch yet")).ok()?;
 
-        let (current, switched) = (current.clone(), switched.clone());
+        let current = current.clone();
+        let switched = switched.clone();
         Some(move || {
             current.send_replace(next);
             switched.send_replace(app);

@@ -30,7 +30,9 @@ pub fn sink(common: &Common, store: HeedStore) -> Result<Node, ServeError> {
 
     // Changes that were not written are no loss: writers that start compare each table with its view.
     let mut app = node.peer.as_ref().expect("a projection node is a peer").current.subscribe();
-    let (writing, broker, settings) = (Arc::clone(&sink), common.broker.clone(), common.settings.clone());
+    let writing = Arc::clone(&sink);
+    let broker = common.broker.clone();
+    let settings = common.settings.clone();
     let writers = task::spawn(async move {
         loop {
             let mut tasks = writing.start(&options, &source, &broker, &store_id);

@@ -40,6 +40,9 @@ pub use story::{Story, StoryLine, Violation, duration_text};
 
 use crate::sources::{Invalid, Sources};
 use cloudlysis_core::manifest::{App, Deployment, Diagnostic, SourceFile, Trigger};
+use cloudlysis_core::plan::Planner;
+use cloudlysis_core::plan::forms::Forms;
+use cloudlysis_core::saga::queries::open_work::OpenWork;
 use cloudlysis_core::source::Certainty;
 use cloudlysis_core::wire::id::{Name, TenantId};
 use cloudlysis_core::{InjectedFaults, Wall};
@@ -132,9 +135,12 @@ impl Simulation {
     /// of each version apply while it is active. The clients of both go on sending.
     #[must_use]
     pub fn deploying(&self, next: &Self, rolls_back: bool) -> Self {
-        let third = rolls_back.then(|| self.as_version(3, next, None));
-        let second = Self { tenants: self.tenants.clone(), at: self.at, ..next.as_version(2, self, third) };
-        self.as_version(1, self, Some(second))
+        let first = self.deployed(Deployment { version: 1, ..Deployment::default() });
+        let second = next.deployed_after(&first);
+        let third = rolls_back.then(|| Arc::new(self.deployed_after(&second)));
+
+        let second = Self { tenants: self.tenants.clone(), at: self.at, next: third, ..second };
+        Self { next: Some(Arc::new(second)), ..first }
     }
 
     /// The same with a fault in the platform, which its checks must catch.
@@ -143,14 +149,23 @@ impl Simulation {
         Self { injected, ..self }
     }
 
+    fn deployed(&self, deployment: Deployment) -> Self {
+        Self { app: Arc::new(App::clone(&self.app).deployed(deployment)), ..self.clone() }
+    }
+
+    /// The version is planned before the world begins. So no error is accepted, and the runner guards all instances.
+    ///
     /// The services and the allowances of the version before it still apply to the work that has begun.
-    fn as_version(&self, version: u32, before: &Self, next: Option<Self>) -> Self {
-        let app = App::clone(&self.app).deployed(Deployment { version, ..Deployment::default() });
+    fn deployed_after(&self, before: &Self) -> Self {
+        let plan = Planner::new(&before.app, &self.app, &Forms::default()).finish(&OpenWork::default());
+        let Deployment { version, unfit, .. } =
+            plan.deployment(&before.app, &self.app, before.app.version() + 1);
+
         let mut services = before.services.clone();
         services.extend(self.services.clone());
 
         let allowed = self.allowed.or(&before.allowed);
-        Self { app: Arc::new(app), services, allowed, next: next.map(Arc::new), ..self.clone() }
+        Self { services, allowed, ..self.deployed(Deployment { version, unfit, ..Deployment::default() }) }
     }
 
     /// This version, and those that follow it.

@@ -48,7 +48,9 @@ impl World {
         self.begin_step();
         self.switch_to(&app)?;
         let verb = saga::Verb::Migrate { reason: Reason::parse("test").expect("a reason") };
-        let (tenant, saga, correlation) = (self.tenant.clone(), saga.clone(), id.clone());
+        let tenant = self.tenant.clone();
+        let saga = saga.clone();
+        let correlation = id.clone();
         self.operate(Operation::Saga(saga::Operation { tenant, saga, correlation, verb }))
     }
 

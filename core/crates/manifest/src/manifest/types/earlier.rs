@@ -153,11 +153,12 @@ impl SagaDef {
         self.today = current.today.clone();
 
         let Today { types, zones, deployment } = &current.today;
-        if self.found_fields.is_empty() || deployment.accepted.contains(&self.hash) {
+        if self.found_fields.is_empty() || deployment.accepted_definitions.contains(&self.hash) {
             return;
         }
 
-        let is_guarded = |path: &&String| !deployment.accepted.contains(&self.key_of_field(path));
+        let accepted = deployment.accepted_fields.get(&self.hash);
+        let is_guarded = |path: &&String| !accepted.is_some_and(|accepted| accepted.contains(*path));
         let lost_field = |Checked { program, absent, .. }| {
             let found = self.found_fields.get(&program.to_string())?;
             let path = found.intersection(&absent).find(is_guarded)?.clone();
@@ -165,12 +166,6 @@ impl SagaDef {
         };
         self.lost_fields =
             check(self, types, &current.names, zones).into_iter().filter_map(lost_field).collect_tree();
-    }
-
-    /// How [`Deployment::accepted`] names a field that this definition reads.
-    #[must_use]
-    pub fn key_of_field(&self, path: &str) -> String {
-        format!("{}/{path}", self.hash)
     }
 
     /// Why a program must not run. It would take a removed field for absent, or do what the plan of a deployment has found.
@@ -191,12 +186,6 @@ impl SagaDef {
             "saga {name}, `{program}` of an earlier definition: {why}; {remedy}, or migrate the instance"
         );
         Some(Unfit { kind, detail })
-    }
-
-    /// Why the plan of a deployment allows no migration from an earlier definition to this one.
-    #[must_use]
-    pub fn why_no_successor_of(&self, earlier: &Self) -> Option<&str> {
-        self.today.deployment.unfit.get(&earlier.hash)?.why(&ProgramName::Migrate)
     }
 }
 

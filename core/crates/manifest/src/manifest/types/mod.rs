@@ -17,6 +17,7 @@ pub(super) mod inputs;
 mod payloads;
 mod sagas;
 mod sent;
+mod serving;
 pub(super) mod stored;
 mod writers;
 

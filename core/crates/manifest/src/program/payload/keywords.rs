@@ -28,7 +28,7 @@ const LIMITED: [(&[&str], &str); 4] = [
     (&["object"], "additionalProperties maxProperties minProperties patternProperties properties required"),
 ];
 
-fn is_in(words: &str, word: &str) -> bool {
+pub(super) fn is_in(words: &str, word: &str) -> bool {
     words.split_whitespace().any(|known| known == word)
 }
 

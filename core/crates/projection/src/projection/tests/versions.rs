@@ -144,6 +144,22 @@ fn dead_letters_prevent_a_promotion_and_a_corrected_version_removes_them() {
 }
 
 #[test]
+fn a_retired_version_that_cannot_read_new_events_is_dropped() {
+    for (lines, retired) in [("", 0), (MANUAL, 1)] {
+        let mut node = Node::new(broken());
+        node.add("a", json!({ "qty": 1 }));
+        node.settle();
+        node.deploy(Config { always_promotes: true, ..edition(2, lines) });
+        node.settle();
+        assert_eq!(node.roles(), [1, 2, 0]);
+
+        node.add("a", json!({ "quantity": 1 }));
+        node.settle();
+        assert_eq!((node.roles(), blocked_keys(&node.harness).len()), ([retired, 2, 0], retired as usize));
+    }
+}
+
+#[test]
 fn lost_events_need_a_decision_but_erased_ones_do_not() {
     for way in ["erasure", "adopt", "sequence"] {
         let mut node = filled(edition(1, ""));

@@ -1,7 +1,9 @@
 //! `migrate` and `auto_migrate`, and results after a change, tested with the whole runner.
 
-use super::{World, order_events};
+use super::{Config, World, config, order_events, shop_with};
 use crate::saga::queries::result::{self, Progress};
+use cloudlysis_machine::testkit::Harness;
+use cloudlysis_manifest::manifest::Deployment;
 use serde_json::{Value, json};
 
 const FIRST: &str = "
@@ -90,4 +92,47 @@ pub(super) fn a_result_is_found_after_its_saga_has_got_another_correlate() {
     let (id, progress) = found.expect("reads");
     assert_eq!(id.as_ref().map(|id| id.as_str()), Some("o-1"), "INV-DEP-6");
     assert!(matches!(progress, Progress::Started { .. }), "{progress:?}");
+}
+
+#[test]
+fn an_instance_is_migrated_only_if_it_keeps_its_id() {
+    let ids = [
+        ("string(event.aggregate_id)", true),
+        ("event.payload.parcel", false),
+        ("\"event.version > 1 ? event.payload.parcel : null\"", false),
+    ];
+    for (id, is_migrated) in ids {
+        let next = FIRST.replace("event.aggregate_id", id) + MIGRATION;
+        let mut world = with_open_instance().restarted_with(&next);
+
+        world.store_event("o-1", 2, "order_shipped");
+        world.live(500);
+        assert_eq!(state(&world)["shipped"], if is_migrated { 2 } else { 1 }, "{id}");
+    }
+}
+
+#[test]
+pub(super) fn a_message_for_an_unfit_program_waits_for_the_migration() {
+    let mut world = with_open_instance();
+    let hash = world.instance("odd", "acme", "o-1").expect("an instance").definition;
+    let mut deployment = Deployment::default();
+    deployment.unfit.entry(hash).or_default().add(None, "a step has moved");
+
+    let next = FIRST.replace("shipped: = state.n", "sent: = state.n");
+    let mut sagas = shop_with(&[("sagas/odd.yaml", &next)]).deployed(deployment).sagas;
+    sagas.retain(|name, _| name.as_str() == "odd");
+    world.harness = Harness::with(world.harness.store.clone(), Config { sagas, ..config() });
+    world.run();
+
+    world.store_event("o-1", 2, "order_shipped");
+    world.live(500);
+    world.restart();
+    world.replay_with(false);
+    world.live(500);
+    assert_eq!(state(&world), json!({ "n": 1 }), "INV-DEP-9");
+    assert_eq!(world.blocked_keys()[0].cause.kind, "definition_unfit");
+
+    world.replay_with(true);
+    world.live(500);
+    assert_eq!((state(&world), world.blocked_keys().len()), (json!({ "n": 1, "sent": 1 }), 0));
 }

@@ -1,6 +1,6 @@
 //! The history of a saga instance: what it received, and what it decided.
 //!
-//! An entry is written in the same commit as its transition. No decision reads the entries. They are exported, and compared
+//! An entry is written in the same commit as its transition. No program reads the entries. They are exported, and compared
 //! with what another definition would decide ([`compare()`]). They are removed with their instance. A restart begins a new
 //! history. A finished instance has no transitions, so later answers are not recorded. Only the start events that it
 //! ignores are: every entry after the one that finished it is such an event.
@@ -192,6 +192,14 @@ impl Instance {
             }
         }
         Ok(None)
+    }
+
+    /// What has started it, if its history has that. `key` is that of its row.
+    pub(super) fn first_received(&self, key: &[u8], txn: &dyn ReadTxn) -> Result<Option<Received<'static>>> {
+        if self.history.is_none_or(|extent| extent.entries == 0) {
+            return Ok(None);
+        }
+        Ok(StoredEntries::of(self, key, txn)?.get(0)?.map(|entry| entry.received))
     }
 
     /// Ends the first part of the history, because the instance changes without a message.

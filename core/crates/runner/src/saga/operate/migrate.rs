@@ -13,22 +13,28 @@
 //!
 //! A definition with `migrate` or `auto_migrate` must also react to each pending timer, or cancel it.
 //!
+//! An instance keeps its id. So the current `correlate` must give that id for the event that has started it.
+//!
 //! - INV-DEP-8: a migration changes definition, state and timers together, once.
 
+use crate::saga::correlate::correlated;
 use crate::saga::definitions::Definitions;
 use crate::saga::instance::moved_work::{self, STORED_WORK};
 use crate::saga::instance::{Instance, Status, Work, WorkState};
 use crate::saga::registry::{faults, marks};
 use crate::saga::transition::Transition;
-use crate::saga::{CommandResult, InstanceKey, Requests, TimerChange};
+use crate::saga::{CommandResult, InstanceKey, Requests, TimerChange, keys};
 use cloudlysis_machine::operator::{Operated, conflict};
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_machine::{ReadTxn, Result, StoreCx};
 use cloudlysis_manifest::manifest::{SagaDef, Trigger};
-use cloudlysis_manifest::program::{Gas, contract};
+use cloudlysis_manifest::program::{GAS_MAX_DEFAULT, Gas, contract};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+const OTHER_ID: &str = "the current `correlate` does not give the id of the instance for its first event, so later events may be \
+                        sent to other ids: keep the ids, or let the instance finish with its own definition";
 
 /// Programs that the instance needs and that the current definition does not have.
 #[derive(Default)]
@@ -157,12 +163,29 @@ pub fn migration_obstacle(
     old: &SagaDef,
     current: &SagaDef,
 ) -> Result<Option<String>> {
-    if let Some(why) = current.why_no_successor_of(old) {
-        return Ok(Some(format!(
-            "{why}: if the ids stay the same, deploy the saga with `auto_migrate: true`"
-        )));
+    let key = (tenant, &old.name, correlation);
+    if old.hash != current.hash && !keeps_id(key, instance, old, current, txn)? {
+        return Ok(Some(OTHER_ID.to_owned()));
     }
-    Ok(MissingPrograms::find((tenant, &old.name, correlation), instance, old, current, txn)?.describe())
+    Ok(MissingPrograms::find(key, instance, old, current, txn)?.describe())
+}
+
+/// If the first event of the instance is unknown or gives no id, only an unchanged `correlate` is trusted.
+fn keeps_id(
+    (tenant, saga, correlation): InstanceKey<'_>,
+    instance: &Instance,
+    old: &SagaDef,
+    current: &SagaDef,
+    txn: &dyn ReadTxn,
+) -> Result<bool> {
+    let first = instance.first_received(&keys::saga(tenant, saga, correlation), txn)?;
+    let message = first.and_then(|received| received.event_message(tenant));
+    let found = message.and_then(|message| correlated(current, &message, 0, 0, GAS_MAX_DEFAULT).ok()?);
+
+    Ok(match found {
+        Some(event) => event.correlation == *correlation,
+        None => !current.has_other_ids_than(old),
+    })
 }
 
 impl MissingPrograms {

@@ -1,6 +1,8 @@
 //! A transition: one instance reacts to one message. It changes the instance in memory, and returns what that requests.
 //!
 //! Rows are staged only after its programs have run. So if one fails, nothing has changed.
+//!
+//! - INV-DEP-9: no instance runs a program that a plan has found unfit, unless a deployer has accepted that.
 
 pub(crate) mod compensate;
 pub(crate) mod react;

@@ -51,7 +51,9 @@ impl Transition<'_> {
         event: &Value,
     ) -> Result<Option<Reaction>, Cause> {
         let Some(program) = self.definition.on_event.get(trigger) else { return Ok(None) };
-        check_fit(self.definition, || ProgramName::Reaction(trigger.clone()))?;
+        if !self.settings.faults.has(faults::UNFIT_PROGRAM_RUNS) {
+            check_fit(self.definition, || ProgramName::Reaction(trigger.clone()))?;
+        }
 
         let mut gas = Gas::new(self.settings.gas_max);
         let mut reaction = contract::react(program, &instance.state, event, &mut gas)

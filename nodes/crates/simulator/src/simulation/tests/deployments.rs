@@ -93,7 +93,7 @@ on_event: { job.paid: { complete: true } }
 clients:
   - { command: job.fund, times: 3, then: [{ command: job.release, within: 10s }] }
 always:
-  nobody is paid too little: job.paid in [0, 900]
+  nobody is paid another amount: job.paid in [0, 900]
 allow: { not_undone: [<wire>] }
 ",
     ),
@@ -354,4 +354,39 @@ fn a_clean_plan_is_followed_by_no_failure() {
         assert!(!is_clean || story.violation.is_none(), "seed {seed}, {changes:?}:\n{story}");
     }
     assert!(clean > pairs / 5, "only {clean} of {pairs} plans were clean");
+}
+
+#[test]
+fn an_instance_that_repeats_a_moved_step_is_caught() {
+    let payer = "saga: payer
+correlate: { job.released: event.aggregate_id }
+starts_on: [job.released]
+on_event:
+  job.released:
+    work: [{ name: book, command: { aggregate: job, id: = event.aggregate_id, name: pay, payload: { cents: 900 } } }]
+  book.accepted: { complete: true }
+  book.refused: { complete: true }
+";
+    let hold = payer
+        .replace("payer", "hold")
+        .replace("correlate: {", "correlate: { job.funded: event.aggregate_id,")
+        .replace("[job.released]", "[job.funded]")
+        + "  job.funded: { state: {} }\n";
+    let with_only = |saga: &str| {
+        let mut example =
+            version(&[]).with("aggregates/job.yaml", "paid: = event", "paid: = state.paid + event");
+        example.manifests.retain(|file| !file.path.starts_with("sagas/"));
+        example.manifests.push(SourceFile { path: "sagas/only.yaml".to_owned(), text: saga.to_owned() });
+        example.simulation()
+    };
+    let title_with = |faults| {
+        let simulation = with_only(&hold).with_faults(faults).deploying(&with_only(payer), false);
+        let story = explore(&simulation, 200, Profile::Contract).failure.expect("a failure").story;
+        story.violation.expect("a violation").title
+    };
+
+    let guarded = title_with(InjectedFaults::NONE);
+    assert!(guarded.contains("dead letter (definition_unfit)"), "{guarded}");
+    let unguarded = title_with(InjectedFaults::planted(faults::UNFIT_PROGRAM_RUNS));
+    assert!(unguarded.contains("nobody is paid another amount"), "INV-DEP-9: {unguarded}");
 }

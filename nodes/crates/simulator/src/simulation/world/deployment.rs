@@ -55,7 +55,8 @@ impl<'s> World<'s> {
     /// The time until a switch that has waited for the broker. Clients wait too, because some are those of the new version.
     pub(super) fn postponed_switch_ms(&self) -> Option<u64> {
         self.simulation.next.as_ref()?;
-        let (now_ms, began_ms) = (self.now_ms(), self.began_ms?);
+        let now_ms = self.now_ms();
+        let began_ms = self.began_ms?;
         let is_overdue =
             |event: &Event| matches!(event, Event::Switch(switch) if began_ms + switch.at_ms <= now_ms);
         self.queue

@@ -1,0 +1,78 @@
+//! The earlier version of a view beside the application of today. It serves until its successor is promoted. Meanwhile it gets the
+//! events of today, and the sagas of today read its rows.
+
+use super::Subject;
+use crate::cel::Type;
+use crate::manifest::{App, ProjectionDef, Trigger, WorkKind, WorkOutcome};
+use crate::program::contract::ReadSource;
+use cloudlysis_machine::wire::id::Name;
+
+const PAYLOAD: &[&str] = &["event", "payload"];
+
+/// The paths of all fields of a type, the outer ones first.
+fn paths_in(of: &Type) -> Vec<Vec<&str>> {
+    let mut paths = Vec::new();
+    for (name, field) in of.as_object().into_iter().flat_map(|object| &object.fields) {
+        paths.push(vec![name.as_str()]);
+        paths.extend(paths_in(field).into_iter().map(|inner| [&[name.as_str()], &inner[..]].concat()));
+    }
+    paths
+}
+
+impl App {
+    /// The fields that a view of `earlier` reads with `.?` or `has`, and that the events no longer have. Each comes after its event.
+    #[must_use]
+    pub fn fields_that_view_loses(&self, view: &ProjectionDef, earlier: &Self) -> Vec<(String, String)> {
+        let mut lost = Vec::new();
+        for (aggregate, event) in view.on.keys() {
+            let Some((current, _)) = self.aggregates.get(aggregate).and_then(|def| def.event(event)) else {
+                continue;
+            };
+            let before = earlier.types.of(&Subject::Event(aggregate.clone(), event.clone()));
+            let after = self.types.of(&Subject::Event(aggregate.clone(), current.clone()));
+            if after.is_dynamic() || after.is_never() {
+                continue;
+            }
+
+            let kept = paths_in(&after);
+            let source = &view.on[&(aggregate.clone(), event.clone())];
+            for path in paths_in(&before).iter().filter(|path| !kept.contains(path)) {
+                let path = [PAYLOAD, path].concat();
+
+                // An event that makes it fail becomes a dead letter, and gives no wrong row.
+                if source.reads().any(|reads| reads.names(&path))
+                    && !source.reads().any(|reads| reads.requires(&path))
+                {
+                    lost.push((format!("{aggregate}.{event}"), path[1..].join(".")));
+                }
+            }
+        }
+        lost
+    }
+
+    /// The paths in the rows of a view that sagas may use after a `read`.
+    #[must_use]
+    pub fn row_paths_of_sagas(&self, view: &Name) -> Vec<Vec<String>> {
+        let read = WorkKind::Read { source: ReadSource::View(view.clone()) };
+        let mut programs = Vec::new();
+        for saga in self.sagas.values() {
+            let steps = saga.steps().filter(|(_, kind)| **kind == read);
+            let ends =
+                steps.map(|(work, _)| Trigger::Work { work: work.clone(), outcome: WorkOutcome::Succeeded });
+            programs.extend(ends.filter_map(|end| saga.on_event.get(&end)));
+        }
+
+        let is_used = |path: &&Vec<&str>| {
+            let path = [PAYLOAD, path].concat();
+            programs
+                .iter()
+                .any(|program| program.as_written().is_none_or(|program| program.reads.touches(&path)))
+        };
+        let row = self.types.of(&Subject::Row(view.clone()));
+        paths_in(&row)
+            .iter()
+            .filter(is_used)
+            .map(|path| path.iter().copied().map(str::to_owned).collect())
+            .collect()
+    }
+}
