@@ -7,32 +7,20 @@
 //! | states can be computed, stay the same, and have the fields that commands read; rows and unique values can be computed | histories |
 
 use super::forms::{self, Forms};
+use super::histories::{History, StoredEvent, fold, input_of, project};
 use super::parts::with_new_unique_values;
 use super::places::Place;
-use super::{Finding, Section, Severity};
+use super::texts::Texts;
+use super::values::{self, ReplacedStrings};
+use super::{Finding, Section, Severity, meanings};
 use crate::CollectTree;
 use crate::cel::Shape;
 use crate::manifest::{AggregateDef, App, ProjectionDef, Subject, UniqueValue};
-use crate::program::{GAS_MAX_DEFAULT, Gas, contract};
-use crate::projection::project_in_memory;
-use crate::wire::envelope::{COMMAND_REFUSED, EventMessage};
+use crate::program::GAS_MAX_DEFAULT;
+use crate::wire::envelope::EventMessage;
 use crate::wire::id::{EntityId, Name, TenantId};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// A message of the stream.
-#[derive(Clone, Debug)]
-pub struct StoredEvent {
-    pub seq: u64,
-    pub message: EventMessage,
-}
-
-/// The messages of one aggregate, from its first one on. It is not erased.
-#[derive(Clone, Debug)]
-pub struct History {
-    pub messages: Vec<StoredEvent>,
-    pub is_whole: bool,
-}
 
 /// A finding, and what it was found in.
 #[derive(Debug)]
@@ -56,10 +44,10 @@ pub(super) struct EventChecks<'a> {
     pub(super) skipped_histories: u64,
     unique: BTreeSet<(TenantId, EntityId)>,
     with_new_unique_values: BTreeSet<Name>,
+    replaced: ReplacedStrings,
+    /// By aggregate type: see [`values::new_inputs`].
+    new_inputs: BTreeMap<Name, BTreeMap<Name, Texts>>,
 }
-
-/// A program that fails: the position of its message in the history, and why.
-type Failure = (usize, String);
 
 impl<'a> EventChecks<'a> {
     pub(super) fn new(active: &'a App, next: &'a App, forms: &'a Forms) -> Self {
@@ -73,6 +61,8 @@ impl<'a> EventChecks<'a> {
             skipped_histories: 0,
             unique: BTreeSet::new(),
             with_new_unique_values: with_new_unique_values(active, next),
+            replaced: forms.types().next().map(|_| ReplacedStrings::of([active, next])).unwrap_or_default(),
+            new_inputs: BTreeMap::new(),
         }
     }
 
@@ -88,7 +78,7 @@ impl<'a> EventChecks<'a> {
                 && next.fields_that_commands_require().is_subset(&active.fields_that_commands_require())
                 && next.events.keys().all(has_type)
         });
-        !is_same || self.changed_views(aggregate).next().is_some()
+        !is_same || !self.replaced.is_empty() || self.changed_views(aggregate).next().is_some()
     }
 
     fn changed_views(&self, aggregate: &Name) -> impl Iterator<Item = &'a ProjectionDef> {
@@ -139,6 +129,66 @@ impl<'a> EventChecks<'a> {
                 };
                 self.add(format!("{text:.160}"), finding, *seq, (form.clone(), count));
             }
+            for finding in self.check_defaults(message, nth, name) {
+                let place = || Place::of(next, "aggregate", aggregate, &["events", name.as_str()]);
+                self.add(finding.id.clone(), || finding.at(place()), *seq, (form.clone(), count));
+            }
+        }
+    }
+
+    /// `name` is that of the event in the next application.
+    fn check_defaults(&mut self, message: &EventMessage, nth: usize, name: &Name) -> Vec<Finding> {
+        let aggregate = &message.aggregate;
+        let Ok(input) = input_of(&self.next.aggregates[aggregate], message, nth, name) else {
+            return Vec::new();
+        };
+        let payload = &input["payload"];
+
+        let inputs = self
+            .new_inputs
+            .entry(aggregate.clone())
+            .or_insert_with(|| values::new_inputs(aggregate, [self.active, self.next]));
+        let absent = inputs[name].iter().filter(|field| payload.get(field).is_none());
+        let error = |field| {
+            let text = format!(
+                "stored `{aggregate}.{name}` events lack `{field}`, so commands now calculate with its default"
+            );
+            Finding::new(Section::Events, Severity::Error, text).with_remedy(format!(
+                "give `{name}` an `upcast` that sets it, or accept this if the default is right"
+            ))
+        };
+        absent.map(error).collect()
+    }
+
+    /// Examples do not suffice for this, because all strings have the same form.
+    fn check_replaced_strings(&mut self, def: &AggregateDef, history: &History) {
+        let mut found = Vec::new();
+        for (at, StoredEvent { message, .. }) in history.messages.iter().enumerate() {
+            let events = message.events.iter().enumerate();
+            let inputs =
+                events.filter_map(|(nth, event)| input_of(def, message, nth, def.event(&event.kind)?.0).ok());
+            let strings = inputs.filter_map(|input| self.replaced.in_payload(&input["payload"]));
+            found.extend(
+                strings.map(|string| (at, format!("have `{string}`, which programs no longer compare"))),
+            );
+        }
+        for (name, view) in &self.next.projections {
+            let ids = project(view, history).unwrap_or_default().into_keys();
+            let strings = ids.filter_map(|id| self.replaced.in_row_id(id.as_str()));
+            found
+                .extend(strings.map(|string| {
+                    (0, format!("go to rows `{string}…` of `{name}`, and new ones to others"))
+                }));
+        }
+
+        let next = self.next;
+        for (at, harm) in found {
+            let text = format!("stored events of `{}` {harm}", def.name);
+            self.add_to_aggregate(text.clone(), history, at, || {
+                Finding::new(Section::Events, Severity::Error, text)
+                    .at(Place::of(next, "aggregate", &def.name, &["events"]))
+                    .with_remedy("keep this string, or give these events an `upcast` that replaces it")
+            });
         }
     }
 
@@ -160,6 +210,9 @@ impl<'a> EventChecks<'a> {
         let Some(StoredEvent { message: first, .. }) = history.messages.first() else { return };
         let Some(next) = self.next.aggregates.get(&first.aggregate) else { return };
         self.histories += 1;
+        if !self.replaced.is_empty() {
+            self.check_replaced_strings(next, history);
+        }
 
         let before = self.active.aggregates.get(&next.name).map(|active| fold(active, history));
         match (fold(next, history), before) {
@@ -175,9 +228,9 @@ impl<'a> EventChecks<'a> {
         }
 
         for view in Vec::from_iter(self.changed_views(&next.name)) {
-            let Some((at, why)) = project(view, history) else { continue };
+            let Err((at, why)) = project(view, history) else { continue };
             let has_failed =
-                self.active.projections.get(&view.name).is_some_and(|own| project(own, history).is_some());
+                self.active.projections.get(&view.name).is_some_and(|own| project(own, history).is_err());
             if !has_failed && has_only_own_rows(view) {
                 self.add_failure(history, at, ("projection", &view.name), &why);
             }
@@ -205,7 +258,9 @@ impl<'a> EventChecks<'a> {
         };
 
         let next = self.next;
-        let text = format!("{kind} `{name}` fails on stored `{aggregate}.{event}` events");
+        let names: BTreeSet<_> =
+            events.iter().map(|event| format!("`{aggregate}.{}`", event.kind)).collect_tree();
+        let text = format!("{kind} `{name}` fails on stored {} events", Vec::from_iter(names).join(" or "));
         self.add_to_aggregate(text.clone(), history, at, || {
             Finding::new(section, Severity::Error, text)
                 .with_detail(&format!(": {why}"))
@@ -297,6 +352,11 @@ impl<'a> EventChecks<'a> {
             let count = forms.values().sum();
             events += count;
             findings.extend(self.check_type(aggregate, event).map(|finding| finding.counting(count)));
+            findings.extend(
+                meanings::in_views(aggregate, event, [self.active, self.next])
+                    .into_iter()
+                    .map(|finding| finding.counting(count)),
+            );
 
             let is_tried =
                 |hash: &&str| self.tried.contains(&(aggregate.clone(), event.clone(), (*hash).to_owned()));
@@ -369,14 +429,6 @@ impl<'a> EventChecks<'a> {
     }
 }
 
-/// The sequence at which an application cannot compute the state of an aggregate, and why.
-#[must_use]
-pub fn why_unreadable(app: &App, history: &History) -> Option<(u64, String)> {
-    let def = app.aggregates.get(&history.messages.first()?.message.aggregate)?;
-    let (at, why) = fold(def, history).err()?;
-    Some((history.messages[at].seq, why))
-}
-
 /// The name that an application has for an event, and why the event does not fit it. `None` if it has no such event.
 fn misfits<'a>(app: &'a App, message: &EventMessage, nth: usize) -> Option<(&'a Name, BTreeSet<String>)> {
     let def = app.aggregates.get(&message.aggregate)?;
@@ -386,36 +438,6 @@ fn misfits<'a>(app: &'a App, message: &EventMessage, nth: usize) -> Option<(&'a 
         Ok(input) => (name, app.misfits_of_payload(&def.name, name, &input["payload"])),
         Err(why) => (name, BTreeSet::from([format!("the upcast fails: {why}")])),
     })
-}
-
-/// The `event` of programs, after its upcast.
-fn input_of(def: &AggregateDef, message: &EventMessage, nth: usize, name: &Name) -> Result<Value, String> {
-    let input = message.program_input(name, &message.events[nth].payload, message.version + nth as u64);
-    let Some(upcast) = def.upcasts.get(name) else { return Ok(input) };
-    upcast.apply(input, &mut Gas::new(GAS_MAX_DEFAULT)).map_err(|error| error.describe(def.hides_values))
-}
-
-/// The state after a history. An unknown event ends it with null, because the index reports that.
-fn fold(def: &AggregateDef, history: &History) -> Result<Value, Failure> {
-    let mut state = def.initial_state.clone();
-    for (at, StoredEvent { message, .. }) in history.messages.iter().enumerate() {
-        for (nth, event) in
-            message.events.iter().enumerate().filter(|(_, event)| event.kind.as_str() != COMMAND_REFUSED)
-        {
-            let Some((name, program)) = def.event(&event.kind) else { return Ok(Value::Null) };
-            let input = input_of(def, message, nth, name).map_err(|why| (at, why))?;
-
-            let next = contract::evolve(program, &state, &input, &mut Gas::new(GAS_MAX_DEFAULT));
-            state = next.map_err(|error| (at, error.describe(def.hides_values)))?;
-        }
-    }
-    Ok(state)
-}
-
-fn project(view: &ProjectionDef, history: &History) -> Option<Failure> {
-    let mut rows = BTreeMap::new();
-    let mut messages = history.messages.iter().enumerate();
-    messages.find_map(|(at, stored)| Some((at, project_in_memory(view, &stored.message, &mut rows).err()?)))
 }
 
 /// Whether the history of one aggregate is all that its programs can need. Otherwise they may read a row that another has created.

@@ -4,17 +4,25 @@
 //! What would be an error for an instance is then a warning, and goes into the version: the runner does not run that program.
 
 use super::places::Place;
-use super::{Finding, Section, Severity};
-use crate::CollectTree;
-use crate::manifest::{App, Misfit, MisfitCause, ProgramName, SagaDef, Trigger, UnfitPrograms, WorkKind};
+use super::texts::Manifest;
+use super::{Finding, Section, Severity, meanings, moves};
+use crate::manifest::{App, Misfit, MisfitCause, ProgramName, SagaDef, Trigger, UnfitPrograms};
 use crate::saga::DEFINITIONS_MAX;
-use crate::saga::queries::open_work::{OpenDefinition, OpenWork};
+use crate::saga::queries::open_work::{OpenDefinition, OpenWork, kind_of_refusal};
 use crate::wire::id::Name;
 use std::collections::{BTreeMap, BTreeSet};
 
 const KEEP_OR_MIGRATE: &str = "keep the earlier name or field beside the new one until these instances have finished, or give \
                                the saga `auto_migrate: true`";
-const KEEP_RECEIVER: &str = "let it also work as before, until these instances have finished or are migrated";
+const KEEP_RECEIVER: &str =
+    "keep what this step needs beside its replacement, until these instances have finished or are migrated";
+const READ_BOTH: &str = "give the saga `auto_migrate: true`, or let the effect read both fields: \
+                         `command.payload.?new.orValue(command.payload.?old.orValue(null))`";
+const MIGRATE: &str = "keep this saga, and give it `auto_migrate: true`";
+const MOVE_FOR_NEW_INSTANCES: &str = "move it only for new instances: leave `auto_migrate` out, and use a new child or a new saga \
+                                      with the same `starts_on`. Or wait until these instances have finished, and accept this";
+const DO_NOT_MIGRATE: &str =
+    "correct that, or leave `auto_migrate` out, so that they finish with their own definition";
 
 /// Returns the findings, and for each earlier definition the programs that must not run.
 pub(super) fn check(
@@ -123,11 +131,12 @@ impl Earlier<'_> {
     fn check(&self, hazards: &[Hazard]) -> Vec<Finding> {
         let instances = self.open.instances;
         let mut findings = Vec::from_iter(self.findings_of(hazards));
+        findings.extend(self.unguarded());
         if instances == 0 {
             return findings;
         }
 
-        let fate = if self.migrates() { "are migrated" } else { "continue with it" };
+        let fate = if self.migrates() { "must be migrated" } else { "continue with it" };
         findings.push(Finding::note(
             Section::Instances,
             format!("{}: {instances} open instance(s) {fate}", self.name()),
@@ -148,6 +157,7 @@ impl Earlier<'_> {
         let mut hazards = self.misfits_except(&self.active.misfits_of(self.def));
         hazards.extend(self.lost_events());
         hazards.extend(self.moved_steps());
+        hazards.extend(self.events_with_other_meanings());
         hazards
     }
 
@@ -169,7 +179,11 @@ impl Earlier<'_> {
         let hazard = |misfit: &Misfit| {
             let is_start = matches!(&misfit.program, Some(ProgramName::Reaction(trigger)) if self.def.is_started_by(trigger));
             let is_in_flight = misfit.cause == MisfitCause::Receiver;
-            let remedy = if is_in_flight { KEEP_RECEIVER } else { KEEP_OR_MIGRATE };
+            let remedy = match misfit.cause {
+                MisfitCause::Receiver => KEEP_RECEIVER,
+                MisfitCause::Request => READ_BOTH,
+                MisfitCause::LostField(_) | MisfitCause::Other => KEEP_OR_MIGRATE,
+            };
             Hazard { misfit: misfit.clone(), remedy, is_past: is_start && !is_in_flight }
         };
         self.next.misfits_of(self.def).difference(known).filter(can_run).map(hazard).collect()
@@ -265,51 +279,79 @@ impl Earlier<'_> {
             for command in before.difference(&after).filter(still_exists) {
                 let message =
                     format!("it waits for `{trigger}`, which the command `{command}` no longer writes");
-                hazards.push(Hazard::new(None, message, KEEP_OR_MIGRATE));
+                hazards.push(Hazard::new(None, message, MIGRATE));
             }
         }
         hazards
     }
 
-    /// A step that moves to another saga would be done twice for an open instance. One that comes from there would be left out.
     fn moved_steps(&self) -> Vec<Hazard> {
-        let of_others = |app: &App| -> BTreeSet<(Trigger, WorkKind)> {
-            app.sagas
-                .values()
-                .filter(|saga| saga.name != self.def.name)
-                .flat_map(|saga| steps_on_events(saga))
-                .collect_tree()
+        let hazard = |moved: moves::Move| {
+            let remedy = if moved.event.is_some() { MIGRATE } else { MOVE_FOR_NEW_INSTANCES };
+            Hazard::new(moved.event.clone().map(ProgramName::Reaction), moved.to_string(), remedy)
         };
-        let before = of_others(self.active);
-        let after = of_others(self.next);
-        let own = steps_on_events(self.def);
-        let of_successor = self.successor().map(steps_on_events).unwrap_or_default();
+        moves::find(self.def, self.def, self.active, self.next).into_iter().map(hazard).collect()
+    }
 
-        let twice = &(&own - &of_successor) & &(&after - &before);
-        let never = &(&of_successor - &own) & &(&before - &after);
-        let hazard = |(trigger, step): &(Trigger, WorkKind), harm: &str| {
-            let message = format!("{} moves between sagas, so it {harm}", describe(step));
-            Hazard::new(
-                Some(ProgramName::Reaction(trigger.clone())),
-                message,
-                "give this saga `auto_migrate: true`",
-            )
+    fn events_with_other_meanings(&self) -> Vec<Hazard> {
+        let Some(successor) = self.successor() else { return Vec::new() };
+        let manifests = [self.def, successor].map(Manifest::of_definition);
+
+        let mut hazards = Vec::new();
+        for trigger in self.def.on_event.keys().filter(|trigger| !self.def.is_started_by(trigger)) {
+            let Trigger::Event { aggregate, event } = trigger else { continue };
+            for field in
+                meanings::in_event(aggregate, event, (&manifests, "on_event"), [self.active, self.next])
+            {
+                let message = format!(
+                    "`{field}` is now written and read in another way, but it would read new values as before"
+                );
+                hazards.push(Hazard::new(
+                    Some(ProgramName::Reaction(trigger.clone())),
+                    message,
+                    meanings::REMEDY,
+                ));
+            }
+        }
+        hazards
+    }
+
+    /// No runner can prevent these, because they concern work in flight or migrated instances. So they are errors even without
+    /// instances.
+    fn unguarded(&self) -> Vec<Finding> {
+        let Some(successor) = self.successor() else { return Vec::new() };
+        let error = |message: String, remedy| {
+            Finding { severity: Severity::Error, ..self.finding(None, &message) }.with_remedy(remedy)
         };
-        let twice = twice.iter().map(|step| hazard(step, "would be requested twice"));
-        twice.chain(never.iter().map(|step| hazard(step, "would not be requested"))).collect()
+
+        let mut findings = Vec::new();
+        for (receiver, field) in meanings::in_steps(self.def, successor, [self.active, self.next]) {
+            let message = format!(
+                "`{field}` is now sent and read in another way, but {} would still get earlier values from work that has begun",
+                moves::describe(receiver)
+            );
+            findings.push(error(message, meanings::REMEDY));
+        }
+
+        if self.migrates() {
+            let mut moved = moves::find(self.def, self.def, self.active, self.next);
+            moved.retain(|moved| moved.event.is_none());
+            moved.extend(moves::find(self.def, successor, self.active, self.next));
+            findings.extend(
+                moved.iter().map(|moved| error(format!("with a migration, {moved}"), MOVE_FOR_NEW_INSTANCES)),
+            );
+        }
+        findings
     }
 
     fn check_migration(&self, successor: &SagaDef) -> Vec<Finding> {
         let OpenDefinition { instances, tried, refused, refusal, .. } = self.open;
         let mut findings = Vec::new();
-        if let Some(why) = refusal {
-            let finding = self.finding(Some(&ProgramName::Migrate), "instances cannot be migrated");
-            findings.push(
-                finding
-                    .with_detail(&format!(": {why}"))
-                    .counting(*refused)
-                    .with_remedy("correct that, or wait until they have finished"),
-            );
+        for why in refusal.iter().flat_map(|all| all.lines()) {
+            let (kind, detail) = why.split_at(kind_of_refusal(why).len());
+            let finding =
+                self.finding(Some(&ProgramName::Migrate), &format!("instances cannot be migrated: {kind}"));
+            findings.push(finding.with_detail(detail).counting(*refused).with_remedy(DO_NOT_MIGRATE));
         }
         if tried < instances {
             let message = format!("the migration of {} instance(s) of {}", instances - tried, self.name());
@@ -318,7 +360,7 @@ impl Earlier<'_> {
 
         for Misfit { program, message, .. } in self.next.misfits_after_migration(self.def, self.active) {
             let finding = self.finding(program.as_ref(), &format!("after the migration, {message}"));
-            findings.push(finding.with_remedy("set the field in `migrate`"));
+            findings.push(finding.with_remedy("set the field in `migrate`, or leave `auto_migrate` out"));
         }
 
         let response_in = |app: &App, effect| {
@@ -347,30 +389,5 @@ impl Earlier<'_> {
             Finding::note(Section::Unchecked, format!("{}, `{program}`: {why}", self.name()))
         };
         unchecked.map(note).collect()
-    }
-}
-
-/// What a saga can request when it gets each event of an aggregate. Reads change nothing.
-fn steps_on_events(saga: &SagaDef) -> BTreeSet<(Trigger, WorkKind)> {
-    let mut all = BTreeSet::new();
-    for (trigger, program) in saga.outline().on_event {
-        let steps = saga
-            .steps()
-            .filter(|(name, kind)| program.steps.contains(name) && !matches!(kind, WorkKind::Read { .. }));
-        all.extend(
-            steps
-                .filter(|_| matches!(trigger, Trigger::Event { .. }))
-                .map(|(_, kind)| (trigger.clone(), kind.clone())),
-        );
-    }
-    all
-}
-
-fn describe(step: &WorkKind) -> String {
-    match step {
-        WorkKind::Command { aggregate, command } => format!("the command `{aggregate}.{command}`"),
-        WorkKind::Effect { effect } => format!("the effect `{effect}`"),
-        WorkKind::Saga { saga } => format!("the child saga `{saga}`"),
-        WorkKind::Read { .. } => "a read".to_owned(),
     }
 }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`forms`], `events` | examples of each form of the stored events, and the histories of some aggregates |
 //! | `instances` | the definitions of open instances |
+//! | `moves`, `meanings`, `values` | the active one, for changes that keep all names and types |
 //! | `parts` | the active application: its programs, views, effects, unique values and interfaces |
 //!
 //! Only what the change causes is reported. So each check also runs for the active application, and what it finds there is left
@@ -13,13 +14,18 @@
 
 mod events;
 pub mod forms;
+mod histories;
 mod instances;
+mod meanings;
+mod moves;
 mod parts;
 mod places;
 #[cfg(test)]
 mod tests;
+mod texts;
+mod values;
 
-pub use events::{History, StoredEvent, why_unreadable};
+pub use histories::{History, StoredEvent, why_unreadable};
 pub use instances::unfit_definitions;
 pub use parts::changed_parts;
 
@@ -248,6 +254,8 @@ impl<'a> Planner<'a> {
 
         let mut findings = events.finish();
         findings.extend(of_instances);
+        findings.extend(moves::held_events(active, next, work));
+        findings.extend(meanings::in_webhooks([active, next]));
         findings.extend(parts::check(active, next, work, &unclaimed));
         findings.sort_by_key(|finding| (finding.section, finding.severity));
 

@@ -4,7 +4,7 @@ use super::places::Place;
 use super::{Finding, Section, Severity};
 use crate::CollectTree;
 use crate::cel::Type;
-use crate::manifest::{App, Subject, Trigger, WorkKind};
+use crate::manifest::{App, LostField, Subject, Trigger, WorkKind};
 use crate::program::payload::limits::Limit;
 use crate::saga::queries::open_work::{OpenEffects, OpenWork};
 use crate::wire::id::Name;
@@ -145,16 +145,22 @@ fn views(active: &App, next: &App) -> Vec<Finding> {
 fn serving_views(active: &App, next: &App) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (name, view) in &active.projections {
-        if next.projections.get(name).is_none_or(|successor| successor.hash == view.hash) {
+        let Some(successor) = next.projections.get(name).filter(|successor| successor.hash != view.hash)
+        else {
             continue;
-        }
+        };
 
-        for (event, path) in next.fields_that_view_loses(view, active) {
+        for LostField { event, path, has_default } in next.fields_that_view_loses(view, active) {
+            let (severity, harm) = match (has_default, successor.is_promoted_manually) {
+                (true, _) => (Severity::Error, "would use its default for"),
+                (false, true) => (Severity::Warning, "cannot apply events without"),
+                (false, false) => (Severity::Note, "cannot apply events without"),
+            };
             let message = format!(
-                "the earlier version of `{name}` responds until the new one is built, and would use its default for the removed `{path}` of `{event}`"
+                "until the new version of `{name}` serves, the earlier one {harm} `{path}` of `{event}`"
             );
             findings.push(
-                Finding::new(Section::Views, Severity::Error, message)
+                Finding::new(Section::Views, severity, message)
                     .at(Place::of(next, "projection", name, &["on", &event]))
                     .with_remedy(
                         "let the commands write this field too, and remove it in a later deployment",
@@ -311,8 +317,7 @@ fn rollback(active: &App, next: &App) -> Finding {
     }
 
     let message = if unreadable.is_empty() {
-        "is possible, unless instances that start from now on need something that the earlier version lacks"
-            .to_owned()
+        "is possible, unless new or migrated instances are open and do not fit the earlier version".to_owned()
     } else {
         format!("may be refused once a new {} is stored", unreadable.join(" or "))
     };

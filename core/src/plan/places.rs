@@ -1,8 +1,9 @@
-//! Finds the line of a key in the files of an application.
+//! Finds a manifest, or the line of one of its keys, in the files of an application.
 
 use crate::manifest::App;
 use crate::source::yaml::{self, Node, Yaml};
 use crate::wire::id::Name;
+use serde_json::Value;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Place {
@@ -13,18 +14,13 @@ pub(super) struct Place {
 impl Place {
     /// The last of `keys` that the manifest of this kind and name has, one inside the other.
     pub(super) fn of(app: &App, kind: &str, name: &Name, keys: &[impl AsRef<str>]) -> Option<Self> {
-        let mut files = app.sources.texts().iter().filter(|(file, _)| file.starts_with(kind));
-        files.find_map(|(file, text)| {
-            let manifest = yaml::parse(file, text).ok()?;
-            let (start, _) = entry(&manifest, kind).filter(|(_, own)| own.to_json() == name.as_str())?;
-
-            let mut found = (start, &manifest);
-            for key in keys {
-                let Some(inner) = entry(found.1, key.as_ref()) else { break };
-                found = inner;
-            }
-            Some(Self::at(app, file, found.0))
-        })
+        let (file, manifest) = find(app, kind, name)?;
+        let mut found = (entry(&manifest, kind)?.0, &manifest);
+        for key in keys {
+            let Some(inner) = entry(found.1, key.as_ref()) else { break };
+            found = inner;
+        }
+        Some(Self::at(app, file, found.0))
     }
 
     /// The place of a byte.
@@ -39,6 +35,18 @@ impl Place {
         let (file, line) = text.rsplit_once(':')?;
         Some(Self { file: file.to_owned(), line: line.parse().ok()? })
     }
+}
+
+/// The manifest of this kind and name as it is written, or null.
+pub(super) fn manifest_of(app: &App, kind: &str, name: &Name) -> Value {
+    find(app, kind, name).map(|(_, manifest)| manifest.to_json()).unwrap_or_default()
+}
+
+fn find<'a>(app: &'a App, kind: &str, name: &Name) -> Option<(&'a str, Node)> {
+    let files = app.sources.texts().iter().filter(|(file, _)| file.starts_with(kind));
+    let mut manifests = files.filter_map(|(file, text)| Some((file.as_str(), yaml::parse(file, text).ok()?)));
+    manifests
+        .find(|(_, manifest)| entry(manifest, kind).is_some_and(|(_, own)| own.to_json() == name.as_str()))
 }
 
 /// The position of a key, and its value.

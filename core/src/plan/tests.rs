@@ -7,8 +7,8 @@ use crate::registry::faults;
 use crate::saga::queries::open_work::{OpenDefinition, OpenWork};
 use crate::wire::envelope::EventMessage;
 use cloudlysis_machine::testkit::{MutationTests, injected_faults, test_mutations};
-use serde_json::json;
-use std::collections::BTreeMap;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
 
 const MUTATION_TESTS: MutationTests =
     &[(faults::PLAN_IGNORES_INSTANCES, an_accepted_field_leaves_the_guard_of_the_others)];
@@ -75,6 +75,17 @@ fn hold(app: &App) -> &SagaDef {
 
 /// The plan for one funded job, and this number of instances of the first definition.
 fn plan_of(active: &App, next: &App, instances: u64) -> Plan {
+    plan_with(active, next, &work_of(&app_with(&[]), instances))
+}
+
+fn work_of(app: &App, instances: u64) -> OpenWork {
+    let SagaDef { hash, canonical, types, .. } = hold(app).clone();
+    let open = OpenDefinition { canonical, types, instances, tried: instances, ..OpenDefinition::default() };
+    let definitions = [(hash, open)].into_iter().filter(|_| instances > 0).collect();
+    OpenWork { definitions, ..OpenWork::default() }
+}
+
+fn plan_with(active: &App, next: &App, work: &OpenWork) -> Plan {
     let stored = json!({
         "tenant_id": "acme", "aggregate_type": "job", "aggregate_id": "j-1", "version": 1, "event_type": "funded",
         "payload": { "due": "2026-01-01T00:00:00Z" },
@@ -85,16 +96,12 @@ fn plan_of(active: &App, next: &App, instances: u64) -> Plan {
     let mut forms = Forms::default();
     forms.add(1, &event.message);
 
-    let SagaDef { hash, canonical, types, .. } = hold(&app_with(&[])).clone();
-    let open = OpenDefinition { canonical, types, instances, tried: instances, ..OpenDefinition::default() };
-    let definitions = [(hash, open)].into_iter().filter(|_| instances > 0).collect();
-
     let mut planner = Planner::new(active, next, &forms).with_faults(injected_faults());
     if planner.concerns(&event.message.aggregate) {
         planner.check_example(&event);
         planner.check_history(&History { messages: vec![event], is_whole: true });
     }
-    planner.finish(&OpenWork { definitions, ..OpenWork::default() })
+    planner.finish(work)
 }
 
 fn deploy(active: &App, changes: &[(&str, &str)], instances: u64) -> App {
@@ -149,6 +156,146 @@ fn an_instance_that_begins_after_the_plan_does_not_repeat_a_moved_step() {
 
     let accepted = deploy(&first, &MOVED_STEP, 1);
     assert_eq!(why_refused(&accepted), None);
+}
+
+/// Replaces the payment of `hold` with another step, and adds the saga `payer`, which pays when it gets `trigger`.
+fn with_payer(step: &str, start: &str, trigger: &str, lines: &str) -> App {
+    let pay = "command: { aggregate: job, id: = event.aggregate_id, name: pay, payload: { cents: 1 } }";
+    let triggers = BTreeSet::from([start, trigger]);
+    let ids =
+        triggers.iter().filter(|name| name.starts_with("job.")).map(|name| (*name, "event.aggregate_id"));
+    let work = json!([{ "name": "book", "command": { "aggregate": "job", "id": "j-1", "name": "pay", "payload": {} } }]);
+
+    let mut payer = json!({ "saga": "payer", "correlate": Value::from_iter(ids), "starts_on": [start], "on_event": { start: { "state": {} } } });
+    payer["on_event"][trigger] = json!({ "work": work, "complete": true });
+    let ends = "book.accepted: { complete: true }\n  book.refused: { complete: true }";
+    let others = format!(
+        "book.succeeded: {{ complete: true }}\n  book.failed: {{ complete: true }}\n{lines}\n---\n{payer}"
+    );
+    app_with(&[(pay, step), (ends, &others)])
+}
+
+#[test]
+fn a_step_can_move_only_in_ways_that_open_instances_survive() {
+    const MIGRATES: &str = "auto_migrate: true";
+    let beside =
+        |start, trigger, lines| with_payer("read: { aggregate: job, id: j-1 }", start, trigger, lines);
+    let own = &app_with(&[]);
+    let in_child = &with_payer("saga: { name: payer }", "parent.started", "parent.started", "");
+    let on_same_event = &beside("job.released", "job.released", "");
+
+    let moves = [
+        (own, on_same_event, "twice"),
+        (own, &beside("job.released", "job.released", MIGRATES), ""),
+        (own, &beside("job.paid", "job.paid", ""), "twice"),
+        (own, &beside("job.paid", "job.paid", MIGRATES), "twice"),
+        (own, &beside("job.funded", "job.released", ""), ""),
+        (own, &beside("job.funded", "job.released", MIGRATES), "would not be requested"),
+        (own, in_child, ""),
+        (on_same_event, in_child, "would not be requested"),
+    ];
+    for (nth, (active, next, expected)) in moves.into_iter().enumerate() {
+        let plan = Planner::new(active, next, &Forms::default()).finish(&work_of(active, 1));
+        let errors = messages(&plan, Severity::Error);
+        assert!(errors.contains(expected) && errors.is_empty() == expected.is_empty(), "{nth}: {errors}");
+    }
+
+    let holding = OpenWork { holding: [(hold(own).name.clone(), 1)].into(), ..OpenWork::default() };
+    for (active, next) in [(own, on_same_event), (on_same_event, own)] {
+        let plan = Planner::new(active, next, &Forms::default()).finish(&holding);
+        assert!(messages(&plan, Severity::Error).contains("may not have applied `job.released`"));
+    }
+}
+
+#[test]
+fn a_field_gets_another_meaning_if_its_writer_and_its_reader_change() {
+    let first = [
+        ("{ type: paid }", "{ type: paid, payload: { sum: = command.payload.cents } }"),
+        ("cents: 1", "cents: = state.sum"),
+        ("{ net: 900, fee: 9 }", "= parts(1000)"),
+        (
+            "initial_state",
+            "define: { rate: 100, parts(total): \"{'net': 900, 'fee': total / rate}\" }\ninitial_state",
+        ),
+        ("job.funded: { state: {} }", "job.funded: { state: { sum: 500 } }"),
+        ("on: { job.released:", "on: { job.funded:"),
+        ("view: { sum: 0 }", "view: { due: = event.payload.due }"),
+    ];
+    let in_command = ("payload.cents", "payload.cents * 100");
+    let pairs = [
+        (("state.sum", "state.sum / 100"), in_command),
+        (("sum: 500", "sum: 5"), in_command),
+        (("rate: 100", "rate: 10"), ("?fee.orValue(0)", "?fee.orValue(0) / 10")),
+        ((": 900", ": 9"), ("?net.orValue(0)", "?net.orValue(0) * 100")),
+        (("2026-01-01", "2026-01-02"), ("payload.due", "payload.due - duration('24h')")),
+    ];
+
+    let active = app_with(&first);
+    let errors = |changes: &[_]| {
+        let plan = plan_with(&active, &app_with(&[&first, changes].concat()), &work_of(&active, 1));
+        messages(&plan, Severity::Error)
+    };
+    for (writer, reader) in pairs {
+        assert_eq!(errors(&[writer]) + &errors(&[reader]), "");
+        assert!(errors(&[writer, reader]).contains("in another way"), "{writer:?}");
+    }
+}
+
+#[test]
+fn stored_events_keep_a_replaced_string_and_lack_a_new_input() {
+    let errors = |first: &[(&str, &str)], changes: &[(&str, &str)]| {
+        let first = [&[("timestamp('2026-01-01T00:00:00Z')", "'2026-' + command.id")], first].concat();
+        messages(
+            &plan_with(&app_with(&first), &app_with(&[&first, changes].concat()), &OpenWork::default()),
+            Severity::Error,
+        )
+    };
+    let next_year = ("'2026-", "'2027-");
+    let by_due = ("job.released: { view_id: event.aggregate_id", "job.funded: { view_id: event.payload.due");
+    let compares = (
+        "job.funded: { state: {} }",
+        "job.funded: { state: { first: \"= event.payload.due == '2026-01-01T00:00:00Z'\" } }",
+    );
+    let upcast = (
+        "funded: { set:",
+        "funded: { upcast: [{ when: \"event.payload.due.startsWith('2026-')\", payload: { due: x } }], set:",
+    );
+
+    assert_eq!(errors(&[], &[next_year]), "");
+    assert!(errors(&[by_due], &[next_year]).contains("go to rows `2026-…` of `sums`"));
+    assert!(errors(&[compares], &[next_year]).contains("no longer compare"));
+    assert_eq!(errors(&[by_due, compares], &[next_year, upcast]), "");
+
+    let rate = [
+        ("{ due:", "{ rate: 1, due:"),
+        ("open: true", "open: true, rate: '= event.payload.?rate.orValue(0)'"),
+        ("fee: 9", "fee: = 9 * state.rate"),
+    ];
+    assert!(errors(&[], &rate).contains("events lack `rate`"));
+    assert_eq!(errors(&[], &rate[..2]), "");
+}
+
+#[test]
+fn a_webhook_keeps_the_fields_that_earlier_calls_have_sent() {
+    let app = |sent: &str, read: &str| {
+        let effect = format!(
+            "effect: wire\nhttp: {{ method: POST, url: 'https://bank.example/', body: {{ {sent}: = command.payload.job }} }}"
+        );
+        let webhook = format!(
+            "webhook: bank\nverify: {{ scheme: stripe, secret: '${{secret:bank}}' }}\n\
+             cases: [{{ command: {{ aggregate: job, id: '= {read}', name: release }} }}]"
+        );
+        let mut stored = app_with(&[("app: escrow", "app: escrow\negress: ['bank.example:443']")]).stored();
+        stored
+            .files
+            .extend([("effects/wire.yaml".to_owned(), effect), ("webhooks/bank.yaml".to_owned(), webhook)]);
+        App::load(&stored.source_files(), &BTreeMap::new()).expect("valid manifests")
+    };
+    let errors =
+        |read| messages(&plan_of(&app("job", "body.job"), &app("reference", read), 0), Severity::Error);
+
+    assert!(errors("body.reference").contains("no longer reads `job`"));
+    assert_eq!(errors("has(body.reference) ? body.reference : body.job"), "");
 }
 
 #[test]

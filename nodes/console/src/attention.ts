@@ -2,7 +2,7 @@
 
 import { effectBatches } from "./actions/batches";
 import { repairOf, replayGroup } from "./actions/repairs";
-import { loadGroups } from "./api/deadLetters";
+import { isOfDefinition, loadGroups } from "./api/deadLetters";
 import { get, onEachNode } from "./api/http";
 import { loadAll, loadPage } from "./api/pages";
 import { loadCauses, type WaitCause, type WaitingGroup } from "./api/sagas";
@@ -152,7 +152,7 @@ export const CHECKS: [string, string, (session: Session) => Promise<(Finding | u
         title: `Dead letters block ${atLeast(isPartial)}${count(keys, "key")}: ${kind}`,
         detail: example,
         link: ["group", { id: group, of, node }],
-        repair: replayGroup({ of, node, tenant }, group, kind.startsWith("program_")),
+        repair: replayGroup({ of, node, tenant }, group, isOfDefinition(kind)),
       })),
   ],
   [

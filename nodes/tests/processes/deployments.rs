@@ -394,6 +394,76 @@ async fn a_deployer_is_led_to_a_safe_change_and_a_backup_has_the_versions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_message_that_waits_through_a_deployment_gives_no_default() {
+    let world = World::on_our_server().await;
+    let node = without_folder(&world, "escrow", "data", &["--broker", &world.broker_url()]).await;
+    let folder = path(&world, "app");
+    let run = async |words: &[&str], expected| {
+        says(&world, &node, &[words, &["--tenant", "acme"]].concat(), 0, expected).await
+    };
+    let shows = async |words: &[&str], expected: &str| {
+        eventually(expected, async || {
+            let (_, out) = node.run_for_acme(&world, words[0], &words[1..]).await;
+            out.contains(expected).then_some(()).ok_or(out)
+        })
+        .await;
+    };
+
+    let parent = "
+saga: parent
+correlate: { job.funded: event.aggregate_id }
+starts_on: [job.funded]
+on_event:
+  job.funded: { work: [{ name: wait, saga: { name: child, id: = event.aggregate_id } }] }
+  wait.succeeded: { complete: true, result: '= event.payload.?net.orValue(0)' }
+  wait.failed: { complete: true }
+";
+    let child = "
+saga: child
+correlate: { job.released: event.aggregate_id }
+starts_on: [parent.started]
+on_event: { parent.started: { state: {} }, job.released: { complete: true, result: { net: 900 } } }
+";
+    let sagas = [("sagas/hold.yaml", HOLD), ("sagas/parent.yaml", parent), ("sagas/child.yaml", child)];
+    write(
+        Path::new(&folder),
+        &[&sagas[..], &[("app.yaml", "app: escrow\n"), ("aggregates/job.yaml", JOB)]].concat(),
+    );
+    run(&["deploy", &folder], "is active").await;
+
+    run(&["command", "job", "j-1", "fund", "--payload", r#"{"owner":"anna"}"#], "").await;
+    shows(&["saga", "show", "child", "j-1"], "running").await;
+    for saga in ["hold", "parent"] {
+        run(&["saga", "pause", saga, "j-1", "--reason", "test"], "").await;
+    }
+    run(&["command", "job", "j-1", "release"], "").await;
+    shows(&["saga", "show", "child", "j-1"], "completed").await;
+
+    let upcast =
+        "released: { upcast: [{ when: has(event.payload.net), payload: { payout: = event.payload.net } }] }";
+    write(
+        Path::new(&folder),
+        &[("aggregates/job.yaml", &JOB.replace("net", "payout").replace("released: {}", upcast))],
+    );
+    for (file, text) in sagas {
+        write(Path::new(&folder), &[(file, &(text.replace("net", "payout") + "auto_migrate: true\n"))]);
+    }
+    run(&["deploy", &folder], "is active").await;
+
+    for saga in ["hold", "parent"] {
+        run(&["saga", "resume", saga, "j-1"], "").await;
+    }
+    shows(&["saga", "show", "hold", "j-1", "--json"], r#""paid": 900"#).await;
+    shows(&["dlq", "ls"], "result_outdated").await;
+
+    run(&["command", "job", "j-2", "fund", "--payload", r#"{"owner":"ben"}"#], "").await;
+    shows(&["saga", "show", "hold", "j-2"], "running").await;
+    run(&["saga", "pause", "hold", "j-2", "--reason", "test"], "").await;
+    let work = node.shop().post_with("/v1/admin/runner/plan", &[], &files_in(Path::new(&folder))).await;
+    assert_eq!(work.body["holding"], json!({ "hold": 1, "parent": 1 }), "{work:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn dev_prints_the_errors_of_a_saved_change() {
     let world = World::without_broker();
     let folder = world.data("app");

@@ -79,7 +79,12 @@ export function subjectOf(key: string): { page: "saga" | "aggregate"; name: stri
 
 /** An instance keeps its manifest. So its program fails again, until it is migrated to the corrected one. */
 export function needsMigration({ key, cause }: BlockedKey): boolean {
-  return key.startsWith("deadletter:saga:") && cause.kind.startsWith("program_");
+  return key.startsWith("deadletter:saga:") && isOfDefinition(cause.kind);
+}
+
+/** Whether this kind of cause lies in the definition of a saga or a view. */
+export function isOfDefinition(kind: string): boolean {
+  return kind.startsWith("program_") || kind === "field_removed";
 }
 
 /** Whether a key of a selection needs migration. If its group is known, any key of that is as good. */

@@ -21,7 +21,7 @@ use cloudlysis_backends::admin::nodes::Nodes;
 use cloudlysis_backends::admin::verbs::Operation;
 use cloudlysis_core::CollectTree;
 use cloudlysis_core::manifest::StoredApp;
-use cloudlysis_core::plan::{Finding, Plan};
+use cloudlysis_core::plan::{Finding, Plan, Severity};
 use cloudlysis_core::saga::queries::open_work::OpenWork;
 use cloudlysis_process::application::{self, ApplicationError};
 use report::Report;
@@ -131,7 +131,7 @@ async fn run(
 
     let obstacles = plan.obstacles(strict, &body.accept).count();
     let of_no_instance = |finding: &&Finding| finding.definition.is_some() && finding.count == Some(0);
-    let hazards = Vec::from_iter(plan.findings.iter().filter(of_no_instance).cloned());
+    let hazards = Vec::from_iter(plan.with_severity(Severity::Warning).filter(of_no_instance).cloned());
     Report { ok: obstacles == 0, version, rollback_to, plan, absent }.print(node.json);
     match version {
         Some(version) => {
@@ -253,7 +253,7 @@ async fn warn_of_late_instances(
     for Finding { definition, message, .. } in hazards {
         let Some(open) = definition.as_ref().and_then(|hash| work.definitions.get(hash)) else { continue };
         progress(&format!(
-            "warning: {} instance(s) began after the plan, and need `saga migrate`: {message}",
+            "warning: {} instance(s) began after the plan, and may become blocked: {message}",
             open.instances
         ));
     }

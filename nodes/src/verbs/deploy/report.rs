@@ -26,7 +26,7 @@ impl Report {
     }
 
     fn lines(&self) -> Vec<String> {
-        let Self { version, rollback_to, plan, absent, .. } = self;
+        let Self { ok, version, rollback_to, plan, absent } = self;
         if *version == Some(plan.from_version) {
             return vec!["nothing has changed".to_owned()];
         }
@@ -51,6 +51,9 @@ impl Report {
         let [errors, warnings] =
             [Severity::Error, Severity::Warning].map(|severity| plan.with_severity(severity).count());
         lines.push(format!("{errors} error(s), {warnings} warning(s)"));
+        if let Some(earlier) = rollback_to.filter(|_| !ok) {
+            lines.push(format!("a rollback cannot change files: if a remedy needs that, change those of version {earlier}, and deploy them"));
+        }
         lines
     }
 }

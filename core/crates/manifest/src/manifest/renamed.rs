@@ -244,6 +244,12 @@ impl EventNames {
         self
     }
 
+    /// Whether the event with this current name has an upcast.
+    #[must_use]
+    pub fn has_upcast(&self, aggregate: &Name, event: &Name) -> bool {
+        self.upcasts.keys().any(|(kind, name)| kind == aggregate && name == event)
+    }
+
     /// Converts the payload in the input of a program, if it is stored in an earlier form.
     pub fn upcast(
         &self,

@@ -13,7 +13,7 @@ use crate::source::yaml::Node;
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::{Name, derive_hex};
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 impl SagaDef {
     /// Reads a stored definition ([`canonical`](Self::canonical)) with its [`types`](Self::types).
@@ -90,6 +90,49 @@ impl SagaDef {
         let usual = of_starts.reduce(|all, others| &all & &others).unwrap_or_default();
         let is_required = |field: &&str| programs().any(|program| program.reads.requires(&["state", field]));
         removed.or_else(|| usual.into_iter().filter(is_missing).find(is_required))
+    }
+
+    /// The fields that its programs require, that a state lacks, and that an earlier definition never sets.
+    #[must_use]
+    pub fn new_fields_missing_in(&self, state: &Value, earlier: &Self) -> BTreeSet<&str> {
+        let programs =
+            self.on_event.values().chain(self.compensation.values()).filter_map(SagaProgram::as_written);
+        let required = programs.flat_map(|program| program.reads.required_fields("state"));
+
+        let is_new = |field: &&str| {
+            earlier.on_event.keys().all(|trigger| !earlier.fields_set_on(trigger).contains(field))
+        };
+        required.filter(|field| state.get(field).is_none()).filter(is_new).collect_tree()
+    }
+
+    /// The fields that it may have set, if it had got these messages instead of `earlier`. That includes its new steps after them.
+    #[must_use]
+    pub fn fields_set_after(&self, received: &BTreeSet<Trigger>, earlier: &Self) -> BTreeSet<&str> {
+        let mut unvisited = self.outline().on_event;
+        let mut pending =
+            Vec::from_iter(received.iter().filter(|trigger| earlier.on_event.contains_key(trigger)));
+
+        let mut fields = BTreeSet::new();
+        while let Some(trigger) = pending.pop() {
+            let Some(program) = unvisited.remove(trigger) else { continue };
+            fields.extend(self.fields_set_on(trigger));
+
+            let is_new_step = |work| program.steps.contains(work) && !earlier.works.contains_key(work);
+            pending.extend(
+                self.on_event
+                    .keys()
+                    .filter(|end| matches!(end, Trigger::Work { work, .. } if is_new_step(work))),
+            );
+        }
+        fields
+    }
+
+    fn fields_set_on(&self, trigger: &Trigger) -> BTreeSet<&str> {
+        self.on_event
+            .get(trigger)
+            .and_then(SagaProgram::as_written)
+            .map(DagProgram::fields_set)
+            .unwrap_or_default()
     }
 
     /// Whether it can take the end of a step that an earlier definition has begun. `has_item`: that step is one of a list.

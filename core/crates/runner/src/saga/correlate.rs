@@ -75,4 +75,31 @@ impl InstanceEvent {
         renamed.event["type"] = renamed.trigger.to_string().into();
         Some(renamed)
     }
+
+    /// The same event after the upcast of today, if that adds a field. The event has waited for its instance since before that upcast.
+    pub(super) fn upcast_for(&self, current: &SagaDef, gas_max: u64) -> Option<Self> {
+        let Trigger::Event { aggregate, event } = &self.trigger else { return None };
+        if !current.names.has_upcast(aggregate, event) {
+            return None;
+        }
+
+        // Only sagas see the aggregate in the type.
+        let mut input = self.event.clone();
+        input["type"] = event.as_str().into();
+        let payload =
+            current.names.upcast(aggregate, event, input, &mut Gas::new(gas_max)).ok()?["payload"].take();
+
+        has_new_field(&payload, &self.event["payload"]).then(|| {
+            let mut upcast = self.clone();
+            upcast.event["payload"] = payload;
+            upcast
+        })
+    }
+}
+
+fn has_new_field(value: &Value, earlier: &Value) -> bool {
+    let mut fields = value.as_object().into_iter().flatten();
+    let mut items = value.as_array().into_iter().flatten().zip(earlier.as_array().into_iter().flatten());
+    fields.any(|(name, inner)| earlier.get(name).is_none_or(|earlier| has_new_field(inner, earlier)))
+        || items.any(|(item, earlier)| has_new_field(item, earlier))
 }

@@ -312,6 +312,11 @@ impl Sagas {
         let definition = self.definitions.of(&happened.saga, &instance, cx)?;
         let renamed = happened.renamed_for(&definition);
         let happened = renamed.as_ref().unwrap_or(happened);
+        let upcast = happened
+            .upcast_for(&definition, self.settings.gas_max)
+            .filter(|_| self.definitions.is_current(&definition));
+        let happened = upcast.as_ref().unwrap_or(happened);
+
         let InstanceEvent { tenant, saga, correlation, cause, trigger, event, .. } = happened;
         let time = self.past.time_of_event(now, happened, &mut instance, cx.txn())?;
         let transition =

@@ -44,8 +44,7 @@ pub const LEASE: Duration = Duration::from_secs(10);
 /// After this time it lets no caller in either, if the application has roles. That is longer than a failover of NATS.
 pub const LEASE_OF_ROLES: Duration = Duration::from_secs(60);
 
-const OUTDATED: &str =
-    "this process cannot read the active version of the application, which may have other roles";
+const OUTDATED: &str = "this process has not reached NATS for a minute, so its access rules may be outdated";
 const NOT_DEPLOYED: &str = "no version of the application is deployed: use `cloudlysis deploy`";
 
 /// Says why a process cannot run an application, for example because a secret is missing.

@@ -16,6 +16,7 @@ use crate::program::contract::ReadSource;
 use crate::program::reader::Reader;
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::calendar::Zones;
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
@@ -35,6 +36,8 @@ pub enum MisfitCause {
     LostField(String),
     /// A command or a child saga cannot take what it sends. That may be in flight already.
     Receiver,
+    /// An effect cannot build its request from what it sends.
+    Request,
     Other,
 }
 
@@ -178,14 +181,50 @@ impl SagaDef {
 
         let program = program();
         let (kind, why, remedy) = match self.lost_fields.get(&program) {
-            Some(path) => ("field_removed", lacks(path), "restore the field"),
-            None => ("definition_unfit", of_plan?.why(&program)?.to_owned(), "roll back"),
+            Some(path) => ("field_removed", lacks(path), "restore the field, or migrate the instance"),
+            None => (
+                "program_unfit",
+                of_plan?.why(&program)?.to_owned(),
+                "migrate the instance, or finish its work by hand",
+            ),
         };
-        let name = &self.name;
+        Some(Unfit {
+            kind,
+            detail: format!("saga {}, `{program}` of an earlier definition: {why}; {remedy}", self.name),
+        })
+    }
+
+    /// Why the result of a step is that of another version: it lacks a field that the program asks for, and has an unknown one.
+    /// The result has waited through a deployment, or comes from a child with an earlier definition.
+    #[must_use]
+    pub fn why_result_is_outdated(&self, trigger: &Trigger, result: &Value) -> Option<Unfit> {
+        let Trigger::Work { work, outcome } = trigger else { return None };
+        let result = result.as_object().filter(|_| !self.found_fields.is_empty())?;
+        let asked = self.found_fields.get(&ProgramName::Reaction(trigger.clone()).to_string())?;
+        let missing = asked
+            .iter()
+            .filter_map(|path| path.strip_prefix("event.payload.")?.split('.').next())
+            .find(|field| !result.contains_key(*field))?;
+
+        // A schema may allow other fields, so only inferred types count.
+        let (kind, _) = self.works.get(work).filter(|(kind, _)| kind.outcomes().0 == *outcome)?;
+        let subject = returned_by(kind);
+        let types = &self.today.types;
+        let expected = types.written.get(&subject).filter(|_| !types.declared.contains_key(&subject))?;
+        let expected = expected
+            .as_object()
+            .filter(|object| !expected.is_dynamic() && !object.is_open && object.others.is_never())?;
+
+        let reads = &self.on_event.get(trigger)?.as_written()?.reads;
+        let is_unknown = |field: &&String| {
+            !expected.fields.contains_key(*field) && !reads.names(&["event", "payload", field])
+        };
+        let unknown = result.keys().find(is_unknown).filter(|_| expected.fields.contains_key(missing))?;
         let detail = format!(
-            "saga {name}, `{program}` of an earlier definition: {why}; {remedy}, or migrate the instance"
+            "saga {}, `{trigger}`: it reads `{missing}`, but this result of another version has `{unknown:.64}`; correct it with `dlq edit`",
+            self.name
         );
-        Some(Unfit { kind, detail })
+        Some(Unfit { kind: "result_outdated", detail })
     }
 }
 
@@ -300,7 +339,7 @@ impl App {
             for sent in &sent {
                 let is_received = matches!(sent.subject, Subject::Command(..) | Subject::Start(_));
                 for message in self.misfits_of_sent(sent) {
-                    add(message, if is_received { MisfitCause::Receiver } else { MisfitCause::Other });
+                    add(message, if is_received { MisfitCause::Receiver } else { MisfitCause::Request });
                 }
             }
         }

@@ -24,6 +24,7 @@ mod writers;
 pub use earlier::{Misfit, MisfitCause, Unfit};
 pub(super) use inference::infer;
 pub use sagas::ProgramName;
+pub use serving::LostField;
 
 use crate::cel::Type;
 use crate::program::reader::OptionalRead;

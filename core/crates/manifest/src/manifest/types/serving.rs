@@ -9,6 +9,14 @@ use cloudlysis_machine::wire::id::Name;
 
 const PAYLOAD: &[&str] = &["event", "payload"];
 
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct LostField {
+    pub event: String,
+    pub path: String,
+    /// The view reads it with `.?` or `has`, so it makes a wrong row, and no dead letter.
+    pub has_default: bool,
+}
+
 /// The paths of all fields of a type, the outer ones first.
 fn paths_in(of: &Type) -> Vec<Vec<&str>> {
     let mut paths = Vec::new();
@@ -20,11 +28,11 @@ fn paths_in(of: &Type) -> Vec<Vec<&str>> {
 }
 
 impl App {
-    /// The fields that a view of `earlier` reads with `.?` or `has`, and that the events no longer have. Each comes after its event.
+    /// The fields that a view of `earlier` reads, and that the events no longer have.
     #[must_use]
-    pub fn fields_that_view_loses(&self, view: &ProjectionDef, earlier: &Self) -> Vec<(String, String)> {
+    pub fn fields_that_view_loses(&self, view: &ProjectionDef, earlier: &Self) -> Vec<LostField> {
         let mut lost = Vec::new();
-        for (aggregate, event) in view.on.keys() {
+        for ((aggregate, event), source) in &view.on {
             let Some((current, _)) = self.aggregates.get(aggregate).and_then(|def| def.event(event)) else {
                 continue;
             };
@@ -35,15 +43,15 @@ impl App {
             }
 
             let kept = paths_in(&after);
-            let source = &view.on[&(aggregate.clone(), event.clone())];
             for path in paths_in(&before).iter().filter(|path| !kept.contains(path)) {
                 let path = [PAYLOAD, path].concat();
-
-                // An event that makes it fail becomes a dead letter, and gives no wrong row.
-                if source.reads().any(|reads| reads.names(&path))
-                    && !source.reads().any(|reads| reads.requires(&path))
-                {
-                    lost.push((format!("{aggregate}.{event}"), path[1..].join(".")));
+                if source.reads().any(|reads| reads.names(&path)) {
+                    let has_default = !source.reads().any(|reads| reads.requires(&path));
+                    lost.push(LostField {
+                        event: format!("{aggregate}.{event}"),
+                        path: path[1..].join("."),
+                        has_default,
+                    });
                 }
             }
         }

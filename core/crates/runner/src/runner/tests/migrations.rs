@@ -130,9 +130,30 @@ pub(super) fn a_message_for_an_unfit_program_waits_for_the_migration() {
     world.replay_with(false);
     world.live(500);
     assert_eq!(state(&world), json!({ "n": 1 }), "INV-DEP-9");
-    assert_eq!(world.blocked_keys()[0].cause.kind, "definition_unfit");
+    assert_eq!(world.blocked_keys()[0].cause.kind, "program_unfit");
 
     world.replay_with(true);
     world.live(500);
     assert_eq!((state(&world), world.blocked_keys().len()), (json!({ "n": 1, "sent": 1 }), 0));
+}
+
+#[test]
+fn an_instance_that_has_passed_the_step_of_a_new_field_is_not_migrated() {
+    let first = FIRST.replace("correlate: {", "correlate: { order.order_confirmed: event.aggregate_id,")
+        + "  order.order_confirmed: { set: { n: 2 } }\n";
+    let next = first.replace("n: 2", "m: 3").replace("state.n", "state.m") + "auto_migrate: true\n";
+
+    let mut world = World::with_odd_saga(&first);
+    world.place_order("acme", "o-1");
+    world.place_order("acme", "o-2");
+    world.store_event("o-1", 2, "order_confirmed");
+    world.live(500);
+
+    let mut world = world.restarted_with(&next);
+    world.store_event("o-2", 2, "order_confirmed");
+    for (id, shipped) in [("o-1", 2), ("o-2", 3)] {
+        world.store_event(id, 3, "order_shipped");
+        world.live(500);
+        assert_eq!(world.instance("odd", "acme", id).expect("an instance").state["shipped"], shipped, "{id}");
+    }
 }

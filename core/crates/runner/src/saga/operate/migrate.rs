@@ -19,6 +19,7 @@
 
 use crate::saga::correlate::correlated;
 use crate::saga::definitions::Definitions;
+use crate::saga::history::{self, Received, SagaHistory};
 use crate::saga::instance::moved_work::{self, STORED_WORK};
 use crate::saga::instance::{Instance, Status, Work, WorkState};
 use crate::saga::registry::{faults, marks};
@@ -33,8 +34,7 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-const OTHER_ID: &str = "the current `correlate` does not give the id of the instance for its first event, so later events may be \
-                        sent to other ids: keep the ids, or let the instance finish with its own definition";
+const OTHER_ID: &str = "the current `correlate` may give the instance another id: keep the earlier one, or let the instance finish";
 
 /// Programs that the instance needs and that the current definition does not have.
 #[derive(Default)]
@@ -58,7 +58,7 @@ impl Definitions {
             return Ok(CommandResult::new(false));
         }
 
-        let mut timers = transition.prepare_for(current, instance).or_else(conflict)?;
+        let mut timers = transition.prepare_for(current, instance, cx.txn())?.or_else(conflict)?;
         if transition.settings.faults.has(faults::MIGRATION_FORGETS_TIMERS) {
             timers.clear();
         }
@@ -102,16 +102,49 @@ impl Definitions {
 }
 
 impl Transition<'_> {
-    /// Runs the `migrate` of the current definition. The error says why the instance cannot be migrated.
+    /// Runs the `migrate` of the current definition. The inner error says why the instance cannot be migrated.
     pub(crate) fn prepare_for(
         &self,
         current: &SagaDef,
         instance: &mut Instance,
-    ) -> Result<Vec<TimerChange>, String> {
+        txn: &dyn ReadTxn,
+    ) -> Result<Result<Vec<TimerChange>, String>> {
         if !current.auto_migrate && current.migrate.is_none() {
-            return Ok(Vec::new());
+            return Ok(Ok(Vec::new()));
         }
 
+        let changes = self.run_migrate(current, instance);
+        if changes.is_ok()
+            && let Some(field) = self.missed_field(current, instance, txn)?
+        {
+            return Ok(Err(lacks(field)));
+        }
+        Ok(changes)
+    }
+
+    /// A required field that the current definition sets in a step which the instance has passed.
+    fn missed_field<'d>(
+        &self,
+        current: &'d SagaDef,
+        instance: &Instance,
+        txn: &dyn ReadTxn,
+    ) -> Result<Option<&'d str>> {
+        let missing = current.new_fields_missing_in(&instance.state, self.definition);
+        if missing.is_empty() {
+            return Ok(None);
+        }
+
+        let SagaHistory { entries, newest, .. } = history::read(txn, self.subject(), instance)?;
+        let mut received = BTreeSet::new();
+        for entry in entries.into_iter().chain(newest) {
+            if let Received::Message { trigger, .. } = entry.received {
+                received.insert(trigger.into_owned());
+            }
+        }
+        Ok(current.fields_set_after(&received, self.definition).intersection(&missing).next().copied())
+    }
+
+    fn run_migrate(&self, current: &SagaDef, instance: &mut Instance) -> Result<Vec<TimerChange>, String> {
         let gas = &mut Gas::new(self.settings.gas_max);
         let reaction = current
             .migrate
@@ -123,9 +156,7 @@ impl Transition<'_> {
 
         let state = reaction.as_ref().map_or(&instance.state, |reaction| &reaction.state);
         if let Some(field) = current.lost_in_migration(&instance.state, state) {
-            return Err(format!(
-                "after `migrate`, the state would lack `{field}`, which the current definition reads"
-            ));
+            return Err(lacks(field));
         }
 
         let mut changes = Vec::new();
@@ -138,7 +169,7 @@ impl Transition<'_> {
             if instance.status == Status::Running {
                 changes = instance
                     .change_timers(self, &reaction.cancel, reaction.timers)
-                    .map_err(|cause| cause.detail)?;
+                    .map_err(|cause| format!("`migrate` fails: {}", cause.detail))?;
             }
         }
 
@@ -146,11 +177,16 @@ impl Transition<'_> {
             |name: &&Name| !current.on_event.contains_key(&Trigger::Timer { timer: (*name).clone() });
         match instance.timers.iter().map(|timer| &timer.name).find(is_lost) {
             Some(name) => Err(format!(
-                "the current definition has no program for the pending timer `{name}`: keep it, or cancel it in `migrate`"
+                "the current definition has no program for the pending timer `{name}`: keep its name, or let `migrate` cancel it \
+                 and set the timer that replaces it"
             )),
             None => Ok(changes),
         }
     }
+}
+
+fn lacks(field: &str) -> String {
+    format!("after `migrate`, the state would lack `{field}`, which the current definition reads")
 }
 
 /// Why an instance that uses the definition `old` cannot be migrated to `current`.

@@ -127,8 +127,11 @@ impl Transition<'_> {
         let entries = last_entries(history::read(cx.txn(), self.subject(), instance)?);
         let failures = failures(instance, &steps, &entries).or_else(conflict)?;
         let is_migrated = current.hash != instance.definition;
-        let timers =
-            if is_migrated { self.prepare_for(current, instance).or_else(conflict)? } else { Vec::new() };
+        let timers = if is_migrated {
+            self.prepare_for(current, instance, cx.txn())?.or_else(conflict)?
+        } else {
+            Vec::new()
+        };
         let mut change = Transition { definition: current, ..*self }.react_again(instance, &failures, cx)?;
         change.asked.timers.splice(0..0, timers);
 

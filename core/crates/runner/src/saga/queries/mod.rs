@@ -299,8 +299,9 @@ fn dead_letters(
         let incoming = json::decode_value::<Incoming>(&first.payload).ok();
         let (replayed, skipped) = remedies(incoming.as_ref(), &blocked.cause, instance);
         // A program that failed fails again, until the instance gets the corrected definition.
-        let needs_new_program =
-            matches!(incoming, Some(Incoming::Undoing(_))) || blocked.cause.kind.starts_with("program_");
+        let needs_new_program = matches!(incoming, Some(Incoming::Undoing(_)))
+            || blocked.cause.kind.starts_with("program_")
+            || blocked.cause.kind == "field_removed";
         let (replay, migrate) = if needs_new_program {
             (RemedyAction::MigrateAndReplayDeadLetter, " --migrate")
         } else {

@@ -4,11 +4,13 @@
 //!
 //! Limit: a migration is tried for [`TRIED_MAX`] instances of each saga.
 
+use super::totals::for_each_total;
 use super::{InstanceFilter, Order, list, row};
 use crate::saga::definitions::{text, types_key, user_count};
 use crate::saga::recovery::Age;
 use crate::saga::transition::{Settings, Transition};
 use crate::saga::{Dispatch, Instance, InstanceKey, LISTED_SOURCES_MAX, migration_obstacle};
+use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters, KeyFilter, Subject};
 use cloudlysis_delivery::effect::{self, LedgerRow, Phase};
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_machine::{InjectedFaults, Now, ReadTxn, Result, Table};
@@ -25,6 +27,9 @@ pub struct OpenWork {
     pub definitions: BTreeMap<String, OpenDefinition>,
     /// The effects that are not settled.
     pub effects: BTreeMap<Name, OpenEffects>,
+    /// By saga, the instances that may hold events: in a pause, as dead letters, or in the inbox before a migration.
+    #[serde(default)]
+    pub holding: BTreeMap<Name, u64>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -36,7 +41,7 @@ pub struct OpenDefinition {
     pub tried: u64,
     /// How many of those cannot be migrated.
     pub refused: u64,
-    /// Why the first one cannot.
+    /// Why they cannot, with one line for each [kind](kind_of_refusal).
     pub refusal: Option<String>,
 }
 
@@ -74,10 +79,33 @@ impl OpenWork {
             let open = OpenEffects { all: 1, pinned: is_pinned.into(), unfit: is_unfit.into() };
             work.effects.entry(row.effect).or_default().add(open);
         })?;
+        work.count_holding(txn)?;
         for current in next.sagas.values().filter(|saga| saga.auto_migrate) {
             work.try_migrations(txn, next, current, now)?;
         }
         Ok(work)
+    }
+
+    fn count_holding(&mut self, txn: &dyn ReadTxn) -> Result<()> {
+        for_each_total(txn, None, |key, count| {
+            if key.group.paused {
+                *self.holding.entry(key.saga).or_default() += count;
+            }
+        })?;
+
+        let mut after = Some(String::new());
+        while let Some(cursor) = after {
+            let page = DeadLetters::list(txn, &KeyFilter::default(), &cursor, TRIED_MAX)?;
+            after = page.next;
+            for subject in
+                page.items.iter().filter_map(|blocked| DeadLetterKey::parse(&blocked.key)?.subject())
+            {
+                if let Subject::Instance { saga, .. } | Subject::Events { saga, .. } = subject {
+                    *self.holding.entry(saga).or_default() += 1;
+                }
+            }
+        }
+        Ok(())
     }
 
     fn try_migrations(&mut self, txn: &dyn ReadTxn, next: &App, current: &SagaDef, now: Now) -> Result<()> {
@@ -106,11 +134,15 @@ impl OpenWork {
                     continue;
                 };
 
+                if instance.paused.is_none() && !instance.inbox.is_empty() {
+                    *self.holding.entry(listed.saga.clone()).or_default() += 1;
+                }
+
                 let key = (&listed.tenant_id, &listed.saga, &listed.correlation);
                 let refusal = why_not_migrated(txn, key, instance, (own, current), now)?;
                 open.tried += 1;
                 open.refused += u64::from(refusal.is_some());
-                open.refusal = open.refusal.take().or(refusal);
+                open.refusal = merge_refusals(open.refusal.take(), refusal.map(|why| why.replace('\n', " ")));
             }
         }
         Ok(())
@@ -124,10 +156,13 @@ impl OpenWork {
                 instances: own.instances + other.instances,
                 tried: own.tried + other.tried,
                 refused: own.refused + other.refused,
-                refusal: own.refusal.or(other.refusal),
+                refusal: merge_refusals(own.refusal, other.refusal),
                 ..other
             };
             self.definitions.insert(hash, sum);
+        }
+        for (saga, count) in other.holding {
+            *self.holding.entry(saga).or_default() += count;
         }
         for (effect, other) in other.effects {
             self.effects.entry(effect).or_default().add(other);
@@ -141,6 +176,19 @@ impl OpenEffects {
         self.pinned += other.pinned;
         self.unfit += other.unfit;
     }
+}
+
+/// The beginning of the refusal of a migration, which has no value of the instance.
+#[must_use]
+pub fn kind_of_refusal(why: &str) -> &str {
+    why.split_once(": ").map_or(why, |(kind, _)| kind)
+}
+
+fn merge_refusals(one: Option<String>, other: Option<String>) -> Option<String> {
+    let mut lines = Vec::from_iter(one.iter().chain(&other).flat_map(|all| all.lines()));
+    lines.sort_unstable();
+    lines.dedup_by_key(|why| kind_of_refusal(why));
+    (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
 /// Only the payload matters, so the ids are made up.
@@ -172,5 +220,5 @@ pub fn why_not_migrated(
     let transition = Transition::new(key, b"", own, "", (now, Age::New), settings);
 
     let obstacle = migration_obstacle(txn, tenant, correlation, &instance, own, current)?;
-    Ok(obstacle.or_else(|| transition.prepare_for(current, &mut instance).err()))
+    Ok(obstacle.or(transition.prepare_for(current, &mut instance, txn)?.err()))
 }

@@ -22,7 +22,11 @@ use cloudlysis_manifest::program::ProgramError;
 
 /// Refuses a program of an earlier definition that a deployment has made wrong.
 pub(crate) fn check_fit(definition: &SagaDef, program: impl FnOnce() -> ProgramName) -> Result<(), Cause> {
-    match definition.why_unfit(program) {
+    refuse(definition.why_unfit(program))
+}
+
+fn refuse(unfit: Option<Unfit>) -> Result<(), Cause> {
+    match unfit {
         Some(Unfit { kind, detail }) => Err(Cause { kind: kind.into(), detail }),
         None => Ok(()),
     }

@@ -3,7 +3,7 @@
 //! While an instance compensates, these programs only change its state. Work is then requested by the compensation
 //! programs.
 
-use super::{NotApplied, Transition, check_fit};
+use super::{NotApplied, Transition, check_fit, refuse};
 use crate::saga::instance::child::{Child, Parent, ToChild};
 use crate::saga::instance::ids::Step;
 use crate::saga::instance::{Instance, Status, Work, WorkState};
@@ -54,6 +54,7 @@ impl Transition<'_> {
         if !self.settings.faults.has(faults::UNFIT_PROGRAM_RUNS) {
             check_fit(self.definition, || ProgramName::Reaction(trigger.clone()))?;
         }
+        refuse(self.definition.why_result_is_outdated(trigger, &event["payload"]))?;
 
         let mut gas = Gas::new(self.settings.gas_max);
         let mut reaction = contract::react(program, &instance.state, event, &mut gas)

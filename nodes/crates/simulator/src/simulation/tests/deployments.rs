@@ -304,7 +304,7 @@ fn a_plan_stops_changes_whose_names_and_types_all_fit() {
     let changes = [
         (
             migrated(hold("job.funded: event.aggregate_id", "job.funded: \"'j' + event.aggregate_id\""), ""),
-            "sent to other ids",
+            "another id",
         ),
         (with_key2("migrate: [{ when: has(state.key), state: { key2: = state.key } }]"), "would lack `sum`"),
         (with_key2("migrate: [{ when: has(state.key2), set: { key2: = state.key } }]"), "would lack `key2`"),
@@ -386,7 +386,7 @@ on_event:
     };
 
     let guarded = title_with(InjectedFaults::NONE);
-    assert!(guarded.contains("dead letter (definition_unfit)"), "{guarded}");
+    assert!(guarded.contains("dead letter (program_unfit)"), "{guarded}");
     let unguarded = title_with(InjectedFaults::planted(faults::UNFIT_PROGRAM_RUNS));
     assert!(unguarded.contains("nobody is paid another amount"), "INV-DEP-9: {unguarded}");
 }

@@ -1,0 +1,103 @@
+//! Finds the values of stored events that a change leaves behind, although their names and types fit.
+//!
+//! - A string is replaced in all expressions, such as `'gold'` by `'premium'`. Stored events keep it, so a comparison fails, or
+//!   the rows of a view split.
+//! - An event gets a field, and commands calculate with it. For stored events they use its default, which only the author can judge.
+
+use super::meanings::{rewritten, state_of, written};
+use super::texts::{Manifest, Texts, files_in, selections, split_at_quotes, strings_in};
+use crate::CollectTree;
+use crate::manifest::App;
+use crate::wire::id::Name;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The strings that the next application does not have any more, and in whose places it has others.
+#[derive(Debug, Default)]
+pub(super) struct ReplacedStrings {
+    compared: Texts,
+    /// All of them. Some are the ids of rows, or their beginnings.
+    all: Texts,
+}
+
+impl ReplacedStrings {
+    pub(super) fn of(apps: [&App; 2]) -> Self {
+        let [before, after] =
+            apps.map(|app| -> Texts { files_in(app, "").flat_map(strings_outside_upcasts).collect_tree() });
+        let kept: BTreeSet<&str> = after.iter().flat_map(|text| split_at_quotes(text)).collect_tree();
+        let frames: BTreeSet<String> =
+            after.difference(&before).map(|text| without_strings(text)).collect_tree();
+
+        let mut replaced = Self::default();
+        for text in before.difference(&after).filter(|text| frames.contains(&without_strings(text))) {
+            let parts = Vec::from_iter(split_at_quotes(text));
+            for [code, string] in
+                parts.as_chunks().0.iter().filter(|[_, string]| !string.is_empty() && !kept.contains(string))
+            {
+                let is_compared = code.trim_end().ends_with("==")
+                    || code.trim_end().ends_with("!=")
+                    || text.contains(" in [");
+                replaced.compared.extend(is_compared.then(|| (*string).to_owned()));
+                replaced.all.insert((*string).to_owned());
+            }
+        }
+        replaced
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    pub(super) fn in_payload(&self, payload: &Value) -> Option<&String> {
+        strings_in(payload).find_map(|value| self.compared.get(value))
+    }
+
+    pub(super) fn in_row_id(&self, id: &str) -> Option<&String> {
+        self.all.iter().find(|string| id.starts_with(*string))
+    }
+}
+
+/// An upcast names the earlier string. Other events may still lack such an upcast.
+fn strings_outside_upcasts(mut file: Value) -> Vec<String> {
+    let events = file
+        .get_mut("events")
+        .and_then(Value::as_object_mut)
+        .into_iter()
+        .flat_map(|events| events.values_mut());
+    for event in events.filter_map(Value::as_object_mut) {
+        event.remove("upcast");
+    }
+    strings_in(&file).map(str::to_owned).collect()
+}
+
+fn without_strings(expression: &str) -> String {
+    Vec::from_iter(split_at_quotes(expression).step_by(2)).join("''")
+}
+
+/// By event, the fields that go into new fields of the state, with which commands now calculate an existing field of an event.
+pub(super) fn new_inputs(aggregate: &Name, apps @ [_, next]: [&App; 2]) -> BTreeMap<Name, Texts> {
+    let manifests = apps.map(|app| Manifest::of(app, "aggregate", aggregate));
+    let events = next.aggregates[aggregate].events.keys();
+
+    let mut used = Texts::new();
+    for event in events.clone() {
+        let writers = manifests.each_ref().map(|manifest| written(manifest, event));
+        for field in rewritten(&writers) {
+            used.extend(writers[1][&field].iter().flat_map(|text| selections(text, "")).map(str::to_owned));
+        }
+    }
+
+    let [before, after] = &manifests;
+    let known = state_of(before, &before.value["events"]);
+    let inputs_of = |event: &Name| {
+        let mut state = state_of(after, &after.value["events"][event.as_str()]);
+        state.retain(|field, _| used.contains(field) && !known.contains_key(field));
+        state
+            .values()
+            .flatten()
+            .flat_map(|text| selections(text, "payload"))
+            .map(str::to_owned)
+            .collect_tree()
+    };
+    events.map(|event| (event.clone(), inputs_of(event))).collect_tree()
+}
