@@ -71,10 +71,11 @@ def chart(deploy):
     run("helm", "lint", "--strict", folder / "chart")
     rendered = run(*template, "--values", folder / "shop-values.yaml")
     require(rendered == (folder / "shop.yaml").read_text(), "shop.yaml is outdated: see shop-values.yaml")
-    options = "partitions=3,placement=bucket,projection.replicas=2,"
+    options = "partitions=3,placement=bucket,projection.replicas=2,app=shop,"
     options += "effectSecrets=e,webhookSecrets=w,storageClass=s,nodeSelector.a=b,podMonitor=true"
     (folder / "large.yaml").write_text(run(*template, "--set", options))
     run("kubernetes-validate", "--strict", folder / "large.yaml")
+    require("--app=shop" in (folder / "large.yaml").read_text(), "the nodes do not get `app`")
 
 
 def alerts(deploy):

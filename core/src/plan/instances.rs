@@ -157,7 +157,6 @@ impl Earlier<'_> {
         let mut hazards = self.misfits_except(&self.active.misfits_of(self.def));
         hazards.extend(self.lost_events());
         hazards.extend(self.moved_steps());
-        hazards.extend(self.events_with_other_meanings());
         hazards
     }
 
@@ -293,53 +292,45 @@ impl Earlier<'_> {
         moves::find(self.def, self.def, self.active, self.next).into_iter().map(hazard).collect()
     }
 
-    fn events_with_other_meanings(&self) -> Vec<Hazard> {
-        let Some(successor) = self.successor() else { return Vec::new() };
-        let manifests = [self.def, successor].map(Manifest::of_definition);
-
-        let mut hazards = Vec::new();
-        for trigger in self.def.on_event.keys().filter(|trigger| !self.def.is_started_by(trigger)) {
-            let Trigger::Event { aggregate, event } = trigger else { continue };
-            for field in
-                meanings::in_event(aggregate, event, (&manifests, "on_event"), [self.active, self.next])
-            {
-                let message = format!(
-                    "`{field}` is now written and read in another way, but it would read new values as before"
-                );
-                hazards.push(Hazard::new(
-                    Some(ProgramName::Reaction(trigger.clone())),
-                    message,
-                    meanings::REMEDY,
-                ));
-            }
-        }
-        hazards
-    }
-
-    /// No runner can prevent these, because they concern work in flight or migrated instances. So they are errors even without
+    /// No runner can prevent these, because they concern messages in flight or migrated instances. So they are errors even without
     /// instances.
     fn unguarded(&self) -> Vec<Finding> {
         let Some(successor) = self.successor() else { return Vec::new() };
-        let error = |message: String, remedy| {
-            Finding { severity: Severity::Error, ..self.finding(None, &message) }.with_remedy(remedy)
-        };
 
-        let mut findings = Vec::new();
-        for (receiver, field) in meanings::in_steps(self.def, successor, [self.active, self.next]) {
-            let message = format!(
-                "`{field}` is now sent and read in another way, but {} would still get earlier values from work that has begun",
-                moves::describe(receiver)
-            );
-            findings.push(error(message, meanings::REMEDY));
-        }
-
+        let mut findings = self.other_meanings(successor);
         if self.migrates() {
             let mut moved = moves::find(self.def, self.def, self.active, self.next);
             moved.retain(|moved| moved.event.is_none());
             moved.extend(moves::find(self.def, successor, self.active, self.next));
-            findings.extend(
-                moved.iter().map(|moved| error(format!("with a migration, {moved}"), MOVE_FOR_NEW_INSTANCES)),
+
+            let finding = |moved| {
+                self.finding(None, &format!("with a migration, {moved}")).with_remedy(MOVE_FOR_NEW_INSTANCES)
+            };
+            findings.extend(moved.iter().map(finding));
+        }
+        findings.into_iter().map(|finding| Finding { severity: Severity::Error, ..finding }).collect()
+    }
+
+    fn other_meanings(&self, successor: &SagaDef) -> Vec<Finding> {
+        let apps = [self.active, self.next];
+        let mut findings = Vec::new();
+        let mut add = |program: Option<&ProgramName>, field: String| {
+            let message = format!(
+                "{field} is now written and read in another way, so work that has begun would mix both"
             );
+            findings.push(self.finding(program, &message).with_remedy(meanings::REMEDY));
+        };
+
+        for (receiver, field) in meanings::in_steps(self.def, successor, apps) {
+            add(None, format!("`{field}` for {}", moves::describe(receiver)));
+        }
+
+        let manifests = [self.def, successor].map(Manifest::of_definition);
+        for trigger in self.def.on_event.keys() {
+            let Trigger::Event { aggregate, event } = trigger else { continue };
+            for field in meanings::in_event(aggregate, event, (&manifests, "on_event"), apps) {
+                add(Some(&ProgramName::Reaction(trigger.clone())), format!("`{field}`"));
+            }
         }
         findings
     }

@@ -6,7 +6,7 @@
 //! | writer | reader | what is from before the change |
 //! |---|---|---|
 //! | a saga | a command, an effect or a child | open instances, and their steps in flight |
-//! | a command | a saga, or a view | open instances, or stored events |
+//! | a command | a saga, or a view | open instances and stored events |
 //! | the request of an effect | a webhook | the calls that a service has got |
 
 use super::places::Place;
@@ -47,6 +47,13 @@ pub(super) fn in_event(
     apps: [&App; 2],
 ) -> Vec<String> {
     let key = format!("{aggregate}.{event}");
+    let [before, after] = readers
+        .each_ref()
+        .map(|manifest| manifest.with_definitions(&manifest.value[section][&key].to_string()));
+    if before == after {
+        return Vec::new();
+    }
+
     let mut fields = rewritten(&apps.map(|app| written(&Manifest::of(app, "aggregate", aggregate), event)));
     fields.retain(|field| {
         let texts =

@@ -200,6 +200,10 @@ fn a_step_can_move_only_in_ways_that_open_instances_survive() {
         assert!(errors.contains(expected) && errors.is_empty() == expected.is_empty(), "{nth}: {errors}");
     }
 
+    let [split, migrated] = ["", MIGRATES].map(|lines| beside("job.funded", "job.released", lines));
+    assert_eq!(messages(&plan_of(&split, &split, 1), Severity::Error), "");
+    assert!(messages(&plan_of(&split, &migrated, 1), Severity::Error).contains("would not be requested"));
+
     let holding = OpenWork { holding: [(hold(own).name.clone(), 1)].into(), ..OpenWork::default() };
     for (active, next) in [(own, on_same_event), (on_same_event, own)] {
         let plan = Planner::new(active, next, &Forms::default()).finish(&holding);

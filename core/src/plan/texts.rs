@@ -61,7 +61,7 @@ impl Manifest {
     }
 
     /// A text, and the definitions that it uses.
-    fn with_definitions(&self, text: &str) -> Texts {
+    pub(super) fn with_definitions(&self, text: &str) -> Texts {
         let mut all = Texts::new();
         let mut pending = vec![text.to_owned()];
         while let Some(text) = pending.pop() {

@@ -9,6 +9,7 @@ use cloudlysis_machine::wire::id::EntityId;
 use cloudlysis_manifest::manifest::{ProgramName, SagaDef, Trigger};
 use cloudlysis_manifest::program::{Gas, quote};
 use serde_json::Value;
+use std::mem::discriminant;
 
 /// How a saga sees one event of a message, and for which instance; `None` if the event is not for it.
 pub(crate) fn correlated(
@@ -76,7 +77,7 @@ impl InstanceEvent {
         Some(renamed)
     }
 
-    /// The same event after the upcast of today, if that adds a field. The event has waited for its instance since before that upcast.
+    /// The same event after the upcast of today, if that changes its form. The event has then waited through a deployment.
     pub(super) fn upcast_for(&self, current: &SagaDef, gas_max: u64) -> Option<Self> {
         let Trigger::Event { aggregate, event } = &self.trigger else { return None };
         if !current.names.has_upcast(aggregate, event) {
@@ -89,7 +90,7 @@ impl InstanceEvent {
         let payload =
             current.names.upcast(aggregate, event, input, &mut Gas::new(gas_max)).ok()?["payload"].take();
 
-        has_new_field(&payload, &self.event["payload"]).then(|| {
+        has_other_form(&payload, &self.event["payload"]).then(|| {
             let mut upcast = self.clone();
             upcast.event["payload"] = payload;
             upcast
@@ -97,9 +98,11 @@ impl InstanceEvent {
     }
 }
 
-fn has_new_field(value: &Value, earlier: &Value) -> bool {
+/// Whether a value has a new field, or another kind of value somewhere. An upcast that only calculates must not run twice.
+fn has_other_form(value: &Value, earlier: &Value) -> bool {
     let mut fields = value.as_object().into_iter().flatten();
     let mut items = value.as_array().into_iter().flatten().zip(earlier.as_array().into_iter().flatten());
-    fields.any(|(name, inner)| earlier.get(name).is_none_or(|earlier| has_new_field(inner, earlier)))
-        || items.any(|(item, earlier)| has_new_field(item, earlier))
+    discriminant(value) != discriminant(earlier)
+        || fields.any(|(name, inner)| earlier.get(name).is_none_or(|earlier| has_other_form(inner, earlier)))
+        || items.any(|(item, earlier)| has_other_form(item, earlier))
 }
