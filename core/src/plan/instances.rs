@@ -237,7 +237,7 @@ impl Earlier<'_> {
         }
     }
 
-    /// It is an error if the definition has instances.
+    /// It is an error if the definition has instances, or if no runner would guard a late one.
     fn finding(&self, program: Option<&ProgramName>, message: &str) -> Finding {
         let keys = program.map(ProgramName::keys).unwrap_or_default();
         let place = [self.next, self.active]
@@ -245,7 +245,9 @@ impl Earlier<'_> {
             .find_map(|app| Place::of(app, "saga", &self.def.name, &keys));
         let program = program.map(|program| format!(", `{program}`")).unwrap_or_default();
 
-        let severity = if self.open.instances > 0 { Severity::Error } else { Severity::Warning };
+        // A runner gets its guards with the current sagas.
+        let is_error = self.open.instances > 0 || self.next.sagas.is_empty();
+        let severity = if is_error { Severity::Error } else { Severity::Warning };
         let finding =
             Finding::new(Section::Instances, severity, format!("{}{program}: {message}", self.name()));
         Finding { definition: Some(self.def.hash.clone()), ..finding.at(place).counting(self.open.instances) }

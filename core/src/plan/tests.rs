@@ -303,6 +303,17 @@ fn a_webhook_keeps_the_fields_that_earlier_calls_have_sent() {
 }
 
 #[test]
+fn the_last_saga_cannot_leave_together_with_its_fields() {
+    let errors = |changes: &[_]| {
+        let mut next = app_with(changes);
+        next.sagas.clear();
+        messages(&plan_of(&app_with(&[]), &next, 0), Severity::Error)
+    };
+    assert_eq!(errors(&[]), "");
+    assert!(errors(&[("net", "payout")]).contains("`event.payload.net`"));
+}
+
+#[test]
 fn an_acceptance_ends_with_a_rollback() {
     let renamed = [("net", "payout")];
     let rolled_back = deploy(&deploy(&app_with(&[]), &renamed, 1), &[], 1);
