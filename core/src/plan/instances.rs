@@ -330,6 +330,11 @@ impl Earlier<'_> {
         let manifests = [self.def, successor].map(Manifest::of_definition);
         for trigger in self.def.on_event.keys() {
             let Trigger::Event { aggregate, event } = trigger else { continue };
+            let reaches_successor = self.migrates() || self.def.is_started_by(trigger);
+            if reaches_successor && meanings::has_new_upcast(aggregate, event, apps) {
+                continue;
+            }
+
             for field in meanings::in_event(aggregate, event, (&manifests, "on_event"), apps) {
                 add(Some(&ProgramName::Reaction(trigger.clone())), format!("`{field}`"));
             }

@@ -63,16 +63,21 @@ pub(super) fn in_event(
     fields
 }
 
-/// A view is built again from the stored events of this type. They have the earlier meaning, unless an upcast converts them.
-pub(super) fn in_views(aggregate: &Name, event: &Name, apps @ [active, next]: [&App; 2]) -> Vec<Finding> {
+/// Such an upcast is trusted to give earlier events the new meaning.
+pub(super) fn has_new_upcast(aggregate: &Name, event: &Name, apps: [&App; 2]) -> bool {
     let [before, after] =
         apps.map(|app| app.aggregates.get(aggregate).and_then(|def| def.upcasts.get(event)));
+    after.is_some() && before != after
+}
+
+/// A view is built again from the stored events of this type. They have the earlier meaning, unless an upcast converts them.
+pub(super) fn in_views(aggregate: &Name, event: &Name, apps @ [active, next]: [&App; 2]) -> Vec<Finding> {
     let key = format!("{aggregate}.{event}");
 
     let mut findings = Vec::new();
     for (name, view) in &next.projections {
         let is_changed = active.projections.get(name).is_some_and(|earlier| earlier.hash != view.hash);
-        if before != after || !is_changed || view.source(aggregate, event).is_none() {
+        if has_new_upcast(aggregate, event, apps) || !is_changed || view.source(aggregate, event).is_none() {
             continue;
         }
 
