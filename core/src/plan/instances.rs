@@ -6,7 +6,7 @@
 use super::places::Place;
 use super::texts::Manifest;
 use super::{Finding, Section, Severity, meanings, moves};
-use crate::manifest::{App, Misfit, MisfitCause, ProgramName, SagaDef, Trigger, UnfitPrograms};
+use crate::manifest::{App, Misfit, MisfitCause, ProgramName, SagaDef, StoredApp, Trigger, UnfitPrograms};
 use crate::saga::DEFINITIONS_MAX;
 use crate::saga::queries::open_work::{OpenDefinition, OpenWork, kind_of_refusal};
 use crate::wire::id::Name;
@@ -30,16 +30,7 @@ pub(super) fn check(
     next: &App,
     work: &OpenWork,
 ) -> (Vec<Finding>, BTreeMap<String, UnfitPrograms>) {
-    let mut definitions = work.definitions.clone();
-    for saga in active.sagas.values() {
-        let without_instances = || OpenDefinition {
-            canonical: saga.canonical.clone(),
-            types: saga.types.clone(),
-            ..OpenDefinition::default()
-        };
-        definitions.entry(saga.hash.clone()).or_insert_with(without_instances);
-    }
-    definitions.retain(|hash, _| next.sagas.values().all(|saga| saga.hash != *hash));
+    let definitions = earlier_definitions(active, next, work);
 
     let mut findings = Vec::new();
     if definitions.values().filter(|open| open.instances > 0).count() > DEFINITIONS_MAX {
@@ -69,6 +60,51 @@ pub(super) fn check(
         }
     }
     (findings, unfit)
+}
+
+/// By hash, the definitions that can have instances, and that the next application lacks.
+fn earlier_definitions(active: &App, next: &App, work: &OpenWork) -> BTreeMap<String, OpenDefinition> {
+    let mut definitions = work.definitions.clone();
+    for saga in active.sagas.values() {
+        let without_instances = || OpenDefinition {
+            canonical: saga.canonical.clone(),
+            types: saga.types.clone(),
+            ..OpenDefinition::default()
+        };
+        definitions.entry(saga.hash.clone()).or_insert_with(without_instances);
+    }
+    definitions.retain(|hash, _| next.sagas.values().all(|saga| saga.hash != *hash));
+    definitions
+}
+
+/// The application with which a runner continues after `before`, which its store has. A folder changes without a plan, so the
+/// runner itself keeps open instances from repeating a moved step. Its guards also outlast the first deployment.
+#[must_use]
+pub fn with_guards_after(before: &StoredApp, next: &App, work: &OpenWork) -> App {
+    let mut deployment = next.deployment.clone();
+    for (hash, programs) in &before.deployment.unfit {
+        if work.definitions.contains_key(hash) && next.sagas.values().all(|saga| saga.hash != *hash) {
+            deployment.unfit.entry(hash.clone()).or_default().add_all(programs);
+        }
+    }
+
+    let is_unplanned = next.version() == 0 && before.fingerprint() != next.fingerprint;
+    if is_unplanned && let Ok(active) = before.load(&next.zones, &next.natives) {
+        for (hash, open) in &earlier_definitions(&active, next, work) {
+            let Ok(def) = SagaDef::of_canonical(&open.canonical, open.types.as_deref(), &next.natives) else {
+                continue;
+            };
+            let earlier = Earlier { active: &active, next, def: &def, open, work };
+            for Hazard { misfit, .. } in earlier.moved_steps() {
+                deployment
+                    .unfit
+                    .entry(hash.clone())
+                    .or_default()
+                    .add(misfit.program.as_ref(), &misfit.message);
+            }
+        }
+    }
+    next.clone().deployed(deployment)
 }
 
 /// The errors of the open instances with an application that runs already. A change of a folder has no plan.
@@ -157,6 +193,14 @@ impl Earlier<'_> {
         let mut hazards = self.misfits_except(&self.active.misfits_of(self.def));
         hazards.extend(self.lost_events());
         hazards.extend(self.moved_steps());
+
+        // An upcast serves the successor. An instance whose migration fails would misread its result.
+        let successor = self.successor().filter(|saga| saga.auto_migrate);
+        for (trigger, field) in successor.into_iter().flat_map(|saga| self.reread_fields(saga)) {
+            let program = ProgramName::Reaction(trigger.clone());
+            let hazard = Hazard::new(Some(program), format!("`{field}` has another meaning now"), MIGRATE);
+            hazards.push(Hazard { is_past: self.def.is_started_by(trigger), ..hazard });
+        }
         hazards
     }
 
@@ -327,19 +371,28 @@ impl Earlier<'_> {
             add(None, format!("`{field}` for {}", moves::describe(receiver)));
         }
 
-        let manifests = [self.def, successor].map(Manifest::of_definition);
-        for trigger in self.def.on_event.keys() {
+        for (trigger, field) in self.reread_fields(successor) {
             let Trigger::Event { aggregate, event } = trigger else { continue };
             let reaches_successor = self.migrates() || self.def.is_started_by(trigger);
-            if reaches_successor && meanings::has_new_upcast(aggregate, event, apps) {
-                continue;
-            }
-
-            for field in meanings::in_event(aggregate, event, (&manifests, "on_event"), apps) {
+            if !(reaches_successor && meanings::has_new_upcast((aggregate, event), &field, apps)) {
                 add(Some(&ProgramName::Reaction(trigger.clone())), format!("`{field}`"));
             }
         }
         findings
+    }
+
+    /// The fields of its events that are now written and read in another way.
+    fn reread_fields(&self, successor: &SagaDef) -> Vec<(&Trigger, String)> {
+        let manifests = [self.def, successor].map(Manifest::of_definition);
+
+        let mut found = Vec::new();
+        for trigger in self.def.on_event.keys() {
+            let Trigger::Event { aggregate, event } = trigger else { continue };
+            let fields =
+                meanings::in_event(aggregate, event, (&manifests, "on_event"), [self.active, self.next]);
+            found.extend(fields.into_iter().map(|field| (trigger, field)));
+        }
+        found
     }
 
     fn check_migration(&self, successor: &SagaDef) -> Vec<Finding> {

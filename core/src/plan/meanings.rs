@@ -63,11 +63,16 @@ pub(super) fn in_event(
     fields
 }
 
-/// Such an upcast is trusted to give earlier events the new meaning.
-pub(super) fn has_new_upcast(aggregate: &Name, event: &Name, apps: [&App; 2]) -> bool {
-    let [before, after] =
-        apps.map(|app| app.aggregates.get(aggregate).and_then(|def| def.upcasts.get(event)));
-    after.is_some() && before != after
+/// Whether an upcast now computes this field. It is trusted to give earlier events the new meaning.
+pub(super) fn has_new_upcast((aggregate, event): (&Name, &Name), field: &str, apps: [&App; 2]) -> bool {
+    let [before, after] = apps.map(|app| {
+        let manifest = Manifest::of(app, "aggregate", aggregate);
+        let cases = parts_of(&manifest.value["events"][event.as_str()]["upcast"]);
+        manifest.writers_in(cases.map(|case| &case["payload"])).remove(field).unwrap_or_default()
+    });
+
+    let copy = format!("event.payload.{field}");
+    after.difference(&before).any(|text| text.trim_start_matches('=') != copy)
 }
 
 /// A view is built again from the stored events of this type. They have the earlier meaning, unless an upcast converts them.
@@ -77,12 +82,13 @@ pub(super) fn in_views(aggregate: &Name, event: &Name, apps @ [active, next]: [&
     let mut findings = Vec::new();
     for (name, view) in &next.projections {
         let is_changed = active.projections.get(name).is_some_and(|earlier| earlier.hash != view.hash);
-        if has_new_upcast(aggregate, event, apps) || !is_changed || view.source(aggregate, event).is_none() {
+        if !is_changed || view.source(aggregate, event).is_none() {
             continue;
         }
 
         let readers = apps.map(|app| Manifest::of(app, "projection", name));
-        for field in in_event(aggregate, event, (&readers, "on"), apps) {
+        let fields = in_event(aggregate, event, (&readers, "on"), apps);
+        for field in fields.iter().filter(|field| !has_new_upcast((aggregate, event), field, apps)) {
             let message = format!(
                 "`{field}` is now written and read in another way, but `{name}` is built from stored `{key}` events"
             );

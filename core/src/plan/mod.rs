@@ -26,7 +26,7 @@ mod texts;
 mod values;
 
 pub use histories::{History, StoredEvent, why_unreadable};
-pub use instances::unfit_definitions;
+pub use instances::{unfit_definitions, with_guards_after};
 pub use parts::changed_parts;
 
 use crate::InjectedFaults;

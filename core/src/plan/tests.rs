@@ -246,6 +246,29 @@ fn a_field_gets_another_meaning_if_its_writer_and_its_reader_change() {
 }
 
 #[test]
+fn only_an_upcast_of_a_field_gives_it_another_meaning() {
+    let change = |payload: &str| {
+        let upcast =
+            format!("released: {{ upcast: [{{ when: event.payload.net > 99, payload: {payload} }}] }}");
+        let changes = [
+            (": 900", ": 9"),
+            ("?net.orValue(0)", "?net.orValue(0) * 100"),
+            ("starts_on", "auto_migrate: true\nstarts_on"),
+            ("released: {}", &upcast),
+        ];
+        let plan = plan_of(&app_with(&[]), &app_with(&changes), 1);
+        (messages(&plan, Severity::Error), why_refused(&deploy(&app_with(&[]), &changes, 1)))
+    };
+
+    let (errors, _) = change("{ net: = event.payload.net, fee: 0 }");
+    assert!(errors.contains("in another way"), "{errors}");
+
+    let (errors, refusal) = change("{ net: = event.payload.net / 100, fee: 9 }");
+    assert_eq!(errors, "");
+    assert!(refusal.is_some_and(|why| why.contains("`net` has another meaning")));
+}
+
+#[test]
 fn stored_events_keep_a_replaced_string_and_lack_a_new_input() {
     let errors = |first: &[(&str, &str)], changes: &[(&str, &str)]| {
         let first = [&[("timestamp('2026-01-01T00:00:00Z')", "'2026-' + command.id")], first].concat();

@@ -1,5 +1,7 @@
 //! `plan`, `deploy` and `rollback` with real processes.
 
+mod folders;
+
 use crate::backup::expect;
 use crate::failover::{IN_STREAM, stop};
 use crate::serve_all::{WITHOUT_DELAY, lines, path, ship};
@@ -59,6 +61,14 @@ pub(crate) async fn says(world: &World, node: &Node, words: &[&str], code: i32, 
     let (ended, out) = node.run(world, words[0], &words[1..]).await;
     assert!(ended == Some(code) && out.contains(expected), "{words:?} ends with {ended:?}: {out}");
     out
+}
+
+async fn shows(world: &World, node: &Node, words: &[&str], expected: &str) {
+    eventually(expected, async || {
+        let (_, out) = node.run_for_acme(world, words[0], &words[1..]).await;
+        out.contains(expected).then_some(()).ok_or(out)
+    })
+    .await;
 }
 
 pub(crate) async fn runs_version(node: &Node, version: usize) {
@@ -401,13 +411,7 @@ async fn a_message_that_waits_through_a_deployment_gives_no_default() {
     let run = async |words: &[&str], expected| {
         says(&world, &node, &[words, &["--tenant", "acme"]].concat(), 0, expected).await
     };
-    let shows = async |words: &[&str], expected: &str| {
-        eventually(expected, async || {
-            let (_, out) = node.run_for_acme(&world, words[0], &words[1..]).await;
-            out.contains(expected).then_some(()).ok_or(out)
-        })
-        .await;
-    };
+    let shows = async |words: &[&str], expected: &str| shows(&world, &node, words, expected).await;
 
     let parent = "
 saga: parent

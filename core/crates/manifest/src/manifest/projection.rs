@@ -255,6 +255,21 @@ impl ProjectionDef {
         Some((event, on(event)?))
     }
 
+    /// Whether it differs in more than the contents of the rows.
+    #[must_use]
+    pub fn may_have_other_rows_than(&self, earlier: &Self) -> bool {
+        fn without_contents(part: &Value) -> Value {
+            if let Some(items) = part.as_array() {
+                return items.iter().map(without_contents).collect();
+            }
+            let Some(fields) = part.as_object() else { return part.clone() };
+            let others = fields.iter().filter(|(name, _)| !["set", "view"].contains(&name.as_str()));
+            others.map(|(name, inner)| (name, without_contents(inner))).collect()
+        }
+
+        without_contents(&self.manifest["on"]) != without_contents(&earlier.manifest["on"])
+    }
+
     /// Whether a program can fail on a row that does not exist.
     #[must_use]
     pub fn requires_rows(&self) -> bool {

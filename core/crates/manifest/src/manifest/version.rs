@@ -47,6 +47,10 @@ impl UnfitPrograms {
         self.0.entry(key).or_insert_with(|| why.to_owned());
     }
 
+    pub fn add_all(&mut self, other: &Self) {
+        self.0.extend(other.0.clone());
+    }
+
     #[must_use]
     pub fn why(&self, program: &ProgramName) -> Option<&str> {
         let of_all = match program {

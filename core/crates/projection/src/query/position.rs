@@ -159,10 +159,34 @@ impl View {
         }
 
         // The others are optional in the earlier version too.
-        let manifest = json::read_meta(txn, &ViewMeta::Manifest.of(&self.version.name))?;
-        let own = manifest.and_then(|manifest| current.earlier(&manifest, None, &self.version.hash));
+        let own = self.own_definition(txn, current)?;
         let is_new = |path: &&Vec<String>| !own.as_ref().is_some_and(|own| own.nested_row.names(path));
         Ok(absent.iter().find(is_new).map(|path| path.join(".")))
+    }
+
+    /// Whether a row may be missing only because an earlier version of the view serves.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn may_lack_row_of_later_version(
+        &self,
+        txn: &dyn ReadTxn,
+        current: &ProjectionDef,
+        id: &EntityId,
+    ) -> Result<bool, Halt> {
+        if current.hash == self.version.hash || self.stored(txn, id)?.is_some() {
+            return Ok(false);
+        }
+        Ok(self.own_definition(txn, current)?.is_none_or(|own| current.may_have_other_rows_than(&own)))
+    }
+
+    fn own_definition(
+        &self,
+        txn: &dyn ReadTxn,
+        current: &ProjectionDef,
+    ) -> Result<Option<ProjectionDef>, Halt> {
+        let manifest = json::read_meta(txn, &ViewMeta::Manifest.of(&self.version.name))?;
+        Ok(manifest.and_then(|manifest| current.earlier(&manifest, None, &self.version.hash)))
     }
 
     /// The blocked key with an event that a row may lack, if there is one (INV-PRJ-8). A saga does not read such a row.

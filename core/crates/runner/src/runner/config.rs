@@ -23,7 +23,7 @@ pub struct Config {
     pub schedules: BTreeMap<Name, Arc<ScheduleDef>>,
     /// The types of the aggregates whose events each view reads.
     pub view_sources: BTreeMap<Name, Vec<Name>>,
-    /// The application, if a standby may have other files and must find it in the store.
+    /// The application for the store, because the next owner may have other files.
     pub stored_app: Option<Arc<StoredApp>>,
     /// The application is deployed. Then the runner reads the events of all aggregates, because those of a later version must
     /// stop it, even if only a new saga reads them.

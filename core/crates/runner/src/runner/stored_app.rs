@@ -1,5 +1,5 @@
 //! The application that the owner of a partition runs. It is in the store, so each standby has it too, and a takeover cannot take
-//! a deployment back.
+//! a deployment back. A runner with another folder finds there what has changed.
 //!
 //! Durable: one row in `meta`.
 //!

@@ -56,6 +56,7 @@ pub(crate) fn correlated(
         at: message.timestamp.as_deref().and_then(Wall::of_rfc3339),
         stream_seq: Some(stream_seq),
         starts: saga.starts_on.contains(trigger),
+        is_as_stored: seen["payload"] == event.payload,
         ..InstanceEvent::new(key, cause, program, seen, message.context.clone())
     }))
 }
@@ -77,24 +78,33 @@ impl InstanceEvent {
         Some(renamed)
     }
 
-    /// The same event after the upcast of today, if that changes its form. The event has then waited through a deployment.
-    pub(super) fn upcast_for(&self, current: &SagaDef, gas_max: u64) -> Option<Self> {
-        let Trigger::Event { aggregate, event } = &self.trigger else { return None };
+    /// The same event after the upcast of today, if that changes it. The event has then waited through a deployment.
+    pub(super) fn upcast_for(&self, current: &SagaDef, gas_max: u64) -> Result<Option<Self>, Cause> {
+        let Trigger::Event { aggregate, event } = &self.trigger else { return Ok(None) };
         if !current.names.has_upcast(aggregate, event) {
-            return None;
+            return Ok(None);
         }
 
         // Only sagas see the aggregate in the type.
         let mut input = self.event.clone();
         input["type"] = event.as_str().into();
-        let payload =
-            current.names.upcast(aggregate, event, input, &mut Gas::new(gas_max)).ok()?["payload"].take();
+        let payload = match current.names.upcast(aggregate, event, input, &mut Gas::new(gas_max)) {
+            Ok(mut upcast) => upcast["payload"].take(),
+            Err(error) if self.is_as_stored => {
+                let detail = format!("saga {}: {}", current.name, error.describe(current.names.hides_values));
+                return Err(Cause { kind: "correlate".into(), detail });
+            }
+            // An upcast need not accept its own result.
+            Err(_) => return Ok(None),
+        };
 
-        has_other_form(&payload, &self.event["payload"]).then(|| {
-            let mut upcast = self.clone();
+        let own = &self.event["payload"];
+        let is_due = if self.is_as_stored { payload != *own } else { has_other_form(&payload, own) };
+        Ok(is_due.then(|| {
+            let mut upcast = Self { is_as_stored: false, ..self.clone() };
             upcast.event["payload"] = payload;
             upcast
-        })
+        }))
     }
 }
 

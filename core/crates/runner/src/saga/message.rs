@@ -62,6 +62,9 @@ pub struct InstanceEvent {
     /// The sources of its payload, if a parent has sent it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sources: Option<Box<Sources>>,
+    /// It is an event whose payload no upcast has changed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_as_stored: bool,
     /// The input of the program.
     pub event: Value,
     pub context: Context,
@@ -232,6 +235,7 @@ impl InstanceEvent {
             stream_seq: None,
             stored_at: None,
             unchecked_seq: None,
+            is_as_stored: false,
             trigger,
             starts: false,
             first_sent_after: None,

@@ -312,9 +312,8 @@ impl Sagas {
         let definition = self.definitions.of(&happened.saga, &instance, cx)?;
         let renamed = happened.renamed_for(&definition);
         let happened = renamed.as_ref().unwrap_or(happened);
-        let upcast = happened
-            .upcast_for(&definition, self.settings.gas_max)
-            .filter(|_| self.definitions.is_current(&definition));
+        let is_current = self.definitions.is_current(&definition);
+        let upcast = if is_current { happened.upcast_for(&definition, self.settings.gas_max)? } else { None };
         let happened = upcast.as_ref().unwrap_or(happened);
 
         let InstanceEvent { tenant, saga, correlation, cause, trigger, event, .. } = happened;

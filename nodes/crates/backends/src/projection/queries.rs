@@ -402,6 +402,12 @@ fn why_incomplete(search: &Search<'_>, app: &App, id: &EntityId) -> Result<Optio
             key.display()
         )));
     }
+    if view.may_lack_row_of_later_version(txn, definition, id)? {
+        return Ok(Some(format!(
+            "the row may be missing until the new version of view `{name}` serves: see `view ls`"
+        )));
+    }
+
     let field = view.field_of_later_version(txn, app, id)?;
     Ok(field.map(|field| {
         format!("the row lacks `{field}` until the new version of view `{name}` serves: see `view ls`")

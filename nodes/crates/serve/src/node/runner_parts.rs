@@ -18,7 +18,9 @@ use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::fairness;
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::manifest::{App, EffectDef, LimitScope};
-use cloudlysis_core::runner::{Config, Mode};
+use cloudlysis_core::plan::with_guards_after;
+use cloudlysis_core::runner::{Config, Mode, stored_app};
+use cloudlysis_core::saga::queries::open_work::OpenWork;
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole};
 use cloudlysis_io_nats::http::Proxy;
@@ -139,6 +141,15 @@ pub(super) fn admin(
     }
 }
 
+/// See [`with_guards_after`]. `None` for a new store, and for an unreadable one, whose recovery fails anyway.
+fn with_guards(app: &App, snapshots: &Snapshots) -> Option<App> {
+    let stored = snapshots.read_last_checkpoint(|txn| {
+        Some((stored_app::read(txn).ok()??, OpenWork::definitions_in(txn).ok()?))
+    });
+    let (before, work) = stored.ok()??;
+    Some(with_guards_after(&before.app, app, &work))
+}
+
 /// Returns the function that creates the configuration of the machine at every recovery.
 pub(super) fn config(
     common: &Common,
@@ -154,9 +165,11 @@ pub(super) fn config(
     let tenants = common.placed.tenants();
     let narrows = common.placed.narrows();
     let partitions = common.placed.count();
+    let snapshots = store.snapshots();
 
     move || {
         let app = Arc::clone(&application.borrow().app);
+        let app = with_guards(&app, &snapshots).map_or(app, Arc::new);
         let sagas = definitions_if(runs_sagas(mode), &app.sagas);
         let mut effects = definitions_if(runs_effects(mode), &app.effects);
         let partitions = *partitions.borrow();
@@ -176,7 +189,7 @@ pub(super) fn config(
             view_sources: app.view_sources(),
             effects,
             schedules: definitions_if(runs_sagas(mode), &app.schedules),
-            stored_app: settings.journal_in_stream().map(|_| Arc::new(app.stored())),
+            stored_app: Some(Arc::new(app.stored())),
             is_deployed: app.version() > 0,
             mode,
             partition,

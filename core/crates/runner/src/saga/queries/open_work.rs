@@ -55,8 +55,8 @@ pub struct OpenEffects {
 }
 
 impl OpenWork {
-    /// Reads the work of a partition. With `next`, it tries the migrations of its sagas with `auto_migrate`.
-    pub fn read(txn: &dyn ReadTxn, next: Option<&App>, now: Now) -> Result<Self> {
+    /// Reads only the definitions that have instances.
+    pub fn definitions_in(txn: &dyn ReadTxn) -> Result<Self> {
         let mut work = Self::default();
         for row in Table::SagaDefinition.rows(txn, b"") {
             let (key, canonical) = row?;
@@ -69,8 +69,14 @@ impl OpenWork {
             };
             work.definitions.insert(hash.to_owned(), definition);
         }
+        Ok(work)
+    }
 
+    /// Reads the work of a partition. With `next`, it tries the migrations of its sagas with `auto_migrate`.
+    pub fn read(txn: &dyn ReadTxn, next: Option<&App>, now: Now) -> Result<Self> {
+        let mut work = Self::definitions_in(txn)?;
         let Some(next) = next else { return Ok(work) };
+
         effect::queries::for_each_unsettled(txn, &mut |row| {
             let is_pinned =
                 row.ambiguous > 0 || row.job.is_some() || matches!(row.phase, Phase::Started { .. });

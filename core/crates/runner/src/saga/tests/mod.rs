@@ -359,6 +359,7 @@ fn happened(saga: &str, order: &str, event: &str, cause: &str) -> Input {
         stream_seq: Some(STREAM_SEQ),
         stored_at: None,
         unchecked_seq: None,
+        is_as_stored: false,
         trigger: Trigger::Event { aggregate, event: kind },
         starts: event == "order_placed",
         event: json!({ "type": format!("order.{event}"), "aggregate_id": order, "payload": payload }),

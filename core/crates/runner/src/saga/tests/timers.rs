@@ -67,6 +67,7 @@ fn signal(name: &str, id: &str, payload: serde_json::Value) -> Input {
         stream_seq: None,
         stored_at: None,
         unchecked_seq: None,
+        is_as_stored: false,
         trigger: Trigger::Signal { signal },
         starts: false,
         event: json!({ "type": format!("signal.{name}"), "signal": name, "payload": payload }),
