@@ -269,6 +269,21 @@ fn clients(active: &App, next: &App) -> Vec<Finding> {
             messages.extend(required.map(|field| format!("the {kind} `{name}` now requires `{field}`")));
         }
     }
+
+    for (name, before) in &active.projections {
+        let Some(after) = next.projections.get(name) else { continue };
+        let lost =
+            before.references.iter().filter(|(field, view)| after.references.get(*field) != Some(view));
+        messages.extend(lost.map(|(field, view)| {
+            format!("queries of `{name}` can no longer include `{field}` from `{view}`")
+        }));
+
+        let lost = before
+            .indexes
+            .iter()
+            .filter(|(_, index)| !index.words.is_empty() && after.indexes.values().all(|own| own != *index));
+        messages.extend(lost.map(|(index, _)| format!("searches in `{name}` lose the word index `{index}`")));
+    }
     messages.into_iter().map(|message| Finding::new(Section::Clients, Severity::Warning, message)).collect()
 }
 

@@ -103,6 +103,8 @@ pub enum Dlq {
     },
     /// Discard dead letters.
     ///
+    /// A view then lacks a discarded event, but its queries no longer say that it is incomplete.
+    ///
     /// If a discarded message is the refusal of a compensation step, the step counts as done by hand. The response lists the
     /// first of these steps.
     #[command(override_usage = "cloudlysis dlq discard <SELECTION> [OPTIONS]\n       \

@@ -10,7 +10,7 @@ pub struct QueryArguments {
     /// Name of the view.
     pub view: String,
     /// Id of a row; without it, the first page of rows is listed.
-    #[arg(conflicts_with_all = ["limit", "after", "all", "filter", "sort", "count", "explain"])]
+    #[arg(conflicts_with_all = ["limit", "after", "all", "filter", "sort", "count", "explain", "group", "totals", "time_zone"])]
     pub id: Option<String>,
     /// Condition for the rows, such as `status == "paid" && cents > 1000`.
     #[arg(long)]
@@ -21,6 +21,21 @@ pub struct QueryArguments {
     /// Show only these fields, such as `status,cents`.
     #[arg(long)]
     pub fields: Option<String>,
+    /// Add the rows that references name, such as `client.name,freelancer`.
+    #[arg(long, value_name = "REFERENCES")]
+    pub include: Option<String>,
+    /// Print totals by these keys, such as `status,month(paid_at)`.
+    #[arg(long, value_name = "KEYS", conflicts_with = "all")]
+    pub group: Option<String>,
+    /// Print these totals, such as `count(),sum(cents),avg(cents,2)`.
+    #[arg(long, conflicts_with = "all")]
+    pub totals: Option<String>,
+    /// Time zone of the periods in --group; the default is UTC.
+    #[arg(long, value_name = "ZONE")]
+    pub time_zone: Option<String>,
+    /// Fail if the view lacks an event; the default is true for totals and CSV.
+    #[arg(long, value_name = "BOOL")]
+    pub complete: Option<bool>,
     /// Wait until the view has this position of a command.
     #[arg(long, value_name = "POSITION")]
     pub at_least: Option<String>,

@@ -190,7 +190,7 @@ const JSON: [(&str, &str); 83] = [
     ),
     (
         "validate",
-        "`ok`, `faults`, `warnings`, `secrets`, `without_role`; with `--broker` also `stream`, `unknown_events`, `unreadable_events`",
+        "`ok`, `faults`, `warnings`, `secrets`, `without_role`, `advice`; with `--broker` also `stream`, `unknown_events`, `unreadable_events`",
     ),
     (
         "plan",

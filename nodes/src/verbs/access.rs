@@ -136,7 +136,7 @@ fn parse_action<'a>(
     let of_clients = [
         ("command", Action::Command(message)),
         ("signal", Action::Signal(message)),
-        ("view", Action::Query { view: whole }),
+        ("view", Action::Query { view: whole, is_by_id: !id.is_empty() }),
         ("job", Action::Job { effect: whole, step: JobStep::Take }),
     ];
     let of_clients = of_clients.into_iter().filter(|(kind, _)| actions.contains(&format!("{kind} {whole}")));

@@ -2,17 +2,16 @@
 
 use super::{VerbError, print};
 use crate::cli::{GenerateArguments, Language};
-use cloudlysis_gateway::{generate, openapi};
+use cloudlysis_gateway::generate;
 use cloudlysis_process::application;
 
 pub(super) fn run(arguments: &GenerateArguments) -> Result<(), VerbError> {
     let GenerateArguments { language, application, out } = arguments;
     let app = application::load(&application.app_dir, &application.overrides())?;
 
-    let document = openapi::document(&app);
     let source = match language {
-        Language::Typescript => generate::typescript(&document),
-        Language::Python => generate::python(&document),
+        Language::Typescript => generate::typescript(&app),
+        Language::Python => generate::python(&app),
     };
 
     let Some(path) = out else {

@@ -10,6 +10,7 @@ use cloudlysis_core::CollectTree;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Once;
 use std::time::{Duration, Instant};
 
 /// The number of rows in a page with `--all`: the largest page that a node returns.
@@ -19,37 +20,30 @@ const REPEAT_WITHIN: Duration = Duration::from_secs(30);
 /// The maximum width of a column. Longer values are printed completely, and move the next columns.
 const WIDTH_MAX: usize = 40;
 
-pub(super) async fn run(arguments: QueryArguments) -> Result<(), VerbError> {
-    let QueryArguments {
-        node,
-        view,
-        id,
-        filter,
-        sort,
-        fields,
-        at_least,
-        count,
-        explain,
-        limit,
-        mut after,
-        all,
-        format,
-    } = arguments;
-
-    let default_limit = if all { Some(PAGE_WITH_ALL) } else { None };
-    let limit = limit.or(default_limit).map(|limit| limit.to_string());
+/// The arguments that are the same for all pages.
+fn parameters_of(arguments: &QueryArguments) -> BTreeMap<&'static str, String> {
+    let limit = arguments.limit.or(arguments.all.then_some(PAGE_WITH_ALL));
     let switch = |is_on: bool| is_on.then(|| "true".to_owned());
     let parameters = [
-        ("filter", filter),
-        ("sort", sort),
-        ("fields", fields),
-        ("at_least", at_least),
-        ("limit", limit),
-        ("count", switch(count)),
-        ("explain", switch(explain)),
+        ("filter", arguments.filter.clone()),
+        ("sort", arguments.sort.clone()),
+        ("fields", arguments.fields.clone()),
+        ("include", arguments.include.clone()),
+        ("group", arguments.group.clone()),
+        ("totals", arguments.totals.clone()),
+        ("time_zone", arguments.time_zone.clone()),
+        ("complete", arguments.complete.map(|complete| complete.to_string())),
+        ("at_least", arguments.at_least.clone()),
+        ("limit", limit.map(|limit| limit.to_string())),
+        ("count", switch(arguments.count)),
+        ("explain", switch(arguments.explain)),
     ];
-    let parameters: BTreeMap<_, _> =
-        parameters.into_iter().filter_map(|(name, value)| Some((name, value?))).collect_tree();
+    parameters.into_iter().filter_map(|(name, value)| Some((name, value?))).collect_tree()
+}
+
+pub(super) async fn run(arguments: QueryArguments) -> Result<(), VerbError> {
+    let parameters = parameters_of(&arguments);
+    let QueryArguments { node, view, id, count, mut after, all, format, .. } = arguments;
 
     if let Some(id) = id {
         return print_one_row(&node, &view, &id, &parameters).await;
@@ -73,13 +67,17 @@ pub(super) async fn run(arguments: QueryArguments) -> Result<(), VerbError> {
             return Ok(());
         }
 
-        let rows = page["rows"].as_array().map(Vec::as_slice).unwrap_or_default();
+        let rows =
+            page.get("groups").unwrap_or(&page["rows"]).as_array().map(Vec::as_slice).unwrap_or_default();
         if node.json {
             rows.iter().for_each(|row| print(&row.to_string()));
         } else {
             table.print(rows);
         }
 
+        if let Some(count) = page["group_count"].as_u64().filter(|count| *count > rows.len() as u64) {
+            progress(&format!("these are {} of {count} groups", rows.len()));
+        }
         let Some(next) = page["next"].as_str() else { return Ok(()) };
         // A long search can end a page before it has found a row.
         if !all && !rows.is_empty() {
@@ -113,6 +111,8 @@ async fn get(
     path: &[&str],
     query: &BTreeMap<&str, String>,
 ) -> Result<Response, VerbError> {
+    static WARNED: Once = Once::new();
+
     let started = Instant::now();
     loop {
         let response = if query.contains_key("filter") {
@@ -121,6 +121,11 @@ async fn get(
         } else {
             exchange(node, Method::GET, path, |request| request.query(query)).await?
         };
+        if response.body["incomplete"] == true {
+            WARNED.call_once(|| {
+                progress("warning: the view lacks an event that is a dead letter: see `cloudlysis dlq ls`")
+            });
+        }
         if response.status.is_success() {
             return Ok(response);
         }
@@ -165,6 +170,7 @@ enum Column {
     Row,
     /// A field of the row, with its name as it is printed.
     Field(String),
+    Total(String),
 }
 
 impl Column {
@@ -173,7 +179,7 @@ impl Column {
             Self::Id => "ID",
             Self::Version => "VERSION",
             Self::Row => "ROW",
-            Self::Field(name) => name,
+            Self::Field(name) | Self::Total(name) => name,
         }
     }
 }
@@ -217,18 +223,34 @@ impl Table {
     }
 }
 
-/// The cells of a row.
+/// The names and the texts of the fields of an object.
+fn fields_of(object: &Value) -> impl Iterator<Item = (String, String)> {
+    object.as_object().into_iter().flatten().map(|(name, value)| (cell(name).into_owned(), text(value)))
+}
+
+/// The cells of a row or a group.
 fn cells(row: &Value) -> BTreeMap<Column, String> {
+    if let Some(totals) = row.get("totals") {
+        let keys = fields_of(&row["key"]).map(|(name, value)| (Column::Field(name), value));
+        return keys
+            .chain(fields_of(totals).map(|(name, value)| (Column::Total(name), value)))
+            .collect_tree();
+    }
+
     let mut cells: BTreeMap<_, _> = [(Column::Id, text(&row["id"]))].collect_tree();
     if let Some(version) = row.get("version") {
         cells.insert(Column::Version, text(version));
     }
-    match row["row"].as_object() {
-        Some(fields) => {
-            let fields = fields.iter().map(|(name, value)| (cell(name).into_owned(), text(value)));
-            cells.extend(fields.map(|(name, value)| (Column::Field(name), value)));
-        }
-        None => drop(cells.insert(Column::Row, text(&row["row"]))),
+    if !row["row"].is_object() {
+        cells.insert(Column::Row, text(&row["row"]));
+    }
+
+    cells.extend(fields_of(&row["row"]).map(|(name, value)| (Column::Field(name), value)));
+    for (reference, other) in row["included"].as_object().into_iter().flatten() {
+        let fields = fields_of(&other["row"]);
+        cells.extend(
+            fields.map(|(name, value)| (Column::Field(format!("{}.{name}", cell(reference))), value)),
+        );
     }
     cells
 }

@@ -99,7 +99,7 @@ fn check_tests(folder: &Path, app: &Arc<App>, manifests: &[SourceFile]) -> Diagn
 }
 
 fn json_of_error(error: &ApplicationError) -> Value {
-    json!({ "ok": false, "faults": error.to_json(), "warnings": [], "secrets": [], "without_role": [] })
+    json!({ "ok": false, "faults": error.to_json(), "warnings": [], "secrets": [], "without_role": [], "advice": [] })
 }
 
 /// The report for `--json`. `searched` is `None` without a broker; `ok` is false if the stream has events that cannot be read.
@@ -108,6 +108,7 @@ fn json_report(valid: &ValidApplication, searched: Option<&Found>, ok: bool) -> 
     let mut report =
         json!({ "ok": ok, "faults": [], "warnings": valid.warnings.to_json(), "secrets": secrets });
     report["without_role"] = valid.app.without_role().into();
+    report["advice"] = valid.app.advice_for_queries().into_iter().collect();
 
     if let Some(Found { unknown, unreadable, read: Read { places, of } }) = searched {
         report["unknown_events"] = unknown.iter().map(unknown_event).collect();
@@ -130,6 +131,9 @@ fn print_report(valid: &ValidApplication, searched: Option<&Found>) {
     }
     for action in app.without_role() {
         print(&format!("  no role allows the {action}"));
+    }
+    for advice in app.advice_for_queries() {
+        print(&format!("  {advice}"));
     }
     for RequiredSecret { user: (manifest, user), place: (kind, name), secret, is_per_tenant } in secrets(app)
     {

@@ -9,28 +9,38 @@
 //! A query reads a snapshot of the committed rows, while the machine continues to write. Its work and its result are limited.
 //! It cannot read rows of another tenant, because every key begins with the tenant (INV-TEN-1).
 //!
+//! `branches` and `gather` combine several indexes, also for words. `include` and `totals` build on the same search, so a row that
+//! the caller may not see changes no response.
+//!
 //! Rows with equal values are ordered by their escaped ids ([`token`](cloudlysis_machine::wire::token)), byte by byte.
 
+mod branches;
+mod gather;
+mod include;
 mod live;
 mod misplaced;
 mod page;
 mod plan;
 mod position;
+mod scan;
 mod search;
 mod sorted;
 #[cfg(test)]
 mod tests;
+mod totals;
 mod untyped_order;
 
 pub use cloudlysis_manifest::query::field::{Field, SortField};
 pub use cloudlysis_manifest::query::index::{Index, Stage};
 pub use cloudlysis_manifest::query::parse::{SyntaxError, TEXT_BYTES_MAX};
+pub use include::{INCLUDES_MAX, Include, IncludedView};
 pub use live::{Change, Interest};
 pub use page::{
     COUNT_MAX, CURSOR_BYTES_MAX, Count, EXAMINED_MAX, LIMIT_DEFAULT, LIMIT_MAX, PAGE_BYTES_MAX, Page,
 };
 pub use position::{Position, PositionError, PositionStatus};
 pub use search::{Query, Search};
+pub use totals::{GROUPS_MAX, Groups, Totals};
 
 use crate::projection::keys::{self, ViewMeta};
 use crate::projection::{self, VersionRecord, ViewRow};
@@ -60,6 +70,18 @@ pub enum QueryError {
     IndexIncomplete { index: Name },
     #[error("after: the view no longer has the index of this cursor; start with the first page")]
     IndexRemoved,
+    #[error(
+        "view `{view}` is being built and does not have all its rows yet; `cloudlysis view ls` shows the progress"
+    )]
+    BeingBuilt { view: Name },
+    /// The view lacks something that the query needs.
+    #[error("{0}")]
+    Blocked(String),
+    #[error("the query is too large: {0}")]
+    TooLarge(String),
+    /// A row has a value that a total cannot use.
+    #[error("`{column}`: {detail}")]
+    UnfitValue { column: String, detail: &'static str },
     #[error(transparent)]
     Store(#[from] Halt),
 }
@@ -77,6 +99,11 @@ impl QueryError {
 
     fn wrong_cursor() -> Self {
         Self::invalid("after", "use the value of `next`, with the same `filter` and `sort`")
+    }
+
+    fn too_many_hits() -> Self {
+        let detail = "a search must read too many rows; search for more words, or add an index that ends with the same `words(…)`";
+        Self::TooLarge(detail.to_owned())
     }
 
     /// Whether the query could be answered without its order.

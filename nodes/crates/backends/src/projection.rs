@@ -12,13 +12,15 @@ mod live;
 mod lookup;
 mod observer;
 mod queries;
+mod responses;
 mod row_rules;
 mod waiters;
 mod waiting;
 
 pub use live::POLL_TIME;
 pub use observer::RowObserver;
-pub use queries::Queries;
+pub use queries::{Queries, TOTALS_TIME_MAX};
+pub use responses::{REVISION, blocked};
 pub use waiting::{WAIT_MS_MAX, wait_time};
 
 use crate::versions::Gate;

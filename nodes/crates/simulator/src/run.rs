@@ -109,6 +109,7 @@ fn all_differences(
         let actual = match section {
             Section::Refusal => json!(response.as_ref().err()),
             Section::Reply => json!(response.as_ref().ok()),
+            Section::Queries => world.queries(&node.to_json()),
             Section::DeadLetters => causes(node, world.actual(section, &keys)?),
             Section::Events
             | Section::Views

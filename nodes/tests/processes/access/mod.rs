@@ -7,6 +7,7 @@ mod issuers;
 mod live;
 mod operators;
 mod protection;
+mod reports;
 mod results;
 mod signals;
 mod table;

@@ -111,7 +111,8 @@ fn units_of(mut digits: impl Iterator<Item = u8>) -> Option<i128> {
 }
 
 impl Decimal {
-    pub(crate) const fn whole(units: i128) -> Self {
+    #[must_use]
+    pub const fn whole(units: i128) -> Self {
         Self { units, digits: 0 }
     }
 
@@ -185,6 +186,18 @@ impl Decimal {
         let (left, right, digits) = self.aligned(other)?;
         let units = left.checked_add(right).ok_or_else(|| TOO_LARGE.to_owned())?;
         Ok(Self { units, digits })
+    }
+
+    /// `None` if the sum has too many digits.
+    #[must_use]
+    pub fn checked_add(self, other: Self) -> Option<Self> {
+        self.add(other).ok()
+    }
+
+    /// The average of `count` numbers with this sum, rounded half up. `None` if it has too many digits.
+    #[must_use]
+    pub fn average(self, count: u64, digits: u32) -> Option<Self> {
+        self.divide(Self::whole(count.into()), digits, Rounding::HalfUp).ok()
     }
 
     pub(crate) fn subtract(self, other: Self) -> Result<Self, String> {

@@ -31,6 +31,8 @@ pub enum Action<'a> {
     Signal(Message<'a>),
     Query {
         view: &'a str,
+        /// It reads only rows whose ids it has.
+        is_by_id: bool,
     },
     /// Reads the result of a saga that a command of the caller has started.
     Result {
@@ -95,7 +97,7 @@ impl fmt::Display for Action<'_> {
             | Self::Webhook(message) => {
                 write!(f, "{}.{}", message.receiver, message.name)
             }
-            Self::Query { view } => f.write_str(view),
+            Self::Query { view, .. } => f.write_str(view),
             Self::Result { saga } => f.write_str(saga),
             Self::Job { effect, .. } => f.write_str(effect),
             Self::Admin(verb) => f.write_str(verb.name()),
@@ -305,8 +307,8 @@ fn verdict<'r>(
         Action::Job { effect, .. } => return role.jobs.get(*effect).map_or(Verdict::NoRule, Verdict::Allows),
         Action::Result { saga } => return role.results.get(*saga).map_or(Verdict::NoRule, Verdict::Allows),
         Action::Admin(verb) => return role.admin.get(verb).map_or(Verdict::NoRule, Verdict::Allows),
-        Action::Query { view } => {
-            return match role.views.get(*view) {
+        Action::Query { view, is_by_id } => {
+            return match role.views.get(*view).filter(|(_, rule)| *is_by_id || rule.allows_lists) {
                 None => Verdict::NoRule,
                 Some((origin, rule)) if rule.shows_everything() => Verdict::Allows(origin),
                 Some((origin, rule)) => Verdict::AllowsRows(origin, rule),

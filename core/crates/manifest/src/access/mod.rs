@@ -13,6 +13,7 @@
 //!
 //! Not here: the verification of tokens, keys and certificates. The gateway does that.
 
+mod branches;
 mod caller;
 mod decide;
 pub mod grants;
@@ -22,6 +23,7 @@ mod rows;
 mod tests;
 mod verb;
 
+pub use branches::{BRANCHES_MAX, RuleBranch};
 pub use caller::{Caller, CallerGrant, Credential, GrantedTenants, Rights};
 pub use decide::{Action, Allowed, Denied, JobStep, Message, decide, explain, may_use};
 pub use role::{DEPLOYER_ROLE, NODE_ROLE, Role, Roles};

@@ -6,6 +6,7 @@
 //! A rule that hides fields also hides those that the manifests of the gateway do not have. During a deployment, a projection
 //! node can have a hidden field under another name.
 
+use super::branches::{self, Rule, RuleBranch};
 use super::{GAS_MAX, holds, variables};
 use crate::cel::Type;
 use crate::program::dag::Expression;
@@ -24,6 +25,8 @@ pub struct RowRule {
     rows: Option<(Expression, String)>,
     /// Paths such as `customer.email`.
     hide: Vec<String>,
+    /// Otherwise a caller must know the id of a row. The gateway checks that.
+    pub(crate) allows_lists: bool,
     /// The fields of a row. `Any` if none is hidden.
     known: KnownFields,
     source: Value,
@@ -42,6 +45,7 @@ impl RowRule {
         let mut fields = Fields::of(node, "rule for a view", reader);
         let rows = fields.optional("rows");
         let hidden = fields.optional("hide");
+        let allows_lists = fields.optional("list").is_none_or(|node| reader.flag(node));
         fields.finish(reader);
 
         let mut hide = Vec::new();
@@ -70,8 +74,13 @@ impl RowRule {
 
         let known = if hide.is_empty() { KnownFields::Any } else { row.clone() };
         let define = define.map_or_else(|| json!({}), Node::to_json);
-        let source = json!({ "known": known, "rule": node.to_json(), "define": define });
-        Some(Self { rows, hide, known, text: source.to_string(), source })
+        let mut source = json!({ "known": known, "rule": node.to_json(), "define": define });
+
+        // A node of an earlier release would refuse this field.
+        if let Some(rule) = source["rule"].as_object_mut() {
+            rule.remove("list");
+        }
+        Some(Self { rows, hide, allows_lists, known, text: source.to_string(), source })
     }
 
     /// Checks the condition with the type of the rows, and makes what it needs of that a part of the source.
@@ -117,6 +126,14 @@ impl RowRule {
         self.rows.is_none() && self.hide.is_empty()
     }
 
+    /// Without `inputs`, for any caller.
+    pub(crate) fn branches(&self, inputs: Option<&[(&str, &Value)]>) -> Vec<RuleBranch> {
+        match &self.rows {
+            Some((condition, _)) => Rule { condition, inputs }.branches(),
+            None => vec![RuleBranch::EVERYTHING],
+        }
+    }
+
     /// Whether it hides this field, or an object that contains the field.
     fn hides(&self, path: &str) -> bool {
         let mut rests = self.hide.iter().filter_map(|hidden| path.strip_prefix(hidden.as_str()));
@@ -157,20 +174,11 @@ impl RowRules<'_> {
         })
     }
 
-    /// The field and the text that every visible row has, if the only rule is like `row.owner == caller.id`.
-    pub fn equality(&self) -> Option<(Vec<String>, &str)> {
-        let [rule] = self.rules else { return None };
-        let (left, right) = rule.rows.as_ref()?.0.compared_paths()?;
-        let (field, other) = if left[0] == "row" { (left, right) } else { (right, left) };
-        if field[0] != "row" {
-            return None;
-        }
-
-        // Each path begins with the name of its variable.
+    /// The ways in which a row can be visible.
+    #[must_use]
+    pub fn branches(&self) -> Vec<RuleBranch> {
         let inputs = [("caller", self.caller), ("claims", self.claims), ("tenant", &self.tenant)];
-        let (_, input) = inputs.into_iter().find(|(name, _)| *name == other[0])?;
-        let value = other[1..].iter().try_fold(input, |value, name| value.get(name))?;
-        Some((field[1..].iter().map(|name| (*name).to_owned()).collect(), value.as_str()?))
+        branches::any(self.rules.iter().flat_map(|rule| rule.branches(Some(&inputs))))
     }
 
     /// Returns the row without its hidden fields, or `None` if it is not visible. Adds the cost to `gas_used`.

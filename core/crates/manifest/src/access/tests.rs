@@ -112,7 +112,8 @@ fn everything_without_a_true_rule_is_denied() {
 #[test]
 fn a_field_is_visible_only_through_a_role_that_shows_its_row() {
     let read = |claims: Value| {
-        let allowed = outcome(&claims, None, Action::Query { view: "order_summary" }).expect("allowed");
+        let allowed = outcome(&claims, None, Action::Query { view: "order_summary", is_by_id: false })
+            .expect("allowed");
         // As a projection node receives them.
         let parse = |rule: &Arc<RowRule>| Arc::new(RowRule::parse(rule.source()).expect("a rule"));
         let rules: Vec<_> = allowed.rows.expect("rules").iter().map(parse).collect();

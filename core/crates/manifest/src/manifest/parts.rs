@@ -255,6 +255,9 @@ impl Parts {
             for (aggregate, event) in def.on.keys() {
                 self.check_event(aggregate, event, key_span(node, "on", aggregate, event), &mut reader);
             }
+            for view in def.references.values().filter(|view| self.projections.get(view).is_none()) {
+                self.projections.report_unknown(view, field_span(node, "references"), &mut reader);
+            }
         }
         for (file, node, def) in self.sagas.defs.values() {
             self.resolve_saga(node, def, &mut Reader::new(file, errors));

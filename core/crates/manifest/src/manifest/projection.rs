@@ -2,7 +2,8 @@
 //!
 //! ```yaml
 //! projection: order_summary
-//! indexes: { by_status: [status, -cents] }
+//! indexes: { by_status: [status, -cents], by_words: ["words(note)"] }
+//! references: { sku: products }            # `sku` is the id of a row of that view
 //! on:
 //!   order.order_placed:
 //!     view_id: event.aggregate_id          # the id of the row; null for none
@@ -13,7 +14,7 @@
 use super::renamed::{EventNames, StoredEventNames};
 use super::types::stored::{self, StoredTypes};
 use super::{known_fields, schemas};
-use crate::cel::{Shape, Type};
+use crate::cel::{Kind, Shape, Type};
 use crate::program::contract::PROJECT;
 use crate::program::dag::{Contract, DagProgram, Expression};
 use crate::program::fields::KnownFields;
@@ -21,6 +22,7 @@ use crate::program::payload::PayloadSchema;
 use crate::program::reader::{Fields, Reader};
 use crate::program::shared_definitions;
 use crate::program::{Expected, Reads};
+use crate::query::index::IndexDef;
 use crate::query::{Field, SortField, index, parse};
 use crate::source::yaml::Node;
 use cloudlysis_machine::calendar::Zones;
@@ -58,7 +60,9 @@ pub struct ProjectionDef {
     pub row_shape: Shape,
     /// The schema of a row.
     pub schema: Option<PayloadSchema>,
-    pub indexes: BTreeMap<Name, Vec<SortField>>,
+    pub indexes: BTreeMap<Name, IndexDef>,
+    /// The fields that have the id of a row, each with the view of that row.
+    pub references: BTreeMap<String, Name>,
     /// The field with the time at which a row expires.
     pub expires: Option<Field>,
     /// A new version answers queries only after `view promote`.
@@ -108,6 +112,7 @@ impl ProjectionDef {
         let name = fields.required("projection", reader).and_then(|name| reader.name(name));
         let on_node = fields.required("on", reader);
         let indexes = fields.optional("indexes");
+        let references = fields.optional("references");
         let expires = fields.optional(EXPIRES);
         let promote = fields
             .optional("promote")
@@ -137,16 +142,21 @@ impl ProjectionDef {
         let mut indexes = indexes.map(|node| read_indexes(node, &row, reader)).unwrap_or_default();
         let expires = expires.and_then(|node| read_expires(node, &row, reader));
         if let Some(field) = &expires {
-            indexes.insert(Name::parse(EXPIRES).expect("a name"), vec![SortField::ascending(field.clone())]);
+            let index = IndexDef { fields: vec![SortField::ascending(field.clone())], words: Vec::new() };
+            indexes.insert(Name::parse(EXPIRES).expect("a name"), index);
         }
+        let references = references.map(|node| read_references(node, &row, reader)).unwrap_or_default();
 
-        // Indexes and the way of promotion do not change rows, so a change of them makes no new version.
+        // These parts do not change rows, so a change of them makes no new version.
         let mut manifest = node.to_json();
-        manifest.as_object_mut()?.retain(|field, _| field != "indexes" && field != "promote");
+        manifest
+            .as_object_mut()?
+            .retain(|field, _| !["indexes", "references", "promote"].contains(&field.as_str()));
         let hash = hash_of(&manifest);
         Some(Self {
             name: name?,
             indexes,
+            references,
             expires,
             is_promoted_manually: promote == Some("manual"),
             manifest,
@@ -182,7 +192,7 @@ impl ProjectionDef {
         }
 
         self.row_shape = row.shape();
-        for (name, fields) in &mut self.indexes {
+        for (name, IndexDef { fields, words }) in &mut self.indexes {
             let span =
                 node.field("indexes").and_then(|indexes| indexes.field(name.as_str())).unwrap_or(node).span;
             for SortField { field, .. } in fields {
@@ -193,6 +203,23 @@ impl ProjectionDef {
                 }
                 field.apply_shape(&self.row_shape);
             }
+            for field in words {
+                let with_items = |of: Type| of.or(&of.item());
+                let of = field
+                    .path()
+                    .into_iter()
+                    .flatten()
+                    .fold(row.clone(), |of, name| with_items(of.field(name)));
+                if lacks_strings(&of) {
+                    reader.type_warning(span, format!("`{field}` has no string, so it has no words"), None);
+                }
+            }
+        }
+
+        for field in self.references.keys().filter(|field| lacks_strings(&row.field(field))) {
+            let span = node.field("references").and_then(|all| all.field(field)).unwrap_or(node).span;
+            let message = format!("`{field}` is {}, but the id of a row is a string", row.field(field));
+            reader.type_warning(span, message, None);
         }
     }
 
@@ -321,15 +348,58 @@ fn unsortable(path: &[String], row: &Type, nested: &KnownFields) -> Option<(Stri
     nested.missing(&[&["view".to_owned()], path].concat())
 }
 
-fn read_indexes(node: &Node, row: &KnownFields, reader: &mut Reader<'_>) -> BTreeMap<Name, Vec<SortField>> {
+fn lacks_strings(of: &Type) -> bool {
+    !of.is_dynamic() && !of.kinds().any(Kind::is_string)
+}
+
+fn read_references(node: &Node, row: &KnownFields, reader: &mut Reader<'_>) -> BTreeMap<String, Name> {
+    let mut references = BTreeMap::new();
+    for (key, view) in reader.entries(node) {
+        if let Some((message, help)) = row.missing(&["view".to_owned(), key.text.clone()]) {
+            reader.error(key.span, message, Some(help));
+        }
+        references.extend(reader.name(view).map(|view| (key.text.clone(), view)));
+    }
+    references
+}
+
+fn read_index(list: &Node, row: &KnownFields, reader: &mut Reader<'_>) -> Option<IndexDef> {
+    let mut index = IndexDef::default();
+    for item in reader.items(list) {
+        if !index.words.is_empty() {
+            reader.error(item.span, "`words(…)` must be the last item of an index".to_owned(), None);
+            return None;
+        }
+
+        match parse::words(&reader.text(item)?) {
+            None => index.fields.push(read_field(item, row, reader)?),
+            Some(Ok(fields)) => index.words = fields,
+            Some(Err(error)) => {
+                let help = "write it in quotes: `[\"words(title, text)\"]`".to_owned();
+                reader.error(item.span, error.to_string(), Some(help));
+                return None;
+            }
+        }
+    }
+
+    for path in index.words.iter().filter_map(Field::path) {
+        if let Some((message, help)) = row.missing(&[&["view".to_owned()], path].concat()) {
+            reader.error(list.span, message, Some(help));
+        }
+    }
+    Some(index)
+}
+
+fn read_indexes(node: &Node, row: &KnownFields, reader: &mut Reader<'_>) -> BTreeMap<Name, IndexDef> {
     let mut indexes = BTreeMap::new();
     for (key, list) in reader.entries(node) {
-        let fields: Option<Vec<SortField>> =
-            reader.items(list).iter().map(|item| read_field(item, row, reader)).collect();
-        let Some((name, fields)) = reader.key_name(key).zip(fields) else { continue };
+        let def = read_index(list, row, reader);
+        let Some((name, def)) = reader.key_name(key).zip(def) else { continue };
 
+        let fields = &def.fields;
         let is_repeated = |at: usize| fields[..at].iter().any(|other| other.field == fields[at].field);
-        let has_valid_count = (1..=index::FIELDS_MAX).contains(&fields.len());
+        let count = fields.len() + usize::from(!def.words.is_empty());
+        let has_valid_count = (1..=index::FIELDS_MAX).contains(&count);
         let error = if !has_valid_count || (0..fields.len()).any(is_repeated) {
             format!("index `{name}` needs 1 to {} different fields", index::FIELDS_MAX)
         } else if fields.iter().any(|one| one.field == Field::ID) {
@@ -339,7 +409,7 @@ fn read_indexes(node: &Node, row: &KnownFields, reader: &mut Reader<'_>) -> BTre
         } else if indexes.len() == INDEXES_MAX {
             format!("a view can have at most {INDEXES_MAX} indexes")
         } else {
-            indexes.insert(name, fields);
+            indexes.insert(name, def);
             continue;
         };
         reader.error(key.span, error, None);

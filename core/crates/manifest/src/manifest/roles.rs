@@ -1,8 +1,11 @@
 //! What the roles of an application can allow, and what none of them allows.
 
-use super::{App, ScheduleTarget, Subject, Trigger, WorkKind};
+use super::{App, ProjectionDef, ScheduleTarget, Subject, Trigger, WorkKind};
+use crate::access::RuleBranch;
 use crate::access::role::{Messages, Targets};
 use crate::cel::Type;
+use crate::query::index::IndexDef;
+use crate::query::{Field, SortField};
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::Name;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,7 +51,64 @@ fn payloads<'a>(
     names.map(|name| (name.as_str(), app.types.of(&subject(receiver.clone(), name.clone())))).collect_tree()
 }
 
+/// What a view lacks to find the rows of one branch of a rule. Each string continues a sentence about the role.
+fn missing_indexes(view: &ProjectionDef, branch: &RuleBranch) -> Vec<String> {
+    let name = &view.name;
+    let fields = Vec::from_iter(branch.fields().cloned());
+    let wanted = if branch.of_caller.is_empty() { &fields } else { &branch.of_caller };
+    let Some(first) = wanted.first().filter(|_| !fields.contains(&Field::ID)) else { return Vec::new() };
+
+    let fixed_in = |index: &IndexDef| {
+        Vec::from_iter(
+            index.fields.iter().map(|one| one.field.clone()).take_while(|field| fields.contains(field)),
+        )
+    };
+    let (ordered, with_words): (Vec<_>, Vec<_>) =
+        view.indexes.values().partition(|index| index.words.is_empty());
+
+    let mut missing = Vec::new();
+    if !ordered.into_iter().flat_map(fixed_in).any(|field| wanted.contains(&field)) {
+        let index = first.to_string().replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+        missing.push(format!("reads all rows of `{name}`: add the index `by_{index}: [{first}]`"));
+    }
+
+    // The own rows of a caller are usually few enough to search them without an index.
+    let serves =
+        |index: &&IndexDef| branch.is_exact && fields.iter().all(|field| fixed_in(index).contains(field));
+    if branch.of_caller.is_empty() && !with_words.is_empty() && !with_words.iter().any(serves) {
+        let list = SortField::list(&Vec::from_iter(fields.iter().cloned().map(SortField::ascending)));
+        missing.push(format!(
+            "can use no word index of `{name}`: one must begin with all that its rule tests, such as {list}"
+        ));
+    }
+    missing
+}
+
 impl App {
+    /// The indexes and the rights that the queries of roles lack. A small view works without those indexes.
+    #[must_use]
+    pub fn advice_for_queries(&self) -> BTreeSet<String> {
+        let mut advice = BTreeSet::new();
+        for (name, role) in &self.roles {
+            for view in self.projections.values() {
+                let Some((_, rule)) = role.views.get(view.name.as_str()) else { continue };
+
+                let branches = rule.branches(None).into_iter().filter(|_| rule.allows_lists);
+                let mut own = Vec::from_iter(branches.flat_map(|branch| missing_indexes(view, &branch)));
+                for (field, other) in
+                    view.references.iter().filter(|(_, other)| !role.views.contains_key(other.as_str()))
+                {
+                    own.push(format!(
+                        "cannot include `{field}` in `{}`: allow `{other}: {{ list: false }}`",
+                        view.name
+                    ));
+                }
+                advice.extend(own.iter().map(|rest| format!("the role `{name}` {rest}")));
+            }
+        }
+        advice
+    }
+
     /// The commands, signals, views and jobs that no role allows. What sagas, schedules or webhooks send is left out. It is empty
     /// for an application without roles.
     #[must_use]

@@ -119,7 +119,7 @@ impl SagaDef {
         let on_event_node = fields.required("on_event", reader);
         let compensation_node = fields.optional("compensation");
         let migrate_node = fields.optional("migrate");
-        let auto_migrate = fields.optional("auto_migrate").is_some_and(|node| read_flag(node, reader));
+        let auto_migrate = fields.optional("auto_migrate").is_some_and(|node| reader.flag(node));
         let schemas_node = fields.optional("schemas");
         let searchable_node = fields.optional(searchable::FIELD);
         shared_definitions::accept(&mut fields);
@@ -267,14 +267,6 @@ impl SagaDef {
             })
             .collect_tree()
     }
-}
-
-fn read_flag(node: &Node, reader: &mut Reader<'_>) -> bool {
-    let flag = node.to_json().as_bool();
-    if flag.is_none() {
-        reader.error(node.span, "expected `true` or `false`".to_owned(), None);
-    }
-    flag == Some(true)
 }
 
 fn canonical_form(manifest: &Node) -> String {

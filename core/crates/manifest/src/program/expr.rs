@@ -12,7 +12,7 @@ use super::expected::Expected;
 use super::gas::Gas;
 use super::reader::{OptionalRead, Reader, part_of};
 use crate::cel::{
-    self, Checker, Definitions, Evaluator, Fault, Form, Kind, Parsed, Shapes, Type, Value, Variables,
+    self, Checker, Definitions, Evaluator, Fault, Kind, Parsed, Shapes, Type, Value, Variables,
 };
 use crate::source::yaml::{Node, Span, Yaml};
 use cloudlysis_machine::calendar::Zones;
@@ -159,12 +159,6 @@ impl Expr {
     /// The names in `variable.field.field`, if it is nothing else.
     pub(super) fn path(&self) -> Option<Vec<&str>> {
         plain_path(self.root())
-    }
-
-    /// The two sides of `a.b == c.d`, if it is nothing else.
-    pub(super) fn compared_paths(&self) -> Option<(Vec<&str>, Vec<&str>)> {
-        let Form::Compare(cel::Relation::Equal, sides) = &self.root().form else { return None };
-        plain_path(&sides[0]).zip(plain_path(&sides[1]))
     }
 
     /// The file, the line and the source, for an error.

@@ -288,6 +288,14 @@ impl<'f> Reader<'f> {
         self.error(span, format!("unknown {what} `{name}`"), Some(proposal(name, known)));
     }
 
+    pub(crate) fn flag(&mut self, node: &Node) -> bool {
+        let flag = node.to_json().as_bool();
+        if flag.is_none() {
+            self.error(node.span, "expected `true` or `false`".to_owned(), None);
+        }
+        flag == Some(true)
+    }
+
     pub fn key_name(&mut self, key: &Key) -> Option<Name> {
         match Name::parse(&key.text) {
             Ok(name) => Some(name),

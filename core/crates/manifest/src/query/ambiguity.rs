@@ -41,7 +41,7 @@ impl Condition {
                     |item| has_two_readings(&field.key_of(Some(item)), Comparison::EQUAL, wanted, false);
                 list.as_array()?.iter().any(differs).then_some(field)
             }
-            Self::Has(_) | Self::Text(..) => None,
+            Self::Has(_) | Self::Text(..) | Self::Words(_) => None,
         }
     }
 }

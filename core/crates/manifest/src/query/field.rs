@@ -92,6 +92,11 @@ pub struct Field {
 impl Field {
     pub const ID: Self = Self { place: Place::Id, function: None };
 
+    #[must_use]
+    pub const fn at(path: Vec<String>) -> Self {
+        Self { place: Place::Path(path), function: None }
+    }
+
     /// The names that lead to it in the row; `None` for `id` and `seq`.
     pub fn path(&self) -> Option<&[String]> {
         match &self.place {
@@ -120,7 +125,7 @@ impl Field {
     }
 
     /// The shape of its values in rows of this shape.
-    pub(super) fn shape_in<'s>(&self, row: &'s Shape) -> Option<&'s Shape> {
+    pub fn shape_in<'s>(&self, row: &'s Shape) -> Option<&'s Shape> {
         Some(self.path()?.iter().fold(row, |shape, name| innermost_item(shape).field(name)))
     }
 
@@ -158,7 +163,7 @@ impl Field {
     }
 
     /// Its values in the items of the lists on its path, as `lines.sku` has. `None` if there is no list on its path.
-    pub(super) fn find_in_lists<'r>(&self, row: RowRef<'r>) -> Option<Vec<Option<&'r Value>>> {
+    pub fn find_in_lists<'r>(&self, row: RowRef<'r>) -> Option<Vec<Option<&'r Value>>> {
         let mut has_list = false;
         let mut found = Vec::new();
         let mut pending = vec![(row.value, self.path()?)];
@@ -184,7 +189,7 @@ impl Field {
     }
 
     /// The key for a value of this field.
-    pub(super) fn key_of(&self, value: Option<&Value>) -> Vec<u8> {
+    pub fn key_of(&self, value: Option<&Value>) -> Vec<u8> {
         let mut out = Vec::with_capacity(32);
         match (value, self.function) {
             (None, _) => out.push(key::MISSING),

@@ -8,6 +8,7 @@
 use super::ambiguity;
 use super::field::{Field, Function, RowRef};
 use super::key::{self, COLLECTION, MISSING, NULL};
+use super::words::WordMatch;
 use crate::cel::Shape;
 use crate::cel::timestamp::is_start_of_timestamp;
 use cloudlysis_machine::time::Wall;
@@ -58,6 +59,7 @@ pub enum Condition {
     HasItem(Field, Vec<u8>),
     Has(Field),
     Text(Field, TextTest, String),
+    Words(WordMatch),
 }
 
 impl TextTest {
@@ -93,6 +95,7 @@ impl Condition {
             }
             Self::HasItem(field, wanted) => test_values(field, row, |value| has_item(field, value?, wanted)),
             Self::Has(field) => test_values(field, row, |value| Some(field.key_of(value)[0] != MISSING)),
+            Self::Words(search) => Some(search.test(row)),
             Self::Text(field, test, part) => {
                 test_values(field, row, |value| Some(test.holds(&key::as_text(&field.key_of(value))?, part)))
             }
@@ -131,7 +134,7 @@ impl Condition {
                     *key = typed;
                 }
 
-                // The planner does not look into `||`.
+                // The planner does not look into an `||` of one part.
                 if ambiguity::needs_all_rows(field, *comparison, key, row) {
                     *self = Self::Any(vec![self.clone()]);
                 }
@@ -156,7 +159,7 @@ impl Condition {
                     *key = typed_key(key);
                 }
             }
-            Self::Has(_) | Self::Text(..) => {}
+            Self::Has(_) | Self::Text(..) | Self::Words(_) => {}
         }
     }
 
@@ -174,6 +177,7 @@ impl Condition {
             | Self::OneOf(..)
             | Self::HasItem(..)
             | Self::Has(_)
+            | Self::Words(_)
             | Self::Text(..) => {
                 return None;
             }
@@ -222,10 +226,19 @@ impl Condition {
         Some((field, std::slice::from_ref(key)))
     }
 
+    /// Its first search for words that is not negated.
+    pub fn words(&self) -> Option<&WordMatch> {
+        if let Self::All(parts) | Self::Any(parts) = self {
+            return parts.iter().find_map(Self::words);
+        }
+        if let Self::Words(search) = self { Some(search) } else { None }
+    }
+
     pub fn fields(&self) -> Vec<&Field> {
         match self {
             Self::All(parts) | Self::Any(parts) => parts.iter().flat_map(Self::fields).collect(),
             Self::Not(inner) => inner.fields(),
+            Self::Words(search) => search.fields.iter().collect(),
             Self::CompareFields(left, _, right) => vec![left, right],
             Self::Compare(field, ..)
             | Self::OneOf(field, _)

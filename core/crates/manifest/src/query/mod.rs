@@ -6,6 +6,8 @@ pub mod filter;
 pub mod index;
 pub mod key;
 pub mod parse;
+pub mod totals;
+pub mod words;
 
 pub use ambiguity::Reading;
 pub use field::{Field, SortField};

@@ -4,6 +4,7 @@
 //! filter  = all { "||" all }           all = test { "&&" test }
 //! test    = "!" test | "(" filter ")" | "has(" field ")" | field ".startsWith(" text ")" | field
 //!         | operand ( "==" | "!=" | "<" | "<=" | ">" | ">=" ) operand | field "in" list | constant "in" field
+//!         | "words(" path { "," path } ").match(" text ")"
 //! field   = path | function "(" path ")" | path "." function "()"
 //! ```
 //!
@@ -13,6 +14,8 @@
 use super::field::{Field, Function, Place, SortField};
 use super::filter::{Comparison, Condition, TextTest};
 use super::key;
+use super::totals::{Column, GroupKey, Period, Summary, Total, WrittenColumn};
+use super::words::{self, WordMatch};
 use std::cmp::Ordering::{Equal, Greater, Less};
 use thiserror::Error;
 
@@ -21,6 +24,8 @@ pub const TEXT_BYTES_MAX: usize = 64 << 10;
 const PARTS_MAX: usize = 32;
 /// The limit for the items of a list.
 const ITEMS_MAX: usize = 1_000;
+/// What a decimal can have after its point.
+const AVERAGE_DIGITS_MAX: u32 = 18;
 const KEYWORDS: [&str; 6] = ["id", "seq", "row", "true", "false", "null"];
 
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -69,6 +74,24 @@ pub fn sort(text: &str) -> Parsed<Vec<SortField>> {
     let one =
         |parser: &mut Parser<'_>| Ok(SortField { is_descending: parser.take("-"), field: parser.field()? });
     whole(text, |parser| parser.items(one), "`,` between two fields")
+}
+
+/// The fields of `words(title, text)`; `None` if the text is something else.
+pub fn words(text: &str) -> Option<Parsed<Vec<Field>>> {
+    let rest = text.trim_start().strip_prefix("words")?.trim_start().strip_prefix('(')?;
+    Some(whole(rest, |parser| parser.word_fields(), "the end"))
+}
+
+/// Keys and totals with commas between them. Each can have a `-`.
+pub fn columns(text: &str) -> Parsed<Vec<WrittenColumn>> {
+    let one = |parser: &mut Parser<'_>| {
+        let is_descending = parser.take("-");
+        let start = parser.rest;
+        let column = parser.column()?;
+        let label = start[..start.len() - parser.rest.len()].trim_end().to_owned();
+        Ok(WrittenColumn { label, column, is_descending })
+    };
+    whole(text, |parser| parser.items(one), "`,` between two items")
 }
 
 /// The identifier with which a text begins.
@@ -178,6 +201,9 @@ impl<'t> Parser<'t> {
         if self.take_all(&["has", "("]) {
             return self.field().and_then(|field| self.close(")", Condition::Has(field)));
         }
+        if self.take_all(&["words", "("]) {
+            return self.word_match().map(Condition::Words);
+        }
 
         let left = self.operand()?;
 
@@ -210,6 +236,66 @@ impl<'t> Parser<'t> {
                 _ => Err(self.expected("a comparison such as `==`")),
             },
         }
+    }
+
+    /// Reads what follows `words(`, up to its closing bracket.
+    fn word_fields(&mut self) -> Parsed<Vec<Field>> {
+        let fields = self.items(Self::field)?;
+        let are_paths = fields.iter().all(|field| field.path().is_some() && field.function.is_none());
+        if !are_paths || !(1..=words::FIELDS_MAX).contains(&fields.len()) {
+            return Err(self
+                .error(&format!("`words` needs the names of 1 to {} fields of the row", words::FIELDS_MAX)));
+        }
+        self.close(")", fields)
+    }
+
+    fn word_match(&mut self) -> Parsed<WordMatch> {
+        let fields = self.word_fields()?;
+        if !self.take_all(&[".", "match", "("]) {
+            return Err(self.expected("`.match(\"…\")`"));
+        }
+
+        let search = WordMatch::new(fields, &self.quoted()?);
+        let too_long = || self.error(&format!("a search can have at most {} words", words::QUERY_WORDS_MAX));
+        search.ok_or_else(too_long).and_then(|search| self.close(")", search))
+    }
+
+    fn column(&mut self) -> Parsed<Column> {
+        if let Some((_, period)) = Period::ALL.into_iter().find(|(name, _)| self.take_all(&[name, "("])) {
+            let field = self.field()?;
+            return self.close(")", Column::Key(GroupKey { field, period: Some(period) }));
+        }
+        if let Some(total) = self.total()? {
+            return self.close(")", Column::Total(total));
+        }
+
+        let unknown =
+            self.expected("a field, a period such as `month(at)`, or `count`, `sum`, `min`, `max` or `avg`");
+        self.field().map(|field| Column::Key(GroupKey { field, period: None })).map_err(|_| unknown)
+    }
+
+    /// Reads a total without its closing bracket, if one is next.
+    fn total(&mut self) -> Parsed<Option<Total>> {
+        if self.take_all(&["avg", "("]) {
+            let field = self.field()?;
+            let digits =
+                (0..=AVERAGE_DIGITS_MAX).rev().find(|digits| self.take_all(&[",", &digits.to_string()]));
+            let digits = digits.filter(|_| self.rest.starts_with(')')).ok_or_else(|| {
+                self.error(&format!(
+                    "`avg` needs 0 to {AVERAGE_DIGITS_MAX} digits after the point: `avg({field},2)`"
+                ))
+            })?;
+            return Ok(Some(Total { summary: Summary::Average(digits), field }));
+        }
+
+        let named =
+            [("count", Summary::Count), ("sum", Summary::Sum), ("min", Summary::Min), ("max", Summary::Max)];
+        let Some((_, summary)) = named.into_iter().find(|(name, _)| self.take_all(&[name, "("])) else {
+            return Ok(None);
+        };
+        let counts_rows = summary == Summary::Count && self.rest.starts_with(')');
+        let field = if counts_rows { Field::ID } else { self.field()? };
+        Ok(Some(Total { summary, field }))
     }
 
     /// Reads the right side of a comparison. A constant on the left changes sides, so that the field comes first.

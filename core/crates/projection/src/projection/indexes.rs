@@ -8,7 +8,7 @@
 //! the stage again. Release 0.1.0 changes rows without their entries. The row [`ViewMeta::IndexedUntil`] shows that,
 //! and the indexes are then filled again.
 //!
-//! - INV-PRJ-5: an index that queries use has exactly one entry for each row.
+//! - INV-PRJ-5: an index that queries use has exactly the entries of the rows.
 
 use super::registry::{faults, invariants};
 use super::walk::Walk;
@@ -21,8 +21,8 @@ use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::wire::keys;
 use cloudlysis_machine::{invariant, json};
-use cloudlysis_manifest::query::field::{RowRef, SortField};
-use cloudlysis_manifest::query::index::{Index, SPACE, Stage};
+use cloudlysis_manifest::query::field::RowRef;
+use cloudlysis_manifest::query::index::{Entry, Index, IndexDef, SPACE, Stage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
@@ -35,9 +35,8 @@ pub(super) struct Indexes {
     walk: Option<Walk>,
 }
 
-/// The key and the value of the index entry for a stored row.
-fn entry_of(index: &Index, tenant: &str, key: &[u8], stored: &[u8]) -> Result<(Vec<u8>, [u8; 2]), Halt> {
-    Ok(index.entry(tenant, ViewRow::decode(stored)?.with_id(&id_of(key)?)))
+fn entries_of(index: &Index, tenant: &str, key: &[u8], stored: &[u8]) -> Result<Vec<Entry>, Halt> {
+    Ok(index.entries(tenant, ViewRow::decode(stored)?.with_id(&id_of(key)?)))
 }
 
 impl Indexes {
@@ -47,7 +46,7 @@ impl Indexes {
         txn: &dyn ReadTxn,
         version: &Name,
         checkpoint: u64,
-        wanted: &BTreeMap<Name, Vec<SortField>>,
+        wanted: &BTreeMap<Name, IndexDef>,
         keeps_others: bool,
     ) -> Result<Self, Halt> {
         let indexed_until = txn
@@ -55,11 +54,18 @@ impl Indexes {
             .and_then(keys::parse_position)
             .unwrap_or(0);
 
+        // Before the first event there are no rows to fill an index from.
+        let first_stage = if checkpoint == 0 { Stage::Ready } else { Stage::Filling };
+        let wanted =
+            Vec::from_iter(wanted.iter().map(|(name, def)| Index::new(version, name, def, first_stage)));
+
         let mut all = stored(txn, version)?;
         for index in &mut all {
             let is_dropped = index.stage == Stage::Dropping;
-            let name = wanted.iter().find(|(_, fields)| **fields == index.fields).map(|(name, _)| name);
-            if name.is_none() && (is_dropped || !keeps_others) {
+            let name = wanted.iter().find(|wanted| wanted.has_entries_of(index)).map(|wanted| &wanted.name);
+
+            // The words of an index that is not wanted may be those of another tokenizer.
+            if name.is_none() && (is_dropped || !keeps_others || index.has_words()) {
                 index.stage = Stage::Dropping;
             } else if is_dropped || indexed_until != checkpoint {
                 // Its entries do not match the rows: some were dropped, or rows changed without them.
@@ -68,12 +74,17 @@ impl Indexes {
             index.name = name.unwrap_or(&index.name).clone();
         }
 
-        for (name, fields) in wanted {
-            if all.iter().all(|index| index.fields != *fields) {
-                // Before the first event there are no rows to fill it from.
-                let stage = if checkpoint == 0 { Stage::Ready } else { Stage::Filling };
-                all.push(Index::new(version, name, fields, stage));
+        for mut new in wanted {
+            if all.iter().any(|index| index.has_entries_of(&new)) {
+                continue;
             }
+
+            // An earlier release has stored a word index without its words.
+            if let Some(at) = all.iter().position(|index| index.id == new.id) {
+                all.remove(at);
+                new.stage = Stage::Clearing;
+            }
+            all.push(new);
         }
         Ok(Self { version: version.clone(), all, indexed_until, walk: None })
     }
@@ -106,14 +117,16 @@ impl Indexes {
             if before.zip(after).is_some_and(|(before, after)| index.is_unchanged(before, after)) {
                 continue;
             }
-            if let Some(row) = before
-                && !faults.has(faults::PROJECTION_KEEPS_OLD_ENTRY)
-            {
-                let (key, _) = index.entry(tenant, row);
-                cx.delete(Table::ViewIndex, &key);
+
+            let [old, new] =
+                [before, after].map(|row| row.map(|row| index.entries(tenant, row)).unwrap_or_default());
+            for (key, _) in old.iter().filter(|entry| new.binary_search(entry).is_err()) {
+                if !faults.has(faults::PROJECTION_KEEPS_OLD_ENTRY) {
+                    cx.delete(Table::ViewIndex, key);
+                }
             }
-            if let Some((key, value)) = after.map(|row| index.entry(tenant, row)) {
-                cx.put(Table::ViewIndex, &key, &value);
+            for (key, value) in new.iter().filter(|entry| old.binary_search(entry).is_err()) {
+                cx.put(Table::ViewIndex, key, value);
             }
         }
     }
@@ -125,8 +138,9 @@ impl Indexes {
         let has_ended = if index.stage == Stage::Filling {
             let walk = self.walk.get_or_insert_with(|| Walk::rows(&self.version));
             walk.step(cx.txn(), rows_max, &mut |tenant, key, row| {
-                let (key, value) = entry_of(index, tenant, key, row)?;
-                cx.put(Table::ViewIndex, &key, &value);
+                for (key, value) in entries_of(index, tenant, key, row)? {
+                    cx.put(Table::ViewIndex, &key, &value);
+                }
                 Ok(ControlFlow::Continue(()))
             })?
         } else {
@@ -156,7 +170,7 @@ pub fn check_indexes(txn: &dyn ReadTxn, version: &Name) -> Result<(), Halt> {
         let mut entries = Walk::entries(index);
         let mut missing = BTreeSet::new();
         while !rows.step(txn, usize::MAX, &mut |tenant, key, row| {
-            missing.insert(entry_of(index, tenant, key, row)?.0);
+            missing.extend(entries_of(index, tenant, key, row)?.into_iter().map(|(key, _)| key));
             Ok(ControlFlow::Continue(()))
         })? {}
 
@@ -196,9 +210,15 @@ pub fn check_row(txn: &dyn ReadTxn, key: &[u8], row: &[u8]) -> Result<(), Halt> 
     }
 
     for index in stored(txn, &version)?.iter().filter(|index| index.stage == Stage::Ready) {
-        let (entry, _) = index.entry(&tenant.token(), row.with_id(&id));
-        let is_found = txn.get(Table::ViewIndex, &entry)?.is_some();
-        invariant!(is_found, invariants::PRJ_5, "{} of {version} lacks the entry of this row", index.name);
+        for (entry, _) in index.entries(&tenant.token(), row.with_id(&id)) {
+            let is_found = txn.get(Table::ViewIndex, &entry)?.is_some();
+            invariant!(
+                is_found,
+                invariants::PRJ_5,
+                "{} of {version} lacks the entry of this row",
+                index.name
+            );
+        }
     }
     Ok(())
 }
@@ -220,7 +240,7 @@ pub fn check_entry(txn: &dyn ReadTxn, key: &[u8], value: &[u8]) -> Result<(), Ha
         let mut row_key = keys::of_view("view:", &tenant, &version);
         row_key.extend_from_slice(Index::row_of(key, value));
         let is_right = match txn.get(Table::View, &row_key)? {
-            Some(row) => entry_of(&index, &tenant, &row_key, row)?.0 == key,
+            Some(row) => entries_of(&index, &tenant, &row_key, row)?.iter().any(|(own, _)| own == key),
             None => false,
         };
         invariant!(is_right, invariants::PRJ_5, "this entry of {} of {version} matches no row", index.name);

@@ -44,6 +44,7 @@ mod gap;
 pub(crate) mod indexes;
 pub mod keys;
 pub mod operate;
+pub(crate) mod partial;
 mod promote;
 pub mod redrive;
 pub mod registry;

@@ -6,7 +6,7 @@ cloudlysis_machine::register! {
         PRJ_2 = "INV-PRJ-2", "each version of a view equals the fold of the stream up to its checkpoint, under its own definition and upcasts, without deferred events";
         PRJ_3 = "INV-PRJ-3", "per source, the versions applied or dropped are contiguous, and only operators drop events";
         PRJ_4 = "INV-PRJ-4", "a view is complete only when one definition made all its rows, from the first event on";
-        PRJ_5 = "INV-PRJ-5", "an index that queries use has exactly one entry for each row";
+        PRJ_5 = "INV-PRJ-5", "an index that queries use has exactly the entries of the rows";
         PRJ_6 = "INV-PRJ-6", "a version is promoted only when it has every event that queries have seen";
         PRJ_7 = "INV-PRJ-7", "a view has reached the position of a command only when its events are applied or dropped";
         PRJ_8 = "INV-PRJ-8", "a row that a saga reads has all events that its instance knows of, and passes no dead letter";

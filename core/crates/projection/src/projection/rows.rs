@@ -48,6 +48,15 @@ impl ViewRow {
         Ok(Self { seq, value })
     }
 
+    /// Decodes only these fields of an object, which takes a fraction of the time.
+    pub(crate) fn decode_only(row: &[u8], names: &[&str]) -> Result<Self, Halt> {
+        let (seq, json) = Self::split(row)?;
+        match super::partial::decode(json, names) {
+            Some(value) => Ok(Self { seq, value }),
+            None => Self::decode(row),
+        }
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut row = Vec::with_capacity(256);
         row.extend(self.seq.to_be_bytes());

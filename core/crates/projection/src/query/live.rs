@@ -3,6 +3,7 @@
 //! The reader has one of the earlier states of the row, and gets the current one. It learns nothing about a row of which it
 //! could see no state, or about a change of fields that it does not see.
 
+use super::branches::Branch;
 use super::page::EXAMINED_MAX;
 use super::plan::Plan;
 use super::{QueryError, Row, Search};
@@ -24,13 +25,12 @@ pub enum Change {
     Remove(EntityId),
 }
 
-/// Narrows the rows that a reader can see: each has one of these keys in this field. Other changes do not concern the reader.
+/// Narrows the rows that a reader can see: each has one of the keys of one of these fields. Other changes do not concern the reader.
 ///
 /// All spellings of a number have one key, so that the reader gets the same error for such a row as a page does.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Interest {
-    pub field: Field,
-    pub keys: Vec<Vec<u8>>,
+    pub fields: Vec<(Field, Vec<Vec<u8>>)>,
 }
 
 impl RowChanged {
@@ -51,18 +51,26 @@ impl Search<'_> {
     /// What the filter or the row rules demand of every row; `None` if they fix no field.
     #[must_use]
     pub fn interest(&self) -> Option<Interest> {
-        let rule = self.rule_condition();
-        let parts = rule.iter().chain(self.query.filter.parts());
+        let rules = self.rule_branches();
 
-        // A rule can hide a field from the filter, and then the stored value says nothing about a match.
-        let is_usable = |field: &Field| {
-            !self.is_hidden(field) || rule.as_ref().is_some_and(|rule| rule.fields() == [field])
-        };
-        let candidates = parts.filter_map(Condition::allowed_keys).filter(|(field, _)| is_usable(field));
+        let mut fields = Vec::new();
+        for Branch { parts, rule } in self.branches(&rules, &|part| matches!(part, Condition::Any(_))) {
+            // A rule can hide a field from the filter, and then the stored value says nothing about a match.
+            let is_usable = |field: &Field| !self.is_hidden(field) || rule.fields().any(|own| own == field);
+            let candidates =
+                parts.iter().filter_map(Condition::allowed_keys).filter(|(field, _)| is_usable(field));
 
-        // An id selects the fewest rows. Among the others, the rule comes first: it usually names the caller.
-        let (field, keys) = candidates.min_by_key(|(field, _)| **field != Field::ID)?;
-        Some(Interest { field: field.clone(), keys: keys.iter().map(|key| typed_key(key)).collect() })
+            // An id selects the fewest rows, and then what names the caller. A constant of the rule selects the most.
+            let (field, keys) = candidates.min_by_key(|(field, _)| {
+                (
+                    **field != Field::ID,
+                    !rule.of_caller.contains(field),
+                    rule.fields().any(|own| own == *field),
+                )
+            })?;
+            fields.push((field.clone(), keys.iter().map(|key| typed_key(key)).collect()));
+        }
+        Some(Interest { fields })
     }
 
     /// What the reader must be told about a row; `None` if it sees no difference.
@@ -113,14 +121,14 @@ impl Search<'_> {
 
         let indexes = indexes::stored(self.txn, &self.view.version.name)?;
         let mut ids = Vec::new();
-        let plans = Plan::all(self.view, &indexes, &[&from, &to], &[SortField::ascending(field.clone())])?;
+        let plans =
+            Plan::all(self.view, indexes.iter(), &[&from, &to], &[SortField::ascending(field.clone())])?;
 
         // Only the number of keys limits this scan, not the time.
-        let is_finished =
-            Search { is_late: &|| false, ..*self }.scan_keys(&plans[0], None, &mut |key, value| {
-                ids.push(id_in_token(Index::row_of(key, value))?);
-                Ok(if ids.len() > EXAMINED_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-            })?;
+        let is_finished = self.untimed().scan_keys(&plans[0], None, &mut |key, value| {
+            ids.push(id_in_token(Index::row_of(key, value))?);
+            Ok(if ids.len() > EXAMINED_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        })?;
         Ok(is_finished.then_some(ids))
     }
 }

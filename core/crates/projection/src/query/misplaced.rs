@@ -8,9 +8,8 @@
 
 use super::plan::{Mark, Plan, keys_under};
 use super::{QueryError, Row, Search, SortField};
-use crate::projection::{ViewRow, keys};
+use crate::projection::ViewRow;
 use cloudlysis_machine::time::ns_since_1970;
-use cloudlysis_manifest::query::index::{self, Index};
 use cloudlysis_manifest::query::{Reading, key};
 use std::ops::ControlFlow;
 
@@ -69,12 +68,11 @@ impl Search<'_> {
 
     /// Refuses a page if a later row belongs before its end.
     pub(super) fn check_later_rows(&self, plan: &Plan<'_>, page: &[Row]) -> Result<(), QueryError> {
-        let Some(index) = plan.index else { return Ok(()) };
         let sort = &self.query.sort;
         let mut scan = Scan { argument: "sort", compared: 0 };
 
         for (position, sorted) in sort.iter().enumerate().filter(|(_, sorted)| self.is_untyped(sorted)) {
-            let Some(last) = self.last_mark(index, sorted, page)? else { continue };
+            let Some(last) = self.last_mark(plan, sorted, page)? else { continue };
             let breaks_ties = position + 1 < sort.len();
 
             self.visit_misplaced(&last.side(plan, plan.is_backwards), &last, &mut scan, &mut |key| {
@@ -93,11 +91,12 @@ impl Search<'_> {
     /// The last row of a page that has a number or a time as a string in this field.
     fn last_mark<'i>(
         &self,
-        index: &'i Index,
+        plan: &Plan<'i>,
         sorted: &SortField,
         page: &[Row],
     ) -> Result<Option<Mark<'i>>, QueryError> {
-        let mut fields = index.fields.iter().enumerate();
+        let Some(index) = plan.index else { return Ok(None) };
+        let mut fields = index.fields.iter().enumerate().skip(plan.fixed);
         let Some((position, field)) = fields.find(|(_, field)| field.field == sorted.field) else {
             return Ok(None);
         };
@@ -110,8 +109,8 @@ impl Search<'_> {
             let key = field.field.key(row);
 
             if matches!(SortField::reading_of(&key), Reading::Digits | Reading::Amount | Reading::Time) {
-                let mut prefix = keys::of_view(index::SPACE, &self.view.tenant.token(), &index.id);
-                index.append_fields(position, row, &mut prefix);
+                let mut prefix = plan.prefix.clone();
+                index.append_fields(plan.fixed..position, row, &mut prefix);
                 return Ok(Some(Mark { prefix, field, key }));
             }
         }
@@ -133,8 +132,7 @@ impl Search<'_> {
         // The timestamps of the platform all have one form. So only the neighbours of a mark can be misplaced.
         let has_one_form = !self.is_untyped(mark.field);
 
-        // A busy machine must not turn a query into an error.
-        let untimed = Search { is_late: &|| false, ..*self };
+        let untimed = self.untimed();
         untimed.scan_keys(side, None, &mut |entry, _| {
             let Some(key) = mark.key_in(entry).filter(is_near) else { return Ok(ControlFlow::Break(())) };
             scan.compared += 1;

@@ -4,14 +4,14 @@
 //! continue after a promotion and on another replica. It grants nothing: it can only shorten the ranges of a plan.
 //! Without a filter and a sort order, a cursor is the id of the last row.
 
-use super::plan::Plan;
+use super::plan::{Plan, Source, WORDS_SCORE};
 use super::{QueryError, Row, Search, SortField, sorted};
-use crate::projection::keys::{self, id_in_token};
+use crate::projection::indexes;
+use crate::projection::keys::id_in_token;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use cloudlysis_machine::store::{KEY_BYTES_MAX, Table};
-use cloudlysis_machine::wire::id::{EntityId, Name};
-use cloudlysis_manifest::query::index::Index;
+use cloudlysis_machine::store::KEY_BYTES_MAX;
+use cloudlysis_machine::wire::id::EntityId;
 use std::ops::ControlFlow;
 
 /// Most rows of one page.
@@ -27,12 +27,9 @@ pub const CURSOR_BYTES_MAX: usize = 2_400;
 /// Most bytes of rows in one page. A full page with its ids fits into 4 MiB, the default message limit of gRPC clients.
 pub const PAGE_BYTES_MAX: usize = 3 << 20;
 /// The limit for the bytes that one query examines, plus the gas of its row rules.
-const COST_MAX: u64 = 16 << 20;
+pub(super) const COST_MAX: u64 = 16 << 20;
 /// The rows that are tested although an index leaves them out.
 const OTHER_SPELLINGS_TESTED_MAX: usize = 32;
-
-/// A scan looks at the clock once for this many keys.
-const KEYS_PER_TIME_CHECK: usize = 32;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Page {
@@ -43,7 +40,10 @@ pub struct Page {
     /// not be allowed to know.
     pub last: String,
     pub examined: usize,
-    pub index: Option<Name>,
+    /// The names of the indexes that were read.
+    pub index: Option<String>,
+    /// The search has reached its limit before the page was full.
+    pub is_cut_short: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,23 +53,24 @@ pub struct Count {
     pub is_exact: bool,
 }
 
-/// Gets a key and its value.
-type VisitKey<'v> = dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, QueryError> + 'v;
-
-/// Gets a key without the prefix of the plan, and what the caller sees of its row.
-pub(super) type Visit<'v> = dyn FnMut(&[u8], Option<Row>) -> ControlFlow<()> + 'v;
-
 impl Search<'_> {
     /// Checks the query, and calls `read` with the plans for this order that the caller may use, the best one first.
-    fn with_plans<T>(
+    pub(super) fn with_plans<T>(
         &self,
         sort: &[SortField],
         read: impl FnOnce(&[Plan<'_>]) -> Result<T, QueryError>,
     ) -> Result<T, QueryError> {
         self.with_unchecked_plans(sort, |plans| {
-            self.check_other_spellings(&plans[0])?;
-            self.check_time_bounds(&plans[0])?;
-            read(plans)
+            // Only the best plan is gathered. The rows themselves have its order, so one plan remains.
+            let mut usable = Vec::new();
+            for plan in plans {
+                if usable.is_empty() {
+                    usable.extend(self.prepare(plan)?);
+                } else if !matches!(plan.source, Source::Gathered(_)) {
+                    usable.push(plan);
+                }
+            }
+            read(&usable)
         })
     }
 
@@ -77,22 +78,20 @@ impl Search<'_> {
     fn with_unchecked_plans<T>(
         &self,
         sort: &[SortField],
-        read: impl FnOnce(&[Plan<'_>]) -> Result<T, QueryError>,
+        read: impl FnOnce(Vec<Plan<'_>>) -> Result<T, QueryError>,
     ) -> Result<T, QueryError> {
         self.check_fields()?;
-        let rule = self.rule_condition();
-        let parts: Vec<_> = rule.iter().chain(self.query.filter.parts()).collect();
-        let (usable, hidden) = self.indexes(rule.as_ref())?;
+        let indexes = indexes::stored(self.txn, &self.view.version.name)?;
+        read(self.plans(&indexes, sort)?)
+    }
 
-        let plans = |indexes| Plan::all(self.view, indexes, &parts, sort);
-        match plans(&usable) {
-            Err(QueryError::NotIndexed { line }) if plans(&hidden).is_ok() => {
-                // The line is `NAME: FIELDS`.
-                let fields = line.split_once(' ').map_or("", |(_, fields)| fields).to_owned();
-                Err(QueryError::IndexHidden { fields })
-            }
-            plans => read(&plans?),
+    /// Checks the rows that a plan would miss, and gathers its ids. `None` if these are too many.
+    fn prepare<'i>(&self, plan: Plan<'i>) -> Result<Option<Plan<'i>>, QueryError> {
+        for leaf in plan.leaves() {
+            self.check_other_spellings(leaf)?;
+            self.check_time_bounds(leaf)?;
         }
+        self.gather(plan)
     }
 
     /// An index leaves out the rows that have a number in another form. Some of those are tested, so that the query fails as it
@@ -115,28 +114,75 @@ impl Search<'_> {
     /// # Errors
     /// When the store cannot be read, or the view cannot answer this query.
     pub fn page(&self, after: &str, limit: usize) -> Result<Page, QueryError> {
-        let in_memory = || self.with_plans(&[], |plans| self.sorted_page(&plans[0], after, limit));
-        if self.query.fingerprint.is_some() && sorted::is_cursor(after) {
-            return in_memory()?.ok_or_else(|| {
-                QueryError::invalid(
-                    "after",
-                    "the view has grown too much for this cursor; start with the first page",
-                )
-            });
+        let limit = limit.min(LIMIT_MAX);
+        if self.query.is_ranked {
+            return self.in_memory(0, after, limit)?.ok_or_else(QueryError::too_many_hits);
         }
 
-        match self.indexed_page(after, limit) {
-            Err(error) if error.is_about_order() => in_memory()?.ok_or(error),
-            page => page,
+        let has_cursors = self.query.fingerprint.is_some();
+        if has_cursors && sorted::is_cursor(after) {
+            let detail = "the view has grown too much for this cursor; start with the first page";
+            return self.in_memory(0, after, limit)?.ok_or_else(|| QueryError::invalid("after", detail));
         }
+
+        // Only the first page can choose how the query continues.
+        let can_choose = has_cursors && after.is_empty();
+        if can_choose
+            && let Some(score) = self.score_without_order()
+            && let Some(page) = self.in_memory(score, after, limit)?
+        {
+            return Ok(page);
+        }
+
+        let has_words = self.query.filter.words().is_some();
+        let search = if has_words { self.untimed() } else { *self };
+        let page = match search.indexed_page(after, limit) {
+            Err(error) if error.is_about_order() => self.in_memory(0, after, limit)?.ok_or(error)?,
+            Ok(page) if page.is_cut_short && can_choose => self.in_memory(1, after, limit)?.unwrap_or(page),
+            page => page?,
+        };
+        if has_words && page.is_cut_short && page.rows.is_empty() {
+            return Err(QueryError::too_many_hits());
+        }
+        Ok(page)
+    }
+
+    /// The score of an index that leads to the rows of the caller or to the words, if no index with the order does.
+    fn score_without_order(&self) -> Option<usize> {
+        if self.query.sort.is_empty() || (self.rules.is_none() && self.query.filter.words().is_none()) {
+            return None;
+        }
+
+        let best = |sort| self.with_unchecked_plans(sort, |plans| Ok(plans[0].score)).ok();
+        let with_order = best(&self.query.sort)?;
+        best(&[]).filter(|score| score / WORDS_SCORE > with_order / WORDS_SCORE)
+    }
+
+    /// Orders the rows of the best plan that has few enough, and at least this score.
+    fn in_memory(&self, score_min: usize, after: &str, limit: usize) -> Result<Option<Page>, QueryError> {
+        let read = if self.query.is_ranked { Self::ranked_page } else { Self::sorted_page };
+        self.with_unchecked_plans(&[], |plans| {
+            for plan in plans.into_iter().filter(|plan| plan.score >= score_min) {
+                let Some(plan) = self.prepare(plan)? else { continue };
+                let page = read(self, &plan, after, limit)?;
+
+                // All further plans have all rows too.
+                if page.is_some() || plan.score == 0 {
+                    return Ok(page);
+                }
+            }
+            Ok(None)
+        })
     }
 
     /// Whether a page only copies its own rows, and parses none. Such a page takes little time.
     #[must_use]
     pub fn only_copies_rows(&self, after: &str) -> bool {
-        let is_quick = |plans: &[Plan<'_>]| {
-            let compares_times = plans[0].time_bounds.iter().any(|bound| self.is_untyped(bound.field));
-            Ok(self.continue_at(after, plans)?.0.is_exact && !compares_times)
+        let is_quick = |plans: Vec<Plan<'_>>| {
+            let mut bounds = plans[0].leaves().iter().flat_map(|leaf| &leaf.time_bounds);
+            let is_slow = bounds.any(|bound| self.is_untyped(bound.field))
+                || matches!(plans[0].source, Source::Gathered(_));
+            Ok(self.continue_at(after, &plans)?.0.is_exact && !is_slow)
         };
 
         self.sees_whole_rows()
@@ -148,10 +194,9 @@ impl Search<'_> {
     fn indexed_page(&self, after: &str, limit: usize) -> Result<Page, QueryError> {
         self.with_plans(&self.query.sort, |plans| {
             let (plan, start) = self.continue_at(after, plans)?;
-            let limit = limit.min(LIMIT_MAX);
             let mut page = Page {
                 rows: Vec::with_capacity(limit.min(LIMIT_DEFAULT)),
-                index: plan.index.map(|index| index.name.clone()),
+                index: plan.index_names(),
                 ..Page::default()
             };
             let mut bytes = 0;
@@ -186,6 +231,7 @@ impl Search<'_> {
                 None => id_in_token(key).map(|id| id.to_string()),
             };
             page.last = if last.is_empty() { after.to_owned() } else { cursor(&last)? };
+            page.is_cut_short = !is_finished && page.rows.len() < limit && bytes <= PAGE_BYTES_MAX;
             page.next = (!is_finished).then(|| cursor(next)).transpose()?;
             Ok(page)
         })
@@ -243,88 +289,5 @@ impl Search<'_> {
 
         let key = [&plan.prefix[..], &key].concat();
         if key.len() < KEY_BYTES_MAX { Ok((plan, Some(key))) } else { Err(invalid()) }
-    }
-
-    /// Visits the rows of a plan after a key, within the limits. Returns whether all rows were visited. Otherwise at least
-    /// one was.
-    pub(super) fn scan_rows(
-        &self,
-        plan: &Plan<'_>,
-        after: Option<&[u8]>,
-        visit: &mut Visit<'_>,
-    ) -> Result<bool, QueryError> {
-        let mut row_key = keys::view_prefix(&self.view.tenant, &self.view.version.name);
-        let prefix_len = row_key.len();
-        let mut examined = 0;
-        let mut cost = 0;
-        self.scan_keys(plan, after, &mut |key, value| {
-            if examined == EXAMINED_MAX || cost > COST_MAX {
-                return Ok(ControlFlow::Break(()));
-            }
-
-            let (id, stored) = if plan.index.is_some() {
-                row_key.truncate(prefix_len);
-                row_key.extend_from_slice(Index::row_of(key, value));
-                (&row_key[prefix_len..], self.txn.get(Table::View, &row_key)?)
-            } else {
-                (&key[prefix_len..], Some(value))
-            };
-            examined += 1;
-            cost += stored.map_or(0, <[u8]>::len) as u64;
-
-            // An erasure removes rows before their entries.
-            let row = stored
-                .map(|stored| self.show(id_in_token(id)?, stored, plan.is_exact, &mut cost))
-                .transpose()?;
-            Ok(visit(&key[plan.prefix.len()..], row.flatten()))
-        })
-    }
-
-    /// Visits the keys of a plan in its order, after the key `after`. Returns whether all were visited: `visit` or the time
-    /// limit can end the scan earlier.
-    pub(super) fn scan_keys(
-        &self,
-        plan: &Plan<'_>,
-        after: Option<&[u8]>,
-        visit: &mut VisitKey<'_>,
-    ) -> Result<bool, QueryError> {
-        let table = if plan.index.is_some() { Table::ViewIndex } else { Table::View };
-        // A page that reads only its own rows is never cut short by a busy machine.
-        let untimed = if plan.is_exact && self.sees_all() { LIMIT_MAX + 1 } else { 0 };
-
-        let mut ranges = plan.ranges.clone();
-        let mut result: Result<bool, QueryError> = Ok(true);
-        let mut visited = 0_usize;
-        if plan.is_backwards {
-            ranges.reverse();
-        }
-        for mut range in ranges {
-            // Cut off what earlier pages have read. With a zero byte appended, `after` becomes the smallest later key.
-            match after {
-                Some(after) if plan.is_backwards => range.end = range.end.min(after.to_vec()),
-                Some(after) => range.start = range.start.max([after, &[0]].concat()),
-                None => {}
-            }
-            if range.is_empty() || result != Ok(true) {
-                continue;
-            }
-
-            let mut visit = |key: &[u8], value: &[u8]| {
-                if key >= &range.end[..] {
-                    return ControlFlow::Break(());
-                }
-                visited += 1;
-                let is_late =
-                    visited > untimed && visited.is_multiple_of(KEYS_PER_TIME_CHECK) && (self.is_late)();
-                result = if is_late { Ok(false) } else { visit(key, value).map(|flow| flow.is_continue()) };
-                if result == Ok(true) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-            };
-            if plan.is_backwards {
-                self.txn.scan_backwards(table, &range.start[..]..&range.end[..], &mut visit)?
-            } else {
-                self.txn.scan(table, &range.start, &mut visit)?
-            }
-        }
-        result
     }
 }

@@ -5,6 +5,7 @@
 //!
 //! The ranges contain every row that matches. They can contain others too, unless the plan [`is_exact`](Plan::is_exact).
 
+use super::gather::Hit;
 use super::{QueryError, View};
 use crate::projection::keys;
 use cloudlysis_machine::wire::id::derive_hex;
@@ -13,13 +14,36 @@ use cloudlysis_manifest::query::field::{Field, SortField};
 use cloudlysis_manifest::query::filter::{Comparison, Condition, TextTest, typed_key};
 use cloudlysis_manifest::query::index::{self, Index, Stage};
 use cloudlysis_manifest::query::key;
+use cloudlysis_manifest::query::words::WordMatch;
 use std::cmp::Ordering;
 
 pub(super) type Range = std::ops::Range<Vec<u8>>;
 
-#[derive(Debug)]
+/// What a word index adds to the score of a plan. No number of equalities reaches it.
+pub(super) const WORDS_SCORE: usize = 10;
+/// What an index adds that leads to the rows of the caller. Then the rows of others use up no limit.
+const CALLER_SCORE: usize = 2 * WORDS_SCORE;
+
+/// Where a plan finds its keys.
+#[derive(Clone, Debug, Default)]
+pub(super) enum Source {
+    #[default]
+    Ranges,
+    /// The entries of these words. Such a plan is only a branch of another one.
+    Words(WordMatch),
+    /// The keys of all branches without their prefixes, which have one order.
+    Merged,
+    /// The rows of all branches, in the order of their ids. `None` until they are gathered.
+    Gathered(Option<Vec<Hit>>),
+}
+
+#[derive(Clone, Debug, Default)]
 pub(super) struct Plan<'i> {
+    pub(super) source: Source,
+    pub(super) branches: Vec<Self>,
     pub(super) index: Option<&'i Index>,
+    /// The number of fields of the index that are in the prefix.
+    pub(super) fixed: usize,
     /// What all keys begin with. A cursor has the rest of a key.
     pub(super) prefix: Vec<u8>,
     /// Sorted, and without overlaps.
@@ -27,15 +51,15 @@ pub(super) struct Plan<'i> {
     pub(super) is_backwards: bool,
     pub(super) is_exact: bool,
     /// Where the index has the rows in which a wanted number has another type or spelling.
-    other_spellings: Vec<Range>,
+    pub(super) other_spellings: Vec<Range>,
     /// The times in the filter that limit its ranges, and are compared as strings.
     pub(super) time_bounds: Vec<Mark<'i>>,
     /// A higher one promises fewer rows.
-    score: usize,
+    pub(super) score: usize,
 }
 
 /// A place in an index at which a field has some value.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Mark<'i> {
     /// What the entries have before that field.
     pub(super) prefix: Vec<u8>,
@@ -53,14 +77,18 @@ pub(super) fn keys_under(start: Vec<u8>) -> Range {
 }
 
 /// Whether keys with these fields must be read backwards; `None` if they do not give the order.
-fn reads_backwards(fields: &[SortField], sort: &[SortField], parts: &[&Condition]) -> Option<bool> {
+pub(super) fn reads_backwards(
+    fields: &[SortField],
+    sort: &[SortField],
+    parts: &[&Condition],
+) -> Option<bool> {
     // Every key ends with the id. A field with a fixed value has no effect on the order.
     let id = SortField::ascending(Field::ID);
     let mut fields = fields.iter().chain([&id]).filter(|one| fixed_value(&one.field, parts).is_none());
 
     // Each wanted field must be the next one of the keys, and all must need the same direction.
     let mut is_backwards: Option<bool> = None;
-    for wanted in sort {
+    for wanted in sort.iter().filter(|one| fixed_value(&one.field, parts).is_none()) {
         let next = fields.next().filter(|one| one.field == wanted.field)?;
         let is_reversed = next.is_descending != wanted.is_descending;
         if is_backwards.is_some_and(|earlier| earlier != is_reversed) {
@@ -72,7 +100,7 @@ fn reads_backwards(fields: &[SortField], sort: &[SortField], parts: &[&Condition
 }
 
 /// The only value that the conditions allow for a field.
-fn fixed_value<'c>(field: &Field, parts: &[&'c Condition]) -> Option<&'c [u8]> {
+pub(super) fn fixed_value<'c>(field: &Field, parts: &[&'c Condition]) -> Option<&'c [u8]> {
     parts.iter().find_map(|part| part.equality().filter(|(other, _)| *other == field)).map(|(_, key)| key)
 }
 
@@ -80,15 +108,14 @@ impl<'i> Plan<'i> {
     /// All plans that give the order, the best one first. `parts` are the conditions that `&&` joins.
     pub(super) fn all(
         view: &View,
-        indexes: &'i [Index],
+        indexes: impl Iterator<Item = &'i Index>,
         parts: &[&Condition],
         sort: &[SortField],
     ) -> Result<Vec<Self>, QueryError> {
         let sort: Vec<SortField> =
             sort.iter().filter(|one| fixed_value(&one.field, parts).is_none()).cloned().collect();
         let of_indexes = indexes
-            .iter()
-            .filter(|index| index.stage != Stage::Dropping)
+            .filter(|index| index.stage != Stage::Dropping && !index.has_words())
             .map(|index| Self::of_index(view, index, parts, &sort));
         let plans = [Self::of_rows(view, parts, &sort)].into_iter().chain(of_indexes).flatten();
 
@@ -106,7 +133,7 @@ impl<'i> Plan<'i> {
     }
 
     /// The line of a manifest that declares an index for this query.
-    fn suggest_index(parts: &[&Condition], sort: Vec<SortField>) -> String {
+    pub(super) fn suggest_index(parts: &[&Condition], sort: Vec<SortField>) -> String {
         // The ids in an index always ascend. For descending ids it is read backwards, so its other fields are reversed.
         let is_reversed = sort.last().is_some_and(|last| last.field == Field::ID && last.is_descending);
         let mut fields: Vec<SortField> = sort.into_iter().filter(|one| one.field != Field::ID).collect();
@@ -133,22 +160,62 @@ impl<'i> Plan<'i> {
     }
 
     /// A plan that tests the rows of other ranges in the same index.
-    pub(super) const fn of_ranges(&self, ranges: Vec<Range>, is_backwards: bool) -> Self {
-        Self {
-            prefix: Vec::new(),
-            ranges,
-            is_backwards,
-            is_exact: false,
-            other_spellings: Vec::new(),
-            time_bounds: Vec::new(),
-            ..*self
-        }
+    pub(super) fn of_ranges(&self, ranges: Vec<Range>, is_backwards: bool) -> Self {
+        Self { index: self.index, ranges, is_backwards, ..Self::default() }
+    }
+
+    /// The plans that read ranges: itself, or its branches.
+    pub(super) fn leaves(&self) -> &[Self] {
+        if self.branches.is_empty() { std::slice::from_ref(self) } else { &self.branches }
+    }
+
+    pub(super) fn index_names(&self) -> Option<String> {
+        let mut names =
+            Vec::from_iter(self.leaves().iter().filter_map(|plan| Some(plan.index?.name.as_str())));
+        names.sort_unstable();
+        names.dedup();
+        (!names.is_empty()).then(|| names.join(", "))
+    }
+
+    /// The fields after its prefix, and how many bytes of a string they keep. `None` if it reads no index in order.
+    pub(super) fn tail(&self) -> Option<(&'i [SortField], usize)> {
+        let index = self.index.filter(|index| !index.has_words())?;
+        let fields = &index.fields[self.fixed..];
+        Some((fields, if fields.is_empty() { 0 } else { index.bytes_per_field() }))
     }
 
     /// Names the order of the keys. It is the same for all versions and replicas.
     pub(super) fn order(&self) -> String {
-        let fields = self.index.map_or(&[][..], |index| &index.fields);
-        format!("{:.8}", derive_hex(&[&SortField::list(fields)]))
+        let merged = self.branches.first().filter(|_| matches!(self.source, Source::Merged));
+        let described = match merged.and_then(Self::tail) {
+            Some((fields, bytes)) => format!("{} {bytes}", SortField::list(fields)),
+            None => SortField::list(self.index.map_or(&[][..], |index| &index.fields)),
+        };
+        format!("{:.8}", derive_hex(&[&described]))
+    }
+
+    /// Raises its score if one of these fields narrows its ranges.
+    pub(super) fn prefer(&mut self, of_caller: &[Field]) {
+        let mut narrowed = self.index.iter().flat_map(|index| index.leading_fields()).take(self.fixed + 1);
+        if narrowed.any(|one| of_caller.contains(&one.field)) {
+            self.score += CALLER_SCORE;
+        }
+    }
+
+    /// The plan that reads a word index; `None` unless the conditions have its words, and fix its other fields.
+    pub(super) fn of_words(view: &View, index: &'i Index, parts: &[&Condition]) -> Option<Self> {
+        let is_served =
+            |part: &&Condition| matches!(part, Condition::Words(search) if search.fields == index.words);
+        let mut others = parts.to_vec();
+        let search = others.remove(parts.iter().position(is_served)?).words()?;
+
+        let plan = Self::of_index(view, index, &others, &[])?;
+        (plan.fixed == index.leading_fields().len()).then(|| Self {
+            source: Source::Words(search.clone()),
+            is_exact: plan.is_exact && search.is_decided_by_terms(),
+            score: plan.score + WORDS_SCORE,
+            ..plan
+        })
     }
 
     /// The plan that reads the rows themselves, which are ordered by id; `None` if that is not the wanted order.
@@ -183,14 +250,12 @@ impl<'i> Plan<'i> {
         ranges.retain(|range| range.end.len() <= cloudlysis_machine::store::KEY_BYTES_MAX);
         ranges.sort_by(|one, other| one.start.cmp(&other.start));
         Some(Self {
-            index: None,
             prefix,
             ranges,
             is_backwards: reads_backwards(&[], sort, parts)?,
             is_exact: parts.is_empty(),
-            other_spellings: Vec::new(),
-            time_bounds: Vec::new(),
             score,
+            ..Self::default()
         })
     }
 
@@ -206,7 +271,8 @@ impl<'i> Plan<'i> {
         let mut exact = 0;
         let mut other_spellings = Vec::new();
         let mut time_bounds = Vec::new();
-        for (field, key) in index.fields.iter().map_while(|one| Some((one, fixed_value(&one.field, parts)?)))
+        for (field, key) in
+            index.leading_fields().iter().map_while(|one| Some((one, fixed_value(&one.field, parts)?)))
         {
             other_spellings.extend(ranges_of_other_spellings(parts, field, &prefix));
             time_bounds.extend(times_in(parts, field, &prefix));
@@ -221,7 +287,7 @@ impl<'i> Plan<'i> {
         // Conditions on the next field narrow the range. That scores half as much as an equality.
         let mut ranges = vec![keys_under(prefix.clone())];
         let mut score = 2 * equalities;
-        let next = index.fields.get(equalities);
+        let next = index.leading_fields().get(equalities);
         for (narrower, is_exact) in parts.iter().filter_map(|part| ranges_of(part, next?, &prefix, bytes_max))
         {
             // The second list of values is tested on the rows.
@@ -246,6 +312,8 @@ impl<'i> Plan<'i> {
             other_spellings,
             time_bounds,
             score,
+            fixed: equalities,
+            ..Self::default()
         })
     }
 }
@@ -357,6 +425,7 @@ fn ranges_of(
         | Condition::Not(_)
         | Condition::CompareFields(..)
         | Condition::HasItem(..)
+        | Condition::Words(_)
         | Condition::Has(_) => None,
     }
 }

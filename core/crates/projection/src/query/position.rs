@@ -180,6 +180,17 @@ impl View {
         Ok(self.own_definition(txn, current)?.is_none_or(|own| current.may_have_other_rows_than(&own)))
     }
 
+    /// Whether an earlier version serves that may have other rows or fields.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn may_differ_from(&self, txn: &dyn ReadTxn, current: &ProjectionDef) -> Result<bool, Halt> {
+        let differs = |own: ProjectionDef| {
+            own.nested_row != current.nested_row || current.may_have_other_rows_than(&own)
+        };
+        Ok(current.hash != self.version.hash && self.own_definition(txn, current)?.is_none_or(differs))
+    }
+
     fn own_definition(
         &self,
         txn: &dyn ReadTxn,
@@ -187,6 +198,24 @@ impl View {
     ) -> Result<Option<ProjectionDef>, Halt> {
         let manifest = json::read_meta(txn, &ViewMeta::Manifest.of(&self.version.name))?;
         Ok(manifest.and_then(|manifest| current.earlier(&manifest, None, &self.version.hash)))
+    }
+
+    /// Whether the rows of the tenant lack an event, because it is a dead letter.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn is_incomplete(&self, txn: &dyn ReadTxn) -> Result<bool, Halt> {
+        let Some(of_tenant) = self.dead_letters() else { return Ok(false) };
+        Ok(DeadLetters::search_all(txn, &of_tenant, |_, _| Some(()))?.is_some())
+    }
+
+    /// What the keys of its dead letters begin with.
+    fn dead_letters(&self) -> Option<DeadLetterKey> {
+        // Injected fault: a read passes all dead letters.
+        if self.faults.has(faults::PROJECTION_READ_PASSES_DEAD_LETTER) {
+            return None;
+        }
+        DeadLetterKey::source(self.version.consumer.as_str(), &format!("tenant.{}.", self.tenant.token()))
     }
 
     /// The blocked key with an event that a row may lack, if there is one (INV-PRJ-8). A saga does not read such a row.
@@ -201,16 +230,9 @@ impl View {
         definition: &ProjectionDef,
         id: &EntityId,
     ) -> Result<Option<DeadLetterKey>, Halt> {
-        // Injected fault: a read passes all dead letters.
-        if self.faults.has(faults::PROJECTION_READ_PASSES_DEAD_LETTER) {
-            return Ok(None);
-        }
-
+        let Some(of_tenant) = self.dead_letters() else { return Ok(None) };
         let consumer = self.version.consumer.as_str();
-        let Some(of_tenant) = DeadLetterKey::source(consumer, &format!("tenant.{}.", self.tenant.token()))
-        else {
-            return Ok(None);
-        };
+
         let mut read = 0;
         DeadLetters::search_all(txn, &of_tenant, |subject, payload| {
             read += 1;

@@ -4,17 +4,16 @@
 //! the matches or their order would show the values.
 
 use super::{QueryError, Row, View};
-use crate::projection::{Catalog, ViewRow, indexes};
+use crate::projection::{Catalog, ViewRow};
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::{EntityId, Name, derive_hex};
 use cloudlysis_manifest::access::RowRules;
-use cloudlysis_manifest::query::field::{Field, Place, RowRef, SortField};
-use cloudlysis_manifest::query::filter::{Comparison, Condition};
-use cloudlysis_manifest::query::index::{self, Index};
-use cloudlysis_manifest::query::{key, parse};
+use cloudlysis_manifest::query::field::{Field, RowRef, SortField};
+use cloudlysis_manifest::query::filter::Condition;
+use cloudlysis_manifest::query::{index, parse};
 use serde_json::{Map, Value};
 use std::borrow::Cow;
 
@@ -23,8 +22,10 @@ use std::borrow::Cow;
 pub struct Query {
     pub(super) filter: Condition,
     pub(super) sort: Vec<SortField>,
+    /// The order is `-rank()`. Then `sort` is empty.
+    pub(super) is_ranked: bool,
     /// Empty for all.
-    fields: Vec<Field>,
+    pub(super) fields: Vec<Field>,
     /// Ties a cursor to the filter and the order. `None` if there are none: then a cursor is an id.
     pub(super) fingerprint: Option<String>,
     /// The catalog of the view, if [`Self::typed`] has read it.
@@ -41,6 +42,13 @@ impl Query {
             (!filter.is_empty() || !sort.is_empty()).then(|| format!("{:.8}", derive_hex(&[filter, sort])));
         let filter = parse::filter(filter).map_err(|error| QueryError::invalid("filter", error))?;
 
+        let is_ranked = sort.contains("rank()");
+        if is_ranked && (sort.trim() != "-rank()" || filter.words().is_none()) {
+            let detail = "`-rank()` must stand alone, and needs a filter with `words(…).match(\"…\")`";
+            return Err(QueryError::invalid("sort", detail));
+        }
+
+        let sort = if is_ranked { "" } else { sort };
         let sort = parse::sort(if fingerprint.is_some() { sort } else { "id" })
             .map_err(|error| QueryError::invalid("sort", error))?;
 
@@ -66,7 +74,7 @@ impl Query {
         }
 
         let fields = fields.into_iter().map(|one| one.field).collect();
-        Ok(Self { filter, sort, fields, fingerprint, catalog: None })
+        Ok(Self { filter, sort, is_ranked, fields, fingerprint, catalog: None })
     }
 
     /// The same query, so that it compares the decimals and times of this view by their values, as its indexes do.
@@ -113,39 +121,17 @@ impl Search<'_> {
     /// # Errors
     /// If the query names a hidden field, or one that no version of the view has had.
     pub fn check_fields(&self) -> Result<(), QueryError> {
-        let Query { filter, sort, fields, fingerprint, catalog } = self.query;
+        let Query { filter, sort, fields, fingerprint, .. } = self.query;
         if fingerprint.is_none() && fields.is_empty() {
             return Ok(());
         }
 
-        let named = [
-            ("filter", filter.fields()),
-            ("sort", sort.iter().map(|one| &one.field).collect()),
-            ("fields", fields.iter().collect()),
-        ];
-        let catalog = match catalog {
-            Some(catalog) => Cow::Borrowed(catalog),
-            None => Cow::Owned(Catalog::read(self.txn, &self.view.name)?.unwrap_or_default()),
-        };
+        let catalog = self.catalog()?;
+        filter.fields().into_iter().try_for_each(|field| self.check_visible("filter", field, &catalog))?;
+        sort.iter().try_for_each(|one| self.check_visible("sort", &one.field, &catalog))?;
 
-        for (argument, field) in
-            named.iter().flat_map(|(argument, fields)| fields.iter().map(move |field| (*argument, field)))
-        {
-            let Some(path) = field.path() else { continue };
-
-            if let Some((message, help)) = unknown_field(&catalog, &self.view.name, path) {
-                // The help names other fields, and these may be hidden.
-                return Err(QueryError::invalid(
-                    argument,
-                    if self.rules.is_some() { message } else { format!("{message}; {help}") },
-                ));
-            }
-
-            // A hidden field may be selected: it is then just missing in the result.
-            if argument != "fields" && self.is_hidden(field) {
-                return Err(QueryError::Hidden { argument, field: field.as_written().to_string() });
-            }
-        }
+        // A hidden field may be selected: it is then just missing in the result.
+        fields.iter().try_for_each(|field| self.check_known("fields", field, &catalog))?;
 
         let Some((field, expected)) = filter.mistyped_bound(&catalog.shape) else { return Ok(()) };
         let detail =
@@ -153,22 +139,43 @@ impl Search<'_> {
         Err(QueryError::invalid("filter", detail))
     }
 
-    /// What the planner can use of the row rules.
-    pub(super) fn rule_condition(&self) -> Option<Condition> {
-        let (path, text) = self.rules?.equality()?;
-        let mut key = Vec::new();
-        key::text(text, &mut key);
-        Some(Condition::Compare(Field { place: Place::Path(path), function: None }, Comparison::EQUAL, key))
+    pub(super) fn catalog(&self) -> Result<Cow<'_, Catalog>, Halt> {
+        Ok(match &self.query.catalog {
+            Some(catalog) => Cow::Borrowed(catalog),
+            None => Cow::Owned(Catalog::read(self.txn, &self.view.name)?.unwrap_or_default()),
+        })
     }
 
-    /// The indexes that may be used for this caller, and the others.
-    pub(super) fn indexes(&self, rule: Option<&Condition>) -> Result<(Vec<Index>, Vec<Index>), Halt> {
-        let indexes = indexes::stored(self.txn, &self.view.version.name)?;
+    pub(super) fn check_known(
+        &self,
+        argument: &'static str,
+        field: &Field,
+        catalog: &Catalog,
+    ) -> Result<(), QueryError> {
+        let unknown = field.path().and_then(|path| unknown_field(catalog, &self.view.name, path));
+        let Some((message, help)) = unknown else { return Ok(()) };
 
-        // A hidden field reveals nothing if the rule fixes its value.
-        let is_known =
-            |field: &Field| !self.is_hidden(field) || rule.is_some_and(|rule| rule.fields() == [field]);
-        Ok(indexes.into_iter().partition(|index| index.fields.iter().all(|one| is_known(&one.field))))
+        // The help names other fields, and these may be hidden.
+        let detail = if self.rules.is_some() { message } else { format!("{message}; {help}") };
+        Err(QueryError::invalid(argument, detail))
+    }
+
+    pub(super) fn check_visible(
+        &self,
+        argument: &'static str,
+        field: &Field,
+        catalog: &Catalog,
+    ) -> Result<(), QueryError> {
+        self.check_known(argument, field, catalog)?;
+        if self.is_hidden(field) {
+            return Err(QueryError::Hidden { argument, field: field.as_written().to_string() });
+        }
+        Ok(())
+    }
+
+    /// The same search without a time limit. A busy machine must not turn a query into an error.
+    pub(super) const fn untimed(&self) -> Self {
+        Self { is_late: &|| false, ..*self }
     }
 
     /// Whether the caller sees every row that matches the filter.
@@ -195,16 +202,8 @@ impl Search<'_> {
             return Ok(Some(Row { id, seq, json: json.to_vec() }));
         }
 
-        let mut value = ViewRow::decode(stored)?.value;
-        if self.view.version.has_expired(&value, self.now) {
-            return Ok(None);
-        }
-
         // The rules come first, so that the time of a query says nothing about rows of others.
-        if let Some(rules) = self.rules {
-            let Some(visible) = rules.apply(id.as_str(), value, cost) else { return Ok(None) };
-            value = visible;
-        }
+        let Some(ViewRow { mut value, .. }) = self.visible(&id, stored, cost)? else { return Ok(None) };
         if !matches && !self.matches(RowRef { id: id.as_str(), seq, value: &value })? {
             return Ok(None);
         }
@@ -217,8 +216,24 @@ impl Search<'_> {
         Ok(Some(Row { id, seq, json }))
     }
 
+    /// A row without its hidden fields. `None` if it has expired, or if no rule admits it.
+    pub(super) fn visible(
+        &self,
+        id: &EntityId,
+        stored: &[u8],
+        cost: &mut u64,
+    ) -> Result<Option<ViewRow>, Halt> {
+        let row = ViewRow::decode(stored)?;
+        if self.view.version.has_expired(&row.value, self.now) {
+            return Ok(None);
+        }
+
+        let Some(rules) = self.rules else { return Ok(Some(row)) };
+        Ok(rules.apply(id.as_str(), row.value, cost).map(|value| ViewRow { seq: row.seq, value }))
+    }
+
     /// Whether the filter is true for a row. It is an error if that depends on a guess.
-    fn matches(&self, row: RowRef<'_>) -> Result<bool, QueryError> {
+    pub(super) fn matches(&self, row: RowRef<'_>) -> Result<bool, QueryError> {
         let Query { filter, catalog, .. } = self.query;
         let Some(field) = catalog.as_ref().and_then(|catalog| filter.ambiguous_field(row, &catalog.shape))
         else {

@@ -3,10 +3,10 @@
 //! Each page reads all rows that may match, and keeps the first ones after its cursor. The order is that of an index with the
 //! same fields.
 //!
-//! Limit: that of a search, [`EXAMINED_MAX`](super::EXAMINED_MAX) rows. It does not depend on time, so a query that works
+//! Limit: that of a search, [`EXAMINED_MAX`] rows. It does not depend on time, so a query that works
 //! also works on a busy node.
 
-use super::page::{LIMIT_MAX, PAGE_BYTES_MAX, Page};
+use super::page::{EXAMINED_MAX, PAGE_BYTES_MAX, Page};
 use super::plan::Plan;
 use super::{QueryError, Row, Search};
 use base64::Engine;
@@ -33,28 +33,21 @@ impl Search<'_> {
         after: &str,
         limit: usize,
     ) -> Result<Option<Page>, QueryError> {
-        let prefix = format!("{}.{ORDER}.", self.query.fingerprint.as_deref().unwrap_or_default());
-        let start = match after.strip_prefix(&prefix).map(|key| URL_SAFE_NO_PAD.decode(key)) {
-            Some(Ok(key)) => key,
-            None if after.is_empty() => Vec::new(),
-            None if after.split('.').next() == self.query.fingerprint.as_deref() => {
-                return Err(QueryError::IndexRemoved);
-            }
-            Some(Err(_)) | None => return Err(QueryError::wrong_cursor()),
-        };
+        let start = self.start_in_memory(after)?;
+
+        // Keys are much cheaper to count than rows.
+        let mut examined = 0;
+        let has_few_rows = self.untimed().scan_keys(plan, None, &mut |_, _| {
+            examined += 1;
+            Ok(if examined > EXAMINED_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        })?;
 
         let mut matching = Vec::new();
-        let mut page = Page {
-            index: plan.index.map(|index| index.name.clone()),
-            last: after.to_owned(),
-            ..Page::default()
-        };
-        let is_complete = Search { is_late: &|| false, ..*self }.scan_rows(plan, None, &mut |_, row| {
-            page.examined += 1;
+        let add = &mut |_: &[u8], row| {
             matching.extend(row);
             ControlFlow::Continue(())
-        })?;
-        if !is_complete {
+        };
+        if !has_few_rows || !self.untimed().scan_rows(plan, None, add)? {
             return Ok(None);
         }
 
@@ -64,18 +57,53 @@ impl Search<'_> {
         }
         self.check_order(sorted.values())?;
 
+        let later = sorted.into_iter().filter(|(key, _)| *key > start).collect();
+        Ok(Some(Page { examined, ..self.page_in_memory(plan, later, after, limit) }))
+    }
+
+    fn cursor_prefix(&self) -> String {
+        format!("{}.{ORDER}.", self.query.fingerprint.as_deref().unwrap_or_default())
+    }
+
+    /// The key in a cursor. It is empty for the first page.
+    pub(super) fn start_in_memory(&self, after: &str) -> Result<Vec<u8>, QueryError> {
+        match after.strip_prefix(&self.cursor_prefix()).map(|key| URL_SAFE_NO_PAD.decode(key)) {
+            Some(Ok(key)) => Ok(key),
+            None if after.is_empty() => Ok(Vec::new()),
+            None if after.split('.').next() == self.query.fingerprint.as_deref() => {
+                Err(QueryError::IndexRemoved)
+            }
+            Some(Err(_)) | None => Err(QueryError::wrong_cursor()),
+        }
+    }
+
+    /// The page with the first of the rows after a cursor. Each row has its key.
+    pub(super) fn page_in_memory(
+        &self,
+        plan: &Plan<'_>,
+        rows: Vec<(Vec<u8>, Row)>,
+        after: &str,
+        limit: usize,
+    ) -> Page {
+        let mut page = Page { index: plan.index_names(), ..Page::default() };
+        let count = rows.len();
+
         let mut bytes = 0;
-        for (key, row) in sorted.into_iter().filter(|(key, _)| *key > start) {
+        let mut last = None;
+        for (key, row) in rows {
             bytes += row.json.len();
-            let is_full = page.rows.len() >= limit.min(LIMIT_MAX) || bytes > PAGE_BYTES_MAX;
+            let is_full = page.rows.len() >= limit || bytes > PAGE_BYTES_MAX;
             if is_full && !page.rows.is_empty() {
-                page.next = Some(page.last.clone());
                 break;
             }
-            page.last = format!("{prefix}{}", URL_SAFE_NO_PAD.encode(key));
+            last = Some(key);
             page.rows.push(row);
         }
-        Ok(Some(page))
+
+        page.last =
+            last.map_or_else(|| after.to_owned(), |key| self.cursor_prefix() + &URL_SAFE_NO_PAD.encode(key));
+        page.next = (page.rows.len() < count).then(|| page.last.clone());
+        page
     }
 
     /// The key of a row in the order of the query.

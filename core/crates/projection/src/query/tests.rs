@@ -310,11 +310,14 @@ fn the_longest_entry_of_an_index_fits_into_a_key() {
         let index = Index::new(
             &name("v"),
             &name("i"),
-            &parse::sort(&"a,".repeat(fields)).expect("fields"),
+            &cloudlysis_manifest::query::index::IndexDef {
+                fields: parse::sort(&"a,".repeat(fields)).expect("fields"),
+                words: Vec::new(),
+            },
             Stage::Ready,
         );
         assert!(
-            index.entry(&"t".repeat(64), RowRef { id, seq: 1, value }).0.len()
+            index.entries(&"t".repeat(64), RowRef { id, seq: 1, value })[0].0.len()
                 < cloudlysis_machine::store::KEY_BYTES_MAX
         );
     }

@@ -33,7 +33,10 @@ impl Search<'_> {
             if sample.len() < SAMPLE_ROWS { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         self.check_order(sample.iter())?;
-        if has_all_rows || self.has_only_codes(&sample)? { Ok(()) } else { self.check_later_rows(plan, page) }
+        if has_all_rows || self.has_only_codes(&sample)? {
+            return Ok(());
+        }
+        plan.leaves().iter().try_for_each(|leaf| self.check_later_rows(leaf, page))
     }
 
     fn has_only_codes(&self, rows: &[Row]) -> Result<bool, Halt> {

@@ -232,7 +232,7 @@ mod tests {
         let owner = Field::try_from("owner".to_owned()).expect("a field");
         let interest = |field: &Field| {
             let keys = change("o-2", [anna, None]).keys_in(field).expect("a row");
-            Arc::new(Interest { field: field.clone(), keys })
+            Arc::new(Interest { fields: vec![(field.clone(), keys)] })
         };
 
         for (field, third, expected) in [

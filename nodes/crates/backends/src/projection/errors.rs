@@ -22,6 +22,8 @@ pub(super) const BLOCKED: Kind = Kind::new(StatusCode::CONFLICT, "view_blocked")
 const CHANGED: Kind = Kind::new(StatusCode::GONE, "view_changed");
 pub(super) const OTHER_STREAM: Kind = Kind::new(StatusCode::PRECONDITION_FAILED, "other_stream");
 const NOT_INDEXED: Kind = Kind::new(StatusCode::UNPROCESSABLE_ENTITY, "not_indexed");
+const TOO_LARGE: Kind = Kind::new(StatusCode::UNPROCESSABLE_ENTITY, "query_too_large");
+const UNFIT_VALUE: Kind = Kind::new(StatusCode::UNPROCESSABLE_ENTITY, "unfit_value");
 pub(super) const INCOMPLETE: Kind = Kind::new(StatusCode::SERVICE_UNAVAILABLE, "view_incomplete");
 pub(super) const OVERLOADED: Kind = Kind::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded");
 /// Another replica may give a better answer.
@@ -37,7 +39,18 @@ impl Kind {
     pub fn of(status: &Status) -> Option<Self> {
         let code = status.metadata().get(CODE_METADATA);
         // `INCOMPLETE` is recognised below by its own metadata, which earlier releases send too.
-        let all = [HIDDEN, BLOCKED, CHANGED, OTHER_STREAM, NOT_INDEXED, OVERLOADED, DECLINED, BEHIND];
+        let all = [
+            HIDDEN,
+            BLOCKED,
+            CHANGED,
+            OTHER_STREAM,
+            NOT_INDEXED,
+            TOO_LARGE,
+            UNFIT_VALUE,
+            OVERLOADED,
+            DECLINED,
+            BEHIND,
+        ];
         let found = all.into_iter().find(|kind| code.is_some_and(|code| code == kind.code));
         found.or_else(|| status.metadata().contains_key(INCOMPLETE_METADATA).then_some(INCOMPLETE))
     }
@@ -71,8 +84,11 @@ pub(super) fn of_query(error: QueryError) -> Status {
         QueryError::Invalid { argument, detail } => invalid(argument, detail),
         QueryError::Hidden { .. } => HIDDEN.status(error),
         QueryError::NotIndexed { .. } | QueryError::IndexHidden { .. } => NOT_INDEXED.status(error),
-        QueryError::IndexIncomplete { .. } => INCOMPLETE.status(error),
+        QueryError::IndexIncomplete { .. } | QueryError::BeingBuilt { .. } => INCOMPLETE.status(error),
         QueryError::IndexRemoved => CHANGED.status(error),
+        QueryError::TooLarge(_) => TOO_LARGE.status(error),
+        QueryError::UnfitValue { .. } => UNFIT_VALUE.status(error),
+        QueryError::Blocked(_) => BLOCKED.status(error),
         QueryError::Store(halt) => unreadable(halt),
     }
 }

@@ -10,7 +10,8 @@
 
 use super::changes::Signals;
 use super::errors::{DECLINED, OVERLOADED, invalid};
-use super::queries::{ParsedQuery, Queries, Service, row_message};
+use super::queries::{ParsedQuery, Queries, Service};
+use super::responses::{is_incomplete, row_message};
 use super::waiting::Freshness;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -114,6 +115,10 @@ fn refuse_page_arguments(query: &ListRequest) -> Result<(), Status> {
         ("limit", query.limit > 0),
         ("count", query.count > 0),
         ("explain", query.explain),
+        ("include", !query.include.is_empty()),
+        ("group", !query.group.is_empty()),
+        ("totals", !query.totals.is_empty()),
+        ("time_zone", !query.time_zone.is_empty()),
     ];
     match arguments.into_iter().find(|(_, is_given)| *is_given) {
         Some((field, _)) => Err(invalid(field, "a live query does not have this argument")),
@@ -185,7 +190,9 @@ impl Queries {
             // A reader that has just caught up must learn that, even without changes.
             let has_news = !was_live || !response.upserts.is_empty() || !response.removals.is_empty();
             if has_news || request.no_wait || Instant::now() >= deadline {
-                return Ok(WatchResponse { refetch, resume: next.encode(&scope), ..response });
+                let incomplete =
+                    service.search(&parsed, |search| is_incomplete(search, &[], query.complete()))?;
+                return Ok(WatchResponse { refetch, incomplete, resume: next.encode(&scope), ..response });
             }
 
             if response.up_to_date {

@@ -1,17 +1,16 @@
 //! The gRPC service for queries: checks a request, waits for its position, and reads a snapshot.
 
 use super::Shared;
-use super::errors::{BLOCKED, DECLINED, INCOMPLETE, invalid, of_query, unreadable};
+use super::errors::{DECLINED, invalid, of_query, unreadable};
 use super::lookup::Lookups;
-use super::row_rules::{CompiledRules, Cursors};
+use super::row_rules::{CallerRules, CompiledRules, Cursors};
 use super::waiting::Freshness;
 use cloudlysis_core::ReadTxn;
-use cloudlysis_core::access::RowRules;
 use cloudlysis_core::erasure::{Erased, TENANT_ERASED};
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::query::{
-    self, COUNT_MAX, LIMIT_DEFAULT, LIMIT_MAX, Page, Query, QueryError, Search, View,
+    COUNT_MAX, GROUPS_MAX, Include, LIMIT_DEFAULT, LIMIT_MAX, Page, Query, QueryError, Search, Totals, View,
 };
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_io_nats::client::JetStreamClient;
@@ -23,9 +22,9 @@ use cloudlysis_process::settings::Tenancy;
 use cloudlysis_process::status;
 use cloudlysis_proto::query::query_service_server::QueryService;
 use cloudlysis_proto::query::{
-    self as wire, Explanation, GetRequest, GetResponse, ListRequest, ListResponse, WatchRequest,
-    WatchResponse,
+    self as wire, GetRequest, GetResponse, ListRequest, ListResponse, WatchRequest, WatchResponse,
 };
+use std::cell::OnceCell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, watch};
@@ -37,6 +36,10 @@ const PAGES_AT_ONCE_MAX: usize = 16;
 const LIVE_PAGES_AT_ONCE_MAX: usize = 2;
 /// After this time a page or a count ends early.
 const SEARCH_TIME_MAX: Duration = Duration::from_millis(100);
+/// After this time totals fail. Their snapshot keeps the store from reusing its pages.
+pub const TOTALS_TIME_MAX: Duration = Duration::from_secs(5);
+/// Totals that need more than the time of a page, and are added up at the same time.
+const LARGE_TOTALS_AT_ONCE_MAX: usize = 2;
 /// Queries that wait for a position at the same time; the same number of live queries can wait.
 const WAITING_MAX: u64 = 16_384;
 
@@ -46,7 +49,7 @@ pub struct Queries(pub(super) Arc<Service>);
 #[derive(Debug)]
 pub(super) struct Service {
     /// The application, which a reload can change.
-    app: watch::Receiver<Arc<App>>,
+    pub(super) app: watch::Receiver<Arc<App>>,
     tenants: watch::Receiver<Tenants>,
     erased: watch::Receiver<Erased>,
     tenancy: Tenancy,
@@ -57,6 +60,7 @@ pub(super) struct Service {
     rules: CompiledRules,
     cursors: Cursors,
     pages: Arc<Semaphore>,
+    large_totals: Arc<Semaphore>,
     pub(super) live_pages: Arc<Semaphore>,
 }
 
@@ -67,7 +71,9 @@ pub(super) struct ParsedQuery {
     pub(super) tenant: TenantId,
     pub(super) view: Name,
     query: Query,
-    rules: Option<wire::RowRules>,
+    pub(super) rules: Option<CallerRules>,
+    /// Each with the query for its own view.
+    pub(super) includes: Vec<(Include, Self)>,
 }
 
 impl ParsedQuery {
@@ -102,7 +108,57 @@ impl Service {
         }
 
         let query = Query::parse(filter, sort, fields).map_err(of_query)?;
-        Ok(ParsedQuery { tenant, view, query, rules, snapshots: self.shared.snapshots.clone() })
+        let compile =
+            |rules| self.rules.compile(rules).ok_or_else(|| Status::internal("the row rules cannot be read"));
+        let rules = rules.as_ref().map(compile).transpose()?;
+        Ok(ParsedQuery {
+            tenant,
+            view,
+            query,
+            rules,
+            includes: Vec::new(),
+            snapshots: self.shared.snapshots.clone(),
+        })
+    }
+
+    /// Adds the references that a query follows. `allowed` is empty if no gateway is between the caller and this node.
+    fn add_includes(
+        &self,
+        parsed: &mut ParsedQuery,
+        text: &str,
+        allowed: &[wire::IncludedView],
+    ) -> Result<(), Status> {
+        if text.is_empty() {
+            return Ok(());
+        }
+
+        let other_manifests =
+            || DECLINED.status("the gateway and the projection node have different references");
+        let definition =
+            self.app.borrow().projections.get(&parsed.view).cloned().ok_or_else(other_manifests)?;
+        for include in Include::parse_all(text, &definition).map_err(of_query)? {
+            let rules = match allowed.iter().find(|other| other.view == include.view.as_str()) {
+                Some(other) => other.row_rules.clone(),
+                None if allowed.is_empty() && parsed.rules.is_none() => None,
+                None => return Err(other_manifests()),
+            };
+            let own = self.parse(parsed.tenant.in_requests(), include.view.as_str(), ["", "", ""], rules)?;
+            parsed.includes.push((include, own));
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::wait_until_fresh`], also for the included views.
+    async fn wait_for_all(&self, parsed: &ParsedQuery, freshness: Freshness<'_>) -> Result<bool, Status> {
+        let own = self.wait_until_fresh(parsed, freshness);
+        if parsed.includes.is_empty() {
+            return own.await;
+        }
+
+        let of_others = Freshness { routing: None, ..freshness };
+        let others = parsed.includes.iter().map(|(_, other)| self.wait_until_fresh(other, of_others));
+        let all = Vec::from_iter([own].into_iter().chain(others));
+        Ok(futures_util::future::try_join_all(all).await?.contains(&true))
     }
 
     /// Reads the serving version from a new snapshot.
@@ -112,12 +168,7 @@ impl Service {
         read: impl FnOnce(&dyn ReadTxn, &View) -> Result<T, QueryError>,
     ) -> Result<T, Status> {
         let ParsedQuery { tenant, view, .. } = request;
-        let incomplete = || {
-            INCOMPLETE.status(format!(
-                "view `{view}` is being built and does not have all its rows yet; `cloudlysis view ls` shows the \
-                 progress"
-            ))
-        };
+        let incomplete = || of_query(QueryError::BeingBuilt { view: view.clone() });
         if self.is_being_built(request) {
             return Err(incomplete());
         }
@@ -147,16 +198,7 @@ impl Service {
         request: &ParsedQuery,
         read: impl FnOnce(&Search<'_>) -> Result<T, QueryError>,
     ) -> Result<T, Status> {
-        let compile =
-            |rules| self.rules.compile(rules).ok_or_else(|| Status::internal("the row rules cannot be read"));
-        let rules = request.rules.as_ref().map(compile).transpose()?;
-        let rules = rules.as_ref().map(|(rules, caller, claims)| RowRules {
-            rules,
-            caller,
-            claims,
-            tenant: request.tenant.as_str().into(),
-        });
-
+        let rules = request.rules.as_ref().map(|rules| rules.in_tenant(&request.tenant));
         let started = Instant::now();
         let now = self.shared.now();
         let is_late = &|| started.elapsed() > SEARCH_TIME_MAX;
@@ -184,34 +226,6 @@ impl Service {
         Ok(page)
     }
 
-    /// Reads one page, with the count and the explanation if requested. `stale` says that the view lacks `at_least`.
-    fn list(
-        &self,
-        search: &Search<'_>,
-        parsed: &ParsedQuery,
-        request: &ListRequest,
-        stale: bool,
-    ) -> Result<ListResponse, QueryError> {
-        let limit = if request.limit == 0 { LIMIT_DEFAULT } else { request.limit as usize };
-        let page = self.page(parsed, search, &request.after, limit)?;
-        let count = (request.count > 0).then(|| search.count(request.count as usize)).transpose()?;
-        Ok(ListResponse {
-            explain: request.explain.then(|| Explanation {
-                index: page.index.map(|name| name.to_string()),
-                // With row rules, this number would tell the caller about hidden rows.
-                examined: search.rules.is_none().then_some(page.examined as u64),
-                version: search.view.version.number,
-            }),
-            rows: page.rows.into_iter().map(row_message).collect(),
-            next: page.next.unwrap_or_default(),
-            row_rules_applied: search.rules.is_some(),
-            as_of: search.view.as_of(search.txn)?.to_string(),
-            stale,
-            count: count.map(|count| count.rows as u64),
-            count_exact: count.is_some_and(|count| count.is_exact),
-        })
-    }
-
     /// Like [`Self::list`], if that is faster than moving the work to another thread.
     fn list_if_quick(
         &self,
@@ -219,7 +233,8 @@ impl Service {
         request: &ListRequest,
         stale: bool,
     ) -> Result<Option<ListResponse>, Status> {
-        let is_small = request.limit as usize <= LIMIT_DEFAULT && request.count == 0;
+        let is_small =
+            request.limit as usize <= LIMIT_DEFAULT && request.count == 0 && parsed.includes.is_empty();
         if !is_small || parsed.rules.is_some() || self.shared.snapshots.needs_checkpoint() {
             return Ok(None);
         }
@@ -257,6 +272,7 @@ impl Queries {
             rules: CompiledRules::default(),
             cursors: Cursors::new(),
             pages,
+            large_totals: Arc::new(Semaphore::new(LARGE_TOTALS_AT_ONCE_MAX)),
             live_pages,
         }))
     }
@@ -279,47 +295,54 @@ impl Queries {
     /// Reads one row, after waiting for the position that the request names. A hidden row is answered like a missing one.
     pub(crate) async fn row(&self, request: &GetRequest) -> Result<GetResponse, Status> {
         let GetRequest {
-            tenant_id,
-            view,
-            id,
-            fields,
-            at_least,
-            wait_ms,
-            stale_ok,
-            row_rules,
-            routing,
-            is_complete,
+            tenant_id, view, id, fields, at_least, wait_ms, stale_ok, row_rules, routing, ..
         } = request;
         let mut parsed = self.0.parse(tenant_id, view, ["", "", fields], row_rules.clone())?;
+        self.0.add_includes(&mut parsed, &request.include, &request.included_views)?;
         let id = EntityId::parse(id).map_err(|error| invalid("id", error))?;
 
         let freshness =
             Freshness { at_least, wait_ms: *wait_ms, stale_ok: *stale_ok, routing: routing.as_ref() };
-        let stale = self.0.wait_until_fresh(&parsed, freshness).await?;
+        let stale = self.0.wait_for_all(&parsed, freshness).await?;
         if !self.0.is_being_built(&parsed) {
             parsed.snapshots = parsed.snapshots.up_to_date().await;
         }
 
-        let app = is_complete.then(|| Arc::clone(&self.0.app.borrow()));
-        self.0.search(&parsed, |search| {
-            let Search { txn, view, .. } = *search;
-            if let Some(app) = app
-                && let Some(detail) = why_incomplete(search, &app, &id)?
-            {
-                return Ok(Err(BLOCKED.status(detail)));
-            }
+        let response = self.0.search(&parsed, |search| self.0.get(search, &parsed, request, &id))?;
+        Ok(GetResponse { stale, ..response })
+    }
 
-            let row = search.get(&id)?;
-            let version = query::version(txn, &view.tenant, &view.version.name, &id)?;
-            // The version would reveal a row that the caller may not see.
-            let version = if row.is_some() { version } else { None };
-            Ok(Ok(GetResponse {
-                row: row.map(row_message),
-                version,
-                as_of: view.as_of(txn)?.to_string(),
-                stale,
-            }))
-        })?
+    /// Totals get the time of a page. If they need more, they take one of the places for large ones, or start again when one is free.
+    async fn totals(
+        &self,
+        parsed: ParsedQuery,
+        request: ListRequest,
+        totals: Totals,
+    ) -> Result<ListResponse, Status> {
+        let arguments = Arc::new((parsed, request, totals));
+        let attempt = |has_place: bool| {
+            let arguments = Arc::clone(&arguments);
+            move |service: &Service| {
+                let (parsed, request, totals) = &*arguments;
+                let started = Instant::now();
+                let place = OnceCell::new();
+                let lacks_place =
+                    || !has_place && place.get_or_init(|| service.large_totals.try_acquire()).is_err();
+                let is_late = &|| {
+                    started.elapsed() > SEARCH_TIME_MAX
+                        && (lacks_place() || started.elapsed() > TOTALS_TIME_MAX)
+                };
+
+                let response = service
+                    .search(parsed, |search| service.groups(&Search { is_late, ..*search }, request, totals));
+                if matches!(place.get(), Some(Err(_))) { Ok(None) } else { response.map(Some) }
+            }
+        };
+
+        if let Some(response) = self.on_thread(&self.0.pages, attempt(false)).await? {
+            return Ok(response);
+        }
+        Ok(self.on_thread(&self.0.large_totals, attempt(true)).await?.expect("it has a place"))
     }
 
     /// For a page that may parse megabytes, and so must not block a thread of the runtime.
@@ -348,18 +371,15 @@ impl QueryService for Queries {
     async fn list(&self, request: Request<ListRequest>) -> Result<Response<ListResponse>, Status> {
         log_call("List", request.metadata().as_ref());
         let mut request = request.into_inner();
-        let parsed = self.0.parse(
-            &request.tenant_id,
-            &request.view,
-            [&request.filter, &request.sort, &request.fields],
-            request.row_rules.take(),
-        )?;
-        for (field, value, max) in [("limit", request.limit, LIMIT_MAX), ("count", request.count, COUNT_MAX)]
-        {
-            if value as usize > max {
-                return Err(invalid(field, format!("{value} is more than {max}")));
-            }
-        }
+        let of_totals = [request.group.as_str(), &request.totals, &request.sort, &request.time_zone];
+        let totals = Totals::parse(of_totals, &self.0.app.borrow().zones).map_err(of_query)?;
+
+        let sort = if totals.is_some() { "" } else { &request.sort };
+        let arguments = [&request.filter, sort, &request.fields];
+        let mut parsed =
+            self.0.parse(&request.tenant_id, &request.view, arguments, request.row_rules.take())?;
+        check_arguments(&request, totals.is_some())?;
+        self.0.add_includes(&mut parsed, &request.include, &request.included_views)?;
 
         let mut freshness = Freshness::of(&request);
         if freshness.has_alternative() && self.0.cursors.is_foreign(&parsed.scope(), &request.after) {
@@ -373,7 +393,11 @@ impl QueryService for Queries {
             freshness.routing = None;
         }
 
-        let stale = self.0.wait_until_fresh(&parsed, freshness).await?;
+        let stale = self.0.wait_for_all(&parsed, freshness).await?;
+        if let Some(totals) = totals {
+            let response = Box::pin(self.totals(parsed, request, totals)).await?;
+            return Ok(Response::new(ListResponse { stale, ..response }));
+        }
         if let Some(response) = self.0.list_if_quick(&parsed, &request, stale)? {
             return Ok(Response::new(response));
         }
@@ -390,30 +414,22 @@ impl QueryService for Queries {
     }
 }
 
-/// Why a saga must not read a row yet.
-fn why_incomplete(search: &Search<'_>, app: &App, id: &EntityId) -> Result<Option<String>, QueryError> {
-    let Search { txn, view, .. } = *search;
-    let name = &view.name;
-    let Some(definition) = app.projections.get(name) else { return Ok(None) };
-
-    if let Some(key) = view.dead_letter_of_row(txn, definition, id)? {
-        return Ok(Some(format!(
-            "the row lacks an event that view `{name}` cannot apply: see `dlq show '{}'`",
-            key.display()
-        )));
-    }
-    if view.may_lack_row_of_later_version(txn, definition, id)? {
-        return Ok(Some(format!(
-            "the row may be missing until the new version of view `{name}` serves: see `view ls`"
-        )));
+fn check_arguments(request: &ListRequest, has_totals: bool) -> Result<(), Status> {
+    let limit_max = if has_totals { GROUPS_MAX } else { LIMIT_MAX };
+    for (field, value, max) in [("limit", request.limit, limit_max), ("count", request.count, COUNT_MAX)] {
+        if value as usize > max {
+            return Err(invalid(field, format!("{value} is more than {max}")));
+        }
     }
 
-    let field = view.field_of_later_version(txn, app, id)?;
-    Ok(field.map(|field| {
-        format!("the row lacks `{field}` until the new version of view `{name}` serves: see `view ls`")
-    }))
-}
-
-pub(super) fn row_message(row: query::Row) -> wire::Row {
-    wire::Row { id: row.id.as_str().to_owned(), seq: row.seq, value: row.json }
+    let of_rows = [
+        ("after", !request.after.is_empty()),
+        ("fields", !request.fields.is_empty()),
+        ("include", !request.include.is_empty()),
+        ("count", request.count > 0),
+    ];
+    match of_rows.into_iter().find(|(_, is_given)| *is_given && has_totals) {
+        Some((field, _)) => Err(invalid(field, "a query for totals does not have this argument")),
+        None => Ok(()),
+    }
 }

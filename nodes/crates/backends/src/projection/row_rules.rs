@@ -6,7 +6,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use cloudlysis_core::access::RowRule;
+use cloudlysis_core::access::{self, RowRule};
+use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_process::random::random;
 use cloudlysis_proto::query::RowRules;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, UnboundKey};
@@ -36,15 +37,26 @@ impl Size {
     }
 }
 
+#[derive(Debug)]
+pub(super) struct CallerRules {
+    rules: Vec<Arc<RowRule>>,
+    caller: Value,
+    claims: Value,
+}
+
+impl CallerRules {
+    pub(super) fn in_tenant(&self, tenant: &TenantId) -> access::RowRules<'_> {
+        let Self { rules, caller, claims } = self;
+        access::RowRules { rules, caller, claims, tenant: tenant.as_str().into() }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct CompiledRules(Mutex<HashMap<String, Arc<RowRule>>>);
 
 impl CompiledRules {
     /// Parses the rules, the caller and its claims. Each rule is compiled only once. `None` if one of them is invalid.
-    pub(super) fn compile(
-        &self,
-        RowRules { rules, caller, claims }: &RowRules,
-    ) -> Option<(Vec<Arc<RowRule>>, Value, Value)> {
+    pub(super) fn compile(&self, RowRules { rules, caller, claims }: &RowRules) -> Option<CallerRules> {
         let mut compiled = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if compiled.len() > COMPILED_MAX {
             compiled.clear();
@@ -56,7 +68,11 @@ impl CompiledRules {
             }
             compiled.get(source).cloned()
         });
-        Some((rules.collect::<Option<_>>()?, caller.parse().ok()?, claims.parse().ok()?))
+        Some(CallerRules {
+            rules: rules.collect::<Option<_>>()?,
+            caller: caller.parse().ok()?,
+            claims: claims.parse().ok()?,
+        })
     }
 }
 

@@ -53,27 +53,35 @@ impl Waiters {
 
     /// `None` if too many fields are watched.
     pub(super) fn add(&mut self, interest: &Arc<Interest>) -> Option<Arc<Waiter>> {
-        if self.keys_of(&interest.field).is_none() && self.fields.len() < FIELDS_MAX {
-            self.fields.push((interest.field.clone(), HashMap::new()));
-        }
-        let keys = self.keys_of(&interest.field)?;
-
         let waiter =
             Waiter { interest: Arc::clone(interest), first_concern: OnceLock::new(), woken: Notify::new() };
         let waiter = Arc::new(waiter);
-        for key in &interest.keys {
-            keys.entry(key.clone()).or_default().insert(Arc::as_ptr(&waiter).addr(), Arc::clone(&waiter));
+
+        for (field, wanted) in &interest.fields {
+            if self.keys_of(field).is_none() && self.fields.len() < FIELDS_MAX {
+                self.fields.push((field.clone(), HashMap::new()));
+            }
+            let Some(keys) = self.keys_of(field) else {
+                self.remove(&waiter);
+                return None;
+            };
+
+            for key in wanted {
+                keys.entry(key.clone()).or_default().insert(Arc::as_ptr(&waiter).addr(), Arc::clone(&waiter));
+            }
         }
         Some(waiter)
     }
 
     pub(super) fn remove(&mut self, waiter: &Arc<Waiter>) {
-        let Some(keys) = self.keys_of(&waiter.interest.field) else { return };
-        for key in &waiter.interest.keys {
-            let Some(waiters) = keys.get_mut(key) else { continue };
-            waiters.remove(&Arc::as_ptr(waiter).addr());
-            if waiters.is_empty() {
-                keys.remove(key);
+        for (field, wanted) in &waiter.interest.fields {
+            let Some(keys) = self.keys_of(field) else { continue };
+            for key in wanted {
+                let Some(waiters) = keys.get_mut(key) else { continue };
+                waiters.remove(&Arc::as_ptr(waiter).addr());
+                if waiters.is_empty() {
+                    keys.remove(key);
+                }
             }
         }
         self.fields.retain(|(_, keys)| !keys.is_empty());

@@ -7,13 +7,13 @@ use async_nats::{Client, HeaderMap};
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::{Event, EventMessage};
 use cloudlysis_core::wire::id::{CommandId, TenantId};
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// This many orders are open at the same time. Each has four events.
 const OPEN_ORDERS: u64 = 100;
 
 /// The message at a position of the stream. A batch of [`OPEN_ORDERS`] orders takes each of its four steps together.
-fn message(nth: u64) -> EventMessage {
+pub(super) fn of_order(nth: u64) -> EventMessage {
     let order = nth / (4 * OPEN_ORDERS) * OPEN_ORDERS + nth % OPEN_ORDERS;
     let step = nth / OPEN_ORDERS % 4;
     let (kind, payload) = match step {
@@ -25,23 +25,30 @@ fn message(nth: u64) -> EventMessage {
         _ => ("order_shipped", json!({ "parcel": format!("p-{order}") })),
     };
 
+    message("order", &format!("o-{order}"), step + 1, kind, payload)
+}
+
+pub(super) fn message(aggregate: &str, id: &str, version: u64, kind: &str, payload: Value) -> EventMessage {
     EventMessage {
         tenant: TenantId::default_tenant(),
-        aggregate: "order".parse().expect("a name"),
-        id: format!("o-{order}").parse().expect("an id"),
-        version: step + 1,
+        aggregate: aggregate.parse().expect("a name"),
+        id: id.parse().expect("an id"),
+        version,
         events: vec![Event { kind: kind.parse().expect("a name"), payload }],
-        command_id: Some(CommandId::derive(&[&nth.to_string()])),
+        command_id: Some(CommandId::derive(&[id, kind])),
         timestamp: Some("2026-12-24T18:00:00.000Z".to_owned()),
-        context: Context::generate(&order.to_string()),
+        context: Context::generate(id),
         caller: None,
         reply: None,
     }
 }
 
-/// Publishes this number of event messages, and waits until the broker has acknowledged all of them.
-pub(super) async fn publish(client: &Client, events: u64) -> Result<(), BenchError> {
-    let messages = (0..events).map(message).map(|message| {
+/// Publishes event messages, and waits until the broker has acknowledged all of them.
+pub(super) async fn publish(
+    client: &Client,
+    messages: impl Iterator<Item = EventMessage> + Send,
+) -> Result<(), BenchError> {
+    let messages = messages.map(|message| {
         let mut headers = HeaderMap::new();
         message.context.headers(&message.tenant).iter().for_each(|(name, value)| headers.insert(name, value));
         (message.route().subject().to_string(), headers, message.encode().into())

@@ -6,6 +6,8 @@
 
 mod events;
 mod queries;
+mod reports;
+mod sqlite;
 
 use super::child::{Program, Server};
 use super::rows::connect;
@@ -62,28 +64,28 @@ fn failed<E: Display>(what: &'static str) -> impl FnOnce(E) -> BenchError {
     move |error| BenchError::Client { what, error: error.to_string() }
 }
 
-/// Starts a projection node with an empty store, and waits until its view is complete.
+/// Writes manifests into the application in `dir`.
+fn write_manifests(dir: &Path, files: &[(&str, &str)]) -> std::io::Result<()> {
+    for (path, text) in files {
+        let path = dir.join("app").join(path);
+        std::fs::create_dir_all(path.parent().unwrap_or(dir))?;
+        std::fs::write(path, text)?;
+    }
+    Ok(())
+}
+
+/// Starts a projection node with an empty store, and waits until these views are complete.
 async fn build(
     dir: &Path,
     broker: &Server,
-    indexes: &str,
+    views: &[&str],
     events: u64,
 ) -> Result<(Server, Duration), async_nats::Error> {
-    let view = format!("{}{indexes}", include_str!("order_summary.yaml"));
-    for (folder, file, text) in [
-        ("app", "app", "app: bench"),
-        ("app/aggregates", "order", include_str!("order.yaml")),
-        ("app/projections", "view", &view),
-    ] {
-        std::fs::create_dir_all(dir.join(folder))?;
-        std::fs::write(dir.join(folder).join(file).with_extension("yaml"), text)?;
-    }
-
     // The store of the previous build, if there is one.
     drop(std::fs::remove_dir_all(dir.join("projection")));
 
     let dir = dir.display().to_string();
-    let size = format!("--events-gib={}", 1 + events / 1_000_000);
+    let size = format!("--events-gib={}", 1 + events / 700_000);
     let flags = [
         "--listen=127.0.0.1:0",
         "--bootstrap",
@@ -99,14 +101,16 @@ async fn build(
     let started = Instant::now();
     let node = Server::of(&[&["serve", "projection", &format!("{dir}/app")][..], &flags].concat()).await?;
     let mut client = QueryServiceClient::new(Endpoint::try_from(node.url().to_owned())?.connect().await?);
-    while let Err(status) =
-        client.list(ListRequest { view: queries::VIEW.into(), ..ListRequest::default() }).await
-    {
-        // The limit is a minute, and a millisecond for each event.
-        if started.elapsed() > Duration::from_millis(60_000 + events) {
-            return Err(status.into());
+    for view in views {
+        while let Err(status) =
+            client.list(ListRequest { view: (*view).into(), ..ListRequest::default() }).await
+        {
+            // The limit is a minute, and a millisecond for each event.
+            if started.elapsed() > Duration::from_millis(60_000 + events) {
+                return Err(status.into());
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        tokio::time::sleep(Duration::from_millis(20)).await;
     }
     Ok((node, started.elapsed()))
 }
@@ -139,15 +143,22 @@ pub async fn run(arguments: &BenchViewArguments) -> Result<Vec<Row>, BenchError>
     let dir = tempfile::tempdir().map_err(BenchError::system("a temporary directory"))?;
     let program = arguments.nats_server.clone().map_or(Program::Ours, Program::NatsServer);
     let broker = Server::start(&program, SyncPolicy::Every(Duration::from_secs(120))).await?;
-    let build = async |indexes| {
-        build(dir.path(), &broker, indexes, events).await.map_err(failed("a projection node"))
+    let build = async |indexes: &str| {
+        let view = format!("{}{indexes}", include_str!("order_summary.yaml"));
+        let files = [
+            ("app.yaml", "app: bench"),
+            ("aggregates/order.yaml", include_str!("order.yaml")),
+            ("projections/view.yaml", &view),
+        ];
+        write_manifests(dir.path(), &files).map_err(BenchError::system("the manifests"))?;
+        build(dir.path(), &broker, &[queries::VIEW], events).await.map_err(failed("a projection node"))
     };
 
     // A first node creates the streams.
     let (first_node, _) = build("").await?;
     first_node.kill().await;
     let client = connect(broker.url()).await?;
-    events::publish(&client, events).await?;
+    events::publish(&client, (0..events).map(events::of_order)).await?;
 
     let mut times = Vec::new();
     for _ in 0..rounds {
@@ -181,7 +192,12 @@ pub async fn run(arguments: &BenchViewArguments) -> Result<Vec<Row>, BenchError>
             Some(grpc),
         ]);
     }
-    Ok(medians(&times, events, queries))
+
+    let mut rows = medians(&times, events, queries);
+    rows.extend(
+        reports::run(dir.path(), &broker, &client, arguments).await.map_err(failed("lists and reports"))?,
+    );
+    Ok(rows)
 }
 
 /// One row for each of [`MEASURED`] that has a time in every round.

@@ -8,21 +8,22 @@
 use super::admission::{Ids, Incoming, Permit};
 use super::commands::entity_tag;
 use super::replicas::{Target, Wait};
-use super::response::POSITION_HEADER;
+use super::response::{INCOMPLETE_HEADER, POSITION_HEADER};
 use super::{export, input, live, query_arguments};
 use axum::extract::Request;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, header};
-use axum::response::Response;
-use cloudlysis_backends::projection::wait_time;
+use axum::response::{IntoResponse, Response};
+use cloudlysis_backends::projection::{REVISION, TOTALS_TIME_MAX, wait_time};
 use cloudlysis_backends::upstream::Retry;
 use cloudlysis_core::access::Action;
-use cloudlysis_core::wire::id::TenantId;
+use cloudlysis_core::query::Include;
+use cloudlysis_core::wire::id::{Name, TenantId};
 use cloudlysis_process::context::{self, TENANT_HEADER};
 use cloudlysis_process::probes::Probes;
 use cloudlysis_process::problem::Problem;
 use cloudlysis_proto::query::{
-    Explanation, GetRequest, GetResponse, ListRequest, ListResponse, Row, RowRules,
+    Explanation, GetRequest, GetResponse, IncludedView, ListRequest, ListResponse, Row, RowRules,
 };
 use serde::Serialize;
 use serde_json::json;
@@ -44,6 +45,10 @@ fn append_open_row(json: &mut Vec<u8>, row: &Row) {
     // 48 bytes are enough for the names of the fields and the sequence.
     json.reserve(row.id.len() + row.value.len() + 48);
     append(json, "{\"id\":", &row.id);
+    if !row.included.is_empty() {
+        json.extend_from_slice(b",\"included\":");
+        json.extend_from_slice(&row.included);
+    }
     json.extend_from_slice(b",\"row\":");
     // The node has serialised it, so it is valid JSON.
     json.extend_from_slice(&row.value);
@@ -62,6 +67,12 @@ fn open_page(page: &ListResponse) -> Vec<u8> {
         let explanation = json!({ "index": index, "examined": examined, "version": version });
         append(&mut json, ",\"explain\":", &explanation);
     }
+    if let Some(count) = page.group_count {
+        append(&mut json, ",\"group_count\":", &count);
+        json.extend_from_slice(b",\"groups\":[");
+        json.extend(page.groups.join(&b','));
+        json.push(b']');
+    }
     append(&mut json, ",\"next\":", &(!page.next.is_empty()).then_some(&page.next));
 
     json.extend_from_slice(b",\"rows\":[");
@@ -76,7 +87,10 @@ fn open_page(page: &ListResponse) -> Vec<u8> {
 }
 
 /// Closes the open object in `json`, and makes it the body of a response.
-fn respond(mut json: Vec<u8>, as_of: String, is_stale: bool) -> Response {
+fn respond(mut json: Vec<u8>, as_of: String, is_stale: bool, is_incomplete: bool) -> Response {
+    if is_incomplete {
+        json.extend_from_slice(b",\"incomplete\":true");
+    }
     if is_stale {
         json.extend_from_slice(b",\"stale\":true");
     }
@@ -85,7 +99,45 @@ fn respond(mut json: Vec<u8>, as_of: String, is_stale: bool) -> Response {
     let mut response = Response::new(json.into());
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response.headers_mut().extend(HeaderValue::try_from(as_of).map(|as_of| (POSITION_HEADER, as_of)));
+    with_mark(response, is_incomplete)
+}
+
+pub(super) fn with_mark(mut response: Response, is_incomplete: bool) -> Response {
     response
+        .headers_mut()
+        .extend(is_incomplete.then(|| (INCOMPLETE_HEADER, HeaderValue::from_static("true"))));
+    response
+}
+
+/// The references that a query follows, each with the permission for its view.
+pub(super) fn includes<'i>(
+    permit: &Permit<'i>,
+    view: &str,
+    text: &str,
+) -> Result<Vec<(Include, Permit<'i>)>, Problem> {
+    if text.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let unknown =
+        || Problem::new(StatusCode::NOT_FOUND, "unknown_view", format!("there is no view `{view:.100}`"));
+    let definition = Name::parse(view).ok().and_then(|view| permit.app().projections.get(&view).cloned());
+    let all =
+        Include::parse_all(text, &*definition.ok_or_else(unknown)?).map_err(query_arguments::invalid)?;
+    all.into_iter()
+        .map(|include| permit.for_included(include.view.as_str()).map(|own| (include, own)))
+        .collect()
+}
+
+fn included_views(permit: &Permit<'_>, view: &str, text: &str) -> Result<Vec<IncludedView>, Problem> {
+    let all = includes(permit, view, text)?.into_iter();
+    Ok(all
+        .map(|(include, own)| IncludedView { view: include.view.to_string(), row_rules: row_rules(&own) })
+        .collect())
+}
+
+const fn has_totals(request: &ListRequest) -> bool {
+    !request.group.is_empty() || !request.totals.is_empty()
 }
 
 /// The row rules that the node must apply. `None` if there are none, or if they only report.
@@ -109,14 +161,19 @@ fn node_too_old() -> Status {
 
 fn is_too_old_for_row(request: &GetRequest, response: &GetResponse) -> bool {
     let has_new_arguments = !request.fields.is_empty() || !request.at_least.is_empty();
-    has_new_arguments && response.as_of.is_empty()
+    let needs_revision = request.complete || !request.include.is_empty();
+    (has_new_arguments && response.as_of.is_empty()) || (needs_revision && response.revision < REVISION)
 }
 
 fn is_too_old_for_page(request: &ListRequest, response: &ListResponse) -> bool {
     let strings = [&request.filter, &request.sort, &request.fields, &request.at_least];
     let has_new_arguments = strings.iter().any(|string| !string.is_empty()) || request.count != 0;
     let has_ignored_rules = request.row_rules.is_some() && !response.row_rules_applied;
-    (has_new_arguments && response.as_of.is_empty()) || has_ignored_rules
+    let needs_revision =
+        request.complete() || request.current_version || !request.include.is_empty() || has_totals(request);
+    (has_new_arguments && response.as_of.is_empty())
+        || has_ignored_rules
+        || (needs_revision && response.revision < REVISION)
 }
 
 /// Reads a row if it is permitted. Sets the tenant of the message to that of the permit.
@@ -127,14 +184,20 @@ pub(super) async fn get(
 ) -> Result<GetResponse, Problem> {
     let permit = incoming.permit(
         tenant,
-        Action::Query { view: &message.view },
+        Action::Query { view: &message.view, is_by_id: true },
         Ids { id: Some(&message.id), command_id: None },
     )?;
     message.tenant_id = permit.one_tenant().in_requests().to_owned();
 
-    // A whole row is checked here. With `fields` the node must check it, because the rules may read other fields.
-    let is_whole_row = message.fields.is_empty();
+    // A whole row is checked here. With `fields` or `include`, the node needs the rules.
+    let is_whole_row = message.fields.is_empty() && message.include.is_empty();
     message.row_rules = if is_whole_row { None } else { row_rules(&permit) };
+    message.included_views = included_views(&permit, &message.view, &message.include)?;
+
+    // The check for sagas names the dead letter, and shows whether the row exists.
+    if permit.row_rules().is_some() {
+        message.complete |= std::mem::take(&mut message.is_complete);
+    }
 
     let message = &*message;
     let wait = wait_time(&message.at_least, message.wait_ms);
@@ -179,9 +242,11 @@ pub(super) fn permit<'i>(
     tenant: Option<TenantId>,
     message: &mut ListRequest,
 ) -> Result<Permit<'i>, Problem> {
-    let permit = incoming.permit(tenant, Action::Query { view: &message.view }, Ids::default())?;
+    let permit =
+        incoming.permit(tenant, Action::Query { view: &message.view, is_by_id: false }, Ids::default())?;
     message.tenant_id = permit.one_tenant().in_requests().to_owned();
     message.row_rules = row_rules(&permit);
+    message.included_views = included_views(&permit, &message.view, &message.include)?;
     Ok(permit)
 }
 
@@ -195,7 +260,9 @@ pub(super) async fn page(
 
     let message = &message;
     let wait = wait_time(&message.at_least, message.wait_ms);
-    let target = Target::new(permit.one_tenant(), &message.view, Wait::ForPosition(wait), permit.call);
+    let wait =
+        if has_totals(message) { Wait::ForTotals(wait + TOTALS_TIME_MAX) } else { Wait::ForPosition(wait) };
+    let target = Target::new(permit.one_tenant(), &message.view, wait, permit.call);
     let call = target.call;
     let send = permit.nodes().projections.send(
         target,
@@ -213,10 +280,22 @@ pub(super) async fn page(
 /// The HTTP handler for one row.
 pub(super) async fn one(incoming: &Incoming, mut request: Parts) -> Result<Response, Problem> {
     let (view, id) = input::path(&mut request).await?;
-    let ListRequest { fields, at_least, wait_ms, stale_ok, .. } = query_arguments::of_row(&request.uri)?;
-    let mut message = GetRequest { view, id, fields, at_least, wait_ms, stale_ok, ..GetRequest::default() };
+    let ListRequest { fields, include, complete, at_least, wait_ms, stale_ok, .. } =
+        query_arguments::of_row(&request.uri)?;
+    let complete = complete.unwrap_or_default();
+    let mut message = GetRequest {
+        view,
+        id,
+        fields,
+        include,
+        complete,
+        at_least,
+        wait_ms,
+        stale_ok,
+        ..GetRequest::default()
+    };
 
-    let GetResponse { row, version, as_of, stale } =
+    let GetResponse { row, version, as_of, stale, incomplete, .. } =
         get(incoming, context::tenant(&request.headers)?, &mut message).await?;
     let Some(row) = row else {
         let tenant = match message.tenant_id.as_str() {
@@ -225,12 +304,13 @@ pub(super) async fn one(incoming: &Incoming, mut request: Parts) -> Result<Respo
         };
         let note = if stale { "; it does not have the position `at_least`" } else { "" };
         let detail = format!("view `{}` has no row `{}` for {tenant}{note}", message.view, message.id);
-        return Err(Problem::new(StatusCode::NOT_FOUND, "row_not_found", detail));
+        let problem = Problem::new(StatusCode::NOT_FOUND, "row_not_found", detail);
+        return if incomplete { Ok(with_mark(problem.into_response(), true)) } else { Err(problem) };
     };
 
     let mut json = Vec::new();
     append_open_row(&mut json, &row);
-    let mut response = respond(json, as_of, stale);
+    let mut response = respond(json, as_of, stale, incomplete);
     response.headers_mut().extend(version.and_then(entity_tag));
     Ok(response)
 }
@@ -254,5 +334,5 @@ pub(super) async fn list(
         return Box::pin(export::serve(incoming.clone(), request, tenant, message)).await;
     }
     let page = page(incoming, tenant, message).await?;
-    Ok(respond(open_page(&page), page.as_of, page.stale))
+    Ok(respond(open_page(&page), page.as_of, page.stale, page.incomplete))
 }

@@ -14,8 +14,10 @@ use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
-const OF_ROW: [&str; 4] = ["fields", "at_least", "wait_ms", "stale"];
-const OF_PAGE: [&str; 6] = ["filter", "sort", "limit", "after", "count", "explain"];
+const OF_ROW: [&str; 6] = ["fields", "include", "complete", "at_least", "wait_ms", "stale"];
+const OF_PAGE: [&str; 9] =
+    ["filter", "sort", "limit", "after", "count", "explain", "group", "totals", "time_zone"];
+const LISTS: [&str; 5] = ["sort", "fields", "include", "group", "totals"];
 const BODY_BYTES_MAX: usize = 4 * TEXT_BYTES_MAX;
 
 pub(super) fn invalid(detail: impl Display) -> Problem {
@@ -47,7 +49,7 @@ pub(super) async fn of_page(
                 Value::Null => continue,
                 Value::String(text) => Some(text),
                 Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
-                Value::Array(items) if name == "sort" || name == "fields" => {
+                Value::Array(items) if LISTS.contains(&name.as_str()) => {
                     items.iter().map(Value::as_str).collect::<Option<Vec<_>>>().map(|items| items.join(","))
                 }
                 Value::Array(_) | Value::Object(_) => None,
@@ -66,12 +68,18 @@ fn read(pairs: impl Iterator<Item = (String, String)>) -> Result<ListRequest, Pr
     for (name, text) in pairs {
         let expected = |what: &str| invalid(format!("{name}: expected {what}, found `{text:.40}`"));
         let number = || text.parse::<u32>().map_err(|_| expected("an integer within the limit"));
+        let flag = || text.parse::<bool>().map_err(|_| expected("`true` or `false`"));
 
         match (name.as_str(), text.as_str()) {
             _ if !seen.insert(name.clone()) => return Err(invalid(format!("{name}: it is given twice"))),
             ("filter", _) => request.filter = text,
             ("sort", _) => request.sort = text,
             ("fields", _) => request.fields = text,
+            ("include", _) => request.include = text,
+            ("group", _) => request.group = text,
+            ("totals", _) => request.totals = text,
+            ("time_zone", _) => request.time_zone = text,
+            ("complete", _) => request.complete = Some(flag()?),
             ("after", _) => request.after = text,
             ("at_least", _) => request.at_least = text,
             ("limit", _) if number()? == 0 => return Err(invalid("`limit` is 0; use at least 1")),
@@ -80,7 +88,7 @@ fn read(pairs: impl Iterator<Item = (String, String)>) -> Result<ListRequest, Pr
             ("count", "false") => {}
             ("count", _) => request.count = number()?,
             ("wait_ms", _) => request.wait_ms = Some(number()?),
-            ("explain", _) => request.explain = text.parse().map_err(|_| expected("`true` or `false`"))?,
+            ("explain", _) => request.explain = flag()?,
             ("stale", "ok") => request.stale_ok = true,
             ("stale", _) => return Err(expected("`ok`")),
             _ => return Err(unknown_field(&name)),

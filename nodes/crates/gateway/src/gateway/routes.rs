@@ -234,6 +234,7 @@ fn cors(settings: &Settings) -> Option<CorsLayer> {
     }
 
     let exposed = [
+        "cloudlysis-incomplete",
         "cloudlysis-position",
         "etag",
         "idempotency-replayed",

@@ -1,7 +1,9 @@
 //! Finds the commands, signals, sagas, views and jobs among the paths of an OpenAPI document.
 
 use super::schema::{Definitions, Reader, Type, items};
+use super::view::{View, add_enums};
 use cloudlysis_core::CollectTree;
+use cloudlysis_core::manifest::{App, Subject};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -29,14 +31,30 @@ pub(super) struct Application {
     pub(super) replies: Messages,
     pub(super) sagas: BTreeMap<String, Saga>,
     pub(super) signals: Messages,
-    /// The types of rows.
-    pub(super) views: BTreeMap<String, Type>,
+    pub(super) views: BTreeMap<String, View>,
     pub(super) jobs: BTreeMap<String, Job>,
     pub(super) definitions: Definitions,
 }
 
 impl Application {
-    pub(super) fn of(document: &Value) -> Self {
+    pub(super) fn of(app: &App) -> Self {
+        let mut document = crate::openapi::document(app);
+        for projection in app.projections.values() {
+            if let Some(row) = row_schema(&mut document, projection.name.as_str()) {
+                add_enums(row, &app.types.of(&Subject::Row(projection.name.clone())));
+            }
+        }
+
+        let mut application = Self::read(&document);
+        for projection in app.projections.values() {
+            if let Some(view) = application.views.get_mut(projection.name.as_str()) {
+                view.add_references_and_words(projection);
+            }
+        }
+        application
+    }
+
+    pub(super) fn read(document: &Value) -> Self {
         let mut application = Self::default();
         let mut reader = Reader::new(document);
 
@@ -60,8 +78,8 @@ impl Application {
                         .insert(signal.to_owned(), payload);
                 }
                 ["", "v1", "query", view, "{id}"] => {
-                    let row = property(&mut reader, response(&item["get"]), "row");
-                    application.views.insert(view.to_owned(), row);
+                    let row = &reader.follow(response(&item["get"]))["properties"]["row"];
+                    application.views.insert(view.to_owned(), View::read(&mut reader, row));
                 }
                 ["", "v1", "jobs", effect, "take"] => {
                     let complete = &document["paths"][format!("/v1/jobs/{effect}/complete")];
@@ -76,6 +94,13 @@ impl Application {
         application.definitions = reader.finish();
         application
     }
+}
+
+fn row_schema<'a>(document: &'a mut Value, view: &str) -> Option<&'a mut Value> {
+    let result = response(&document["paths"][format!("/v1/query/{view}/{{id}}")]["get"]);
+    let row = &Reader::new(document).follow(result)["properties"]["row"];
+    let pointer = row["$ref"].as_str()?.strip_prefix('#')?.to_owned();
+    document.pointer_mut(&pointer)
 }
 
 fn commands<'a>(reader: &mut Reader<'a>, operation: &'a Value) -> BTreeMap<String, Type> {

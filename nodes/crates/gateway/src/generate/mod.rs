@@ -11,18 +11,19 @@ mod schema;
 #[cfg(test)]
 mod tests;
 mod typescript;
+mod view;
 
 use application::Application;
-use serde_json::Value;
+use cloudlysis_core::manifest::App;
 
 /// A TypeScript module that exports `App`, the type argument of `Client`.
 #[must_use]
-pub fn typescript(openapi: &Value) -> String {
-    typescript::module(&Application::of(openapi))
+pub fn typescript(app: &App) -> String {
+    typescript::module(&Application::of(app))
 }
 
 /// A Python module with a subclass of `cloudlysis.Client`.
 #[must_use]
-pub fn python(openapi: &Value) -> String {
-    python::module(&Application::of(openapi))
+pub fn python(app: &App) -> String {
+    python::module(&Application::of(app))
 }

@@ -1,7 +1,15 @@
 //! The text for single schemas. The tests in `nodes/clients` run the type checkers on whole files.
 
-use super::{python, typescript};
+use super::application::Application;
 use serde_json::{Value, json};
+
+fn typescript(document: &Value) -> String {
+    super::typescript::module(&Application::read(document))
+}
+
+fn python(document: &Value) -> String {
+    super::python::module(&Application::read(document))
+}
 
 fn content(schema: &Value) -> Value {
     json!({ "content": { "application/json": { "schema": schema } } })

@@ -11,7 +11,8 @@ use cloudlysis_core::manifest::{App, ProjectionDef, Subject};
 use serde_json::{Map, Value, json};
 
 const OF_PAGE: [&str; 6] = ["Filter", "Sort", "Limit", "After", "Count", "Explain"];
-const OF_ALL: [&str; 5] = ["Fields", "AtLeast", "WaitMs", "Stale", "Tenant"];
+const OF_ALL: [&str; 7] = ["Fields", "AtLeast", "WaitMs", "Stale", "Tenant", "Include", "Complete"];
+const OF_TOTALS: [&str; 3] = ["Group", "Totals", "TimeZone"];
 
 pub(super) fn add(app: &App, document: &mut Document<'_>) {
     if app.projections.is_empty() {
@@ -33,6 +34,7 @@ fn result_schema(row: &str) -> Value {
             "id": { "type": "string" },
             "row": schema(row),
             "stale": { "type": "boolean" },
+            "incomplete": { "type": "boolean", "description": "An event is missing, because it is a dead letter." },
             "seq": {
                 "type": "integer",
                 "format": "int64",
@@ -41,6 +43,15 @@ fn result_schema(row: &str) -> Value {
             },
         },
     })
+}
+
+fn included_schema(view: &ProjectionDef, app: &App) -> Value {
+    let references = view.references.iter().map(|(field, other)| {
+        let properties = json!({ "id": { "type": "string" }, "row": row(&app.projections[other], app), "seq": { "type": "integer" } });
+        let required = ["id", "row", "seq"];
+        (field, json!({ "type": ["object", "null"], "x-view": other, "required": required, "properties": properties }))
+    });
+    json!({ "type": "object", "description": "With `include`.", "properties": Value::from_iter(references) })
 }
 
 fn page_schema(result: &str) -> Value {
@@ -57,6 +68,17 @@ fn page_schema(result: &str) -> Value {
             "count_exact": { "type": "boolean", "description": "Otherwise there may be more rows." },
             "explain": { "type": "object", "description": "`index`, `examined` and `version`." },
             "stale": { "type": "boolean" },
+            "incomplete": { "type": "boolean", "description": "An event is missing, because it is a dead letter." },
+            "group_count": { "type": "integer" },
+            "groups": {
+                "type": "array",
+                "description": "With `group` or `totals`. Their items name the fields of `key` and `totals`.",
+                "items": {
+                    "type": "object",
+                    "required": ["key", "totals"],
+                    "properties": { "key": { "type": "object" }, "totals": { "type": "object" } },
+                },
+            },
             "rows": { "type": "array", "items": schema(result) },
         },
     })
@@ -66,7 +88,11 @@ fn page_schema(result: &str) -> Value {
 fn add_view(view: &ProjectionDef, app: &App, arguments: &str, document: &mut Document<'_>) {
     let name = view.name.as_str();
     let row = document.components.add(&component(&[name, "row"]), row(view, app));
-    let result = document.components.add(&component(&[name, "result"]), result_schema(&row));
+    let mut result = result_schema(&row);
+    if !view.references.is_empty() {
+        result["properties"]["included"] = included_schema(view, app);
+    }
+    let result = document.components.add(&component(&[name, "result"]), result);
     let page = document.components.add(&component(&[name, "page"]), page_schema(&result));
 
     let [list, get, search] =
@@ -79,14 +105,20 @@ fn add_view(view: &ProjectionDef, app: &App, arguments: &str, document: &mut Doc
         "requestBody": { "required": true, "content": { "application/json": { "schema": schema(arguments) } } },
         "responses": page_responses(&page),
     });
-    let list = json!({
+    let mut list = json!({
         "operationId": list,
         "summary": format!("Read a page of the view `{name}`."),
         "description": "With `Accept: text/event-stream`, the response is a stream of the rows and their changes.",
         "tags": [name],
-        "parameters": OF_PAGE.iter().chain(&OF_ALL).copied().map(parameter).collect::<Value>(),
+        "parameters": OF_PAGE.iter().chain(&OF_ALL).chain(&OF_TOTALS).copied().map(parameter).collect::<Value>(),
         "responses": page_responses(&page),
     });
+    let words =
+        Vec::from_iter(view.indexes.values().map(|index| &index.words).filter(|words| !words.is_empty()));
+    if !words.is_empty() {
+        list["x-words"] = json!(words);
+    }
+
     let mut get = json!({
         "operationId": get,
         "summary": format!("Read a row of the view `{name}`."),
@@ -104,7 +136,12 @@ fn add_view(view: &ProjectionDef, app: &App, arguments: &str, document: &mut Doc
 /// The parameters of a page as the fields of a body.
 fn arguments() -> Value {
     let all = parameters();
-    let in_address = OF_PAGE.iter().chain(&OF_ALL).map(|name| &all[name]).filter(|one| one["in"] == "query");
+    let in_address = OF_PAGE
+        .iter()
+        .chain(&OF_ALL)
+        .chain(&OF_TOTALS)
+        .map(|name| &all[name])
+        .filter(|one| one["in"] == "query");
     let fields = in_address.filter_map(|one| {
         let mut field = one["schema"].clone();
         field["description"] = one["description"].clone();
@@ -131,10 +168,10 @@ fn responses(found: &str, not_found: &[&str]) -> Value {
         },
         "400": known_problem("invalid_request"),
         "404": problem("Not found.", not_found.iter().copied()),
-        "409": problem("The events of `at_least` are dead letters.", ["view_blocked"]),
+        "409": problem("Events that the query needs are dead letters.", ["view_blocked"]),
         "410": problem("The tenant, or the index of the cursor, is gone.", ["tenant_erased", "view_changed"]),
         "412": problem("`at_least` is a position in another stream.", ["other_stream"]),
-        "422": problem("No index has the order.", ["not_indexed"]),
+        "422": problem("The view cannot give this result.", ["not_indexed", "query_too_large", "unfit_value"]),
         "503": known_problem("unavailable"),
         "504": known_problem("unavailable"),
     })

@@ -105,6 +105,11 @@ pub(super) fn parameters() -> Value {
         "Fields": query("fields", "string", "Return only these fields, such as `status,cents`."),
         "Count": number("count", COUNT_MAX as u64, "Count the rows of all pages, up to this number."),
         "Explain": query("explain", "boolean", "Show the index, and how many rows were read."),
+        "Include": query("include", "string", "Add the rows that references name, such as `client.name,freelancer`."),
+        "Group": query("group", "string", "Return totals by these keys, such as `status,month(paid_at)`."),
+        "Totals": query("totals", "string", "Return these totals, such as `count(),sum(cents),avg(cents,2)`."),
+        "TimeZone": query("time_zone", "string", "The time zone of the periods in `group`. The default is UTC."),
+        "Complete": query("complete", "boolean", "Fail if the view lacks an event. The default is true for totals and CSV."),
         "AtLeast": query("at_least", "string", "Wait until the view has this `position` of a command."),
         "WaitMs": number("wait_ms", WAIT_MS_MAX.into(),  "How long to wait for `at_least`."),
         "Stale": {

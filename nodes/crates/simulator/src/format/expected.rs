@@ -34,6 +34,7 @@ pub(crate) enum Section {
     Refusal,
     Reply,
     Views,
+    Queries,
     Work,
     Requests,
     Sagas,
@@ -44,12 +45,13 @@ pub(crate) enum Section {
 }
 
 impl Section {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::Refusal,
         Self::Reply,
         Self::Events,
         Self::State,
         Self::Views,
+        Self::Queries,
         Self::Sagas,
         Self::Work,
         Self::Requests,
@@ -72,6 +74,7 @@ impl Section {
             Self::Refusal => "refusal",
             Self::Reply => "reply",
             Self::Views => "views",
+            Self::Queries => "queries",
             Self::Work => "work",
             Self::Requests => "requests",
             Self::Sagas => "sagas",
@@ -126,6 +129,7 @@ fn check(section: Section, node: &mut Node, app: &App, reader: &mut Reader<'_>) 
             keys(node, "view", &app.projections, reader);
             check_values(node, |view| app.types.of(&Subject::Row(view)), reader);
         }
+        Section::Queries => each(node, reader, |item, reader| super::query::check(item, app, reader)),
         Section::Work => each(node, reader, |item, reader| work(item, app, reader)),
         Section::Requests => {
             lower_case_headers(node);

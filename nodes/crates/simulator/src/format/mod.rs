@@ -5,6 +5,7 @@
 mod expected;
 mod expected_types;
 pub(crate) mod names;
+pub(crate) mod query;
 pub(crate) mod responses;
 pub(crate) mod step;
 

@@ -97,8 +97,8 @@ impl World {
                 let effects = self.new_manual_action().into_iter();
                 effects.map(|(_, effect, _)| Value::String(effect.to_string())).collect()
             }
-            // The response of the step, which its runner knows.
-            Section::Refusal | Section::Reply => Value::Null,
+            // These need more than keys, so the runner of the test finds them.
+            Section::Queries | Section::Refusal | Section::Reply => Value::Null,
         })
     }
 

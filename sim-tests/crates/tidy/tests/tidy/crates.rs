@@ -23,6 +23,7 @@ const CORE_DEPENDENCIES: [&str; 15] = [
     "sha2",
     "strsim",
     "thiserror",
+    "unicode-normalization",
     "zstd",
 ];
 

@@ -151,8 +151,14 @@ pub(super) fn projection() -> Value {
             field(
                 "indexes",
                 "",
-                "for each name, the fields by which queries can sort and search",
+                "for each name, the fields by which queries can sort and search. The last one can be `\"words(title, text)\"`",
                 by_name(such_as(list(such_as(text(), [json!("seq")])), [json!(["seq"])])),
+            ),
+            field(
+                "references",
+                "",
+                "for a field with the id of a row, the view of that row. Queries can `include` it",
+                by_name(name()),
             ),
             field("expires", "", "the field with the time at which a row expires", text()),
             field(
@@ -255,6 +261,12 @@ pub(super) fn role() -> Value {
                 "none",
                 "fields that are left out, such as `margin` or `customer.email`. `lines.price` covers every item of the list `lines`",
                 list(text()),
+            ),
+            field(
+                "list",
+                "`true`",
+                "`false`: rows can only be read by their ids, and included",
+                json!({ "type": "boolean" }),
             ),
         ],
     );

@@ -126,6 +126,7 @@ fn then() -> Value {
             field("events", "", "all new events, in order", list(event)),
             field("state", "", "`AGGREGATE/ID`: the state of the aggregate", by_id()),
             field("views", "", "`VIEW/ID`: the row, or `null`", by_id()),
+            field("queries", "", "queries, each with its result", list(query())),
             field("sagas", "", "`SAGA/ID`: the instance, or `null`", instances),
             field("work", "", "what sagas requested, in order", list(work())),
             field("requests", "", "the requests to services, in order", list(request())),
@@ -166,4 +167,26 @@ fn request() -> Value {
             field("attempts", "", "how often it was sent", whole(1, u64::from(u32::MAX))),
         ],
     )
+}
+
+fn query() -> Value {
+    let caller = vec![
+        field("role", "required", "its role", name()),
+        field("id", "", "`caller.id` in rules", text()),
+        field("name", "", "`caller.name` in rules", text()),
+        field("claims", "", "the claims of its token", json!({ "type": "object" })),
+    ];
+
+    let mut fields = vec![field("view", "required", "the view", name())];
+    let arguments = ["filter", "sort", "fields", "include", "group", "totals", "time_zone"];
+    fields.extend(arguments.map(|name| field(name, "", "the argument of a query", text())));
+    fields.extend([
+        field("limit", "", "the most rows or groups", whole(1, 1_000)),
+        field("as", "", "the caller. Without it, no rule applies", object("caller", caller)),
+        field("ids", "", "the ids of all rows, in order", list(text())),
+        field("rows", "", "all rows, in order: `id`, `row`, `included`", list(value())),
+        field("groups", "", "all groups, in order: `key`, `totals`", list(value())),
+        field("denied", "", "the role does not allow the query", json!({ "type": "boolean" })),
+    ]);
+    object("query", fields)
 }

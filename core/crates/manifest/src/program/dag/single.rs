@@ -1,6 +1,6 @@
 //! An expression or a template that is not part of a program, such as the id of a row or the body of a request.
 
-use crate::cel::{Type, Variables};
+use crate::cel::{self, Type, Variables};
 use crate::program::expr::{Expr, Piece, evaluate};
 use crate::program::reader::Reader;
 use crate::program::template::Template;
@@ -58,13 +58,21 @@ impl Expression {
         self.expr.path()
     }
 
-    /// The two sides of `a.b == c.d`, if the expression is nothing else, and compares strings by their characters.
-    #[must_use]
-    pub fn compared_paths(&self) -> Option<(Vec<&str>, Vec<&str>)> {
-        let is_plain = |path: &[&str]| {
-            self.reads.shapes.get(path[0]).is_none_or(|shape| !shape.at(&path[1..]).is_typed_string())
-        };
-        self.expr.compared_paths().filter(|(left, right)| is_plain(left) && is_plain(right))
+    pub(crate) fn root(&self) -> &cel::Node {
+        self.expr.root()
+    }
+
+    /// Evaluates one of its nodes, which must not be inside a loop. `None` if that fails.
+    pub(crate) fn run_part(
+        &self,
+        node: &cel::Node,
+        inputs: &[(&str, &Value)],
+        gas: &mut Gas,
+    ) -> Option<Value> {
+        let result = evaluate(inputs, (&self.reads.shapes, &self.zones), gas, |evaluator| {
+            Ok(evaluator.eval(node).and_then(|value| value.to_json(&mut evaluator.meter)).ok())
+        });
+        result.ok()?
     }
 }
 

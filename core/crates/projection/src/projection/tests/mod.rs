@@ -7,6 +7,7 @@ mod one_by_one;
 mod properties;
 mod queries;
 mod redrive;
+mod reports;
 mod script;
 mod upcasts;
 mod versions;

@@ -293,7 +293,7 @@ fn a_row_rule_uses_an_index_and_hidden_fields_give_no_order() {
     };
     for (filter, rows) in [("", 3), ("kind == 1", 3), ("owner == 'u2'", 0)] {
         let page = page(filter, "").expect("a page");
-        assert_eq!((page.rows.len(), page.examined, page.index), (rows, 3, Some(name("own"))), "{filter}");
+        assert_eq!((page.rows.len(), page.examined, page.index), (rows, 3, Some("own".into())), "{filter}");
     }
     for (filter, sort) in [
         ("price.net < 0", ""),
@@ -306,7 +306,7 @@ fn a_row_rule_uses_an_index_and_hidden_fields_give_no_order() {
 
     // The index with this order has a hidden field, so the rows are sorted in memory.
     let sorted = page("", "kind").expect("a page");
-    assert_eq!((sorted.rows.len(), sorted.index), (3, Some(name("own"))));
+    assert_eq!((sorted.rows.len(), sorted.index), (3, Some("own".into())));
 }
 
 #[test]
@@ -540,6 +540,13 @@ pub(super) fn a_row_is_incomplete_while_an_event_for_it_is_a_dead_letter() {
     node.add("mug", json!({ "row": "c", "n": 1 }));
     node.settle();
     assert_eq!(incomplete_rows(&node), [true, true, false], "INV-PRJ-8");
+
+    let own = node.view().expect("it responds");
+    let of_other_tenant = crate::query::View { tenant: "acm".parse().expect("a tenant"), ..own.clone() };
+    assert_eq!(
+        [own, of_other_tenant].map(|view| view.is_incomplete(&node.harness.store)),
+        [Ok(true), Ok(false)]
+    );
 
     // The row of this event is unknown.
     node.add("mug", json!({ "n": 1 }));

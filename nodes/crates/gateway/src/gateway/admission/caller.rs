@@ -86,7 +86,7 @@ impl Incoming {
             let message = move |name| Message { receiver: kind.as_str(), name, id: "", payload: b"" };
             definition.commands.keys().map(move |name| Action::Command(message(name.as_str())))
         });
-        let views = app.projections.keys().map(|view| Action::Query { view: view.as_str() });
+        let views = app.projections.keys().map(|view| Action::Query { view: view.as_str(), is_by_id: true });
         let verbs = AdminVerb::ALL.iter().copied().map(Action::Admin);
         let allowed = |actions: Vec<Action<'_>>| {
             actions

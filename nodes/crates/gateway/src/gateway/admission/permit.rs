@@ -9,6 +9,7 @@ use cloudlysis_core::access::{Action, AdminVerb, RowRule, RowRules, may_use};
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_process::limits::Slot;
+use cloudlysis_process::problem::Problem;
 use std::sync::Arc;
 
 /// The permission for one action. The request counts as in flight until it is dropped.
@@ -50,6 +51,13 @@ impl Permit<'_> {
             Identity::Unknown(_) | Identity::Unverified | Identity::Webhook(_) => false,
             Identity::Known(rights) => may_use(&self.app().roles, rights, self.tenant.as_ref(), verb),
         }
+    }
+
+    /// The permission to include rows of another view. It belongs to this request, so it counts against no limit.
+    pub(in crate::gateway) fn for_included(&self, view: &str) -> Result<Self, Problem> {
+        let action = Action::Query { view, is_by_id: true };
+        let rows = self.incoming.authorize(self.tenant.as_ref(), &action, Ids::default())?.rows;
+        Ok(Self { incoming: self.incoming, tenant: self.tenant.clone(), rows, call: self.call, _slot: None })
     }
 
     /// Whether the row rules apply, or only report.

@@ -8,18 +8,21 @@
 
 use super::incomplete;
 use crate::gateway::admission::Permit;
+use crate::gateway::queries;
 use cloudlysis_core::access::RowRules;
 use cloudlysis_core::cel::{Kind, Object, Type};
 use cloudlysis_core::json;
 use cloudlysis_core::manifest::Subject;
-use cloudlysis_core::query::Field;
+use cloudlysis_core::query::{Field, Totals};
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_import::cells::{append_row, protected};
 use cloudlysis_process::problem::Problem;
-use cloudlysis_proto::query::Row;
+use cloudlysis_proto::query::{ListRequest, Row};
 use serde_json::Value;
 
 const ID: &str = "id";
+/// By it, Excel recognises UTF-8.
+const BYTE_ORDER_MARK: &str = "\u{feff}";
 const OTHER_FIELDS: &str = "other_fields";
 
 struct Column {
@@ -31,11 +34,23 @@ struct Column {
 pub(super) struct Columns {
     fields: Vec<Column>,
     has_other_fields: bool,
+    /// The columns of the included rows, after their references.
+    included: Vec<(String, Self)>,
 }
 
 impl Columns {
-    /// The columns for this caller. `fields` is the argument of the query.
-    pub(super) fn of_view(permit: &Permit<'_>, view: &str, fields: &str) -> Self {
+    /// The columns for this caller.
+    pub(super) fn of_query(permit: &Permit<'_>, query: &ListRequest) -> Result<Self, Problem> {
+        let mut columns = Self::of_view(permit, &query.view, &query.fields);
+        for (include, permit) in queries::includes(permit, &query.view, &query.include)? {
+            let fields = Vec::from_iter(include.fields().iter().map(Field::to_string)).join(",");
+            columns.included.push((include.field, Self::of_view(&permit, include.view.as_str(), &fields)));
+        }
+        Ok(columns)
+    }
+
+    /// `fields` is the argument of the query.
+    fn of_view(permit: &Permit<'_>, view: &str, fields: &str) -> Self {
         // The node refuses an invalid name.
         let row = Name::parse(view)
             .map_or_else(|_| Type::dynamic(), |view| permit.app().types.of(&Subject::Row(view)));
@@ -88,54 +103,93 @@ impl Columns {
     /// Adds the column for other fields if these rows need it. It must be called before [`header`](Self::header).
     pub(super) fn make_room_for(&mut self, rows: &[Row]) -> Result<(), Problem> {
         for row in rows {
-            let (_, rest) = self.split(row)?;
-            self.has_other_fields |= rest.is_some();
+            let (value, mut included) = decode(row)?;
+            self.has_other_fields |= self.split(value).1.is_some();
+            for (reference, columns) in &mut self.included {
+                columns.has_other_fields |= columns.split(included[&*reference]["row"].take()).1.is_some();
+            }
         }
         Ok(())
     }
 
-    /// It begins with a byte order mark, by which Excel recognises UTF-8.
-    pub(super) fn header(&self) -> String {
+    fn names(&self) -> impl Iterator<Item = String> {
         let names = self.fields.iter().map(|column| match column.path.join(".") {
             name if name == ID || name == OTHER_FIELDS => format!("row.{name}"),
-            name => protected(&name).into_owned(),
+            name => name,
         });
-        let last = self.has_other_fields.then(|| OTHER_FIELDS.to_owned());
+        names.chain(self.has_other_fields.then(|| OTHER_FIELDS.to_owned()))
+    }
 
-        let mut text = "\u{feff}".to_owned();
-        append_row(&mut text, [ID.to_owned()].into_iter().chain(names).chain(last), ',');
-        text
+    pub(super) fn header(&self) -> String {
+        let mut names = Vec::from_iter([ID.to_owned()].into_iter().chain(self.names()));
+        for (reference, columns) in &self.included {
+            names.extend(columns.names().map(|name| format!("{reference}.{name}")));
+        }
+        header_of(names.iter().map(String::as_str))
     }
 
     pub(super) fn append(&self, rows: &[Row], text: &mut String) -> Result<(), Problem> {
         for row in rows {
-            let (mut cells, rest) = self.split(row)?;
-            if self.has_other_fields {
-                cells.push(rest.map(|rest| cell(rest, false)).unwrap_or_default());
-            } else if rest.is_some() {
-                return Err(incomplete(format!(
-                    "row `{}` has a field that the manifests of the gateway do not have: name the columns with `fields`",
-                    row.id
-                )));
+            let (value, mut included) = decode(row)?;
+            let mut cells = vec![protected(&row.id).into_owned()];
+            cells.extend(self.cells(&row.id, value)?);
+            for (reference, columns) in &self.included {
+                cells.extend(columns.cells(&row.id, included[reference]["row"].take())?);
             }
             append_row(text, cells, ',');
         }
         Ok(())
     }
 
-    /// The cells for the id and the fields, and the part of the row that has no column.
-    fn split(&self, row: &Row) -> Result<(Vec<String>, Option<Value>), Problem> {
-        let mut value: Value =
-            json::decode(&row.value).map_err(|error| incomplete(format!("row `{}`: {error}", row.id)))?;
+    fn cells(&self, id: &str, value: Value) -> Result<Vec<String>, Problem> {
+        let (mut cells, rest) = self.split(value);
+        if self.has_other_fields {
+            cells.push(rest.map(|rest| cell(rest, false)).unwrap_or_default());
+        } else if rest.is_some() {
+            return Err(incomplete(format!(
+                "row `{id}` has a field that the manifests of the gateway do not have: name the columns with `fields`"
+            )));
+        }
+        Ok(cells)
+    }
 
-        let mut cells = vec![protected(&row.id).into_owned()];
+    /// The cells for the fields, and the part of the row that has no column.
+    fn split(&self, mut value: Value) -> (Vec<String>, Option<Value>) {
+        let mut cells = Vec::new();
         for Column { path, of } in &self.fields {
             let field = path.iter().try_fold(&mut value, |object, name| object.get_mut(name));
             cells
                 .push(field.map(|field| cell(field.take(), of.has(Kind::StoredDecimal))).unwrap_or_default());
         }
-        Ok((cells, remove_nulls(&mut value).then_some(value)))
+        (cells, remove_nulls(&mut value).then_some(value))
     }
+}
+
+/// A row, and the rows that it includes.
+fn decode(row: &Row) -> Result<(Value, Value), Problem> {
+    let decode =
+        |json: &[u8]| json::decode(json).map_err(|error| incomplete(format!("row `{}`: {error}", row.id)));
+    let included = if row.included.is_empty() { Value::Null } else { decode(&row.included)? };
+    Ok((decode(&row.value)?, included))
+}
+
+fn header_of<'n>(names: impl Iterator<Item = &'n str>) -> String {
+    let mut text = BYTE_ORDER_MARK.to_owned();
+    append_row(&mut text, names.map(|name| protected(name).into_owned()), ',');
+    text
+}
+
+/// A whole export of totals, with a line for each group.
+pub(super) fn of_groups(totals: &Totals, groups: &[Vec<u8>]) -> Result<String, Problem> {
+    let [keys, totals] = totals.labels();
+    let mut text = header_of(keys.iter().chain(&totals).copied());
+    for group in groups {
+        let group: Value = json::decode(group).map_err(|error| incomplete(format!("a group: {error}")))?;
+        let keys = keys.iter().map(|label| cell(group["key"][label].clone(), false));
+        let totals = totals.iter().map(|label| cell(group["totals"][label].clone(), true));
+        append_row(&mut text, keys.chain(totals), ',');
+    }
+    Ok(text)
 }
 
 impl Column {

@@ -18,7 +18,8 @@ use axum::body::Body;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Version, header};
 use axum::response::{IntoResponse, Response};
-use cloudlysis_core::query::LIMIT_MAX;
+use cloudlysis_backends::projection::blocked;
+use cloudlysis_core::query::{LIMIT_MAX, Totals};
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_io_nats::task;
 use cloudlysis_process::memory;
@@ -41,6 +42,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 struct Chunk {
     text: String,
     is_last: bool,
+    is_incomplete: bool,
 }
 
 type Sender = mpsc::Sender<Result<Chunk, Problem>>;
@@ -54,14 +56,12 @@ pub(super) async fn serve(
     mut incoming: Incoming,
     request: Parts,
     tenant: Option<TenantId>,
-    mut query: ListRequest,
+    query: ListRequest,
 ) -> Result<Response, Problem> {
     if query.count != 0 || query.explain {
         return Err(query_arguments::invalid("`count` and `explain` have no place in CSV"));
     }
-    if query.limit == 0 {
-        query.limit = LIMIT_MAX as u32;
-    }
+
     // A timeout of the caller would end the export, because every page is measured from the start of the request.
     incoming.request.timeout = None;
 
@@ -78,6 +78,7 @@ pub(super) async fn serve(
 
     // The first page decides about the HTTP status.
     let first = chunks.recv().await.unwrap_or_else(|| Err(incomplete("the gateway is stopping")))?;
+    let is_incomplete = first.is_incomplete;
     let headers = [
         (header::CONTENT_TYPE, "text/csv; charset=utf-8; header=present"),
         (header::CACHE_CONTROL, "no-store"),
@@ -90,7 +91,7 @@ pub(super) async fn serve(
         (headers, [(header::CONTENT_LENGTH, length)], body).into_response()
     };
     response.headers_mut().extend(file.map(|file| (header::CONTENT_DISPOSITION, file)));
-    Ok(response)
+    Ok(queries::with_mark(response, is_incomplete))
 }
 
 /// A body that ends behind the last chunk, and fails if that does not come.
@@ -100,7 +101,7 @@ fn body(first: Chunk, chunks: mpsc::Receiver<Result<Chunk, Problem>>) -> Body {
             return Ok(None);
         }
         match chunks.recv().await {
-            Some(Ok(Chunk { text, is_last })) => Ok(Some((text, (chunks, is_last)))),
+            Some(Ok(Chunk { text, is_last, .. })) => Ok(Some((text, (chunks, is_last)))),
             Some(Err(_)) | None => Err(io::Error::other("the export is incomplete")),
         }
     });
@@ -141,17 +142,29 @@ async fn send_pages(
 ) -> Result<(), Problem> {
     let permit = queries::permit(first, tenant, &mut query)?;
     let tenant = permit.one_tenant().clone();
-    let mut columns = Columns::of_view(&permit, &query.view, &query.fields);
+    let mut columns = Columns::of_query(&permit, &query)?;
+    let totals =
+        Totals::parse([&query.group, &query.totals, &query.sort, &query.time_zone], &permit.app().zones);
+    let totals = totals.map_err(query_arguments::invalid)?;
     drop(permit);
     let _slot = first.live_slot(&tenant)?;
 
+    if query.limit == 0 && totals.is_none() {
+        query.limit = LIMIT_MAX as u32;
+    }
     let mut page = read_page(first, request, &tenant, &query).await?;
     columns.make_room_for(&page.rows)?;
-    let mut text = columns.header();
+
+    let mut text = match totals {
+        Some(totals) => columns::of_groups(&totals, &page.groups)?,
+        None => columns.header(),
+    };
     loop {
         columns.append(&page.rows, &mut text)?;
         let is_last = page.next.is_empty();
-        let sent = sender.send_timeout(Ok(Chunk { text, is_last }), SEND_WITHIN).await;
+        let sent = sender
+            .send_timeout(Ok(Chunk { text, is_last, is_incomplete: page.incomplete }), SEND_WITHIN)
+            .await;
         sent.map_err(|_| incomplete("the client does not read"))?;
         *has_begun = true;
         if is_last {
@@ -174,10 +187,16 @@ async fn read_page(
     let incoming = first.continued(request).await?;
     let mut message = query.clone();
     drop(queries::permit(&incoming, Some(tenant.clone()), &mut message)?);
-    if message.row_rules != query.row_rules {
+    if message.row_rules != query.row_rules || message.included_views != query.included_views {
         return Err(incomplete("the rights of the caller have changed"));
     }
-    queries::page(&incoming, Some(tenant.clone()), message).await
+
+    // This is checked here, so that a node of an earlier release can still serve the export.
+    let page = queries::page(&incoming, Some(tenant.clone()), message).await?;
+    if page.incomplete && query.complete.unwrap_or(!query.stale_ok) {
+        return Err(Problem::new(StatusCode::CONFLICT, "view_blocked", blocked(&query.view)));
+    }
+    Ok(page)
 }
 
 /// Repeats [`read_page`] while its error is temporary, because the client would have to start again.

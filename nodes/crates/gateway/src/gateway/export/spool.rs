@@ -34,7 +34,7 @@ pub(super) async fn collect(
     let mut chunk = first;
 
     loop {
-        let Chunk { text, is_last } = chunk;
+        let Chunk { text, is_last, .. } = chunk;
         length += text.len() as u64;
         if length > BYTES_MAX {
             return Err(incomplete(format!("the export has more than {BYTES_MAX} bytes; {ADVICE}")));

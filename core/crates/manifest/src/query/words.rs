@@ -1,0 +1,270 @@
+//! Full-text search without a dictionary: the tokens of a row, the terms of a query, and the rank of a match.
+//!
+//! | text | tokens |
+//! |---|---|
+//! | `Crème-Brûlée`, `STRAẞE` | `creme`, `brulee`, `strasse` |
+//! | `東京都`, in a script without spaces | the bigrams `東京` and `京都`, and the last character `都` |
+//!
+//! A rank depends on its row alone, so it shows nothing of rows that a caller may not see.
+//!
+//! Limits: [`QUERY_WORDS_MAX`] words in a query. Only the first [`WORD_BYTES_MAX`] bytes of a word count.
+
+use super::field::{Field, RowRef};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::ops::{Bound, RangeInclusive};
+use unicode_normalization::UnicodeNormalization;
+use unicode_normalization::char::is_combining_mark;
+
+pub const QUERY_WORDS_MAX: usize = 8;
+pub const WORD_BYTES_MAX: usize = 48;
+pub const FIELDS_MAX: usize = 8;
+/// Bounds the bigrams of a query.
+const TERMS_MAX: usize = 64;
+/// Changes with the rules of this module.
+const TOKENIZER: u32 = 1;
+
+/// Thai and Lao, Burmese, Khmer, Kana, Han and Hangul.
+const WITHOUT_SPACES: [RangeInclusive<char>; 7] = [
+    '\u{e00}'..='\u{eff}',
+    '\u{1000}'..='\u{109f}',
+    '\u{1780}'..='\u{17ff}',
+    '\u{3005}'..='\u{9fff}',
+    '\u{ac00}'..='\u{d7ff}',
+    '\u{f900}'..='\u{faff}',
+    '\u{20000}'..='\u{3ffff}',
+];
+
+/// Everything that decides which tokens a text has. An index with another version is filled again.
+#[must_use]
+pub fn version() -> String {
+    format!("{TOKENIZER} {:?} {:?}", char::UNICODE_VERSION, unicode_normalization::UNICODE_VERSION)
+}
+
+/// Where a row has a token. A smaller one is a better match.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Occurrence {
+    /// The position of the field in `words(…)`.
+    pub field: u8,
+    /// The number of tokens in that field.
+    pub length: u16,
+}
+
+/// The sums for all terms of a query. A smaller one is a better match.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct Rank {
+    prefixes: u32,
+    fields: u32,
+    lengths: u32,
+}
+
+impl Rank {
+    /// That of a row which only another part of the filter admits.
+    pub const LAST: Self = Self { prefixes: u32::MAX, fields: 0, lengths: 0 };
+
+    #[must_use]
+    pub fn of_term(is_whole: bool, Occurrence { field, length }: Occurrence) -> Self {
+        Self { prefixes: (!is_whole).into(), fields: field.into(), lengths: length.into() }
+    }
+
+    #[must_use]
+    pub const fn plus(self, other: Self) -> Self {
+        Self {
+            prefixes: self.prefixes + other.prefixes,
+            fields: self.fields + other.fields,
+            lengths: self.lengths + other.lengths,
+        }
+    }
+
+    /// Bytes with the same order.
+    #[must_use]
+    pub fn key(self) -> [u8; 16] {
+        (u128::from(self.prefixes) << 64 | u128::from(self.fields) << 32 | u128::from(self.lengths))
+            .to_be_bytes()
+    }
+}
+
+/// A token that a row must have.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Term {
+    pub text: String,
+    /// A longer token matches too.
+    pub is_prefix: bool,
+}
+
+/// `words(title, text).match("logo des")`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct WordMatch {
+    pub fields: Vec<Field>,
+    /// Without terms, no row matches.
+    pub terms: Vec<Term>,
+    /// The words that have several bigrams. One string of the row must contain each.
+    phrases: Vec<String>,
+}
+
+impl WordMatch {
+    /// `None` if the text has too many words.
+    #[must_use]
+    pub fn new(fields: Vec<Field>, text: &str) -> Option<Self> {
+        let text = folded(text);
+        let words = Vec::from_iter(words_in(&text));
+
+        let mut terms = Vec::new();
+        let mut phrases = Vec::new();
+        for (position, word) in words.iter().enumerate() {
+            let length = word.chars().count();
+            let is_last = position + 1 == words.len();
+
+            // A single character of such a script is the beginning of a bigram.
+            let has_bigrams = word.starts_with(lacks_spaces);
+            let is_prefix = if has_bigrams { length == 1 } else { is_last && length > 1 };
+            let tokens = tokens_in(word).take(length.max(2) - 1);
+            terms.extend(tokens.map(|token| Term { text: token.to_owned(), is_prefix }));
+            phrases.extend((has_bigrams && length > 2).then(|| (*word).to_owned()));
+        }
+        (words.len() <= QUERY_WORDS_MAX && terms.len() <= TERMS_MAX).then_some(Self {
+            fields,
+            terms,
+            phrases,
+        })
+    }
+
+    /// Whether a row with all terms matches.
+    #[must_use]
+    pub const fn is_decided_by_terms(&self) -> bool {
+        self.phrases.is_empty()
+    }
+
+    #[must_use]
+    pub fn test(&self, row: RowRef<'_>) -> bool {
+        let strings = || self.fields.iter().flat_map(|field| strings_in(field, row));
+        self.rank(row).is_some()
+            && self.phrases.iter().all(|phrase| strings().any(|string| folded(string).contains(phrase)))
+    }
+
+    /// `None` if the row lacks a term.
+    #[must_use]
+    pub fn rank(&self, row: RowRef<'_>) -> Option<Rank> {
+        let tokens = tokens_of(&self.fields, row);
+
+        let mut sum = Rank::default();
+        for Term { text, is_prefix } in &self.terms {
+            let later = tokens.range::<str, _>((Bound::Included(text.as_str()), Bound::Unbounded));
+            let matching =
+                later.take_while(|(token, _)| *token == text || (*is_prefix && token.starts_with(text)));
+            sum = sum
+                .plus(matching.map(|(token, occurrence)| Rank::of_term(token == text, *occurrence)).min()?);
+        }
+        (!self.terms.is_empty()).then_some(sum)
+    }
+}
+
+/// The tokens in some fields of a row, each with its best occurrence.
+#[must_use]
+pub fn tokens_of(fields: &[Field], row: RowRef<'_>) -> BTreeMap<String, Occurrence> {
+    let mut all = BTreeMap::new();
+    for (position, field) in (0..).zip(fields) {
+        let strings = Vec::from_iter(strings_in(field, row).map(folded));
+        let tokens = Vec::from_iter(strings.iter().flat_map(|string| words_in(string)).flat_map(tokens_in));
+
+        let occurrence = Occurrence { field: position, length: tokens.len().try_into().unwrap_or(u16::MAX) };
+        for token in tokens {
+            all.entry(token.to_owned()).or_insert(occurrence);
+        }
+    }
+    all
+}
+
+/// The string in a field, or those in its list.
+fn strings_in<'r>(field: &Field, row: RowRef<'r>) -> impl Iterator<Item = &'r str> + use<'r> {
+    let own = || field.path()?.iter().try_fold(row.value, |value, name| value.get(name));
+    let values = field.find_in_lists(row).unwrap_or_else(|| vec![own()]).into_iter().flatten();
+    values
+        .flat_map(|value| value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice))
+        .filter_map(Value::as_str)
+}
+
+/// A text without case and accents.
+fn folded(text: &str) -> String {
+    if text.is_ascii() {
+        return text.to_ascii_lowercase();
+    }
+
+    // The way through upper case makes `ß` equal to `ss`, and `ς` to `σ`.
+    let lower =
+        text.nfkd().flat_map(char::to_lowercase).flat_map(char::to_uppercase).flat_map(char::to_lowercase);
+
+    let mut plain = String::with_capacity(text.len());
+    for c in lower {
+        match c {
+            // Accents, the soft hyphen and variation selectors.
+            '\u{300}'..='\u{36f}' | '\u{ad}' | '\u{fe00}'..='\u{fe0f}' | '\u{e0100}'..='\u{e01ef}' => {}
+            'ø' => plain.push('o'),
+            'ł' => plain.push('l'),
+            'đ' => plain.push('d'),
+            'æ' => plain.push_str("ae"),
+            'œ' => plain.push_str("oe"),
+            other => plain.push(other),
+        }
+    }
+    plain.nfc().collect()
+}
+
+fn lacks_spaces(c: char) -> bool {
+    !c.is_ascii() && WITHOUT_SPACES.iter().any(|script| script.contains(&c))
+}
+
+/// A word also ends where a script without spaces begins or ends.
+fn words_in(mut rest: &str) -> impl Iterator<Item = &str> {
+    let is_in_word = |c: char| c.is_alphanumeric() || (!c.is_ascii() && is_combining_mark(c));
+    std::iter::from_fn(move || {
+        rest = &rest[rest.find(is_in_word)?..];
+        let has_bigrams = rest.starts_with(lacks_spaces);
+        let end = rest.find(|c| !is_in_word(c) || lacks_spaces(c) != has_bigrams).unwrap_or(rest.len());
+
+        let (word, after) = rest.split_at(end);
+        rest = after;
+        Some(word)
+    })
+}
+
+fn tokens_in(word: &str) -> impl Iterator<Item = &str> {
+    let has_bigrams = word.starts_with(lacks_spaces);
+    let starts = word.char_indices().take(if has_bigrams { usize::MAX } else { 1 });
+    starts.map(move |(start, _)| {
+        let rest = &word[start..];
+        let of_bigram = || rest.chars().take(2).map(char::len_utf8).sum();
+        &rest[..if has_bigrams { of_bigram() } else { rest.floor_char_boundary(WORD_BYTES_MAX) }]
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::query::parse;
+    use serde_json::json;
+
+    #[test]
+    fn words_match_regardless_of_case_accents_and_width() {
+        for (text, query, is_found) in [
+            ("Crème-Brûlée", "BRULEE cre", true),
+            ("Cre\u{300}me", "crème", true),
+            ("Straße in Łódź, Tromsø", "STRASSE lodz tromso", true),
+            ("İSTANBUL ΟΔΟΣ", "istanbul οδός", true),
+            ("ＬＯＧＯ ﾃﾞｻﾞｲﾝ", "logo デザイン", true),
+            ("logo design", "des logo", false),
+            ("logo design", "d", false),
+            ("logo design", " - ", false),
+            ("東京都のWeb制作", "京都 web", true),
+            ("東京都", "都", true),
+            ("東京 京都", "東京都", false),
+            ("ガス", "カス", false),
+            ("서울특별시", "서울", true),
+            ("ภาษาไทยง่าย", "ไทย", true),
+        ] {
+            let search = WordMatch::new(vec![parse::field("a").expect("a field")], query).expect("few words");
+            let row = RowRef { id: "", seq: 0, value: &json!({ "a": [text, 1] }) };
+            assert_eq!(search.test(row), is_found, "{query} in {text}");
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! An item of `queries` in a test: the arguments of a query, its caller, and what it must return.
+//!
+//! ```yaml
+//! - { view: contracts, sort: -cents, as: { role: member, id: u-1 }, ids: [c-2, c-1] }
+//! ```
+
+use super::names;
+use cloudlysis_core::manifest::{App, ProjectionDef};
+use cloudlysis_core::program::reader::{Fields, Reader};
+use cloudlysis_core::query::{Include, LIMIT_MAX, Query, QueryError, Totals};
+use cloudlysis_core::source::yaml::Node;
+use serde_json::Value;
+
+const ARGUMENTS: [&str; 7] = ["filter", "sort", "fields", "include", "group", "totals", "time_zone"];
+pub(crate) const RESULTS: [&str; 4] = ["ids", "rows", "groups", "denied"];
+
+pub(crate) struct Arguments {
+    pub(crate) query: Query,
+    pub(crate) includes: Vec<Include>,
+    pub(crate) totals: Option<Totals>,
+}
+
+impl Arguments {
+    pub(crate) fn parse(written: &Value, view: &ProjectionDef, app: &App) -> Result<Self, QueryError> {
+        let [filter, sort, fields, include, group, totals, zone] =
+            ARGUMENTS.map(|name| written[name].as_str().unwrap_or_default());
+        let totals = Totals::parse([group, totals, sort, zone], &app.zones)?;
+        let query = Query::parse(filter, if totals.is_some() { "" } else { sort }, fields)?;
+        Ok(Self { query, includes: Include::parse_all(include, view)?, totals })
+    }
+}
+
+pub(super) fn check(node: &Node, app: &App, reader: &mut Reader<'_>) {
+    let mut fields = Fields::of(node, "query", reader);
+    let view = fields.required("view", reader);
+    for argument in ARGUMENTS.into_iter().filter_map(|name| fields.optional(name)) {
+        reader.text(argument);
+    }
+    if let Some(limit) = fields.optional("limit") {
+        reader.integer(limit, 1, LIMIT_MAX as u64);
+    }
+    if let Some(caller) = fields.optional("as") {
+        check_caller(caller, app, reader);
+    }
+
+    if RESULTS.map(|name| fields.optional(name)).iter().all(Option::is_none) {
+        reader.error(node.span, "a query must expect `ids`, `rows`, `groups` or `denied`".to_owned(), None);
+    }
+    fields.finish(reader);
+
+    let view =
+        view.and_then(|view| names::find("view", &reader.text(view)?, &app.projections, view.span, reader));
+    if let Some(Err(error)) = view.map(|(_, view)| Arguments::parse(&node.to_json(), view, app)) {
+        reader.error(node.span, error.to_string(), None);
+    }
+}
+
+fn check_caller(node: &Node, app: &App, reader: &mut Reader<'_>) {
+    let mut fields = Fields::of(node, "caller", reader);
+    if let Some(role) = fields.required("role", reader)
+        && let Some(name) = reader.text(role)
+    {
+        names::find("role", &name, &app.roles, role.span, reader);
+    }
+    for text in ["id", "name"].into_iter().filter_map(|name| fields.optional(name)) {
+        reader.text(text);
+    }
+    if let Some(claims) = fields.optional("claims") {
+        reader.entries(claims);
+    }
+    fields.finish(reader);
+}
