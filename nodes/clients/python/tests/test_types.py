@@ -6,7 +6,7 @@ from typing import get_type_hints
 import pytest
 
 import cloudlysis
-from app import Client, RenderResult
+from app import Client, RenderResult, TasksRow
 
 
 def accepted(client: Client) -> str:
@@ -61,6 +61,30 @@ def replies(client: Client) -> tuple[int, int | None, str, cloudlysis.AcceptedCo
     )
 
 
+def refused_queries(client: Client) -> None:
+    client.page("tasks", where={"titel": ""})  # type: ignore
+    client.page("tasks", where={"$or": [{"$not": {"place.town": ""}}]})  # type: ignore
+    client.page("tasks", where={"status": "opne"})  # type: ignore
+    client.page("tasks", where={"hours": {"starts_with": "1"}})  # type: ignore
+    client.page("tasks", where={"title": None})  # type: ignore
+    client.page("tasks", where={"words(title)": {"match": ""}})  # type: ignore
+    client.page("tasks", sort=["-huors"])  # type: ignore
+    client.page("tasks", fields=["huors"])  # type: ignore
+    client.page("tasks", include=["note.title"])  # type: ignore
+    client.live("tasks", where={"titel": ""})  # type: ignore
+    client.export("tasks", where={"titel": ""})  # type: ignore
+    client.totals("tasks", totals=["sum(title)"])  # type: ignore
+    client.totals("tasks", group=["month(hours)"])  # type: ignore
+    client.totals("tasks").groups[0].totals["sum(title)"]  # type: ignore[typeddict-item]
+    next(client.rows("tasks")).included["title"]  # type: ignore[typeddict-item]
+    assert next(client.rows("tasks")).row["status"] == "opne"  # type: ignore[comparison-overlap]
+
+
+def unchecked(client: Client, options: cloudlysis.PageOptions) -> cloudlysis.Page[TasksRow]:
+    client.page("tasks", **options)
+    return client.page("tasks", sort="status,-size(tags)", fields="title,hours")
+
+
 def wrong_payload(job: cloudlysis.Job[str]) -> RenderResult:
     return {"pages": 1}
 
@@ -76,6 +100,7 @@ def wrong_result(job: cloudlysis.Job[object]) -> str:
         ("signal", cloudlysis.SignalOptions),
         ("get", cloudlysis.RowOptions),
         ("page", cloudlysis.PageOptions),
+        ("totals", cloudlysis.TotalsOptions),
         ("export", cloudlysis.ExportOptions),
         ("result", cloudlysis.ResultOptions),
         ("live", cloudlysis.LiveOptions),
@@ -85,5 +110,8 @@ def wrong_result(job: cloudlysis.Job[object]) -> str:
 def test_the_options_are_the_keyword_arguments(method: str, options: type) -> None:
     parameters = inspect.signature(getattr(cloudlysis.Client, method)).parameters.values()
     keywords = {each.name: each.annotation for each in parameters if each.kind == each.KEYWORD_ONLY}
+    hints = get_type_hints(options)
+    of_a_view = {"where", "sort", "fields", "include", "group", "totals"}
 
-    assert keywords == get_type_hints(options)
+    assert keywords.keys() == hints.keys()
+    assert all(keywords[name] == hints[name] for name in hints.keys() - of_a_view)

@@ -1,6 +1,6 @@
 role: tester
-commands: { note.*: {}, odd-names.*: {}, account.*: {} }
+commands: { note.*: {}, odd-names.*: {}, account.*: {}, task.*: {} }
 signals: { printing.*: {}, review.*: {} }
-views: { notes: {}, outcomes: {} }
+views: { notes: {}, outcomes: {}, tasks: {} }
 results: [review]
 jobs: [render, watch]

@@ -3,6 +3,17 @@
 import { hasCode } from "./errors.js";
 import { randomId, stringify } from "./json.js";
 import { LiveQuery } from "./live.js";
+import type {
+  Columns,
+  GroupKey,
+  Include,
+  Included,
+  Query,
+  Selected,
+  Selection,
+  Total,
+  TotalsOptions,
+} from "./query.js";
 import { pathOfResult, pending, SagaWait, sagaResult } from "./saga.js";
 import { submit } from "./submit.js";
 import { locate, type Reply, type Request, Transport } from "./transport.js";
@@ -18,6 +29,7 @@ import type {
   ExportOptions,
   Handler,
   LiveOptions,
+  LiveRows,
   Page,
   PageOptions,
   ResultOptions,
@@ -26,9 +38,11 @@ import type {
   RowsOptions,
   SagaResult,
   SignalOptions,
+  Totals,
   VersionedRow,
   WorkOptions,
 } from "./types.js";
+import { filterOf } from "./where.js";
 import { Worker } from "./worker.js";
 
 type Name<T> = keyof T & string;
@@ -64,13 +78,30 @@ interface CommandBody {
   saga?: unknown;
 }
 
-interface PageBody<T> {
-  rows: Row<T>[];
+/** The options of any query, without the names of a view. */
+interface AnyQuery extends Omit<RowsOptions, "sort"> {
+  where?: unknown;
+  sort?: readonly string[] | string | undefined;
+  include?: readonly string[] | undefined;
+}
+
+interface Marks {
+  stale?: boolean;
+  incomplete?: boolean;
+}
+
+interface PageBody<T> extends Marks {
+  rows: T[];
   next: string | null;
   as_of: string;
   count?: number;
   count_exact?: boolean;
-  stale?: boolean;
+}
+
+interface TotalsBody<Key, Values> extends Marks {
+  groups: { key: Key; totals: Values }[];
+  group_count: number;
+  as_of: string;
 }
 
 /** A client for one tenant of an application. `App` comes from `cloudlysis generate typescript`. */
@@ -148,16 +179,20 @@ export class Client<App extends Application = AnyApplication> {
   }
 
   /** Reads one row. Returns `undefined` if the view does not have it. */
-  async get<View extends Name<App["views"]>>(
+  async get<
+    View extends Name<App["views"]>,
+    Fields extends string = string,
+    Includes extends Include<App, View> = never,
+  >(
     view: View,
     id: string,
-    options: RowOptions = {},
-  ): Promise<VersionedRow<App["views"][View]> | undefined> {
+    options: Omit<RowOptions, "fields"> & Selection<App, View, Fields, Includes> = {},
+  ): Promise<(VersionedRow<Selected<App["views"][View], Fields>> & Included<App, View, Includes>) | undefined> {
     const { path, query } = locate(pathOf(view), id);
     try {
       const reply = await this.#query({ path, query: { ...query, ...this.#rowArguments(options) } }, options);
-      const body = reply.body as Row<App["views"][View]> & { stale?: boolean };
-      return { ...body, version: versionOf(reply), stale: body.stale ?? false };
+      const body = reply.body as Row<Selected<App["views"][View], Fields>> & Marks & Included<App, View, Includes>;
+      return { ...body, version: versionOf(reply), ...marksOf(body) };
     } catch (error) {
       if (hasCode(error, "row_not_found")) return undefined;
       throw error;
@@ -165,44 +200,75 @@ export class Client<App extends Application = AnyApplication> {
   }
 
   /** Reads one page. It can be short or empty although more follow. */
-  async page<View extends Name<App["views"]>>(
+  async page<
+    View extends Name<App["views"]>,
+    Fields extends string = string,
+    Includes extends Include<App, View> = never,
+  >(
     view: View,
-    options: PageOptions = {},
-  ): Promise<Page<App["views"][View]>> {
-    const { filter, sort, limit, after, count } = options;
-    const query = stringify({ ...this.#rowArguments(options), filter, sort, limit, after, count });
+    options: Query<PageOptions, App, View, Fields, Includes> = {},
+  ): Promise<Page<Selected<App["views"][View], Fields>, Included<App, View, Includes>>> {
+    const { after, count } = options;
+    const query = stringify({ ...this.#listArguments(options), after, count });
     const reply = await this.#query({ path: pathOf(view), body: query }, options);
 
-    const body = reply.body as PageBody<App["views"][View]>;
+    const body = reply.body as PageBody<Row<Selected<App["views"][View], Fields>> & Included<App, View, Includes>>;
     return {
       rows: body.rows,
       next: body.next,
       asOf: body.as_of,
       count: body.count,
       countExact: body.count_exact,
-      stale: body.stale ?? false,
+      ...marksOf(body),
     };
   }
 
   /** Iterates over the rows of all pages. */
-  async *rows<View extends Name<App["views"]>>(
+  async *rows<
+    View extends Name<App["views"]>,
+    Fields extends string = string,
+    Includes extends Include<App, View> = never,
+  >(
     view: View,
-    options: RowsOptions = {},
-  ): AsyncGenerator<Row<App["views"][View]>, void> {
+    options: Query<RowsOptions, App, View, Fields, Includes> = {},
+  ): AsyncGenerator<Row<Selected<App["views"][View], Fields>> & Included<App, View, Includes>, void> {
     let after = options.after;
     do {
-      const page = await this.page(view, { ...options, after });
+      const page = await this.page<View, Fields, Includes>(view, { ...options, after });
       yield* page.rows;
       after = page.next ?? undefined;
     } while (after !== undefined);
   }
 
+  /** Computes totals of all rows that match, for each group. */
+  async totals<
+    View extends Name<App["views"]>,
+    Keys extends GroupKey<App, View> = never,
+    Labels extends Total<App, View> | "count()" = "count()",
+  >(
+    view: View,
+    options: TotalsOptions<App, View, Keys, Labels> = {},
+  ): Promise<Totals<Columns<App, View, Keys>, Columns<App, View, Labels>>> {
+    const query = stringify({
+      ...this.#listArguments(options),
+      group: joined(options.group),
+      totals: joined(options.totals) ?? "count()",
+      time_zone: options.timeZone,
+    });
+    const reply = await this.#query({ path: pathOf(view), body: query }, options);
+
+    const body = reply.body as TotalsBody<Columns<App, View, Keys>, Columns<App, View, Labels>>;
+    return { groups: body.groups, groupCount: body.group_count, asOf: body.as_of, ...marksOf(body) };
+  }
+
   /** Yields all rows as CSV, in parts of any size. It throws a `ConnectionError` if the export is incomplete. */
-  async *export(view: Name<App["views"]>, options: ExportOptions = {}): AsyncGenerator<Uint8Array, void> {
-    const { filter, sort, limit, waitMs } = options;
-    const body = stringify({ ...this.#rowArguments(options), filter, sort, limit });
+  async *export<View extends Name<App["views"]>, Fields extends string = string>(
+    view: View,
+    options: Query<ExportOptions, App, View, Fields, Include<App, View>> = {},
+  ): AsyncGenerator<Uint8Array, void> {
+    const request = { path: pathOf(view), body: stringify(this.#listArguments(options)), waitMs: options.waitMs };
     try {
-      yield* this.#transport.download({ path: pathOf(view), body, waitMs }, "text/csv", options);
+      yield* this.#transport.download(request, "text/csv", options);
     } catch (error) {
       this.#forgetLostPosition(error);
       throw error;
@@ -210,13 +276,13 @@ export class Client<App extends Application = AnyApplication> {
   }
 
   /** Yields all rows that match, by id: at first, and after each change. It connects again by itself. */
-  async *live<View extends Name<App["views"]>>(
+  async *live<View extends Name<App["views"]>, Fields extends string = string>(
     view: View,
-    options: LiveOptions = {},
-  ): AsyncGenerator<Map<string, App["views"][View]>, void> {
-    const request = { path: pathOf(view), query: { ...this.#rowArguments(options), filter: options.filter } };
+    options: Omit<Query<LiveOptions, App, View, Fields, never>, "sort" | "include"> = {},
+  ): AsyncGenerator<LiveRows<Selected<App["views"][View], Fields>>, void> {
+    const request = { path: pathOf(view), query: { ...this.#rowArguments(options), filter: filterOf(options) } };
     try {
-      yield* new LiveQuery<App["views"][View]>(this.#transport, request, options).snapshots();
+      yield* new LiveQuery<Selected<App["views"][View], Fields>>(this.#transport, request, options).snapshots();
     } catch (error) {
       this.#forgetLostPosition(error);
       throw error;
@@ -260,12 +326,23 @@ export class Client<App extends Application = AnyApplication> {
     return { accepted, body, status: response.status };
   }
 
-  #rowArguments({ fields, atLeast = this.#lastCommand?.position, waitMs, stale }: RowOptions) {
+  #rowArguments({ fields, include, complete, atLeast = this.#lastCommand?.position, waitMs, stale }: AnyQuery) {
     return {
-      fields: fields?.join(","),
+      fields: joined(fields),
+      include: joined(include),
+      complete,
       at_least: atLeast ?? undefined,
       wait_ms: waitMs,
       stale: stale ? "ok" : undefined,
+    };
+  }
+
+  #listArguments(options: AnyQuery) {
+    return {
+      ...this.#rowArguments(options),
+      filter: filterOf(options),
+      sort: joined(options.sort),
+      limit: options.limit,
     };
   }
 
@@ -286,6 +363,14 @@ export class Client<App extends Application = AnyApplication> {
 
 function pathOf(view: string): string {
   return `/v1/query/${encodeURIComponent(view)}`;
+}
+
+function joined(names: readonly string[] | string | undefined): string | undefined {
+  return (typeof names === "string" ? names : names?.join(",")) || undefined;
+}
+
+function marksOf({ stale = false, incomplete = false }: Marks): Required<Marks> {
+  return { stale, incomplete };
 }
 
 /** A proxy that compresses the response makes the tag weak: `W/"7"`. */

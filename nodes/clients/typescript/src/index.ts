@@ -2,6 +2,7 @@
 
 export { Client } from "./client.js";
 export type * from "./types.js";
+export type { GroupKey, Include, Sort, Total, TotalsOptions, Where } from "./query.js";
 export { literal } from "./json.js";
 export {
   CloudlysisError,

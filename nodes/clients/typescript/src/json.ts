@@ -69,7 +69,7 @@ function lostKind(item: unknown, original: unknown, holder: object): string | un
 }
 
 /** Whether it is a list or an object without a class, also from another realm. */
-function isData(value: object): boolean {
+export function isData(value: object): boolean {
   const prototype: unknown = Object.getPrototypeOf(value);
   return Array.isArray(value) || prototype === null || Object.getPrototypeOf(prototype) === null;
 }

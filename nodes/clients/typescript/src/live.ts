@@ -4,7 +4,7 @@ import { ConnectionError, type Problem, ProblemError } from "./errors.js";
 import { parse } from "./json.js";
 import { Backoff, Scope, sleep } from "./time.js";
 import { isTemporary, type Request, rethrow, retryAfterMs, type Transport } from "./transport.js";
-import type { LiveOptions, Row } from "./types.js";
+import type { LiveOptions, LiveRows, Row } from "./types.js";
 
 /** The gateway sends something every few seconds, so a longer silence means a dead connection. */
 const SILENCE_MS_MAX = 30_000;
@@ -29,7 +29,7 @@ export class LiveQuery<T> {
     this.#options = options;
   }
 
-  async *snapshots(): AsyncGenerator<Map<string, T>, void> {
+  async *snapshots(): AsyncGenerator<LiveRows<T>, void> {
     const { signal, onError } = this.#options;
 
     while (!signal?.aborted) {
@@ -47,7 +47,7 @@ export class LiveQuery<T> {
   }
 
   /** Follows one connection to its end. */
-  async *#connect(): AsyncGenerator<Map<string, T>, void> {
+  async *#connect(): AsyncGenerator<LiveRows<T>, void> {
     const headers = { accept: "text/event-stream", "last-event-id": this.#lastEventId };
     const scope = new Scope(this.#options.signal);
     try {
@@ -59,7 +59,9 @@ export class LiveQuery<T> {
         if (event.event !== "up-to-date") continue;
 
         this.#backoff.reset();
-        yield new Map(this.#rows);
+        const { incomplete = false } = parse(event.data || "{}") as { incomplete?: boolean };
+        // The property is not enumerable, so the result equals a plain `Map` of its rows.
+        yield Object.defineProperty(new Map(this.#rows), "incomplete", { value: incomplete }) as LiveRows<T>;
       }
     } finally {
       scope.close();

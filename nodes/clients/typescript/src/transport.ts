@@ -15,7 +15,7 @@ const DETAIL_LENGTH_MAX = 200;
 
 export interface Request {
   path: string;
-  query?: Record<string, string | number | undefined>;
+  query?: Record<string, string | number | boolean | undefined>;
   /** They replace those of the client. */
   headers?: Record<string, string | undefined>;
   /** JSON. A request with a body is a POST. */
@@ -183,7 +183,7 @@ function attemptMs(request: Request, msMax: number): number {
   return Math.min(msMax, ATTEMPT_MS + (request.waitMs ?? 0));
 }
 
-function present(values: Record<string, string | number | undefined>): [string, string][] {
+function present(values: Record<string, string | number | boolean | undefined>): [string, string][] {
   const entries = Object.entries(values).filter(([, value]) => value !== undefined);
   return entries.map(([name, value]) => [name, String(value)]);
 }

@@ -100,6 +100,8 @@ export interface RowOptions extends CallOptions {
   waitMs?: number | undefined;
   /** Accept the rows of a view that is behind the position. */
   stale?: boolean | undefined;
+  /** Fail with `view_blocked` if the view lacks events. That is the default for totals and exports. */
+  complete?: boolean | undefined;
 }
 
 export interface RowsOptions extends RowOptions {
@@ -138,16 +140,36 @@ export interface VersionedRow<T> extends Row<T> {
   /** The version of the aggregate, for `ifMatch`. Only a row with the id of its aggregate has one. */
   version: number | undefined;
   stale: boolean;
+  /** The view lacks events, which are dead letters. */
+  incomplete: boolean;
 }
 
-export interface Page<T> {
-  rows: Row<T>[];
+export interface Page<T, Included = unknown> {
+  rows: (Row<T> & Included)[];
   /** For `after`; `null` on the last page. */
   next: string | null;
   asOf: string;
   count: number | undefined;
   countExact: boolean | undefined;
   stale: boolean;
+  /** The view lacks events, which are dead letters. */
+  incomplete: boolean;
+}
+
+export interface Totals<Key, Values> {
+  groups: { key: Key; totals: Values }[];
+  /** The number of groups without `limit`. */
+  groupCount: number;
+  asOf: string;
+  stale: boolean;
+  /** The view lacks events, which are dead letters. */
+  incomplete: boolean;
+}
+
+/** All rows that match, by id. */
+export interface LiveRows<T> extends Map<string, T> {
+  /** The view lacks events, which are dead letters. */
+  readonly incomplete: boolean;
 }
 
 export interface WorkOptions {

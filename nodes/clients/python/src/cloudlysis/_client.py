@@ -14,10 +14,22 @@ from ._json import encode, without_none
 from ._lease import Job
 from ._live import LiveQuery
 from ._options import CommandOptions, RowsOptions
-from ._results import AcceptedCommand, AcceptedSignal, AwaitedCommand, Page, Row, SagaResult, VersionedRow
+from ._results import (
+    AcceptedCommand,
+    AcceptedSignal,
+    AwaitedCommand,
+    Group,
+    LiveRows,
+    Page,
+    Row,
+    SagaResult,
+    Totals,
+    VersionedRow,
+)
 from ._saga import SagaWait, path_of_result, pending, saga_result
 from ._submit import submit
 from ._transport import Reply, Request, Transport, locate, segment
+from ._where import Where, filter_of
 from ._worker import Worker
 
 if sys.version_info >= (3, 11):
@@ -153,21 +165,26 @@ class Client:
         id: str,
         *,
         fields: Sequence[str] | None = None,
+        include: Sequence[str] | None = None,
         at_least: str | Literal[False] | None = None,
         wait: float | None = None,
         stale: bool = False,
+        complete: bool | None = None,
         timeout: float | None = None,
     ) -> VersionedRow[Any] | None:
         """Reads one row. Returns `None` if the view does not have it.
 
         Args:
             fields: Return only these fields.
+            include: Add the rows that these fields refer to: `client`, or only `client.name`.
             at_least: Wait for this position. The default is that of the last command; `False` waits for nothing.
             wait: How long each attempt waits for the position.
             stale: Accept the rows of a view that is behind the position.
+            complete: Fail with `view_blocked` if the view lacks events. That is the default for totals and exports.
         """
         path, query = locate(_path_of(view), id)
-        request = Request(path, query | self._row_arguments(fields, at_least, wait, stale), wait=wait or 0)
+        arguments = self._row_arguments(fields, at_least, wait, stale, complete, include)
+        request = Request(path, query | arguments, wait=wait or 0)
         try:
             with self._last_command.forgetting_if_lost():
                 reply = self._transport.call(request, timeout)
@@ -176,44 +193,45 @@ class Client:
                 return None
             raise
 
-        body = reply.body
-        return VersionedRow(body["id"], body["row"], body["seq"], _version_in(reply.etag), body.get("stale", False))
+        return VersionedRow(**vars(_row(reply.body)), version=_version_in(reply.etag), **_marks(reply.body))
 
     def page(
         self,
         view: str,
         *,
+        where: Where | None = None,
         filter: str | None = None,
-        sort: str | None = None,
+        sort: Sequence[str] | None = None,
         limit: int | None = None,
         after: str | None = None,
         count: int | bool | None = None,
         fields: Sequence[str] | None = None,
+        include: Sequence[str] | None = None,
         at_least: str | Literal[False] | None = None,
         wait: float | None = None,
         stale: bool = False,
+        complete: bool | None = None,
         timeout: float | None = None,
     ) -> Page[Any]:
         """Reads one page. It can be short or empty although more follow. See also `get`.
 
         Args:
-            sort: Fields such as `status,-cents`.
+            where: Conditions such as `{"status": "paid", "cents": {"gt": 100}}`.
+            sort: Fields such as `["status", "-cents"]`.
             after: `next` of the previous page.
             count: Count the rows of all pages, up to this number.
         """
-        arguments = self._row_arguments(fields, at_least, wait, stale)
-        arguments |= {"filter": filter, "sort": sort, "limit": limit, "after": after, "count": count}
-        request = Request(_path_of(view), body=encode(without_none(arguments)), wait=wait or 0)
-        with self._last_command.forgetting_if_lost():
-            body = self._transport.call(request, timeout).body
+        arguments = self._row_arguments(fields, at_least, wait, stale, complete, include)
+        arguments |= {"filter": filter_of(where, filter), "sort": _joined(sort), "limit": limit}
+        body = self._query(view, arguments | {"after": after, "count": count}, wait, timeout)
 
         return Page(
-            rows=[Row(row["id"], row["row"], row["seq"]) for row in body["rows"]],
+            rows=[_row(row) for row in body["rows"]],
             next=body["next"],
             as_of=body["as_of"],
             count=body.get("count"),
             count_exact=body.get("count_exact"),
-            stale=body.get("stale", False),
+            **_marks(body),
         )
 
     def rows(self, view: str, **options: Unpack[RowsOptions]) -> Iterator[Row[Any]]:
@@ -226,17 +244,53 @@ class Client:
                 return
             options["after"] = page.next
 
+    def totals(
+        self,
+        view: str,
+        *,
+        where: Where | None = None,
+        filter: str | None = None,
+        group: Sequence[str] | None = None,
+        totals: Sequence[str] | None = None,
+        time_zone: str | None = None,
+        sort: Sequence[str] | None = None,
+        limit: int | None = None,
+        at_least: str | Literal[False] | None = None,
+        wait: float | None = None,
+        stale: bool = False,
+        complete: bool | None = None,
+        timeout: float | None = None,
+    ) -> Totals[Any, Any]:
+        """Computes totals of all rows that match, for each group.
+
+        Args:
+            group: Fields, or periods such as `month(placed_at)`. Without any, there is one group.
+            totals: Such as `sum(cents)` or `avg(cents,2)`. The default is `count()`.
+            time_zone: The zone of the periods, such as `Europe/Oslo`.
+            sort: Items of `group` and `totals`.
+        """
+        arguments = self._row_arguments(None, at_least, wait, stale, complete)
+        arguments |= {"filter": filter_of(where, filter), "sort": _joined(sort), "limit": limit}
+        arguments |= {"group": _joined(group), "totals": _joined(totals) or "count()", "time_zone": time_zone}
+        body = self._query(view, arguments, wait, timeout)
+
+        groups = [Group(each["key"], each["totals"]) for each in body["groups"]]
+        return Totals(groups, body["group_count"], body["as_of"], **_marks(body))
+
     def export(
         self,
         view: str,
         *,
+        where: Where | None = None,
         filter: str | None = None,
-        sort: str | None = None,
+        sort: Sequence[str] | None = None,
         limit: int | None = None,
         fields: Sequence[str] | None = None,
+        include: Sequence[str] | None = None,
         at_least: str | Literal[False] | None = None,
         wait: float | None = None,
         stale: bool = False,
+        complete: bool | None = None,
         timeout: float | None = None,
     ) -> Generator[bytes, None, None]:
         """Yields all rows as CSV, in parts of any size. It raises `TransportError` if the export is incomplete.
@@ -244,8 +298,8 @@ class Client:
         Args:
             timeout: The time until the export begins.
         """
-        arguments = self._row_arguments(fields, at_least, wait, stale)
-        arguments |= {"filter": filter, "sort": sort, "limit": limit}
+        arguments = self._row_arguments(fields, at_least, wait, stale, complete, include)
+        arguments |= {"filter": filter_of(where, filter), "sort": _joined(sort), "limit": limit}
         request = Request(_path_of(view), body=encode(without_none(arguments)), wait=wait or 0)
         with self._last_command.forgetting_if_lost():
             yield from self._transport.download(request, "text/csv", timeout)
@@ -254,17 +308,18 @@ class Client:
         self,
         view: str,
         *,
+        where: Where | None = None,
         filter: str | None = None,
         fields: Sequence[str] | None = None,
         at_least: str | Literal[False] | None = None,
         stop: Event | None = None,
-    ) -> Generator[dict[str, Any], None, None]:
+    ) -> Generator[LiveRows[Any], None, None]:
         """Yields all rows that match, by id: at first, and after each change. It connects again by itself.
 
         Args:
             stop: Ends the iteration within a few seconds.
         """
-        request = Request(_path_of(view), self._row_arguments(fields, at_least) | {"filter": filter})
+        request = Request(_path_of(view), self._row_arguments(fields, at_least) | {"filter": filter_of(where, filter)})
         with self._last_command.forgetting_if_lost():
             yield from LiveQuery(self._transport, request, stop or Event()).snapshots()
 
@@ -315,17 +370,24 @@ class Client:
         self._last_command.remember(stream_seq, position)
         return AcceptedCommand(id, body["version"], body["duplicate"], position, stream_seq, body.get("reply")), reply
 
+    def _query(self, view: str, arguments: dict[str, object], wait: float | None, timeout: float | None) -> Any:
+        request = Request(_path_of(view), body=encode(without_none(arguments)), wait=wait or 0)
+        with self._last_command.forgetting_if_lost():
+            return self._transport.call(request, timeout).body
+
     def _row_arguments(
         self,
         fields: Sequence[str] | None,
         at_least: str | Literal[False] | None,
         wait: float | None = None,
         stale: bool = False,
+        complete: bool | None = None,
+        include: Sequence[str] | None = None,
     ) -> dict[str, object]:
-        # A string is a sequence of strings too.
-        names = [fields] if isinstance(fields, str) else fields
         return {
-            "fields": None if names is None else ",".join(names),
+            "fields": _joined(fields),
+            "include": _joined(include),
+            "complete": complete,
             "at_least": self._last_command.position if at_least is None else at_least or None,
             "wait_ms": None if wait is None else round(wait * 1000),
             "stale": "ok" if stale else None,
@@ -362,6 +424,20 @@ class _LastCommand:
 
 def _path_of(view: str) -> str:
     return f"/v1/query/{segment(view)}"
+
+
+def _joined(names: Sequence[str] | None) -> str | None:
+    # A string is a sequence of strings too.
+    return (names if isinstance(names, str) else ",".join(names or [])) or None
+
+
+def _row(body: dict[str, Any]) -> Row[Any]:
+    included = {name: other and _row(other) for name, other in body.get("included", {}).items()}
+    return Row(body["id"], body["row"], body["seq"], included=included)
+
+
+def _marks(body: dict[str, Any]) -> dict[str, Any]:
+    return {mark: body.get(mark, False) for mark in ("stale", "incomplete")}
 
 
 def _version_in(etag: str) -> int | None:

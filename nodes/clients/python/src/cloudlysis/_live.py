@@ -8,6 +8,7 @@ from threading import Event
 from typing import Any
 
 from ._errors import CloudlysisError, ProblemError, TransportError
+from ._results import LiveRows
 from ._transport import Backoff, Request, Transport, is_temporary
 
 # The gateway sends something every few seconds, so a longer silence means a dead connection.
@@ -25,7 +26,7 @@ class LiveQuery:
         self._backoff = Backoff()
         self._last_event_id: str | None = None
 
-    def snapshots(self) -> Iterator[dict[str, Any]]:
+    def snapshots(self) -> Iterator[LiveRows[Any]]:
         while not self._stop.is_set():
             try:
                 yield from self._connect()
@@ -37,7 +38,7 @@ class LiveQuery:
                 log.warning("a live query connects again: %s", error)
                 self._stop.wait(self._backoff.after(error))
 
-    def _connect(self) -> Iterator[dict[str, Any]]:
+    def _connect(self) -> Iterator[LiveRows[Any]]:
         """Follows one connection to its end."""
         headers = {"accept": "text/event-stream", "last-event-id": self._last_event_id}
 
@@ -49,7 +50,9 @@ class LiveQuery:
                 self._apply(event)
                 if event.get("event") == "up-to-date":
                     self._backoff.reset()
-                    yield dict(self._rows)
+                    rows = LiveRows(self._rows)
+                    rows.incomplete = json.loads(event.get("data", "{}")).get("incomplete", False)
+                    yield rows
 
                 if self._stop.is_set():
                     return

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, cast
 from ._errors import CloudlysisError
 
 T = TypeVar("T")
+Key = TypeVar("Key")
 
 # The defaults allow `AcceptedCommand` without an argument. `typing` has them only from Python 3.13 on.
 if TYPE_CHECKING:
@@ -13,7 +14,9 @@ if TYPE_CHECKING:
 
     Reply = typing_extensions.TypeVar("Reply", covariant=True, default=Any)
     Result = typing_extensions.TypeVar("Result", covariant=True, default=Any)
+    Included = typing_extensions.TypeVar("Included", covariant=True, default=Any)
 else:
+    Included = TypeVar("Included", covariant=True)
     Reply = TypeVar("Reply", covariant=True)
     Result = TypeVar("Result", covariant=True)
 
@@ -64,27 +67,67 @@ class AcceptedSignal:
     duplicate: bool
 
 
+class _IncludedIsOptional:
+    """Allows `Row[T]` at run time, where `Included` has no default."""
+
+    if not TYPE_CHECKING:
+
+        def __class_getitem__(cls, arguments):
+            lacks_included = not isinstance(arguments, tuple) and cls.__parameters__ == (T, Included)
+            return super().__class_getitem__((arguments, Any) if lacks_included else arguments)
+
+
 @dataclass(frozen=True)
-class Row(Generic[T]):
+class Row(_IncludedIsOptional, Generic[T, Included]):
     id: str
     row: T
     seq: int
     """The sequence of the event that last changed the row."""
+    included: Included = field(default_factory=cast(Any, dict), kw_only=True, hash=False)
+    """For each reference in `include`, its row or `None`."""
 
 
 @dataclass(frozen=True)
-class VersionedRow(Row[T]):
+class VersionedRow(Row[T, Included]):
     version: int | None
     """The version of the aggregate, for `if_match`. Only a row with the id of its aggregate has one."""
     stale: bool
+    incomplete: bool = False
+    """The view lacks events, which are dead letters."""
 
 
 @dataclass(frozen=True)
-class Page(Generic[T]):
-    rows: list[Row[T]]
+class Page(_IncludedIsOptional, Generic[T, Included]):
+    rows: list[Row[T, Included]]
     next: str | None
     """For `after`; `None` on the last page."""
     as_of: str
     count: int | None
     count_exact: bool | None
     stale: bool
+    incomplete: bool = False
+    """The view lacks events, which are dead letters."""
+
+
+@dataclass(frozen=True)
+class Group(Generic[Key, T]):
+    key: Key
+    totals: T
+
+
+@dataclass(frozen=True)
+class Totals(Generic[Key, T]):
+    groups: list[Group[Key, T]]
+    group_count: int
+    """The number of groups without `limit`."""
+    as_of: str
+    stale: bool
+    incomplete: bool = False
+    """The view lacks events, which are dead letters."""
+
+
+class LiveRows(dict[str, T]):
+    """All rows that match, by id."""
+
+    incomplete: bool = False
+    """The view lacks events, which are dead letters."""

@@ -197,7 +197,8 @@ class Transport:
         self._pool.give_back(connection)
 
     def _target(self, request: Request) -> str:
-        query = urlencode(without_none({**request.query}), quote_via=quote)
+        values = {name: json.dumps(each) if isinstance(each, bool) else each for name, each in request.query.items()}
+        query = urlencode(without_none(values), quote_via=quote)
         return self._prefix + request.path + (f"?{query}" if query else "")
 
     def _headers(self, request: Request) -> dict[str, str]:
