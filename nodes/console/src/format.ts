@@ -38,6 +38,11 @@ export function tenantName(tenant: string): string {
   return tenant === "" ? "_" : tenant;
 }
 
+/** A text as it is, and any other value as JSON. */
+export function textOf(value: unknown): string {
+  return typeof value === "string" ? value : (JSON.stringify(value) ?? "–");
+}
+
 const BIDI_CONTROL = /\p{Bidi_Control}/gu;
 
 /** Writes the characters that change the direction of a text as JSON does. Otherwise one id could look like another. */

@@ -38,8 +38,13 @@ interface Schema {
   discriminator?: { mapping: Partial<Record<string, string>> };
 }
 
+interface Operations {
+  get?: { "x-words"?: string[][] };
+  post?: { requestBody: { content: { "application/json": { schema: Schema } } } };
+}
+
 export interface Description {
-  paths: Partial<Record<string, { post?: { requestBody: { content: { "application/json": { schema: Schema } } } } }>>;
+  paths: Partial<Record<string, Operations>>;
   components: { schemas: Partial<Record<string, Schema>> };
 }
 

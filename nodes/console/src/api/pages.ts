@@ -14,12 +14,15 @@ export interface Page<T> {
   items: OnNode<T>[];
   /** Empty after the last page. */
   next: Cursor;
+  /** The items are rows of a view that lacks events. */
+  isIncomplete: boolean;
 }
 
 /** Loads a page. `field` is the field of the answer that has the items. */
 export async function loadPage<T>(path: string[], field: string, options: Options, cursor?: Cursor): Promise<Page<T>> {
   const limit = options.query?.limit === undefined ? PAGE_SIZE : Number(options.query.limit);
-  const fromNode = async ({ node, after }: Cursor[number]): Promise<Page<T>> => {
+  let isIncomplete = false;
+  const fromNode = async ({ node, after }: Cursor[number]) => {
     const items: OnNode<T>[] = [];
     for (let sent = 0; sent < REQUESTS_MAX && items.length < limit; sent++) {
       // A cursor replaces the start time of a list of events.
@@ -27,6 +30,7 @@ export async function loadPage<T>(path: string[], field: string, options: Option
       const query = { ...options.query, ...start, limit: limit - items.length };
       const answer = await get<Record<string, unknown>>(path, { ...options, node, query });
       items.push(...(answer[field] as T[]).map((item) => ({ ...item, node })));
+      isIncomplete ||= answer.incomplete === true;
       if (answer.next == null) return { items, next: [] };
       after = answer.next as string | number;
     }
@@ -34,7 +38,7 @@ export async function loadPage<T>(path: string[], field: string, options: Option
   };
   const start = cursor ?? (options.node === undefined ? undefined : [{ node: options.node }]);
   const pages = await (start ? Promise.all(start.map(fromNode)) : onEachNode((node) => fromNode({ node })));
-  return { items: pages.flatMap((page) => page.items), next: pages.flatMap((page) => page.next) };
+  return { items: pages.flatMap((page) => page.items), next: pages.flatMap((page) => page.next), isIncomplete };
 }
 
 /** A list that has no pages, from each node. */

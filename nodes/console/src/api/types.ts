@@ -268,6 +268,18 @@ export interface ViewVersion {
 export interface Row {
   id: string;
   row: unknown;
+  included?: Record<string, Row | null>;
+}
+
+export interface TotalsGroup {
+  key: Record<string, unknown>;
+  totals: Record<string, unknown>;
+}
+
+export interface ViewTotals {
+  groups: TotalsGroup[];
+  group_count: number;
+  incomplete?: boolean;
 }
 
 export type EventRecord = {

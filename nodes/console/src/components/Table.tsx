@@ -6,7 +6,7 @@ import type { Options } from "../api/http";
 import { loadPage, type Cursor, type OnNode } from "../api/pages";
 import { useResource } from "../resource";
 import { setParameters, useRoute } from "../route";
-import { Loaded } from "./layout";
+import { Incomplete, Loaded } from "./layout";
 
 /** A title, and the content of a cell. `false` leaves the column out. */
 export type Column<T> = [string, (item: T) => ComponentChildren] | false;
@@ -95,6 +95,7 @@ function Pages<T>({ path, field, options, columns, compare, empty, isInAddress, 
   );
   return (
     <>
+      {page.data?.isIncomplete && <Incomplete />}
       {(cursors.length > 0 || next.length > 0) && (
         <nav class="pages" aria-label={`Pages of ${table.label}`}>
           {button("First", [], cursors.length > 0)}

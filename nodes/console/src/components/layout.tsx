@@ -5,7 +5,7 @@ import { useEffect } from "preact/hooks";
 import { ApiError } from "../api/http";
 import { commandLine, showControls, tenantName, type CommandLine } from "../format";
 import type { Resource } from "../resource";
-import { setParameters, type Route } from "../route";
+import { href, setParameters, type Route } from "../route";
 import { useSession } from "../session";
 import { Message, Sign, type Tone } from "./values";
 
@@ -52,6 +52,16 @@ export function ErrorNotice({ error, children }: { error: Error; children?: Comp
         {children}
       </Notice>
     </div>
+  );
+}
+
+export function Incomplete() {
+  const { may } = useSession();
+  return (
+    <Notice tone="warning">
+      This result is incomplete: it lacks events that are{" "}
+      {may("dlq.list") ? <a href={href("dead-letters")}>dead letters</a> : "dead letters"}.
+    </Notice>
   );
 }
 

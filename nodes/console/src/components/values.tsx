@@ -4,7 +4,7 @@ import { toChildArray, type ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { subjectOf } from "../api/deadLetters";
 import type { InstanceKey, Read, Relative } from "../api/types";
-import { formatDuration, formatTime, rowFilter, showControls, tenantName } from "../format";
+import { formatDuration, formatTime, rowFilter, showControls, tenantName, textOf } from "../format";
 import { href } from "../route";
 import { seenTenants } from "../session";
 import { timeZone, useStore } from "../store";
@@ -56,6 +56,13 @@ export function Tenant({ id }: { id: string | null | undefined }) {
 export function Id({ children }: { children: ComponentChildren }) {
   const parts = toChildArray(children).map((part) => (typeof part === "string" ? showControls(part) : part));
   return <bdi class="id">{parts}</bdi>;
+}
+
+const CELL_CHARACTERS_MAX = 80;
+
+export function Cell({ value }: { value: unknown }) {
+  const text = textOf(value);
+  return <bdi>{showControls(text.length > CELL_CHARACTERS_MAX ? `${text.slice(0, CELL_CHARACTERS_MAX)}…` : text)}</bdi>;
 }
 
 export function Json({ value }: { value: unknown }) {

@@ -1,21 +1,36 @@
-// The versions of views with their lag, and the rows of one view.
+// The versions of views with their lag, and the rows or totals of one view.
 
+import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { versionActions } from "../actions/views";
-import { getCsv, type Options } from "../api/http";
+import { get, getCsv, type Options } from "../api/http";
 import { loadAll } from "../api/pages";
 import { VIEWS, type Row, type ViewVersion } from "../api/types";
 import { Actions } from "../components/Action";
 import { ErrorNotice, Heading, Loaded, Notice, submitted, type PageProps } from "../components/layout";
 import { List, Table, type Column } from "../components/Table";
-import { Id, Message, Payload, Status } from "../components/values";
-import { count, formatDuration, tenantName, showControls } from "../format";
+import { Cell, Id, Message, Payload, Status } from "../components/values";
+import { count, formatDuration, tenantName } from "../format";
+import type { Description } from "../payloadTemplate";
 import { useResource } from "../resource";
 import { href, setParameters } from "../route";
 import { useSession } from "../session";
+import { timeZone, useStore } from "../store";
+import { viewQuery } from "../viewQuery";
+import { Totals } from "./Totals";
 
 const COLUMNS_MAX = 12;
-const CELL_CHARACTERS_MAX = 80;
+
+/** The parameter, label and example of each field of the form. */
+const QUERY_FIELDS = [
+  ["filter", "Filter", 'status == "paid" && cents > 1000'],
+  ["words", "Words", "logo design"],
+  ["within", "In the fields", "title, description"],
+  ["sort", "Sort", "status,-cents"],
+  ["include", "Include", "client.name"],
+  ["group", "Group by", "month(paid_at)"],
+  ["totals", "Totals", "count(),sum(cents)"],
+] as const;
 
 function lag({ bound, lag_messages, lag_ms, percent, remaining_ms }: ViewVersion): string {
   if (!bound) return "it receives no events";
@@ -87,17 +102,25 @@ export function ViewsPage() {
   );
 }
 
-const fieldsOf = ({ row }: Row) =>
-  new Map(typeof row === "object" && row && !Array.isArray(row) ? Object.entries(row) : []);
+type Fields = [name: string, value: unknown][];
 
-function cell(value: unknown) {
-  const text = typeof value === "string" ? value : (JSON.stringify(value) ?? "–");
-  return <bdi>{showControls(text.length > CELL_CHARACTERS_MAX ? `${text.slice(0, CELL_CHARACTERS_MAX)}…` : text)}</bdi>;
+function ownFields({ row }: Row): Fields {
+  return typeof row === "object" && row && !Array.isArray(row) ? Object.entries(row) : [];
+}
+
+function includedFields({ included = {} }: Row): Fields {
+  return Object.entries(included).flatMap(([reference, row]): Fields =>
+    row ? ownFields(row).map(([name, value]) => [`${reference}.${name}`, value]) : [],
+  );
 }
 
 /** Rows have no schema, so the columns are the fields of the rows on this page. */
+function fieldColumns(rows: Row[], fieldsOf: (row: Row) => Fields): Column<Row>[] {
+  const names = [...new Map(rows.flatMap(fieldsOf)).keys()].sort().slice(0, COLUMNS_MAX);
+  return names.map((name) => [name, (row) => <Cell value={new Map(fieldsOf(row)).get(name)} />]);
+}
+
 function rowColumns(rows: Row[]): Column<Row>[] {
-  const names = [...new Set(rows.flatMap((row) => [...fieldsOf(row).keys()]))].sort().slice(0, COLUMNS_MAX);
   return [
     [
       "Row id",
@@ -107,7 +130,8 @@ function rowColumns(rows: Row[]): Column<Row>[] {
         </a>
       ),
     ],
-    ...names.map((name): Column<Row> => [name, (row) => cell(fieldsOf(row).get(name))]),
+    ...fieldColumns(rows, includedFields),
+    ...fieldColumns(rows, ownFields),
     ["Whole row", ({ row }) => <Payload label="JSON" value={row} />],
   ];
 }
@@ -137,58 +161,76 @@ function Download({ view, options }: { view: string; options: Options }) {
   };
   return (
     <>
-      <div class="actions">
-        <button onClick={() => void download()}>{running ? "Cancel the download" : "Download as CSV"}</button>
-      </div>
+      <button type="button" onClick={() => void download()}>
+        {running ? "Cancel the download" : "Download as CSV"}
+      </button>
       {error && <ErrorNotice error={error} />}
     </>
   );
 }
 
-export function ViewPage({ parameters: { view = "", filter, sort } }: PageProps) {
-  const { me, may, tenant } = useSession();
-  const options = { tenant: tenant ?? "", query: { filter, sort } };
+/** `children` are further buttons. */
+function QueryForm({ parameters, children }: PageProps & { children: ComponentChildren }) {
+  const { may } = useSession();
+  const description = useResource([], async () => (may("openapi") ? get<Description>(["openapi.json"]) : undefined), 0);
+  const indexed = description.data?.paths[`/v1/query/${parameters.view}`]?.get?.["x-words"]?.[0];
+  const values: typeof parameters = { within: indexed?.join(", "), ...parameters };
   const apply = (event: Event) => {
-    const { filter, sort } = submitted(event);
-    setParameters({ filter: filter || undefined, sort: sort || undefined });
+    const fields = submitted(event);
+    setParameters(Object.fromEntries(QUERY_FIELDS.map(([name]) => [name, fields[name]?.trim() || undefined])));
   };
   return (
+    <form class="filters query" key={JSON.stringify(parameters)} onSubmit={apply}>
+      {QUERY_FIELDS.map(([name, label, example]) => (
+        <label key={name}>
+          {label}
+          <input name={name} defaultValue={values[name]} placeholder={example} spellcheck={false} />
+        </label>
+      ))}
+      <div class="actions">
+        <button>Apply</button>
+        {children}
+      </div>
+    </form>
+  );
+}
+
+export function ViewPage({ parameters }: PageProps) {
+  const { me, may, tenant } = useSession();
+  const { view = "", group, totals } = parameters;
+  const zone = useStore(timeZone) === "utc" ? "UTC" : Intl.DateTimeFormat().resolvedOptions().timeZone;
+  const options = { tenant: tenant ?? "", query: viewQuery(parameters, zone) };
+  const { time_zone, ...flags } = options.query;
+  return (
     <>
-      <Heading title={view} command={{ verb: "query", arguments: [view], options: { filter, sort } }} />
+      <Heading
+        title={view}
+        command={{ verb: "query", arguments: [view], options: { ...flags, "time-zone": time_zone } }}
+      />
       {may("view.list") && <Versions view={view} />}
       <h2>Rows of {tenant ? `tenant ${tenantName(tenant)}` : "the default tenant"}</h2>
       {me.views.includes(view) ? (
         <>
-          <form class="filters" key={`${filter} ${sort}`} onSubmit={apply}>
-            <label class="wide">
-              Filter
-              <input
-                name="filter"
-                defaultValue={filter}
-                placeholder={'status == "paid" && cents > 1000'}
-                spellcheck={false}
-              />
-            </label>
-            <label>
-              Sort
-              <input name="sort" defaultValue={sort} placeholder="status,-cents" spellcheck={false} />
-            </label>
-            <button>Apply</button>
-          </form>
-          <Download key={JSON.stringify(options)} view={view} options={options} />
-          <List<Row>
-            label="Rows"
-            path={["query", view]}
-            field="rows"
-            options={options}
-            identify={({ id }) => id}
-            empty={
-              tenant === undefined
-                ? "No row matches. To see the rows of another tenant, choose it above."
-                : "No row matches."
-            }
-            columns={rowColumns}
-          />
+          <QueryForm parameters={parameters}>
+            <Download key={JSON.stringify(options)} view={view} options={options} />
+          </QueryForm>
+          {group || totals ? (
+            <Totals view={view} options={options} />
+          ) : (
+            <List<Row>
+              label="Rows"
+              path={["query", view]}
+              field="rows"
+              options={options}
+              identify={({ id }) => id}
+              empty={
+                tenant === undefined
+                  ? "No row matches. To see the rows of another tenant, choose it above."
+                  : "No row matches."
+              }
+              columns={rowColumns}
+            />
+          )}
         </>
       ) : (
         <Notice tone="neutral">There is no such view, or none of your roles may read its rows.</Notice>
