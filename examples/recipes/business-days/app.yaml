@@ -1,0 +1,2 @@
+app: business_days
+types: strict

@@ -1,0 +1,2 @@
+app: included_name
+types: strict

@@ -1,0 +1,2 @@
+app: two_parties
+types: strict
