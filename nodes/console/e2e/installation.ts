@@ -10,7 +10,7 @@ import { tmpdir } from "node:os";
 import { dirname, join, resolve } from "node:path";
 
 export const ROOT = resolve(import.meta.dirname, "../../..");
-const PROGRAMS = process.env.CLOUDLYSIS_PROGRAMS ?? join(ROOT, "target/debug");
+export const PROGRAMS = process.env.CLOUDLYSIS_PROGRAMS ?? join(ROOT, "target/debug");
 const ANY_PORT = "127.0.0.1:0";
 
 /** An aggregate with one event for each id in a command, so that few commands start many sagas. */
