@@ -53,9 +53,12 @@ function startCloudlysis(host: string): Promise<string> {
     env,
     stdio: ["ignore", "pipe", "inherit"],
   });
-  for (const event of ["SIGINT", "SIGTERM", "exit"]) process.on(event, () => dev.kill("SIGKILL"));
+  for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit());
   dev.on("exit", (code) => process.exit(code));
-  process.on("exit", () => rmSync(folder, { recursive: true }));
+  process.on("exit", () => {
+    dev.kill("SIGKILL");
+    rmSync(folder, { recursive: true, maxRetries: 3 });
+  });
   return new Promise((resolve) => {
     createInterface(dev.stdout).on("line", (line) => {
       const url = /gateway +(http:\S+)/.exec(line)?.[1];
