@@ -62,7 +62,7 @@ impl Writer<'_> {
         types.insert("where".to_owned(), self.declare_where(name, view));
 
         let lists: [(&str, Vec<String>); 6] = [
-            ("field", selectable(view).cloned().collect()),
+            ("field", view.fields.keys().cloned().collect()),
             ("sort", sorts),
             ("include", includes),
             ("group", keys.keys().cloned().collect()),
@@ -95,7 +95,7 @@ impl Writer<'_> {
 
             let reference = written(std::slice::from_ref(field));
             items.push(reference.clone());
-            items.extend(selectable(target).map(|path| match path.strip_prefix("row[") {
+            items.extend(includable(target).map(|path| match path.strip_prefix("row[") {
                 Some(rest) => format!("{reference}[{rest}"),
                 None => format!("{reference}.{path}"),
             }));
@@ -198,7 +198,7 @@ fn is_open(view: &View) -> bool {
     view.open.iter().any(String::is_empty)
 }
 
-fn selectable(view: &View) -> impl Iterator<Item = &String> {
+fn includable(view: &View) -> impl Iterator<Item = &String> {
     view.fields.keys().filter(|path| !matches!(path.as_str(), "id" | "seq"))
 }
 
