@@ -253,7 +253,8 @@ fn upgrade(file: &mut SourceFile, edition: u8) {
         file.text = file
             .text
             .replace("[status, -cents]", "[-seq, status]")
-            .replace(": stock_level\n", ": stock_level\nindexes: { by_rest: [on_hand] }\n");
+            .replace(": stock_level\n", ": stock_level\nindexes: { by_rest: [on_hand] }\n")
+            .replace("by_status:", "by_words: [sku, 'words(status)']\n  by_status:");
     }
 
     if file.path == SUMMARY {

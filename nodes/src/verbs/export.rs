@@ -24,6 +24,9 @@ pub(super) async fn run(
             "the gateway is of an earlier release, and cannot send CSV".to_owned(),
         ));
     }
+    if download.has_header("cloudlysis-incomplete") {
+        super::query::warn_of_incomplete_view();
+    }
 
     let is_terminal = io::stdout().is_terminal();
     let mut unprinted = Vec::new();

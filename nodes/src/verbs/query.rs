@@ -70,7 +70,7 @@ pub(super) async fn run(arguments: QueryArguments) -> Result<(), VerbError> {
         let rows =
             page.get("groups").unwrap_or(&page["rows"]).as_array().map(Vec::as_slice).unwrap_or_default();
         if node.json {
-            rows.iter().for_each(|row| print(&row.to_string()));
+            rows.iter().for_each(|row| print_marked(row.clone(), &page));
         } else {
             table.print(rows);
         }
@@ -88,6 +88,21 @@ pub(super) async fn run(arguments: QueryArguments) -> Result<(), VerbError> {
     }
 }
 
+pub(super) fn warn_of_incomplete_view() {
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| {
+        progress("warning: the view lacks an event that is a dead letter: see `cloudlysis dlq ls`")
+    });
+}
+
+/// Prints a part of a page as JSON, with the mark of an incomplete view.
+fn print_marked(mut part: Value, page: &Value) {
+    if page["incomplete"] == true {
+        part["incomplete"] = true.into();
+    }
+    print(&part.to_string());
+}
+
 fn print_plan(plan: &Value) {
     let index = plan["index"].as_str().unwrap_or("none");
     let examined =
@@ -99,7 +114,7 @@ fn print_count(page: &Value, is_json: bool) {
     let count = &page["count"];
     let is_exact = page["count_exact"] == true;
     if is_json {
-        print(&json!({ "count": count, "count_exact": is_exact }).to_string());
+        print_marked(json!({ "count": count, "count_exact": is_exact }), page);
     } else {
         print(&format!("{}{count}", if is_exact { "" } else { "at least " }));
     }
@@ -111,8 +126,6 @@ async fn get(
     path: &[&str],
     query: &BTreeMap<&str, String>,
 ) -> Result<Response, VerbError> {
-    static WARNED: Once = Once::new();
-
     let started = Instant::now();
     loop {
         let response = if query.contains_key("filter") {
@@ -122,9 +135,7 @@ async fn get(
             exchange(node, Method::GET, path, |request| request.query(query)).await?
         };
         if response.body["incomplete"] == true {
-            WARNED.call_once(|| {
-                progress("warning: the view lacks an event that is a dead letter: see `cloudlysis dlq ls`")
-            });
+            warn_of_incomplete_view();
         }
         if response.status.is_success() {
             return Ok(response);

@@ -66,7 +66,7 @@ pub enum QueryError {
         "sort: the index with this order has a field that a role of the caller hides; add an index with only {fields}"
     )]
     IndexHidden { fields: String },
-    #[error("sort: the index `{index}` is being filled")]
+    #[error("the index `{index}` is being filled")]
     IndexIncomplete { index: Name },
     #[error("after: the view no longer has the index of this cursor; start with the first page")]
     IndexRemoved,
@@ -99,11 +99,6 @@ impl QueryError {
 
     fn wrong_cursor() -> Self {
         Self::invalid("after", "use the value of `next`, with the same `filter` and `sort`")
-    }
-
-    fn too_many_hits() -> Self {
-        let detail = "a search must read too many rows; search for more words, or add an index that ends with the same `words(…)`";
-        Self::TooLarge(detail.to_owned())
     }
 
     /// Whether the query could be answered without its order.

@@ -139,6 +139,10 @@ impl Download<'_> {
         found.is_some_and(|found| found.as_bytes().starts_with(media_type.as_bytes()))
     }
 
+    pub(in crate::verbs) fn has_header(&self, name: &str) -> bool {
+        self.response.headers().contains_key(name)
+    }
+
     /// The node prepares the body after it has sent the headers.
     pub(in crate::verbs) fn expect_delay(&mut self) {
         self.within = PREPARED_WITHIN;

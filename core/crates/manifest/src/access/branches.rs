@@ -71,7 +71,12 @@ impl Rule<'_> {
 
     fn if_understood(&self, node: &Node) -> Option<Vec<RuleBranch>> {
         if !reads_row(node) {
-            let is_true = self.value_of(node, self.inputs?) == Some(Value::Bool(true));
+            // It is not `EVERYTHING`, which would absorb the branches of the other callers.
+            let for_some_callers =
+                || vec![RuleBranch { of_caller: vec![Field::ID], ..RuleBranch::EVERYTHING }];
+            let Some(inputs) = self.inputs else { return Some(for_some_callers()) };
+
+            let is_true = self.value_of(node, inputs) == Some(Value::Bool(true));
             return Some(Vec::from_iter(is_true.then_some(RuleBranch::EVERYTHING)));
         }
 

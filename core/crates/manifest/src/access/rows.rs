@@ -135,7 +135,7 @@ impl RowRule {
     }
 
     /// Whether it hides this field, or an object that contains the field.
-    fn hides(&self, path: &str) -> bool {
+    pub(crate) fn hides(&self, path: &str) -> bool {
         let mut rests = self.hide.iter().filter_map(|hidden| path.strip_prefix(hidden.as_str()));
         rests.any(|rest| rest.is_empty() || rest.starts_with('.'))
     }

@@ -1,8 +1,8 @@
 //! What the roles of an application can allow, and what none of them allows.
 
 use super::{App, ProjectionDef, ScheduleTarget, Subject, Trigger, WorkKind};
-use crate::access::RuleBranch;
 use crate::access::role::{Messages, Targets};
+use crate::access::{RowRule, RuleBranch};
 use crate::cel::Type;
 use crate::query::index::IndexDef;
 use crate::query::{Field, SortField};
@@ -52,10 +52,17 @@ fn payloads<'a>(
 }
 
 /// What a view lacks to find the rows of one branch of a rule. Each string continues a sentence about the role.
-fn missing_indexes(view: &ProjectionDef, branch: &RuleBranch) -> Vec<String> {
+fn missing_indexes(view: &ProjectionDef, rule: &RowRule, branch: &RuleBranch) -> Vec<String> {
     let name = &view.name;
     let fields = Vec::from_iter(branch.fields().cloned());
-    let wanted = if branch.of_caller.is_empty() { &fields } else { &branch.of_caller };
+    if fields.is_empty() && !branch.is_exact {
+        return vec![format!(
+            "reads all rows of `{name}`: an index can serve only `==` and `in` of its rule"
+        )];
+    }
+
+    let of_caller = Vec::from_iter(fields.iter().filter(|field| branch.of_caller.contains(field)).cloned());
+    let wanted = if of_caller.is_empty() { &fields } else { &of_caller };
     let Some(first) = wanted.first().filter(|_| !fields.contains(&Field::ID)) else { return Vec::new() };
 
     let fixed_in = |index: &IndexDef| {
@@ -63,8 +70,11 @@ fn missing_indexes(view: &ProjectionDef, branch: &RuleBranch) -> Vec<String> {
             index.fields.iter().map(|one| one.field.clone()).take_while(|field| fields.contains(field)),
         )
     };
-    let (ordered, with_words): (Vec<_>, Vec<_>) =
-        view.indexes.values().partition(|index| index.words.is_empty());
+    let is_hidden = |one: &SortField| {
+        !fields.contains(&one.field) && one.field.path().is_some_and(|path| rule.hides(&path.join(".")))
+    };
+    let usable = view.indexes.values().filter(|index| !index.fields.iter().any(is_hidden));
+    let (ordered, with_words): (Vec<_>, Vec<_>) = usable.partition(|index| index.words.is_empty());
 
     let mut missing = Vec::new();
     if !ordered.into_iter().flat_map(fixed_in).any(|field| wanted.contains(&field)) {
@@ -75,7 +85,7 @@ fn missing_indexes(view: &ProjectionDef, branch: &RuleBranch) -> Vec<String> {
     // The own rows of a caller are usually few enough to search them without an index.
     let serves =
         |index: &&IndexDef| branch.is_exact && fields.iter().all(|field| fixed_in(index).contains(field));
-    if branch.of_caller.is_empty() && !with_words.is_empty() && !with_words.iter().any(serves) {
+    if of_caller.is_empty() && !with_words.is_empty() && !with_words.iter().any(serves) {
         let list = SortField::list(&Vec::from_iter(fields.iter().cloned().map(SortField::ascending)));
         missing.push(format!(
             "can use no word index of `{name}`: one must begin with all that its rule tests, such as {list}"
@@ -94,9 +104,12 @@ impl App {
                 let Some((_, rule)) = role.views.get(view.name.as_str()) else { continue };
 
                 let branches = rule.branches(None).into_iter().filter(|_| rule.allows_lists);
-                let mut own = Vec::from_iter(branches.flat_map(|branch| missing_indexes(view, &branch)));
-                for (field, other) in
-                    view.references.iter().filter(|(_, other)| !role.views.contains_key(other.as_str()))
+                let mut own =
+                    Vec::from_iter(branches.flat_map(|branch| missing_indexes(view, rule, &branch)));
+                for (field, other) in view
+                    .references
+                    .iter()
+                    .filter(|(field, other)| !rule.hides(field) && !role.views.contains_key(other.as_str()))
                 {
                     own.push(format!(
                         "cannot include `{field}` in `{}`: allow `{other}: {{ list: false }}`",

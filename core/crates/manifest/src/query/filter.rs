@@ -171,13 +171,16 @@ impl Condition {
                 return parts.iter().find_map(|part| part.mistyped_bound(row));
             }
             Self::Not(inner) => return inner.mistyped_bound(row),
+            Self::Words(search) => {
+                let number = search.fields.iter().find(|field| field.shape_in(row) == Some(&Shape::Integer));
+                return number.map(|field| (field, "an integer"));
+            }
             Self::Compare(field, comparison, bound) if *comparison != Comparison::EQUAL => (field, bound),
             Self::Compare(..)
             | Self::CompareFields(..)
             | Self::OneOf(..)
             | Self::HasItem(..)
             | Self::Has(_)
-            | Self::Words(_)
             | Self::Text(..) => {
                 return None;
             }

@@ -26,6 +26,8 @@ const PARTS_MAX: usize = 32;
 const ITEMS_MAX: usize = 1_000;
 /// What a decimal can have after its point.
 const AVERAGE_DIGITS_MAX: u32 = 18;
+/// Each search for words in a filter splits the strings of a row again.
+const SEARCHES_MAX: usize = 4;
 const KEYWORDS: [&str; 6] = ["id", "seq", "row", "true", "false", "null"];
 
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -45,6 +47,7 @@ struct Parser<'t> {
     /// Between two tokens it does not begin with white space.
     rest: &'t str,
     conditions: usize,
+    searches: usize,
 }
 
 /// Parses the whole text with `parse`. If something remains, the error says that `expected` should stand there.
@@ -52,7 +55,7 @@ fn whole<T>(text: &str, parse: impl FnOnce(&mut Parser<'_>) -> Parsed<T>, expect
     if text.len() > TEXT_BYTES_MAX {
         return Err(SyntaxError(format!("{} bytes; at most {TEXT_BYTES_MAX} are allowed", text.len())));
     }
-    let mut parser = Parser { text, rest: text.trim_start(), conditions: 0 };
+    let mut parser = Parser { text, rest: text.trim_start(), conditions: 0, searches: 0 };
     let parsed = parse(&mut parser)?;
     if parser.rest.is_empty() { Ok(parsed) } else { Err(parser.expected(expected)) }
 }
@@ -242,14 +245,21 @@ impl<'t> Parser<'t> {
     fn word_fields(&mut self) -> Parsed<Vec<Field>> {
         let fields = self.items(Self::field)?;
         let are_paths = fields.iter().all(|field| field.path().is_some() && field.function.is_none());
-        if !are_paths || !(1..=words::FIELDS_MAX).contains(&fields.len()) {
-            return Err(self
-                .error(&format!("`words` needs the names of 1 to {} fields of the row", words::FIELDS_MAX)));
+        let has_repetition = || (0..fields.len()).any(|at| fields[..at].contains(&fields[at]));
+        if !are_paths || !(1..=words::FIELDS_MAX).contains(&fields.len()) || has_repetition() {
+            return Err(
+                self.error(&format!("`words` needs 1 to {} different fields of the row", words::FIELDS_MAX))
+            );
         }
         self.close(")", fields)
     }
 
     fn word_match(&mut self) -> Parsed<WordMatch> {
+        self.searches += 1;
+        if self.searches > SEARCHES_MAX {
+            return Err(self.error(&format!("a filter can have `words` at most {SEARCHES_MAX} times")));
+        }
+
         let fields = self.word_fields()?;
         if !self.take_all(&[".", "match", "("]) {
             return Err(self.expected("`.match(\"…\")`"));

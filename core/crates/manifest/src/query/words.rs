@@ -190,15 +190,20 @@ fn folded(text: &str) -> String {
         return text.to_ascii_lowercase();
     }
 
+    // A symbol such as `™` must not become letters of the word before it. A soft hyphen is inside a word.
+    let spaced = text.chars().filter(|c| *c != '\u{ad}').map(|c| if is_in_word(c) { c } else { ' ' });
+
     // The way through upper case makes `ß` equal to `ss`, and `ς` to `σ`.
     let lower =
-        text.nfkd().flat_map(char::to_lowercase).flat_map(char::to_uppercase).flat_map(char::to_lowercase);
+        spaced.nfkd().flat_map(char::to_lowercase).flat_map(char::to_uppercase).flat_map(char::to_lowercase);
 
     let mut plain = String::with_capacity(text.len());
     for c in lower {
         match c {
-            // Accents, the soft hyphen and variation selectors.
-            '\u{300}'..='\u{36f}' | '\u{ad}' | '\u{fe00}'..='\u{fe0f}' | '\u{e0100}'..='\u{e01ef}' => {}
+            // Accents and variation selectors.
+            '\u{300}'..='\u{36f}' | '\u{fe00}'..='\u{fe0f}' | '\u{e0100}'..='\u{e01ef}' => {}
+            // The optional vowels of Hebrew and Arabic.
+            '\u{591}'..='\u{5c7}' | '\u{640}' | '\u{64b}'..='\u{65f}' | '\u{670}' => {}
             'ø' => plain.push('o'),
             'ł' => plain.push('l'),
             'đ' => plain.push('d'),
@@ -210,13 +215,16 @@ fn folded(text: &str) -> String {
     plain.nfc().collect()
 }
 
+fn is_in_word(c: char) -> bool {
+    c.is_alphanumeric() || (!c.is_ascii() && is_combining_mark(c))
+}
+
 fn lacks_spaces(c: char) -> bool {
     !c.is_ascii() && WITHOUT_SPACES.iter().any(|script| script.contains(&c))
 }
 
 /// A word also ends where a script without spaces begins or ends.
 fn words_in(mut rest: &str) -> impl Iterator<Item = &str> {
-    let is_in_word = |c: char| c.is_alphanumeric() || (!c.is_ascii() && is_combining_mark(c));
     std::iter::from_fn(move || {
         rest = &rest[rest.find(is_in_word)?..];
         let has_bigrams = rest.starts_with(lacks_spaces);
@@ -252,6 +260,8 @@ mod tests {
             ("Straße in Łódź, Tromsø", "STRASSE lodz tromso", true),
             ("İSTANBUL ΟΔΟΣ", "istanbul οδός", true),
             ("ＬＯＧＯ ﾃﾞｻﾞｲﾝ", "logo デザイン", true),
+            ("Brand™ co\u{ad}op", "brand coop", true),
+            ("مُحَمَّد", "محمد", true),
             ("logo design", "des logo", false),
             ("logo design", "d", false),
             ("logo design", " - ", false),

@@ -130,6 +130,9 @@ pub struct Catalog {
     /// Which fields are decimals or times, by the manifest. The indexes of all versions follow it.
     #[serde(default)]
     pub(crate) shape: Shape,
+    /// The fields that are ids of other rows, by the manifest.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) references: Vec<String>,
     pub versions: Vec<VersionRecord>,
 }
 

@@ -108,6 +108,7 @@ impl Projection {
             catalog.nested_fields.into_iter().fold(manifest.nested_row.clone(), KnownFields::or);
         catalog.nested_fields = Some(nested_fields);
         catalog.shape = manifest.row_shape.clone();
+        catalog.references = manifest.references.keys().cloned().collect();
 
         for mut record in std::mem::take(&mut catalog.versions) {
             let names = self.stored_event_names(&record.name, txn)?;

@@ -108,7 +108,10 @@ impl Search<'_> {
             Ok(plans) => (plans, None),
             Err(error) => (Vec::new(), Some(error)),
         };
-        plans.iter_mut().for_each(|plan| plan.prefer(&of_caller));
+        for plan in &mut plans {
+            plan.prefer(&of_caller);
+            plan.follows_rules = rules[0].parts.iter().any(|part| is_common(&part));
+        }
 
         if rules.len() > 1 || !plans.first().is_some_and(|best| best.is_exact) {
             plans.extend(self.unions(indexes, &rules, &common, sort)?);

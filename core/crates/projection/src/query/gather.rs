@@ -5,8 +5,9 @@
 //!
 //! Limits: [`ENTRIES_MAX`] entries of the rarest term, and [`EXAMINED_MAX`] of any other branch.
 
+use super::page::COST_MAX;
 use super::plan::{Plan, Source, keys_under};
-use super::{EXAMINED_MAX, Index, Page, QueryError, Search};
+use super::{EXAMINED_MAX, Index, PAGE_BYTES_MAX, Page, QueryError, Search};
 use crate::projection::ViewRow;
 use crate::projection::keys::id_in_token;
 use cloudlysis_machine::store::Table;
@@ -195,36 +196,48 @@ impl Search<'_> {
         }
 
         let mut later = Vec::with_capacity(hits.len());
+        let mut cost = 0;
         for hit in hits {
-            let rank = self.rank_of(hit)?.filter(|rank| (&rank.key()[..], &hit.id[..]) > start);
+            if cost > COST_MAX {
+                return Ok(None);
+            }
+            let rank = self.rank_of(hit, &mut cost)?.filter(|rank| (&rank.key()[..], &hit.id[..]) > start);
             later.extend(rank.map(|rank| Reverse((rank, hit))));
         }
 
         let mut later = BinaryHeap::from(later);
         let mut rows = Vec::new();
-        while let Some(Reverse((rank, hit))) = later.pop().filter(|_| rows.len() <= limit) {
+        let mut bytes = 0;
+        while let Some(Reverse((rank, hit))) =
+            later.pop().filter(|_| rows.len() <= limit && bytes <= PAGE_BYTES_MAX)
+        {
             examined += usize::from(hit.rank.is_some());
-            if examined > EXAMINED_MAX {
+            if examined > EXAMINED_MAX || cost > COST_MAX {
                 return Ok(None);
             }
 
             let id = id_in_token(&hit.id)?;
             let Some(stored) = self.view.stored(self.txn, &id)? else { continue };
             let row = self.show(id, stored, plan.is_exact, &mut 0)?;
+            match &row {
+                Some(row) => bytes += row.json.len(),
+                None => cost += stored.len() as u64,
+            }
             rows.extend(row.map(|row| ([&rank.key()[..], &hit.id].concat(), row)));
         }
         Ok(Some(Page { examined, ..self.page_in_memory(plan, rows, after, limit) }))
     }
 
     /// Reads the row if the index has not shown the rank. `None` if the caller does not get that row.
-    fn rank_of(&self, hit: &Hit) -> Result<Option<Rank>, QueryError> {
+    fn rank_of(&self, hit: &Hit, cost: &mut u64) -> Result<Option<Rank>, QueryError> {
         if hit.rank.is_some() {
             return Ok(hit.rank);
         }
 
         let id = id_in_token(&hit.id)?;
         let Some(stored) = self.view.stored(self.txn, &id)? else { return Ok(None) };
-        let visible = self.visible(&id, stored, &mut 0)?;
+        *cost += stored.len() as u64;
+        let visible = self.visible(&id, stored, cost)?;
         let Some(row) = visible.as_ref().map(|row| ViewRow::with_id(row, &id)) else { return Ok(None) };
 
         let rank = || self.query.filter.words().and_then(|search| search.rank(row)).unwrap_or(Rank::LAST);

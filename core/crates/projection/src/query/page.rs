@@ -5,7 +5,7 @@
 //! Without a filter and a sort order, a cursor is the id of the last row.
 
 use super::plan::{Plan, Source, WORDS_SCORE};
-use super::{QueryError, Row, Search, SortField, sorted};
+use super::{QueryError, Row, Search, SortField, Stage, sorted};
 use crate::projection::indexes;
 use crate::projection::keys::id_in_token;
 use base64::Engine;
@@ -28,6 +28,8 @@ pub const CURSOR_BYTES_MAX: usize = 2_400;
 pub const PAGE_BYTES_MAX: usize = 3 << 20;
 /// The limit for the bytes that one query examines, plus the gas of its row rules.
 pub(super) const COST_MAX: u64 = 16 << 20;
+/// To read this number of rows is cheap, whatever the alternative is.
+const FEW_ROWS: usize = 1_000;
 /// The rows that are tested although an index leaves them out.
 const OTHER_SPELLINGS_TESTED_MAX: usize = 32;
 
@@ -63,7 +65,7 @@ impl Search<'_> {
         self.with_unchecked_plans(sort, |plans| {
             // Only the best plan is gathered. The rows themselves have its order, so one plan remains.
             let mut usable = Vec::new();
-            for plan in plans {
+            for plan in self.narrow_first(plans)? {
                 if usable.is_empty() {
                     usable.extend(self.prepare(plan)?);
                 } else if !matches!(plan.source, Source::Gathered(_)) {
@@ -83,6 +85,26 @@ impl Search<'_> {
         self.check_fields()?;
         let indexes = indexes::stored(self.txn, &self.view.version.name)?;
         read(self.plans(&indexes, sort)?)
+    }
+
+    /// Scores know nothing of the data. If the best plan must test many rows, and another one has few, that one comes first.
+    fn narrow_first<'i>(&self, mut plans: Vec<Plan<'i>>) -> Result<Vec<Plan<'i>>, QueryError> {
+        let candidates = plans.iter().take_while(|plan| plan.score > 0).count();
+        if candidates < 2 || plans[0].is_exact {
+            return Ok(plans);
+        }
+
+        for position in 0..candidates {
+            let mut has_few = true;
+            for leaf in plans[position].leaves().iter().filter(|leaf| matches!(leaf.source, Source::Ranges)) {
+                has_few = has_few && self.count_keys(leaf, FEW_ROWS)?.is_some();
+            }
+            if has_few {
+                plans[..=position].rotate_right(1);
+                break;
+            }
+        }
+        Ok(plans)
     }
 
     /// Checks the rows that a plan would miss, and gathers its ids. `None` if these are too many.
@@ -116,7 +138,7 @@ impl Search<'_> {
     pub fn page(&self, after: &str, limit: usize) -> Result<Page, QueryError> {
         let limit = limit.min(LIMIT_MAX);
         if self.query.is_ranked {
-            return self.in_memory(0, after, limit)?.ok_or_else(QueryError::too_many_hits);
+            return self.in_memory(0, after, limit)?.ok_or_else(|| self.too_many_hits());
         }
 
         let has_cursors = self.query.fingerprint.is_some();
@@ -127,10 +149,7 @@ impl Search<'_> {
 
         // Only the first page can choose how the query continues.
         let can_choose = has_cursors && after.is_empty();
-        if can_choose
-            && let Some(score) = self.score_without_order()
-            && let Some(page) = self.in_memory(score, after, limit)?
-        {
+        if can_choose && let Some(page) = self.page_of_few_rows(limit)? {
             return Ok(page);
         }
 
@@ -142,27 +161,50 @@ impl Search<'_> {
             page => page?,
         };
         if has_words && page.is_cut_short && page.rows.is_empty() {
-            return Err(QueryError::too_many_hits());
+            return Err(self.too_many_hits());
         }
         Ok(page)
     }
 
-    /// The score of an index that leads to the rows of the caller or to the words, if no index with the order does.
-    fn score_without_order(&self) -> Option<usize> {
+    /// The first page, if only an index without the order leads to the rows of the caller or to the words, and these rows are few.
+    fn page_of_few_rows(&self, limit: usize) -> Result<Option<Page>, QueryError> {
         if self.query.sort.is_empty() || (self.rules.is_none() && self.query.filter.words().is_none()) {
-            return None;
+            return Ok(None);
+        }
+        let Ok(with_order) = self.with_unchecked_plans(&self.query.sort, |plans| Ok(plans[0].score)) else {
+            return Ok(None);
+        };
+
+        self.with_unchecked_plans(&[], |mut plans| {
+            if plans[0].score / WORDS_SCORE > with_order / WORDS_SCORE
+                && let Some(plan) = self.prepare(plans.swap_remove(0))?
+                && self.count_keys(&plan, FEW_ROWS)?.is_some()
+            {
+                return self.sorted_page(&plan, "", limit);
+            }
+            Ok(None)
+        })
+    }
+
+    /// Why a word search has reached its limit.
+    fn too_many_hits(&self) -> QueryError {
+        let fields = self.query.filter.words().map(|search| &search.fields);
+        let mut indexes = indexes::stored(self.txn, &self.view.version.name).into_iter().flatten();
+        if let Some(index) = indexes.find(|index| {
+            Some(&index.words) == fields && matches!(index.stage, Stage::Clearing | Stage::Filling)
+        }) {
+            return QueryError::IndexIncomplete { index: index.name };
         }
 
-        let best = |sort| self.with_unchecked_plans(sort, |plans| Ok(plans[0].score)).ok();
-        let with_order = best(&self.query.sort)?;
-        best(&[]).filter(|score| score / WORDS_SCORE > with_order / WORDS_SCORE)
+        let detail = "a search must read too many rows; search for more words, or add an index that ends with the same `words(…)`";
+        QueryError::TooLarge(detail.to_owned())
     }
 
     /// Orders the rows of the best plan that has few enough, and at least this score.
     fn in_memory(&self, score_min: usize, after: &str, limit: usize) -> Result<Option<Page>, QueryError> {
         let read = if self.query.is_ranked { Self::ranked_page } else { Self::sorted_page };
         self.with_unchecked_plans(&[], |plans| {
-            for plan in plans.into_iter().filter(|plan| plan.score >= score_min) {
+            for plan in self.narrow_first(plans)?.into_iter().filter(|plan| plan.score >= score_min) {
                 let Some(plan) = self.prepare(plan)? else { continue };
                 let page = read(self, &plan, after, limit)?;
 

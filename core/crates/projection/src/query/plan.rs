@@ -44,6 +44,8 @@ pub(super) struct Plan<'i> {
     pub(super) index: Option<&'i Index>,
     /// The number of fields of the index that are in the prefix.
     pub(super) fixed: usize,
+    /// That number depends on row rules, which can differ from page to page.
+    pub(super) follows_rules: bool,
     /// What all keys begin with. A cursor has the rest of a key.
     pub(super) prefix: Vec<u8>,
     /// Sorted, and without overlaps.
@@ -191,7 +193,8 @@ impl<'i> Plan<'i> {
             Some((fields, bytes)) => format!("{} {bytes}", SortField::list(fields)),
             None => SortField::list(self.index.map_or(&[][..], |index| &index.fields)),
         };
-        format!("{:.8}", derive_hex(&[&described]))
+        let fixed = if self.follows_rules && self.fixed > 0 { self.fixed.to_string() } else { String::new() };
+        format!("{:.8}", derive_hex(&[&(described + &fixed)]))
     }
 
     /// Raises its score if one of these fields narrows its ranges.

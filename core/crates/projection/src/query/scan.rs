@@ -113,6 +113,16 @@ impl Search<'_> {
         }
     }
 
+    /// The number of keys of a plan; `None` if it has more than `max`. Keys are much cheaper to read than rows.
+    pub(super) fn count_keys(&self, plan: &Plan<'_>, max: usize) -> Result<Option<usize>, QueryError> {
+        let mut count = 0;
+        let is_complete = self.untimed().scan_keys(plan, None, &mut |_, _| {
+            count += 1;
+            Ok(if count > max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        })?;
+        Ok(is_complete.then_some(count))
+    }
+
     fn scan_ranges(
         &self,
         plan: &Plan<'_>,

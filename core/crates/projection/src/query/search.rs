@@ -152,6 +152,15 @@ impl Search<'_> {
         field: &Field,
         catalog: &Catalog,
     ) -> Result<(), QueryError> {
+        if let Some([reference, _, ..]) = field.path()
+            && catalog.references.contains(reference)
+        {
+            let detail = format!(
+                "`{reference}` is an id; only `include` can name the fields of its row, one level deep"
+            );
+            return Err(QueryError::invalid(argument, detail));
+        }
+
         let unknown = field.path().and_then(|path| unknown_field(catalog, &self.view.name, path));
         let Some((message, help)) = unknown else { return Ok(()) };
 

@@ -34,20 +34,14 @@ impl Search<'_> {
         limit: usize,
     ) -> Result<Option<Page>, QueryError> {
         let start = self.start_in_memory(after)?;
-
-        // Keys are much cheaper to count than rows.
-        let mut examined = 0;
-        let has_few_rows = self.untimed().scan_keys(plan, None, &mut |_, _| {
-            examined += 1;
-            Ok(if examined > EXAMINED_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-        })?;
+        let Some(examined) = self.count_keys(plan, EXAMINED_MAX)? else { return Ok(None) };
 
         let mut matching = Vec::new();
         let add = &mut |_: &[u8], row| {
             matching.extend(row);
             ControlFlow::Continue(())
         };
-        if !has_few_rows || !self.untimed().scan_rows(plan, None, add)? {
+        if !self.untimed().scan_rows(plan, None, add)? {
             return Ok(None);
         }
 

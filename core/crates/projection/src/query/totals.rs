@@ -7,14 +7,15 @@
 
 mod values;
 
-use super::{COUNT_MAX, EXAMINED_MAX, Field, PAGE_BYTES_MAX, QueryError, Search};
+use super::untyped_order::has_two_orders;
+use super::{COUNT_MAX, EXAMINED_MAX, Field, PAGE_BYTES_MAX, QueryError, Search, SortField};
 use crate::projection::ViewRow;
 use crate::projection::keys::id_in_token;
 use cloudlysis_machine::calendar::Zones;
 use cloudlysis_manifest::cel::Shape;
 use cloudlysis_manifest::query::field::RowRef;
-use cloudlysis_manifest::query::parse;
 use cloudlysis_manifest::query::totals::{Column, GroupKey, Total, WrittenColumn};
+use cloudlysis_manifest::query::{Reading, parse};
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -200,6 +201,31 @@ impl<'t> Grouping<'t> {
         Ok(())
     }
 
+    /// Refuses untyped amounts and times that would have other groups, or another order, by their values.
+    fn check_untyped_keys(&self, row: &Shape) -> Result<(), QueryError> {
+        for (position, (_, key)) in self.totals.keys.iter().enumerate() {
+            let field = SortField::ascending(key.field.clone());
+            if key.period.is_some() || !field.is_untyped(row) {
+                continue;
+            }
+
+            // With a second field, two spellings of one value count as misplaced.
+            let mut keys = Vec::from_iter(
+                self.groups.values().map(|group| vec![group.key[position].order.clone(), Vec::new()]),
+            );
+            keys.sort_unstable();
+
+            let is_sorted = self.totals.order.iter().any(|(sorted, _)| *sorted == position);
+            let has_amounts = keys
+                .iter()
+                .any(|key| matches!(SortField::reading_of(&key[0]), Reading::Amount | Reading::Time));
+            if (is_sorted || has_amounts) && has_two_orders(&keys, 0) {
+                return Err(QueryError::two_orders("group", &field));
+            }
+        }
+        Ok(())
+    }
+
     /// The first groups in the wanted order, and else in that of their keys.
     fn finish(self, limit: usize) -> Result<Vec<Value>, QueryError> {
         let mut lines = Vec::with_capacity(self.groups.len());
@@ -279,6 +305,7 @@ impl Search<'_> {
                 return Err(too_large("it must read too many rows"));
             }
 
+            grouping.check_untyped_keys(&catalog.shape)?;
             let count = grouping.groups.len();
             Ok(Groups { first: grouping.finish(limit)?, count, examined, index: plan.index_names() })
         })

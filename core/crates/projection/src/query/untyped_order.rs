@@ -125,7 +125,7 @@ fn are_codes(readings: &[Reading]) -> bool {
 }
 
 /// Whether the field at this position of the sort order would put these rows in another order by value.
-fn has_two_orders(rows: &[Vec<Vec<u8>>], position: usize) -> bool {
+pub(super) fn has_two_orders(rows: &[Vec<Vec<u8>>], position: usize) -> bool {
     let readings = readings_at(rows, position);
     if are_codes(&readings) {
         return false;

@@ -261,7 +261,7 @@ pub(super) async fn page(
     let message = &message;
     let wait = wait_time(&message.at_least, message.wait_ms);
     let wait =
-        if has_totals(message) { Wait::ForTotals(wait + TOTALS_TIME_MAX) } else { Wait::ForPosition(wait) };
+        if has_totals(message) { Wait::WhileAdding(wait + TOTALS_TIME_MAX) } else { Wait::ForPosition(wait) };
     let target = Target::new(permit.one_tenant(), &message.view, wait, permit.call);
     let call = target.call;
     let send = permit.nodes().projections.send(

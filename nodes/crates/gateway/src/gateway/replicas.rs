@@ -70,13 +70,13 @@ pub(super) enum Wait {
     ForPosition(Duration),
     /// Only the node that has answered before can continue a live query.
     ForChanges(Duration),
-    /// Another replica would only repeat the work.
-    ForTotals(Duration),
+    /// The node adds up totals. Another replica would only repeat that.
+    WhileAdding(Duration),
 }
 
 impl<'t> Target<'t> {
     pub(super) fn new(tenant: &'t TenantId, view: &'t str, wait: Wait, call: Call<'t>) -> Self {
-        let (Wait::ForPosition(time) | Wait::ForChanges(time) | Wait::ForTotals(time)) = wait;
+        let (Wait::ForPosition(time) | Wait::ForChanges(time) | Wait::WhileAdding(time)) = wait;
         Self { tenant, view, wait, call: call.extended(time) }
     }
 
@@ -94,7 +94,7 @@ impl<'t> Target<'t> {
             Wait::ForPosition(Duration::ZERO) => HEDGE_AFTER,
             // The next node must have most of the time left, because it waits for the position too.
             Wait::ForPosition(time) => HEDGE_AFTER.min(time / 4),
-            Wait::ForChanges(time) | Wait::ForTotals(time) => time + HEDGE_AFTER,
+            Wait::ForChanges(time) | Wait::WhileAdding(time) => time + HEDGE_AFTER,
         }
     }
 }

@@ -48,6 +48,15 @@ pub(super) fn check(node: &Node, app: &App, reader: &mut Reader<'_>) {
     }
     fields.finish(reader);
 
+    // `null` equals a field that does not exist, so a wrong name would pass.
+    for (list, names) in [("rows", &["id", "row", "included"][..]), ("groups", &["key", "totals"])] {
+        for item in node.field(list).map(|list| reader.items(list)).unwrap_or_default() {
+            let mut fields = Fields::of(item, "result of a query", reader);
+            names.iter().for_each(|name| fields.allow(name));
+            fields.finish(reader);
+        }
+    }
+
     let view =
         view.and_then(|view| names::find("view", &reader.text(view)?, &app.projections, view.span, reader));
     if let Some(Err(error)) = view.map(|(_, view)| Arguments::parse(&node.to_json(), view, app)) {

@@ -46,7 +46,10 @@ impl World {
     pub(crate) fn queries(&self, written: &Value) -> Value {
         let mut all = written.clone();
         for query in all.as_array_mut().into_iter().flatten() {
-            let results = self.query(query);
+            let results = match self.query(query) {
+                Err(QueryError::Hidden { .. }) => Ok(json!({ "denied": true })),
+                results => results,
+            };
             for name in RESULTS {
                 query[name] =
                     results.as_ref().map_or_else(|error| error.to_string().into(), |all| all[name].clone());

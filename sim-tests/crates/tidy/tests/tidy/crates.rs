@@ -8,7 +8,7 @@ const ARCHITECTURE: &str = "docs/internals/architecture.md";
 
 /// What the crates in `core` may use beside each other: data formats, expressions, hashes and signatures. They have no
 /// runtime, no clock and no source of random numbers.
-const CORE_DEPENDENCIES: [&str; 15] = [
+const CORE_DEPENDENCIES: [&str; 16] = [
     "base64",
     "boon",
     "bytes",

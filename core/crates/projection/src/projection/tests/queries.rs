@@ -553,24 +553,3 @@ pub(super) fn a_row_is_incomplete_while_an_event_for_it_is_a_dead_letter() {
     node.settle();
     assert_eq!(incomplete_rows(&node), [true; 3]);
 }
-
-#[test]
-fn a_missing_row_is_in_doubt_while_a_version_with_other_rows_waits() {
-    let with_id = |id: &str, n: u8| {
-        let source = format!("stock.stock_added: {{ view_id: {id}, project: {{ view: {{ n: {n} }} }} }}");
-        config_with("odd", &format!("projection: odd\non:\n  {source}"))
-    };
-    let mut node = Node::new(with_id("event.aggregate_id", 1));
-    node.add("tea", json!({ "row": "a" }));
-    node.settle();
-
-    let view = node.view().expect("it responds");
-    let is_in_doubt = |next: Config, id: &str| {
-        let id = id.parse().expect("an id");
-        view.may_lack_row_of_later_version(&node.harness.store, &next.definitions[&name("odd")], &id)
-            .expect("reads")
-    };
-    assert!(is_in_doubt(with_id("event.payload.row", 1), "a"));
-    assert!(!is_in_doubt(with_id("event.payload.row", 1), "tea"));
-    assert!(!is_in_doubt(with_id("event.aggregate_id", 2), "a"));
-}

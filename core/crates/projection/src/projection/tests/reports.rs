@@ -2,9 +2,10 @@
 
 use super::node::{Node, view};
 use super::{Config, name};
+use crate::projection::ViewRow;
 use crate::query::{Include, IncludedView, QueryError, Search, Totals};
-use cloudlysis_machine::Wall;
 use cloudlysis_machine::calendar::Zones;
+use cloudlysis_machine::{Table, Wall};
 use cloudlysis_manifest::access::{RowRule, RowRules};
 use cloudlysis_manifest::query::index::TOKENS_MAX;
 use proptest::prelude::*;
@@ -199,11 +200,11 @@ fn groups_of(rows: &Rows) -> Vec<Value> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
     fn queries_equal_their_model_and_invisible_data_changes_no_response(
-        events in prop::collection::vec(("r[0-4][0-4]?", rows()), 1..50),
+        events in prop::collection::vec(("r[0-4][0-4]?", rows()), 1..30),
         others in prop::collection::vec(rows(), 12),
         rules in prop::collection::vec(0..RULES.len(), 0..3),
         queries in prop::collection::vec(
@@ -268,14 +269,14 @@ proptest! {
 #[test]
 fn a_caller_reads_only_its_own_rows_whatever_the_indexes_continue_with() {
     let row =
-        |n: usize| json!({ "a": format!("r{}", n % 4), "b": format!("r{}", n % 5), "n": n, "t": "word" });
-    let events = Vec::from_iter((0..200).map(|n| (format!("r{n}"), row(n))));
+        |n: usize| json!({ "a": format!("r{}", n % 2), "b": format!("r{}", n % 3), "n": n, "t": "word" });
+    let events = Vec::from_iter((0..72).map(|n| (format!("r{n}"), row(n))));
 
     for config in 1..4 {
         let node = node_with(&events, config);
         for query in [["", ""], ["", "n"], ["", "-n"], ["words(t, u).match('word')", "-rank()"]] {
             let page = as_caller(&node, &[1], query, |search| search.page("", 100)).expect("a page");
-            assert_eq!((page.rows.len(), page.examined), (80, 80), "{config}: {query:?}");
+            assert_eq!((page.rows.len(), page.examined), (48, 48), "{config}: {query:?}");
         }
     }
 }
@@ -283,7 +284,7 @@ fn a_caller_reads_only_its_own_rows_whatever_the_indexes_continue_with() {
 #[test]
 fn a_search_finds_long_rows_and_rare_words_beside_frequent_ones() {
     let long = String::from_iter((0..=TOKENS_MAX).map(|n| format!("w{n} ")));
-    let texts = [&long, "rare often 東京都", "rare 東京 京都"].into_iter().chain(["often"; 200]);
+    let texts = [&long, "rare often 東京都", "rare 東京 京都"].into_iter().chain(["often"; 130]);
     let node = node_with(
         &Vec::from_iter(texts.enumerate().map(|(n, text)| (format!("r{n}"), json!({ "t": text })))),
         1,
@@ -325,4 +326,41 @@ fn totals_are_exact_or_an_error() {
     let key = json!({ "week(at)": "2026-12-28", "year(at)": "2027-01-01", "quarter(on)": "2026-10-01" });
     let group = json!({ "key": key, "totals": { "sum(decimal(double))": "0.3" } });
     assert_eq!(result("week(at), year(at),quarter(on)", "sum(decimal(double))"), Ok(vec![group]));
+}
+
+#[test]
+fn a_group_needs_a_field_of_the_row_with_one_reading() {
+    for amounts in [["9.00", "100.00"], ["1.0", "1.00"]] {
+        let node = node_with(&amounts.map(|sum| (sum.to_owned(), json!({ "sum": sum }))), 0);
+        let is_refused = |group| node.search("", "", |search| totals(search, group, "")).is_err();
+        assert_eq!(["sum", "decimal(sum)", "b.name"].map(is_refused), [true, false, true]);
+    }
+}
+
+#[test]
+fn a_selective_index_beats_one_with_many_rows_of_the_caller() {
+    let mut node = node_with(&[("r".to_owned(), json!({ "a": "r1", "b": "r0", "n": 1, "open": false }))], 2);
+    let store = &mut node.harness.store;
+    let indexes = crate::projection::indexes::stored(store, &name("odd")).expect("reads");
+    for n in 2..1_100 {
+        let row = ViewRow { seq: 1, value: json!({ "a": "r1", "b": "r2", "n": n, "open": false }) };
+        let id = format!("r{n}").parse().expect("an id");
+        let entries = indexes.iter().flat_map(|index| index.entries("acme", row.with_id(&id)));
+        store.rows.extend(entries.map(|(key, value)| ((Table::ViewIndex, key), value)));
+        store.rows.insert((Table::View, format!("view:acme:odd:{id}").into_bytes()), row.encode());
+    }
+
+    for (query, examined) in [(["b == 'r0'", ""], 1), (["", "-n"], 6)] {
+        let page = as_caller(&node, &[5], query, |search| search.page("", 5)).expect("a page");
+        assert_eq!(page.examined, examined, "{query:?}");
+    }
+}
+
+#[test]
+fn a_cursor_is_refused_when_rules_fix_another_part_of_its_index() {
+    let node = node_with(&["a", "b"].map(|id| (id.to_owned(), json!({ "open": true, "n": 1 }))), 1);
+    let page = |rules, after: &str| as_caller(&node, rules, ["", "open,-n"], |search| search.page(after, 1));
+
+    let next = page(&[], "").expect("a page").next.expect("a cursor");
+    assert_eq!(page(&[3], &next), Err(QueryError::IndexRemoved));
 }

@@ -171,6 +171,7 @@ impl Accumulator {
         self.count += 1;
 
         match summary {
+            Summary::Count if field.function.is_some() => drop(order_of(field, &value)?),
             Summary::Count => {}
             Summary::Sum | Summary::Average(_) => {
                 self.sum = self.sum.checked_add(decimal_of(field, &value)?).ok_or(TOO_LARGE)?
