@@ -1,12 +1,13 @@
-//! A step of a saga that reads a row, as a projection node performs it. Both simulators use this.
+//! A step of a saga that reads a row or a page, as a projection node performs it. Both simulators use this.
 
 use cloudlysis_core::aggregate::Reply;
 use cloudlysis_core::manifest::ProjectionDef;
+use cloudlysis_core::outbox::{PageRequest, RowsPage};
 use cloudlysis_core::program::contract::Refusal;
-use cloudlysis_core::query::View;
+use cloudlysis_core::query::{Query, QueryError, Search, View};
 use cloudlysis_core::time::Wall;
-use cloudlysis_core::wire::envelope::{Command, NOT_FOUND};
-use cloudlysis_core::{Halt, ReadTxn};
+use cloudlysis_core::wire::envelope::{Command, NOT_FOUND, Read};
+use cloudlysis_core::{Halt, ReadTxn, json};
 
 /// The response, from the rows of a projection node whose view has reached the events that the runner knows of.
 ///
@@ -19,6 +20,22 @@ pub fn read_row(
     read: &Command,
     now: Wall,
 ) -> Result<Reply, Halt> {
+    if let Some(request) = PageRequest::of(read).filter(|_| read.read == Some(Read::Page)) {
+        if view.is_incomplete(txn)? || view.may_differ_from(txn, definition)? {
+            return Ok(Reply::Unreadable {
+                detail: "the view has dead letters, or an earlier version serves".into(),
+            });
+        }
+        return match read_page(txn, view, &request, now) {
+            Ok(page) => Ok(found(read, view.as_of(txn)?.seq, serde_json::json!(page))),
+            Err(QueryError::Store(halt)) => Err(halt),
+            Err(error @ QueryError::Invalid { .. }) => {
+                Ok(Reply::Invalid(Refusal::new("invalid_query", error.to_string())))
+            }
+            Err(error) => Ok(Reply::Unreadable { detail: error.to_string() }),
+        };
+    }
+
     if let Some(key) = view.dead_letter_of_row(txn, definition, &read.id)? {
         return Ok(Reply::Unreadable {
             detail: format!("the row lacks an event that is a dead letter: {}", key.display()),
@@ -26,13 +43,37 @@ pub fn read_row(
     }
 
     Ok(match view.row(txn, &read.id, now)? {
-        Some(row) => Reply::Accepted {
-            command_id: read.command_id.clone(),
-            seq: row.seq,
-            version: 0,
-            duplicate: false,
-            reply: Some(row.value),
-        },
+        Some(row) => found(read, row.seq, row.value),
         None => Reply::Refused(Refusal::new(NOT_FOUND, "the view has no such row")),
     })
+}
+
+fn found(read: &Command, seq: u64, value: serde_json::Value) -> Reply {
+    Reply::Accepted {
+        command_id: read.command_id.clone(),
+        seq,
+        version: 0,
+        duplicate: false,
+        reply: Some(value),
+    }
+}
+
+fn read_page(
+    txn: &dyn ReadTxn,
+    view: &View,
+    request: &PageRequest,
+    now: Wall,
+) -> Result<RowsPage, QueryError> {
+    let query = Query::parse(&request.filter, "id", "")?;
+    let query = query.typed(txn, view)?;
+    let search = Search { txn, view, query: &query, rules: None, now, is_late: &|| false };
+
+    let page = match search.page(&request.after, request.limit) {
+        Err(QueryError::IndexRemoved | QueryError::Invalid { argument: "after", .. }) => {
+            search.page("", request.limit)?
+        }
+        page => page?,
+    };
+    let rows = page.rows.into_iter().map(|row| (row.id, json::decode(&row.json).expect("a row is JSON")));
+    Ok(RowsPage { rows: rows.collect(), next: page.next })
 }

@@ -215,9 +215,13 @@ impl Earlier<'_> {
             Some(ProgramName::Correlate(aggregate, event)) => {
                 !is_start_event(aggregate, event) || self.successor().is_none()
             }
-            Some(ProgramName::Reaction(_) | ProgramName::Compensation(_) | ProgramName::Migrate) | None => {
-                true
-            }
+            Some(
+                ProgramName::Reaction(_)
+                | ProgramName::Compensation(_)
+                | ProgramName::ForRows(_)
+                | ProgramName::Migrate,
+            )
+            | None => true,
         };
         let hazard = |misfit: &Misfit| {
             let is_start = matches!(&misfit.program, Some(ProgramName::Reaction(trigger)) if self.def.is_started_by(trigger));

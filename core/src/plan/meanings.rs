@@ -187,7 +187,9 @@ fn sent(saga: &SagaDef, manifest: &Manifest, receiver: &WorkKind) -> Writers {
 
 fn readers_of(app: &App, receiver: &WorkKind, field: &str) -> Texts {
     let (kind, name, keys): (_, _, &[&str]) = match receiver {
-        WorkKind::Command { aggregate, command } => ("aggregate", aggregate, &["commands", command.as_str()]),
+        WorkKind::Command { aggregate, command } | WorkKind::ForRows { aggregate, command, .. } => {
+            ("aggregate", aggregate, &["commands", command.as_str()])
+        }
         WorkKind::Effect { effect } => ("effect", effect, &[]),
         WorkKind::Saga { saga } => ("saga", saga, &["on_event", "parent.started"]),
         WorkKind::Read { .. } => return Texts::new(),

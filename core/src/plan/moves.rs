@@ -164,7 +164,9 @@ fn steps_on_events(saga: &SagaDef) -> BTreeSet<(Trigger, WorkKind)> {
 
 pub(super) fn describe(step: &WorkKind) -> String {
     match step {
-        WorkKind::Command { aggregate, command } => format!("the command `{aggregate}.{command}`"),
+        WorkKind::Command { aggregate, command } | WorkKind::ForRows { aggregate, command, .. } => {
+            format!("the command `{aggregate}.{command}`")
+        }
         WorkKind::Effect { effect } => format!("the effect `{effect}`"),
         WorkKind::Saga { saga } => format!("the child saga `{saga}`"),
         WorkKind::Read { .. } => "a read".to_owned(),

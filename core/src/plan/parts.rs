@@ -295,8 +295,8 @@ fn new_limits(active: &App, next: &App) -> Vec<Finding> {
         for (command, schema) in
             def.schemas.commands.iter().filter(|(command, _)| earlier.commands.contains_key(*command))
         {
-            let step = WorkKind::Command { aggregate: aggregate.clone(), command: command.clone() };
-            let sender = active.sagas.values().find(|saga| saga.steps().any(|(_, own)| *own == step));
+            let sends_it = |step: &WorkKind| step.command() == Some((aggregate, command));
+            let sender = active.sagas.values().find(|saga| saga.steps().any(|(_, step)| sends_it(step)));
             for Limit { path, keyword, .. } in schema.new_limits(earlier.schemas.commands.get(command)) {
                 let message =
                     format!("the command `{aggregate}.{command}` has a new `{keyword}` for `{path}`");

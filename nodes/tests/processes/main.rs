@@ -117,6 +117,7 @@ mod reload;
 mod restarts;
 mod restored_streams;
 mod rolling;
+mod saga_rows;
 mod saga_steps;
 mod schedules;
 mod schemas;

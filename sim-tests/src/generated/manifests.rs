@@ -100,6 +100,27 @@ starts_on: [parent.started]
 on_event: { parent.started: { complete: true } }
 ";
 
+/// Each row matches, and its command changes it.
+const FOR_ROWS_MANIFEST: &str = "\
+saga: census
+starts_on: [item.opened]
+correlate: { item.opened: event.aggregate_id }
+on_event:
+  item.opened:
+    - when: state == null
+      set: { id: = event.aggregate_id }
+      work:
+        - name: visit
+          for_rows: { total: { view: totals, filter: count >= $least, with: { least: 1 } } }
+          at_once: 2
+          command:
+            aggregate: tally
+            id: = total.id
+            name: record
+            payload: { by: = event.payload.path + '/census/' + total.id, fails: = total.id == 'e1' }
+  visit.finished: { complete: true }
+";
+
 const PEOPLE_MANIFEST: &str = "\
 projection: people
 on: { item.opened: { view_id: event.aggregate_id, project: { view: { email: = event.payload.email } } } }
@@ -204,6 +225,9 @@ pub fn files(shape: &Shape, edition: u8) -> Vec<SourceFile> {
     }
     if shape.has(Feature::Erasures) {
         files.extend(paths_of_addresses(shape));
+    }
+    if shape.has(Feature::ForRows) && shape.has(Feature::RowReads) {
+        files.push(file("sagas/census.yaml", FOR_ROWS_MANIFEST));
     }
     for saga in sagas(shape) {
         files.push(file(&format!("sagas/{}.yaml", saga.name), &as_yaml(&saga.manifest(edition))));

@@ -64,10 +64,12 @@ pub enum Feature {
     Callers,
     /// Another producer publishes start events without a version, also after an erasure, and with a version that is taken.
     OtherProducer,
+    /// With `RowReads`: a fixed saga that sends a command for each row of a view.
+    ForRows,
 }
 
 impl Feature {
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 26] = [
         Self::Branches,
         Self::Effects,
         Self::SingleCalls,
@@ -93,6 +95,7 @@ impl Feature {
         Self::SpareChild,
         Self::Callers,
         Self::OtherProducer,
+        Self::ForRows,
     ];
 
     /// The keyword in scripts.
@@ -124,6 +127,7 @@ impl Feature {
             Self::SpareChild => "spare-child",
             Self::Callers => "callers",
             Self::OtherProducer => "other-producer",
+            Self::ForRows => "for-rows",
         }
     }
 }

@@ -191,6 +191,8 @@ pub(super) fn is_of_erased(change: &Change, logs: &Logs) -> bool {
     // The state of a child has the id of its item, until it is erased.
     let before = change.before.as_deref().and_then(|row| Instance::decode(row).ok());
     before.is_some_and(|before| match before.state["id"].as_str() {
+        // `for_rows` reads the rows of all items.
+        _ if before.works.iter().any(|work| work.rows.is_some()) => true,
         Some(item) => is_erased(&tenant, ITEM, item, logs),
         None => before.state.is_null(),
     })

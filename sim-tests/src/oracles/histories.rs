@@ -16,7 +16,7 @@ use crate::app::Editions;
 use crate::generated::manifests::TOTALS;
 use cloudlysis_core::aggregate::AggregateKey;
 use cloudlysis_core::manifest::{Trigger, WorkOutcome};
-use cloudlysis_core::outbox::{Origin, Row};
+use cloudlysis_core::outbox::{Origin, Row, RowsPart};
 use cloudlysis_core::program::contract::{CommandTarget, ReadSource, ReadTarget, Target};
 use cloudlysis_core::query::{Position, PositionStatus, View};
 use cloudlysis_core::registry::invariants;
@@ -85,7 +85,7 @@ pub(super) fn target_of(command: &Command) -> Target {
     match command.read {
         None => Target::Command(CommandTarget { aggregate, id, name, payload }),
         Some(Read::State) => Target::Read(ReadTarget { source: ReadSource::Aggregate(aggregate), id }),
-        Some(Read::Row) => Target::Read(ReadTarget { source: ReadSource::View(aggregate), id }),
+        Some(Read::Row | Read::Page) => Target::Read(ReadTarget { source: ReadSource::View(aggregate), id }),
     }
 }
 
@@ -109,7 +109,7 @@ impl Histories {
 
         for (_, row) in written(changes, Table::Outbox) {
             let Row { entry, .. } = Row::decode(row).map_err(|halt| unreadable(&halt))?;
-            if let Origin::Read(work) = entry.origin {
+            if let Origin::Read(work) | Origin::Rows(work, RowsPart::FirstPage) = entry.origin {
                 let instance = keys::saga(&work.tenant, &work.saga.saga, &work.saga.correlation);
                 self.promised.insert(work.work_id, self.known.get(&instance).cloned().unwrap_or_default());
             }

@@ -29,6 +29,7 @@
 //! | `jobs` | every response to a worker, and every row of a job | INV-EFF-18, INV-EFF-19 |
 //! | `club` | the histories, runs, calls and recoveries of the club | see its table |
 //! | `erased_aggregates` | the rows after each erasure, and all rows and events at the end | INV-ERS-3, INV-SAGA-26 |
+//! | `for_rows` | the commands for the rows of a view | INV-SAGA-27 |
 //! | `departed` | all rows of a runner that tenants have left | INV-ERS-1, INV-SPLIT-1 |
 //! | [`end`] | everything at the end | INV-CONS-1, INV-ONCE-1, INV-EFF-5, INV-SAGA-3, INV-AGG-2 |
 //!
@@ -50,6 +51,7 @@ pub mod divergence;
 pub(crate) mod drain;
 pub mod end;
 mod erased_aggregates;
+mod for_rows;
 mod histories;
 mod jobs;
 pub mod ledger;
@@ -219,6 +221,7 @@ pub struct Oracles {
     receivers: Receivers,
     /// Only in generated worlds. In the others, operators edit commands, and schedules request effects.
     histories: Option<Histories>,
+    for_rows: for_rows::ForRows,
     leases: Leases,
     pub(crate) operations: Operations,
     results: Results,
@@ -252,6 +255,7 @@ impl Oracles {
             runs: Runs::default(),
             receivers: Receivers::of(plan),
             histories: (plan.application == Application::Generated).then(Histories::default),
+            for_rows: for_rows::ForRows::default(),
             leases: Leases::default(),
             operations: Operations::of(plan),
             results: Results::of(plan),
@@ -284,6 +288,7 @@ impl Oracles {
         if turn.node.is_runner() {
             if let Some(histories) = &mut self.histories {
                 histories.on_changes(changes, &self.logs)?;
+                self.for_rows.on_changes(changes)?;
             }
             self.operations.on_changes(turn, changes)?;
             if let Some(recovery) = &mut self.recovery {
@@ -395,6 +400,9 @@ impl Oracles {
     /// The invariant that does not hold.
     pub fn on_sent_by_runner(&mut self, command: &Command) -> Result<(), Violation> {
         let Some(histories) = &mut self.histories else { return Ok(()) };
+        if self.for_rows.on_sent(command)? {
+            return Ok(());
+        }
         histories.on_sent(&command.tenant, &command.command_id, &histories::target_of(command))
     }
 
@@ -404,6 +412,7 @@ impl Oracles {
     /// The invariant that does not hold.
     pub fn on_row_read(&mut self, read: &Command, rows: &dyn ReadTxn) -> Result<(), Violation> {
         self.responses.on_row_read(read);
+        self.for_rows.on_read(read, rows);
         let Some(histories) = &self.histories else { return Ok(()) };
         histories.on_row_read(read, rows).map_err(|halt| Violation::of_halt(NodeId::Projection, &halt))
     }

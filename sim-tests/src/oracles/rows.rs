@@ -290,7 +290,8 @@ fn check_earlier_work(
                 Origin::EffectResult { .. }
                 | Origin::Occurrence { .. }
                 | Origin::Reminder { .. }
-                | Origin::Signal { .. },
+                | Origin::Signal { .. }
+                | Origin::Rows(..),
             )
             | None => None,
         };

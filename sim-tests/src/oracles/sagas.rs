@@ -96,10 +96,12 @@ fn check_paused(
     before: &Instance,
     after: &Instance,
 ) -> Result<(), Violation> {
+    // `for_rows` still counts the commands that it has sent.
+    let without_rows = |work: &Work| Work { rows: None, ..work.clone() };
     let stays_paused = before.paused.is_some() && after.paused.is_some();
     let is_unchanged = before.status == after.status
         && before.state == after.state
-        && before.works == after.works
+        && before.works.iter().map(without_rows).eq(after.works.iter().map(without_rows))
         && before.timers == after.timers;
     if !stays_paused || is_unchanged {
         return Ok(());

@@ -33,7 +33,7 @@ impl World {
 
         let caller = Caller::Runner { life: self.hosts[NodeId::Runner].deaths, token };
         match command.read {
-            Some(Read::Row) => self.request_row(caller, command),
+            Some(Read::Row | Read::Page) => self.request_row(caller, command),
             Some(Read::State) | None => self.submit(caller, command),
         }
         Ok(())

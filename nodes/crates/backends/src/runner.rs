@@ -3,6 +3,7 @@
 pub(crate) mod first_events;
 pub mod gauges;
 mod hold;
+mod pages;
 mod submit;
 mod tenants;
 
@@ -285,13 +286,14 @@ impl RunnerAdapter {
                 let span = traces::submit(&command);
                 self.spawn_and_report(async move {
                     hold.await;
-                    let (outcome, error) = match submit::submit(client, command, known, version, deadline)
-                        .instrument(span.clone())
-                        .await
-                    {
-                        Ok(outcome) => (outcome, None),
-                        Err(error) => (Outcome::Unknown, Some(error)),
-                    };
+                    let (outcome, error) =
+                        match submit::submit(client, broker, command, known, version, deadline)
+                            .instrument(span.clone())
+                            .await
+                        {
+                            Ok(outcome) => (outcome, None),
+                            Err(error) => (Outcome::Unknown, Some(error)),
+                        };
                     telemetry::outbox_dispatch(
                         Target::Aggregates,
                         telemetry::outcome_name(&outcome),

@@ -29,7 +29,8 @@ use cloudlysis_process::context::{NODE_HEADER, TENANT_HEADER};
 use cloudlysis_process::settings::NodeKind;
 use cloudlysis_proto::command::submit_response::Outcome;
 use cloudlysis_proto::command::{SubmitRequest, SubmitResponse, Unknown};
-use cloudlysis_proto::query::{GetRequest, GetResponse};
+use cloudlysis_proto::query::query_service_server::QueryService;
+use cloudlysis_proto::query::{GetRequest, GetResponse, ListRequest, ListResponse};
 use prost::Message;
 use remote::{Remote, Route};
 use std::collections::BTreeSet;
@@ -253,6 +254,22 @@ impl Upstream {
             }
         }
         node.call("/projection.gateway.v1.QueryService/Get", message, Retry::Idempotent, call).await
+    }
+
+    pub async fn list_rows(&self, message: &ListRequest, call: Call<'_>) -> Result<ListResponse, Status> {
+        let mut node = self;
+        if let Kind::Local(local) = &self.0
+            && let Some(queries) = &local.queries
+        {
+            queries.admit(call.version).await?;
+            let page = queries.list(tonic::Request::new(message.clone()));
+            let page = timeout_at(call.deadline, page).await.map_err(|_| timed_out())?;
+            match (&page, &local.replicas) {
+                (Err(status), Some(replicas)) if status.code() != Code::NotFound => node = replicas,
+                (Ok(_) | Err(_), _) => return page.map(tonic::Response::into_inner),
+            }
+        }
+        node.call("/projection.gateway.v1.QueryService/List", message, Retry::Idempotent, call).await
     }
 
     /// Whether one of the nodes is ready; `None` if none answers.

@@ -12,7 +12,7 @@ use crate::oracles::requested::Requested;
 use crate::oracles::sagas::start_of;
 use crate::oracles::{Turn, Violation};
 use cloudlysis_core::effect::{self, LedgerRow};
-use cloudlysis_core::outbox::{Body, Entry, Origin, Row};
+use cloudlysis_core::outbox::{Body, Entry, Origin, Row, RowsPart};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::{Instance, Parent, WorkState, keys};
 use cloudlysis_core::{ReadTxn, Table};
@@ -117,6 +117,16 @@ impl Recovery {
     ) -> Result<(), Violation> {
         let rows = changes.iter().filter(|change| change.table == Table::Outbox);
         for Row { entry, .. } in rows.filter_map(|change| Row::decode(change.after.as_ref()?).ok()) {
+            if let Origin::Rows(work, RowsPart::Command(_)) = &entry.origin {
+                let key = keys::saga(&work.tenant, &work.saga.saga, &work.saga.correlation);
+                if !self.has_backup && self.is_finished_run(turn, &key) && !self.is_decided(turn, &key) {
+                    return Err(Violation::new(
+                        invariants::SAGA_18,
+                        format!("a finished run requests {entry:?}"),
+                    ));
+                }
+            }
+
             let Origin::Command(work) = &entry.origin else { continue };
             if !self.is_new_for_finished_run(turn, &entry, before_loss) {
                 continue;

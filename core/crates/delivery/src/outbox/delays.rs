@@ -45,6 +45,13 @@ impl SendDelays {
         self.by_lane.get(lane).or_else(|| self.by_tenant.get(tenant))
     }
 
+    /// The first delayed lane whose name begins so.
+    #[must_use]
+    pub fn lane_with_prefix(&self, prefix: &str) -> Option<&str> {
+        let (lane, _) = self.by_lane.range(Arc::from(prefix)..).next()?;
+        lane.starts_with(prefix).then_some(lane)
+    }
+
     #[must_use]
     pub fn is_empty(&self) -> bool {
         !self.is_on_hold && self.by_lane.is_empty()

@@ -1,5 +1,6 @@
 //! Entries of the outbox: commands and messages that were decided and are not delivered yet.
 
+use super::RowsPart;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::time::Wall;
@@ -28,6 +29,8 @@ pub enum Origin {
     Command(WorkRef),
     /// A step of a saga instance that reads a state or a row.
     Read(WorkRef),
+    /// A part of a work item with `for_rows`.
+    Rows(WorkRef, RowsPart),
     /// An effect of a saga instance.
     EffectCommand(WorkRef),
     /// The result of an effect.
@@ -58,7 +61,9 @@ impl Origin {
     #[must_use]
     pub const fn work(&self) -> Option<&WorkRef> {
         match self {
-            Self::Command(work) | Self::Read(work) | Self::EffectCommand(work) => Some(work),
+            Self::Command(work) | Self::Read(work) | Self::Rows(work, _) | Self::EffectCommand(work) => {
+                Some(work)
+            }
             Self::EffectResult { .. }
             | Self::Occurrence { .. }
             | Self::Reminder { .. }
@@ -188,6 +193,7 @@ impl Entry {
             | Origin::EffectCommand(WorkRef { tenant, saga, .. }) => {
                 lane_of_instance(tenant, &saga.saga, &saga.correlation)
             }
+            Origin::Rows(work, part) => part.lane(work),
             Origin::EffectResult { tenant, command_id } => {
                 format!("e:{}:{}", tenant.token(), command_id.token())
             }
@@ -201,6 +207,7 @@ impl Entry {
         let Body::Command(Command { aggregate, id, read, .. }) = &self.body else { return None };
         let source = match (*read)? {
             Read::State => ReadSource::Aggregate(aggregate.clone()),
+            Read::Page => return None,
             Read::Row => ReadSource::View(aggregate.clone()),
         };
         Some(ReadTarget { source, id: id.clone() })
@@ -224,6 +231,7 @@ impl Entry {
         match &self.origin {
             Origin::Command(WorkRef { tenant, .. })
             | Origin::Read(WorkRef { tenant, .. })
+            | Origin::Rows(WorkRef { tenant, .. }, _)
             | Origin::EffectCommand(WorkRef { tenant, .. })
             | Origin::EffectResult { tenant, .. }
             | Origin::Occurrence { tenant, .. }

@@ -57,6 +57,7 @@ mod given_up;
 pub mod keys;
 pub mod registry;
 mod relay;
+mod rows;
 #[cfg(test)]
 pub(crate) mod tests;
 mod unsettled;
@@ -66,6 +67,7 @@ pub use cloudlysis_manifest::program::contract::{CommandAccepted, CommandRefused
 pub use delays::{SendDelay, SendDelays, SendError};
 pub use entry::{Body, Destination, Entry, Origin, Row, Target, WorkRef, instance_of_lane, lane_of_instance};
 pub use given_up::{COMMAND_FAILED, GivenUp};
+pub use rows::{PageRequest, RowsPage, RowsPart, lanes_of_rows};
 pub use unsettled::{has_unsettled, last_position};
 
 use cloudlysis_consumer::consumer::MessageFingerprint;

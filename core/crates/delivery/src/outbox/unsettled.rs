@@ -2,10 +2,11 @@
 //!
 //! - If an acknowledgement is lost, a message stays after its receiver has handled it.
 //! - The response to a read may be on its way.
+//! - The command for a row can have its data.
 //!
 //! Limit: [`READ_MAX`] entries are read. With more, any of the others may be such an entry.
 
-use super::{Body, Row, keys};
+use super::{Body, Origin, Row, RowsPart, keys};
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::wire::id::{EntityId, TenantId};
@@ -39,9 +40,12 @@ pub fn has_unsettled(txn: &dyn ReadTxn, tenant: &TenantId, id: &EntityId, up_to:
         // Only the first entry of a lane is sent.
         let entry = Row::decode(&row)?.entry;
         let is_first = lanes.insert(entry.lane());
-        let may_have_data = match entry.body {
-            Body::Message { .. } => true,
-            Body::Command(command) => command.read.is_some() && command.id == *id,
+        let may_have_data = match (entry.origin, entry.body) {
+            (Origin::Rows(_, RowsPart::Command(row)), Body::Command(command)) => {
+                row == *id || command.id == *id
+            }
+            (Origin::Rows(..), _) | (_, Body::Message { .. }) => true,
+            (_, Body::Command(command)) => command.read.is_some() && command.id == *id,
         };
         if nth == READ_MAX || (is_first && may_have_data) {
             return Ok(true);

@@ -97,7 +97,7 @@ fn check_ids_of_children(node: &Node, parts: &Parts, reader: &mut Reader<'_>) {
 impl SagaDef {
     /// Whether it sends commands to this aggregate type. Then it can choose their ids.
     fn starts_commands_for(&self, kind: &Name) -> bool {
-        self.steps().any(|(_, step)| matches!(step, WorkKind::Command { aggregate, .. } if aggregate == kind))
+        self.steps().any(|(_, step)| step.command().is_some_and(|(aggregate, _)| aggregate == kind))
     }
 }
 

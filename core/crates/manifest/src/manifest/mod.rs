@@ -27,6 +27,7 @@ mod children;
 mod effect;
 mod egress;
 mod encoding;
+mod for_rows;
 mod http_options;
 mod http_parts;
 pub mod json_schema;
@@ -78,6 +79,7 @@ pub use effect::{
 };
 pub use egress::{Allowed, Egress};
 pub use encoding::{BodyFormat, Lists};
+pub use for_rows::RowsDef;
 pub use http_options::{Auth, HttpOptions, OAuth2, SIGNATURE_HEADERS};
 pub use limits::{CallLimits, EffectLimits, LimitScope, Rate};
 pub use native::{Native, SagaProgram};

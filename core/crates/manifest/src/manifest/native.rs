@@ -177,7 +177,8 @@ pub(super) fn timers_set(program: &Node, out: &mut BTreeMap<Name, Span>, reader:
 
 /// Whether a work item in the output of a program has this target, and no other.
 fn is_of_kind(item: &Value, kind: &WorkKind) -> bool {
-    let targets = ["command", "effect", "read", "saga"].iter().filter(|target| !item[**target].is_null());
+    let targets =
+        ["command", "effect", "read", "saga", "for_rows"].iter().filter(|target| !item[**target].is_null());
     let names = |target: &str, field: &str, name: &Name| item[target][field] == name.as_str();
     let has_target = match kind {
         WorkKind::Command { aggregate, command } => {
@@ -187,6 +188,7 @@ fn is_of_kind(item: &Value, kind: &WorkKind) -> bool {
         WorkKind::Read { source: ReadSource::Aggregate(aggregate) } => names("read", "aggregate", aggregate),
         WorkKind::Read { source: ReadSource::View(view) } => names("read", "view", view),
         WorkKind::Saga { saga } => names("saga", "name", saga),
+        WorkKind::ForRows { .. } => false,
     };
     has_target && targets.count() == 1
 }

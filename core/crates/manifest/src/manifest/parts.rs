@@ -18,7 +18,7 @@ use super::types::earlier::Today;
 use super::types::{self, Subject, Types};
 use super::variables::Overrides;
 use super::webhook::{MessageKind, WebhookCase, WebhookDef};
-use super::{CLAIMS, children, mistakes, personal, retention, unhandled};
+use super::{CLAIMS, children, for_rows, mistakes, personal, retention, unhandled};
 use crate::program::contract::ReadSource;
 use crate::program::reader::Reader;
 use crate::source::SourceFile;
@@ -140,7 +140,12 @@ impl Parts {
             "projections" => self.projections.add(file, node, reader),
             "sagas" => self.sagas.add(file, node, reader),
             "effects" => self.effects.add(file, node, reader),
-            "schedules" => self.schedules.add(file, node, reader),
+            "schedules" => {
+                if let Some((manifest, saga)) = for_rows::schedule::saga(&node, reader) {
+                    self.sagas.insert(&file.path, manifest, saga, reader);
+                }
+                self.schedules.add(file, node, reader);
+            }
             "webhooks" => self.webhooks.add(file, node, reader),
             folder => {
                 let help = "manifests must be in aggregates/, projections/, sagas/, schedules/, effects/ or webhooks/"
@@ -225,7 +230,8 @@ impl Parts {
     /// The names that its sagas, schedules and webhooks have as callers.
     pub(super) fn callers(&self) -> BTreeSet<String> {
         let sagas = self.sagas.defs().map(|def| format!("saga:{}", def.name));
-        let schedules = self.schedules.defs().map(|def| format!("schedule:{}", def.name));
+        let schedules = self.schedules.entries().filter(|(_, node, _)| node.field(for_rows::FIELD).is_none());
+        let schedules = schedules.map(|(_, _, def)| format!("schedule:{}", def.name));
         let webhooks = self.webhooks.defs().map(|def| format!("webhook:{}", def.name));
         sagas.chain(schedules).chain(webhooks).collect_tree()
     }
@@ -442,7 +448,7 @@ impl Parts {
                     || program.is_some_and(|program| !program.always_has_one_of(&["events", "erase"]))
             }
             Some((WorkKind::Effect { .. } | WorkKind::Read { .. } | WorkKind::Saga { .. }, _)) => true,
-            None => false,
+            Some((WorkKind::ForRows { .. }, _)) | None => false,
         }
     }
 
@@ -480,6 +486,10 @@ impl Parts {
         match kind {
             WorkKind::Command { aggregate, command } => self.check_command(aggregate, command, span, reader),
             WorkKind::Effect { effect } => self.check_effect(effect, span, reader),
+            WorkKind::ForRows { view, aggregate, command } => {
+                self.check_read(&ReadSource::View(view.clone()), span, reader);
+                self.check_command(aggregate, command, span, reader);
+            }
             WorkKind::Read { source } => self.check_read(source, span, reader),
             WorkKind::Saga { saga } => match self.sagas.get(saga) {
                 Some(child) => children::check_step(&self.sagas, parent, child, span, reader),

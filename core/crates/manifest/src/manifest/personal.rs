@@ -222,7 +222,11 @@ impl PersonalField<'_> {
 
     /// An erasure finds the instances that have read a row by the id of that row.
     fn check_reads(&self, saga: &SagaDef, parts: &Parts, reader: &mut Reader<'_>) {
-        for (work, span) in saga.works.values() {
+        for (name, (work, span)) in &saga.works {
+            if let Some(rows) = saga.for_rows.get(name) {
+                self.check_rows(rows, *span, parts, reader);
+            }
+
             let WorkKind::Read { source: ReadSource::View(view) } = work else { continue };
             if parts
                 .projections
@@ -234,6 +238,17 @@ impl PersonalField<'_> {
                 );
                 self.warn(*span, &format!("saga `{}`", saga.name), help, reader);
             }
+        }
+    }
+
+    /// The command of `for_rows` can copy the field from a row into another aggregate.
+    fn check_rows(&self, rows: &super::RowsDef, span: Span, parts: &Parts, reader: &mut Reader<'_>) {
+        let is_in_row =
+            parts.projections.get(&rows.view).is_some_and(|view| self.sources_in(view).next().is_some());
+        let is_kept =
+            parts.aggregates.get(&rows.aggregate).is_some_and(|receiver| receiver.personal.is_empty());
+        if is_in_row && is_kept && rows.payload.reads.touches(&[&rows.variable, "row", self.name]) {
+            self.warn(span, &format!("aggregate `{}`", rows.aggregate), ONLY_ID.to_owned(), reader);
         }
     }
 
@@ -272,7 +287,8 @@ impl PersonalField<'_> {
                 WorkKind::Command { .. }
                 | WorkKind::Read { .. }
                 | WorkKind::Effect { .. }
-                | WorkKind::Saga { .. },
+                | WorkKind::Saga { .. }
+                | WorkKind::ForRows { .. },
                 _,
             ) => None,
         }

@@ -1,6 +1,6 @@
 //! What the roles of an application can allow, and what none of them allows.
 
-use super::{App, ProjectionDef, ScheduleTarget, Subject, Trigger, WorkKind};
+use super::{App, ProjectionDef, ScheduleTarget, Subject, Trigger};
 use crate::access::role::{Messages, Targets};
 use crate::access::{RowRule, RuleBranch};
 use crate::cel::Type;
@@ -132,7 +132,7 @@ impl App {
 
         let mut reached = BTreeSet::new();
         for (work, _) in self.sagas.values().flat_map(|saga| saga.works.values()) {
-            if let WorkKind::Command { aggregate, command } = work {
+            if let Some((aggregate, command)) = work.command() {
                 reached.insert(format!("command {aggregate}.{command}"));
             }
         }

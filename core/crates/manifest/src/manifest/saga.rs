@@ -25,6 +25,7 @@
 //! is an occurrence of that [schedule](super::schedule). The schedule itself determines the instance, so a saga that is
 //! started only by schedules needs no `correlate`. Neither does a child saga, which starts on `parent.started`.
 
+use super::for_rows::{self, RowsDef};
 use super::native::{self, SagaProgram};
 use super::projection::event_key;
 use super::renamed::EventNames;
@@ -72,6 +73,8 @@ pub struct SagaDef {
     pub on_event: BTreeMap<Trigger, SagaProgram>,
     /// The compensations, by work item.
     pub compensation: BTreeMap<Name, SagaProgram>,
+    /// The work items with `for_rows`.
+    pub for_rows: BTreeMap<Name, RowsDef>,
     /// Prepares an instance of an earlier definition for this one.
     pub migrate: Option<DagProgram>,
     /// Open instances change to this definition without an operator.
@@ -104,7 +107,13 @@ impl SagaDef {
     pub fn effect_of(&self, work: &Name) -> Option<&Name> {
         match self.works.get(work)? {
             (WorkKind::Effect { effect }, _) => Some(effect),
-            (WorkKind::Command { .. } | WorkKind::Read { .. } | WorkKind::Saga { .. }, _) => None,
+            (
+                WorkKind::Command { .. }
+                | WorkKind::Read { .. }
+                | WorkKind::Saga { .. }
+                | WorkKind::ForRows { .. },
+                _,
+            ) => None,
         }
     }
 
@@ -135,7 +144,8 @@ impl SagaDef {
             StartsOn::read(starts_node, &correlate, reader);
 
         let known = Known { works: &works, timers: &timers, correlate: &correlate };
-        let on_event = read_on_event(on_event_node, &known, reader);
+        let mut for_rows = BTreeMap::new();
+        let on_event = read_on_event(on_event_node, &known, &mut for_rows, reader);
 
         let has_many_runs = runs == Some("many");
         check_reactions(&on_event, &timers, &starts_on_schedules, reader);
@@ -168,6 +178,7 @@ impl SagaDef {
             has_many_runs,
             on_event,
             compensation,
+            for_rows,
             migrate,
             auto_migrate,
             schemas,
@@ -230,6 +241,10 @@ impl SagaDef {
                 WorkKind::Command { aggregate, .. } => {
                     kinds.extend(self.step_sources.commands.get(aggregate).cloned())
                 }
+                WorkKind::ForRows { view, aggregate, .. } => {
+                    kinds.extend(self.step_sources.commands.get(aggregate).cloned());
+                    kinds.extend_from_slice(self.types_behind(&ReadSource::View(view.clone())));
+                }
                 WorkKind::Read { source } => kinds.extend_from_slice(self.types_behind(source)),
                 WorkKind::Effect { .. } | WorkKind::Saga { .. } => {}
             }
@@ -263,7 +278,10 @@ impl SagaDef {
             .values()
             .filter_map(|(kind, _)| match kind {
                 WorkKind::Effect { effect } => Some(effect.clone()),
-                WorkKind::Command { .. } | WorkKind::Read { .. } | WorkKind::Saga { .. } => None,
+                WorkKind::Command { .. }
+                | WorkKind::Read { .. }
+                | WorkKind::Saga { .. }
+                | WorkKind::ForRows { .. } => None,
             })
             .collect_tree()
     }
@@ -397,15 +415,17 @@ fn read_trigger(key: &Key, known: &Known<'_>, reader: &mut Reader<'_>) -> Option
         let allowed: [WorkOutcome; 2] = kind.outcomes().into();
         let outcome = WorkOutcome::parse(second.as_str()).filter(|outcome| allowed.contains(outcome));
         if outcome.is_none() {
-            let help =
-                format!("the outcome of `{first}` is `{}` or `{}`", allowed[0].as_str(), allowed[1].as_str());
+            let mut names = allowed.map(WorkOutcome::as_str).to_vec();
+            names.dedup();
+            let help = format!("the outcome of `{first}` is `{}`", names.join("` or `"));
             reader.error(key.span, format!("work item `{first}` has no outcome `{second}`"), Some(help));
         }
         return Some(Trigger::Work { work: first, outcome: outcome? });
     }
 
     // A key such as `resreve.accepted` is more likely a misspelt work item than an event.
-    if WorkOutcome::parse(second.as_str()).is_some() && !is_event {
+    let is_aggregate = correlate.keys().any(|(aggregate, _)| *aggregate == first);
+    if WorkOutcome::parse(second.as_str()).is_some() && !is_aggregate {
         report_unknown_work(&Key { text: first.to_string(), span: key.span }, works, reader);
         return None;
     }
@@ -483,12 +503,13 @@ impl StartsOn {
 fn read_on_event(
     section: Option<&Node>,
     known: &Known<'_>,
+    rows: &mut BTreeMap<Name, RowsDef>,
     reader: &mut Reader<'_>,
 ) -> BTreeMap<Trigger, SagaProgram> {
     let mut on_event = BTreeMap::new();
     for (key, program) in section.map(|node| reader.entries(node)).unwrap_or_default() {
         let trigger = read_trigger(key, known, reader);
-        let compiled = SagaProgram::read(program, ON_EVENT, reader);
+        let compiled = SagaProgram::read(&for_rows::extract(program, rows, reader), ON_EVENT, reader);
         on_event.extend(trigger.zip(compiled));
     }
     on_event
@@ -501,11 +522,18 @@ fn read_compensation(
 ) -> BTreeMap<Name, SagaProgram> {
     let mut compensation = BTreeMap::new();
     for (key, program) in section.map(|node| reader.entries(node)).unwrap_or_default() {
-        let compiled = SagaProgram::read(program, COMPENSATION, reader);
+        let mut rows = BTreeMap::new();
+        let compiled =
+            SagaProgram::read(&for_rows::extract(program, &mut rows, reader), COMPENSATION, reader);
 
         let Some(work) = reader.key_name(key) else { continue };
         if !works.contains_key(&work) {
             report_unknown_work(key, works, reader);
+        }
+        if !rows.is_empty() || matches!(works.get(&work), Some((WorkKind::ForRows { .. }, _))) {
+            let message = "a work item with `for_rows` can neither have a compensation nor be one";
+            let help = "let the event of each command start a saga, and compensate there";
+            reader.error(key.span, message.into(), Some(help.into()));
         }
         compensation.extend(compiled.map(|compiled| (work, compiled)));
     }

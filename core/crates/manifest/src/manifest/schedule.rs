@@ -18,6 +18,7 @@
 //! the time zone), `date` (in the time zone) and `by` (`calendar`, or `trigger` or `backfill` if an operator requested it).
 //! The templates are tested with an example when the manifest is loaded.
 
+use super::for_rows;
 use super::occurrence::FiredBy;
 use crate::program::Expected;
 use crate::program::contract::after_ms;
@@ -137,6 +138,8 @@ impl ScheduleDef {
             command: fields.optional("command"),
             effect: fields.optional("effect"),
         };
+        let rows = fields.optional(for_rows::FIELD);
+        let at_once = fields.optional("at_once");
         let overlap = fields.optional("overlap");
         let catch_up = fields.optional("catch_up");
         let jitter = fields.optional("jitter");
@@ -151,8 +154,12 @@ impl ScheduleDef {
             Some(node) => read_tenants(node, reader),
             None => Some(vec![TenantId::default_tenant()]),
         };
-        let target = target.read(node, reader);
+        let target = match rows {
+            Some(rows) => name.clone().map(|name| (own_saga(name, reader), rows)),
+            None => target.read(node, reader),
+        };
         let overlap = overlap.map_or(Some(Overlap::Skip), |node| read_overlap(node, reader));
+        check_rows(rows, at_once, overlap, reader);
         let catch_up = read_catch_up(catch_up, reader);
         let jitter_ms = match jitter {
             Some(node) => read_duration(node, 0, JITTER_MS_MAX, reader),
@@ -194,6 +201,28 @@ impl ScheduleDef {
     #[must_use]
     pub fn is_for(&self, tenant: &TenantId) -> bool {
         self.is_for_all_tenants || self.tenants.contains(tenant)
+    }
+}
+
+/// The target of a schedule with `for_rows`.
+fn own_saga(saga: Name, reader: &mut Reader<'_>) -> ScheduleTarget {
+    let payload =
+        ValueTemplate::compile(&Node::of_json(&serde_json::Value::Null), &[], Expected::Value, reader);
+    ScheduleTarget::Saga { saga, correlation: None, payload }
+}
+
+fn check_rows(
+    rows: Option<&Node>,
+    at_once: Option<&Node>,
+    overlap: Option<Overlap>,
+    reader: &mut Reader<'_>,
+) {
+    if let (None, Some(at_once)) = (rows, at_once) {
+        reader.error(at_once.span, "`at_once` needs `for_rows`".into(), None);
+    }
+    if let (Some(rows), Some(Overlap::Skip)) = (rows, overlap) {
+        let message = "with `overlap: skip`, one dead letter would cancel the later occurrences for all rows";
+        reader.warning(rows.span, message.into(), Some("write `overlap: allow`".into()));
     }
 }
 

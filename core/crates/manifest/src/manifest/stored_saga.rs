@@ -138,6 +138,12 @@ impl SagaDef {
     /// Whether it can take the end of a step that an earlier definition has begun. `has_item`: that step is one of a list.
     #[must_use]
     pub fn can_end_step_of(&self, earlier: &Self, step: &Name, has_item: bool) -> bool {
+        if let Some(begun) = earlier.for_rows.get(step)
+            && !self.for_rows.get(step).is_some_and(|own| own.can_continue(begun))
+        {
+            return false;
+        }
+
         let [own, before] = [self, earlier].map(|def| def.works.get(step).map(|(kind, _)| kind));
         let is_end = |trigger: &Trigger| matches!(trigger, Trigger::Work { work, .. } if work == step);
         let requires = |field| {
@@ -200,7 +206,13 @@ impl SagaDef {
                 Trigger::Signal { signal } => self.schemas.signals.get(signal),
                 Trigger::Work { work, outcome: WorkOutcome::Succeeded } => match self.works.get(work) {
                     Some((WorkKind::Effect { effect }, _)) => responses.get(effect),
-                    Some((WorkKind::Command { .. } | WorkKind::Read { .. } | WorkKind::Saga { .. }, _))
+                    Some((
+                        WorkKind::Command { .. }
+                        | WorkKind::Read { .. }
+                        | WorkKind::Saga { .. }
+                        | WorkKind::ForRows { .. },
+                        _,
+                    ))
                     | None => None,
                 },
                 Trigger::Work { .. }
@@ -224,8 +236,13 @@ impl SagaDef {
             SagaProgram::Native(_) => None,
         });
 
+        let of_rows = self.for_rows.iter_mut().flat_map(|(work, rows)| {
+            [(format!("{work}/id"), &mut rows.id.reads), (format!("{work}/payload"), &mut rows.payload.reads)]
+        });
+
         let correlations = self.correlate.iter_mut();
         programs
+            .chain(of_rows)
             .chain(self.migrate.as_mut().map(|program| ("migrate".to_owned(), &mut program.reads)))
             .chain(
                 correlations.map(|((aggregate, event), id)| {

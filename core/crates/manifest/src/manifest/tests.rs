@@ -4,6 +4,7 @@ mod addresses;
 mod definitions;
 mod documented;
 mod erasure;
+mod for_rows;
 mod json_schema;
 mod outside;
 mod refused;

@@ -110,6 +110,8 @@ pub enum WorkOutcome {
     Succeeded,
     /// The effect was definitely refused, the read has found nothing, or the child saga has not completed.
     Failed,
+    /// Each command of `for_rows` was accepted or refused.
+    Finished,
 }
 
 impl WorkOutcome {
@@ -121,20 +123,21 @@ impl WorkOutcome {
             Self::Refused => "refused",
             Self::Succeeded => "succeeded",
             Self::Failed => "failed",
+            Self::Finished => "finished",
         }
     }
 
     pub(super) fn parse(text: &str) -> Option<Self> {
-        [Self::Accepted, Self::Refused, Self::Succeeded, Self::Failed]
+        [Self::Accepted, Self::Refused, Self::Succeeded, Self::Failed, Self::Finished]
             .into_iter()
             .find(|outcome| outcome.as_str() == text)
     }
 
-    /// Whether the work item was done: accepted or succeeded.
+    /// Whether the work item was done: accepted, succeeded or finished.
     #[must_use]
     pub const fn is_done(self) -> bool {
         match self {
-            Self::Accepted | Self::Succeeded => true,
+            Self::Accepted | Self::Succeeded | Self::Finished => true,
             Self::Refused | Self::Failed => false,
         }
     }
@@ -147,13 +150,26 @@ pub enum WorkKind {
     Effect { effect: Name },
     Read { source: ReadSource },
     Saga { saga: Name },
+    ForRows { view: Name, aggregate: Name, command: Name },
 }
 
 impl WorkKind {
+    /// The aggregate type and the name of the commands that it sends.
+    #[must_use]
+    pub const fn command(&self) -> Option<(&Name, &Name)> {
+        match self {
+            Self::Command { aggregate, command } | Self::ForRows { aggregate, command, .. } => {
+                Some((aggregate, command))
+            }
+            Self::Effect { .. } | Self::Read { .. } | Self::Saga { .. } => None,
+        }
+    }
+
     /// The outcomes of this kind: the one for success, then the one for failure.
     pub(super) const fn outcomes(&self) -> (WorkOutcome, WorkOutcome) {
         match self {
             Self::Command { .. } => (WorkOutcome::Accepted, WorkOutcome::Refused),
+            Self::ForRows { .. } => (WorkOutcome::Finished, WorkOutcome::Finished),
             Self::Effect { .. } | Self::Read { .. } | Self::Saga { .. } => {
                 (WorkOutcome::Succeeded, WorkOutcome::Failed)
             }

@@ -54,7 +54,9 @@ impl UnfitPrograms {
     #[must_use]
     pub fn why(&self, program: &ProgramName) -> Option<&str> {
         let of_all = match program {
-            ProgramName::Reaction(_) | ProgramName::Compensation(_) => self.0.get(Self::ALL),
+            ProgramName::Reaction(_) | ProgramName::Compensation(_) | ProgramName::ForRows(_) => {
+                self.0.get(Self::ALL)
+            }
             ProgramName::Correlate(..) | ProgramName::Migrate => None,
         };
         self.0.get(&program.to_string()).or(of_all).map(String::as_str)

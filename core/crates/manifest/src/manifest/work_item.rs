@@ -2,6 +2,7 @@
 //!
 //! Names and targets are literals, so that `validate` can check them. One name has one target in a whole saga.
 
+use super::for_rows;
 use super::native::ASKS;
 use super::trigger::WorkKind;
 use crate::program::contract::ReadSource;
@@ -61,6 +62,8 @@ pub(super) fn read_work(item: &Node, form: Item, reader: &mut Reader<'_>) -> Opt
         fields.allow("for");
         fields.allow("if");
         fields.allow("item");
+        fields.allow(for_rows::FIELD);
+        fields.allow("at_once");
     }
     let name = fields.required("name", reader).and_then(|node| reader.name(node));
     let command = fields.optional("command");
@@ -80,7 +83,28 @@ pub(super) fn read_work(item: &Node, form: Item, reader: &mut Reader<'_>) -> Opt
             None
         }
     };
-    name.zip(kind)
+    name.zip(with_rows(item, kind?, reader))
+}
+
+/// The kind of a work item that may have `for_rows`.
+fn with_rows(item: &Node, kind: WorkKind, reader: &mut Reader<'_>) -> Option<WorkKind> {
+    let Some(section) = item.field(for_rows::FIELD) else {
+        if let Some(at_once) = item.field("at_once") {
+            reader.error(at_once.span, "`at_once` needs `for_rows`".into(), None);
+        }
+        return Some(kind);
+    };
+
+    if let Some(each) = item.field("for") {
+        let help = "test for the whole list in the filter: `field in $list`".to_owned();
+        reader.error(each.span, "`for` and `for_rows` cannot be used together".into(), Some(help));
+    }
+    let WorkKind::Command { aggregate, command } = kind else {
+        let help = "send a command, and let its event start a saga".to_owned();
+        reader.error(section.span, "`for_rows` can only send commands".into(), Some(help));
+        return None;
+    };
+    Some(WorkKind::ForRows { view: for_rows::read_view(section, reader)?, aggregate, command })
 }
 
 /// Reads the `command` of a work item. A declaration has no id and no payload.
@@ -151,6 +175,10 @@ fn declare(
         match out.get(&name) {
             Some((known, _)) if *known != kind => {
                 let message = format!("work item `{name}` is already defined differently in this saga");
+                reader.error(span, message, Some("choose another name".into()));
+            }
+            Some((WorkKind::ForRows { .. }, _)) => {
+                let message = format!("work item `{name}` has `for_rows`, so it can be written only once");
                 reader.error(span, message, Some("choose another name".into()));
             }
             _ => {

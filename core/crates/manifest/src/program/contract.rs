@@ -6,7 +6,8 @@
 
 mod work;
 
-pub use work::{CommandTarget, ReadSource, ReadTarget, SagaTarget, Target, WorkItem};
+pub(crate) use work::row_command;
+pub use work::{CommandTarget, ReadSource, ReadTarget, RowsTarget, SagaTarget, Target, WorkItem};
 
 use super::dag::{Contract, Section};
 use super::payload::FieldError;

@@ -39,6 +39,7 @@ pub(crate) use expr::Piece;
 pub use gas::{GAS_MAX_DEFAULT, Gas};
 pub use native::Natives;
 pub use reads::Reads;
+pub(crate) use template::is_identifier;
 
 use serde_json::Value;
 use std::fmt::Debug;

@@ -310,7 +310,7 @@ fn compile_each(node: &Node, known: &[&str], reader: &mut Reader<'_>) -> Option<
 }
 
 /// Whether a name can be used in expressions.
-pub(super) fn is_identifier(name: &str) -> bool {
+pub(crate) fn is_identifier(name: &str) -> bool {
     let is_letter = |c: char| c.is_ascii_alphabetic() || c == '_';
     name.starts_with(is_letter) && name.chars().all(|c| is_letter(c) || c.is_ascii_digit())
 }

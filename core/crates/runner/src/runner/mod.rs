@@ -64,9 +64,7 @@ use crate::batch::{self, BatchKey, Batches, EventsRead, ReadEvents};
 use crate::saga::earlier_starts::{self, RowChange};
 use crate::saga::queries::Delays;
 use crate::saga::recovery::Recovery;
-use crate::saga::{
-    CompensationStep, Finished, IgnoredStart, Incoming, SagaConfig, Sagas, TimerChange, WorkRequest,
-};
+use crate::saga::{Finished, IgnoredStart, Incoming, SagaConfig, Sagas, TimerChange, WorkRequest};
 use crate::schedules::{self, Schedules};
 use crate::timers::Timers;
 use cloudlysis_consumer::consumer::{self, AdmittedDelivery, Checkpoint, Delivery};
@@ -171,9 +169,9 @@ pub enum Input {
     MigrationDue(Box<(TenantId, Name, EntityId)>),
     /// An instance has started, and has signals among the dead letters.
     EarlySignalsDue(Box<blocked::unchecked::EarlySignals>),
-    /// A step could not be compensated.
-    CompensationFailed {
-        undoing: Box<CompensationStep>,
+    /// A step could not be compensated, or has no command for a row. The message repeats the attempt.
+    StepFailed {
+        message: Incoming,
         cause: Cause,
     },
     /// Dead letters can be replayed or discarded.
@@ -562,8 +560,8 @@ impl Runner {
                 self.erasures.step(now, &mut self.sagas, &mut self.dead_letters, &self.fairness, cx)
             }
             Input::DeferredDue(flow, due) => self.on_deferred_due(now, flow, due, cx),
-            Input::CompensationFailed { undoing, cause } => {
-                self.dead_letter_internal(now, &[Incoming::Undoing(undoing)], Some(cause), cx)
+            Input::StepFailed { message, cause } => {
+                self.dead_letter_internal(now, &[message], Some(cause), cx)
             }
             Input::TimerChanged(change) => match *change {
                 TimerChange::Set(timer) => self.timers.set(now, &timer, cx),

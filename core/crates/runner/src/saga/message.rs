@@ -27,6 +27,7 @@ pub enum Incoming {
     TimerFired(Box<TimerFired>),
     /// The next compensation step, as a message of its own.
     Undoing(Box<CompensationStep>),
+    NextRows(Box<NextRows>),
 }
 
 /// An event, signal, schedule occurrence or message of a parent that belongs to an instance.
@@ -137,6 +138,22 @@ pub struct CompensationStep {
     pub by_operator: Option<ByOperator>,
 }
 
+/// A work item with `for_rows` can read its next page.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct NextRows {
+    pub work: WorkRef,
+    /// The row whose command could not be computed.
+    pub failed_row: Option<EntityId>,
+    /// Why an operator has discarded this message. That skips the failed row, or else all remaining rows.
+    pub dropped: Option<String>,
+}
+
+impl NextRows {
+    pub(crate) fn new(work: &WorkRef, failed_row: Option<EntityId>) -> Self {
+        Self { work: work.clone(), failed_row, dropped: None }
+    }
+}
+
 impl Incoming {
     /// The stored form.
     #[must_use]
@@ -151,6 +168,7 @@ impl Incoming {
             Self::Happened(happened) => (&happened.tenant, &happened.saga, &happened.correlation),
             Self::WorkEnded(ended) => (&ended.tenant, &ended.saga.saga, &ended.saga.correlation),
             Self::TimerFired(fired) => (&fired.tenant, &fired.saga, &fired.correlation),
+            Self::NextRows(next) => (&next.work.tenant, &next.work.saga.saga, &next.work.saga.correlation),
             Self::Undoing(undoing) => (&undoing.tenant, &undoing.saga, &undoing.correlation),
         }
     }
@@ -165,7 +183,7 @@ impl Incoming {
     pub(crate) fn event_seq(&self) -> Option<u64> {
         match self {
             Self::Happened(happened) => happened.stream_seq,
-            Self::WorkEnded(_) | Self::TimerFired(_) | Self::Undoing(_) => None,
+            Self::WorkEnded(_) | Self::TimerFired(_) | Self::Undoing(_) | Self::NextRows(_) => None,
         }
     }
 
@@ -174,7 +192,7 @@ impl Incoming {
         match self {
             Self::Happened(happened) => happened.sources.as_deref(),
             Self::WorkEnded(ended) => ended.sources.as_deref(),
-            Self::TimerFired(_) | Self::Undoing(_) => None,
+            Self::TimerFired(_) | Self::Undoing(_) | Self::NextRows(_) => None,
         }
     }
 
@@ -183,7 +201,7 @@ impl Incoming {
         match self {
             Self::Happened(happened) => happened.add_sources_to(sources),
             Self::WorkEnded(ended) => ended.sources.iter().for_each(|passed| sources.add_all(passed)),
-            Self::TimerFired(_) | Self::Undoing(_) => {}
+            Self::TimerFired(_) | Self::Undoing(_) | Self::NextRows(_) => {}
         }
     }
 
@@ -287,7 +305,7 @@ impl WorkEnded {
     pub(crate) const fn is_result(&self) -> bool {
         match self.outcome {
             WorkOutcome::Succeeded | WorkOutcome::Failed => true,
-            WorkOutcome::Accepted | WorkOutcome::Refused => false,
+            WorkOutcome::Accepted | WorkOutcome::Refused | WorkOutcome::Finished => false,
         }
     }
 
@@ -324,7 +342,9 @@ impl WorkEnded {
     pub(crate) fn caused_event(&self) -> Option<u64> {
         match self.outcome {
             WorkOutcome::Accepted => self.payload["seq"].as_u64(),
-            WorkOutcome::Refused | WorkOutcome::Succeeded | WorkOutcome::Failed => None,
+            WorkOutcome::Refused | WorkOutcome::Succeeded | WorkOutcome::Failed | WorkOutcome::Finished => {
+                None
+            }
         }
     }
 }

@@ -30,6 +30,7 @@
 //! | `inbox` | [`Inbox`] | the messages that wait for an instance, and why |
 //! | `transition` | `Transition` | runs a program, and turns its result into requests |
 //! | `instance` | [`Instance`] | the row: state, work items and their ids, timers, children |
+//! | `for_rows` | [`RowsProgress`] | a work item that sends a command for each row of a view |
 //! | `store`, `index`, [`history`] | `Instances`, `Index` | what is written with a row |
 //! | `definitions` | [`Definitions`] | an instance reacts by the definition it started with, or was migrated to |
 //! | `operate`, [`queries`] | | what operators do, and what they see |
@@ -69,6 +70,7 @@
 pub(crate) mod correlate;
 pub(crate) mod definitions;
 pub(crate) mod earlier_starts;
+pub(crate) mod for_rows;
 pub mod history;
 pub(crate) mod inbox;
 pub(crate) mod index;
@@ -87,6 +89,7 @@ pub(crate) mod tests;
 mod transition;
 
 pub use definitions::{DEFINITIONS_MAX, Definitions, definition_of};
+pub use for_rows::RowsProgress;
 pub use inbox::held::{HELD_BYTES_MAX, HELD_MAX, Paused};
 pub use inbox::{Inbox, InboxWait, WAITING_MAX, Waiting, is_long_ago, place_of};
 pub use index::{Group, StatusKind};
@@ -98,7 +101,7 @@ pub use instance::starts::IgnoredStart;
 pub use instance::{
     BeganWith, ForcedEnd, Instance, InstanceKey, Intervention, PendingTimer, Status, Undoes, Work, WorkState,
 };
-pub use message::{CompensationStep, Incoming, InstanceEvent, TimerFired, WorkEnded};
+pub use message::{CompensationStep, Incoming, InstanceEvent, NextRows, TimerFired, WorkEnded};
 pub use operate::dropped::ByOperator;
 pub use operate::migrate::migration_obstacle;
 pub use operate::replay::{ReplayCounts, ReplayResult};
@@ -132,7 +135,7 @@ pub struct Requests {
     pub work: Vec<WorkRequest>,
     /// The effects in flight, if this reaction started the compensation.
     pub unwanted: Vec<Unwanted>,
-    /// Messages for its parent or its children, besides the starts in `work`.
+    /// Messages for its parent or its children, besides the starts in `work`. `for_rows` sends its own instance such messages.
     pub to_relatives: Vec<Incoming>,
     /// Changes to the schedule, in order.
     pub timers: Vec<TimerChange>,
@@ -177,7 +180,7 @@ pub enum WorkRequest {
     DoubtfulEffect(EffectCommand),
     /// A command that old input has requested after the store was lost. It is sent only if the stream has it.
     DoubtfulCommand(Entry),
-    /// An entry that a recovery has held, until an operator decided.
+    /// An entry that a recovery has held, until an operator decided. Or the command for a row, whose read has passed the recovery.
     Decided(Entry),
     /// The start of a child saga, or the failure of that step if the child is taken.
     ToRelative(Incoming),

@@ -227,12 +227,17 @@ impl Sagas {
             (Incoming::TimerFired(fired), Some(instance)) => {
                 self.on_timer_fired(now, key, instance, fired, cx)
             }
+            (Incoming::NextRows(next), Some(instance)) => Ok(self.on_next_rows(instance, next, cx)?),
             (Incoming::Undoing(step), Some(instance)) => {
                 self.on_compensation_step(now, key, instance, step, cx)
             }
-            (Incoming::WorkEnded(_) | Incoming::TimerFired(_) | Incoming::Undoing(_), None) => {
-                ignore(marks::SAGA_UNCORRELATED, cx)
-            }
+            (
+                Incoming::WorkEnded(_)
+                | Incoming::TimerFired(_)
+                | Incoming::Undoing(_)
+                | Incoming::NextRows(_),
+                None,
+            ) => ignore(marks::SAGA_UNCORRELATED, cx),
         };
         applied
             .map(ReactionOutcome::Applied)
@@ -511,6 +516,6 @@ fn has_applied(instance: &Instance, incoming: &Incoming, txn: &dyn ReadTxn) -> R
         Incoming::WorkEnded(ended) => {
             instance.works.iter().any(|work| work.id == ended.work_id && work.state != WorkState::InFlight)
         }
-        Incoming::TimerFired(_) | Incoming::Undoing(_) => false,
+        Incoming::TimerFired(_) | Incoming::Undoing(_) | Incoming::NextRows(_) => false,
     })
 }

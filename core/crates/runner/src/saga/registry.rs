@@ -30,6 +30,7 @@ cloudlysis_machine::register! {
         SAGA_22 = "INV-SAGA-22", "a step that starts a child ends as that child has ended, and no other step replaces it meanwhile";
         SAGA_23 = "INV-SAGA-23", "each open instance has exactly one cause, and all lists and counts agree about it";
         SAGA_24 = "INV-SAGA-24", "if the streams show how an instance has finished, its rebuild needs no decision";
+        SAGA_27 = "INV-SAGA-27", "`for_rows` sends one command for a row that matches throughout, and at most one for any other row";
         SAGA_25 = "INV-SAGA-25", "a new call that follows a repeated read is made only if an operator allows that";
         DEP_8 = "INV-DEP-8", "a migration changes definition, state and timers together, once";
         DEP_9 = "INV-DEP-9", "no instance runs a program that a plan has found unfit, unless a deployer has accepted that";
@@ -92,6 +93,7 @@ cloudlysis_machine::register! {
         SAGA_HIDES_LOST_INSTANCE = "SagaHidesLostInstance", "an instance that cannot be rebuilt vanishes in a recovery";
         SAGA_ANY_CHILD_DELAYS_END = "SagaAnyChildDelaysEnd", "a finished instance needs a decision because of a child in a case that it cannot have taken";
         SAGA_STARTS_CHILD_TWICE = "SagaStartsChildTwice", "a second start replaces a child whose result its parent still waits for";
+        SAGA_READS_ONE_PAGE = "SagaReadsOnePage", "`for_rows` ends after its first page";
         SAGA_COUNTS_TWICE = "SagaCountsTwice", "a paused or stuck instance is also counted for another cause";
         SAGA_RUN_TAKES_RESULT = "SagaRunTakesResult", "the next run removes the result of the one before it";
     }

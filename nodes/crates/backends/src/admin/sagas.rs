@@ -84,12 +84,18 @@ pub(super) fn find_blocked_key(
     saga: &Name,
     correlation: &EntityId,
 ) -> Result<Option<BlockedKey>, Halt> {
-    let inbound = DeadLetterKey::instance(tenant, saga, correlation);
-    let inbound = inbound.map(|key| DeadLetters::find(txn, &key)).transpose()?.flatten();
-    match inbound {
-        Some(key) => Ok(Some(key)),
-        None => DeadLetters::find(txn, &DeadLetterKey::lane(&lane_of_instance(tenant, saga, correlation))),
+    // Usually no key is blocked. Then the instance need not be read.
+    if DeadLetters::key_after(txn, b"")?.is_none() {
+        return Ok(None);
     }
+
+    let inbound = DeadLetterKey::instance(tenant, saga, correlation);
+    let lane = DeadLetterKey::lane(&lane_of_instance(tenant, saga, correlation));
+    let instance = queries::show(txn, tenant, saga, correlation)?;
+    let of_rows = instance.map(|instance| queries::blocked_rows(txn, tenant, &instance)).transpose()?;
+
+    let mut keys = inbound.into_iter().chain([lane]).chain(of_rows.unwrap_or_default());
+    keys.find_map(|key| DeadLetters::find(txn, &key).transpose()).transpose()
 }
 
 impl Sagas {

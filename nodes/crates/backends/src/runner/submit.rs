@@ -2,6 +2,7 @@
 //!
 //! After an error the outcome is unknown. That includes a denial by the gateway: a missing grant must not make sagas compensate.
 
+use super::pages::read_page;
 use crate::aggregate::context_message;
 use crate::upstream::{Call, Upstream, denial_of};
 use cloudlysis_core::aggregate::Reply;
@@ -14,6 +15,7 @@ use cloudlysis_core::query::Position;
 use cloudlysis_core::wire::envelope::{Command, NOT_FOUND, Read};
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::{Outcome, json};
+use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_proto::command::submit_response::Outcome as WireOutcome;
 use cloudlysis_proto::command::{self as wire, SubmitRequest, SubmitResponse};
 use cloudlysis_proto::query::{GetRequest, GetResponse};
@@ -35,6 +37,7 @@ fn send_error(status: &Status) -> SendError {
 /// A view must have reached `known` before its row is read.
 pub(super) async fn submit(
     client: Upstream,
+    broker: JetStreamClient,
     command: Command,
     known: Option<Position>,
     version: u32,
@@ -45,6 +48,13 @@ pub(super) async fn submit(
         Some(Read::Row) => {
             row_outcome(&command.aggregate, Box::pin(read_row(&client, &command, known, call)).await)
         }
+        Some(Read::Page) => match Box::pin(read_page(&client, &broker, &command, known, call)).await {
+            Ok(page) => Ok(Outcome::Done(page)),
+            Err(status) if status.code() == Code::InvalidArgument && status.message() != TENANT_ERASED => {
+                Ok(Outcome::Refused(CommandRefused::Failed(Refusal::new("invalid_query", status.message()))))
+            }
+            Err(status) => row_outcome(&command.aggregate, Err(status)),
+        },
         Some(Read::State) | None => Ok(send(&client, &command, call).await?.outcome(InjectedFaults::NONE)),
     }
 }

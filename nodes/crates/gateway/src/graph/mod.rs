@@ -103,7 +103,7 @@ impl Graph {
             let saga = Part::new(Kind::Saga, name);
             edges.extend(definition.correlate.keys().map(|source| (event(source), saga.clone())));
             edges.extend(definition.steps().filter_map(|(_, work)| match work {
-                WorkKind::Command { aggregate, command } => {
+                WorkKind::Command { aggregate, command } | WorkKind::ForRows { aggregate, command, .. } => {
                     Some((saga.clone(), Part::inside(aggregate, Kind::Command, command)))
                 }
                 WorkKind::Effect { effect } => Some((saga.clone(), Part::new(Kind::Effect, effect))),

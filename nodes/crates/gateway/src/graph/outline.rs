@@ -34,7 +34,9 @@ pub(super) fn of_sagas(app: &App) -> BTreeMap<Name, Outline> {
 
 fn target(work: &WorkKind) -> String {
     match work {
-        WorkKind::Command { aggregate, command } => format!("{aggregate}.{command}"),
+        WorkKind::Command { aggregate, command } | WorkKind::ForRows { aggregate, command, .. } => {
+            format!("{aggregate}.{command}")
+        }
         WorkKind::Effect { effect: name }
         | WorkKind::Saga { saga: name }
         | WorkKind::Read { source: ReadSource::Aggregate(name) | ReadSource::View(name) } => name.to_string(),

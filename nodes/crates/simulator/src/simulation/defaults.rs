@@ -119,7 +119,9 @@ impl Simulation {
 /// What comes from outside the application.
 fn public_messages(app: &App) -> Vec<MessageType> {
     let of_sagas = app.sagas.values().flat_map(|def| def.steps()).filter_map(|(_, kind)| match kind {
-        WorkKind::Command { aggregate, command } => Some((aggregate, command)),
+        WorkKind::Command { aggregate, command } | WorkKind::ForRows { aggregate, command, .. } => {
+            Some((aggregate, command))
+        }
         WorkKind::Effect { .. } | WorkKind::Read { .. } | WorkKind::Saga { .. } => None,
     });
     let of_schedules = app.schedules.values().filter_map(|def| match &def.target {

@@ -208,7 +208,9 @@ impl Simulation {
         for def in self.app.sagas.values() {
             used.extend(def.aggregates());
             used.extend(def.steps().filter_map(|(_, kind)| match kind {
-                WorkKind::Command { aggregate, .. } => Some(aggregate.clone()),
+                WorkKind::Command { aggregate, .. } | WorkKind::ForRows { aggregate, .. } => {
+                    Some(aggregate.clone())
+                }
                 WorkKind::Effect { .. } | WorkKind::Read { .. } | WorkKind::Saga { .. } => None,
             }));
         }

@@ -104,6 +104,8 @@ pub enum RecordedError {
     NoFirstEvent,
     #[error("step `{0}` starts a child saga, which has a history of its own: use a simulation file")]
     StartsChild(Name),
+    #[error("step `{0}` has `for_rows`, and no history has its rows: use a simulation file")]
+    ReadsRows(Name),
 }
 
 impl Simulation {
@@ -117,6 +119,10 @@ impl Simulation {
         if let Some((step, _)) = def.steps().find(|(_, kind)| matches!(kind, WorkKind::Saga { .. })) {
             return Err(RecordedError::StartsChild(step.clone()));
         }
+        if let Some(step) = def.for_rows.keys().next() {
+            return Err(RecordedError::ReadsRows(step.clone()));
+        }
+
         let first = entries.first().filter(|entry| entry.received.event_message(tenant).is_some());
         let at = first.ok_or(RecordedError::NoFirstEvent)?.at;
 

@@ -145,6 +145,7 @@ pub(super) fn work_text(RequestedWork { work, .. }: &RequestedWork) -> String {
             format!("`{}`: effect {name}{}", work.name, payload_text(payload))
         }
         Target::Read(ReadTarget { source, id }) => format!("`{}`: read {}/{id}", work.name, source.name()),
+        Target::ForRows(rows) => format!("`{}`: a command for each row of {}", work.name, rows.view),
         Target::Saga(SagaTarget { name, payload, .. }) => {
             format!("`{}`: saga {name}{}", work.name, payload_text(payload))
         }

@@ -187,7 +187,9 @@ impl World {
                 let changes = changes.into_iter().filter(observe::shows_work);
                 self.changes.extend(changes.map(|change| (self.cluster.turns, change)));
             }
-            Observation::Command { token, command } if command.read == Some(Read::Row) => {
+            Observation::Command { token, command }
+                if matches!(command.read, Some(Read::Row | Read::Page)) =>
+            {
                 self.reads.push((token, command))
             }
             Observation::Command { token, command } => {

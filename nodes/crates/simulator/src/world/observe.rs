@@ -249,7 +249,11 @@ impl World {
     /// The work item in a row of the outbox. `None` if the row is no command or effect of a saga of this tenant.
     fn outbox_item(&self, row: &[u8]) -> Option<Value> {
         let Entry { origin, body } = Row::decode(row).ok()?.entry;
-        let (Origin::Command(work) | Origin::Read(work) | Origin::EffectCommand(work)) = origin else {
+        let (Origin::Command(work)
+        | Origin::Read(work)
+        | Origin::EffectCommand(work)
+        | Origin::Rows(work, outbox::RowsPart::Command(_))) = origin
+        else {
             return None;
         };
         let WorkRef { tenant, saga, .. } = work;

@@ -179,6 +179,7 @@ fn name(origin: &Origin) -> String {
     match origin {
         Origin::Command(WorkRef { work_id, .. })
         | Origin::Read(WorkRef { work_id, .. })
+        | Origin::Rows(WorkRef { work_id, .. }, _)
         | Origin::EffectCommand(WorkRef { work_id, .. }) => work_id.to_string(),
         Origin::EffectResult { command_id, .. } => format!("{command_id} result"),
         Origin::Occurrence { id, .. } => format!("{id} occurrence"),

@@ -42,6 +42,8 @@ pub enum Read {
     State,
     /// A row of the view that `aggregate` names. It is not sent to an aggregate node.
     Row,
+    /// Several rows of that view. The payload says which.
+    Page,
 }
 
 /// The code of the refusal of a [`Read`] that finds nothing.

@@ -3,8 +3,9 @@
 
 use super::parts::{
     Field, by_name, expression, field, list, name, object, object_or_expression, reference, such_as, text,
-    value, with_one_of,
+    value, whole, with_one_of,
 };
+use crate::manifest::for_rows::AT_ONCE_MAX;
 use crate::program::dag::{CASES_MAX, STEPS_MAX};
 use serde_json::{Value, json};
 
@@ -246,8 +247,33 @@ fn work() -> Value {
         item_if(),
         item_for(),
         item,
+        for_rows(),
+        at_once(),
     ];
     with_one_of(object("work item", fields), &TARGETS)
+}
+
+pub(super) fn for_rows() -> Field {
+    let query = object(
+        "query of for_rows",
+        vec![
+            field("view", "required", "the view whose rows are read", name()),
+            field(
+                "filter",
+                "all rows",
+                "the filter of a query. `$name` stands for a value of `with`",
+                text(),
+            ),
+            field("with", "none", "the values for the filter, by name", json!({ "type": "object" })),
+        ],
+    );
+    let one =
+        json!({ "type": "object", "minProperties": 1, "maxProperties": 1, "additionalProperties": query });
+    field("for_rows", "", "a variable and its query: `command` is sent for each row", one)
+}
+
+pub(super) fn at_once() -> Field {
+    field("at_once", "100", "with `for_rows`: the most commands without a response", whole(1, AT_ONCE_MAX))
 }
 
 /// `further` are the fields that a declaration does not have.

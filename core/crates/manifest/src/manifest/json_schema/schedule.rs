@@ -2,6 +2,7 @@
 
 use super::application::define;
 use super::parts::{choice, field, list, name, object, such_as, text, value, whole, with_one_of};
+use super::programs::{at_once, for_rows};
 use crate::manifest::schedule::{OCCURRENCES_MAX_MAX, TENANTS_MAX};
 use serde_json::{Value, json};
 
@@ -57,6 +58,8 @@ pub(super) fn schedule() -> Value {
             ),
             field("effect", "", "a service to call. It has `name` and `payload`", effect),
             field("saga", "", "a saga that gets the occurrence. It has `name` and `payload`", saga),
+            for_rows(),
+            at_once(),
             field("overlap", "`skip`", overlap, choice(&["skip", "allow", "queue_one"])),
             field(
                 "catch_up",

@@ -86,6 +86,10 @@ on_event:
         name: seat
         command: { aggregate: room, id: a, name: open, payload: {} }
       - { name: pay, effect: { name: ask, payload: {} } }
+      - name: air
+        for_rows: { one: { view: order_summary, filter: qty > 1, with: {} } }
+        at_once: 2
+        command: { aggregate: room, id: a, name: open }
       - { name: look, read: { aggregate: room, id: a } }
       - { name: find, read: { view: rows, id: a } }
       - { name: wash, saga: { name: laundry, id: a, payload: {} } }

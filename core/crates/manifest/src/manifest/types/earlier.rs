@@ -399,7 +399,10 @@ impl App {
 
         for (work, kind) in def.steps() {
             let (exists, target) = match kind {
-                WorkKind::Command { aggregate, command } => (
+                WorkKind::ForRows { view, .. } if !self.projections.contains_key(view) => {
+                    (false, format!("view `{view}`"))
+                }
+                WorkKind::Command { aggregate, command } | WorkKind::ForRows { aggregate, command, .. } => (
                     self.aggregates.get(aggregate).is_some_and(|own| own.commands.contains_key(command)),
                     format!("command `{aggregate}.{command}`"),
                 ),

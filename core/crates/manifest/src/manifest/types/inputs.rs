@@ -100,6 +100,16 @@ pub(super) fn refused() -> Type {
     usual(record(&["code", "message"], [("errors", Kind::List.into())]))
 }
 
+/// The payload of `WORK.finished`.
+pub(super) fn finished() -> Type {
+    record(&[], [("accepted", Kind::Int.into()), ("refused", Kind::Int.into())])
+}
+
+/// The variable of `for_rows`.
+pub(super) fn row(row: Type) -> Type {
+    record(&["id"], [("row", row)])
+}
+
 /// The payload of `WORK.failed`.
 pub(super) fn failed() -> Type {
     let of_refusal = [("status", Kind::Int.into()), ("body", Type::dynamic())];

@@ -4,10 +4,11 @@ use super::Subject;
 use super::inference::{Inference, before_first_write, field_or_null, may_be_named};
 use super::inputs::{self, variables};
 use crate::cel::Type;
-use crate::manifest::{SagaDef, SagaProgram, Trigger, WorkKind, WorkOutcome};
+use crate::manifest::{RowsDef, SagaDef, SagaProgram, Trigger, WorkKind, WorkOutcome, for_rows};
 use crate::program::contract::ReadSource;
 use crate::program::dag::Written;
-use crate::program::reader::Reader;
+use crate::program::reader::{OptionalRead, Reader};
+use crate::source::suggest::proposal;
 use crate::source::yaml::Span;
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::Name;
@@ -19,6 +20,8 @@ pub enum ProgramName {
     Correlate(Name, Name),
     Reaction(Trigger),
     Compensation(Name),
+    /// The filter and the command of this work item.
+    ForRows(Name),
     Migrate,
 }
 
@@ -30,6 +33,7 @@ impl ProgramName {
             Self::Correlate(aggregate, event) => vec!["correlate".to_owned(), format!("{aggregate}.{event}")],
             Self::Reaction(trigger) => vec!["on_event".to_owned(), trigger.to_string()],
             Self::Compensation(work) => vec!["compensation".to_owned(), work.to_string()],
+            Self::ForRows(work) => vec![for_rows::FIELD.to_owned(), work.to_string()],
             Self::Migrate => vec!["migrate".to_owned()],
         }
     }
@@ -96,7 +100,8 @@ impl Inference {
         }
 
         let are_starts = Vec::from_iter(def.on_event.keys().map(|trigger| def.is_started_by(trigger)));
-        let SagaDef { name, on_event, compensation, works, .. } = def;
+        let SagaDef { name, on_event, compensation, works, for_rows, .. } = def;
+        let mut items = Vec::new();
         let saga = Saga { name, works };
         for ((trigger, program), is_start) in on_event.iter_mut().zip(are_starts) {
             let full_name = trigger.to_string();
@@ -108,8 +113,16 @@ impl Inference {
                 Starts::Untyped => Type::dynamic(),
                 Starts::Skipped => continue,
             };
-            self.saga_program(saga, program, event, is_start, reader);
+            items.extend(self.saga_program(saga, program, event, is_start, reader));
             after(ProgramName::Reaction(trigger.clone()), self, reader);
+        }
+
+        for (work, rows) in for_rows {
+            let item = items
+                .iter()
+                .find(|item| !item.value.is_dynamic() && may_be_named(&item.value.field("name"), work));
+            self.rows(rows, item, reader);
+            after(ProgramName::ForRows(work.clone()), self, reader);
         }
 
         for (work, program) in compensation {
@@ -121,6 +134,26 @@ impl Inference {
             self.saga_program(saga, program, event, false, reader);
             after(ProgramName::Compensation(work.clone()), self, reader);
         }
+    }
+
+    /// Checks a work item with `for_rows`. `item` is what its program gives, if that was checked.
+    fn rows(&mut self, def: &mut RowsDef, item: Option<&Written>, reader: &mut Reader<'_>) {
+        let row = self.types.of(&Subject::Row(def.view.clone()));
+        check_filter(def, &row, reader);
+
+        let given = item.map_or_else(Type::dynamic, |item| item.value.field(for_rows::FIELD).field("inputs"));
+        let mut known = variables([(def.variable.as_str(), inputs::row(row))]);
+        known.extend(def.inputs.iter().map(|input| (input.clone(), given.field(input))));
+
+        def.id.infer(&known, reader);
+        let payload = def.payload.infer(&known, reader);
+        let span = item.map_or(def.filter.span, |item| item.span);
+        self.write(
+            Subject::Command(def.aggregate.clone(), def.command.clone()),
+            payload,
+            (span, true),
+            reader,
+        );
     }
 
     /// The type of `event` for a trigger.
@@ -145,12 +178,14 @@ impl Inference {
                     WorkOutcome::Refused => inputs::refused(),
                     WorkOutcome::Failed => inputs::failed(),
                     WorkOutcome::Succeeded => value,
+                    WorkOutcome::Finished => inputs::finished(),
                 };
                 inputs::outcome(payload, self.types.of(&Subject::Item(saga.name.clone(), work.clone())))
             }
         }
     }
 
+    /// Returns its work items.
     fn saga_program(
         &mut self,
         saga: Saga<'_>,
@@ -158,7 +193,7 @@ impl Inference {
         event: Type,
         is_start: bool,
         reader: &mut Reader<'_>,
-    ) {
+    ) -> Vec<Written> {
         let state = Subject::Instance(saga.name.clone());
         let written = match program {
             SagaProgram::Written(program) => program.infer(
@@ -172,12 +207,12 @@ impl Inference {
         self.write_value(&state, &written, !is_start, reader);
         self.add_section(Subject::Result(saga.name.clone()), "result", &written);
 
-        for Written { value, span, .. } in written.into_iter().filter(|written| written.section == "work") {
+        let items = Vec::from_iter(written.into_iter().filter(|written| written.section == "work"));
+        for Written { value, span, .. } in &items {
             for (work, (kind, _)) in
                 saga.works.iter().filter(|(work, _)| may_be_named(&value.field("name"), work))
             {
-                self.types
-                    .add(Subject::Item(saga.name.clone(), work.clone()), &field_or_null(&value, "item"));
+                self.types.add(Subject::Item(saga.name.clone(), work.clone()), &field_or_null(value, "item"));
 
                 let (subject, target) = match kind {
                     WorkKind::Command { aggregate, command } => {
@@ -185,11 +220,42 @@ impl Inference {
                     }
                     WorkKind::Effect { effect } => (Subject::Call(effect.clone()), "effect"),
                     WorkKind::Saga { saga } => (Subject::Start(saga.clone()), "saga"),
-                    WorkKind::Read { .. } => continue,
+                    WorkKind::Read { .. } | WorkKind::ForRows { .. } => continue,
                 };
-                self.write(subject, field_or_null(&value.field(target), "payload"), (span, true), reader);
+                self.write(subject, field_or_null(&value.field(target), "payload"), (*span, true), reader);
             }
         }
+        items
+    }
+}
+
+/// A filter does not fail without a field. So its fields are guarded like those that a program reads with `.?`.
+fn check_filter(def: &RowsDef, row: &Type, reader: &mut Reader<'_>) {
+    for path in &def.filter.paths {
+        let missing = missing_field(row, path);
+        let path = format!("{}.row.{}", def.variable, path.join("."));
+        let line = reader.line_of(def.filter.span);
+        reader.optional_reads.push(OptionalRead {
+            expression: path.clone(),
+            path,
+            is_found: missing.is_none(),
+            line,
+        });
+
+        if let Some((field, help)) = missing.filter(|_| reader.reports_findings()) {
+            reader.error(def.filter.span, format!("view `{}` has no field `{field}`", def.view), Some(help));
+        }
+    }
+}
+
+/// The first name of a path that a type is known to lack, with a proposal.
+fn missing_field<'p>(of: &Type, path: &'p [String]) -> Option<(&'p str, String)> {
+    let (name, rest) = path.split_first()?;
+    let object = of.as_object().filter(|_| !of.is_dynamic())?;
+    match object.fields.get(name) {
+        Some(field) => missing_field(field, rest),
+        None if object.is_open || !object.others.is_never() => None,
+        None => Some((name, proposal(name, object.fields.keys().map(String::as_str)))),
     }
 }
 
@@ -203,7 +269,9 @@ struct Saga<'s> {
 /// What a saga gets from a work item that is done.
 pub(super) fn returned_by(kind: &WorkKind) -> Subject {
     match kind.clone() {
-        WorkKind::Command { aggregate, command } => Subject::Reply(aggregate, command),
+        WorkKind::Command { aggregate, command } | WorkKind::ForRows { aggregate, command, .. } => {
+            Subject::Reply(aggregate, command)
+        }
         WorkKind::Effect { effect } => Subject::Response(effect),
         WorkKind::Read { source: ReadSource::Aggregate(aggregate) } => Subject::State(aggregate),
         WorkKind::Read { source: ReadSource::View(view) } => Subject::Row(view),

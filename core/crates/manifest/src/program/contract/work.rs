@@ -2,7 +2,7 @@
 //!
 //! Limits: [`WORK_MAX`] items in one reaction, [`ITEM_BYTES_MAX`] for an `item`, and the size of a payload.
 
-use super::{ITEM_BYTES_MAX, WORK_MAX, check_size, invalid_output};
+use super::{ITEM_BYTES_MAX, STATE_BYTES_MAX, WORK_MAX, check_size, invalid_output};
 use crate::program::ProgramError;
 use cloudlysis_machine::wire::envelope::PAYLOAD_BYTES_MAX;
 use cloudlysis_machine::wire::id::{EntityId, Name};
@@ -33,6 +33,19 @@ pub enum Target {
     },
     Read(ReadTarget),
     Saga(SagaTarget),
+    ForRows(RowsTarget),
+}
+
+/// The start of a work item with `for_rows`. Its definition has the filter and the command.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RowsTarget {
+    pub view: Name,
+    /// The values for the filter.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub with: Map<String, Value>,
+    /// The variables of the reaction that the command reads.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub inputs: Map<String, Value>,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -87,7 +100,7 @@ impl Target {
             Self::Command(CommandTarget { payload, .. })
             | Self::Effect { payload, .. }
             | Self::Saga(SagaTarget { payload, .. }) => Some(payload),
-            Self::Read(_) => None,
+            Self::Read(_) | Self::ForRows(_) => None,
         }
     }
 }
@@ -111,9 +124,26 @@ pub(super) fn work_items(sections: &mut Map<String, Value>) -> Result<Vec<WorkIt
             }
             check_size(payload, "the payload of a work item", PAYLOAD_BYTES_MAX)?;
         }
+        if let Target::ForRows(RowsTarget { with, inputs, .. }) = target {
+            for value in with.values().chain(inputs.values()) {
+                check_size(value, "a value for `for_rows`", STATE_BYTES_MAX)?;
+            }
+        }
         item.iter().try_for_each(|item| check_size(item, "`item` of a work item", ITEM_BYTES_MAX))?;
     }
     Ok(work)
+}
+
+/// Checks the id and the payload of the command for a row.
+pub(crate) fn row_command(
+    aggregate: &Name,
+    id: &Value,
+    name: &Name,
+    payload: Value,
+) -> Result<CommandTarget, ProgramError> {
+    let id = EntityId::deserialize(id).map_err(|error| invalid_output(format!("`command`: {error}")))?;
+    check_size(&payload, "the payload of a work item", PAYLOAD_BYTES_MAX)?;
+    Ok(CommandTarget { aggregate: aggregate.clone(), id, name: name.clone(), payload })
 }
 
 /// Takes the payload out of a command or an effect. It is null if there is none.

@@ -24,7 +24,13 @@ pub(crate) fn step_not_done(key: &DeadLetterKey, txn: &dyn ReadTxn) -> Result<Op
             Ok(Incoming::WorkEnded(ended)) if !ended.outcome.is_done() => {
                 (ended.tenant, ended.saga, ended.work_id)
             }
-            Ok(Incoming::WorkEnded(_) | Incoming::Happened(_) | Incoming::TimerFired(_)) | Err(_) => {
+            Ok(
+                Incoming::WorkEnded(_)
+                | Incoming::Happened(_)
+                | Incoming::TimerFired(_)
+                | Incoming::NextRows(_),
+            )
+            | Err(_) => {
                 return Ok(None);
             }
         },

@@ -20,6 +20,7 @@ use super::{Input, Runner, Source};
 use crate::runner::Cx;
 use crate::runner::route::occurrence::OccurrenceEnded;
 use crate::runner::route::outcomes::{ResultFor, end_from_result};
+use crate::runner::route::rows;
 use crate::runner::streams::source::Mode;
 use crate::saga::registry::faults;
 use crate::saga::{Incoming, ReactionOutcome, TimerFired, WorkEnded};
@@ -145,6 +146,9 @@ impl Runner {
                 let in_doubt = true;
                 let ended = unknown_end(work, WorkOutcome::Refused, in_doubt);
                 Self::send_discarded(ended, reason, cx);
+            }
+            (Origin::Rows(work, part), _) => {
+                self.on_rows_input(now, &work, rows::not_done(&part, reason), cx)?
             }
             (Origin::Read(work), _) => {
                 let in_doubt = false;

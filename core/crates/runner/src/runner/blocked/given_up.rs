@@ -43,6 +43,8 @@ impl Runner {
             return Ok(());
         }
 
+        self.record_given_up_row(&given_up.entry, cx)?;
+
         let payload = serde_json::to_vec(&given_up.entry).expect("an entry serialises");
         let dead_letter = NewDeadLetter {
             stream: OUTBOX,

@@ -19,6 +19,7 @@ pub(crate) mod instance;
 pub(crate) mod jobs;
 pub(crate) mod occurrence;
 pub(crate) mod outcomes;
+pub(crate) mod rows;
 pub(crate) mod timers;
 mod versions;
 mod work;

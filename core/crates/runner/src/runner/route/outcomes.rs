@@ -1,6 +1,7 @@
 //! Stage 7: the outcomes of commands, reads and effects go back to the instance or the schedule that has requested them.
 
 use super::occurrence::{self, OccurrenceEnded};
+use super::rows;
 use crate::runner::erased_aggregates::erased_at;
 use crate::runner::{Cx, Input, Output, Runner, consumer_cx};
 use crate::saga::instance::sources::Source;
@@ -51,6 +52,10 @@ impl Runner {
 
         if let Some(ended) = occurrence::ended(&settlement) {
             cx.then(Input::OccurrenceEnded(Box::new(ended)));
+        }
+
+        if let Origin::Rows(work, part) = &settlement.origin {
+            return self.on_rows_input(now, work, rows::input_of(part, settlement.end), cx);
         }
 
         let stream_seq = match &settlement.end {
@@ -121,7 +126,8 @@ pub(crate) fn work_ended(settlement: Settlement) -> Option<WorkEnded> {
             Origin::EffectResult { .. }
             | Origin::Occurrence { .. }
             | Origin::Reminder { .. }
-            | Origin::Signal { .. },
+            | Origin::Signal { .. }
+            | Origin::Rows(..),
             _,
         ) => {
             return None;

@@ -52,10 +52,10 @@ impl Runner {
 
         if let Some(next) = next {
             let NextStep { undoing, cause } = *next;
-            let undoing = Box::new(undoing);
+            let message = Incoming::Undoing(Box::new(undoing));
             cx.then(match cause {
-                Some(cause) => Input::CompensationFailed { undoing, cause },
-                None => Input::SagaReceived(Incoming::Undoing(undoing)),
+                Some(cause) => Input::StepFailed { message, cause },
+                None => Input::SagaReceived(message),
             });
         }
     }

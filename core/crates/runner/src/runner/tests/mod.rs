@@ -11,6 +11,7 @@ mod dropped;
 mod erased_aggregates;
 mod erasing;
 mod explain;
+mod for_rows;
 mod holds;
 mod index;
 mod long_lists;
@@ -292,7 +293,9 @@ impl World {
         match output {
             outbox::Output::Submit { token, command } => {
                 let outcome = match self.services.submit(command) {
-                    Outcome::Done(row) if command.read == Some(Read::Row) => Outcome::Done(row),
+                    Outcome::Done(row) if matches!(command.read, Some(Read::Row | Read::Page)) => {
+                        Outcome::Done(row)
+                    }
                     Outcome::Done(accepted) => Outcome::Done(CommandAccepted {
                         seq: self.publish_command_event(command),
                         ..accepted

@@ -71,6 +71,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
         children::a_child_that_is_rebuilt_late_holds_a_command_that_is_not_in_the_stream,
     ),
     (SAGA_ANY_CHILD_DELAYS_END, children::a_child_in_another_case_does_not_keep_a_finished_parent_open),
+    (SAGA_READS_ONE_PAGE, for_rows::each_row_gets_one_command_after_a_crash_at_any_step),
     (SAGA_STARTS_CHILD_TWICE, children::a_second_start_fails_while_the_parent_waits_for_that_child),
     (SAGA_TRUSTS_REPEATED_READ, children::a_call_after_the_repeated_read_of_a_child_needs_permission),
     (DEAD_LETTER_DECIDES_UNSEEN, children::one_replay_requests_a_refused_compensation_once),

@@ -1,11 +1,11 @@
 //! Simulated aggregates and services. They do everything once. The name of an order says what fails.
 
 use cloudlysis_delivery::effect::{self, Responded};
-use cloudlysis_delivery::outbox::{CommandAccepted, CommandRefused};
+use cloudlysis_delivery::outbox::{CommandAccepted, CommandRefused, PageRequest};
 use cloudlysis_machine::outcome::Outcome;
 use cloudlysis_machine::wire::envelope::Command;
 use cloudlysis_manifest::program::contract::Refusal;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -28,6 +28,10 @@ pub(super) struct Services {
     pub(super) refuses_refunds: bool,
     /// Services carry calls out, but their responses are lost.
     pub(super) responses_are_lost: bool,
+    /// The rows of every view, by id.
+    pub(super) rows: BTreeMap<String, Value>,
+    /// The reads of pages.
+    pub(super) pages: Vec<PageRequest>,
 }
 
 impl Services {
@@ -42,6 +46,9 @@ impl Services {
     }
 
     pub(super) fn submit(&mut self, command: &Command) -> Outcome<CommandAccepted, CommandRefused> {
+        if let Some(request) = PageRequest::of(command) {
+            return Outcome::Done(self.page(request));
+        }
         if self.aggregates_are_down {
             return Outcome::Unknown;
         }
@@ -56,6 +63,15 @@ impl Services {
             let refusal = Refusal::new("out_of_stock", "none");
             Outcome::Refused(CommandRefused::Refusal(refusal))
         }
+    }
+
+    fn page(&mut self, request: PageRequest) -> CommandAccepted {
+        let mut remaining = self.rows.iter().filter(|(id, _)| **id > request.after);
+        let rows: Vec<_> = remaining.by_ref().take(request.limit).collect();
+        let next = remaining.next().and(rows.last()).map(|(id, _)| id);
+
+        self.pages.push(request);
+        CommandAccepted { seq: 1, version: 0, reply: Some(json!({ "rows": rows, "next": next })) }
     }
 
     pub(super) fn call(&mut self, output: &effect::Output) -> Responded {

@@ -79,7 +79,10 @@ impl Instance {
     ) -> Result<Vec<Incoming>> {
         let mut released = self.end_pause(transition.subject(), transition.settings.faults, cx)?;
         // Without its outcome, a work item would stay in flight for ever.
-        released.retain(|held| transition.definition.has_many_runs || matches!(held, Incoming::WorkEnded(_)));
+        released.retain(|held| {
+            transition.definition.has_many_runs
+                || matches!(held, Incoming::WorkEnded(_) | Incoming::NextRows(_))
+        });
         Ok(released)
     }
 }

@@ -55,7 +55,10 @@ impl Waiting {
     fn event(&self) -> Option<&InstanceEvent> {
         match &self.message {
             Incoming::Happened(happened) => Some(happened),
-            Incoming::WorkEnded(_) | Incoming::TimerFired(_) | Incoming::Undoing(_) => None,
+            Incoming::WorkEnded(_)
+            | Incoming::TimerFired(_)
+            | Incoming::Undoing(_)
+            | Incoming::NextRows(_) => None,
         }
     }
 }
@@ -163,7 +166,10 @@ impl Instance {
     pub(crate) fn late_outcomes(&self) -> impl Iterator<Item = &WorkEnded> {
         self.inbox.current().iter().filter_map(|late| match &late.message {
             Incoming::WorkEnded(ended) => Some(&**ended),
-            Incoming::Happened(_) | Incoming::TimerFired(_) | Incoming::Undoing(_) => None,
+            Incoming::Happened(_)
+            | Incoming::TimerFired(_)
+            | Incoming::Undoing(_)
+            | Incoming::NextRows(_) => None,
         })
     }
 

@@ -70,7 +70,11 @@ impl Waiting {
             (Incoming::TimerFired(_), ..) => Some(self.place) < place,
             // An occurrence has just fired.
             (Incoming::Happened(_), None, None) => true,
-            (Incoming::Happened(_) | Incoming::WorkEnded(_) | Incoming::Undoing(_), _, seq) => {
+            (
+                Incoming::Happened(_) | Incoming::WorkEnded(_) | Incoming::Undoing(_) | Incoming::NextRows(_),
+                _,
+                seq,
+            ) => {
                 let is_earlier_event = self.message.event_seq().is_some_and(|own| Some(own) <= seq);
                 is_earlier_event || Some(self.place) <= place
             }
@@ -88,7 +92,7 @@ impl Incoming {
             Self::TimerFired(fired) => {
                 instance.timers.iter().find(|timer| timer.id == fired.id).map(|timer| timer.due)
             }
-            Self::Undoing(_) => None,
+            Self::Undoing(_) | Self::NextRows(_) => None,
         }
     }
 }

@@ -133,6 +133,7 @@ impl Instance {
         let can_move = |work: &Work| {
             work.state == WorkState::InFlight
                 && !work.compensates
+                && work.rows.is_none()
                 && self.long_lists.iter().all(|list| list.in_row != work.id)
         };
         can_move(one) && can_move(next) && one.name == next.name && one.handed_over == next.handed_over

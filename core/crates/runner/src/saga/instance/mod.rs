@@ -9,6 +9,7 @@ pub(crate) mod sources;
 pub(crate) mod starts;
 pub(crate) mod stuck;
 
+use super::for_rows::RowsProgress;
 use super::history;
 use super::inbox::Inbox;
 use super::inbox::held::Paused;
@@ -219,6 +220,9 @@ pub struct Work {
     /// The instance that it starts, if it is a child saga.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub child: Option<Box<Child>>,
+    /// Set if it has `for_rows`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rows: Option<Box<RowsProgress>>,
     /// It was dispatched inside the commit, not through the outbox.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub handed_over: bool,
@@ -266,6 +270,7 @@ impl Work {
     /// as done.
     pub(crate) fn end(&mut self, ended: &WorkEnded) {
         self.state = WorkState::ended(ended.outcome, ended.in_doubt);
+        self.rows.iter_mut().for_each(|rows| rows.remove_data());
         if let Some(ByOperator::Dropped { reason }) = &ended.by_operator {
             self.by_hand = Some(reason.clone());
             if self.compensates {

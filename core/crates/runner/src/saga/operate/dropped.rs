@@ -4,6 +4,7 @@
 //! |---|---|
 //! | the end of a work item | stores the outcome and data for a compensation; does not react; continues a compensation |
 //! | the refusal of a compensation | counts the step as done by hand, and compensates the earlier steps |
+//! | the next rows of `for_rows` | skips the row that has failed; without one, ends the step and does not react |
 //! | a timer | stops waiting for it |
 //! | an event or a signal | never receives it |
 //! | the start of a child | does not exist, and the step of its parent fails |
@@ -46,6 +47,7 @@ impl Incoming {
             Self::Happened(happened) if happened.trigger == Trigger::PARENT_CANCELLED => {}
             Self::Happened(_) => return None,
             Self::WorkEnded(ended) => ended.by_operator = dropped,
+            Self::NextRows(next) => next.dropped = Some(reason.to_owned()),
             Self::TimerFired(fired) => fired.dropped = true,
             Self::Undoing(undoing) => undoing.by_operator = dropped,
         }
@@ -57,7 +59,7 @@ impl Incoming {
     pub fn replayed(mut self) -> Self {
         // A message that is already marked as discarded keeps that mark.
         match &mut self {
-            Self::Happened(_) | Self::TimerFired(_) => {}
+            Self::Happened(_) | Self::TimerFired(_) | Self::NextRows(_) => {}
             Self::WorkEnded(ended) => drop(ended.by_operator.get_or_insert(ByOperator::Replayed)),
             Self::Undoing(undoing) => drop(undoing.by_operator.get_or_insert(ByOperator::Replayed)),
         }

@@ -18,7 +18,7 @@ use cloudlysis_delivery::effect::{self, job};
 use cloudlysis_delivery::outbox::{self, WorkRef};
 use cloudlysis_machine::wire::envelope::SagaRef;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
-use cloudlysis_machine::{CollectTree, ReadTxn, Result, Table, Wall};
+use cloudlysis_machine::{CollectTree, ReadTxn, Result, Table, Wall, json};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -230,23 +230,27 @@ impl<'a> Finder<'a> {
         while let Some(from) = after.filter(|_| self.may_read(rows, self.rows_max)) {
             let page = DeadLetters::list(self.txn, &which, &from, self.rows_max - rows)?;
             rows += page.items.len().max(1);
-            page.items.into_iter().for_each(|blocked| self.add_blocked(blocked));
+            page.items.into_iter().try_for_each(|blocked| self.add_blocked(blocked))?;
             after = page.next;
         }
         Ok(())
     }
 
-    fn add_blocked(&mut self, BlockedKey { key, since, cause, group, .. }: BlockedKey) {
-        let instance = match DeadLetterKey::parse(&key).and_then(|key| key.subject()) {
+    fn add_blocked(&mut self, BlockedKey { key, since, cause, group, .. }: BlockedKey) -> Result<()> {
+        let Some(key) = DeadLetterKey::parse(&key) else { return Ok(()) };
+        let instance = match key.subject() {
             Some(Subject::Instance { tenant, saga, correlation }) => (tenant, saga, correlation),
-            Some(Subject::Lane { tenant, lane }) => {
-                let Some((saga, correlation)) = outbox::instance_of_lane(&lane) else { return };
-                (tenant, saga, correlation)
+            Some(Subject::Lane { tenant, .. }) => {
+                let first = DeadLetters::first(self.txn, &key)?;
+                let entry = first.and_then(|first| json::decode::<outbox::Entry>(&first.payload).ok());
+                let Some(work) = entry.and_then(|entry| entry.origin.work().cloned()) else { return Ok(()) };
+                (tenant, work.saga.saga, work.saga.correlation)
             }
-            Some(Subject::Source { .. } | Subject::Events { .. }) | None => return,
+            Some(Subject::Source { .. } | Subject::Events { .. }) | None => return Ok(()),
         };
         let wait = Wait { error: Some(cause.detail), since: Some(since), ..Wait::new(WaitCause::DeadLetter) };
         self.add(instance, Some(group), wait);
+        Ok(())
     }
 
     fn held(&mut self) -> Result<()> {

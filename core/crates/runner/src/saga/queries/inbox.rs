@@ -38,6 +38,7 @@ impl InboxMessage {
             Incoming::Happened(happened) => happened.trigger.to_string(),
             Incoming::WorkEnded(ended) => ended.trigger().to_string(),
             Incoming::TimerFired(fired) => Trigger::Timer { timer: fired.timer.clone() }.to_string(),
+            Incoming::NextRows(next) => format!("the next rows of `{}`", next.work.saga.work),
             Incoming::Undoing(_) => Received::NextCompensation.to_string(),
         };
         Self { trigger, for_next_run: false }

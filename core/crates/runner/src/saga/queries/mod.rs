@@ -35,9 +35,9 @@ use super::runs::TOO_MANY_RUNS;
 use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, DeadLetters};
 use cloudlysis_delivery::effect::queries::Stage;
 use cloudlysis_delivery::effect::{self, LedgerRow, Phase};
-use cloudlysis_delivery::outbox::{COMMAND_FAILED, lane_of_instance};
+use cloudlysis_delivery::outbox::{COMMAND_FAILED, Origin, RowsPart, lane_of_instance, lanes_of_rows};
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
-use cloudlysis_machine::{ReadTxn, Result, Wall, json};
+use cloudlysis_machine::{ReadTxn, Result, Table, Wall, json};
 use cloudlysis_manifest::manifest::{SagaDef, Trigger};
 use serde::{Deserialize, Serialize};
 
@@ -292,12 +292,18 @@ fn dead_letters(
     let instance_key = DeadLetterKey::instance(tenant, saga, correlation);
     let lane = DeadLetterKey::lane(&lane_of_instance(tenant, saga, correlation));
     let mut waits = Vec::new();
-    for key in instance_key.into_iter().chain([lane]) {
+    for key in instance_key.into_iter().chain([lane]).chain(blocked_rows(txn, tenant, instance)?) {
         let Some(blocked) = DeadLetters::find(txn, &key)? else { continue };
         let Some(first) = DeadLetters::messages(txn, &key, 0, 1)?.pop() else { continue };
 
         let incoming = json::decode_value::<Incoming>(&first.payload).ok();
         let (replayed, skipped) = remedies(incoming.as_ref(), &blocked.cause, instance);
+        let skipped = match json::decode_value(&first.payload["origin"]) {
+            Ok(Origin::Rows(_, RowsPart::Command(_))) => SKIPS_ROW,
+            Ok(Origin::Rows(..)) => SKIPS_ALL_ROWS,
+            Ok(_) | Err(_) => skipped,
+        };
+
         // A program that failed fails again, until the instance gets the corrected definition.
         let needs_new_program = matches!(incoming, Some(Incoming::Undoing(_)))
             || blocked.cause.kind.starts_with("program_")
@@ -327,6 +333,21 @@ fn dead_letters(
     Ok(waits)
 }
 
+/// The blocked lanes of the work items with `for_rows`.
+pub fn blocked_rows(txn: &dyn ReadTxn, tenant: &TenantId, instance: &Instance) -> Result<Vec<DeadLetterKey>> {
+    let mut keys = Vec::new();
+    for work in instance.in_flight().filter(|work| work.rows.is_some()) {
+        let prefix = DeadLetterKey::lane(&lanes_of_rows(tenant, &work.id)).display();
+        let found = Table::DeadLetterKey.keys(txn, prefix.as_bytes(), usize::MAX)?;
+        keys.extend(found.iter().filter_map(|key| DeadLetterKey::parse(str::from_utf8(key).ok()?)));
+    }
+    Ok(keys)
+}
+
+const SKIPS_ROW: &str = "this row counts as refused";
+const SKIPS_ALL_ROWS: &str =
+    "the remaining rows get no command, and the instance does not react to the end of the step";
+
 /// What happens when this dead letter is replayed, and when it is skipped.
 fn remedies(first: Option<&Incoming>, cause: &Cause, instance: &Instance) -> (&'static str, &'static str) {
     let is_compensation =
@@ -335,6 +356,10 @@ fn remedies(first: Option<&Incoming>, cause: &Cause, instance: &Instance) -> (&'
         Some(Incoming::WorkEnded(ended)) if is_compensation(&ended.work_id) => (
             "requests it again, under a new id",
             "marks it as done by hand, and compensates the steps before it",
+        ),
+        Some(Incoming::NextRows(next)) => (
+            "continues with the remaining rows",
+            if next.failed_row.is_some() { SKIPS_ROW } else { SKIPS_ALL_ROWS },
         ),
         Some(Incoming::Undoing(_)) => (
             "compensates it by the current manifest; correct the manifest first",

@@ -12,7 +12,7 @@ use crate::saga::{InstanceKey, history, keys};
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_delivery::effect::job::JobStatus;
 use cloudlysis_delivery::effect::{self, CallDelay, CallDelays, LedgerRow, Phase};
-use cloudlysis_delivery::outbox::{SendDelays, Target, lane_of_instance};
+use cloudlysis_delivery::outbox::{Origin, SendDelays, Target, lane_of_instance, lanes_of_rows};
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_machine::{InjectedFaults, ReadTxn, Result, Wall};
 use serde::{Deserialize, Serialize};
@@ -159,7 +159,14 @@ fn wait_of(
             let wait = match effect::queries::show(txn, tenant, command_id)? {
                 _ if child.is_some() => Wait::new(WaitCause::ChildSaga),
                 Some(row) => of_effect(tenant, command_id, row, &delays.calls),
-                None => of_send(tenant, &lane_of_instance(tenant, saga, correlation), &delays.sends),
+                None => {
+                    let of_rows = delays.sends.lane_with_prefix(&lanes_of_rows(tenant, command_id));
+                    of_send(
+                        tenant,
+                        of_rows.unwrap_or(&lane_of_instance(tenant, saga, correlation)),
+                        &delays.sends,
+                    )
+                }
             };
             Wait { step: Some(name.clone()), command_id: Some(command_id.clone()), ..wait }
         }
@@ -214,10 +221,17 @@ pub(super) fn of_hold(
         true => (" of an earlier run", "drops them; the current run goes on"),
         false => ("", "drops them, and compensates nothing"),
     };
+    let error = if entry.as_ref().is_some_and(|entry| matches!(entry.origin, Origin::Rows(..))) {
+        format!(
+            "the lost runner may have finished this step{run}; it would send commands for the rows of today"
+        )
+    } else {
+        format!("the lost runner has not sent this command{run} to {subject}")
+    };
     Wait {
         step: Some(work.saga.work.clone()),
         command_id: Some(work.work_id.clone()),
-        error: Some(format!("the lost runner has not sent this command{run} to {subject}")),
+        error: Some(error),
         since: Some(*since),
         remedies: vec![resume, kill(killed)],
         ..Wait::new(WaitCause::Recovery)

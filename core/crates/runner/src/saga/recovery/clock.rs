@@ -191,6 +191,7 @@ impl Instance {
         for work in &mut self.works {
             work.is_new = false;
             work.has_caught_up = false;
+            work.rows.iter_mut().for_each(|rows| rows.is_doubtful = true);
         }
         self.old_timers =
             self.timers.iter().map(|timer| (timer.id.clone(), OldTimer::InOrder)).collect_tree();

@@ -132,6 +132,12 @@ pub(crate) fn decide(
             (Origin::Command(work), Some(reason)) if is_unknown => {
                 decision.refused.extend(dropped(work, reason.as_str()))
             }
+            // The lost runner may have got past this step, so its end stays old input.
+            (Origin::Rows(held, _), _) => {
+                let works = instance.works.iter_mut().filter(|work| is_decided && work.id == held.work_id);
+                works.flat_map(|work| &mut work.rows).for_each(|rows| rows.is_doubtful = false);
+                decision.sent.push(WorkRequest::Decided(entry));
+            }
             (origin, _) => {
                 // The lost runner has not got past a command that is not in the stream.
                 let id = origin.work().map(|work| &work.work_id).filter(|_| is_unknown);

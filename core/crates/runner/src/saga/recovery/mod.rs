@@ -138,7 +138,7 @@ impl Past {
     }
 
     /// Whether the store and the streams are of one moment. Then no input is missing, and none is out of order.
-    fn is_exact(&self) -> bool {
+    pub(crate) fn is_exact(&self) -> bool {
         // Injected fault: every store counts as one from an exact backup.
         self.before
             .is_some_and(|before| before.is_exact || self.faults.has(faults::SAGA_ANY_RESTORE_IS_EXACT))

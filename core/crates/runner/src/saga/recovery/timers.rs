@@ -76,7 +76,9 @@ impl Instance {
                 self.is_unconfirmed(&fired.id) || self.timers.iter().all(|timer| timer.id != fired.id)
             }
             Incoming::WorkEnded(ended) => ended.is_result(),
-            Incoming::Happened(_) | Incoming::Undoing(_) => late.message.event_seq().is_some(),
+            Incoming::Happened(_) | Incoming::Undoing(_) | Incoming::NextRows(_) => {
+                late.message.event_seq().is_some()
+            }
         }
     }
 }

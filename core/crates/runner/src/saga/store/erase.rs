@@ -212,6 +212,7 @@ impl Work {
     fn remove_data(&mut self) {
         let Self {
             item,
+            rows,
             id: _,
             name: _,
             nth: _,
@@ -227,6 +228,7 @@ impl Work {
             has_caught_up: _,
         } = self;
         *item = None;
+        rows.iter_mut().for_each(|rows| rows.remove_data());
     }
 }
 

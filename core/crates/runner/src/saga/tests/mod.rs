@@ -235,6 +235,7 @@ fn input(incoming: Incoming) -> Input {
         Incoming::Happened(happened) => Input::Happened(happened),
         Incoming::WorkEnded(ended) => Input::Ended(ended),
         Incoming::TimerFired(fired) => Input::Fired(fired),
+        Incoming::NextRows(_) => unreachable!("these sagas have no `for_rows`"),
         Incoming::Undoing(undoing) => Input::Undoing(undoing),
     }
 }
@@ -284,6 +285,7 @@ fn cause_of(message: &Incoming) -> String {
         Incoming::Happened(happened) => happened.cause.clone(),
         Incoming::WorkEnded(ended) => ended.work_id.to_string(),
         Incoming::TimerFired(fired) => fired.id.to_string(),
+        Incoming::NextRows(next) => next.work.work_id.to_string(),
         Incoming::Undoing(undoing) => undoing.nth.to_string(),
     }
 }
@@ -301,7 +303,8 @@ fn name(entry: &Entry) -> String {
         Origin::EffectResult { .. }
         | Origin::Occurrence { .. }
         | Origin::Reminder { .. }
-        | Origin::Signal { .. } => {
+        | Origin::Signal { .. }
+        | Origin::Rows(..) => {
             panic!("not of a saga")
         }
     }

@@ -208,7 +208,8 @@ fn id(entry: &Entry) -> String {
         Origin::EffectResult { .. }
         | Origin::Occurrence { .. }
         | Origin::Reminder { .. }
-        | Origin::Signal { .. } => {
+        | Origin::Signal { .. }
+        | Origin::Rows(..) => {
             panic!("not of a saga")
         }
     }

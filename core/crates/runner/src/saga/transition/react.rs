@@ -10,9 +10,9 @@ use crate::saga::instance::{Instance, Status, Work, WorkState};
 use crate::saga::message::{Incoming, WorkEnded};
 use crate::saga::recovery::Age;
 use crate::saga::registry::{faults, marks};
-use crate::saga::{Dispatch, Requests, WORKS_MAX, WorkRequest};
+use crate::saga::{Dispatch, Requests, RowsProgress, WORKS_MAX, WorkRequest};
 use cloudlysis_consumer::dead_letters::Cause;
-use cloudlysis_delivery::outbox::Entry;
+use cloudlysis_delivery::outbox::{Entry, WorkRef};
 use cloudlysis_machine::StoreCx;
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::AGGREGATE_ERASED;
@@ -40,6 +40,13 @@ struct NewWork<'a> {
     name: &'a Name,
     id: &'a CommandId,
     compensates: bool,
+}
+
+/// The message that carries out a work item, and what the instance keeps about it.
+struct Started {
+    request: WorkRequest,
+    child: Option<Box<Child>>,
+    rows: Option<Box<RowsProgress>>,
 }
 
 impl Transition<'_> {
@@ -167,6 +174,8 @@ impl Transition<'_> {
     ) -> Result<Requests, NotApplied> {
         let Some(reaction) = reaction else { return Ok(Requests::default()) };
 
+        check_rows_can_finish(instance, &reaction)?;
+
         let mut timers = instance.change_timers(self, &reaction.cancel, reaction.timers)?;
 
         // Work that this reaction requests is wanted, even if it also starts the compensation.
@@ -222,7 +231,7 @@ impl Transition<'_> {
 
             let WorkItem { name, target, item } = item;
             let step = NewWork { name: &name, id: &id, compensates };
-            let (request, child) = self.request_of(instance, step, target);
+            let Started { request, child, rows } = self.request_of(instance, step, target)?;
             let handed_over =
                 !matches!(request, WorkRequest::ThroughOutbox(_) | WorkRequest::DoubtfulCommand(_));
 
@@ -240,6 +249,7 @@ impl Transition<'_> {
                 state: WorkState::InFlight,
                 item,
                 child,
+                rows,
                 handed_over,
                 by_hand: None,
                 unhandled: false,
@@ -252,13 +262,7 @@ impl Transition<'_> {
         Ok(requests)
     }
 
-    /// The message that carries out a work item, and the child that it starts.
-    fn request_of(
-        &self,
-        instance: &Instance,
-        step: NewWork<'_>,
-        target: Target,
-    ) -> (WorkRequest, Option<Box<Child>>) {
+    fn request_of(&self, instance: &Instance, step: NewWork<'_>, target: Target) -> Result<Started, Cause> {
         let NewWork { name: work, id, compensates } = step;
         let saga = self.step(work);
         let context = instance.context.caused_by(self.cause);
@@ -306,14 +310,19 @@ impl Transition<'_> {
                 let child = &Child { saga: name, id: chosen.unwrap_or_else(own) };
                 let start =
                     ToChild { work, work_id: id, child, event: ParentEvent::Started, payload: &payload };
-                return self.start_child(instance, &start);
+                return Ok(self.start_child(instance, &start));
+            }
+            Target::ForRows(target) => {
+                let work = WorkRef { tenant: self.tenant.clone(), saga, work_id: id.clone() };
+                let (request, rows) = self.begin_rows(instance, &work, target)?;
+                return Ok(Started { request, child: None, rows: Some(Box::new(rows)) });
             }
         };
-        (request, None)
+        Ok(Started { request, child: None, rows: None })
     }
 
     /// Starts a child. If the instance still waits for that child, the step fails, however fast the child is (INV-SAGA-22).
-    fn start_child(&self, instance: &Instance, start: &ToChild<'_>) -> (WorkRequest, Option<Box<Child>>) {
+    fn start_child(&self, instance: &Instance, start: &ToChild<'_>) -> Started {
         let message = instance.tell_child(self, start);
         let is_taken = instance.in_flight().any(|work| work.child.as_deref() == Some(start.child));
 
@@ -324,7 +333,11 @@ impl Transition<'_> {
             }
             Some(_) | None => Incoming::Happened(Box::new(message)),
         };
-        (WorkRequest::ToRelative(message), Some(Box::new(start.child.clone())))
+        Started {
+            request: WorkRequest::ToRelative(message),
+            child: Some(Box::new(start.child.clone())),
+            rows: None,
+        }
     }
 
     /// Chooses how an effect of an instance reaches the ledger.
@@ -352,6 +365,24 @@ impl Transition<'_> {
     }
 }
 
+/// Only a running instance reads rows. A compensation stops earlier work on purpose, but a completion would hide that.
+fn check_rows_can_finish(instance: &Instance, reaction: &Reaction) -> Result<(), Cause> {
+    let new =
+        reaction.work.iter().find(|item| matches!(item.target, Target::ForRows(_))).map(|item| &item.name);
+    let unfinished = match reaction.then {
+        Then::Continue => None,
+        Then::Compensate => new,
+        Then::Complete => {
+            new.or_else(|| instance.in_flight().find(|work| work.rows.is_some()).map(|work| &work.name))
+        }
+    };
+
+    let Some(name) = unfinished else { return Ok(()) };
+    let detail =
+        format!("the instance would end before `{name}` has sent its commands: wait for `{name}.finished`");
+    Err(Cause { kind: "program_output".into(), detail })
+}
+
 /// The reaction of a child whose parent compensates. Its state stays as it is.
 const fn cancellation() -> Reaction {
     Reaction {
@@ -366,7 +397,7 @@ const fn cancellation() -> Reaction {
 }
 
 /// The name of a read where that of a command is expected. An aggregate node of an earlier release refuses it as unknown.
-fn read_name() -> Name {
+pub(crate) fn read_name() -> Name {
     Name::parse("cloudlysis-read").expect("a name")
 }
 

@@ -277,6 +277,7 @@ impl World<'_> {
                 let program = format!("{}.{}", ended.saga.work, ended.outcome.as_str());
                 ("on_event", program, Some(ended.saga.work))
             }
+            Incoming::NextRows(next) => ("for_rows", next.work.saga.work.to_string(), None),
             Incoming::Undoing(undoing) => ("compensation", undoing.work?.to_string(), None),
         };
 

@@ -122,7 +122,7 @@ impl World<'_> {
         // A simulation of a recorded instance has no aggregates and no views.
         Ok(if self.simulation.recording.is_some() {
             Some(self.recorded_reply(command))
-        } else if command.read == Some(Read::Row) {
+        } else if matches!(command.read, Some(Read::Row | Read::Page)) {
             let is_up_to_date = self.cluster.is_healthy(NodeId::Projection)
                 && self.cluster.projection.machine().not_ready().is_empty();
             Some(if is_up_to_date { self.cluster.read_row(command)? } else { unreachable })

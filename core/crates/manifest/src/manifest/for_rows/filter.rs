@@ -1,0 +1,112 @@
+//! The filter of `for_rows`. Each `$name` outside quotes becomes one constant, so no value can add a condition.
+//!
+//! Limit: [`VALUES_MAX`] values.
+
+use crate::program::reader::Reader;
+use crate::query::parse;
+use crate::source::yaml::{Node, Span};
+use serde_json::{Map, Value, json};
+
+const VALUES_MAX: usize = 8;
+
+#[derive(Clone, Debug)]
+pub struct RowFilter {
+    text: String,
+    /// The fields of a row that it tests.
+    pub(in crate::manifest) paths: Vec<Vec<String>>,
+    pub(in crate::manifest) span: Span,
+}
+
+/// Its place in the file is no part of what it does.
+impl PartialEq for RowFilter {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
+    }
+}
+
+impl RowFilter {
+    pub(super) fn read(query: &Node, reader: &mut Reader<'_>) -> Option<Self> {
+        let span = query.field("filter").unwrap_or(query).span;
+        let text = query.field("filter").map_or(Some(String::new()), |node| reader.text(node))?;
+        let with = query.field("with").map(|node| reader.entries(node)).unwrap_or_default();
+        let values = Vec::from_iter(with.iter().map(|(key, value)| (key.text.as_str(), examples_of(value))));
+
+        let paths = if text.starts_with('=') {
+            Err("it cannot be an expression: write `$name` in it, and give the value in `with`".to_owned())
+        } else if values.len() > VALUES_MAX {
+            Err(format!("`with` can have at most {VALUES_MAX} values"))
+        } else {
+            paths_in(&text, &values, &mut Map::new())
+        };
+        let paths = paths.map_err(|why| reader.error(span, format!("invalid filter: {why}"), None)).ok()?;
+        Some(Self { text, paths, span })
+    }
+
+    /// The filter of the query.
+    ///
+    /// # Errors
+    /// Why these values give no valid filter.
+    pub fn with(&self, values: &Map<String, Value>) -> Result<String, String> {
+        let text = substitute(&self.text, values)?;
+        parse::filter(&text).map_err(|error| error.to_string())?;
+        Ok(text)
+    }
+}
+
+/// The value itself. If it is computed: one of each kind that a filter can require.
+fn examples_of(value: &Node) -> Vec<Value> {
+    let value = value.to_json();
+    if value.as_str().is_some_and(|text| text.starts_with('=')) {
+        return vec![json!(1), json!("2026-01-01T00:00:00Z"), json!([])];
+    }
+    vec![if value.is_array() { json!([]) } else { value }]
+}
+
+/// The fields that a filter tests, if it is valid with some choice among the examples. Otherwise the first error.
+fn paths_in(
+    text: &str,
+    examples: &[(&str, Vec<Value>)],
+    chosen: &mut Map<String, Value>,
+) -> Result<Vec<Vec<String>>, String> {
+    let Some(((name, values), others)) = examples.split_first() else {
+        let filter = parse::filter(&substitute(text, chosen)?).map_err(|error| error.to_string())?;
+        return Ok(filter.fields().iter().filter_map(|field| field.path()).map(<[_]>::to_vec).collect());
+    };
+
+    let mut first_error = None;
+    for value in values {
+        chosen.insert((*name).to_owned(), value.clone());
+        match paths_in(text, others, chosen) {
+            Ok(paths) => return Ok(paths),
+            Err(error) => first_error = first_error.or(Some(error)),
+        }
+    }
+    Err(first_error.unwrap_or_default())
+}
+
+fn substitute(text: &str, values: &Map<String, Value>) -> Result<String, String> {
+    let mut out = String::new();
+    let mut quote = None;
+    let mut characters = text.chars().peekable();
+
+    while let Some(character) = characters.next() {
+        if character == '$' && quote.is_none() {
+            let is_in_name = |c: &char| c.is_ascii_alphanumeric() || *c == '_';
+            let name: String = std::iter::from_fn(|| characters.next_if(is_in_name)).collect();
+            let value = values.get(&name).ok_or_else(|| format!("`with` has no value for `${name}`"))?;
+
+            // Filters read constants as JSON writes them. The spaces keep a number from joining its neighbours.
+            out.push_str(&format!(" {value} "));
+            continue;
+        }
+
+        out.push(character);
+        match (quote, character) {
+            (Some(_), '\\') => out.extend(characters.next()),
+            (None, '"' | '\'') => quote = Some(character),
+            (Some(open), _) if open == character => quote = None,
+            _ => {}
+        }
+    }
+    Ok(out)
+}
