@@ -52,5 +52,6 @@ eventually:
   the bank account is what the provider has: balance(views.postings, 'bank') == charged - refunded - transferred
   the wallet has what the ledger owes: balance(views.postings, 'payable:bob') == -owed
   every payout ends: wallet.paying_cents == 0
+  every freelancer is paid, unless a transfer has failed: owed == 0 || events.wallet.exists(e, e.name == 'payout_failed')
 mistakes:
   forget-failed-payout: { file: aggregates/wallet.yaml, replace: state.due_cents + state.paying_cents, with: state.due_cents }

@@ -243,7 +243,7 @@ impl<'t> Parser<'t> {
 
     /// Reads what follows `words(`, up to its closing bracket.
     fn word_fields(&mut self) -> Parsed<Vec<Field>> {
-        let fields = self.items(Self::field)?;
+        let fields = if self.rest.starts_with(')') { Vec::new() } else { self.items(Self::field)? };
         let are_paths = fields.iter().all(|field| field.path().is_some() && field.function.is_none());
         let has_repetition = || (0..fields.len()).any(|at| fields[..at].contains(&fields[at]));
         if !are_paths || !(1..=words::FIELDS_MAX).contains(&fields.len()) || has_repetition() {

@@ -1,0 +1,2 @@
+app: each_row
+types: strict
