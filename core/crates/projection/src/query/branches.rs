@@ -149,6 +149,13 @@ impl Search<'_> {
         common: &[&Condition],
         sort: &[SortField],
     ) -> Result<Vec<Plan<'i>>, QueryError> {
+        let is_plain = |part: &&Condition| {
+            !matches!(part, Condition::Any(_) | Condition::OneOf(..) | Condition::Words(_))
+        };
+        if self.rules.is_none() && common.iter().all(is_plain) {
+            return Ok(Vec::new());
+        }
+
         let is_indexed = |field: &Field| {
             let has_it = |index: &Index| {
                 index.fields.iter().any(|one| one.field == *field) || index.words.contains(field)

@@ -119,6 +119,10 @@ impl Search<'_> {
     /// An index leaves out the rows that have a number in another form. Some of those are tested, so that the query fails as it
     /// does without the index.
     fn check_other_spellings(&self, plan: &Plan<'_>) -> Result<(), QueryError> {
+        if plan.other_spellings.is_empty() {
+            return Ok(());
+        }
+
         let mut tested = 0;
         self.scan_rows(&plan.of_other_spellings(), None, &mut |_, _| {
             tested += 1;
@@ -266,7 +270,6 @@ impl Search<'_> {
                 ControlFlow::Continue(())
             })?;
             self.check_indexed_order(plan, start.as_deref(), &page.rows)?;
-            let next = if skipped.is_empty() { &last } else { &skipped };
 
             let cursor = |key: &[u8]| match &self.query.fingerprint {
                 Some(query) => Ok(format!("{query}.{}.{}", plan.order(), URL_SAFE_NO_PAD.encode(key))),
@@ -274,7 +277,10 @@ impl Search<'_> {
             };
             page.last = if last.is_empty() { after.to_owned() } else { cursor(&last)? };
             page.is_cut_short = !is_finished && page.rows.len() < limit && bytes <= PAGE_BYTES_MAX;
-            page.next = (!is_finished).then(|| cursor(next)).transpose()?;
+            let next = || {
+                if skipped.is_empty() && !last.is_empty() { Ok(page.last.clone()) } else { cursor(&skipped) }
+            };
+            page.next = (!is_finished).then(next).transpose()?;
             Ok(page)
         })
     }

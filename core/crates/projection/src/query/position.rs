@@ -205,6 +205,11 @@ impl View {
     /// # Errors
     /// When the store cannot be read.
     pub fn is_incomplete(&self, txn: &dyn ReadTxn) -> Result<bool, Halt> {
+        // Most stores have no dead letter. Then a query builds no key.
+        if Table::DeadLetter.first_key(txn, b"")?.is_none() {
+            return Ok(false);
+        }
+
         let Some(of_tenant) = self.dead_letters() else { return Ok(false) };
         Ok(DeadLetters::search_all(txn, &of_tenant, |_, _| Some(()))?.is_some())
     }
