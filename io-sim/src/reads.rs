@@ -4,7 +4,7 @@ use cloudlysis_core::aggregate::Reply;
 use cloudlysis_core::manifest::ProjectionDef;
 use cloudlysis_core::outbox::{PageRequest, RowsPage};
 use cloudlysis_core::program::contract::Refusal;
-use cloudlysis_core::query::{Query, QueryError, Search, View};
+use cloudlysis_core::query::{Query, QueryError, Search, UsedPaths, View};
 use cloudlysis_core::time::Wall;
 use cloudlysis_core::wire::envelope::{Command, NOT_FOUND, Read};
 use cloudlysis_core::{Halt, ReadTxn, json};
@@ -17,16 +17,17 @@ pub fn read_row(
     txn: &dyn ReadTxn,
     view: &View,
     definition: &ProjectionDef,
+    used: UsedPaths<'_>,
     read: &Command,
     now: Wall,
 ) -> Result<Reply, Halt> {
     if let Some(request) = PageRequest::of(read).filter(|_| read.read == Some(Read::Page)) {
-        if view.is_incomplete(txn)? || view.may_differ_from(txn, definition)? {
+        if view.is_incomplete(txn)? || !view.is_made_by(definition) {
             return Ok(Reply::Unreadable {
                 detail: "the view has dead letters, or an earlier version serves".into(),
             });
         }
-        return match read_page(txn, view, &request, now) {
+        return match read_page(txn, view, definition, &request, now) {
             Ok(page) => Ok(found(read, view.as_of(txn)?.seq, serde_json::json!(page))),
             Err(QueryError::Store(halt)) => Err(halt),
             Err(error @ QueryError::Invalid { .. }) => {
@@ -36,10 +37,8 @@ pub fn read_row(
         };
     }
 
-    if let Some(key) = view.dead_letter_of_row(txn, definition, &read.id)? {
-        return Ok(Reply::Unreadable {
-            detail: format!("the row lacks an event that is a dead letter: {}", key.display()),
-        });
+    if let Some(detail) = view.why_saga_waits(txn, definition, &read.id, used)? {
+        return Ok(Reply::Unreadable { detail });
     }
 
     Ok(match view.row(txn, &read.id, now)? {
@@ -61,6 +60,7 @@ fn found(read: &Command, seq: u64, value: serde_json::Value) -> Reply {
 fn read_page(
     txn: &dyn ReadTxn,
     view: &View,
+    definition: &ProjectionDef,
     request: &PageRequest,
     now: Wall,
 ) -> Result<RowsPage, QueryError> {
@@ -75,5 +75,5 @@ fn read_page(
         page => page?,
     };
     let rows = page.rows.into_iter().map(|row| (row.id, json::decode(&row.json).expect("a row is JSON")));
-    Ok(RowsPage { rows: rows.collect(), next: page.next })
+    Ok(RowsPage { rows: rows.collect(), next: page.next, id_rules: Vec::from_iter(definition.id_rules()) })
 }

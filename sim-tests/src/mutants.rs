@@ -337,6 +337,8 @@ pub const MUTANTS: &[Mutant] = &[
     mutant(faults::PROJECTION_KEEPS_OLD_ENTRY, Scenario::Calm, 100, &[invariants::PRJ_5]),
     mutant(faults::PROJECTION_PROMOTES_BEHIND, Scenario::Operators, 500, &[invariants::PRJ_6]),
     mutant(faults::PROJECTION_REACHES_DEAD_LETTER, Scenario::Operators, 500, &[invariants::PRJ_7]),
+    mutant(faults::PROJECTION_HIDES_DEAD_LETTER, Scenario::Operators, 500, &[invariants::PRJ_9]),
+    mutant(faults::PROJECTION_TOTALS_SEE_ALL, Scenario::Calm, 100, &[invariants::PRJ_10]),
     mutant(faults::PROJECTION_FORGET_DROPPED, Scenario::Operators, 500, &[invariants::PRJ_3]),
     mutant(faults::PROJECTION_ROW_WITHOUT_CHECKPOINT, Scenario::Calm, 300, &[invariants::PRJ_1]),
     mutant(faults::SCHEDULE_FIRE_AND_KEEP, Scenario::Calm, 100, &[invariants::SCH_2]),

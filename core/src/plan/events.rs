@@ -275,13 +275,16 @@ impl<'a> EventChecks<'a> {
     fn compare(&mut self, history: &History, before: &Value, after: &Value) {
         let aggregate = &history.messages[0].message.aggregate;
         let next = self.next;
-        let differs = |(field, value): &(&String, &Value)| after.get(field).is_some_and(|own| own != *value);
+        let differs = |(field, value): &(&String, &Value)| {
+            after.get(field).is_some_and(|own| !values::means_the_same(value, own))
+        };
         for (field, _) in before.as_object().into_iter().flatten().filter(differs) {
             let text = format!("the stored events of `{aggregate}` would give another `state.{field:.64}`");
             self.add_to_aggregate(text.clone(), history, 0, || {
                 Finding::new(Section::Events, Severity::Error, text)
                     .at(Place::of(next, "aggregate", aggregate, &["events"]))
-                    .with_remedy("keep what the old events mean, and use a new event or a field in its payload for the new rule")
+                    .with_remedy("keep what the old events mean, and use a new event or a field in its payload for the new rule; \
+                                  accept this if a value has only got another name")
             });
         }
     }

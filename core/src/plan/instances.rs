@@ -14,11 +14,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const KEEP_OR_MIGRATE: &str = "keep the earlier name or field beside the new one until these instances have finished, or give \
                                the saga `auto_migrate: true`";
-const KEEP_RECEIVER: &str =
-    "keep what this step needs beside its replacement, until these instances have finished or are migrated";
+const KEEP_RECEIVER: &str = "keep what this step needs, and make new fields optional, until these instances have finished or are \
+                             migrated; do the rest in a later deployment";
 const READ_BOTH: &str = "give the saga `auto_migrate: true`, or let the effect read both fields: \
                          `command.payload.?new.orValue(command.payload.?old.orValue(null))`";
 const MIGRATE: &str = "keep this saga, and give it `auto_migrate: true`";
+const STEP_FIRST: &str = "give the saga `auto_migrate: true`, or deploy the new step now, and the conditions when these instances have finished";
+const WAIT_FOR_ROWS: &str =
+    "deploy this when these instances have finished, or make the change in a new view";
 const MOVE_FOR_NEW_INSTANCES: &str = "move it only for new instances: leave `auto_migrate` out, and use a new child or a new saga \
                                       with the same `starts_on`. Or wait until these instances have finished, and accept this";
 const DO_NOT_MIGRATE: &str =
@@ -32,7 +35,7 @@ pub(super) fn check(
 ) -> (Vec<Finding>, BTreeMap<String, UnfitPrograms>) {
     let definitions = earlier_definitions(active, next, work);
 
-    let mut findings = Vec::new();
+    let mut findings = other_row_ids(active, next, work);
     if definitions.values().filter(|open| open.instances > 0).count() > DEFINITIONS_MAX {
         let message = format!(
             "open instances would have more than {DEFINITIONS_MAX} earlier definitions, so runners would stop"
@@ -60,6 +63,33 @@ pub(super) fn check(
         }
     }
     (findings, unfit)
+}
+
+/// `for_rows` continues after an id, so it stops if the ids of its view change. That also concerns a saga that stays the same.
+fn other_row_ids(active: &App, next: &App, work: &OpenWork) -> Vec<Finding> {
+    let has_other_ids = |view: &&Name| {
+        let versions = active.projections.get(*view).zip(next.projections.get(*view));
+        versions.is_some_and(|(before, after)| !before.id_rules().is_subset(&after.id_rules()))
+    };
+
+    let mut findings = Vec::new();
+    for view in active.projections.keys().filter(has_other_ids) {
+        for open in work.definitions.values().filter(|open| open.instances > 0) {
+            if let Ok(saga) = SagaDef::of_canonical(&open.canonical, open.types.as_deref(), &next.natives)
+                && saga.for_rows.values().any(|step| step.view == *view)
+            {
+                let message = format!(
+                    "the rows of `{view}` may get other ids, which stops `for_rows` in saga `{}`",
+                    saga.name
+                );
+                let finding =
+                    Finding::new(Section::Instances, Severity::Error, message).with_remedy(WAIT_FOR_ROWS);
+                findings
+                    .push(finding.at(Place::of(next, "projection", view, &["on"])).counting(open.instances));
+            }
+        }
+    }
+    findings
 }
 
 /// By hash, the definitions that can have instances, and that the next application lacks.
@@ -180,7 +210,12 @@ impl Earlier<'_> {
         findings.extend(self.still_unfit().filter(|_| !self.migrates()));
 
         let Some(successor) = self.successor() else {
-            let remedy = "keep the saga with an empty `starts_on` until they have finished";
+            let is_schedule = self.active.schedules.get(&self.def.name).is_some_and(|def| def.is_for_rows);
+            let remedy = if is_schedule {
+                "pause the schedule, and remove it when they have finished"
+            } else {
+                "keep the saga with an empty `starts_on` until they have finished"
+            };
             findings.push(self.finding(None, "the saga is removed").with_remedy(remedy));
             return findings;
         };
@@ -193,6 +228,7 @@ impl Earlier<'_> {
         let mut hazards = self.misfits_except(&self.active.misfits_of(self.def));
         hazards.extend(self.lost_events());
         hazards.extend(self.moved_steps());
+        hazards.extend(self.skipped_steps());
 
         // An upcast serves the successor. An instance whose migration fails would misread its result.
         let successor = self.successor().filter(|saga| saga.auto_migrate);
@@ -226,9 +262,11 @@ impl Earlier<'_> {
         let hazard = |misfit: &Misfit| {
             let is_start = matches!(&misfit.program, Some(ProgramName::Reaction(trigger)) if self.def.is_started_by(trigger));
             let is_in_flight = misfit.cause == MisfitCause::Receiver;
+            let is_for_rows = matches!(misfit.program, Some(ProgramName::ForRows(_)));
             let remedy = match misfit.cause {
                 MisfitCause::Receiver => KEEP_RECEIVER,
                 MisfitCause::Request => READ_BOTH,
+                MisfitCause::LostField(_) | MisfitCause::Other if is_for_rows => WAIT_FOR_ROWS,
                 MisfitCause::LostField(_) | MisfitCause::Other => KEEP_OR_MIGRATE,
             };
             Hazard { misfit: misfit.clone(), remedy, is_past: is_start && !is_in_flight }
@@ -334,6 +372,20 @@ impl Earlier<'_> {
         hazards
     }
 
+    /// The aggregate would refuse a command, because the instance lacks a new step before it.
+    fn skipped_steps(&self) -> Vec<Hazard> {
+        let Some(successor) = self.successor() else { return Vec::new() };
+        let hazard = |(command, added)| {
+            let message =
+                format!("it sends `{command}`, which has other conditions now, without the new `{added}`");
+            Hazard::new(None, message, STEP_FIRST)
+        };
+        meanings::new_preconditions(self.def, successor, [self.active, self.next])
+            .into_iter()
+            .map(hazard)
+            .collect()
+    }
+
     fn moved_steps(&self) -> Vec<Hazard> {
         let hazard = |moved: moves::Move| {
             let remedy = if moved.event.is_some() { MIGRATE } else { MOVE_FOR_NEW_INSTANCES };
@@ -373,6 +425,10 @@ impl Earlier<'_> {
 
         for (receiver, field) in meanings::in_steps(self.def, successor, apps) {
             add(None, format!("`{field}` for {}", moves::describe(receiver)));
+        }
+
+        for (step, field) in meanings::in_results(self.def, successor, apps) {
+            add(None, format!("`{field}` from the step `{step}`"));
         }
 
         for (trigger, field) in self.reread_fields(successor) {

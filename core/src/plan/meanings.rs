@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | a saga | a command, an effect or a child | open instances, and their steps in flight |
 //! | a command | a saga, or a view | open instances and stored events |
+//! | a reply, a row, a state or the result of a child | a saga | open instances, and results that wait |
 //! | the request of an effect | a webhook | the calls that a service has got |
 
 use super::places::Place;
@@ -14,6 +15,7 @@ use super::texts::{Manifest, Texts, Writers, names_in, parts_of, selections, str
 use super::{Finding, Section, Severity};
 use crate::CollectTree;
 use crate::manifest::{App, SagaDef, WorkKind};
+use crate::program::contract::ReadSource;
 use crate::wire::id::Name;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -37,6 +39,93 @@ pub(super) fn in_steps<'d>(
         found.extend(fields.into_iter().map(|field| (receiver, field)));
     }
     found
+}
+
+/// Pairs of commands for one aggregate. The first has other conditions now, and only the successor sends the second.
+pub(super) fn new_preconditions<'d>(
+    earlier: &'d SagaDef,
+    successor: &'d SagaDef,
+    apps: [&App; 2],
+) -> Vec<(&'d Name, &'d Name)> {
+    let [own, of_successor]: [BTreeSet<_>; 2] =
+        [earlier, successor].map(|saga| saga.steps().filter_map(|(_, kind)| kind.command()).collect_tree());
+
+    let mut found = Vec::new();
+    for (aggregate, added) in of_successor.difference(&own) {
+        for (_, command) in own.iter().filter(|(kind, _)| kind == aggregate) {
+            let [before, after] =
+                apps.map(|app| conditions_of(&Manifest::of(app, "aggregate", aggregate), command));
+            found.extend((!after.is_subset(&before)).then_some((*command, *added)));
+        }
+    }
+    found
+}
+
+/// What a command tests in the state.
+fn conditions_of(aggregate: &Manifest, command: &Name) -> Texts {
+    let cases = parts_of(&aggregate.value["commands"][command.as_str()]);
+    let conditions = cases.filter_map(|case| case["when"].as_str());
+    let on_state = conditions.filter(|text| names_in(text).any(|name| name == "state"));
+    on_state.flat_map(|text| aggregate.with_definitions(text)).collect_tree()
+}
+
+/// The fields that a saga gets from its steps, each with the name of its step.
+pub(super) fn in_results<'d>(
+    earlier: &'d SagaDef,
+    successor: &SagaDef,
+    apps: [&App; 2],
+) -> BTreeSet<(&'d Name, String)> {
+    let manifests = [earlier, successor].map(Manifest::of_definition);
+
+    let mut found = BTreeSet::new();
+    for (step, kind) in earlier.steps() {
+        for field in rewritten(&apps.map(|app| returned(app, kind))) {
+            let readers = manifests.each_ref().map(|saga| readers_of_result(saga, step, kind, &field));
+            found.extend(is_replaced(readers.each_ref()).then_some((step, field)));
+        }
+    }
+    found
+}
+
+/// What a step gets back.
+fn returned(app: &App, step: &WorkKind) -> Writers {
+    let (kind, name, keys, outputs): (_, _, &[&str], &[&str]) = match step {
+        WorkKind::Command { aggregate, command } => {
+            ("aggregate", aggregate, &["commands", command.as_str()], &["reply"])
+        }
+        WorkKind::Read { source: ReadSource::Aggregate(name) } => {
+            ("aggregate", name, &["events"], &["set", "state"])
+        }
+        WorkKind::Read { source: ReadSource::View(view) } | WorkKind::ForRows { view, .. } => {
+            ("projection", view, &["on"], &["set", "view"])
+        }
+        WorkKind::Saga { saga } => ("saga", saga, &["on_event"], &["result", "set", "state"]),
+        // A deployment does not change the service.
+        WorkKind::Effect { .. } => return Writers::new(),
+    };
+
+    let manifest = Manifest::of(app, kind, name);
+    let programs = keys.iter().fold(&manifest.value, |value, key| &value[key]);
+    manifest.writers_in(parts_of(programs).flat_map(|part| outputs.iter().map(move |output| &part[output])))
+}
+
+fn readers_of_result(saga: &Manifest, step: &Name, kind: &WorkKind, field: &str) -> Texts {
+    if !matches!(kind, WorkKind::ForRows { .. }) {
+        let ends =
+            ["accepted", "succeeded"].map(|outcome| &saga.value["on_event"][format!("{step}.{outcome}")]);
+        return ends.iter().flat_map(|program| saga.readers_in(program, field)).collect_tree();
+    }
+
+    let mut readers = Vec::new();
+    for item in parts_of(&saga.value).filter(|part| part["name"] == step.as_str()) {
+        let query = &item["for_rows"];
+        let is_in_filter = strings_in(query).flat_map(names_in).any(|name| name == field);
+        readers.extend(is_in_filter.then(|| query.to_string()));
+
+        let selects_field = |text: &&str| selections(text, "row").any(|own| own == field);
+        readers.extend(strings_in(&item["command"]).filter(selects_field).map(str::to_owned));
+    }
+    readers.iter().flat_map(|text| saga.with_definitions(text)).collect_tree()
 }
 
 /// The fields of an event. `readers` are the earlier and the next manifest, which have its program in `section`.

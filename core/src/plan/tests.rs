@@ -246,6 +246,71 @@ fn a_field_gets_another_meaning_if_its_writer_and_its_reader_change() {
 }
 
 #[test]
+fn a_result_gets_another_meaning_if_its_writer_and_its_reader_change() {
+    let pay = "command: { aggregate: job, id: = event.aggregate_id, name: pay, payload: { cents: 1 } }";
+    let ends = "book.accepted: { complete: true }\n  book.refused: { complete: true }";
+    let read = "{ result: = event.payload.sum + 7, complete: true }";
+    let succeeded = &format!("book.succeeded: {read}\n  book.failed: {{ complete: true }}");
+    let child = "saga: payer\nstarts_on: [parent.started]\non_event: { parent.started: { result: { sum: 0 }, complete: true } }";
+    let finished = "book.finished: { complete: true }";
+    let for_rows = |query: &str, cents: &str| {
+        format!("for_rows: {{ one: {{ view: sums{query} }} }}, {}", pay.replace('1', cents))
+    };
+
+    let steps = [
+        (
+            pay,
+            &*format!("book.accepted: {read}\n  book.refused: {{ complete: true }}")
+                .replace(".sum", ".reply.sum"),
+        ),
+        ("read: { aggregate: job, id: j-1 }", succeeded),
+        ("read: { view: sums, id: j-1 }", succeeded),
+        ("saga: { name: payer }", &format!("{succeeded}\n---\n{child}")),
+        (&for_rows("", "= one.row.sum + 7"), finished),
+        (&for_rows(", filter: sum > 7", "1"), finished),
+    ];
+    for (step, own_ends) in steps {
+        let first = [
+            ("{ type: paid }]", "{ type: paid }], reply: { sum: 0 }"),
+            ("open: true", "sum: 0"),
+            (pay, step),
+            (ends, own_ends),
+        ];
+        let active = app_with(&first);
+        let is_found = |changes: &[_]| {
+            let plan = plan_with(&active, &app_with(&[&first, changes].concat()), &work_of(&active, 1));
+            messages(&plan, Severity::Error).contains("`sum` from the step `book`")
+        };
+
+        let (writer, reader) = (("sum: 0", "sum: 100"), (" 7", " 700"));
+        assert_eq!(
+            [&[writer][..], &[reader], &[writer, reader]].map(is_found),
+            [false, false, true],
+            "{step}"
+        );
+    }
+}
+
+#[test]
+fn a_result_of_another_version_is_recognised_at_any_depth() {
+    let app = app_with(&[
+        ("{ type: paid }]", "{ type: paid }], reply: { sums: { net: 1 } }"),
+        ("book.accepted: {", "book.accepted: { result: '= event.payload.reply.?sums.?net.orValue(0)',"),
+    ]);
+    let end = hold(&app).on_event.keys().find(|end| end.to_string() == "book.accepted").expect("a trigger");
+
+    let results = [
+        json!({ "sums": { "net": 1 } }),
+        json!({ "sums": {} }),
+        json!({ "sums": { "rest": 1 } }),
+        json!({ "net": 1 }),
+    ];
+    let are_outdated =
+        results.map(|reply| hold(&app).why_result_is_outdated(end, &json!({ "reply": reply })).is_some());
+    assert_eq!(are_outdated, [false, false, true, true]);
+}
+
+#[test]
 fn only_an_upcast_of_a_field_gives_it_another_meaning() {
     let change = |payload: &str| {
         let upcast =
@@ -293,6 +358,9 @@ fn stored_events_keep_a_replaced_string_and_lack_a_new_input() {
     assert!(errors(&[compares], &[next_year]).contains("no longer compare"));
     assert_eq!(errors(&[by_due, compares], &[next_year, upcast]), "");
 
+    let elsewhere = ("sum: 0", "sum: \"2026-01-01T00:00:00Z\"");
+    assert!(errors(&[compares, elsewhere], &[next_year]).contains("no longer compare"));
+
     let rate = [
         ("{ due:", "{ rate: 1, due:"),
         ("open: true", "open: true, rate: '= event.payload.?rate.orValue(0)'"),
@@ -300,6 +368,46 @@ fn stored_events_keep_a_replaced_string_and_lack_a_new_input() {
     ];
     assert!(errors(&[], &rate).contains("events lack `rate`"));
     assert_eq!(errors(&[], &rate[..2]), "");
+}
+
+#[test]
+fn a_field_in_the_items_of_a_list_can_get_another_name_but_no_other_value() {
+    let first = ("open: true", "items: [{ sum: 3 }]");
+    let errors = |item| {
+        let plan =
+            plan_with(&app_with(&[first]), &app_with(&[first, ("sum: 3", item)]), &OpenWork::default());
+        messages(&plan, Severity::Error)
+    };
+    assert_eq!(errors("amount: 3"), "");
+    assert!(errors("amount: 4").contains("another `state.items`"));
+}
+
+#[test]
+fn a_command_cannot_require_a_step_that_open_instances_lack() {
+    let step = ("work: [", "work: [{ name: open, command: { aggregate: job, id: j-1, name: fund } }, ");
+    let condition = ("{ events: [{ type: paid }] }", "[{ when: has(state.open), events: [{ type: paid }] }]");
+    let errors = |changes: &[_]| messages(&plan_of(&app_with(&[]), &app_with(changes), 1), Severity::Error);
+
+    assert_eq!(errors(&[step]) + &errors(&[condition]), "");
+    assert!(errors(&[step, condition]).contains("without the new `fund`"));
+    assert_eq!(errors(&[step, condition, ("saga: hold", "saga: hold\nauto_migrate: true")]), "");
+}
+
+#[test]
+fn a_view_keeps_its_ids_while_an_instance_may_read_its_rows() {
+    let first = [
+        ("name: book,", "name: book, for_rows: { one: { view: sums } },"),
+        ("book.accepted: { complete: true }\n  book.refused", "book.finished"),
+    ];
+    let active = app_with(&first);
+    let errors = |change, instances| {
+        let plan = plan_with(&active, &app_with(&[first[0], first[1], change]), &work_of(&active, instances));
+        messages(&plan, Severity::Error)
+    };
+
+    let other_ids = ("view_id: event.aggregate_id", "view_id: event.aggregate_id + 'x'");
+    assert!(errors(other_ids, 1).contains("other ids"));
+    assert_eq!(errors(other_ids, 0) + &errors(("sum: 0", "sum: 1"), 1), "");
 }
 
 #[test]

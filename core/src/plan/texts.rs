@@ -54,9 +54,12 @@ impl Manifest {
         writers
     }
 
-    /// The expressions of a program that read a field of its payload.
+    /// The expressions of a program that read a field of its payload, or of the reply in it.
     pub(super) fn readers_in(&self, program: &Value, field: &str) -> Texts {
-        let readers = strings_in(program).filter(|text| selections(text, "payload").any(|own| own == field));
+        let reads_field = |text: &&str| {
+            selections(text, "payload").chain(selections(text, "reply")).any(|own| own == field)
+        };
+        let readers = strings_in(program).filter(reads_field);
         readers.flat_map(|text| self.with_definitions(text)).collect_tree()
     }
 

@@ -5,7 +5,7 @@
 //! - An event gets a field, and commands calculate with it. For stored events they use its default, which only the author can judge.
 
 use super::meanings::{rewritten, state_of, written};
-use super::texts::{Manifest, Texts, files_in, selections, split_at_quotes, strings_in};
+use super::texts::{Manifest, Texts, files_in, parts_of, selections, split_at_quotes, strings_in};
 use crate::CollectTree;
 use crate::manifest::App;
 use crate::wire::id::Name;
@@ -16,6 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Default)]
 pub(super) struct ReplacedStrings {
     compared: Texts,
+    /// Fields, each with a string that is no longer compared with it. Other expressions can still have that string.
+    of_fields: BTreeSet<(String, String)>,
     /// All of them. Some are the ids of rows, or their beginnings.
     all: Texts,
 }
@@ -31,29 +33,58 @@ impl ReplacedStrings {
         let mut replaced = Self::default();
         for text in before.difference(&after).filter(|text| frames.contains(&without_strings(text))) {
             let parts = Vec::from_iter(split_at_quotes(text));
-            for [code, string] in
-                parts.as_chunks().0.iter().filter(|[_, string]| !string.is_empty() && !kept.contains(string))
-            {
+            for [code, string] in parts.as_chunks().0.iter().filter(|[_, string]| !string.is_empty()) {
                 let is_compared = code.trim_end().ends_with("==")
                     || code.trim_end().ends_with("!=")
                     || text.contains(" in [");
-                replaced.compared.extend(is_compared.then(|| (*string).to_owned()));
-                replaced.all.insert((*string).to_owned());
+
+                if !kept.contains(string) {
+                    replaced.compared.extend(is_compared.then(|| (*string).to_owned()));
+                    replaced.all.insert((*string).to_owned());
+                } else if let Some(field) = selections(code, "").last().filter(|_| is_compared)
+                    && !after.iter().any(|text| has_both(text, field, string))
+                {
+                    replaced.of_fields.insert((field.to_owned(), (*string).to_owned()));
+                }
             }
         }
         replaced
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.all.is_empty()
+        self.all.is_empty() && self.of_fields.is_empty()
     }
 
     pub(super) fn in_payload(&self, payload: &Value) -> Option<&String> {
-        strings_in(payload).find_map(|value| self.compared.get(value))
+        let in_field = self
+            .of_fields
+            .iter()
+            .find(|(field, string)| parts_of(payload).any(|part| part[field] == *string));
+        strings_in(payload).find_map(|value| self.compared.get(value)).or(in_field.map(|(_, string)| string))
     }
 
     pub(super) fn in_row_id(&self, id: &str) -> Option<&String> {
         self.all.iter().find(|string| id.starts_with(*string))
+    }
+}
+
+fn has_both(expression: &str, field: &str, string: &str) -> bool {
+    selections(expression, "").any(|own| own == field) && split_at_quotes(expression).any(|own| own == string)
+}
+
+/// Whether two values are equal, apart from fields that the items of a list have gained or renamed.
+pub(super) fn means_the_same(before: &Value, after: &Value) -> bool {
+    let is_same_item = |(before, after): (&Value, &Value)| {
+        let Some((before, after)) = before.as_object().zip(after.as_object()) else { return before == after };
+        before.iter().all(|(field, value)| match after.get(field) {
+            Some(own) => means_the_same(value, own),
+            None => after.iter().any(|(other, own)| own == value && !before.contains_key(other)),
+        })
+    };
+
+    match before.as_array().zip(after.as_array()) {
+        Some((before, after)) => before.len() == after.len() && before.iter().zip(after).all(is_same_item),
+        None => before == after,
     }
 }
 

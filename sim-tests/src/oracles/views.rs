@@ -7,6 +7,7 @@
 
 mod commits;
 mod queries;
+mod reports;
 
 pub use commits::Views;
 

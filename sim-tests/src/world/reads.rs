@@ -84,6 +84,8 @@ impl World {
             rows,
             &view,
             &self.nodes.projection.config.definitions[name],
+            // All editions of a generated view have the same fields.
+            &Vec::new,
             &read.command,
             now,
         )

@@ -13,8 +13,11 @@
 //! the caller may not see changes no response.
 //!
 //! Rows with equal values are ordered by their escaped ids ([`token`](cloudlysis_machine::wire::token)), byte by byte.
+//!
+//! - INV-PRJ-10: pages, counts and totals have exactly the rows that their caller can read by id.
 
 mod branches;
+mod completeness;
 mod gather;
 mod include;
 mod live;
@@ -33,6 +36,7 @@ mod untyped_order;
 pub use cloudlysis_manifest::query::field::{Field, SortField};
 pub use cloudlysis_manifest::query::index::{Index, Stage};
 pub use cloudlysis_manifest::query::parse::{SyntaxError, TEXT_BYTES_MAX};
+pub use completeness::UsedPaths;
 pub use include::{INCLUDES_MAX, Include, IncludedView};
 pub use live::{Change, Interest};
 pub use page::{

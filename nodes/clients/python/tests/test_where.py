@@ -124,6 +124,7 @@ def test_an_incomplete_view_says_so(client: Client) -> None:
 
     task = client.get("tasks", "a", at_least=False)
     assert task and task.incomplete
+    assert next(client.rows("tasks", at_least=False)).incomplete
     assert client.page("tasks", at_least=False).incomplete
     assert client.totals("tasks", at_least=False, complete=False).incomplete
     with pytest.raises(ProblemError, match="view_blocked"):

@@ -235,7 +235,7 @@ export class Client<App extends Application = AnyApplication> {
     let after = options.after;
     do {
       const page = await this.page<View, Fields, Includes>(view, { ...options, after });
-      yield* page.rows;
+      yield* page.incomplete ? page.rows.map((row) => ({ ...row, incomplete: true })) : page.rows;
       after = page.next ?? undefined;
     } while (after !== undefined);
   }

@@ -77,8 +77,9 @@ export type Sort<App, View> = Directed<PathOf<Described<App, View>>> | "-rank()"
 // Fields and includes
 
 type Includable<App, View> = Exclude<Path<Described<App, View>>, "id" | "seq" | `row[${string}`>;
-/** A name that is only known to be a `string` is left to the gateway. */
-type Checked<Name, Allowed> = string extends Name ? Name : Name extends Allowed ? Name : Allowed;
+type SeveralNames = `${string},${string}`;
+/** A name that is only known to be a `string` is left to the gateway. So are several names in one string. */
+type Checked<Name, Allowed> = string extends Name ? Name : Name extends Allowed | SeveralNames ? Name : Allowed;
 type FirstName<P> = P extends `${string}["${infer Name}"]${string}`
   ? Name
   : P extends `${infer Name}.${string}`
@@ -87,7 +88,13 @@ type FirstName<P> = P extends `${string}["${infer Name}"]${string}`
 type After<Name, P> = P extends `${Name & string}.${infer Rest}` ? Rest : never;
 
 /** What `fields` leaves of a value. Without paths, that is all of it. */
-export type Selected<T, Paths> = string extends Paths ? T : [Paths] extends [never] ? T : Picked<T, Paths>;
+export type Selected<T, Paths> = string extends Paths
+  ? T
+  : [Paths] extends [never]
+    ? T
+    : [Extract<Paths, SeveralNames>] extends [never]
+      ? Picked<T, Paths>
+      : T;
 type Picked<T, Paths> = T extends readonly (infer Item)[]
   ? Picked<Item, Paths>[]
   : string extends keyof T

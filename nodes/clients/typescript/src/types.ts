@@ -134,6 +134,8 @@ export interface Row<T> {
   row: T;
   /** The sequence of the event that last changed the row. */
   seq: number;
+  /** `rows` sets it if the view lacks events, which are dead letters. */
+  incomplete?: boolean;
 }
 
 export interface VersionedRow<T> extends Row<T> {

@@ -33,6 +33,7 @@ export async function results(client: Client<App>): Promise<void> {
 
 export async function unchecked(client: Client<App>, page: PageOptions, live: LiveOptions, fields: string[]) {
   (await client.page("tasks", page)) satisfies Page<TasksRow>;
+  void (await client.page("tasks", { fields: ["title,hours"] })).rows[0]?.row.title;
   void (await client.page("tasks", { fields, sort: "status,-size(tags)" })).rows[0]?.row.title;
   client.live("tasks", live);
   await client.page("outcomes", { where: { "trigger.any": { gt: 1 } }, fields: ["id", "trigger.any"] });

@@ -170,6 +170,7 @@ test("an incomplete view says so", async (context) => {
 
   const now = { atLeast: null };
   assert((await client.page("tasks", now)).incomplete);
+  assert((await client.rows("tasks", now).next()).value?.incomplete);
   assert((await client.get("tasks", "a", now))?.incomplete);
   assert((await client.totals("tasks", { ...now, complete: false })).incomplete);
   await assert.rejects(client.totals("tasks", now), { code: "view_blocked" });

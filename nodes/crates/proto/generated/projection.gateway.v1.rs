@@ -210,6 +210,9 @@ pub struct ListResponse {
     /// The number of all groups. Absent if the query is for rows.
     #[prost(uint32, optional, tag = "12")]
     pub group_count: ::core::option::Option<u32>,
+    /// Only with `current_version`: a hash for each way in which the view computes the id of a row.
+    #[prost(string, repeated, tag = "13")]
+    pub id_rules: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Explanation {

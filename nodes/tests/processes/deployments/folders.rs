@@ -45,9 +45,23 @@ async fn an_open_instance_does_not_repeat_a_moved_step_after_a_reload_or_a_resta
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_held_event_gets_an_upcast_that_only_changes_a_value() {
+    let adding = |cents: u8| {
+        let case = format!("when: event.version == 2, payload: {{ net: = event.payload.net + {cents} }}");
+        JOB.replace("released: {}", &format!("released: {{ upcast: [{{ {case} }}] }}"))
+    };
+
+    hold_through_change(JOB, &adding(1), 901).await;
+    hold_through_change(&adding(1), &adding(5), 905).await;
+    hold_through_change(&adding(1), JOB, 900).await;
+}
+
+async fn hold_through_change(before: &str, after: &str, paid: u32) {
     let world = World::without_broker();
     let folder = world.data("app");
-    write(&folder, &[("app.yaml", "app: escrow\n"), ("aggregates/job.yaml", JOB), ("sagas/hold.yaml", HOLD)]);
+    write(
+        &folder,
+        &[("app.yaml", "app: escrow\n"), ("aggregates/job.yaml", before), ("sagas/hold.yaml", HOLD)],
+    );
     let mut node = world.dev_of(&folder, "data").await;
 
     // The second instance shows that the runner has passed the event of the first.
@@ -63,12 +77,10 @@ async fn a_held_event_gets_an_upcast_that_only_changes_a_value() {
     shows(&world, &node, &["saga", "show", "hold", "j-2"], "completed").await;
 
     node.kill();
-    let upcast =
-        "released: { upcast: [{ when: event.version == 2, payload: { net: = event.payload.net + 1 } }] }";
-    write(&folder, &[("aggregates/job.yaml", &JOB.replace("released: {}", upcast))]);
+    write(&folder, &[("aggregates/job.yaml", after)]);
     node.restart().await;
     node.ready().await;
 
     says(&world, &node, &["saga", "resume", "hold", "j-1", "--tenant", "acme"], 0, "").await;
-    shows(&world, &node, &["saga", "show", "hold", "j-1", "--json"], r#""paid": 901"#).await;
+    shows(&world, &node, &["saga", "show", "hold", "j-1", "--json"], &format!(r#""paid": {paid}"#)).await;
 }

@@ -1,6 +1,7 @@
-//! Checks what queries depend on, after a commit: indexes (INV-PRJ-5), promotions (INV-PRJ-6) and positions (INV-PRJ-7).
+//! Checks what queries depend on, after a commit: indexes (INV-PRJ-5), promotions (INV-PRJ-6), positions (INV-PRJ-7) and
+//! the mark of an incomplete view (INV-PRJ-9).
 
-use super::{Fold, is_of};
+use super::{Fold, is_of, reports};
 use crate::oracles::Turn;
 use crate::oracles::progress::Progress;
 use cloudlysis_core::consumer::Checkpoint;
@@ -17,6 +18,8 @@ use cloudlysis_nats_core::jetstream::StoredMessage;
 use std::ops::ControlFlow;
 
 const STREAM: &str = PlatformStream::AggregateEvents.name();
+/// Reports read all rows, so they run only after some messages.
+const REPORT_EVERY: u64 = 7;
 
 /// `before` has the progress of each fold before the commit.
 pub(super) fn check(
@@ -125,6 +128,10 @@ fn check_position(fold: &Fold, message: &StoredMessage, turn: &Turn<'_>) -> Resu
     let position = Position { seq: message.seq, aggregate: Some((kind, id)), ..view.as_of(&turn.rows)? };
     let view = View { faults: turn.faults, ..view };
     check_lost_position(&view, &position, turn)?;
+    check_mark(fold, &view, turn)?;
+    if message.seq == fold.reach.seq && message.seq.is_multiple_of(REPORT_EVERY) {
+        reports::check(&view, definition, &turn.rows, message.seq)?;
+    }
 
     let reached = view.has_reached(&turn.rows, &position)?;
     invariant!(
@@ -133,6 +140,15 @@ fn check_position(fold: &Fold, message: &StoredMessage, turn: &Turn<'_>) -> Resu
         "{} answers {reached:?} for {position}, not {expected:?}",
         fold.name
     );
+    Ok(())
+}
+
+/// Checks INV-PRJ-9. A message with an invalid subject causes the mark too, but the fold does not have it.
+fn check_mark(fold: &Fold, view: &View, turn: &Turn<'_>) -> Result<(), Halt> {
+    let of_tenant = format!("tenant.{}.", view.tenant.token());
+    let lacks_event = fold.blocked.keys().any(|subject| subject.starts_with(&of_tenant));
+    let is_marked = view.is_incomplete(&turn.rows)?;
+    invariant!(is_marked || !lacks_event, invariants::PRJ_9, "{} has no mark", fold.name);
     Ok(())
 }
 

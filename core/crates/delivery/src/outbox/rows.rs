@@ -55,4 +55,7 @@ impl PageRequest {
 pub struct RowsPage {
     pub rows: Vec<(EntityId, Value)>,
     pub next: Option<String>,
+    /// How the view computes its ids. Empty if its node is of an earlier release.
+    #[serde(default)]
+    pub id_rules: Vec<String>,
 }

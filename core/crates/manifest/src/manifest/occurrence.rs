@@ -9,6 +9,8 @@
 //! All these ids are different. So an occurrence that an operator requests is separate from the one that the calendar
 //! already started for the same time. A repeated request with the same key gives the same occurrence.
 //!
+//! With `for_rows`, a backfill has the ids of the calendar. So it finishes the run of a lost runner, and no row gets two commands.
+//!
 //! Not here: when an occurrence fires.
 
 use super::schedule::{ScheduleDef, ScheduleTarget};
@@ -71,11 +73,11 @@ impl ScheduleDef {
         let name = self.name.as_str();
         let due = due.as_ms().to_string();
         match by {
-            FiredBy::Calendar => CommandId::derive(&["schedule", tenant, name, &due]),
             FiredBy::Trigger(key) => CommandId::derive(&["schedule/trigger", tenant, name, key.as_str()]),
-            FiredBy::Backfill(key) => {
+            FiredBy::Backfill(key) if !self.is_for_rows => {
                 CommandId::derive(&["schedule/backfill", tenant, name, key.as_str(), &due])
             }
+            FiredBy::Calendar | FiredBy::Backfill(_) => CommandId::derive(&["schedule", tenant, name, &due]),
         }
     }
 

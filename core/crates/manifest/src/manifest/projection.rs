@@ -25,11 +25,12 @@ use crate::program::{Expected, Reads};
 use crate::query::index::IndexDef;
 use crate::query::{Field, SortField, index, parse};
 use crate::source::yaml::Node;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::calendar::Zones;
 use cloudlysis_machine::wire::envelope::ERASED;
 use cloudlysis_machine::wire::id::{Name, derive_hex};
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Each index makes every change of a row slower.
 const INDEXES_MAX: usize = 16;
@@ -295,6 +296,25 @@ impl ProjectionDef {
         }
 
         without_contents(&self.manifest["on"]) != without_contents(&earlier.manifest["on"])
+            || ["define", EXPIRES].iter().any(|part| self.manifest[part] != earlier.manifest[part])
+            || self.names.stored() != earlier.names.stored()
+    }
+
+    /// A hash for each way in which it computes the id of a row. A version that has all of them keeps the ids.
+    #[must_use]
+    pub fn id_rules(&self) -> BTreeSet<String> {
+        let rule = |((aggregate, event), source): (&(Name, Name), &ProjectionSource)| {
+            if source.has_aggregate_id() {
+                return derive_hex(&[aggregate.as_str()]);
+            }
+
+            let written = &self.manifest["on"][format!("{aggregate}.{event}")];
+            let upcast = self.names.only(|kind, name| (kind, name) == (aggregate, event)).stored();
+            let parts =
+                serde_json::json!([written["for_each"], written["view_id"], self.manifest["define"], upcast]);
+            derive_hex(&[aggregate.as_str(), &parts.to_string()])
+        };
+        self.on.iter().map(rule).collect_tree()
     }
 
     /// Whether a program can fail on a row that does not exist.

@@ -63,6 +63,8 @@ pub struct ScheduleDef {
     pub is_for_all_tenants: bool,
     /// The saga, command or effect that the schedule starts.
     pub target: ScheduleTarget,
+    /// It has `for_rows`, so its target is a saga of its own.
+    pub is_for_rows: bool,
     /// What happens if the previous occurrence is still running.
     pub overlap: Overlap,
     /// Which missed occurrences still fire.
@@ -181,6 +183,7 @@ impl ScheduleDef {
             tenants,
             is_for_all_tenants,
             target,
+            is_for_rows: rows.is_some(),
             overlap,
             catch_up,
             jitter_ms,

@@ -10,6 +10,8 @@ cloudlysis_machine::register! {
         PRJ_6 = "INV-PRJ-6", "a version is promoted only when it has every event that queries have seen";
         PRJ_7 = "INV-PRJ-7", "a view has reached the position of a command only when its events are applied or dropped";
         PRJ_8 = "INV-PRJ-8", "a row that a saga reads has all events that its instance knows of, and passes no dead letter";
+        PRJ_9 = "INV-PRJ-9", "a view is marked as incomplete if an event of its tenant is one of its dead letters";
+        PRJ_10 = "INV-PRJ-10", "pages, counts and totals have exactly the rows that their caller can read by id";
     }
 
     faults: InjectedFault {
@@ -21,6 +23,8 @@ cloudlysis_machine::register! {
         PROJECTION_KEEPS_OLD_ENTRY = "ProjectionKeepsOldEntry", "a changed row keeps its old entry in an index";
         PROJECTION_PROMOTES_BEHIND = "ProjectionPromotesBehind", "a version is promoted although it is behind the one that serves queries";
         PROJECTION_READ_PASSES_DEAD_LETTER = "ProjectionReadPassesDeadLetter", "a saga reads a row although an event for it is a dead letter";
+        PROJECTION_HIDES_DEAD_LETTER = "ProjectionHidesDeadLetter", "a view with dead letters is not marked as incomplete";
+        PROJECTION_TOTALS_SEE_ALL = "ProjectionTotalsSeeAll", "totals include the rows that their caller may not see";
         PROJECTION_REACHES_DEAD_LETTER = "ProjectionReachesDeadLetter", "a position counts as reached although its event is a dead letter";
         PROJECTION_IGNORES_RESTORE = "ProjectionIgnoresRestore", "a position that a restore has lost is taken for a later event with its sequence";
         PROJECTION_FORGET_DROPPED = "ProjectionForgetDropped", "a dropped event is not recorded";

@@ -11,6 +11,7 @@ use super::untyped_order::has_two_orders;
 use super::{COUNT_MAX, EXAMINED_MAX, Field, PAGE_BYTES_MAX, QueryError, Search, SortField};
 use crate::projection::ViewRow;
 use crate::projection::keys::id_in_token;
+use crate::projection::registry::faults;
 use cloudlysis_machine::calendar::Zones;
 use cloudlysis_manifest::cel::Shape;
 use cloudlysis_manifest::query::field::RowRef;
@@ -276,6 +277,8 @@ impl Search<'_> {
         let fields = totals.fields().map(|(_, field)| field).chain(self.query.filter.fields());
         let names = Vec::from_iter(fields.filter_map(|field| Some(field.path()?.first()?.as_str())));
 
+        let sees_all = self.sees_all() || self.view.faults.has(faults::PROJECTION_TOTALS_SEE_ALL);
+
         self.with_plans(&[], |plans| {
             let plan = &plans[0];
             let mut grouping = Grouping::new(&totals);
@@ -285,7 +288,7 @@ impl Search<'_> {
             let is_complete = self.scan_stored(plan, None, &mut |_, id, stored| {
                 let Some(stored) = stored else { return Ok(ControlFlow::Continue(())) };
                 let id = id_in_token(id)?;
-                let visible = if self.sees_all() {
+                let visible = if sees_all {
                     Some(ViewRow::decode_only(stored, &names)?)
                 } else {
                     self.visible(&id, stored, &mut 0)?

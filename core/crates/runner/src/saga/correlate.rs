@@ -1,11 +1,13 @@
 //! Finds the instance of a saga that an event is for.
 
 use super::InstanceEvent;
+use super::message::BeforeUpcast;
 use super::transition::check_fit;
 use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_machine::Wall;
 use cloudlysis_machine::wire::envelope::EventMessage;
 use cloudlysis_machine::wire::id::EntityId;
+use cloudlysis_machine::wire::id::derive_hex;
 use cloudlysis_manifest::manifest::{ProgramName, SagaDef, Trigger};
 use cloudlysis_manifest::program::{Gas, quote};
 use serde_json::Value;
@@ -50,18 +52,36 @@ pub(crate) fn correlated(
         format!("seq/{stream_seq}/{nth}")
     };
 
+    let before_upcast = (seen["payload"] != event.payload).then(|| {
+        Box::new(BeforeUpcast { payload: event.payload.clone(), hash_of_result: hash_of(&seen["payload"]) })
+    });
+
     let key = (&message.tenant, &saga.name, &correlation);
     let program = Trigger::Event { aggregate: aggregate.clone(), event: event_name.clone() };
     Ok(Some(InstanceEvent {
         at: message.timestamp.as_deref().and_then(Wall::of_rfc3339),
         stream_seq: Some(stream_seq),
         starts: saga.starts_on.contains(trigger),
-        is_as_stored: seen["payload"] == event.payload,
+        is_as_stored: before_upcast.is_none(),
+        before_upcast,
         ..InstanceEvent::new(key, cause, program, seen, message.context.clone())
     }))
 }
 
+fn hash_of(payload: &Value) -> String {
+    derive_hex(&[&payload.to_string()])
+}
+
 impl InstanceEvent {
+    /// `None` if an earlier release has made this message, or if an operator has edited the result of its upcast.
+    fn stored_payload(&self) -> Option<&Value> {
+        let own = &self.event["payload"];
+        match &self.before_upcast {
+            Some(before) => (before.hash_of_result == hash_of(own)).then_some(&before.payload),
+            None => self.is_as_stored.then_some(own),
+        }
+    }
+
     /// The same event under the name that this definition has for it, if that is another one. The instance was migrated after the
     /// event was correlated.
     pub(super) fn renamed_for(&self, definition: &SagaDef) -> Option<Self> {
@@ -81,16 +101,20 @@ impl InstanceEvent {
     /// The same event after the upcast of today, if that changes it. The event has then waited through a deployment.
     pub(super) fn upcast_for(&self, current: &SagaDef, gas_max: u64) -> Result<Option<Self>, Cause> {
         let Trigger::Event { aggregate, event } = &self.trigger else { return Ok(None) };
-        if !current.names.has_upcast(aggregate, event) {
+        if self.before_upcast.is_none() && !current.names.has_upcast(aggregate, event) {
             return Ok(None);
         }
 
-        // Only sagas see the aggregate in the type.
+        let own = &self.event["payload"];
+        let stored = self.stored_payload();
         let mut input = self.event.clone();
+        input["payload"] = stored.unwrap_or(own).clone();
+        // Only sagas see the aggregate in the type.
         input["type"] = event.as_str().into();
+
         let payload = match current.names.upcast(aggregate, event, input, &mut Gas::new(gas_max)) {
             Ok(mut upcast) => upcast["payload"].take(),
-            Err(error) if self.is_as_stored => {
+            Err(error) if stored.is_some() => {
                 let detail = format!("saga {}: {}", current.name, error.describe(current.names.hides_values));
                 return Err(Cause { kind: "correlate".into(), detail });
             }
@@ -98,8 +122,7 @@ impl InstanceEvent {
             Err(_) => return Ok(None),
         };
 
-        let own = &self.event["payload"];
-        let is_due = if self.is_as_stored { payload != *own } else { has_other_form(&payload, own) };
+        let is_due = if stored.is_some() { payload != *own } else { has_other_form(&payload, own) };
         Ok(is_due.then(|| {
             let mut upcast = Self { is_as_stored: false, ..self.clone() };
             upcast.event["payload"] = payload;

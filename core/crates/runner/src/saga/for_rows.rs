@@ -53,6 +53,9 @@ pub struct RowsProgress {
     cursor: String,
     /// The last row that is dealt with. The cursor can be before it.
     last: Option<EntityId>,
+    /// How the view has computed the ids up to `last`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    id_rules: Vec<String>,
     /// The position of the view at the first page.
     seq: Option<u64>,
     /// A lost runner may have done this work, and no operator has decided yet.
@@ -146,6 +149,20 @@ impl RowsProgress {
         }
     }
 
+    /// With other ids, a row can move to the other side of the cursor.
+    fn check_ids(&mut self, of_page: Vec<String>) -> Result<(), Cause> {
+        if self.last.is_none() && self.cursor.is_empty() {
+            self.id_rules = of_page;
+        } else if !of_page.is_empty() && self.id_rules.iter().any(|rule| !of_page.contains(rule)) {
+            let detail = format!(
+                "the rows of view `{}` may have other ids than when `for_rows` began; take that change back, and replay this",
+                self.view
+            );
+            return Err(Cause { kind: "program_unfit".into(), detail });
+        }
+        Ok(())
+    }
+
     /// Views order their rows by the tokens of the ids.
     fn has_passed(&self, row: &EntityId) -> bool {
         self.last.as_ref().is_some_and(|last| row.token() <= last.token())
@@ -189,6 +206,7 @@ impl Transition<'_> {
             inputs,
             cursor: String::new(),
             last: None,
+            id_rules: Vec::new(),
             seq: None,
             is_doubtful: instance.is_rebuilt && self.age != Age::New,
         };
@@ -289,6 +307,7 @@ impl Sagas {
                 Cause { kind: "program_unfit".into(), detail: format!("`{name}` has no `for_rows`") },
             )
         })?;
+        progress.check_ids(page.id_rules).map_err(|cause| failure(None, cause))?;
 
         for (id, row) in page.rows {
             if progress.has_passed(&id) {

@@ -66,9 +66,19 @@ pub struct InstanceEvent {
     /// It is an event whose payload no upcast has changed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_as_stored: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub before_upcast: Option<Box<BeforeUpcast>>,
     /// The input of the program.
     pub event: Value,
     pub context: Context,
+}
+
+/// The stored payload of an event that an upcast has changed. If the event waits through a deployment, the next upcast needs it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct BeforeUpcast {
+    pub payload: Value,
+    /// It shows whether an operator has edited the result of the upcast.
+    pub hash_of_result: String,
 }
 
 /// The end of a work item.
@@ -254,6 +264,7 @@ impl InstanceEvent {
             stored_at: None,
             unchecked_seq: None,
             is_as_stored: false,
+            before_upcast: None,
             trigger,
             starts: false,
             first_sent_after: None,

@@ -226,7 +226,7 @@ class Client:
         body = self._query(view, arguments | {"after": after, "count": count}, wait, timeout)
 
         return Page(
-            rows=[_row(row) for row in body["rows"]],
+            rows=[_row(row, incomplete=body.get("incomplete", False)) for row in body["rows"]],
             next=body["next"],
             as_of=body["as_of"],
             count=body.get("count"),
@@ -431,9 +431,9 @@ def _joined(names: Sequence[str] | None) -> str | None:
     return (names if isinstance(names, str) else ",".join(names or [])) or None
 
 
-def _row(body: dict[str, Any]) -> Row[Any]:
+def _row(body: dict[str, Any], *, incomplete: bool = False) -> Row[Any]:
     included = {name: other and _row(other) for name, other in body.get("included", {}).items()}
-    return Row(body["id"], body["row"], body["seq"], included=included)
+    return Row(body["id"], body["row"], body["seq"], included=included, incomplete=incomplete)
 
 
 def _marks(body: dict[str, Any]) -> dict[str, Any]:

@@ -85,6 +85,8 @@ class Row(_IncludedIsOptional, Generic[T, Included]):
     """The sequence of the event that last changed the row."""
     included: Included = field(default_factory=cast(Any, dict), kw_only=True, hash=False)
     """For each reference in `include`, its row or `None`."""
+    incomplete: bool = field(default=False, kw_only=True)
+    """The view lacks events, which are dead letters."""
 
 
 @dataclass(frozen=True)
@@ -92,8 +94,6 @@ class VersionedRow(Row[T, Included]):
     version: int | None
     """The version of the aggregate, for `if_match`. Only a row with the id of its aggregate has one."""
     stale: bool
-    incomplete: bool = False
-    """The view lacks events, which are dead letters."""
 
 
 @dataclass(frozen=True)

@@ -19,7 +19,7 @@ pub const REVISION: u32 = 1;
 #[must_use]
 pub fn blocked(view: &str) -> String {
     format!(
-        "view `{view}` lacks an event that is a dead letter; see `cloudlysis dlq ls`, or accept that with `complete=false`"
+        "view `{view}` lacks an event that is a dead letter; see `cloudlysis dlq ls`. A client can accept that with `complete=false`"
     )
 }
 
@@ -152,10 +152,9 @@ impl Service {
     /// What pages and groups have in common. It fails if the request needs another version of the view.
     fn empty_response(&self, search: &Search<'_>, request: &ListRequest) -> Result<ListResponse, QueryError> {
         let Search { txn, view, rules, .. } = *search;
-        let current = request.current_version.then(|| self.app.borrow().projections.get(&view.name).cloned());
-        if let Some(current) = current.flatten()
-            && view.may_differ_from(txn, &current)?
-        {
+        let current =
+            request.current_version.then(|| self.app.borrow().projections.get(&view.name).cloned()).flatten();
+        if current.as_ref().is_some_and(|current| !view.is_made_by(current)) {
             return Err(QueryError::Blocked(format!(
                 "the new version of view `{}` does not serve yet: see `view ls`",
                 view.name
@@ -163,6 +162,7 @@ impl Service {
         }
 
         Ok(ListResponse {
+            id_rules: current.iter().flat_map(|current| current.id_rules()).collect(),
             row_rules_applied: rules.is_some(),
             as_of: view.as_of(txn)?.to_string(),
             revision: REVISION,
@@ -174,25 +174,8 @@ impl Service {
 /// Why a saga must not read a row yet.
 fn why_incomplete(search: &Search<'_>, app: &App, id: &EntityId) -> Result<Option<String>, QueryError> {
     let Search { txn, view, .. } = *search;
-    let name = &view.name;
-    let Some(definition) = app.projections.get(name) else { return Ok(None) };
-
-    if let Some(key) = view.dead_letter_of_row(txn, definition, id)? {
-        return Ok(Some(format!(
-            "the row lacks an event that view `{name}` cannot apply: see `dlq show '{}'`",
-            key.display()
-        )));
-    }
-    if view.may_lack_row_of_later_version(txn, definition, id)? {
-        return Ok(Some(format!(
-            "the row may be missing until the new version of view `{name}` serves: see `view ls`"
-        )));
-    }
-
-    let field = view.field_of_later_version(txn, app, id)?;
-    Ok(field.map(|field| {
-        format!("the row lacks `{field}` until the new version of view `{name}` serves: see `view ls`")
-    }))
+    let Some(definition) = app.projections.get(&view.name) else { return Ok(None) };
+    Ok(view.why_saga_waits(txn, definition, id, &|| app.row_paths_of_sagas(&view.name))?)
 }
 
 pub(super) fn row_message(row: query::Row) -> wire::Row {

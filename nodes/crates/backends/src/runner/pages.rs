@@ -64,7 +64,7 @@ async fn last_stored(broker: &JetStreamClient, call: Call<'_>) -> Result<u64, St
     Ok(info.state.last_seq)
 }
 
-fn page_of(ListResponse { rows, next, revision, .. }: ListResponse) -> Result<RowsPage, Status> {
+fn page_of(ListResponse { rows, next, revision, id_rules, .. }: ListResponse) -> Result<RowsPage, Status> {
     if revision == 0 {
         return Err(Status::unavailable(
             "`for_rows` needs a later release of the gateway and the projection node",
@@ -73,5 +73,5 @@ fn page_of(ListResponse { rows, next, revision, .. }: ListResponse) -> Result<Ro
 
     let rows = rows.iter().map(|row| EntityId::parse(&row.id).ok().zip(json::decode(&row.value).ok()));
     let rows = rows.collect::<Option<_>>().ok_or_else(|| Status::internal("a row cannot be read"))?;
-    Ok(RowsPage { rows, next: (!next.is_empty()).then_some(next) })
+    Ok(RowsPage { rows, next: (!next.is_empty()).then_some(next), id_rules })
 }

@@ -17,6 +17,7 @@ use cloudlysis_backends::versions::Gate;
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::fairness;
 use cloudlysis_core::faults::InjectedFaults;
+use cloudlysis_core::manifest::StoredApp;
 use cloudlysis_core::manifest::{App, EffectDef, LimitScope};
 use cloudlysis_core::plan::with_guards_after;
 use cloudlysis_core::runner::{Config, Mode, stored_app};
@@ -143,11 +144,20 @@ pub(super) fn admin(
 
 /// See [`with_guards_after`]. `None` for a new store, and for an unreadable one, whose recovery fails anyway.
 fn with_guards(app: &App, snapshots: &Snapshots) -> Option<App> {
-    let stored = snapshots.read_last_checkpoint(|txn| {
-        Some((stored_app::read(txn).ok()??, OpenWork::definitions_in(txn).ok()?))
-    });
+    let stored = snapshots
+        .read_last_checkpoint(|txn| Some((stored_app::read(txn).ok()?, OpenWork::definitions_in(txn).ok()?)));
     let (before, work) = stored.ok()??;
-    Some(with_guards_after(&before.app, app, &work))
+
+    let has_changed = work.definitions.keys().any(|hash| app.sagas.values().all(|saga| saga.hash != *hash));
+    let is_known = |before: &StoredApp| {
+        before.fingerprint() == app.fingerprint || before.load(&app.zones, &app.natives).is_ok()
+    };
+    if has_changed && app.version() == 0 && !before.as_ref().is_some_and(|before| is_known(&before.app)) {
+        tracing::warn!(
+            "the earlier manifests are unknown, so open instances can repeat a step that has moved to another saga"
+        );
+    }
+    Some(with_guards_after(&before?.app, app, &work))
 }
 
 /// Returns the function that creates the configuration of the machine at every recovery.

@@ -182,7 +182,8 @@ impl Cluster {
             return Ok(Reply::Busy { reason: "view_not_ready" });
         };
 
-        cloudlysis_io_sim::reads::read_row(txn, &view, definition, read, self.now().wall)
+        let used = &|| self.app.row_paths_of_sagas(&view.name);
+        cloudlysis_io_sim::reads::read_row(txn, &view, definition, used, read, self.now().wall)
     }
 
     /// Gives the runner the request of an operator.

@@ -28,6 +28,32 @@ impl Arguments {
         let query = Query::parse(filter, if totals.is_some() { "" } else { sort }, fields)?;
         Ok(Self { query, includes: Include::parse_all(include, view)?, totals })
     }
+
+    /// Describes an expected name that no result can have.
+    fn unknown_name(&self, written: &Value, view: &ProjectionDef, app: &App) -> Option<String> {
+        let in_included =
+            |row: &Value, field: &String| match self.includes.iter().find(|one| one.field == *field) {
+                Some(include) => {
+                    unknown_field(&row["included"][field]["row"], app.projections.get(&include.view)?)
+                }
+                None => Some(format!("`{field}` is not in `include`")),
+            };
+        let in_row = |row: &Value| {
+            unknown_field(&row["row"], view)
+                .or_else(|| names_of(&row["included"]).find_map(|field| in_included(row, field)))
+        };
+
+        let labels = self.totals.as_ref().map(Totals::labels).unwrap_or_default().concat();
+        let in_group = |group: &Value| {
+            let mut names = names_of(&group["key"]).chain(names_of(&group["totals"]));
+            names
+                .find(|name| !labels.contains(&name.as_str()))
+                .map(|name| format!("`{name}` is not in `group` or `totals`"))
+        };
+
+        let expected = |list: &str| written[list].as_array().into_iter().flatten();
+        expected("rows").find_map(in_row).or_else(|| expected("groups").find_map(in_group))
+    }
 }
 
 pub(super) fn check(node: &Node, app: &App, reader: &mut Reader<'_>) {
@@ -59,9 +85,23 @@ pub(super) fn check(node: &Node, app: &App, reader: &mut Reader<'_>) {
 
     let view =
         view.and_then(|view| names::find("view", &reader.text(view)?, &app.projections, view.span, reader));
-    if let Some(Err(error)) = view.map(|(_, view)| Arguments::parse(&node.to_json(), view, app)) {
-        reader.error(node.span, error.to_string(), None);
-    }
+    let Some((_, view)) = view else { return };
+    let written = node.to_json();
+    let error = match Arguments::parse(&written, view, app) {
+        Ok(arguments) => arguments.unknown_name(&written, view, app),
+        Err(error) => Some(error.to_string()),
+    };
+    error.into_iter().for_each(|error| reader.error(node.span, error, None));
+}
+
+fn names_of(object: &Value) -> impl Iterator<Item = &String> {
+    object.as_object().into_iter().flat_map(|fields| fields.keys())
+}
+
+fn unknown_field(expected: &Value, view: &ProjectionDef) -> Option<String> {
+    let missing =
+        names_of(expected).find_map(|field| view.row.missing(&[view.name.to_string(), field.clone()]));
+    missing.map(|(message, help)| format!("{message}; {help}"))
 }
 
 fn check_caller(node: &Node, app: &App, reader: &mut Reader<'_>) {

@@ -31,7 +31,10 @@ impl RowFilter {
         let with = query.field("with").map(|node| reader.entries(node)).unwrap_or_default();
         let values = Vec::from_iter(with.iter().map(|(key, value)| (key.text.as_str(), examples_of(value))));
 
-        let paths = if text.starts_with('=') {
+        let names = Vec::from_iter(values.iter().map(|(name, _)| *name));
+        let paths = if let Some(name) = only_in_quotes(&text, &names).filter(|_| !reader.is_stored()) {
+            Err(format!("`${name}` is not replaced inside quotes: write it without them"))
+        } else if text.starts_with('=') {
             Err("it cannot be an expression: write `$name` in it, and give the value in `with`".to_owned())
         } else if values.len() > VALUES_MAX {
             Err(format!("`with` can have at most {VALUES_MAX} values"))
@@ -51,6 +54,23 @@ impl RowFilter {
         parse::filter(&text).map_err(|error| error.to_string())?;
         Ok(text)
     }
+}
+
+/// A name that the filter has, although it needs no value for it.
+fn only_in_quotes<'n>(text: &str, names: &[&'n str]) -> Option<&'n str> {
+    let is_written = |name: &&str| {
+        let mut rests = text.split('$').skip(1).filter_map(|rest| rest.strip_prefix(*name));
+        rests.any(|rest| !rest.starts_with(|c| is_in_name(&c)))
+    };
+    names.iter().copied().take(VALUES_MAX).filter(is_written).find(|name| {
+        let others =
+            names.iter().filter(|other| *other != name).map(|other| ((*other).to_owned(), Value::Null));
+        substitute(text, &others.collect()).is_ok()
+    })
+}
+
+const fn is_in_name(c: &char) -> bool {
+    c.is_ascii_alphanumeric() || *c == '_'
 }
 
 /// The value itself. If it is computed: one of each kind that a filter can require.
@@ -91,7 +111,6 @@ fn substitute(text: &str, values: &Map<String, Value>) -> Result<String, String>
 
     while let Some(character) = characters.next() {
         if character == '$' && quote.is_none() {
-            let is_in_name = |c: &char| c.is_ascii_alphanumeric() || *c == '_';
             let name: String = std::iter::from_fn(|| characters.next_if(is_in_name)).collect();
             let value = values.get(&name).ok_or_else(|| format!("`with` has no value for `${name}`"))?;
 

@@ -101,7 +101,8 @@ impl RowsDef {
     }
 
     /// Whether it can take the remaining rows of a step that an earlier definition has begun.
-    pub(super) fn can_continue(&self, earlier: &Self) -> bool {
+    #[must_use]
+    pub fn can_continue(&self, earlier: &Self) -> bool {
         self.view == earlier.view
             && self.filter == earlier.filter
             && self.inputs.iter().all(|input| earlier.inputs.contains(input))

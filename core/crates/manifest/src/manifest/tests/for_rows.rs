@@ -83,6 +83,7 @@ fn mistakes_are_reported() {
         ("name: settle", "name: pai", "has no command `pai`"),
         ("day == $day", "dai == $day", "has no field `dai`"),
         ("== $day", "== $dai", "no value for `$dai`"),
+        ("== $day", "== '$day'", "inside quotes"),
         ("== $day", "= $day", "invalid filter"),
         ("filter: day", "filter: = day", "cannot be an expression"),
         ("row.due", "row.deu", "`deu`"),

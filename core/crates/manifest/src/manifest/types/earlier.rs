@@ -4,11 +4,11 @@
 //! The types of the application are frozen, and only the state of the saga is inferred again. A definition can have had findings
 //! from its first day on, so callers compare those of two applications.
 
-use super::conformity;
 use super::inference::{Inference, ROUNDS_MAX};
 use super::sagas::{ProgramName, Starts, returned_by};
 use super::sent::Sent;
 use super::{Subject, Types};
+use super::{conformity, inputs};
 use crate::cel::Type;
 use crate::manifest::{App, Deployment, EventNames, SagaDef, Trigger, WorkKind, WorkOutcome};
 use crate::program::Reads;
@@ -147,6 +147,35 @@ fn lacks(path: &str) -> String {
     format!("it reads `{path}`, which is not there any more")
 }
 
+/// The first field of a path that a result lacks, and a field beside it that neither its type nor the program knows.
+fn replaced_field<'a>(
+    path: &'a str,
+    result: &'a Value,
+    of: &Type,
+    reads: &Reads,
+) -> Option<(&'a str, &'a str)> {
+    let mut passed = vec!["event", "payload"];
+    let mut fields = result.as_object()?;
+    let mut expected = of;
+
+    for field in path.strip_prefix("event.payload.")?.split('.') {
+        let object = expected.as_object().filter(|_| !expected.is_dynamic())?;
+        expected = object.fields.get(field)?;
+
+        let Some(inner) = fields.get(field) else {
+            let is_closed = !object.is_open && object.others.is_never();
+            let is_unknown = |other: &&String| {
+                !object.fields.contains_key(*other)
+                    && !reads.names(&[&passed[..], &[other.as_str()]].concat())
+            };
+            return fields.keys().find(is_unknown).filter(|_| is_closed).map(|other| (field, other.as_str()));
+        };
+        fields = inner.as_object()?;
+        passed.push(field);
+    }
+    None
+}
+
 impl SagaDef {
     /// Gives an earlier definition what it needs of the application, which all current definitions share.
     pub fn continue_beside(&mut self, current: &Self) {
@@ -199,27 +228,22 @@ impl SagaDef {
     #[must_use]
     pub fn why_result_is_outdated(&self, trigger: &Trigger, result: &Value) -> Option<Unfit> {
         let Trigger::Work { work, outcome } = trigger else { return None };
-        let result = result.as_object().filter(|_| !self.found_fields.is_empty())?;
+        if self.found_fields.is_empty() {
+            return None;
+        }
         let asked = self.found_fields.get(&ProgramName::Reaction(trigger.clone()).to_string())?;
-        let missing = asked
-            .iter()
-            .filter_map(|path| path.strip_prefix("event.payload.")?.split('.').next())
-            .find(|field| !result.contains_key(*field))?;
 
         // A schema may allow other fields, so only inferred types count.
         let (kind, _) = self.works.get(work).filter(|(kind, _)| kind.outcomes().0 == *outcome)?;
         let subject = returned_by(kind);
         let types = &self.today.types;
         let expected = types.written.get(&subject).filter(|_| !types.declared.contains_key(&subject))?;
-        let expected = expected
-            .as_object()
-            .filter(|object| !expected.is_dynamic() && !object.is_open && object.others.is_never())?;
+        let expected =
+            if *outcome == WorkOutcome::Accepted { &inputs::accepted(expected.clone()) } else { expected };
 
         let reads = &self.on_event.get(trigger)?.as_written()?.reads;
-        let is_unknown = |field: &&String| {
-            !expected.fields.contains_key(*field) && !reads.names(&["event", "payload", field])
-        };
-        let unknown = result.keys().find(is_unknown).filter(|_| expected.fields.contains_key(missing))?;
+        let (missing, unknown) =
+            asked.iter().find_map(|path| replaced_field(path, result, expected, reads))?;
         let detail = format!(
             "saga {}, `{trigger}`: it reads `{missing}`, but this result of another version has `{unknown:.64}`; correct it with `dlq edit`",
             self.name

@@ -53,6 +53,11 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
         faults::PROJECTION_ERASURE_KEEPS_ROW,
         erased::the_row_and_the_dead_letters_are_removed_whichever_events_were_read,
     ),
+    (
+        faults::PROJECTION_HIDES_DEAD_LETTER,
+        queries::a_row_is_incomplete_while_an_event_for_it_is_a_dead_letter,
+    ),
+    (faults::PROJECTION_TOTALS_SEE_ALL, reports::totals_leave_out_invisible_rows),
     (faults::DEAD_LETTER_NOT_STORED, script::a_dead_letter_and_the_checkpoint_are_one_commit),
     (
         faults::PROJECTION_READ_PASSES_DEAD_LETTER,

@@ -528,8 +528,9 @@ pub(super) fn a_row_is_incomplete_while_an_event_for_it_is_a_dead_letter() {
     let incomplete_rows = |node: &Node| {
         let view = node.view().expect("it responds");
         ["a", "b", "c"].map(|id| {
-            let key = view.dead_letter_of_row(&node.harness.store, &definition, &id.parse().expect("an id"));
-            key.expect("reads").is_some()
+            let why =
+                view.why_saga_waits(&node.harness.store, &definition, &id.parse().expect("an id"), &Vec::new);
+            why.expect("reads").is_some()
         })
     };
 
@@ -545,7 +546,8 @@ pub(super) fn a_row_is_incomplete_while_an_event_for_it_is_a_dead_letter() {
     let of_other_tenant = crate::query::View { tenant: "acm".parse().expect("a tenant"), ..own.clone() };
     assert_eq!(
         [own, of_other_tenant].map(|view| view.is_incomplete(&node.harness.store)),
-        [Ok(true), Ok(false)]
+        [Ok(true), Ok(false)],
+        "INV-PRJ-9"
     );
 
     // The row of this event is unknown.

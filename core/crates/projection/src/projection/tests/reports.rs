@@ -304,6 +304,13 @@ fn a_search_finds_long_rows_and_rare_words_beside_frequent_ones() {
 }
 
 #[test]
+pub(super) fn totals_leave_out_invisible_rows() {
+    let node = node_with(&["r1", "r2"].map(|id| (id.to_owned(), json!({ "b": id }))), 0);
+    let groups = as_caller(&node, &[6], ["", ""], |search| totals(search, "", "count()")).expect("totals");
+    assert_eq!(groups[0]["totals"]["count()"], 1, "INV-PRJ-10");
+}
+
+#[test]
 fn totals_are_exact_or_an_error() {
     let row = json!({ "double": 0.1, "large": "9".repeat(38), "t": "x", "lines": [{ "n": 1 }], "at": "2026-12-31T23:30:00Z", "on": "2026-12-31" });
     let node = node_with(&["a", "b", "c"].map(|id| (id.to_owned(), row.clone())), 0);

@@ -269,8 +269,8 @@ fn a_missing_row_is_in_doubt_while_a_version_with_other_rows_waits() {
     let view = node.view().expect("it responds");
     let is_in_doubt = |next: Config, id: &str| {
         let id = id.parse().expect("an id");
-        view.may_lack_row_of_later_version(&node.harness.store, &next.definitions[&name("odd")], &id)
-            .expect("reads")
+        let why = view.why_saga_waits(&node.harness.store, &next.definitions[&name("odd")], &id, &Vec::new);
+        why.expect("reads").is_some()
     };
     assert!(is_in_doubt(with_id("event.payload.row", 1), "a"));
     assert!(!is_in_doubt(with_id("event.payload.row", 1), "tea"));

@@ -4,9 +4,10 @@ use super::erased_aggregates::{SECRET, erasure};
 use super::rebuilt::{config_with, replaced, status};
 use super::redrive::reason;
 use super::restore::restored;
-use super::{Instance, Status, Verb, World, pause, tenant};
+use super::{Config, Input, Instance, Operation, Status, Verb, World, pause, shop_with, tenant};
 use crate::runner::erasure_report::remains;
 use crate::saga::queries::WaitCause;
+use crate::schedules;
 use serde_json::{Value, json};
 
 const RESERVES: &str = "
@@ -164,6 +165,18 @@ fn a_row_for_which_an_expression_fails_is_read_again_or_skipped() {
 }
 
 #[test]
+fn it_stops_while_its_view_has_other_ids() {
+    let mut world = interrupted(RESERVES);
+    world.services.id_rule = "another";
+    assert_eq!(sent(&mut world), ALL[..2], "INV-SAGA-27");
+    assert!(world.only_blocked_key().1.cause.detail.contains("other ids"));
+
+    world.services.id_rule = "";
+    world.replay_all();
+    assert_eq!(sent(&mut world), ALL);
+}
+
+#[test]
 fn after_a_lost_store_an_operator_decides_and_no_row_gets_a_second_command() {
     for (verb, rows) in
         [(Verb::Resume, 6), (Verb::Cancel { reason: reason() }, 5), (Verb::Kill { reason: reason() }, 5)]
@@ -179,6 +192,41 @@ fn after_a_lost_store_an_operator_decides_and_no_row_gets_a_second_command() {
         world.operate_on("timed", verb);
         assert_eq!(sent(&mut world).len(), rows, "INV-SAGA-27");
         assert!(status(&world).is_final() && !instance(&world).has_work_in_flight());
+    }
+}
+
+#[test]
+fn a_backfill_finishes_the_run_of_a_lost_schedule_and_no_row_gets_a_second_command() {
+    let manifest = "
+        schedule: all
+        every: 1m
+        overlap: allow
+        tenants: [acme]
+        for_rows: { line: { view: order_summary } }
+        command: { aggregate: stock, id: = line.id, name: reserve, payload: = line.row.sku }";
+    let app = shop_with(&[("schedules/all.yaml", manifest)]);
+    let config = Config { sagas: app.sagas, schedules: app.schedules, ..config_with(RESERVES) };
+
+    let mut first = World::new(config.clone());
+    first.run();
+    first.services.rows.insert("a".to_owned(), json!({ "sku": {} }));
+    first.wait(1);
+    let from = first.harness.now.wall;
+    first.wait(60_000);
+    let to = first.harness.now.wall;
+    assert_eq!(sent(&mut first), ALL[..1]);
+
+    first.services.rows.insert("b".to_owned(), json!({ "sku": {} }));
+    let mut world = replaced(first, config);
+    assert_eq!(sent(&mut world), ALL[..1]);
+
+    for key in ["first", "second"] {
+        let verb = schedules::Verb::Backfill { key: key.parse().expect("an id"), from, to, reason: reason() };
+        let backfill =
+            schedules::Operation { schedule: "all".parse().expect("a name"), tenant: tenant("acme"), verb };
+        let operation = Box::new(Operation::Schedule(backfill));
+        world.request(|ticket| Input::OperatorRequest { ticket, operation }).expect("it is accepted");
+        assert_eq!(sent(&mut world), ALL[..2], "INV-SAGA-27");
     }
 }
 

@@ -31,6 +31,7 @@ pub(super) struct Services {
     /// The rows of every view, by id.
     pub(super) rows: BTreeMap<String, Value>,
     /// The reads of pages.
+    pub(super) id_rule: &'static str,
     pub(super) pages: Vec<PageRequest>,
 }
 
@@ -71,7 +72,11 @@ impl Services {
         let next = remaining.next().and(rows.last()).map(|(id, _)| id);
 
         self.pages.push(request);
-        CommandAccepted { seq: 1, version: 0, reply: Some(json!({ "rows": rows, "next": next })) }
+        CommandAccepted {
+            seq: 1,
+            version: 0,
+            reply: Some(json!({ "rows": rows, "next": next, "id_rules": [self.id_rule] })),
+        }
     }
 
     pub(super) fn call(&mut self, output: &effect::Output) -> Responded {

@@ -203,6 +203,16 @@ pub fn migration_obstacle(
     if old.hash != current.hash && !keeps_id(key, instance, old, current, txn)? {
         return Ok(Some(OTHER_ID.to_owned()));
     }
+
+    let has_other_rows = |work: &&Work| {
+        let steps = old.for_rows.get(&work.name).zip(current.for_rows.get(&work.name));
+        steps.is_some_and(|(begun, own)| !own.can_continue(begun))
+    };
+    if let Some(Work { name, .. }) = instance.in_flight().find(has_other_rows) {
+        return Ok(Some(format!(
+            "`{name}` has begun to read rows: keep its view and its filter, and let its command read no further variable"
+        )));
+    }
     Ok(MissingPrograms::find(key, instance, old, current, txn)?.describe())
 }
 

@@ -363,6 +363,7 @@ fn happened(saga: &str, order: &str, event: &str, cause: &str) -> Input {
         stored_at: None,
         unchecked_seq: None,
         is_as_stored: false,
+        before_upcast: None,
         trigger: Trigger::Event { aggregate, event: kind },
         starts: event == "order_placed",
         event: json!({ "type": format!("order.{event}"), "aggregate_id": order, "payload": payload }),

@@ -68,6 +68,7 @@ fn signal(name: &str, id: &str, payload: serde_json::Value) -> Input {
         stored_at: None,
         unchecked_seq: None,
         is_as_stored: false,
+        before_upcast: None,
         trigger: Trigger::Signal { signal },
         starts: false,
         event: json!({ "type": format!("signal.{name}"), "signal": name, "payload": payload }),

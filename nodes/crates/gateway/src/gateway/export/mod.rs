@@ -155,6 +155,9 @@ async fn send_pages(
     let mut page = read_page(first, request, &tenant, &query).await?;
     columns.make_room_for(&page.rows)?;
 
+    // The headers are sent with the first page, so they cannot get the mark later.
+    let is_incomplete = page.incomplete;
+
     let mut text = match totals {
         Some(totals) => columns::of_groups(&totals, &page.groups)?,
         None => columns.header(),
@@ -162,9 +165,7 @@ async fn send_pages(
     loop {
         columns.append(&page.rows, &mut text)?;
         let is_last = page.next.is_empty();
-        let sent = sender
-            .send_timeout(Ok(Chunk { text, is_last, is_incomplete: page.incomplete }), SEND_WITHIN)
-            .await;
+        let sent = sender.send_timeout(Ok(Chunk { text, is_last, is_incomplete }), SEND_WITHIN).await;
         sent.map_err(|_| incomplete("the client does not read"))?;
         *has_begun = true;
         if is_last {
@@ -173,6 +174,9 @@ async fn send_pages(
 
         query.after = page.next;
         page = read_further_page(first, request, &tenant, &query).await?;
+        if page.incomplete && !is_incomplete {
+            return Err(incomplete("the view has become incomplete"));
+        }
         text = String::new();
     }
 }
@@ -191,9 +195,13 @@ async fn read_page(
         return Err(incomplete("the rights of the caller have changed"));
     }
 
-    // This is checked here, so that a node of an earlier release can still serve the export.
+    // A node of an earlier release can serve an export without includes, but does not know `complete`.
+    let needs_all = query.complete.unwrap_or(!query.stale_ok);
+    if !query.include.is_empty() {
+        message.complete = Some(needs_all);
+    }
     let page = queries::page(&incoming, Some(tenant.clone()), message).await?;
-    if page.incomplete && query.complete.unwrap_or(!query.stale_ok) {
+    if page.incomplete && needs_all {
         return Err(Problem::new(StatusCode::CONFLICT, "view_blocked", blocked(&query.view)));
     }
     Ok(page)
