@@ -34,6 +34,7 @@ use cloudlysis_proto::query::{GetRequest, GetResponse, ListRequest, ListResponse
 use prost::Message;
 use remote::{Remote, Route};
 use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -227,16 +228,13 @@ impl Upstream {
             Kind::Remote(remote, route) => (remote, route),
         };
 
-        // Only a runner has refusals recorded, and its outbox repeats commands itself.
-        let is_from_runner = message.record_refusal;
-        let retry = if is_from_runner { Retry::IfNotSent } else { Retry::Idempotent };
-        let path = "/aggregate.gateway.v1.CommandService/Submit";
-        let received = Box::pin(remote.call(route, path, exchange::encode(&message), retry, call)).await?;
-        let response: SubmitResponse = exchange::decode(received.body)?;
-
-        // A refusal proves nothing about an earlier attempt, which may still be carried out (INV-ANS-1).
-        if received.after_lost_attempt && !matches!(response.outcome, Some(Outcome::Accepted(_))) {
-            return Ok(SubmitResponse { outcome: Some(Outcome::Unknown(Unknown {})) });
+        // A busy node has not processed the command. It may drain, or have lost its broker.
+        let mut response = SubmitResponse::default();
+        for route in remote.by_hash(route, hash_of_aggregate(&message)) {
+            response = Box::pin(submit_to(remote, &route, &message, call)).await?;
+            if !matches!(response.outcome, Some(Outcome::Busy(_))) {
+                break;
+            }
         }
         Ok(response)
     }
@@ -279,6 +277,33 @@ impl Upstream {
             Kind::Remote(remote, _) => remote.probe(call).await,
         }
     }
+}
+
+/// It is the same in all processes of one release. A difference only costs reads.
+fn hash_of_aggregate(command: &SubmitRequest) -> usize {
+    let mut hasher = DefaultHasher::new();
+    (&command.tenant_id, &command.aggregate_type, &command.aggregate_id).hash(&mut hasher);
+    hasher.finish() as usize
+}
+
+async fn submit_to(
+    remote: &Remote,
+    route: &Route,
+    message: &SubmitRequest,
+    call: Call<'_>,
+) -> Result<SubmitResponse, Status> {
+    // Only a runner has refusals recorded, and its outbox repeats commands itself.
+    let is_from_runner = message.record_refusal;
+    let retry = if is_from_runner { Retry::IfNotSent } else { Retry::Idempotent };
+    let path = "/aggregate.gateway.v1.CommandService/Submit";
+    let received = remote.call(route, path, exchange::encode(message), retry, call).await?;
+    let response: SubmitResponse = exchange::decode(received.body)?;
+
+    // A refusal proves nothing about an earlier attempt, which may still be carried out (INV-ANS-1).
+    if received.after_lost_attempt && !matches!(response.outcome, Some(Outcome::Accepted(_))) {
+        return Ok(SubmitResponse { outcome: Some(Outcome::Unknown(Unknown {})) });
+    }
+    Ok(response)
 }
 
 fn timed_out() -> Status {

@@ -3,6 +3,8 @@
 //! If it has several URLs, or a host name has several addresses, the calls go to them in turn. Names are resolved every few seconds, because
 //! containers are started and stopped. Only one family (IPv4 or IPv6) is used: `localhost` often has an address of each.
 //!
+//! The commands of one aggregate begin at the same address, because that node has its state. So all callers sort the addresses.
+//!
 //! In a process with all roles, the addresses are those of its peers. Its own role is among them, and is called without a socket.
 
 use super::circuit::{Circuit, RetryBudget};
@@ -102,6 +104,8 @@ pub(super) struct Route {
     /// Chooses a partition of a runner.
     pub(super) header: Option<(&'static str, HeaderValue)>,
     pub(super) role: Option<NodeKind>,
+    /// Chooses the first address.
+    pub(super) hash: Option<usize>,
 }
 
 impl Route {
@@ -119,6 +123,10 @@ pub(super) struct Response {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn sort(endpoints: &mut [Arc<Endpoint>]) {
+    endpoints.sort_by(|one, other| one.target.cmp(&other.target));
 }
 
 impl Remote {
@@ -146,7 +154,8 @@ impl Remote {
         remote
     }
 
-    fn new(name: String, endpoints: Vec<Arc<Endpoint>>, pool: &Arc<Pool>) -> Arc<Self> {
+    fn new(name: String, mut endpoints: Vec<Arc<Endpoint>>, pool: &Arc<Pool>) -> Arc<Self> {
+        sort(&mut endpoints);
         metrics::open_circuits(&name, 0);
         Arc::new(Self {
             name,
@@ -156,6 +165,12 @@ impl Remote {
             budget: RetryBudget::default(),
             last_logged: Mutex::default(),
         })
+    }
+
+    /// The routes for the commands with this hash, the best one first. There is at least one.
+    pub(super) fn by_hash(&self, route: &Route, hash: usize) -> impl Iterator<Item = Route> {
+        let count = lock(&self.endpoints).len().min(ATTEMPTS_MAX as usize);
+        (0..count).map(move |nth| Route { hash: Some(hash.wrapping_add(nth)), ..route.clone() })
     }
 
     pub(super) fn each_address(&self, route: &Route) -> impl Iterator<Item = Route> {
@@ -174,7 +189,7 @@ impl Remote {
         call: Call<'_>,
     ) -> Result<Response, Status> {
         self.budget.count_call();
-        let mut turn = self.calls.fetch_add(1, Ordering::Relaxed);
+        let mut turn = route.hash.unwrap_or_else(|| self.calls.fetch_add(1, Ordering::Relaxed));
         let mut after_lost_attempt = false;
 
         for attempt in 1..=ATTEMPTS_MAX {
@@ -402,6 +417,7 @@ async fn resolve(remote: Weak<Remote>, named: Arc<Endpoint>) {
                 known.unwrap_or_else(|| Endpoint::new(uri.clone(), Target { address, ..name.clone() }))
             };
             endpoints.extend(addresses(&resolved.collect::<Vec<_>>()).into_iter().map(endpoint));
+            sort(&mut endpoints);
         }
         remote.report_circuits();
         tokio::time::sleep(RESOLVE_EVERY).await;

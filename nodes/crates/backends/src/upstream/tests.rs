@@ -110,17 +110,43 @@ async fn only_an_acceptance_ends_the_doubt_after_a_lost_response() {
     }
 }
 
+async fn accept_for(nodes: &Upstream, aggregate: usize) {
+    let command = SubmitRequest { aggregate_id: aggregate.to_string(), ..SubmitRequest::default() };
+    let response = nodes.submit(command, Call::within(LONG)).await.expect("a response");
+    assert!(matches!(response.outcome, Some(Outcome::Accepted(_))));
+}
+
 #[tokio::test]
 async fn the_next_node_of_a_list_gets_what_one_has_not_processed() {
-    let (refusing, refused) = listen(&[REFUSE]).await;
-    let (accepting, accepted) = listen(&[Step::Accept]).await;
-    let nodes =
-        Upstream::remote("nodes".into(), &format!("{refusing},{accepting}"), &pool(1, LONG)).expect("URLs");
+    for script in [&[REFUSE], &[Step::Busy]] {
+        let (refusing, refused) = listen(script).await;
+        let (accepting, accepted) = listen(&[Step::Accept]).await;
+        let nodes = Upstream::remote("nodes".into(), &format!("{refusing},{accepting}"), &pool(2, LONG))
+            .expect("URLs");
 
-    for _ in 0..4 {
-        assert_eq!(submit(&nodes, Call::within(LONG)).await, "accepted");
+        for aggregate in 0..20 {
+            accept_for(&nodes, aggregate).await;
+        }
+        assert!(!refused.borrow().calls.is_empty());
+        assert_eq!(accepted.borrow().calls.len(), 20);
     }
-    assert_eq!([&refused, &accepted].map(|seen| seen.borrow().calls.len()), [2, 4]);
+}
+
+#[tokio::test]
+async fn all_gateways_send_the_commands_of_an_aggregate_to_one_node() {
+    let (first, seen) = listen(&[Step::Accept]).await;
+    let (second, _) = listen(&[Step::Accept]).await;
+    let pool = pool(2, LONG);
+    let gateways = [format!("{first},{second}"), format!("{second},{first}")]
+        .map(|urls| Upstream::remote("nodes".into(), &urls, &pool).expect("URLs"));
+
+    for aggregate in 0..20 {
+        for gateway in gateways.iter().chain(&gateways) {
+            accept_for(gateway, aggregate).await;
+        }
+        assert_eq!(seen.borrow().calls.len() % 4, 0);
+    }
+    assert!((1..80).contains(&seen.borrow().calls.len()));
 }
 
 #[tokio::test]
