@@ -9,11 +9,14 @@
 //! subscription for each generation keeps the order of arrival across pulls. A status names its pull by the subject on
 //! which it arrives. A delivery keeps the subject on which it was published, and names no pull.
 
+mod acks;
+
 use crate::client::{
     ApiResponse, JetStreamClient, MessageSelector, REQUEST_TIMEOUT, StoredMessage, core_headers,
 };
 use crate::erasure::{self, aggregates::is_replica_away};
 use crate::task;
+use acks::Acks;
 use async_nats::StatusCode;
 use bytes::Bytes;
 use cloudlysis_core::consumer::requests::{Creation, Inspect, Inspection, Next, Reply, Request};
@@ -24,12 +27,13 @@ use cloudlysis_core::wire::headers::NATS_MSG_ID;
 use cloudlysis_core::wire::jetstream::{ConsumerConfig, ConsumerInfo, err_code};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::{Outcome, Token};
+use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
@@ -64,6 +68,7 @@ pub struct ConsumerAdapter<S> {
     sink: S,
     runtime: Handle,
     subscriptions: BTreeMap<Token, Subscription>,
+    acks: Arc<Acks>,
 }
 
 #[derive(Debug)]
@@ -81,12 +86,18 @@ impl Drop for Subscription {
 
 impl<S: ReportSink> ConsumerAdapter<S> {
     /// An adapter whose work runs on `runtime` and whose reports go to `sink`.
-    pub const fn new(broker: JetStreamClient, sink: S, runtime: Handle) -> Self {
-        Self { broker, sink, runtime, subscriptions: BTreeMap::new() }
+    pub fn new(broker: JetStreamClient, sink: S, runtime: Handle) -> Self {
+        let acks = Acks::new(broker.clone(), runtime.clone());
+        Self { broker, sink, runtime, subscriptions: BTreeMap::new(), acks }
     }
 
     /// Performs an output. Its result is reported.
     pub fn perform(&mut self, output: Output) {
+        // Nothing overtakes an acknowledgement. An inspection would count its message as open.
+        if !matches!(output, Output::Ack { .. }) {
+            self.acks.flush();
+        }
+
         match output {
             Output::Inspect { token, stream, consumer, look_at, tenants, losses, may_repeat } => {
                 let broker = self.broker.clone();
@@ -118,10 +129,10 @@ impl<S: ReportSink> ConsumerAdapter<S> {
             }
 
             Output::Fetch { generation, pull, request } => self.fetch(generation, pull, &request),
-            Output::Ack { ack } => self.send_ack(ack, Bytes::from_static(b"+ACK")),
+            Output::Ack { ack } => self.acks.add(ack),
             Output::Term { ack, reason } => {
                 let reason: String = reason.chars().filter(|c| !c.is_control()).take(200).collect();
-                self.send_ack(ack, Bytes::from(format!("+TERM {reason}")));
+                self.acks.send(ack, Bytes::from(format!("+TERM {reason}")));
             }
         }
     }
@@ -140,19 +151,11 @@ impl<S: ReportSink> ConsumerAdapter<S> {
         );
     }
 
-    fn send_ack(&self, ack: String, payload: Bytes) {
-        let broker = self.broker.clone();
-        let mut sending = Box::pin(async move { broker.acknowledge(ack, payload).await });
-        // There is room in the client's queue almost always: a task of its own for every ack would cost more than the ack.
-        if sending.as_mut().now_or_never().is_none() {
-            task::spawn_on(&self.runtime, sending);
-        }
-    }
-
     /// Starts the generation `token`: subscribes to a new inbox, replaces the durable consumer, and reports what arrives.
     fn position(&mut self, token: Token, stream: PlatformStream, config: ConsumerConfig) {
         // Messages for earlier generations are ignored from now on.
         self.subscriptions.clear();
+        self.acks.configure(&config);
 
         let broker = self.broker.clone();
         let sink = self.sink.clone();

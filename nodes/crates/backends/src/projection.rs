@@ -176,16 +176,6 @@ pub struct ProjectionAdapter {
 struct Consumer {
     adapter: ConsumerAdapter<ViewSink>,
     unsettled: UnsettledSpans,
-    /// The latest acknowledgement of this turn. Only it is sent, because it acknowledges all earlier messages too.
-    last_ack: Option<consumer::Output>,
-}
-
-impl Consumer {
-    fn send_last_ack(&mut self) {
-        if let Some(ack) = self.last_ack.take() {
-            self.adapter.perform(ack);
-        }
-    }
 }
 
 impl ProjectionAdapter {
@@ -242,18 +232,11 @@ impl ProjectionAdapter {
                 gate: self.gate.clone(),
             };
             let adapter = ConsumerAdapter::new(self.broker.clone(), sink, self.runtime.clone());
-            Consumer { adapter, unsettled, last_ack: None }
+            Consumer { adapter, unsettled }
         });
 
         consumer.unsettled.output_requested(&output);
-
-        // An acknowledgement is held back, because a later one replaces it. Any other output must not overtake it.
-        if matches!(output, consumer::Output::Ack { .. }) {
-            consumer.last_ack = Some(output);
-        } else {
-            consumer.send_last_ack();
-            consumer.adapter.perform(output);
-        }
+        consumer.adapter.perform(output);
     }
 }
 
@@ -277,9 +260,6 @@ impl Adapter<Projection> for ProjectionAdapter {
         }
         for output in outputs {
             self.perform(output);
-        }
-        for consumer in self.consumers.values_mut() {
-            consumer.send_last_ack();
         }
 
         self.shared.changes.append(self.changes.drain(..));
