@@ -1,6 +1,10 @@
 //! The stream of a partition's journal: creates and checks it, performs the requests of its owner and its followers, and
 //! carries their presence.
 
+mod probes;
+
+pub use probes::Probes;
+
 use crate::client::{ApiResponse, JetStreamClient, MessageSelector};
 use async_nats::{StatusCode, Subscriber};
 use bytes::Bytes;

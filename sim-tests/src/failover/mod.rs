@@ -244,6 +244,11 @@ impl<'c> World<'c> {
                     self.replicas[index / REPLICAS * REPLICAS..][..REPLICAS]
                         .iter_mut()
                         .for_each(|replica| replica.hear(&presence, environment));
+
+                    let now = environment.now;
+                    let subscribers =
+                        Vec::from_iter(self.replicas.iter().filter_map(|replica| replica.subscriber(now)));
+                    self.replicas[index].probe(now, &presence.journal, &subscribers);
                 }
             }
             Event::Perform { replica, journal, ticket, request } => {

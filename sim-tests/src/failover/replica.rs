@@ -170,6 +170,20 @@ impl Replica {
         Some(self.process.as_ref()?.presence(now)).filter(|_| now >= self.frozen_until.max(self.cut_until))
     }
 
+    /// A frozen process keeps its subscriptions.
+    pub(super) fn subscriber(&self, now: Mono) -> Option<ProcessId> {
+        self.process.as_ref().filter(|_| now >= self.cut_until).map(|process| process.id)
+    }
+
+    pub(super) fn probe(&mut self, now: Mono, journal: &str, subscribers: &[ProcessId]) {
+        if let Some(process) = &mut self.process
+            && let Some(owner) =
+                process.peers.to_probe(now, journal).filter(|owner| !subscribers.contains(owner))
+        {
+            process.peers.miss(now, owner);
+        }
+    }
+
     pub(super) fn hear(&mut self, presence: &Presence, environment: &mut Environment<'_>) {
         let is_listening = environment.now >= self.frozen_until.max(self.cut_until).max(self.deaf_until);
         if let Some(process) = self.process.as_mut().filter(|_| is_listening && !environment.is_unlucky(30)) {
@@ -308,6 +322,7 @@ impl Process {
             term,
             format: FORMAT,
             owned: 0,
+            takes_probes: true,
         }
     }
 

@@ -102,6 +102,7 @@ impl Journal {
             term: 0,
             format: FORMAT,
             owned: 0,
+            takes_probes: true,
         };
         self.peers.hear(self.now, presence);
     }

@@ -3,6 +3,9 @@
 //! Presence needs no leader of JetStream, so an election deposes nobody. It only says when to try a claim: no invariant about
 //! the journal depends on it.
 //!
+//! A frozen owner is only silent. A killed one also loses its subscriptions, which shows much sooner. So standbys send probes to a
+//! subject of the owner, and the NATS server says if that has no subscriber. The owner need not respond, so it can be as busy as it likes.
+//!
 //! Limit: `PEERS_MAX` replicas. Further ones are ignored.
 
 use crate::message::ProcessId;
@@ -13,6 +16,9 @@ use std::collections::BTreeMap;
 pub const PRESENCE_MS: u64 = 500;
 /// An owner that is silent for this time is replaced.
 pub const SILENCE_MS: u64 = 3_000;
+pub const PROBE_MS: u64 = 100;
+/// An owner is gone if probes find no subscriber for this time. It needs less to connect to another NATS server.
+pub const GONE_MS: u64 = 350;
 /// A replica that has not heard itself for this time knows nothing of the others.
 const DEAF_MS: u64 = 3 * PRESENCE_MS;
 const PEERS_MAX: usize = 64;
@@ -64,6 +70,9 @@ pub struct Presence {
     /// The number of partitions that its runner owns.
     #[serde(default)]
     pub owned: usize,
+    /// Earlier releases do not subscribe to probes.
+    #[serde(default)]
+    pub takes_probes: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -73,16 +82,26 @@ pub struct Peers {
     others: BTreeMap<ProcessId, (Mono, Presence)>,
     /// Since when, and until when, this replica has heard itself without a gap.
     listening: Option<(Mono, Mono)>,
+    unreachable: Option<Unreachable>,
+}
+
+/// The probes that have found no subscriber since a process was last heard.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Unreachable {
+    process: ProcessId,
+    first: Mono,
+    last: Mono,
 }
 
 impl Peers {
     #[must_use]
     pub const fn new(own: ProcessId) -> Self {
-        Self { own, owned: 0, others: BTreeMap::new(), listening: None }
+        Self { own, owned: 0, others: BTreeMap::new(), listening: None, unreachable: None }
     }
 
     pub fn hear(&mut self, now: Mono, presence: Presence) {
         self.others.retain(|_, (at, _)| now.ms_since(*at) < SILENCE_MS);
+        self.unreachable.take_if(|probes| probes.process == presence.process);
 
         if presence.process == self.own {
             self.owned = presence.owned;
@@ -90,6 +109,27 @@ impl Peers {
         } else if self.others.len() < PEERS_MAX || self.others.contains_key(&presence.process) {
             self.others.insert(presence.process, (now, presence));
         }
+    }
+
+    /// The owner that gets the probes of this replica.
+    #[must_use]
+    pub fn to_probe(&self, now: Mono, journal: &str) -> Option<ProcessId> {
+        let owners = self.present(now, journal).filter(|other| other.role == Role::Owner);
+        owners.max_by_key(|owner| owner.term).filter(|owner| owner.takes_probes).map(|owner| owner.process)
+    }
+
+    /// Records that a probe has found no subscriber.
+    pub fn miss(&mut self, now: Mono, process: ProcessId) {
+        let first =
+            self.unreachable.filter(|probes| probes.process == process).map_or(now, |probes| probes.first);
+        self.unreachable = Some(Unreachable { process, first, last: now });
+    }
+
+    /// Whether the connection of this owner is closed.
+    pub(crate) fn is_gone(&self, now: Mono, owner: ProcessId) -> bool {
+        self.unreachable.is_some_and(|Unreachable { process, first, last }| {
+            process == owner && last.ms_since(first) >= GONE_MS && now.ms_since(last) <= PRESENCE_MS
+        })
     }
 
     /// `None` if this replica does not hear itself.

@@ -1,5 +1,6 @@
 //! The stream of a journal: its name, its subjects, and its configuration.
 
+use crate::message::ProcessId;
 use cloudlysis_machine::wire::jetstream::{Discard, Retention, Storage, StreamConfig};
 use std::fmt;
 
@@ -56,6 +57,12 @@ impl JournalName {
     #[must_use]
     pub fn presence_subject(self) -> String {
         format!("cloudlysis.presence.{self}")
+    }
+
+    /// Only this replica subscribes to it.
+    #[must_use]
+    pub fn probe_subject(self, replica: ProcessId) -> String {
+        format!("{}-{}", self.presence_subject(), replica.0)
     }
 
     /// The configuration with which it is created, and against which an existing one is checked. Its messages are compressed

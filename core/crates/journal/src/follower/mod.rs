@@ -21,7 +21,7 @@ use crate::Config;
 use crate::append::{Append, Decision};
 use crate::message::{Hash, Kind, Message, ProcessId};
 use crate::owner::Owner;
-use crate::peers::{Peers, Role, SILENCE_MS};
+use crate::peers::{GONE_MS, Peers, Role, SILENCE_MS};
 use crate::position::{Entry, Link, Position};
 use crate::registry::faults;
 use crate::request::{READ_BYTES_MAX, READ_MESSAGES_MAX, Request, Response, Stored};
@@ -199,8 +199,9 @@ impl Follower {
         let is_ours = position.writer == *process || Some(position.writer) == self.predecessor;
         let is_silent =
             now.ms_since(self.news_at) >= SILENCE_MS && peers.misses(now, journal, position.writer);
+        let is_gone = now.ms_since(self.news_at) >= GONE_MS && peers.is_gone(now, position.writer);
         let is_released = position.is_released && (is_ours || peers.knows_all(now));
-        self.vacant_since = (is_silent || is_released).then(|| self.vacant_since.unwrap_or(now));
+        self.vacant_since = (is_silent || is_gone || is_released).then(|| self.vacant_since.unwrap_or(now));
 
         let delay_ms = peers.less_busy(now, journal) * RANK_MS;
         // Injected fault: the owner always counts as silent.

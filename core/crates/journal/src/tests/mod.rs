@@ -50,6 +50,7 @@ fn presence(process: ProcessId, role: Role, seq: u64) -> Presence {
         term: 0,
         format: FORMAT,
         owned: 0,
+        takes_probes: true,
     }
 }
 

@@ -50,6 +50,28 @@ fn a_standby_takes_over_when_the_owner_is_silent() {
 }
 
 #[test]
+fn a_standby_takes_over_early_only_if_the_connection_of_the_owner_stays_closed() {
+    let mut world = World::default();
+    let first = world.owner();
+    let alive = presence(first.process, Role::Owner, 0);
+    let mut standby = world.standby(MemoryStore::default());
+    assert!(world.follow(&mut standby, 500).is_none());
+
+    standby.peers.hear(world.now, Presence { takes_probes: false, ..alive.clone() });
+    assert_eq!(standby.peers.to_probe(world.now, "j"), None);
+
+    for (failed_probes, is_replaced) in [(3, false), (3, false), (6, true)] {
+        standby.peers.hear(world.now, alive.clone());
+        let has_claimed = (0..failed_probes).any(|_| {
+            let owner = standby.peers.to_probe(world.now, "j").expect("an owner");
+            standby.peers.miss(world.now, owner);
+            world.follow(&mut standby, crate::peers::PROBE_MS).is_some()
+        });
+        assert_eq!(has_claimed, is_replaced, "INV-OWN-3");
+    }
+}
+
+#[test]
 fn a_standby_takes_over_at_once_after_a_release_and_so_does_a_restarted_owner() {
     let mut world = World::default();
     let mut first = world.owner();

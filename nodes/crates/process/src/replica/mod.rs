@@ -21,13 +21,13 @@ use crate::random::unique_id;
 use crate::stream_usage::StreamUsage;
 use crate::telemetry;
 use cloudlysis_core::journal::message::{FORMAT, ProcessId};
-use cloudlysis_core::journal::peers::{PRESENCE_MS, Peers, Presence, Role, SILENCE_MS};
+use cloudlysis_core::journal::peers::{PRESENCE_MS, PROBE_MS, Peers, Presence, Role, SILENCE_MS};
 use cloudlysis_core::journal::stream::JournalName;
 use cloudlysis_core::journal::{Config, Limits};
 use cloudlysis_core::partitions::Child;
 use cloudlysis_core::{InjectedFaults, Mono};
 use cloudlysis_io_nats::clock::Clock;
-use cloudlysis_io_nats::journal::Journal;
+use cloudlysis_io_nats::journal::{Journal, Probes};
 use cloudlysis_io_nats::task;
 use futures_util::StreamExt;
 use std::pin::pin;
@@ -88,6 +88,7 @@ impl Replica {
             term: 0,
             format: FORMAT,
             owned: 0,
+            takes_probes: true,
         };
         let state = State {
             presence,
@@ -108,6 +109,7 @@ impl Replica {
             state: state.into(),
         });
         task::spawn(exchange_presence(journal.clone(), Arc::downgrade(&shared)));
+        task::spawn(probe_owner(journal.clone(), process, Arc::downgrade(&shared)));
         task::spawn(follow_usage(journal, Arc::downgrade(&shared)));
         Self(shared)
     }
@@ -258,6 +260,14 @@ impl Replica {
         (presence, lag)
     }
 
+    fn to_probe(&self) -> Option<ProcessId> {
+        let state = self.state();
+        state
+            .peers
+            .to_probe(self.now(), &state.presence.journal)
+            .filter(|_| state.presence.role == Role::Standby)
+    }
+
     /// Also updates the metrics.
     fn presence(&self) -> Presence {
         let (presence, lag) = self.progress();
@@ -288,6 +298,26 @@ async fn exchange_presence(journal: Journal, shared: Weak<Shared>) {
         match heard {
             Some(presence) => replica.state().peers.hear(replica.now(), presence),
             None => journal.announce(&replica.presence()).await,
+        }
+    }
+}
+
+async fn probe_owner(journal: Journal, own: ProcessId, shared: Weak<Shared>) {
+    let Some(mut probes) = Probes::subscribe(&journal, own).await else { return };
+    let mut ticks = tokio::time::interval(Duration::from_millis(PROBE_MS));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
+    loop {
+        let missed = tokio::select! {
+            biased;
+            Some(owner) = probes.next_miss() => Some(owner),
+            _ = ticks.tick() => None,
+        };
+
+        let Some(replica) = shared.upgrade().map(Replica) else { return };
+        match missed {
+            Some(owner) => replica.state().peers.miss(replica.now(), owner),
+            None => probes.send(replica.to_probe()).await,
         }
     }
 }
