@@ -368,7 +368,7 @@ pub(crate) async fn a_runner_without_sagas_refuses_saga_requests(world: World) {
 }
 
 pub(crate) async fn operators_can_control_schedules_over_grpc(world: World) {
-    let app = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/beacon");
+    let app = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/2fb01c52/examples/beacon");
     let node = world.dev_of(&app, "data").await;
     let mut operator = admin(&node, None).await;
     let key = |name: &str| Some(wire::ScheduleKey { tenant_id: "acme".into(), schedule: name.into() });

@@ -59,7 +59,7 @@ async fn schedule(world: &World, node: &Node, arguments: &[&str]) -> (Option<i32
 }
 
 pub(crate) async fn every_occurrence_has_one_effect_despite_kills(world: World) {
-    let app = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/beacon");
+    let app = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/2fb01c52/examples/beacon");
     let mut node = world.dev_of(&app, "data").await;
     for _ in 0..KILLS {
         wait_for_occurrences(&node, OCCURRENCES).await;
@@ -108,7 +108,7 @@ async fn show_beats(world: &World, node: &Node) -> Value {
 }
 
 pub(crate) async fn an_operator_pauses_triggers_and_backfills_a_schedule(world: World) {
-    let app = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/beacon");
+    let app = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/2fb01c52/examples/beacon");
     let mut node = world.dev_of(&app, "data").await;
     wait_for_occurrences(&node, OCCURRENCES).await;
     let (code, output) = schedule(&world, &node, &["pause", "beats", "--reason", "a bad deploy"]).await;

@@ -71,7 +71,7 @@ fn each_template_is_a_valid_application_with_tests_that_pass() {
 fn the_manifests_of_all_examples_are_valid_for_the_schema() {
     let schema = PayloadSchema::compile(json_schema::schema(), &BTreeMap::new()).expect("a schema");
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples");
-    for example in ["bank", "beacon", "booking", "checkout", "native", "recipes/approval", "shop"] {
+    for example in ["bank", "booking", "checkout", "native", "recipes/approval", "shop"] {
         assert!(check_manifests(&examples.join(example), &schema) > 3, "{example}");
     }
 }

@@ -7,6 +7,9 @@ use cloudlysis_process::application;
 use serde_json::json;
 use std::path::Path;
 
+/// An example of an earlier release that has only schedules, relative to `examples`.
+const BEACON: &str = "../nodes/tests/released/2fb01c52/examples/beacon";
+
 fn graph(example: &str) -> Graph {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../examples").join(example);
     Graph::of(&application::load(&folder, &Overrides::default()).expect("an application"))
@@ -14,13 +17,13 @@ fn graph(example: &str) -> Graph {
 
 #[test]
 fn a_flowchart_has_every_part_and_every_message() {
-    insta::assert_snapshot!(mermaid::write(&graph("beacon")));
+    insta::assert_snapshot!(mermaid::write(&graph(BEACON)));
 }
 
 #[test]
 fn boxes_are_inside_the_picture_and_do_not_overlap() {
     let is_apart = |a: &Placed, b: &Placed| a.x + a.width <= b.x || a.y + a.height <= b.y;
-    for example in ["bank", "beacon", "booking", "shop"] {
+    for example in ["bank", BEACON, "booking", "shop"] {
         let diagram = Diagram::of(&graph(example));
         for (at, one) in diagram.boxes.iter().enumerate() {
             assert!(one.x + one.width < diagram.width && one.y + one.height < diagram.height, "{one:?}");

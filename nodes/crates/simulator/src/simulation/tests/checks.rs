@@ -84,7 +84,11 @@ fn allow_switches_a_check_off() {
 
 /// The beacon, whose rounds all have the same id.
 fn rounds_with_one_id() -> Example {
-    Example::named("beacon").with("schedules/rounds.yaml", "name: round,", "name: round, correlation: all,")
+    Example::named(super::BEACON).with(
+        "schedules/rounds.yaml",
+        "name: round,",
+        "name: round, correlation: all,",
+    )
 }
 
 #[test]

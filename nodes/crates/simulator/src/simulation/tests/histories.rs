@@ -22,7 +22,7 @@ fn compare(histories: &[SagaHistory], example: &Example) -> Vec<Comparison> {
 
 #[test]
 fn the_same_manifests_decide_as_recorded_whatever_the_faults_were() {
-    for name in ["shop", "bank", "booking", "beacon"] {
+    for name in ["shop", "bank", "booking", super::BEACON] {
         let example = Example::named(name);
         let json = serde_json::to_string(&recorded(&example, 20)).expect("JSON");
         let histories: Vec<SagaHistory> = serde_json::from_str(&json).expect("histories");

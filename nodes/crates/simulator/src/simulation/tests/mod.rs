@@ -27,6 +27,9 @@ struct Example {
     simulations: Vec<SourceFile>,
 }
 
+/// An example of an earlier release that has only schedules, relative to `examples`.
+const BEACON: &str = "../nodes/tests/released/2fb01c52/examples/beacon";
+
 impl Example {
     fn named(name: &str) -> Self {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../examples").join(name);
@@ -121,7 +124,7 @@ fn billing_holds_with_its_workers_and_webhooks() {
 
 #[test]
 fn the_examples_hold_and_reach_every_step() {
-    for name in ["shop", "bank", "booking", "beacon"] {
+    for name in ["shop", "bank", "booking", BEACON] {
         let simulation = Example::named(name).simulation();
         let totals = passes(&simulation, quick_or_full(30, 100), Profile::Contract).totals;
         assert!(totals.faults > 100, "{name}: {totals:?}");
