@@ -17,7 +17,7 @@
 use super::aggregate::AggregateDef;
 use super::parts::Parts;
 use super::types::{Subject, Types};
-use super::{ProjectionDef, ProjectionSource, SagaDef, SagaProgram, Trigger, WorkKind, WorkOutcome};
+use super::{ProjectionDef, ProjectionSource, RowsDef, SagaDef, SagaProgram, Trigger, WorkKind, WorkOutcome};
 use crate::program::contract::ReadSource;
 use crate::program::dag::{Copied, DagProgram, Expression};
 use crate::program::reader::Reader;
@@ -220,36 +220,49 @@ impl PersonalField<'_> {
         }
     }
 
-    /// An erasure finds the instances that have read a row by the id of that row.
     fn check_reads(&self, saga: &SagaDef, parts: &Parts, reader: &mut Reader<'_>) {
         for (name, (work, span)) in &saga.works {
-            if let Some(rows) = saga.for_rows.get(name) {
-                self.check_rows(rows, *span, parts, reader);
+            if let WorkKind::Read { source: ReadSource::View(view) } = work {
+                self.check_row_id(saga, parts.projections.get(view), *span, reader);
             }
 
-            let WorkKind::Read { source: ReadSource::View(view) } = work else { continue };
-            if parts
-                .projections
-                .get(view)
-                .is_some_and(|view| self.sources_in(view).any(|source| !source.has_aggregate_id()))
-            {
-                let help = format!(
-                    "the rows of `{view}` do not have `event.aggregate_id` as their id: read the aggregate, or a view with that id"
-                );
-                self.warn(*span, &format!("saga `{}`", saga.name), help, reader);
+            let Some(rows) = saga.for_rows.get(name) else { continue };
+            let view = parts.projections.get(&rows.view).filter(|view| self.is_sent_by(rows, view));
+            // A command that fails stays as a dead letter.
+            self.check_row_id(saga, view, *span, reader);
+
+            let is_kept =
+                parts.aggregates.get(&rows.aggregate).is_some_and(|receiver| receiver.personal.is_empty());
+            if view.is_some() && is_kept {
+                self.warn(*span, &format!("aggregate `{}`", rows.aggregate), ONLY_ID.to_owned(), reader);
             }
         }
     }
 
-    /// The command of `for_rows` can copy the field from a row into another aggregate.
-    fn check_rows(&self, rows: &super::RowsDef, span: Span, parts: &Parts, reader: &mut Reader<'_>) {
-        let is_in_row =
-            parts.projections.get(&rows.view).is_some_and(|view| self.sources_in(view).next().is_some());
-        let is_kept =
-            parts.aggregates.get(&rows.aggregate).is_some_and(|receiver| receiver.personal.is_empty());
-        if is_in_row && is_kept && rows.payload.reads.touches(&[&rows.variable, "row", self.name]) {
-            self.warn(span, &format!("aggregate `{}`", rows.aggregate), ONLY_ID.to_owned(), reader);
+    /// An erasure finds the instances that have read a row by the id of that row.
+    fn check_row_id(
+        &self,
+        saga: &SagaDef,
+        view: Option<&ProjectionDef>,
+        span: Span,
+        reader: &mut Reader<'_>,
+    ) {
+        if let Some(view) = view.filter(|view| self.sources_in(view).any(|source| !source.has_aggregate_id()))
+        {
+            let help = format!(
+                "the rows of `{}` do not have `event.aggregate_id` as their id: read the aggregate, or a view with that id",
+                view.name
+            );
+            self.warn(span, &format!("saga `{}`", saga.name), help, reader);
         }
+    }
+
+    /// Whether the command of `for_rows` copies the field from a row, which can have it under another name.
+    fn is_sent_by(&self, rows: &RowsDef, view: &ProjectionDef) -> bool {
+        self.sources_in(view).flat_map(|source| self.copies_in_row(source)).any(|copied| {
+            let path = [rows.variable.as_str(), "row", copied.part.unwrap_or(self.name)];
+            rows.payload.reads.touches(&path) || rows.id.reads.touches(&path)
+        })
     }
 
     /// The programs of a view that store the field.

@@ -155,6 +155,35 @@ on_event:
 }
 
 #[test]
+fn a_personal_field_is_followed_into_the_command_for_a_row() {
+    let keepers = |row_id: &str, field: &str| {
+        let row = "{ view: { to: = event.payload.email, city: = event.payload.city } }";
+        let view =
+            format!("projection: v\non: {{ customer.registered: {{ view_id: {row_id}, project: {row} }} }}");
+        let schedule = format!(
+            "schedule: s\ncron: '0 6 * * *'\nfor_rows: {{ one: {{ view: v }} }}
+command: {{ aggregate: mailing, id: all, name: add, payload: {{ x: = one.row.{field} }} }}"
+        );
+        let files = [
+            ("app.yaml", "app: a"),
+            ("aggregates/customer.yaml", CUSTOMER),
+            ("aggregates/mailing.yaml", MAILING),
+            ("projections/v.yaml", &view),
+            ("schedules/s.yaml", &schedule),
+        ];
+
+        let app = App::load(&files.map(|(path, text)| file(path, text)), &BTreeMap::new())
+            .expect("valid manifests");
+        ["saga `s`", "aggregate `mailing`"]
+            .map(|keeper| app.warnings.iter().any(|warning| kept_by(keeper).contains(&warning.message)))
+    };
+
+    assert_eq!(keepers("event.tenant_id", "to"), [true, true]);
+    assert_eq!(keepers("event.aggregate_id", "to"), [false, true]);
+    assert_eq!(keepers("event.tenant_id", "city"), [false, false]);
+}
+
+#[test]
 fn a_personal_field_is_followed_from_a_read_and_from_a_reply() {
     let customer = CUSTOMER
         .replace("payload: {} }] }", "payload: {} }], reply: { email: = state.email } }")
