@@ -167,9 +167,12 @@ impl Overview {
         if let Some(selection) = self.waiting.first().copied() {
             return Some(Verb::Replay { selection, per_second: 1_000, migrate: false });
         }
+
+        // Events come last: they are not corrected while a timer is overdue, and that timer may wait for a lane.
         let key = self
             .unselected()
-            .find(|blocked| must_be_replayed(blocked))
+            .filter(|blocked| must_be_replayed(blocked))
+            .min_by_key(|blocked| is_uncorrelated(blocked))
             .and_then(|blocked| DeadLetterKey::parse(&blocked.key))?;
         let which = KeyFilter { key: Some(key), ..KeyFilter::default() };
         Some(Verb::Select { which, after: String::new(), reason: reason() })

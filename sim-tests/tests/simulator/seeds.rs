@@ -8,6 +8,7 @@ use sim_tests::app::Application;
 use sim_tests::plan::Scenario;
 use sim_tests::report;
 use sim_tests::run::{Job, jobs};
+use sim_tests::trace::Keep;
 use std::{env, io};
 
 fn number_in(variable: &str) -> Option<u64> {
@@ -52,6 +53,12 @@ fn all_invariants_hold_in_generated_applications() {
 #[test]
 fn generated_applications_survive_a_lost_store() {
     hold(&jobs(Application::Generated, first_seed(), seeds() / 7, &[Scenario::Disaster], None));
+}
+
+#[test]
+fn operators_replay_a_lane_before_events_that_they_do_not_correct_yet() {
+    let job = Job { application: Application::Club, seed: 104, scenario: Scenario::Network, fault: None };
+    assert_eq!(job.run(Keep::Nothing).0.failure, None);
 }
 
 fn hold(jobs: &[Job]) {
