@@ -14,7 +14,6 @@ import itertools
 import json
 import shutil
 import signal
-import socket
 import statistics
 import sys
 import tempfile
@@ -25,7 +24,7 @@ from pathlib import Path
 from typing import Any
 
 from project import ROOT, eventually, require, run
-from sizing import Process, Shop, request
+from sizing import Process, Shop, free_addresses, request
 
 SERVERS, RUNNERS = 3, 3
 ORDERS_PER_SECOND = 20
@@ -40,12 +39,6 @@ FAILURES = {
 }
 
 Start = Callable[..., Process]
-
-
-def free_addresses(count: int) -> list[str]:
-    with contextlib.ExitStack() as stack:
-        servers = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [f"127.0.0.1:{server.getsockname()[1]}" for server in servers]
 
 
 def get(address: str, path: str) -> Any:

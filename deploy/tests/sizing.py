@@ -3,6 +3,7 @@
     python3 deploy/tests/sizing.py PROGRAMS orders COUNT PER_SECOND     the nodes of the shop, on a real NATS server
     python3 deploy/tests/sizing.py PROGRAMS growth COUNT PER_SECOND     the same after 10,000 orders and after COUNT
     python3 deploy/tests/sizing.py PROGRAMS written COUNT PER_SECOND    the bytes that they write to their stores; needs strace
+    python3 deploy/tests/sizing.py PROGRAMS rows COUNT                  a schedule that sends a command for each row
     python3 deploy/tests/sizing.py PROGRAMS broker COUNT                the built-in NATS server, started after a crash
 
 PROGRAMS is target/release, or a folder that deploy/build has filled.
@@ -13,6 +14,7 @@ import http.client
 import json
 import os
 import re
+import shutil
 import socket
 import statistics
 import subprocess
@@ -36,7 +38,7 @@ SAMPLE, GROWTH_MAX = 10_000, 1.5
 # Open orders need memory, so two shops can be compared only if they have the same backlog.
 OPEN_MAX = 2_000
 PAGE_BYTES = 4096
-ATTEMPTS_MAX = 120
+ATTEMPTS_MAX = 1_200
 
 
 class Process:
@@ -91,7 +93,7 @@ def request(connection: http.client.HTTPConnection, path: str, body: dict[str, A
             reason = json.loads(text)["detail"]
 
         print(f"{path} is repeated: {reason}", file=sys.stderr)
-        time.sleep(1)
+        time.sleep(0.1)
 
     raise Failed(f"{path} has failed {ATTEMPTS_MAX} times")
 
@@ -107,6 +109,25 @@ def send_all(gateway, commands, per_second):
 
     with ThreadPoolExecutor(CLIENTS) as pool:
         list(pool.map(client, range(CLIENTS)))
+
+
+def free_addresses(count: int) -> list[str]:
+    with contextlib.ExitStack() as stack:
+        servers = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
+        return [f"127.0.0.1:{server.getsockname()[1]}" for server in servers]
+
+
+def start_nodes(start: Callable[..., Process], program: Path, app: list[Any], stored: list[str]) -> dict[str, Process]:
+    """`app` has the arguments of all nodes, and `stored` those of the nodes with a store."""
+    # The nodes need each other's addresses, which must stay the same after a crash.
+    addresses = dict(zip([*STORED, "gateway"], free_addresses(4), strict=True))
+    options = {
+        "aggregate": stored,
+        "projection": stored,
+        "runner": [*stored, f"--gateway=http://{addresses['gateway']}"],
+        "gateway": [f"--{kind}=http://{addresses[kind]}" for kind in STORED],
+    }
+    return {kind: start(kind, program, "serve", kind, *app, f"--listen={addresses[kind]}", *options[kind]) for kind in options}
 
 
 class Cost(NamedTuple):
@@ -126,21 +147,8 @@ class Shop:
         sizes = [f"--events-gib={2 + count // 150_000}", f"--workflow-gib={1 + count // 800_000}"]
         stored = [f"--broker=nats://{self.nats.address}", "--data=.", "--bootstrap", *sizes]
 
-        # The nodes need each other's addresses, which must stay the same after a crash.
-        with contextlib.ExitStack() as stack:
-            free = {kind: stack.enter_context(socket.create_server(("127.0.0.1", 0))) for kind in [*STORED, "gateway"]}
-            addresses = {kind: f"127.0.0.1:{server.getsockname()[1]}" for kind, server in free.items()}
-        self.gateway = addresses["gateway"]
-        options = {
-            "aggregate": stored,
-            "projection": stored,
-            "runner": [*stored, f"--gateway=http://{self.gateway}"],
-            "gateway": [f"--{kind}=http://{addresses[kind]}" for kind in STORED],
-        }
-        self.nodes = {
-            kind: start(kind, self.program, "serve", kind, *shop, f"--listen={address}", *options[kind])
-            for kind, address in addresses.items()
-        }
+        self.nodes = start_nodes(start, self.program, shop, stored)
+        self.gateway = self.nodes["gateway"].address
         for kind in self.nodes:
             self.wait_until_ready(kind)
 
@@ -277,6 +285,41 @@ def written(start: Callable[..., Process], programs: Path, count: int, per_secon
             print(f"{kind:<11} writes {pages * PAGE_BYTES // count // 1_000:4} kB for each order")
 
 
+def rows(start: Callable[..., Process], programs: Path, count: int) -> None:
+    program = programs / "cloudlysis"
+    server = start("broker", program, "serve", "broker", "--listen=127.0.0.1:0", "--data=.")
+
+    # Each invoice is overdue at once.
+    app = shutil.copytree(ROOT / "examples/recipes/each-row", server.folder.with_name("app"))
+    invoice = app / "aggregates/invoice.yaml"
+    invoice.write_text(invoice.read_text().replace("+ duration", "- duration"))
+
+    stored = [f"--broker=nats://{server.address}", "--data=.", "--bootstrap", "--events-gib=2", "--workflow-gib=1"]
+    nodes = start_nodes(start, program, [app], stored)
+    for node in nodes.values():
+        run(program, "health", "--ready", "--wait=60", f"--node=http://{node.address}")
+
+    def cli(*words: str | Path) -> str:
+        return run(program, *words, f"--node=http://{nodes['gateway'].address}")
+
+    invoices = app.with_name("invoices.jsonl")
+    invoices.write_text("".join(f'{{"id": "i-{number}"}}\n' for number in range(count)))
+    cli("command", "invoice", "issue", "--from", invoices)
+
+    memory = [nodes["runner"].megabytes()]
+    began = time.monotonic()
+    cli("schedule", "trigger", "reminders", "--reason=measurement")
+    while "completed" not in cli("saga", "ls"):
+        require(time.monotonic() < began + 3_600, "the run does not end")
+        memory.append(nodes["runner"].megabytes())
+        time.sleep(0.5)
+
+    print(f"{count} commands in {time.monotonic() - began:.0f} s; the runner grows from {memory[0]} to {max(memory)} MiB")
+    instance = json.loads(cli("saga", "ls", "--json"))
+    shown = json.loads(cli("saga", "show", "reminders", instance["correlation"], "--json"))
+    require(shown["works"][0]["rows"]["accepted"] == count, shown)
+
+
 def broker(start, programs, count):
     server = start("broker", programs / "cloudlysis", "serve", "broker", "--listen=127.0.0.1:0", "--data=.")
 
@@ -316,7 +359,7 @@ def broker(start, programs, count):
 if __name__ == "__main__":
     require(len(sys.argv) > 3, __doc__)
     with tempfile.TemporaryDirectory() as top, contextlib.ExitStack() as processes:
-        measure = {"orders": orders, "growth": growth, "written": written, "broker": broker}[sys.argv[2]]
+        measure = {"orders": orders, "growth": growth, "written": written, "rows": rows, "broker": broker}[sys.argv[2]]
         measure(
             lambda name, *command: Process(processes, Path(top) / name, *command),
             Path(sys.argv[1]).resolve(),
