@@ -50,7 +50,7 @@ impl Acknowledged {
         for change in changes.iter().filter(|change| change.table == Table::Outbox && change.after.is_none())
         {
             let row = change.before.as_deref().and_then(|row| Row::decode(row).ok());
-            let Some(Row { entry, .. }) = row else { continue };
+            let Some(Row { entry, .. }) = row.filter(|row| !row.entry.is_local()) else { continue };
             let dead_letters = dead_letters_of_lane(turn, &entry);
             if dead_letters.is_ok_and(|dead_letters| dead_letters.contains_key(&position_of(change))) {
                 continue;
@@ -429,12 +429,13 @@ fn order_subject(order: &OrderPlan) -> String {
     subject_of(&AggregateKey { tenant: order.tenant.clone(), kind, id: order.id.clone() })
 }
 
-/// Effects that were dispatched inside a commit of the runner, and so were never in a log.
+/// Effects that were dispatched inside a commit of the runner, and so were never in a log. Later ones of such a checkout may
+/// have waited in the outbox, and were not published either.
 fn dispatched_in_commit(rows: &Committed<'_>) -> BTreeSet<CommandId> {
     let mut out = BTreeSet::new();
     for_each_row(rows, Table::Saga, |_, row| {
         if let Ok(instance) = Instance::decode(row) {
-            out.extend(instance.works.into_iter().filter(|work| work.handed_over).map(|work| work.id));
+            out.extend(instance.works.into_iter().skip_while(|work| !work.handed_over).map(|work| work.id));
         }
     });
     out

@@ -2,11 +2,11 @@
 
 use super::rows::{broken, unreadable};
 use super::{Context, Turn, Violation};
-use cloudlysis_core::Halt;
 use cloudlysis_core::dead_letters::{DeadLetter, DeadLetterKey, DeadLetters};
 use cloudlysis_core::outbox::{Body, COMMAND_FAILED, Destination, Entry, Row, keys};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_core::{Halt, ReadTxn, Table, effect};
 use cloudlysis_io_sim::store::Change;
 use std::collections::BTreeMap;
 
@@ -61,6 +61,10 @@ pub(super) fn check_outbox(turn: &Turn<'_>, change: &Change, context: &Context<'
 
     let is_delivered = match &entry.body {
         Body::Command(command) => responses.has_response(command),
+        Body::Message { is_local: true, .. } => entry.origin.work().is_some_and(|work| {
+            let key = effect::keys::effect(&work.tenant, &work.work_id);
+            matches!(turn.rows.get(Table::Effect, &key), Ok(Some(_)))
+        }),
         Body::Message { subject, .. } if context.publishes.has_unread_conflict(subject) => {
             return Err(broken(
                 invariants::OUT_6,

@@ -94,6 +94,9 @@ pub enum Body {
         /// Correlation and tracing ids.
         context: Context,
         payload: String,
+        /// It is an effect for the ledger of this store. Earlier releases publish it.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_local: bool,
     },
 }
 
@@ -130,6 +133,31 @@ impl Entry {
         Self { origin: Origin::EffectCommand(work), body: effect_message(command) }
     }
 
+    /// An effect of a saga that goes to the ledger of this store when it is the first of its lane.
+    #[must_use]
+    pub fn local_effect(saga: SagaRef, command: &EffectCommand) -> Self {
+        let mut entry = Self::effect(saga, command);
+        if let Body::Message { is_local, .. } = &mut entry.body {
+            *is_local = true;
+        }
+        entry
+    }
+
+    #[must_use]
+    pub const fn is_local(&self) -> bool {
+        matches!(self.body, Body::Message { is_local: true, .. })
+    }
+
+    /// The effect, as a consumer would read it from the stream.
+    pub(super) fn effect_command(&self) -> Option<EffectCommand> {
+        let Body::Message { stream: Destination::Commands, subject, tenant, context, payload, .. } =
+            &self.body
+        else {
+            return None;
+        };
+        EffectCommand::decode(subject, &context.headers(tenant), payload.as_bytes(), "").ok()
+    }
+
     #[must_use]
     pub fn result(result: &EffectResult) -> Self {
         let origin =
@@ -140,6 +168,7 @@ impl Entry {
             tenant: result.tenant.clone(),
             context: result.context.clone(),
             payload: String::from_utf8(result.encode()).expect("JSON is text"),
+            is_local: false,
         };
         Self { origin, body }
     }
@@ -154,6 +183,7 @@ impl Entry {
             tenant: event.tenant.clone(),
             context: event.context.clone(),
             payload: String::from_utf8(event.encode()).expect("JSON is text"),
+            is_local: false,
         };
         Self { origin, body }
     }
@@ -333,9 +363,11 @@ impl Row {
 
     /// Its row in a store that is restored from a backup. An effect may have been sent and called since.
     pub fn restored(mut self) -> Vec<u8> {
-        if let Body::Message { stream: Destination::Commands, subject, payload, .. } = &mut self.entry.body
-            && let Ok(command) = EffectCommand::decode(subject, &Headers::default(), payload.as_bytes(), "")
+        if let Some(command) = self.entry.effect_command()
+            && let Body::Message { payload, is_local, .. } = &mut self.entry.body
         {
+            // The consumer of the stream parks it.
+            *is_local = false;
             let command = EffectCommand { maybe_called: true, ..command };
             *payload = String::from_utf8(command.encode()).expect("JSON is text");
         }
@@ -363,6 +395,7 @@ fn effect_message(command: &EffectCommand) -> Body {
         tenant: command.tenant.clone(),
         context: command.context.clone(),
         payload: String::from_utf8(command.encode()).expect("JSON is text"),
+        is_local: false,
     }
 }
 

@@ -199,6 +199,8 @@ impl Outbox {
         if self.blocked_lanes.contains(&tracked.lane) {
             tracked.state = State::GivenUp(Reason::Behind);
             self.given_up.insert(position);
+        } else if tracked.is_local {
+            self.local.lane_heads.insert(position);
         } else {
             self.fair_queue.add_ready(&tracked.tenant, position, tracked.is_parked);
         }

@@ -19,7 +19,7 @@
 //!   The NATS server checks this before it stores the message. After a conflict the relay reads the message on the
 //!   subject, for it may be its own.
 //!
-//! Neither depends on the duplicate window of the stream.
+//! Neither depends on the duplicate window of the stream. An effect for the ledger of the same store is not sent (`local`).
 //!
 //! The entries of one lane (such as one saga instance or one effect command) are sent in order and one at a time. Lanes
 //! do not wait for each other. At most `tracked_max` entries are in memory; the others wait on disk, in order. Entries whose
@@ -33,7 +33,8 @@
 //! owner after recovery: the blocked lanes. Lost on purpose: attempts, pauses, the order of the tenants.
 //!
 //! - INV-OUT-1: the entries of one lane are sent in order, one at a time.
-//! - INV-OUT-2: a row is removed only after a definite response, or in the commit that stores the entry as a dead letter.
+//! - INV-OUT-2: a row is removed only after a definite response, or in the commit that stores the entry as a dead letter
+//!   or in the ledger.
 //! - INV-OUT-3: the message id names the entry, not the attempt.
 //! - INV-OUT-4: at most `in_flight_max` entries are in flight, at most `in_flight_tenant_max` of one tenant.
 //! - INV-OUT-5: positions only grow, also after a restart and when the table is empty.
@@ -55,6 +56,7 @@ mod entry;
 mod fair_queue;
 mod given_up;
 pub mod keys;
+mod local;
 pub mod registry;
 mod relay;
 mod rows;
@@ -265,6 +267,7 @@ struct TrackedEntry {
     tenant: TenantId,
     lane: Arc<str>,
     target: Target,
+    is_local: bool,
     enqueued_at: Wall,
     attempt: u32,
     /// When an attempt first failed since the last start.
@@ -293,6 +296,7 @@ pub struct Outbox {
     receivers: BTreeMap<Arc<str>, waiting::Receiver>,
     /// Lane heads that the owner must store as dead letters.
     given_up: BTreeSet<u64>,
+    local: local::LocalEffects,
     /// Derived: lanes that have dead letters.
     blocked_lanes: BTreeSet<Arc<str>>,
     /// Lost on purpose: after a recovery the owner sets it again.
@@ -346,6 +350,7 @@ impl Outbox {
             lanes: BTreeMap::new(),
             receivers: BTreeMap::new(),
             given_up: BTreeSet::new(),
+            local: local::LocalEffects::default(),
             blocked_lanes: BTreeSet::new(),
             on_hold: false,
             denials: Denials::default(),
@@ -391,7 +396,7 @@ impl Outbox {
     pub fn deadline(&self) -> Option<(Mono, Timer)> {
         let can_send = !self.on_hold && self.in_flight() < self.config.limits.in_flight_max;
         let startable = can_send && self.fair_queue.any_ready();
-        if startable || self.fair_queue.can_load() {
+        if startable || self.has_local_effect() || self.fair_queue.can_load() {
             return Some((Mono::ZERO, Timer::Retry));
         }
         self.attempts.deadline().map(|at| (at, Timer::Retry))

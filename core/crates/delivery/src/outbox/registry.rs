@@ -3,7 +3,7 @@
 cloudlysis_machine::register! {
     invariants: Invariant {
         OUT_1 = "INV-OUT-1", "the entries of one lane are sent in order, one at a time";
-        OUT_2 = "INV-OUT-2", "an entry is removed only after a definite response, or in the commit that stores it as a dead letter";
+        OUT_2 = "INV-OUT-2", "an entry is removed only after a definite response, or in the commit that stores it as a dead letter or in the ledger";
         OUT_3 = "INV-OUT-3", "the message id names the entry, not the attempt";
         OUT_4 = "INV-OUT-4", "at most `in_flight_max` entries are in flight, and at most `in_flight_tenant_max` of one tenant";
         OUT_5 = "INV-OUT-5", "positions only grow, and memory and table agree on them";

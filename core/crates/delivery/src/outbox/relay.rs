@@ -263,6 +263,7 @@ impl Outbox {
             tenant,
             lane,
             target,
+            is_local: entry.is_local(),
             enqueued_at,
             attempt: 0,
             failing_since: None,
@@ -319,7 +320,7 @@ impl Outbox {
 
         let output = match &entry.body {
             Body::Command(command) => Output::Submit { token, command: command.clone() },
-            Body::Message { stream, subject, tenant, context, payload } => {
+            Body::Message { stream, subject, tenant, context, payload, is_local: _ } => {
                 let stream = stream.stream();
                 // Injected fault: the first two branches give each attempt its own message id.
                 let message_headers = if self.config.faults.has(faults::OUTBOX_FRESH_ID_PER_ATTEMPT) {

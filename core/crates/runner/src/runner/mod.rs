@@ -9,8 +9,8 @@
 //! settlement of an outbox entry ─► saga or schedule
 //! ```
 //!
-//! With [`Dispatch::Commit`](crate::saga::Dispatch), effects and their results do not pass the outbox: they go directly
-//! between the saga and the effects.
+//! With [`Dispatch::Commit`](crate::saga::Dispatch), effects and their results are no messages: they go directly
+//! between the saga and the effects. An effect is in the outbox only while earlier work of its instance is there.
 //!
 //! This machine only routes. A delivery goes through its consumer to a saga or an effect. Requested work goes to the
 //! outbox, and its outcome goes back to the saga. All of this is staged by follow-ups of one input, so it is committed
@@ -189,6 +189,8 @@ pub enum Input {
     TimerChanged(Box<TimerChange>),
     /// Work for the outbox or for the ledger.
     Work(Box<WorkRequest>),
+    /// An effect can move from the outbox to the ledger.
+    LocalEffectDue,
     /// The outbox gave entries up: they become dead letters.
     GivenUp {
         /// How many entries may be stored in this turn.
@@ -411,6 +413,10 @@ impl Machine for Runner {
         self.request_old_signals(now);
         self.sagas.take_ready().for_each(|row| cx.then(Input::InboxDue(row)));
         self.hold_outgoing();
+        if self.outbox.announce_local_effect() {
+            cx.then(Input::LocalEffectDue);
+        }
+
         self.keep_order(now);
         Ok(())
     }
@@ -425,6 +431,7 @@ impl Machine for Runner {
     }
 
     fn finish_turn(&mut self, now: Now, cx: &mut Cx<'_>) -> Result<()> {
+        self.outbox.finish_turn();
         self.read_types.write_new(cx);
         for (key, row) in std::mem::take(&mut self.new_rows) {
             match row {
@@ -583,6 +590,7 @@ impl Runner {
                 settlement.map_or(Ok(()), |settlement| self.on_settled(now, settlement, cx))
             }
             Input::Work(request) => self.on_work(now, *request, cx),
+            Input::LocalEffectDue => self.on_local_effect_due(now, cx),
             Input::ReleaseDue { remaining } => self.on_release_due(now, remaining, cx),
             Input::GivenUp { remaining } => self.on_given_up(now, remaining, cx),
 
@@ -623,30 +631,6 @@ impl Runner {
                 }
                 self.on_tick(now, cx)
             }
-        }
-    }
-
-    /// Nothing is sent until all consumers are bound, for the streams may not be the ones this store knows. A drain
-    /// stops the consumers; then their last state counts.
-    ///
-    /// Calls of effects wait only until all consumers were bound once. From then on the effects in the ledger are known
-    /// to be ours, and they do not wait for a NATS server that is not reachable.
-    fn hold_outgoing(&mut self) {
-        if self.drain.is_stopping() {
-            // INV-DRN-5: a drain starts no call, and nothing is sent after it has ended.
-            if !self.config.faults.has(faults::DRAIN_CALLS_ON) {
-                self.effects.pause_calls();
-            }
-            if self.drain.report().is_some() && !self.config.faults.has(faults::DRAIN_SENDS_ON) {
-                self.outbox.hold(true);
-            }
-            return;
-        }
-
-        let all_bound = self.streams.are_bound();
-        self.outbox.hold(!all_bound);
-        if all_bound {
-            self.effects.resume_calls();
         }
     }
 }

@@ -184,7 +184,7 @@ impl World {
     fn handle(&mut self, output: Observation) -> Result<(), Halt> {
         match output {
             Observation::Committed(changes) => {
-                let changes = changes.into_iter().filter(observe::shows_work);
+                let changes = observe::with_new_work(changes).into_iter();
                 self.changes.extend(changes.map(|change| (self.cluster.turns, change)));
             }
             Observation::Command { token, command }

@@ -54,9 +54,23 @@ pub(crate) struct Trouble {
     pub(crate) text: String,
 }
 
-/// Whether a change of the runner's store may show a work item.
-pub(super) fn shows_work(change: &Change) -> bool {
-    change.before.is_none() && matches!(change.table, Table::Outbox | Table::Effect | Table::Saga)
+/// The changes of one commit that may show a new work item. An effect that has waited in the outbox is not new.
+pub(super) fn with_new_work(mut changes: Vec<Change>) -> Vec<Change> {
+    let key_in_ledger = |change: &Change| {
+        let entry = Row::decode(change.before.as_ref()?).ok()?.entry;
+        entry.origin.work().map(|work| effect::keys::effect(&work.tenant, &work.work_id))
+    };
+    let have_waited: BTreeSet<_> = changes
+        .iter()
+        .filter(|change| change.table == Table::Outbox)
+        .filter_map(key_in_ledger)
+        .collect_tree();
+
+    changes.retain(|Change { table, key, before, .. }| {
+        let is_new_effect = *table == Table::Effect && !have_waited.contains(key);
+        before.is_none() && (is_new_effect || matches!(table, Table::Outbox | Table::Saga))
+    });
+    changes
 }
 
 impl World {

@@ -1,5 +1,6 @@
 //! Stage 5: the requests of an instance. Commands and reads go to the outbox, and effects to the outbox or to the ledger.
 
+use crate::runner::registry::faults;
 use crate::runner::{Cx, Input, Output, Runner, effect_cx};
 use crate::saga::{HELD_MAX, Incoming, NextStep, Parent, Requests, TimerChange, WorkRequest};
 use cloudlysis_delivery::effect::Arrival;
@@ -81,5 +82,38 @@ impl Runner {
 
     pub(crate) fn on_admitted(&mut self, now: Now, entry: &Entry, cx: &mut Cx<'_>) -> Result<()> {
         cx.child(Input::Outbox, Output::Outbox, |cx| self.outbox.enqueue(now, entry, cx))
+    }
+
+    pub(crate) fn on_local_effect_due(&mut self, now: Now, cx: &mut Cx<'_>) -> Result<()> {
+        let has_ledger = self.config.mode.runs_effects();
+        let command =
+            cx.child(Input::Outbox, Output::Outbox, |cx| self.outbox.take_local_effect(now, has_ledger, cx))?;
+
+        self.erasures.check_again(now);
+        command.map_or(Ok(()), |command| self.on_work(now, WorkRequest::InCommit(command), cx))
+    }
+
+    /// Nothing is sent until all consumers are bound, for the streams may not be the ones this store knows. A drain
+    /// stops the consumers; then their last state counts.
+    ///
+    /// Calls of effects wait only until all consumers were bound once. From then on the effects in the ledger are known
+    /// to be ours, and they do not wait for a NATS server that is not reachable.
+    pub(crate) fn hold_outgoing(&mut self) {
+        if self.drain.is_stopping() {
+            // INV-DRN-5: a drain starts no call, and nothing is sent after it has ended.
+            if !self.config.faults.has(faults::DRAIN_CALLS_ON) {
+                self.effects.pause_calls();
+            }
+            if self.drain.report().is_some() && !self.config.faults.has(faults::DRAIN_SENDS_ON) {
+                self.outbox.hold(true);
+            }
+            return;
+        }
+
+        let all_bound = self.streams.are_bound();
+        self.outbox.hold(!all_bound);
+        if all_bound {
+            self.effects.resume_calls();
+        }
     }
 }

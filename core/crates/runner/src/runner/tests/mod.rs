@@ -14,6 +14,7 @@ mod explain;
 mod for_rows;
 mod holds;
 mod index;
+mod local_effects;
 mod long_lists;
 mod migrations;
 mod mutations;

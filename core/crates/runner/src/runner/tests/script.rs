@@ -94,8 +94,8 @@ fn effects_and_results_can_be_dispatched_inside_the_commit() {
     assert_eq!(world.status("acme", "o-1"), Some(Status::Completed));
     assert_eq!(world.status("acme", "o-broke"), Some(Status::Compensated));
     let seen = [Source::Results, Source::Commands].map(|source| world.checkpoint(source));
-    assert_eq!(seen, [1, 1], "the receipt alone, behind the commands that were asked for before it");
-    assert_eq!(world.harness.mark_count(EFFECT_HANDED_BACK), 3);
+    assert_eq!(seen, [0, 0]);
+    assert_eq!(world.harness.mark_count(EFFECT_HANDED_BACK), 4);
 }
 
 #[test]

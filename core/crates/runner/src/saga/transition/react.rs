@@ -343,25 +343,22 @@ impl Transition<'_> {
     /// Chooses how an effect of an instance reaches the ledger.
     fn route_effect(&self, instance: &Instance, saga: SagaRef, command: EffectCommand) -> WorkRequest {
         if instance.is_rebuilt {
-            WorkRequest::DoubtfulEffect(command)
-        } else if self.dispatches_in_commit(instance) {
-            WorkRequest::InCommit(command)
-        } else {
-            WorkRequest::ThroughOutbox(Entry::effect(saga, &command))
+            return WorkRequest::DoubtfulEffect(command);
+        }
+
+        match self.settings.dispatch {
+            Dispatch::Broker => WorkRequest::ThroughOutbox(Entry::effect(saga, &command)),
+            Dispatch::Commit if self.may_have_work_in_outbox(instance) => {
+                WorkRequest::ThroughOutbox(Entry::local_effect(saga, &command))
+            }
+            Dispatch::Commit => WorkRequest::InCommit(command),
         }
     }
 
-    /// Whether an effect may be added to the ledger in this commit: no other work of the instance is on its way through
-    /// the outbox.
-    fn dispatches_in_commit(&self, instance: &Instance) -> bool {
+    fn may_have_work_in_outbox(&self, instance: &Instance) -> bool {
         let is_in_outbox = |work: &Work| work.state == WorkState::InFlight && !work.handed_over;
-        match self.settings.dispatch {
-            Dispatch::Broker => false,
-            Dispatch::Commit => {
-                self.settings.faults.has(faults::SAGA_DISPATCH_AHEAD)
-                    || !instance.works.iter().any(is_in_outbox)
-            }
-        }
+        // Injected fault: an effect does not wait for earlier work.
+        instance.works.iter().any(is_in_outbox) && !self.settings.faults.has(faults::SAGA_DISPATCH_AHEAD)
     }
 }
 
