@@ -11,11 +11,12 @@
 //! | the request of an effect | a webhook | the calls that a service has got |
 
 use super::places::Place;
-use super::texts::{Manifest, Texts, Writers, names_in, parts_of, selections, strings_in};
+use super::texts::{Manifest, Texts, Writers, names_in, parts_of, selections, split_at_quotes, strings_in};
 use super::{Finding, Section, Severity};
 use crate::CollectTree;
 use crate::manifest::{App, SagaDef, WorkKind};
 use crate::program::contract::ReadSource;
+use crate::saga::queries::open_work::OpenWork;
 use crate::wire::id::Name;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -187,6 +188,73 @@ pub(super) fn in_views(aggregate: &Name, event: &Name, apps @ [active, next]: [&
         }
     }
     findings
+}
+
+/// A call that waits would get the default of a renamed field. Such a call can also be requested after the plan.
+pub(super) fn in_requests([active, next]: [&App; 2], work: &OpenWork) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (name, after) in &next.effects {
+        let Some(before) = active.effects.get(name) else { continue };
+        let has_new_default = after.fields_beyond(before).iter().any(|(_, is_optional)| *is_optional);
+        if !has_new_default && work.effects.get(name).is_none_or(|open| open.with_default == 0) {
+            continue;
+        }
+
+        for (field, _) in before.fields_beyond(after) {
+            let message = format!(
+                "effect `{name}` no longer reads `{field}`, so a call that waits would get a default instead"
+            );
+            findings.push(
+                Finding::new(Section::Effects, Severity::Error, message)
+                    .at(Place::of(next, "effect", name, &[""; 0]))
+                    .with_remedy("read both fields until those calls have ended: `command.payload.?new.orValue(command.payload.?old.orValue(0))`"),
+            );
+        }
+    }
+    findings
+}
+
+/// `for_rows` would find no rows if its filter has a string that the view has replaced.
+pub(super) fn in_filters(apps @ [_, next]: [&App; 2]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for saga in next.sagas.values() {
+        for (step, kind) in saga.steps() {
+            let WorkKind::ForRows { view, .. } = kind else { continue };
+            let query = query_of(&Manifest::of_definition(saga), step);
+            let writers = apps.map(|app| returned(app, kind));
+
+            for field in
+                rewritten(&writers).iter().filter(|field| query.iter().any(|text| text.contains(*field)))
+            {
+                let [before, after] = writers.each_ref().map(|writers| constants_in(&writers[field]));
+                for string in (&before - &after).intersection(&constants_in(&query)) {
+                    let message = format!(
+                        "`{field}` of `{view}` is no longer `{string}`, which `for_rows` in `{}` looks for",
+                        saga.name
+                    );
+                    let place = Place::of(next, "projection", view, &["on"]);
+                    findings.push(
+                        Finding::new(Section::Views, Severity::Error, message).at(place).with_remedy(REMEDY),
+                    );
+                }
+            }
+        }
+    }
+    findings
+}
+
+fn query_of(saga: &Manifest, step: &Name) -> Texts {
+    let items = parts_of(&saga.value).filter(|part| part["name"] == step.as_str());
+    items
+        .flat_map(|item| strings_in(&item["for_rows"]))
+        .flat_map(|text| saga.with_definitions(text))
+        .collect_tree()
+}
+
+/// The plain values, and the strings in the expressions.
+fn constants_in(texts: &Texts) -> BTreeSet<&str> {
+    let plain = texts.iter().map(String::as_str).filter(|text| !text.starts_with('='));
+    plain.chain(texts.iter().flat_map(|text| split_at_quotes(text).skip(1).step_by(2))).collect_tree()
 }
 
 /// Services send parts of a request back in their webhooks, perhaps days later.

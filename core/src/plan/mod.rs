@@ -256,6 +256,8 @@ impl<'a> Planner<'a> {
         findings.extend(of_instances);
         findings.extend(moves::held_events(active, next, work));
         findings.extend(meanings::in_webhooks([active, next]));
+        findings.extend(meanings::in_requests([active, next], work));
+        findings.extend(meanings::in_filters([active, next]));
         findings.extend(parts::check(active, next, work, &unclaimed));
         findings.sort_by_key(|finding| (finding.section, finding.severity));
 

@@ -173,7 +173,7 @@ fn serving_views(active: &App, next: &App) -> Vec<Finding> {
 
 fn effects(active: &App, next: &App, work: &OpenWork) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for (name, OpenEffects { all, pinned, unfit }) in &work.effects {
+    for (name, OpenEffects { all, pinned, unfit, .. }) in &work.effects {
         let Some(before) = active.effects.get(name) else { continue };
         let is_job = before.worker().is_some();
         let section = if is_job { Section::Jobs } else { Section::Effects };

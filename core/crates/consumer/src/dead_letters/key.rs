@@ -23,6 +23,9 @@ pub struct DeadLetterKey(pub(super) Vec<u8>);
 const KEY_MAX: usize = KEY_BYTES_MAX - 9;
 
 impl DeadLetterKey {
+    /// The prefix of the rows of all lanes.
+    pub const OF_LANES: &[u8] = LANES.as_bytes();
+
     /// What a consumer reads from one subject: for events that a view cannot apply, and for messages that cannot be
     /// decoded.
     ///

@@ -172,6 +172,15 @@ impl DeadLetters {
         Ok(keys.iter().map(|key| String::from_utf8_lossy(&key[LANES.len()..]).into_owned()).collect())
     }
 
+    /// Splits the row of a dead letter before its body.
+    ///
+    /// # Errors
+    /// When the row cannot be read.
+    pub fn split_row(row: &[u8]) -> Result<(&[u8], &[u8]), Halt> {
+        let (_, body) = MessageRow::decode(row)?;
+        Ok(row.split_at(row.len() - body.len()))
+    }
+
     /// The number of blocked keys.
     #[must_use]
     pub const fn keys(&self) -> u64 {

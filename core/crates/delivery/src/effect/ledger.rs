@@ -200,6 +200,12 @@ impl LedgerRow {
         ])
     }
 
+    /// The row that an effect would get now.
+    #[must_use]
+    pub fn requested(command: &EffectCommand, now: Wall) -> Self {
+        Self::open(command.effect.clone(), now, Call::of(command, 0, Arrival::HandedOver))
+    }
+
     /// The row of a new effect.
     pub(super) const fn open(effect: Name, since: Wall, call: Call) -> Self {
         Self {

@@ -100,6 +100,25 @@ pub enum Body {
     },
 }
 
+impl Body {
+    /// The effect, as a consumer would read it from the stream.
+    #[must_use]
+    pub fn effect_command(&self) -> Option<EffectCommand> {
+        let Self::Message { stream: Destination::Commands, subject, tenant, context, payload, .. } = self
+        else {
+            return None;
+        };
+        EffectCommand::decode(subject, &context.headers(tenant), payload.as_bytes(), "").ok()
+    }
+
+    /// An effect in a backup may have been called since. It goes through the stream, whose consumer parks it.
+    pub fn mark_maybe_called(&mut self) {
+        if let Some(command) = self.effect_command() {
+            *self = effect_message(&EffectCommand { maybe_called: true, ..command });
+        }
+    }
+}
+
 /// The streams a relay publishes to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -146,16 +165,6 @@ impl Entry {
     #[must_use]
     pub const fn is_local(&self) -> bool {
         matches!(self.body, Body::Message { is_local: true, .. })
-    }
-
-    /// The effect, as a consumer would read it from the stream.
-    pub(super) fn effect_command(&self) -> Option<EffectCommand> {
-        let Body::Message { stream: Destination::Commands, subject, tenant, context, payload, .. } =
-            &self.body
-        else {
-            return None;
-        };
-        EffectCommand::decode(subject, &context.headers(tenant), payload.as_bytes(), "").ok()
     }
 
     #[must_use]
@@ -361,16 +370,9 @@ impl Row {
         Ok(Self { enqueued_at, entry })
     }
 
-    /// Its row in a store that is restored from a backup. An effect may have been sent and called since.
+    /// Its row in a store that is restored from a backup.
     pub fn restored(mut self) -> Vec<u8> {
-        if let Some(command) = self.entry.effect_command()
-            && let Body::Message { payload, is_local, .. } = &mut self.entry.body
-        {
-            // The consumer of the stream parks it.
-            *is_local = false;
-            let command = EffectCommand { maybe_called: true, ..command };
-            *payload = String::from_utf8(command.encode()).expect("JSON is text");
-        }
+        self.entry.body.mark_maybe_called();
         Self::encode(&self.entry, self.enqueued_at)
     }
 

@@ -53,7 +53,7 @@ impl Outbox {
         self.local.taken_in_turn += 1;
         let Some(position) = self.local.lane_heads.pop_first() else { return Ok(None) };
 
-        let command = self.tracked_row(position, cx)?.entry.effect_command().filter(|_| has_ledger);
+        let command = self.tracked_row(position, cx)?.entry.body.effect_command().filter(|_| has_ledger);
         if command.is_some() {
             self.remove(position, cx);
             self.fill(cx.txn())?;

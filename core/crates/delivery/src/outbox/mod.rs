@@ -60,6 +60,7 @@ mod local;
 pub mod registry;
 mod relay;
 mod rows;
+mod stored;
 #[cfg(test)]
 pub(crate) mod tests;
 mod unsettled;
@@ -70,6 +71,7 @@ pub use delays::{SendDelay, SendDelays, SendError};
 pub use entry::{Body, Destination, Entry, Origin, Row, Target, WorkRef, instance_of_lane, lane_of_instance};
 pub use given_up::{COMMAND_FAILED, GivenUp};
 pub use rows::{PageRequest, RowsPage, RowsPart, lanes_of_rows};
+pub use stored::{for_each_entry, restored_dead_letter};
 pub use unsettled::{has_unsettled, last_position};
 
 use cloudlysis_consumer::consumer::MessageFingerprint;

@@ -209,6 +209,27 @@ impl EffectDef {
         self.provider.templates().into_iter().map(|template| &template.reads).collect()
     }
 
+    /// The fields of the payload that its request reads, but not that of `other`, and whether each is optional.
+    #[must_use]
+    pub fn fields_beyond(&self, other: &Self) -> Vec<(String, bool)> {
+        let is_shared = |path: &[String]| other.fields().any(|(own, _)| own.starts_with(path));
+        self.fields()
+            .filter(|(path, _)| !is_shared(path))
+            .map(|(path, is_optional)| (path.join("."), is_optional))
+            .collect()
+    }
+
+    /// Whether a payload lacks an optional field of its request.
+    #[must_use]
+    pub fn uses_default_for(&self, payload: &Value) -> bool {
+        self.fields()
+            .any(|(path, is_optional)| is_optional && path.iter().try_fold(payload, Value::get).is_none())
+    }
+
+    fn fields(&self) -> impl Iterator<Item = (&[String], bool)> {
+        self.reads().into_iter().flat_map(Reads::in_command)
+    }
+
     /// Builds the request for a command.
     ///
     /// # Errors

@@ -212,6 +212,14 @@ impl Reads {
         self.shapes = shapes;
     }
 
+    /// The paths that it names inside the payload of a command, and whether each is optional.
+    pub(crate) fn in_command(&self) -> impl Iterator<Item = (&[String], bool)> {
+        self.required.union(&self.asked).filter_map(|path| {
+            let (variable, inside) = path.split_at_checked(2)?;
+            (variable == ["command", "payload"]).then(|| (inside, self.asked.contains(path)))
+        })
+    }
+
     /// The required paths inside the payload of a command or an event.
     fn in_payload(&self) -> impl Iterator<Item = &[String]> {
         self.required.iter().filter_map(|path| match path.as_slice() {

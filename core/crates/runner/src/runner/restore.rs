@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! backup ──────────── the runner went on: calls, occurrences ──────────► restore
-//!    └ open effects ───► need attention
+//!    └ open effects ───► need attention; so do those that wait behind a command, when it is their turn
 //!    └ open instances ─► count as being rebuilt: the stream may show that they had finished; their next effects need attention
 //!    └ schedules ──────► continue with their first time after the restore
 //!    └ active batches ─► are stopped
@@ -19,7 +19,7 @@
 
 use super::registry::faults;
 use crate::saga::Instance;
-use crate::saga::recovery::{ERASED_AT, RESTORED};
+use crate::saga::recovery::{ERASED_AT, QUEUE, RESTORED, holds, restored_entry};
 use crate::{batch, schedules};
 use cloudlysis_consumer::consumer::keys;
 use cloudlysis_delivery::{effect, outbox};
@@ -53,6 +53,12 @@ pub fn convert_row(
         effect::restore_row(key, value, out)?;
     } else if table == Table::Outbox {
         out.put(table, key, &outbox::Row::decode(value)?.restored());
+    } else if table == Table::DeadLetter {
+        out.put(table, key, &outbox::restored_dead_letter(key, value)?);
+    } else if table == Table::Recovery && key.starts_with(QUEUE) {
+        out.put(table, key, &restored_entry(value)?);
+    } else if table == Table::SagaDone && key.starts_with(holds::PREFIX) {
+        out.put(table, key, &holds::restored(value)?);
     } else if table == Table::Recurring {
         let corrupt = || Halt::Corrupt { table, detail: "the row is not a schedule".to_owned() };
         out.put(table, key, &schedules::Row::decode(value).ok_or_else(corrupt)?.restored());

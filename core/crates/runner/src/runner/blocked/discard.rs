@@ -28,7 +28,9 @@ use cloudlysis_consumer::dead_letters::{Cause, DeadLetter, DeadLetterKey, DeadLe
 use cloudlysis_delivery::effect::{Arrival, Ended};
 use cloudlysis_delivery::outbox::{Body, Entry, Origin, WorkRef};
 use cloudlysis_machine::wire::context::Context;
-use cloudlysis_machine::wire::envelope::{EffectOutcome, EffectResult, Occurrence, SagaRef, WorkflowEvent};
+use cloudlysis_machine::wire::envelope::{
+    EffectOutcome, EffectResult, JobCancellation, Occurrence, SagaRef, WorkflowEvent,
+};
 use cloudlysis_machine::wire::headers::Headers;
 use cloudlysis_machine::wire::subject::Route;
 use cloudlysis_machine::{Now, ReadTxn, Result, json};
@@ -136,7 +138,10 @@ impl Runner {
         reason: &str,
         cx: &mut Cx<'_>,
     ) -> Result<()> {
+        let is_from_backup = body.effect_command().is_some_and(|command| command.maybe_called);
         match (origin, body) {
+            // It is no work item.
+            (Origin::EffectCommand(work), _) if JobCancellation::has_id(&work.work_id) => {}
             (Origin::Occurrence { tenant, id, .. }, _) => {
                 let error = Some("an operator discarded it".to_owned());
                 cx.then(Input::OccurrenceEnded(Box::new(OccurrenceEnded { tenant, id, error })));
@@ -163,7 +168,7 @@ impl Runner {
                     || self.effects.fail_if_unknown(now, &work.tenant, &work.work_id, &effect, reason, cx)?
                 {
                     self.on_effect_settled(now);
-                    let ended = unknown_end(work, WorkOutcome::Failed, is_elsewhere);
+                    let ended = unknown_end(work, WorkOutcome::Failed, is_elsewhere || is_from_backup);
                     Self::send_discarded(ended, reason, cx);
                 }
             }

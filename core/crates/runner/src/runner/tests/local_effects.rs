@@ -3,7 +3,9 @@
 use super::rebuilt::config_with;
 use super::recovery::needs_attention;
 use super::restore::restored;
-use super::{Config, Dispatch, Harness, Mode, Source, Table, World};
+use super::{Config, Dispatch, Harness, Mode, Source, Table, World, shop_with};
+use crate::saga::WorkState;
+use crate::saga::queries::open_work::OpenWork;
 
 fn config(calls: usize, mode: Mode) -> Config {
     let programs = format!(
@@ -53,13 +55,56 @@ fn an_effect_is_published_if_another_runner_may_have_the_ledger() {
     }
 }
 
+fn behind_failed_command(config: Config) -> World {
+    let mut world = waiting_for_command(config);
+    world.services.commands_fail = true;
+    world.live(3_000);
+    world.services.commands_fail = false;
+
+    assert_eq!(world.only_blocked_key().1.messages, 2);
+    world
+}
+
+fn continue_lane(world: &mut World) {
+    world.live(1_000);
+    if !world.blocked_keys().is_empty() {
+        world.replay_all();
+    }
+    world.live(5_000);
+}
+
 #[test]
 fn an_effect_from_a_backup_waits_for_an_operator() {
-    let mut world = waiting_for_command(config(1, IN_COMMIT));
-    let backup = world.harness.store.clone();
-    world.live(3_000);
+    for mode in Dispatch::ALL.map(Mode::Combined) {
+        for begin in [waiting_for_command, behind_failed_command] {
+            let mut world = begin(config(1, mode));
+            let backup = world.clone();
+            continue_lane(&mut world);
 
-    world.harness = Harness::with(restored(&backup), config(1, IN_COMMIT));
-    world.live(10_000);
-    assert_eq!((world.services.requested.len(), needs_attention(&world).len()), (1, 1), "INV-EFF-11");
+            world.restore_all(backup, config(1, mode));
+            continue_lane(&mut world);
+            assert_eq!((world.services.requested.len(), needs_attention(&world).len()), (1, 1), "INV-EFF-11");
+        }
+    }
+}
+
+#[test]
+fn a_discarded_effect_from_a_backup_is_in_doubt() {
+    let mut world = behind_failed_command(config(1, IN_COMMIT));
+    world.harness = Harness::with(restored(&world.harness.store), config(1, IN_COMMIT));
+    world.live(1_000);
+    world.discard_all();
+    world.live(1_000);
+
+    let instance = world.instance("timed", "acme", "o-1").expect("an instance");
+    assert_eq!(instance.works[1].state, WorkState::InDoubt);
+}
+
+#[test]
+fn a_plan_counts_the_effects_behind_a_command() {
+    for begin in [waiting_for_command, behind_failed_command] {
+        let Harness { store, now, .. } = begin(config(1, IN_COMMIT)).harness;
+        let work = OpenWork::read(&store, Some(&shop_with(&[])), now).expect("valid rows");
+        assert_eq!(Vec::from_iter(work.effects.values().map(|open| (open.all, open.unfit))), [(1, 0)]);
+    }
 }

@@ -12,6 +12,8 @@ use crate::saga::transition::{Settings, Transition};
 use crate::saga::{Dispatch, Instance, InstanceKey, LISTED_SOURCES_MAX, migration_obstacle};
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters, KeyFilter, Subject};
 use cloudlysis_delivery::effect::{self, LedgerRow, Phase};
+use cloudlysis_delivery::outbox;
+use cloudlysis_machine::wire::envelope::JobCancellation;
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_machine::{InjectedFaults, Now, ReadTxn, Result, Table};
 use cloudlysis_manifest::manifest::{App, EffectDef, SagaDef};
@@ -25,7 +27,7 @@ pub const TRIED_MAX: usize = 1_000;
 pub struct OpenWork {
     /// The definitions of open instances, by hash.
     pub definitions: BTreeMap<String, OpenDefinition>,
-    /// The effects that are not settled.
+    /// The effects that are not settled, also those that wait behind a command.
     pub effects: BTreeMap<Name, OpenEffects>,
     /// By saga, the instances that may hold events: in a pause, as dead letters, or in the inbox before a migration.
     #[serde(default)]
@@ -52,6 +54,9 @@ pub struct OpenEffects {
     pub pinned: u64,
     /// The other calls whose request the next definition cannot build from their payload.
     pub unfit: u64,
+    /// The other calls whose payload lacks an optional field of the next definition.
+    #[serde(default)]
+    pub with_default: u64,
 }
 
 impl OpenWork {
@@ -77,19 +82,36 @@ impl OpenWork {
         let mut work = Self::definitions_in(txn)?;
         let Some(next) = next else { return Ok(work) };
 
-        effect::queries::for_each_unsettled(txn, &mut |row| {
-            let is_pinned =
-                row.ambiguous > 0 || row.job.is_some() || matches!(row.phase, Phase::Started { .. });
-            let is_unfit =
-                !is_pinned && next.effects.get(&row.effect).is_some_and(|def| !can_request(def, &row));
-            let open = OpenEffects { all: 1, pinned: is_pinned.into(), unfit: is_unfit.into() };
-            work.effects.entry(row.effect).or_default().add(open);
+        effect::queries::for_each_unsettled(txn, &mut |row| work.count_effect(row, next))?;
+        outbox::for_each_entry(txn, &mut |entry| {
+            if let Some(command) = entry.body.effect_command()
+                && !JobCancellation::has_id(&command.command_id)
+            {
+                work.count_effect(LedgerRow::requested(&command, now.wall), next);
+            }
         })?;
+
         work.count_holding(txn)?;
         for current in next.sagas.values().filter(|saga| saga.auto_migrate) {
             work.try_migrations(txn, next, current, now)?;
         }
         Ok(work)
+    }
+
+    fn count_effect(&mut self, row: LedgerRow, next: &App) {
+        let is_pinned = row.ambiguous > 0 || row.job.is_some() || matches!(row.phase, Phase::Started { .. });
+        let next = next.effects.get(&row.effect).filter(|_| !is_pinned);
+
+        let open = OpenEffects {
+            all: 1,
+            pinned: is_pinned.into(),
+            unfit: next.is_some_and(|def| !can_request(def, &row)).into(),
+            with_default: next
+                .zip(row.call.as_ref())
+                .is_some_and(|(def, call)| def.uses_default_for(&call.payload))
+                .into(),
+        };
+        self.effects.entry(row.effect).or_default().add(open);
     }
 
     fn count_holding(&mut self, txn: &dyn ReadTxn) -> Result<()> {
@@ -181,6 +203,7 @@ impl OpenEffects {
         self.all += other.all;
         self.pinned += other.pinned;
         self.unfit += other.unfit;
+        self.with_default += other.with_default;
     }
 }
 

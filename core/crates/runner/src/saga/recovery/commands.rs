@@ -48,6 +48,13 @@ pub(crate) fn tenant_of_entry(row: &[u8]) -> Option<TenantId> {
     Some(WAITING.decode(row).ok()?.origin.work()?.tenant.clone())
 }
 
+/// A row of the queue in a store that is restored from a backup.
+pub(crate) fn restored_entry(row: &[u8]) -> Result<Vec<u8>> {
+    let mut waiting = WAITING.decode(row)?;
+    waiting.body.mark_maybe_called();
+    Ok(serde_json::to_vec(&waiting).expect("an entry serialises"))
+}
+
 fn entry_key(position: u64) -> Vec<u8> {
     [QUEUE, &keys::position(position)[..]].concat()
 }

@@ -153,6 +153,13 @@ pub(crate) fn decide(
     Ok(decision)
 }
 
+/// The row of a hold in a store that is restored from a backup.
+pub(crate) fn restored(row: &[u8]) -> Result<Vec<u8>> {
+    let mut hold = HOLDS.decode(row)?;
+    hold.entry.iter_mut().for_each(|entry| entry.body.mark_maybe_called());
+    Ok(serde_json::to_vec(&hold).expect("a hold serialises"))
+}
+
 /// What the entries of one step of one reaction have in common.
 fn step_of(entry: &Entry) -> (Option<&Name>, &Context) {
     (entry.origin.work().map(|work| &work.saga.work), entry.context())

@@ -72,7 +72,7 @@ use std::sync::Arc;
 
 pub(crate) use children::erase_kept_messages;
 pub(crate) use clock::Age;
-pub(crate) use commands::{QUEUE, tenant_of_entry};
+pub(crate) use commands::{QUEUE, restored_entry, tenant_of_entry};
 pub(crate) use evidence::{Learned, RESTORED};
 pub(crate) use finished::FinishedBeforeLoss;
 pub(crate) use lost::{ERASED_AT, list_lost_occurrences, list_refused_child};

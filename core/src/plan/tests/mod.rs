@@ -1,5 +1,7 @@
 //! Tests of plans for one small application. The simulator tests generated pairs.
 
+mod waiting_work;
+
 use super::forms::Forms;
 use super::{History, Plan, Planner, Severity, StoredEvent};
 use crate::manifest::{App, ProgramName, SagaDef, SourceFile, Trigger};
