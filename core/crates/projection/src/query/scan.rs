@@ -15,14 +15,13 @@ const KEYS_PER_TIME_CHECK: usize = 32;
 /// A merge reads this many keys of a branch at once.
 const KEYS_PER_READ: usize = 32;
 
-/// Gets a key and its value.
-type VisitKey<'v> = dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, QueryError> + 'v;
+/// Gets a key and its value. It is no trait object, because each key passes several of these.
+pub(super) trait VisitKey: FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, QueryError> {}
+
+impl<F: FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, QueryError>> VisitKey for F {}
 
 /// Gets a key without the prefix of the plan, and what the caller sees of its row.
 pub(super) type Visit<'v> = dyn FnMut(&[u8], Option<Row>) -> ControlFlow<()> + 'v;
-
-/// Gets a key without the prefix of the plan, the escaped id of its row, and the stored row.
-type VisitStored<'v> = dyn FnMut(&[u8], &[u8], Option<&[u8]>) -> Result<ControlFlow<()>, QueryError> + 'v;
 
 /// The next entries of one branch of a merge, without its prefix.
 struct Unread {
@@ -61,12 +60,13 @@ impl Search<'_> {
         })
     }
 
-    /// Like [`Self::scan_keys`]. A row can be missing, because an erasure removes rows before their entries.
+    /// Like [`Self::scan_keys`]. `visit` gets a key without the prefix of the plan, the escaped id of its row, and the stored row.
+    /// That can be missing, because an erasure removes rows before their entries.
     pub(super) fn scan_stored(
         &self,
         plan: &Plan<'_>,
         after: Option<&[u8]>,
-        visit: &mut VisitStored<'_>,
+        visit: &mut impl FnMut(&[u8], &[u8], Option<&[u8]>) -> Result<ControlFlow<()>, QueryError>,
     ) -> Result<bool, QueryError> {
         let mut row_key = keys::view_prefix(&self.view.tenant, &self.view.version.name);
         let prefix_len = row_key.len();
@@ -91,7 +91,7 @@ impl Search<'_> {
         &self,
         plan: &Plan<'_>,
         after: Option<&[u8]>,
-        visit: &mut VisitKey<'_>,
+        visit: &mut impl VisitKey,
     ) -> Result<bool, QueryError> {
         // A page that reads only its own rows is never cut short by a busy machine.
         let untimed = if plan.is_exact && self.sees_all() { LIMIT_MAX + 1 } else { 0 };
@@ -127,7 +127,7 @@ impl Search<'_> {
         &self,
         plan: &Plan<'_>,
         after: Option<&[u8]>,
-        visit: &mut VisitKey<'_>,
+        visit: &mut impl VisitKey,
     ) -> Result<bool, QueryError> {
         let table = if plan.index.is_some() { Table::ViewIndex } else { Table::View };
         let mut ranges = plan.ranges.clone();
@@ -168,7 +168,7 @@ impl Search<'_> {
         &self,
         plan: &Plan<'_>,
         after: Option<&[u8]>,
-        visit: &mut VisitKey<'_>,
+        visit: &mut impl VisitKey,
     ) -> Result<bool, QueryError> {
         let unread = plan.branches.iter().map(|branch| self.read_branch(branch, after));
         let mut unread = unread.collect::<Result<Vec<_>, _>>()?;
@@ -214,7 +214,7 @@ fn scan_hits(
     hits: &[Hit],
     is_backwards: bool,
     after: Option<&[u8]>,
-    visit: &mut VisitKey<'_>,
+    visit: &mut impl VisitKey,
 ) -> Result<bool, QueryError> {
     let mut rest = match after {
         Some(after) if is_backwards => hits[..hits.partition_point(|hit| &hit.id[..] < after)].iter(),
