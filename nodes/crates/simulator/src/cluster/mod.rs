@@ -13,6 +13,7 @@ mod broker;
 mod deployment;
 mod node;
 mod outages;
+mod queries;
 mod settings;
 mod signal;
 pub(crate) mod webhook;

@@ -56,8 +56,13 @@ impl Arguments {
     }
 }
 
-pub(super) fn check(node: &Node, app: &App, reader: &mut Reader<'_>) {
-    let mut fields = Fields::of(node, "query", reader);
+/// Checks the view, the arguments and the caller of a query. `fields` are those of `node`.
+pub(crate) fn read<'a>(
+    node: &Node,
+    fields: &mut Fields<'_>,
+    app: &'a App,
+    reader: &mut Reader<'_>,
+) -> Option<(&'a ProjectionDef, Arguments)> {
     let view = fields.required("view", reader);
     for argument in ARGUMENTS.into_iter().filter_map(|name| fields.optional(name)) {
         reader.text(argument);
@@ -68,6 +73,15 @@ pub(super) fn check(node: &Node, app: &App, reader: &mut Reader<'_>) {
     if let Some(caller) = fields.optional("as") {
         check_caller(caller, app, reader);
     }
+
+    let (_, view) = names::find("view", &reader.text(view?)?, &app.projections, view?.span, reader)?;
+    let arguments = Arguments::parse(&node.to_json(), view, app);
+    Some((view, arguments.map_err(|error| reader.error(node.span, error.to_string(), None)).ok()?))
+}
+
+pub(super) fn check(node: &Node, app: &App, reader: &mut Reader<'_>) {
+    let mut fields = Fields::of(node, "query", reader);
+    let query = read(node, &mut fields, app, reader);
 
     if RESULTS.map(|name| fields.optional(name)).iter().all(Option::is_none) {
         reader.error(node.span, "a query must expect `ids`, `rows`, `groups` or `denied`".to_owned(), None);
@@ -83,14 +97,7 @@ pub(super) fn check(node: &Node, app: &App, reader: &mut Reader<'_>) {
         }
     }
 
-    let view =
-        view.and_then(|view| names::find("view", &reader.text(view)?, &app.projections, view.span, reader));
-    let Some((_, view)) = view else { return };
-    let written = node.to_json();
-    let error = match Arguments::parse(&written, view, app) {
-        Ok(arguments) => arguments.unknown_name(&written, view, app),
-        Err(error) => Some(error.to_string()),
-    };
+    let error = query.and_then(|(view, arguments)| arguments.unknown_name(&node.to_json(), view, app));
     error.into_iter().for_each(|error| reader.error(node.span, error, None));
 }
 

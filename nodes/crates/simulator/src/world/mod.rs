@@ -14,13 +14,12 @@
 //! - `calls`: the requests of effects, and their responses
 //! - `act`: what a test does
 //! - `migration`: instances of earlier definitions
-//! - `observe`, `queries`: what a test can see
+//! - `observe`: what a test can see
 
 mod act;
 mod calls;
 mod migration;
 mod observe;
-mod queries;
 
 pub(crate) use act::{NotDone, Response};
 

@@ -5,6 +5,7 @@
 use super::calls::SentRequest;
 use super::{Stuck, World};
 use crate::format::Section;
+use crate::format::query::RESULTS;
 use cloudlysis_core::aggregate::{Record, keys};
 use cloudlysis_core::dead_letters::{BlockedKey, DeadLetters, KeyFilter};
 use cloudlysis_core::effect::queries::{EffectFilter, Stage};
@@ -212,6 +213,22 @@ impl World {
 
         pending.sort();
         Ok(pending.into_iter().map(|(_, name)| Value::String(name.to_string())).collect())
+    }
+
+    /// The written queries, with their real results in place of the expected ones. An error replaces each result.
+    pub(crate) fn queries(&self, written: &Value) -> Value {
+        let mut all = written.clone();
+        for query in all.as_array_mut().into_iter().flatten() {
+            let results = match self.cluster.query(&self.tenant, query) {
+                Err(query::QueryError::Hidden { .. }) => Ok(json!({ "denied": true })),
+                results => results,
+            };
+            for name in RESULTS {
+                query[name] =
+                    results.as_ref().map_or_else(|error| error.to_string().into(), |all| all[name].clone());
+            }
+        }
+        all
     }
 
     /// The work items that sagas have requested in this step, in order.

@@ -4,6 +4,7 @@ use super::parts::{
     Field, alias, by_name, choice, expression, field, list, name, object, reference, text, value, whole,
     with_one_of,
 };
+use super::test_file::query_arguments;
 use serde_json::{Value, json};
 
 const CALL_FAULTS: [&str; 16] = [
@@ -82,6 +83,12 @@ pub(super) fn simulation() -> Value {
                 list(reference("client")),
             ),
             field("services", "", "how the service of each effect behaves", by_name(service())),
+            field(
+                "queries",
+                "none",
+                "named queries for `eventually`",
+                each(object("named query", query_arguments())),
+            ),
             field("values", "none", "named expressions for the rules", each(expression())),
             field("always", "none", "rules that must hold after every change", rules()),
             field("eventually", "none", "rules that must hold at the end", rules()),

@@ -169,7 +169,7 @@ fn request() -> Value {
     )
 }
 
-fn query() -> Value {
+pub(super) fn query_arguments() -> Vec<Field> {
     let caller = vec![
         field("role", "required", "its role", name()),
         field("id", "", "`caller.id` in rules", text()),
@@ -183,6 +183,13 @@ fn query() -> Value {
     fields.extend([
         field("limit", "", "the most rows or groups", whole(1, 1_000)),
         field("as", "", "the caller. Without it, no rule applies", object("caller", caller)),
+    ]);
+    fields
+}
+
+fn query() -> Value {
+    let mut fields = query_arguments();
+    fields.extend([
         field("ids", "", "the ids of all rows, in order", list(text())),
         field("rows", "", "all rows, in order: `id`, `row`, `included`", list(value())),
         field("groups", "", "all groups, in order: `key`, `totals`", list(value())),

@@ -9,7 +9,7 @@ mod services;
 
 pub(super) use clients::{Choice, Client, Id, Payload, literal_message};
 pub use mistakes::{Mistake, PlantError};
-pub(super) use rules::{Collection, Rule, When};
+pub(super) use rules::{Collection, QUERIES, Rule, When};
 pub(super) use services::Service;
 
 use super::Simulation;

@@ -1,7 +1,8 @@
-//! `always`, `eventually` and `values` of a simulation: the rules that must hold for each tenant.
+//! `always`, `eventually`, `values` and `queries` of a simulation: the rules that must hold for each tenant.
 //!
 //! A rule reads lists such as `aggregates.order`. If it reads a bare name such as `order`, it must hold for each order.
 
+use crate::format::query;
 use crate::named::{Named as _, named_enum};
 use crate::sources::Location;
 use cloudlysis_core::CollectTree;
@@ -11,7 +12,10 @@ use cloudlysis_core::program::dag::{Condition, NamedValues};
 use cloudlysis_core::program::reader::{Fields, Reader};
 use cloudlysis_core::source::yaml::{Node, Yaml};
 use cloudlysis_core::wire::id::Name;
+use serde_json::Value;
 use std::collections::BTreeMap;
+
+pub(in crate::simulation) const QUERIES: &str = "queries";
 
 named_enum! {
     When {
@@ -108,6 +112,8 @@ pub(in crate::simulation) struct Rule {
     pub(crate) for_each: Option<(Collection, Name)>,
     /// The collections that it reads as a whole.
     pub(crate) reads: Vec<Collection>,
+    /// The named queries as they are written, if it reads any.
+    pub(crate) queries: Option<Value>,
 }
 
 /// Reads the rules. Each can use the collections, the bare names, and the `values` of the file.
@@ -119,14 +125,17 @@ pub(super) fn read(
 ) -> Vec<Rule> {
     let written = [When::Always, When::Eventually].map(|when| (when, fields.optional(when.name())));
     let values_node = fields.optional("values");
+    let queries_node = fields.optional(QUERIES);
+    let queries = queries_node.map(|node| (QUERIES.to_owned(), read_queries(node, app, reader)));
 
-    let lists_by_bare_name = bare_names(app, values_node);
+    let mut lists_by_bare_name = bare_names(app, values_node);
+    lists_by_bare_name.retain(|name, _| *name != QUERIES || queries.is_none());
     let collections =
         Collection::ALL.iter().map(|collection| (collection.name().to_owned(), collection.type_of(app)));
     let items = lists_by_bare_name
         .iter()
         .map(|(bare, (collection, name))| ((*bare).to_owned(), collection.item_type(name, app)));
-    let inputs: Variables = collections.chain(items).collect_tree();
+    let inputs: Variables = collections.chain(items).chain(queries).collect_tree();
     let Some(named_values) = NamedValues::compile(values_node, inputs, reader) else { return Vec::new() };
 
     let mut rules = Vec::new();
@@ -142,12 +151,49 @@ pub(super) fn read(
             let for_each = list_of_items(lists, node, reader);
             let whole_collections = names_in_rule.iter().filter_map(|name| Collection::parse(name)).collect();
 
+            let queries = queries_node.filter(|_| names_in_rule.contains(QUERIES)).map(Node::to_json);
+            if queries.is_some() && when == When::Always {
+                let help = "a view serves no queries while it is built: use `eventually`, or read `views`";
+                reader.error(node.span, "`always` cannot read `queries`".to_owned(), Some(help.to_owned()));
+            }
+
             let title = format!("{}: {name}", when.name());
             let location = Location::of(file, node.span);
-            rules.push(Rule { when, title, location, condition, for_each, reads: whole_collections });
+            rules.push(Rule {
+                when,
+                title,
+                location,
+                condition,
+                for_each,
+                reads: whole_collections,
+                queries,
+            });
         }
     }
     rules
+}
+
+/// Checks the named queries. Returns the type of an object with their rows or groups.
+fn read_queries(node: &Node, app: &App, reader: &mut Reader<'_>) -> Type {
+    let mut lists = BTreeMap::new();
+    for (name, written) in reader.entries(node) {
+        let mut fields = Fields::of(written, "named query", reader);
+        let query = query::read(written, &mut fields, app, reader);
+        fields.finish(reader);
+
+        let item = match query {
+            None => Type::dynamic(),
+            Some((_, arguments)) if arguments.totals.is_some() => {
+                Type::record([("key", Type::dynamic()), ("totals", Type::dynamic())])
+            }
+            Some((view, _)) => {
+                let row = app.types.of(&Subject::Row(view.name.clone())).with_any_strings();
+                Type::record([("id", Kind::String.into()), ("row", row), ("included", Type::dynamic())])
+            }
+        };
+        lists.insert(name.text.clone(), Type::list(item));
+    }
+    Type::object(Object { fields: lists, is_exact: true, ..Object::default() })
 }
 
 /// The list for which each bare name stands. Of several lists with one name, that of the first collection counts.

@@ -8,6 +8,7 @@ mod histories;
 mod order;
 mod outside;
 mod payloads;
+mod queries;
 mod steps;
 
 use super::world::World;

@@ -6,7 +6,7 @@ use super::{CheckResult, World};
 use crate::flow;
 use crate::named::Named as _;
 use crate::simulation::Simulation;
-use crate::simulation::format::{Collection, Rule, When};
+use crate::simulation::format::{Collection, QUERIES, Rule, When};
 use crate::simulation::story::Violation;
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
@@ -120,10 +120,17 @@ impl Data {
     }
 
     /// Evaluates a rule, for one named item if it has a list. A violation shows the values that the rule has read.
-    fn violation(&self, rule: &Rule, tenant: &TenantId, item: Option<(&str, &Value)>) -> Option<Violation> {
+    fn violation(
+        &self,
+        rule: &Rule,
+        tenant: &TenantId,
+        queries: Option<&Value>,
+        item: Option<(&str, &Value)>,
+    ) -> Option<Violation> {
         let collections =
             rule.reads.iter().map(|collection| (collection.name(), self.get(tenant, *collection)));
-        let inputs: Vec<_> = collections.chain(item).collect();
+        let inputs: Vec<_> =
+            collections.chain(queries.map(|results| (QUERIES, results))).chain(item).collect();
         let titled = |title| Violation::new(title, Some(rule.location.clone()));
         let mut violation = match rule.condition.holds(&inputs, &mut Gas::new(GAS_MAX)) {
             Ok(true) => return None,
@@ -179,9 +186,24 @@ impl World<'_> {
         Ok(())
     }
 
+    /// The rows or groups of the named queries, if the rule reads them.
+    fn run_queries(&self, rule: &Rule, tenant: &TenantId) -> Result<Option<Value>, Violation> {
+        let mut all = rule.queries.clone();
+        for (name, query) in all.iter_mut().filter_map(Value::as_object_mut).flatten() {
+            let failure = |why: &str| {
+                Violation::new(format!("the query `{name}` fails"), Some(rule.location.clone())).with(why)
+            };
+            let result = self.cluster.query(tenant, query).map_err(|error| failure(&error.to_string()))?;
+            let list = result.get("rows").or(result.get("groups"));
+            *query = list.ok_or_else(|| failure("its role does not allow it"))?.clone();
+        }
+        Ok(all)
+    }
+
     /// Checks the rule at `position`: for the item at `only` in its list, or else for all items.
     fn check_rule(&mut self, position: usize, tenant: &TenantId, only: Option<usize>) -> CheckResult {
         let rule = &self.simulation.rules[position];
+        let queries = self.run_queries(rule, tenant)?;
         let items = match &rule.for_each {
             Some((collection, name)) => {
                 let all = self.data.get(tenant, *collection)[name.as_str()]
@@ -197,12 +219,15 @@ impl World<'_> {
 
         for item in items {
             self.totals.rules.insert(position);
-            let Some(mut violation) = self.data.violation(rule, tenant, item) else { continue };
+            let Some(mut violation) = self.data.violation(rule, tenant, queries.as_ref(), item) else {
+                continue;
+            };
 
             if self.simulation.tenants.len() > 1 {
                 violation.details.push(format!("for tenant {}", tenant.token()));
             }
-            self.data.views_matter = rule.reads.contains(&Collection::Views)
+            self.data.views_matter = queries.is_some()
+                || rule.reads.contains(&Collection::Views)
                 || matches!(rule.for_each, Some((Collection::Views, _)));
             return Err(violation);
         }

@@ -1,13 +1,13 @@
-//! The queries of a test. They have the rules and the indexes of real ones, and read all pages unless they have a `limit`.
+//! The queries of tests and simulations. They have the rules and the indexes of real ones, and read all pages unless they have a `limit`.
 
-use super::World;
-use crate::format::query::{Arguments, RESULTS};
+use super::Cluster;
+use crate::format::query::Arguments;
 use cloudlysis_core::access::{
     self, Action, Caller, CallerGrant, Credential, GrantedTenants, Rights, RowRules,
 };
 use cloudlysis_core::json;
 use cloudlysis_core::query::{IncludedView, QueryError, Row, Search, View};
-use cloudlysis_core::wire::id::Name;
+use cloudlysis_core::wire::id::{Name, TenantId};
 use serde_json::{Value, json};
 
 /// The rights of the caller in `as`.
@@ -41,25 +41,10 @@ fn rows_of(search: &Search<'_>, others: &[IncludedView<'_>], limit: usize) -> Re
     Ok(json!({ "ids": Vec::from_iter(rows.iter().map(|row| &row.id)), "rows": results, "denied": false }))
 }
 
-impl World {
-    /// The written queries, with their real results in place of the expected ones. An error replaces each result.
-    pub(crate) fn queries(&self, written: &Value) -> Value {
-        let mut all = written.clone();
-        for query in all.as_array_mut().into_iter().flatten() {
-            let results = match self.query(query) {
-                Err(QueryError::Hidden { .. }) => Ok(json!({ "denied": true })),
-                results => results,
-            };
-            for name in RESULTS {
-                query[name] =
-                    results.as_ref().map_or_else(|error| error.to_string().into(), |all| all[name].clone());
-            }
-        }
-        all
-    }
-
-    fn query(&self, written: &Value) -> Result<Value, QueryError> {
-        let app = &self.cluster.app;
+impl Cluster {
+    /// Returns `denied`, and else `groups`, or `ids` and `rows`.
+    pub(crate) fn query(&self, tenant: &TenantId, written: &Value) -> Result<Value, QueryError> {
+        let app = &self.app;
         let definition = app.projections.values().find(|view| written["view"] == view.name.as_str());
         let definition = definition.ok_or_else(|| QueryError::invalid("view", "it is unknown"))?;
         let Arguments { query, includes, totals } = Arguments::parse(written, definition, app)?;
@@ -71,25 +56,22 @@ impl World {
         let mut rules = Vec::new();
         for (position, view) in views.iter().enumerate() {
             let action = Action::Query { view: view.as_str(), is_by_id: position > 0 };
-            match rights
-                .as_ref()
-                .map(|rights| access::decide(&app.roles, rights, Some(&self.tenant), &action))
-            {
+            match rights.as_ref().map(|rights| access::decide(&app.roles, rights, Some(tenant), &action)) {
                 Some(Err(_)) => return Ok(json!({ "denied": true })),
                 allowed => rules.push(allowed.and_then(|allowed| allowed.ok()?.rows)),
             }
         }
 
-        let txn = &self.cluster.projection.store.committed();
+        let txn = &self.projection.store.committed();
         let open = |position: usize| {
-            let view = View::open(txn, &self.tenant, views[position])?;
+            let view = View::open(txn, tenant, views[position])?;
             let rules =
                 rules[position].as_ref().zip(rights.as_ref()).map(|(rules, Rights { caller, .. })| {
                     RowRules {
                         rules,
                         caller: &caller.fields,
                         claims: &caller.claims,
-                        tenant: self.tenant.as_str().into(),
+                        tenant: tenant.as_str().into(),
                     }
                 });
             view.map(|view| (view, rules))
