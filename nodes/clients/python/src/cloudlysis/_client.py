@@ -193,7 +193,7 @@ class Client:
                 return None
             raise
 
-        return VersionedRow(**vars(_row(reply.body)), version=_version_in(reply.etag), **_marks(reply.body))
+        return VersionedRow(**(vars(_row(reply.body)) | _marks(reply.body)), version=_version_in(reply.etag))
 
     def page(
         self,
