@@ -31,7 +31,7 @@ use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::{Command, Read};
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name};
 use cloudlysis_machine::{Result, StoreCx};
-use cloudlysis_manifest::manifest::{ProgramName, SagaDef, WorkOutcome};
+use cloudlysis_manifest::manifest::{ProgramName, RowsDef, SagaDef, WorkOutcome};
 use cloudlysis_manifest::program::Gas;
 use cloudlysis_manifest::program::contract::{CommandTarget, RowsTarget};
 use serde::{Deserialize, Serialize};
@@ -60,6 +60,9 @@ pub struct RowsProgress {
     seq: Option<u64>,
     /// A lost runner may have done this work, and no operator has decided yet.
     pub(crate) is_doubtful: bool,
+    /// It has stopped once, because its rows can have other targets than they had for a lost runner.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_stopped_for_targets: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -163,6 +166,21 @@ impl RowsProgress {
         Ok(())
     }
 
+    /// An aggregate recognises only its own commands. So a repeated step would send a second one to the new target of a row.
+    fn check_targets(&mut self, def: &RowsDef) -> Result<(), Cause> {
+        if !def.has_variable_target() || self.has_stopped_for_targets {
+            return Ok(());
+        }
+
+        self.has_stopped_for_targets = true;
+        let detail = format!(
+            "a lost runner may have sent these commands, and `command.id` comes from a field of view `{}`: a row would get a second \
+             command if that field has changed. Replay this only if it has not",
+            self.view
+        );
+        Err(Cause { kind: "targets_unknown".into(), detail })
+    }
+
     /// Views order their rows by the tokens of the ids.
     fn has_passed(&self, row: &EntityId) -> bool {
         self.last.as_ref().is_some_and(|last| row.token() <= last.token())
@@ -209,6 +227,7 @@ impl Transition<'_> {
             id_rules: Vec::new(),
             seq: None,
             is_doubtful: instance.is_rebuilt && self.age != Age::New,
+            has_stopped_for_targets: false,
         };
         Ok((progress.read(work, RowsPart::FirstPage, &instance.context), progress))
     }
@@ -308,6 +327,9 @@ impl Sagas {
             )
         })?;
         progress.check_ids(page.id_rules).map_err(|cause| failure(None, cause))?;
+        if self.past.may_have_begun(definition, instance, &work.work_id) {
+            progress.check_targets(def).map_err(|cause| failure(None, cause))?;
+        }
 
         for (id, row) in page.rows {
             if progress.has_passed(&id) {

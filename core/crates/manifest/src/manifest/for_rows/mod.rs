@@ -100,6 +100,12 @@ impl RowsDef {
         row_command(&self.aggregate, &id, &self.command, self.payload.run(&variables, gas)?)
     }
 
+    /// Whether the id of the aggregate depends on the fields of a row, which can change.
+    #[must_use]
+    pub fn has_variable_target(&self) -> bool {
+        self.id.reads.touches(&[&self.variable, "row"])
+    }
+
     /// Whether it can take the remaining rows of a step that an earlier definition has begun.
     #[must_use]
     pub fn can_continue(&self, earlier: &Self) -> bool {

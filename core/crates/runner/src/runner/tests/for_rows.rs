@@ -196,15 +196,44 @@ fn after_a_lost_store_an_operator_decides_and_no_row_gets_a_second_command() {
 }
 
 #[test]
+fn after_a_lost_store_it_stops_if_a_row_can_have_another_target() {
+    let programs = &RESERVES.replace("line.id", "line.row.sku.corrected");
+    let mut first = world_with(programs);
+    assert_eq!(sent(&mut first), ALL);
+    let row = first.services.rows.insert("a".to_owned(), json!({ "sku": { "corrected": "other" } }));
+
+    let mut world = replaced(first, config_with(programs));
+    assert_eq!(sent(&mut world), ALL);
+    world.operate_on("timed", Verb::Resume);
+    assert_eq!(sent(&mut world), ALL, "INV-SAGA-27");
+    assert_eq!(world.only_blocked_key().1.cause.kind, "targets_unknown");
+
+    world.services.rows.insert("a".to_owned(), row.expect("a row"));
+    world.replay_all();
+    assert_eq!(sent(&mut world), ALL);
+    assert_eq!(status(&world), Status::Completed);
+}
+
+#[test]
 fn a_backfill_finishes_the_run_of_a_lost_schedule_and_no_row_gets_a_second_command() {
+    assert_eq!(sent(&mut backfilled("line.id")), ALL[..2], "INV-SAGA-27");
+
+    let mut world = backfilled("line.row.?to.orValue(line.id)");
+    assert_eq!(world.only_blocked_key().1.cause.kind, "targets_unknown");
+    world.replay_all();
+    assert_eq!(sent(&mut world), ALL[..2]);
+}
+
+/// A schedule has run for one row. Then its store is lost, and it gets two backfills with one more row.
+fn backfilled(target: &str) -> World {
     let manifest = "
         schedule: all
         every: 1m
         overlap: allow
         tenants: [acme]
         for_rows: { line: { view: order_summary } }
-        command: { aggregate: stock, id: = line.id, name: reserve, payload: = line.row.sku }";
-    let app = shop_with(&[("schedules/all.yaml", manifest)]);
+        command: { aggregate: stock, id: '= TARGET', name: reserve, payload: = line.row.sku }";
+    let app = shop_with(&[("schedules/all.yaml", &manifest.replace("TARGET", target))]);
     let config = Config { sagas: app.sagas, schedules: app.schedules, ..config_with(RESERVES) };
 
     let mut first = World::new(config.clone());
@@ -226,8 +255,9 @@ fn a_backfill_finishes_the_run_of_a_lost_schedule_and_no_row_gets_a_second_comma
             schedules::Operation { schedule: "all".parse().expect("a name"), tenant: tenant("acme"), verb };
         let operation = Box::new(Operation::Schedule(backfill));
         world.request(|ticket| Input::OperatorRequest { ticket, operation }).expect("it is accepted");
-        assert_eq!(sent(&mut world), ALL[..2], "INV-SAGA-27");
+        world.live(8_000);
     }
+    world
 }
 
 #[test]

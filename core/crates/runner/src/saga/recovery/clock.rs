@@ -191,7 +191,10 @@ impl Instance {
         for work in &mut self.works {
             work.is_new = false;
             work.has_caught_up = false;
-            work.rows.iter_mut().for_each(|rows| rows.is_doubtful = true);
+            if let Some(rows) = &mut work.rows {
+                rows.is_doubtful = true;
+                rows.has_stopped_for_targets = false;
+            }
         }
         self.old_timers =
             self.timers.iter().map(|timer| (timer.id.clone(), OldTimer::InOrder)).collect_tree();

@@ -61,9 +61,9 @@ use super::instance::Instance;
 use super::message::Incoming;
 use super::registry::faults;
 use cloudlysis_consumer::consumer::PreviousOwner;
-use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::wire::id::{CommandId, Name};
 use cloudlysis_machine::{InjectedFaults, ReadTxn, Result, Table, Wall};
-use cloudlysis_manifest::manifest::SagaProgram;
+use cloudlysis_manifest::manifest::{SagaDef, SagaProgram};
 use cloudlysis_manifest::program::Gas;
 use cloudlysis_manifest::program::contract::{self, Reaction, Target};
 use serde_json::Value;
@@ -142,6 +142,15 @@ impl Past {
         // Injected fault: every store counts as one from an exact backup.
         self.before
             .is_some_and(|before| before.is_exact || self.faults.has(faults::SAGA_ANY_RESTORE_IS_EXACT))
+    }
+
+    /// Whether a lost runner may have begun a work item. An instance of a schedule is not rebuilt, but can start again with its ids.
+    pub(crate) fn may_have_begun(&self, definition: &SagaDef, instance: &Instance, id: &CommandId) -> bool {
+        let Some(before) = self.before.filter(|_| !self.is_exact()) else { return false };
+        if instance.is_rebuilt {
+            return instance.works.iter().any(|work| work.id == *id && !work.is_new);
+        }
+        !definition.starts_on_schedules.is_empty() && instance.began_at <= Some(before.at)
     }
 
     /// Whether the first message in an inbox waits for older input.
