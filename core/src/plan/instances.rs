@@ -5,7 +5,7 @@
 
 use super::places::Place;
 use super::texts::Manifest;
-use super::{Finding, Section, Severity, meanings, moves};
+use super::{Finding, Section, Severity, meanings, moves, requests};
 use crate::manifest::{App, Misfit, MisfitCause, ProgramName, SagaDef, StoredApp, Trigger, UnfitPrograms};
 use crate::saga::DEFINITIONS_MAX;
 use crate::saga::queries::open_work::{OpenDefinition, OpenWork, kind_of_refusal};
@@ -108,7 +108,8 @@ fn earlier_definitions(active: &App, next: &App, work: &OpenWork) -> BTreeMap<St
 }
 
 /// The application with which a runner continues after `before`, which its store has. A folder changes without a plan, so the
-/// runner itself keeps open instances from repeating a moved step. Its guards also outlast the first deployment.
+/// runner itself keeps open instances from repeating a moved step, and calls from missing a renamed field. Its guards also outlast
+/// the first deployment.
 #[must_use]
 pub fn with_guards_after(before: &StoredApp, next: &App, work: &OpenWork) -> App {
     let mut deployment = next.deployment.clone();
@@ -120,6 +121,7 @@ pub fn with_guards_after(before: &StoredApp, next: &App, work: &OpenWork) -> App
 
     let is_unplanned = next.version() == 0 && before.fingerprint() != next.fingerprint;
     if is_unplanned && let Ok(active) = before.load(&next.zones, &next.natives) {
+        deployment.renamed_fields.extend(requests::renamed([&active, next], &[]));
         for (hash, open) in &earlier_definitions(&active, next, work) {
             let Ok(def) = SagaDef::of_canonical(&open.canonical, open.types.as_deref(), &next.natives) else {
                 continue;
@@ -134,6 +136,9 @@ pub fn with_guards_after(before: &StoredApp, next: &App, work: &OpenWork) -> App
             }
         }
     }
+
+    let renamed_fields = &deployment.renamed_fields | &before.deployment.renamed_fields;
+    deployment.renamed_fields = requests::in_force(renamed_fields, next);
     next.clone().deployed(deployment)
 }
 

@@ -16,7 +16,6 @@ use super::{Finding, Section, Severity};
 use crate::CollectTree;
 use crate::manifest::{App, SagaDef, WorkKind};
 use crate::program::contract::ReadSource;
-use crate::saga::queries::open_work::OpenWork;
 use crate::wire::id::Name;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -190,30 +189,6 @@ pub(super) fn in_views(aggregate: &Name, event: &Name, apps @ [active, next]: [&
     findings
 }
 
-/// A call that waits would get the default of a renamed field. Such a call can also be requested after the plan.
-pub(super) fn in_requests([active, next]: [&App; 2], work: &OpenWork) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    for (name, after) in &next.effects {
-        let Some(before) = active.effects.get(name) else { continue };
-        let has_new_default = after.fields_beyond(before).iter().any(|(_, is_optional)| *is_optional);
-        if !has_new_default && work.effects.get(name).is_none_or(|open| open.with_default == 0) {
-            continue;
-        }
-
-        for (field, _) in before.fields_beyond(after) {
-            let message = format!(
-                "effect `{name}` no longer reads `{field}`, so a call that waits would get a default instead"
-            );
-            findings.push(
-                Finding::new(Section::Effects, Severity::Error, message)
-                    .at(Place::of(next, "effect", name, &[""; 0]))
-                    .with_remedy("read both fields until those calls have ended: `command.payload.?new.orValue(command.payload.?old.orValue(0))`"),
-            );
-        }
-    }
-    findings
-}
-
 /// `for_rows` would find no rows if its filter has a string that the view has replaced.
 pub(super) fn in_filters(apps @ [_, next]: [&App; 2]) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -318,7 +293,7 @@ pub(super) fn state_of(manifest: &Manifest, programs: &Value) -> Writers {
 }
 
 /// What a saga sends to a receiver. A field that comes from the state also has the expressions that set it there.
-fn sent(saga: &SagaDef, manifest: &Manifest, receiver: &WorkKind) -> Writers {
+pub(super) fn sent(saga: &SagaDef, manifest: &Manifest, receiver: &WorkKind) -> Writers {
     let is_step =
         |part: &&Value| saga.steps().any(|(name, kind)| kind == receiver && part["name"] == name.as_str());
     let steps = parts_of(&manifest.value).filter(is_step);

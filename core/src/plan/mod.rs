@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`forms`], `events` | examples of each form of the stored events, and the histories of some aggregates |
 //! | `instances` | the definitions of open instances |
-//! | `moves`, `meanings`, `values` | the active one, for changes that keep all names and types |
+//! | `moves`, `meanings`, `requests`, `values` | the active one, for changes that keep all names and types |
 //! | `parts` | the active application: its programs, views, effects, unique values and interfaces |
 //!
 //! Only what the change causes is reported. So each check also runs for the active application, and what it finds there is left
@@ -20,6 +20,7 @@ mod meanings;
 mod moves;
 mod parts;
 mod places;
+mod requests;
 #[cfg(test)]
 mod tests;
 mod texts;
@@ -164,6 +165,9 @@ impl Plan {
         let mut deployment = Deployment { version, ..active.deployment.clone() };
         self.set_guards(&mut deployment);
 
+        deployment.renamed_fields.extend(requests::renamed([active, next], &self.findings));
+        deployment.renamed_fields = requests::in_force(deployment.renamed_fields, next);
+
         for kind in &self.unclaimed {
             let names = parts::new_unique_values(active, next, kind).cloned();
             deployment.unclaimed.entry(kind.clone()).or_default().extend(names);
@@ -256,7 +260,7 @@ impl<'a> Planner<'a> {
         findings.extend(of_instances);
         findings.extend(moves::held_events(active, next, work));
         findings.extend(meanings::in_webhooks([active, next]));
-        findings.extend(meanings::in_requests([active, next], work));
+        findings.extend(requests::check([active, next], work));
         findings.extend(meanings::in_filters([active, next]));
         findings.extend(parts::check(active, next, work, &unclaimed));
         findings.sort_by_key(|finding| (finding.section, finding.severity));

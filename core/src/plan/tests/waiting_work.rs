@@ -1,6 +1,7 @@
 //! Changes that would give a wrong value to a call that waits, or to a run over rows.
 
 use super::{App, BTreeMap, OpenWork, Severity, SourceFile, app_with, messages, plan_with};
+use crate::plan::with_guards_after;
 use crate::saga::queries::open_work::OpenEffects;
 
 #[test]
@@ -29,6 +30,17 @@ fn an_optional_field_of_an_effect_is_renamed_in_two_steps() {
     assert!(!is_stopped(&old, &both, "cents"));
     assert!(is_stopped(&both, &new, "cents"));
     assert!(!is_stopped(&both, &new, "amount"));
+
+    let none = &OpenWork::default();
+    let is_guarded = |app: &App| app.effects.values().any(|effect| !effect.renamed_fields.is_empty());
+    let restarted = |before: &App, next| with_guards_after(&before.stored(), next, none);
+    let deployed = |active| new.clone().deployed(plan_with(active, &new, none).deployment(active, &new, 1));
+
+    assert!(is_guarded(&restarted(&old, &new)) && is_guarded(&restarted(&both, &new)));
+    assert!(is_guarded(&restarted(&restarted(&old, &new), &new)));
+    assert!(!is_guarded(&restarted(&restarted(&old, &new), &both)));
+    assert!(is_guarded(&deployed(&both)), "a call can be requested after the plan");
+    assert!(!is_guarded(&deployed(&old)), "the deployer has accepted it");
 }
 
 #[test]

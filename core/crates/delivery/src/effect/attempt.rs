@@ -394,6 +394,10 @@ impl Effects {
             return;
         }
 
+        if let Some(reason) = super::definitions::why_unfit(&entry.row, definition) {
+            return self.hand_to_operator(entry, &reason, cx);
+        }
+
         let tenant = entry.tenant.clone();
         let command_id = entry.command_id.clone();
         let request = match self.build_request(&mut entry, definition) {

@@ -2,7 +2,7 @@
 //!
 //! | an effect | uses |
 //! |---|---|
-//! | a call, until an attempt may have been carried out | the current definition, so that a corrected URL helps |
+//! | a call, until an attempt may have been carried out | the current definition, so that a corrected URL helps. It is parked if it has the old name of a renamed field |
 //! | a call after such an attempt | the request and the statuses of that attempt |
 //! | a job | the schema of the result with which it was queued |
 //!
@@ -20,7 +20,7 @@ use super::{Config, Effects, queries};
 use cloudlysis_machine::StoreCx;
 use cloudlysis_machine::halt::{Fence, Halt};
 use cloudlysis_machine::store::{ReadTxn, Table};
-use cloudlysis_manifest::manifest::EffectDef;
+use cloudlysis_manifest::manifest::{EffectDef, RenamedField};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -86,6 +86,16 @@ impl Definitions {
             call.definition = Some(definition.hash.clone());
         }
     }
+}
+
+/// Why a call must not use this definition: it would get the default of a renamed field. An operator can migrate it anyway.
+pub(super) fn why_unfit(row: &LedgerRow, definition: &EffectDef) -> Option<String> {
+    let call = row.call.as_ref().filter(|call| call.definition.as_ref() != Some(&definition.hash))?;
+    let RenamedField { old, new, .. } =
+        definition.renamed_fields.iter().find(|field| field.is_missed_in(&call.payload))?;
+    Some(format!(
+        "its payload has `{old}`, but the effect now reads `{new}`: let the effect read both, or accept the default with `effect migrate`; then retry"
+    ))
 }
 
 impl Effects {

@@ -272,7 +272,11 @@ impl Effects {
         if matches!(entry.row.phase, Phase::Settled { .. }) {
             return finished(&entry.command_id);
         }
-        let current = self.earlier_definition(&entry.row).and_then(|_| self.config.definitions.get(&effect));
+
+        let current = self.config.definitions.get(&effect).filter(|current| {
+            self.has_earlier_definition(&entry.row)
+                || super::definitions::why_unfit(&entry.row, current).is_some()
+        });
         let Some(current) = current.cloned() else { return unchanged(&entry.row, None, None) };
         if self.has_call_in_flight(&entry.row) {
             return conflict(format!(

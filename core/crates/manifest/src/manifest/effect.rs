@@ -33,6 +33,7 @@ use super::provider::Provider;
 use super::request::{EffectRequest, INPUTS};
 use super::schemas;
 use super::secret::SecretHeader;
+use super::version::RenamedField;
 use super::worker::WorkerOptions;
 use crate::cel::Variables;
 use crate::program::dag::Expression;
@@ -134,6 +135,8 @@ pub struct EffectDef {
     pub response: Option<PayloadSchema>,
     /// The application has personal fields, so errors quote no values, and computed upstreams are forgotten soon.
     pub hides_values: bool,
+    /// Its part of [`Deployment::renamed_fields`](super::Deployment::renamed_fields).
+    pub renamed_fields: Vec<RenamedField>,
     pub(super) succeeded: Option<Vec<u16>>,
     pub(super) failed: Option<Vec<u16>>,
     /// The manifest and its types as JSON. The ledger stores it for the calls that must keep their request.
@@ -184,6 +187,7 @@ impl EffectDef {
             },
             response,
             hides_values: false,
+            renamed_fields: Vec::new(),
             succeeded,
             failed,
             stored: String::new(),
@@ -226,7 +230,8 @@ impl EffectDef {
             .any(|(path, is_optional)| is_optional && path.iter().try_fold(payload, Value::get).is_none())
     }
 
-    fn fields(&self) -> impl Iterator<Item = (&[String], bool)> {
+    /// The paths in the payload that its request reads, and whether each is optional.
+    pub fn fields(&self) -> impl Iterator<Item = (&[String], bool)> {
         self.reads().into_iter().flat_map(Reads::in_command)
     }
 

@@ -98,6 +98,6 @@ pub use types::{LostField, Misfit, MisfitCause, ProgramName, Subject, Types, Unf
 pub use unique::{CLAIMS, UNIQUE_MAX, UniqueValue, taken_code};
 pub use variables::Overrides;
 pub use verify::{HmacAlgorithm, HmacScheme, Scheme, SignatureEncoding, Verify};
-pub use version::{Deployment, StoredApp, UnfitPrograms};
+pub use version::{Deployment, RenamedField, StoredApp, UnfitPrograms};
 pub use webhook::{MessageKind, WebhookCase, WebhookDef, WebhookDelivery, WebhookMessage};
 pub use worker::WorkerOptions;

@@ -10,6 +10,7 @@ use crate::program::Natives;
 use cloudlysis_machine::calendar::Zones;
 use cloudlysis_machine::wire::id::Name;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -31,6 +32,26 @@ pub struct Deployment {
     pub unclaimed: BTreeMap<Name, BTreeSet<Name>>,
     /// By the hash of the definition of a saga, the version that has brought it.
     pub definitions: BTreeMap<String, u32>,
+    /// A call that has only the old name of one of these is parked. No deployer has accepted that it gets the default.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub renamed_fields: BTreeSet<RenamedField>,
+}
+
+/// A field of the payload that an effect has replaced by an optional one. The names are paths with dots.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct RenamedField {
+    pub effect: Name,
+    pub old: String,
+    pub new: String,
+}
+
+impl RenamedField {
+    /// Whether this payload has only the old name.
+    #[must_use]
+    pub fn is_missed_in(&self, payload: &Value) -> bool {
+        let has = |path: &str| path.split('.').try_fold(payload, Value::get).is_some();
+        has(&self.old) && !has(&self.new)
+    }
 }
 
 /// Why programs of one definition must not run, by their names.
@@ -117,6 +138,11 @@ impl App {
     pub fn deployed(mut self, deployment: Deployment) -> Self {
         for (name, aggregate) in &mut self.aggregates {
             Arc::make_mut(aggregate).awaits_claims = deployment.unclaimed.contains_key(name);
+        }
+
+        for (name, effect) in &mut self.effects {
+            let own = deployment.renamed_fields.iter().filter(|field| field.effect == *name);
+            Arc::make_mut(effect).renamed_fields = own.cloned().collect();
         }
 
         let shared = Arc::new(deployment.clone());
