@@ -151,8 +151,12 @@ impl Search<'_> {
                 if key >= &range.end[..] {
                     return ControlFlow::Break(());
                 }
-                result = visit(key, value).map(|flow| flow.is_continue());
-                if matches!(result, Ok(true)) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+                match visit(key, value) {
+                    Ok(ControlFlow::Continue(())) => return ControlFlow::Continue(()),
+                    Ok(ControlFlow::Break(())) => result = Ok(false),
+                    Err(error) => result = Err(error),
+                }
+                ControlFlow::Break(())
             };
             if plan.is_backwards {
                 self.txn.scan_backwards(table, &range.start[..]..&range.end[..], &mut visit)?

@@ -198,6 +198,7 @@ impl Search<'_> {
     }
 
     /// What the caller sees of a stored row. `matches`: the filter is known to be true. Adds the gas of rules to `cost`.
+    #[inline]
     pub(super) fn show(
         &self,
         id: EntityId,
@@ -206,17 +207,26 @@ impl Search<'_> {
         cost: &mut u64,
     ) -> Result<Option<Row>, QueryError> {
         let (seq, json) = ViewRow::split(stored)?;
-        let fields = &self.query.fields;
         if matches && self.sees_whole_rows() {
             return Ok(Some(Row { id, seq, json: json.to_vec() }));
         }
+        self.show_parsed(id, stored, matches, cost)
+    }
 
+    fn show_parsed(
+        &self,
+        id: EntityId,
+        stored: &[u8],
+        matches: bool,
+        cost: &mut u64,
+    ) -> Result<Option<Row>, QueryError> {
         // The rules come first, so that the time of a query says nothing about rows of others.
-        let Some(ViewRow { mut value, .. }) = self.visible(&id, stored, cost)? else { return Ok(None) };
+        let Some(ViewRow { mut value, seq }) = self.visible(&id, stored, cost)? else { return Ok(None) };
         if !matches && !self.matches(RowRef { id: id.as_str(), seq, value: &value })? {
             return Ok(None);
         }
 
+        let fields = &self.query.fields;
         if !fields.is_empty() {
             let paths: Vec<&[String]> = fields.iter().filter_map(Field::path).collect();
             value = select(value, &paths).unwrap_or_default();
