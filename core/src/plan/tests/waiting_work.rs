@@ -1,4 +1,4 @@
-//! Changes that would give a wrong value to a call that waits, or to a run over rows.
+//! Changes that would give a wrong value to a call that waits, or to a run over rows, or would keep personal data.
 
 use super::{App, BTreeMap, OpenWork, Severity, SourceFile, app_with, messages, plan_with};
 use crate::plan::with_guards_after;
@@ -27,6 +27,11 @@ fn an_optional_field_of_an_effect_is_renamed_in_two_steps() {
     };
 
     assert!(is_stopped(&old, &new, "amount"));
+    assert!(is_stopped(
+        &old,
+        &app(r#""amount" in command.payload ? command.payload["amount"] : 0"#),
+        "amount"
+    ));
     assert!(!is_stopped(&old, &both, "cents"));
     assert!(is_stopped(&both, &new, "cents"));
     assert!(!is_stopped(&both, &new, "amount"));
@@ -57,4 +62,13 @@ fn a_view_keeps_the_strings_that_a_filter_looks_for() {
         assert!(errors("sum: due").contains("is no longer `open`"), "{query}");
         assert_eq!(errors("sum: \"= event.version > 9 ? 'due' : 'open'\""), "");
     }
+}
+
+#[test]
+fn a_copy_that_an_erasure_would_miss_is_an_error() {
+    let personal = ("initial_state: {}", "initial_state: {}\npersonal: [net]");
+    let next = app_with(&[personal, ("view_id: event.aggregate_id", "view_id: string(event.payload.net)")]);
+
+    let errors = messages(&plan_with(&app_with(&[personal]), &next, &OpenWork::default()), Severity::Error);
+    assert!(errors.contains("view `sums` would keep the personal field `net`"), "{errors}");
 }

@@ -1,5 +1,5 @@
 //! `personal` of an aggregate: the fields of its payloads that must be gone after it is erased. This module warns of each
-//! definition that copies such a field, and would keep it.
+//! definition that copies such a field, and would keep it. A plan stops a change that adds such a warning.
 //!
 //! | copied into | it is kept, unless |
 //! |---|---|
@@ -129,7 +129,7 @@ impl PersonalField<'_> {
     fn warn(&self, span: Span, keeper: &str, help: String, reader: &mut Reader<'_>) {
         let Self { aggregate: AggregateDef { name: kind, .. }, name, .. } = self;
         let message = format!("{keeper} would keep the personal field `{name}` after a `{kind}` is erased");
-        reader.warning(span, message, Some(help));
+        reader.type_warning(span, message, Some(help));
     }
 
     /// The parts of a row that get the field from an event.

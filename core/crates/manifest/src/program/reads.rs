@@ -5,7 +5,7 @@
 
 use super::expr::Expr;
 use super::payload::FieldError;
-use crate::cel::{Form, Literal, Node, Operator, Shape, Shapes, Variables};
+use crate::cel::{Form, Literal, Node, Operator, Relation, Shape, Shapes, Variables};
 use cloudlysis_machine::CollectTree;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -24,7 +24,7 @@ pub struct Reads {
     named: BTreeSet<Path>,
     /// The paths that an expression reads without asking for them.
     required: BTreeSet<Path>,
-    /// The paths that an expression asks for, with `has` or `.?`.
+    /// The paths that an expression asks for, with `has`, `.?` or `in`.
     pub(super) asked: BTreeSet<Path>,
     /// An expression does more than copy a value.
     calculates: bool,
@@ -44,6 +44,13 @@ fn path_with_key(container: &Node, key: &Node) -> Option<Path> {
     let mut path = container.path()?;
     path.push(key.as_string_literal()?);
     Some(owned(&path))
+}
+
+/// The path of `'field' in command.payload`. A container inside the payload could be a list.
+fn field_asked_with_in(node: &Node) -> Option<Path> {
+    let Form::Compare(Relation::In, operands) = &node.form else { return None };
+    let [key, container] = &**operands;
+    path_with_key(container, key).filter(|path| path.len() == 3 && path[..2] == ["command", "payload"])
 }
 
 impl Reads {
@@ -114,6 +121,7 @@ impl Reads {
                 continue;
             }
 
+            asked.extend(field_asked_with_in(node));
             match node.path() {
                 Some(path) if is_in_has || node.is_optional_path() => drop(asked.insert(owned(&path))),
                 Some(path) => drop(required.insert(owned(&path))),

@@ -58,16 +58,20 @@ impl WaitCause {
     #[must_use]
     pub const fn advice(self) -> Option<&'static str> {
         Some(match self {
-            Self::DeadLetter => "Correct the manifest or the message, and replay the dead letter.",
+            Self::DeadLetter => {
+                "Read its cause first. Correct the manifest or the message, and replay the dead letter."
+            }
             Self::NotRebuilt => {
-                "It may never have existed. If it was open, do its remaining work by hand. Then `saga kill` clears the entry."
+                "It may never have existed. If it was open, do its remaining work by hand, or with `schedule backfill` for a schedule with `for_rows`. Then `saga kill` clears the entry."
             }
             Self::Recovery => {
                 "Compare the instance with its aggregates. Resume it to send the command, or kill it to drop the command."
             }
-            Self::Stuck => "Add a program for that end of the step, deploy it, and retry the instance.",
+            Self::Stuck => {
+                "Add a program for that end of the step, deploy it, and retry the instance. If you have discarded the step, cancel or kill the instance."
+            }
             Self::ParkedEffect => {
-                "Ask the service whether it has carried out the call. Then retry or settle the effect."
+                "If the call had an attempt, ask the service whether it was carried out. Otherwise correct the cause. Then retry or settle the effect."
             }
             Self::CommandDenied => {
                 "Give the runner a valid key with the role `node`. The commands are then sent again."
