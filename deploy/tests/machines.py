@@ -1,7 +1,7 @@
 """Measures the shop on three machines, each with `serve all` and a NATS server. All run here. It is no test.
 
     python3 deploy/tests/machines.py PROGRAMS kill ROUNDS      the process that owns the sagas is killed
-    python3 deploy/tests/machines.py PROGRAMS loss ROUNDS      the same, together with its NATS server
+    python3 deploy/tests/machines.py PROGRAMS loss ROUNDS      a random process is killed, together with its NATS server
     python3 deploy/tests/machines.py PROGRAMS busy SECONDS     no owner may change while you keep all cores busy
     python3 deploy/tests/machines.py PROGRAMS cost ORDERS      the CPU time of an order
 
@@ -12,6 +12,7 @@ PROGRAMS is target/release, or a folder that deploy/build has filled.
 import contextlib
 import http.client
 import json
+import random
 import statistics
 import sys
 import tempfile
@@ -23,8 +24,8 @@ from project import ROOT, require, run
 from sizing import Process, free_addresses, request, send_all
 
 PRODUCTS = 100
-# A standby sends no probes in the first three seconds of its connection.
-SETTLE_SECONDS = 4
+# A standby sends no probes in the first three seconds of its connection, and the leaders need as long to move.
+SETTLE_SECONDS = 5
 
 
 class Machines:
@@ -60,10 +61,13 @@ class Machines:
             require(time.monotonic() < deadline, "the order is not shipped")
             time.sleep(0.02)
 
-    def outage_seconds(self, with_server: bool) -> float:
+    def outage(self, with_server: bool) -> tuple[str, float]:
+        """What the machine had, and the seconds that its failure has lasted."""
         time.sleep(SETTLE_SECONDS)
-        nth = self.processes.index(wait_for_owner(self.processes))
+        owner = self.processes.index(wait_for_owner(self.processes))
+        nth = random.randrange(SERVERS) if with_server else owner
         lost = [self.cluster.servers[nth], self.processes[nth]] if with_server else [self.processes[nth]]
+        role = "the leader" if self.cluster.leader_of_journal() in lost else "the owner" if nth == owner else "a standby"
 
         began = time.monotonic()
         for process in lost:
@@ -75,15 +79,17 @@ class Machines:
             process.start()
         self.cluster.wait_until_healthy()
         wait_until_ready(self.processes)
-        return seconds
+        return role, seconds
 
     def takeovers(self) -> int:
         return int(json.loads(run(self.program, "partition", "ls", "--json", f"--broker={self.cluster.url}"))["takeovers"])
 
 
 def fail(machines: Machines, rounds: int, with_server: bool) -> None:
-    times = sorted(machines.outage_seconds(with_server) for _ in range(rounds))
-    print(f"median {statistics.median(times):.1f} s, of " + " ".join(f"{seconds:.1f}" for seconds in times))
+    outages = [machines.outage(with_server) for _ in range(rounds)]
+    print(f"median {statistics.median(seconds for _, seconds in outages):.1f} s")
+    for role in sorted(dict(outages)):
+        print(f"  with {role}:", *(f"{seconds:.1f}" for own, seconds in sorted(outages) if own == role))
 
 
 def busy(machines: Machines, seconds: int) -> None:

@@ -5,8 +5,9 @@
 //! to what it proves.
 
 use crate::connect::Connection;
+use crate::leaders::Leaders;
 use crate::names::Names;
-use async_nats::{HeaderMap, Request, RequestErrorKind};
+use async_nats::{HeaderMap, Message, Request, RequestError, RequestErrorKind};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
@@ -19,11 +20,14 @@ use futures_util::{Stream, StreamExt};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use std::pin::pin;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 /// The timeout of a JetStream request.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+const STREAM_READS: [&str; 2] = ["STREAM.INFO.", "STREAM.MSG.GET."];
 
 /// The result of a request to the API.
 #[derive(Debug)]
@@ -59,6 +63,8 @@ pub struct StoredMessage {
 #[derive(Clone, Debug)]
 pub struct JetStreamClient {
     connection: Arc<Connection>,
+    /// Only if the process [colocates its leaders](crate::leaders::colocate).
+    pub(crate) leaders: Option<Arc<Leaders>>,
 }
 
 /// Selects the message to read.
@@ -75,7 +81,7 @@ pub enum MessageSelector<'s> {
 impl JetStreamClient {
     #[must_use]
     pub fn new(connection: Connection) -> Self {
-        Self { connection: Arc::new(connection) }
+        Self { connection: Arc::new(connection), leaders: None }
     }
 
     #[must_use]
@@ -103,7 +109,7 @@ impl JetStreamClient {
 
         let headers = header_map(headers, self.names());
         let request = Request::new().payload(payload).headers(headers).timeout(Some(REQUEST_TIMEOUT));
-        match self.connection.client().send_request(subject, request).await {
+        match self.ask_leader(subject, request).await {
             Ok(message) => publish_response(&message.payload),
             Err(error) => match error.kind() {
                 RequestErrorKind::NoResponders => PublishResponse::NoResponders,
@@ -115,6 +121,13 @@ impl JetStreamClient {
                 RequestErrorKind::InvalidSubject | RequestErrorKind::Other => PublishResponse::Disconnected,
             },
         }
+    }
+
+    /// Sends a request that only the leader of a stream answers.
+    async fn ask_leader(&self, subject: String, request: Request) -> Result<Message, RequestError> {
+        let response = pin!(self.connection.client().send_request(subject, request));
+        let Some(leaders) = &self.leaders else { return response.await };
+        leaders.unless_changed(response).await.unwrap_or_else(|| Err(RequestErrorKind::TimedOut.into()))
     }
 
     /// Publishes without waiting for an acknowledgement. Without a connection the message is lost.
@@ -161,6 +174,10 @@ impl JetStreamClient {
         self.connection.client().server_info().cluster.is_some()
     }
 
+    pub(crate) const fn colocates_leaders(&self) -> bool {
+        self.leaders.is_some()
+    }
+
     /// Like [`api`](Self::api), with another timeout.
     pub(crate) async fn api_within<T: DeserializeOwned>(
         &self,
@@ -183,7 +200,13 @@ impl JetStreamClient {
         // Callers pass `null` for a request without a body.
         let body = if body == b"null" { Bytes::new() } else { Bytes::from(body) };
         let request = Request::new().payload(body).timeout(Some(timeout));
-        let reply = self.connection.client().send_request(self.names().api(endpoint), request).await;
+        let subject = self.names().api(endpoint);
+        let reply = if STREAM_READS.iter().any(|read| endpoint.starts_with(read)) {
+            self.ask_leader(subject, request).await
+        } else {
+            self.connection.client().send_request(subject, request).await
+        };
+
         let is_unheard = reply.as_ref().is_err_and(|error| error.kind() == RequestErrorKind::NoResponders);
         self.connection.record_jetstream(!is_unheard);
         let Ok(message) = reply else { return ApiResponse::NoResponse };

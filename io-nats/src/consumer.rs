@@ -10,12 +10,12 @@
 //! which it arrives. A delivery keeps the subject on which it was published, and names no pull.
 
 mod acks;
+mod cluster;
 
 use crate::client::{
     ApiResponse, JetStreamClient, MessageSelector, REQUEST_TIMEOUT, StoredMessage, core_headers,
 };
-use crate::erasure::{self, aggregates::is_replica_away};
-use crate::task;
+use crate::{erasure, task};
 use acks::Acks;
 use async_nats::StatusCode;
 use bytes::Bytes;
@@ -24,27 +24,22 @@ use cloudlysis_core::consumer::{
     Delivery, Input, MessageFingerprint, NoStream, Output, PositionRefused, PullEnd, StreamFacts,
 };
 use cloudlysis_core::wire::headers::NATS_MSG_ID;
-use cloudlysis_core::wire::jetstream::{ConsumerConfig, ConsumerInfo, err_code};
+use cloudlysis_core::wire::jetstream::{ConsumerConfig, ConsumerInfo};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::{Outcome, Token};
+use cluster::{Attempts, Location};
 use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
-use tokio::time::{interval, sleep, timeout};
 
-/// While a server is away, the first attempts to create a consumer wait only so long.
-const QUICK_TIMEOUTS: [Duration; 3] =
-    [Duration::from_millis(700), Duration::from_millis(1_400), Duration::from_millis(2_800)];
 /// A busy cluster can need this long to create a consumer. It is below the timeout of the consumer's machine.
 const CREATE_WITHIN: Duration = Duration::from_secs(25);
-const REPEAT_AFTER: Duration = Duration::from_millis(300);
 
 /// What an adapter reports to its consumer.
 #[derive(Debug)]
@@ -76,6 +71,8 @@ struct Subscription {
     pull_subject: String,
     inbox: String,
     task: JoinHandle<()>,
+    /// Set when a colocated consumer exists.
+    location: Arc<OnceLock<Location>>,
 }
 
 impl Drop for Subscription {
@@ -100,25 +97,10 @@ impl<S: ReportSink> ConsumerAdapter<S> {
 
         match output {
             Output::Inspect { token, stream, consumer, look_at, tenants, losses, may_repeat } => {
-                let broker = self.broker.clone();
-                let sink = self.sink.clone();
-                task::spawn_on(&self.runtime, async move {
-                    let wanted = Inspect {
-                        consumer: Some(consumer),
-                        tenants,
-                        look_at,
-                        losses,
-                        losses_if_missing: true,
-                    };
-                    let outcome = if may_repeat && broker.is_cluster() {
-                        inspect_by(stream, wanted, |request| send_repeatedly(&broker, request)).await
-                    } else {
-                        inspect(&broker, stream, wanted).await
-                    };
-                    sink.report(Report::Input(Input::Inspected { token, outcome })).await;
-                });
+                let wanted =
+                    Inspect { consumer: Some(consumer), tenants, look_at, losses, losses_if_missing: true };
+                self.inspect(token, stream, wanted, may_repeat);
             }
-
             Output::Position { token, stream, consumer } => self.position(token, stream, *consumer),
             Output::Remove { stream, consumer } => {
                 let broker = self.broker.clone();
@@ -135,6 +117,29 @@ impl<S: ReportSink> ConsumerAdapter<S> {
                 self.acks.send(ack, Bytes::from(format!("+TERM {reason}")));
             }
         }
+    }
+
+    /// Also ends the current generation if its consumer is no longer beside the leader of its stream.
+    fn inspect(&self, token: Token, stream: PlatformStream, wanted: Inspect, may_repeat: bool) {
+        let broker = self.broker.clone();
+        let sink = self.sink.clone();
+        let current = self
+            .subscriptions
+            .iter()
+            .find_map(|(generation, own)| Some((*generation, own.location.get()?.clone())));
+
+        task::spawn_on(&self.runtime, async move {
+            let outcome = inspect_for_consumer(&broker, stream, wanted, may_repeat).await;
+            let outdated = current.filter(
+                |(_, location)| matches!(&outcome, Outcome::Done(facts) if location.is_outdated(facts)),
+            );
+            sink.report(Report::Input(Input::Inspected { token, outcome })).await;
+
+            if let Some((generation, _)) = outdated {
+                let ended = Input::PullEnded { generation, pull: generation, end: PullEnd::LeaderChanged };
+                sink.report(Report::Input(ended)).await;
+            }
+        });
     }
 
     /// Sends a pull request, unless its generation was replaced. The reply subject names the pull: see [`pull_of`].
@@ -164,6 +169,8 @@ impl<S: ReportSink> ConsumerAdapter<S> {
         let pull_subject =
             broker.names().api(&broker.names().consumer_endpoint("MSG.NEXT", stream, consumer));
         let subject = format!("{inbox}.*");
+        let location = Arc::default();
+        let location_for_task = Arc::clone(&location);
 
         let task = task::spawn_on(&self.runtime, async move {
             let report = |outcome| Report::Input(Input::Positioned { token, outcome });
@@ -172,7 +179,7 @@ impl<S: ReportSink> ConsumerAdapter<S> {
                 return;
             };
 
-            let outcome = create(&broker, stream, config).await;
+            let outcome = create(&broker, stream, config, &location_for_task).await;
             let created = matches!(outcome, Outcome::Done(_));
             let is_partition_running = sink.report(report(outcome)).await;
             if !is_partition_running || !created {
@@ -188,7 +195,7 @@ impl<S: ReportSink> ConsumerAdapter<S> {
             }
         });
 
-        self.subscriptions.insert(token, Subscription { pull_subject, inbox, task });
+        self.subscriptions.insert(token, Subscription { pull_subject, inbox, task, location });
     }
 }
 
@@ -215,66 +222,42 @@ async fn inspect_by<F: Future<Output = Reply>>(
     }
 }
 
-/// Sends a request that only reads, and repeats it while a cluster has no leader for it.
-async fn send_repeatedly(client: &JetStreamClient, request: Request) -> Reply {
-    // This one consists of many requests, so it can be slow although there is a leader.
-    if matches!(request, Request::ErasedMessages(..)) {
-        return send(client, request).await;
+/// Inspects for a consumer. With `may_repeat`, it waits while a cluster has no leader.
+async fn inspect_for_consumer(
+    client: &JetStreamClient,
+    stream: PlatformStream,
+    wanted: Inspect,
+    may_repeat: bool,
+) -> Outcome<StreamFacts, NoStream> {
+    if may_repeat && client.is_cluster() {
+        return inspect_by(stream, wanted, |request| cluster::send_repeatedly(client, request)).await;
     }
-    first_reply_of_leader(REPEAT_AFTER, REQUEST_TIMEOUT, || send(client, request.clone())).await
+    let Some(leaders) = &client.leaders else { return inspect(client, stream, wanted).await };
+
+    let requested = leaders.now();
+    let mut outcome = inspect_by(stream, wanted, |request| cluster::send(client, request)).await;
+    if let Outcome::Done(StreamFacts { replicas: Some(replicas), has_lease, .. }) = &mut outcome {
+        *has_lease = leaders.confirm(stream, replicas, requested);
+    }
+    outcome
 }
 
-/// Calls `send` at an interval, for at most `within`. Earlier requests stay open, so a slow reply counts too.
-async fn first_reply_of_leader<F: Future<Output = Reply>>(
-    every: Duration,
-    within: Duration,
-    send: impl Fn() -> F,
-) -> Reply {
-    let mut ticks = interval(every);
-    let mut open = FuturesUnordered::new();
-
-    let first = async {
-        loop {
-            let reply = tokio::select! {
-                _ = ticks.tick() => {
-                    open.push(send());
-                    continue;
-                }
-                Some(reply) = open.next() => reply,
-            };
-
-            let is_leaderless =
-                matches!(&reply, Reply::Error(error) if error.err_code == err_code::NOT_AVAILABLE);
-            if !is_leaderless && reply != Reply::NoReply {
-                return reply;
-            }
-        }
-    };
-    timeout(within, first).await.unwrap_or(Reply::NoReply)
-}
-
-/// Replaces the durable consumer.
-///
-/// A cluster picks the first leader of a consumer at random, also a server that has just failed. Then it responds only after an
-/// election of 4 to 9 seconds, and a new attempt is faster. But each attempt begins with a deletion, and adds to the queue of a
-/// cluster that is only busy. So an attempt is given up early only while a server is away.
+/// Replaces the durable consumer, and records where it is.
 async fn create(
     client: &JetStreamClient,
     stream: PlatformStream,
     config: ConsumerConfig,
+    location: &OnceLock<Location>,
 ) -> Outcome<u64, PositionRefused> {
     let consumer = config.durable_name.clone();
-    let mut quick_timeouts = QUICK_TIMEOUTS.into_iter();
+    let mut attempts = if client.is_cluster() { Some(Attempts::new(client, stream).await) } else { None };
     let begin = || Creation::begin(stream, Box::new(config.clone()));
 
     let (mut creation, mut request) = begin();
     let outcome = loop {
-        let reply = if matches!(request, Request::CreateConsumer(..)) && client.is_cluster() {
-            create_on_cluster(client, &request, quick_timeouts.next()).await
-        } else if matches!(request, Request::DeleteConsumer(..)) && client.is_cluster() {
-            Some(delete_on_cluster(client, request).await)
-        } else {
-            Some(send(client, request).await)
+        let reply = match &mut attempts {
+            Some(attempts) => attempts.send(request).await,
+            None => Some(send(client, request).await),
         };
 
         match reply.map(|reply| creation.on_reply(reply)) {
@@ -285,7 +268,11 @@ async fn create(
     };
 
     match &outcome {
-        Outcome::Done(_) => {}
+        Outcome::Done(_) => {
+            if let Some(found) = attempts.and_then(Attempts::into_location) {
+                location.get_or_init(|| found);
+            }
+        }
         Outcome::Refused(refused) => {
             tracing::warn!(%stream, consumer, "the consumer cannot be created: {}", refused.detail);
         }
@@ -294,38 +281,6 @@ async fn create(
         }
     }
     outcome
-}
-
-/// Sends the request that creates a consumer, and repeats it in case it is lost. `None` if a server is away after `quick_timeout`.
-async fn create_on_cluster(
-    client: &JetStreamClient,
-    request: &Request,
-    quick_timeout: Option<Duration>,
-) -> Option<Reply> {
-    let has_bad_leader = async {
-        let Some(quick_timeout) = quick_timeout else { return false };
-        sleep(quick_timeout).await;
-        is_replica_away(client).await.unwrap_or(false)
-    };
-
-    tokio::select! {
-        reply = first_reply_of_leader(REQUEST_TIMEOUT, CREATE_WITHIN, || send(client, request.clone())) => Some(reply),
-        true = has_bad_leader => None,
-    }
-}
-
-/// A cluster deletes a consumer without a leader, but does not respond. A second request finds that it is gone. On a cluster that is
-/// only busy, that request could delete the next consumer.
-async fn delete_on_cluster(client: &JetStreamClient, request: Request) -> Reply {
-    let again = async {
-        sleep(REPEAT_AFTER).await;
-        if is_replica_away(client).await.ok()? { Some(send(client, request.clone()).await) } else { None }
-    };
-
-    tokio::select! {
-        reply = send(client, request.clone()) => reply,
-        Some(reply) = again => reply,
-    }
 }
 
 /// Sends one request of a sequence and reads its reply.
@@ -474,30 +429,6 @@ fn parse_ack(ack: &str) -> Option<AckTokens> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cloudlysis_core::wire::jetstream::ApiError;
-    use tokio::time::Instant;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_request_is_repeated_until_a_leader_replies() {
-        // Returns the reply and its time. Requests from before the election get the refusal.
-        let after_election = async |election_ms: u64, refusal: Reply, latency_ms: u64| {
-            let began = Instant::now();
-            let reply = first_reply_of_leader(REPEAT_AFTER, REQUEST_TIMEOUT, || async {
-                let has_leader = began.elapsed() >= Duration::from_millis(election_ms);
-                sleep(Duration::from_millis(latency_ms)).await;
-                if has_leader { Reply::Deleted } else { refusal.clone() }
-            });
-            (reply.await, began.elapsed().as_millis())
-        };
-        let error = |err_code| Reply::Error(ApiError { code: 503, err_code, description: String::new() });
-
-        assert_eq!(after_election(1_000, error(err_code::NOT_AVAILABLE), 1).await, (Reply::Deleted, 1_201));
-        assert_eq!(after_election(1_000, Reply::NoReply, 2_000).await, (Reply::Deleted, 3_200));
-        assert_eq!(after_election(9_000, Reply::NoReply, 1).await, (Reply::NoReply, 5_000));
-
-        let missing = error(err_code::STREAM_NOT_FOUND);
-        assert_eq!(after_election(1_000, missing.clone(), 1).await, (missing, 1));
-    }
 
     #[test]
     fn ack_subjects_of_both_forms_are_read() {

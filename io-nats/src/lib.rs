@@ -14,6 +14,7 @@
 //! | [`replicas`] | waits until all replicas have a restored stream |
 //! | [`restored`] | keeps a runner with an empty store away from streams on which another runner has worked |
 //! | [`consumer`] | the requests of a consumer: inspecting, positioning, pulling, acknowledging |
+//! | [`leaders`] | lets one server of a cluster lead all our streams and consumers |
 //! | [`journal`] | the stream with the journal of a partition, and the presence of its replicas |
 //! | [`store`] | LMDB through heed: one environment per partition, durable commits |
 //! | [`clock`] | the wall clock and a monotonic clock |
@@ -38,6 +39,7 @@ pub mod discovery;
 pub mod erasure;
 pub mod http;
 pub mod journal;
+pub mod leaders;
 pub mod links;
 pub mod mirrors;
 pub mod names;

@@ -7,6 +7,8 @@ use cloudlysis_core::wire::stream::PlatformStream;
 use std::collections::BTreeMap;
 
 pub const DEFAULT_API_PREFIX: &str = "$JS.API";
+/// The stream with the audit log of the gateways.
+pub const AUDIT_STREAM: &str = "ACCESS_AUDIT";
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Names {

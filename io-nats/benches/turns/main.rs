@@ -119,6 +119,7 @@ impl World {
                     found: Vec::new(),
                     subjects: BTreeMap::new(),
                     consumer: None,
+                    has_lease: false,
                     siblings: Siblings::default(),
                     losses: Losses::default(),
                 };

@@ -17,7 +17,7 @@
 //! Limits: [`AT_ONCE_MAX`] aggregates in one plan. An announcement is kept for [`ANNOUNCED_FOR`], and until all mirrors have applied it.
 
 use super::records::{CopyKind, record_subject};
-use super::streams::{consumers, delete, overwrite, purge, replicas, stream_info};
+use super::streams::{Listed, consumers, delete, list_consumers, overwrite, purge, replicas, stream_info};
 use super::{
     Bucket, ErasureError, PREFIX, Pending, STREAM, StreamRecord, extent, read, result_of, stream_subject,
 };
@@ -29,7 +29,7 @@ use cloudlysis_core::wire::envelope::EventMessage;
 use cloudlysis_core::wire::headers::{self, Headers};
 use cloudlysis_core::wire::id::derive_hex;
 use cloudlysis_core::wire::jetstream::{ConsumerInfo, err_code};
-use cloudlysis_core::wire::stream::{OWNER_METADATA, PlatformStream};
+use cloudlysis_core::wire::stream::{ConsumerRole, OWNER_METADATA, PlatformStream};
 use cloudlysis_core::wire::subject::Route;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -98,6 +98,14 @@ fn is_older_than(message: &StoredMessage, limit: Duration) -> bool {
 fn is_behind(consumer: &ConsumerInfo, seq: u64) -> bool {
     let has_unread = consumer.num_pending + consumer.num_ack_pending > 0;
     consumer.config.metadata.contains_key(OWNER_METADATA) && has_unread && consumer.ack_floor.stream_seq < seq
+}
+
+/// The names of our consumers that are behind, or may be.
+fn awaited(consumers: &Listed<ConsumerInfo>, seq: u64) -> impl Iterator<Item = &String> {
+    let behind = consumers.items.iter().filter(move |consumer| is_behind(consumer, seq));
+    let silent =
+        consumers.missing.iter().filter(|name| ConsumerRole::ALL.iter().any(|role| role.is_of(name)));
+    behind.map(|consumer| &consumer.name).chain(silent)
 }
 
 pub(super) async fn event(
@@ -239,12 +247,8 @@ impl ErasedAggregate {
     /// # Errors
     /// If the broker refuses the request or does not answer.
     pub async fn awaited_consumers(&self, broker: &JetStreamClient) -> Result<Vec<String>, ErasureError> {
-        let all = consumers(broker, EVENTS).await?;
-        Ok(all
-            .into_iter()
-            .filter(|consumer| is_behind(consumer, self.seq))
-            .map(|consumer| consumer.name)
-            .collect())
+        let consumers = list_consumers(broker, EVENTS).await?;
+        Ok(awaited(&consumers, self.seq).cloned().collect())
     }
 }
 
@@ -392,8 +396,8 @@ impl AggregateErasures {
         last_seq: u64,
     ) -> Result<(Vec<ErasedAggregate>, u64), ErasureError> {
         let broker = &self.bucket.broker;
-        let consumers = consumers(broker, EVENTS).await?;
-        let must_wait = |seq| seq > last_seq || consumers.iter().any(|consumer| is_behind(consumer, seq));
+        let consumers = list_consumers(broker, EVENTS).await?;
+        let must_wait = |seq| seq > last_seq || awaited(&consumers, seq).next().is_some();
 
         let mut aggregates = Vec::new();
         let mut messages = 0;

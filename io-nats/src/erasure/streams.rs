@@ -139,7 +139,7 @@ pub async fn copies(broker: &JetStreamClient) -> Result<Vec<String>, ErasureErro
 }
 
 pub(crate) async fn all_streams(broker: &JetStreamClient) -> Result<Vec<StreamInfo>, ErasureError> {
-    list(broker, "STREAM.LIST", "streams").await
+    Ok(list(broker, "STREAM.LIST", "streams").await?.items)
 }
 
 /// All consumers of a stream. Ours are named without their prefix.
@@ -150,12 +150,32 @@ pub async fn consumers(
     broker: &JetStreamClient,
     stream: PlatformStream,
 ) -> Result<Vec<ConsumerInfo>, ErasureError> {
+    Ok(list_consumers(broker, stream).await?.items)
+}
+
+pub(super) async fn list_consumers(
+    broker: &JetStreamClient,
+    stream: PlatformStream,
+) -> Result<Listed<ConsumerInfo>, ErasureError> {
     let endpoint = format!("CONSUMER.LIST.{}", broker.stream(stream));
-    let mut consumers: Vec<ConsumerInfo> = list(broker, &endpoint, "consumers").await?;
-    for consumer in &mut consumers {
-        consumer.name = broker.names().without_consumer_prefix(&consumer.name);
+    let mut consumers: Listed<ConsumerInfo> = list(broker, &endpoint, "consumers").await?;
+
+    for name in consumers.items.iter_mut().map(|consumer| &mut consumer.name).chain(&mut consumers.missing) {
+        *name = broker.names().without_consumer_prefix(name);
     }
     Ok(consumers)
+}
+
+pub(super) struct Listed<T> {
+    pub(super) items: Vec<T>,
+    /// The names of those that exist, but have not responded.
+    pub(super) missing: Vec<String>,
+}
+
+impl<T> Listed<T> {
+    const fn len(&self) -> usize {
+        self.items.len() + self.missing.len()
+    }
 }
 
 /// The items of all pages of a list. `field` is the field of a response that contains them. A missing stream has none.
@@ -163,8 +183,8 @@ async fn list<T: DeserializeOwned>(
     broker: &JetStreamClient,
     endpoint: &str,
     field: &str,
-) -> Result<Vec<T>, ErasureError> {
-    let mut all = Vec::new();
+) -> Result<Listed<T>, ErasureError> {
+    let mut all = Listed { items: Vec::new(), missing: Vec::new() };
     loop {
         let mut page = match broker.api::<Value>(endpoint, &json!({ "offset": all.len() })).await {
             ApiResponse::Ok(page) => page,
@@ -180,11 +200,12 @@ async fn list<T: DeserializeOwned>(
             subject: endpoint.to_owned(),
             detail: error.to_string(),
         })?;
-        let items = items.unwrap_or_default();
+        let missing = page["missing"].as_array().into_iter().flatten().filter_map(Value::as_str);
 
-        let is_last = items.is_empty();
-        all.extend(items);
-        if is_last || all.len() as u64 >= total {
+        let before = all.len();
+        all.items.extend(items.unwrap_or_default());
+        all.missing.extend(missing.map(str::to_owned));
+        if all.len() == before || all.len() as u64 >= total {
             return Ok(all);
         }
     }

@@ -19,6 +19,9 @@ pub enum Bench {
     View(BenchViewArguments),
     /// Count the allocations, syncs and stored bytes of a command, a saga, an event of a view and a query.
     Cost {
+        /// Three NATS servers without platform streams, in place of the embedded broker. The journal is then in a stream.
+        #[arg(long, value_name = "URL")]
+        cluster: Option<Address>,
         /// Print JSON.
         #[arg(long)]
         json: bool,

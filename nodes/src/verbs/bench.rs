@@ -14,7 +14,7 @@ pub(super) async fn run(command: Bench) -> Result<(), VerbError> {
         Bench::Saga(arguments) => super::bench_saga::run(arguments).await,
         Bench::Gateway(arguments) => measure_gateway(arguments).await,
         Bench::View(arguments) => measure_view(&arguments).await,
-        Bench::Cost { json } => super::bench_cost::run(json).await,
+        Bench::Cost { cluster, json } => super::bench_cost::run(cluster, json).await,
         Bench::Service => serve().await.map_err(|source| VerbError::System { what: "a listener", source }),
     }
 }

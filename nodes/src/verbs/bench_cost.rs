@@ -1,8 +1,9 @@
 //! `cloudlysis bench cost`: starts the nodes of `dev`, and counts what single operations cost them.
 
 use super::bench_nodes::{
-    common, create_empty_streams, start_embedded_broker, start_gateway, wait_until_ready,
+    common, connect, create_empty_streams, start_embedded_broker, start_gateway, wait_until_ready,
 };
+use super::bench_saga::begin_journal;
 use super::output::Table;
 use super::{VerbError, embedded, print};
 use axum::Router;
@@ -11,6 +12,8 @@ use cloudlysis_backends::upstream::{Local, Upstream};
 use cloudlysis_bench::child::Server;
 use cloudlysis_bench::cost::{self, Cost, Installation};
 use cloudlysis_bench::saga::Waiting;
+use cloudlysis_io_nats::access::Access;
+use cloudlysis_io_nats::address::Address;
 use cloudlysis_io_nats::store::{Commits, HeedStore, Statistics};
 use cloudlysis_nats_server::server::options::SyncPolicy;
 use cloudlysis_process::partition::Journal;
@@ -19,13 +22,22 @@ use cloudlysis_serve::{node, node_store};
 use std::sync::Arc;
 use tokio::sync::watch;
 
-pub(super) async fn run(json: bool) -> Result<(), VerbError> {
+const REPLICAS: u8 = 3;
+
+pub(super) async fn run(cluster: Option<Address>, json: bool) -> Result<(), VerbError> {
     let data =
         tempfile::tempdir().map_err(|source| VerbError::System { what: "a temporary directory", source })?;
     let service = Server::of(&["bench", "service"]).await?;
     let app = Arc::new(cost::application(service.url()));
-    let (broker, embedded) = start_embedded_broker(data.path(), SyncPolicy::Always).await?;
-    create_empty_streams(&broker, &app, 1).await?;
+
+    let (broker, embedded) = match cluster {
+        Some(url) => (connect(url, Access::default()).await?, None),
+        None => {
+            let (broker, embedded) = start_embedded_broker(data.path(), SyncPolicy::Always).await?;
+            (broker, Some(embedded))
+        }
+    };
+    create_empty_streams(&broker, &app, if embedded.is_some() { 1 } else { REPLICAS }).await?;
 
     let common = common(app, broker)?;
     let of_kind = |kind| {
@@ -46,7 +58,10 @@ pub(super) async fn run(json: bool) -> Result<(), VerbError> {
     let sagas = Waiting::default();
     let notified = sagas.clone();
     let watcher = Watcher::new(move |finished| notified.finished(&finished));
-    let journal = Journal::Local(Commits::Journaled);
+    let (runner_store, journal) = match embedded {
+        Some(_) => (runner_store, Journal::Local(Commits::Journaled)),
+        None => begin_journal(&common.broker, REPLICAS, runner_store).await?,
+    };
     let runner =
         node::runner_with(&of_kind(NodeKind::Runner)?, runner_store, journal, upstream.clone(), watcher)?;
     for node in [&aggregate, &projection, &runner] {
@@ -54,7 +69,8 @@ pub(super) async fn run(json: bool) -> Result<(), VerbError> {
     }
 
     let (_stop, stopping) = watch::channel(false);
-    let broker_syncs = embedded.sync_count();
+    let sync_count = embedded.as_ref().map(|embedded| embedded.sync_count());
+    let broker_syncs = move || sync_count.as_ref().map_or(0, |count| count());
     let installation = Installation {
         gateway: start_gateway(Arc::clone(&common.app), upstream, stopping).await?,
         broker: common.broker.clone(),
@@ -67,7 +83,9 @@ pub(super) async fn run(json: bool) -> Result<(), VerbError> {
 
     // Everything is stopped before an error of the measurement is returned.
     let stopped = runner.stop().await.and(projection.stop().await).and(aggregate.stop().await);
-    embedded::stop(embedded, Some(common.broker.connection())).await?;
+    if let Some(embedded) = embedded {
+        embedded::stop(embedded, Some(common.broker.connection())).await?;
+    }
 
     print_costs(&costs?, json);
     Ok(stopped.done()?)

@@ -16,6 +16,7 @@ use cloudlysis_core::partitions::Origin;
 use cloudlysis_core::wire::stream::StreamCapacity;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::journal::{Journal, id_of};
+use cloudlysis_io_nats::leaders;
 use cloudlysis_io_nats::store::{self, Commits, HeedStore};
 use cloudlysis_nats_server::server::Running;
 use cloudlysis_nats_server::server::options::SyncPolicy;
@@ -57,7 +58,11 @@ pub(super) async fn run(arguments: BenchSagaArguments) -> Result<(), VerbError> 
     let watcher = Watcher::new(move |finished| notified.finished(&finished));
     let upstream = Upstream::of_commands(commands.clone());
     let of_runner = common.with_settings(runner_settings);
-    let (runner_store, journal) = open_journal(&arguments, &common.broker, runner_store).await?;
+    let (runner_store, journal) = match arguments.journal {
+        BenchJournal::Local => (runner_store, partition::Journal::Local(Commits::Journaled)),
+        BenchJournal::Stream => begin_journal(&common.broker, arguments.replicas, runner_store).await?,
+    };
+    leaders::move_streams(&common.broker).await;
     let runner = node::runner_with(&of_runner, runner_store, journal, upstream.clone(), watcher)?;
     wait_until_ready(&aggregate).await?;
     wait_until_ready(&runner).await?;
@@ -106,23 +111,18 @@ async fn start_broker(
         let (client, running) = start_embedded_broker(data, sync).await?;
         return Ok((client, Some(running)));
     }
-    Ok((connect(arguments.broker.clone(), arguments.access.access()).await?, None))
+    let client = connect(arguments.broker.clone(), arguments.access.access()).await?;
+    Ok((leaders::colocate(client), None))
 }
 
-/// Begins a journal in a stream, if the arguments ask for one.
-async fn open_journal(
-    arguments: &BenchSagaArguments,
+/// Begins a journal in a stream.
+pub(super) async fn begin_journal(
     broker: &JetStreamClient,
+    replicas: u8,
     store: HeedStore,
 ) -> Result<(HeedStore, partition::Journal), VerbError> {
-    if arguments.journal == BenchJournal::Local {
-        return Ok((store, partition::Journal::Local(Commits::Journaled)));
-    }
-
     let journal = Journal::new(broker.clone(), JournalName { partition: 0, part: Part::Whole });
-    journal
-        .create(StreamCapacity::DEVELOPMENT.events_bytes_max, arguments.replicas, &Origin::default())
-        .await?;
+    journal.create(StreamCapacity::DEVELOPMENT.events_bytes_max, replicas, &Origin::default()).await?;
     let info = journal.describe().await?.filter(|info| info.state.last_seq == 0);
     let info =
         info.ok_or_else(|| VerbError::Conflict(format!("the broker has a used journal {}", journal.name())))?;

@@ -4,6 +4,9 @@ use crate::backup::{expect, run};
 use crate::failover::{self, IN_STREAM, stop};
 use crate::world::fleet::STREAM_SIZES;
 use crate::world::{Fleet, Node, SHOP, World};
+use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_testkit::audit::ask;
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::Command;
 use serde_json::{Value, json};
@@ -89,6 +92,49 @@ pub(crate) async fn any_process_serves_any_request_and_the_others_take_over(worl
     }
     each_order_was_charged_once(&world, 6).await;
     stop(&mut nodes[2]).await;
+}
+
+/// Waits until one server leads all streams and consumers. Those of views have no other replica.
+async fn leaders_are_together(broker: &JetStreamClient) {
+    eventually("one server leads everything", async || {
+        let mut groups = vec![ask(broker, "STREAM.INFO.PARTITION_0").await?];
+        for stream in PlatformStream::ALL {
+            groups.push(ask(broker, &format!("STREAM.INFO.{stream}")).await?);
+            let list = ask(broker, &format!("CONSUMER.LIST.{stream}")).await?;
+            groups.extend(list["consumers"].as_array().cloned().unwrap_or_default());
+        }
+
+        let leaders = Vec::from_iter(groups.iter().map(|group| group["cluster"]["leader"].as_str()));
+        let single = groups.iter().filter(|group| group["config"]["num_replicas"] == 1).count();
+        let is_together = leaders.iter().all(|leader| leader.is_some() && *leader == leaders[0]);
+        (is_together && single >= 3).then_some(()).ok_or(format!("{leaders:?}, {single} with one replica"))
+    })
+    .await;
+}
+
+pub(crate) async fn one_server_leads_everything_again_after_its_loss(mut world: World) {
+    let broker = world.broker().await;
+    let mut first = with_peers(&world, "a", &[]).await;
+    let second = with_peers(&world, "b", &[]).await;
+    ship(&first, "acme", "o-1").await;
+    leaders_are_together(&broker).await;
+
+    // The consumers of the views of both processes are lost with that server.
+    let cluster = world.cluster();
+    cluster.wait_until_replicated(&broker).await;
+    let leader = cluster.leader(&broker, PlatformStream::AggregateEvents).await;
+    cluster.kill(leader);
+    first.kill();
+    ship(&second, "acme", "o-2").await;
+
+    let names = ask(&broker, "CONSUMER.NAMES.AGGREGATE_EVENTS").await.expect("a list").to_string();
+    assert_eq!(names.matches("order_summary").count(), 2, "erasures must wait for the lost process: {names}");
+
+    cluster.restart(leader).await;
+    first.restart().await;
+    leaders_are_together(&broker).await;
+    ship(&first, "acme", "o-3").await;
+    each_order_was_charged_once(&world, 3).await;
 }
 
 /// Waits for so many further scheduled backups. All but the first have begun after the call.

@@ -36,3 +36,15 @@ async fn valid_callers_are_served_while_keys_rotate_and_the_issuer_is_away() {
 async fn a_generated_client_places_an_order() {
     openapi::a_generated_client_places_an_order(World::without_broker()).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: each operation waits for three servers; needs nats-server"]
+async fn no_operation_on_a_cluster_has_become_more_expensive() {
+    crate::costs::compare_with_file(true).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: it waits for elections; needs nats-server"]
+async fn one_server_leads_everything_again_after_its_loss() {
+    crate::serve_all::one_server_leads_everything_again_after_its_loss(World::on_cluster().await).await;
+}

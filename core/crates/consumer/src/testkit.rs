@@ -181,6 +181,7 @@ impl Upstream {
             found: Vec::new(),
             subjects: BTreeMap::new(),
             consumer,
+            has_lease: false,
             siblings: self.siblings.clone(),
             losses: self.losses.clone(),
         }

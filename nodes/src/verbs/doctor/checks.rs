@@ -288,7 +288,9 @@ fn stream_configuration(
 
 fn stream_replicas(info: &StreamInfo, subject: &str, out: &mut Findings) {
     for replica in info.cluster.iter().flat_map(|cluster| &cluster.replicas) {
-        let problem = if replica.offline || replica.active > SILENT_REPLICA_NS {
+        // A new leader has never heard the server whose loss has caused its election.
+        let was_never_heard = !replica.current && replica.active == 0;
+        let problem = if replica.offline || was_never_heard || replica.active > SILENT_REPLICA_NS {
             "is offline".to_owned()
         } else if !replica.current && replica.lag > PENDING_WARNING {
             format!("is {} messages behind", replica.lag)

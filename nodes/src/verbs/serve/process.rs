@@ -12,6 +12,7 @@ use cloudlysis_backends::versions::Versions;
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::manifest::App;
 use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::leaders;
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::store::HeedStore;
 use cloudlysis_process::host::Host;
@@ -77,7 +78,11 @@ impl<'f> Process<'f> {
         let (listener, address) = bind(&settings, &access).await?;
         let socket = Arc::new(Socket::new(listener)?);
 
-        let broker = JetStreamClient::new(connect(&settings).await?);
+        let mut broker = JetStreamClient::new(connect(&settings).await?);
+        if settings.node() == NodeKind::All && settings.is_on(Key::ColocateLeaders) {
+            broker = leaders::colocate(broker);
+        }
+
         let signals = Signals::listen().map_err(|source| VerbError::System { what: "signals", source })?;
         Ok((
             Self { settings, flags, versions, metrics, broker, guard, address, access, tls, socket },

@@ -25,6 +25,8 @@ pub struct StreamFacts {
     pub restored_seq: Option<u64>,
     /// Its servers, if it has several.
     pub replicas: Option<Box<ClusterInfo>>,
+    /// A [`Lease`](super::Lease) of the process shows that their leader had all committed messages at the request.
+    pub has_lease: bool,
     /// The messages at the inspected sequences.
     pub found: Vec<ObservedMessage>,
     /// The subjects of these messages.

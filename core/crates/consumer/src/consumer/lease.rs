@@ -32,17 +32,13 @@ struct Series {
     last_request: Mono,
 }
 
+/// Shows until when the server that describes a replicated stream was certainly its leader.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub(super) struct Lease(Option<Series>);
+pub struct Lease(Option<Series>);
 
 impl Lease {
     /// Takes in a response. Returns a moment before which the server had all committed messages, if it can show one.
-    pub(super) fn confirm(
-        &mut self,
-        cluster: &ClusterInfo,
-        requested: Mono,
-        responded: Mono,
-    ) -> Option<Mono> {
+    pub fn confirm(&mut self, cluster: &ClusterInfo, requested: Mono, responded: Mono) -> Option<Mono> {
         let continues = |series: &Series| {
             series.leader == cluster.leader && responded < series.last_request.plus_ms(ELECTION_MS)
         };

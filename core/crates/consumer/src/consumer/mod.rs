@@ -61,6 +61,7 @@ mod watermark;
 pub use admit::{Admission, AdmittedDelivery};
 pub use checkpoint::{Checkpoint, MessageFingerprint, ObservedMessage};
 pub use facts::{ConsumerFacts, NoStream, PositionRefused, Rival, Siblings, StreamFacts};
+pub use lease::Lease;
 pub use previous_owner::{PreviousOwner, by_cause_of, seen_by};
 pub use tenants::{CatchUp, Members};
 

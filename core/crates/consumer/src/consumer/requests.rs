@@ -212,6 +212,7 @@ impl Inspection {
             found: Vec::new(),
             subjects: BTreeMap::new(),
             consumer: None,
+            has_lease: false,
             siblings: Siblings::default(),
             losses: Losses::default(),
         };

@@ -136,8 +136,9 @@ impl CheckpointedConsumer {
         // Injected fault: a server that calls itself the leader is believed.
         let replicas =
             facts.replicas.as_ref().filter(|_| !self.config.faults.has(faults::CONSUMER_TRUST_LEADER));
-        let confirmed =
+        let by_own_lease =
             replicas.map_or(Some(start.at), |replicas| self.lease.confirm(replicas, start.at, now));
+        let confirmed = if facts.has_lease { Some(start.at) } else { by_own_lease };
 
         self.keep_watermark();
         let Some(watermark) = &mut self.watermark else { return };

@@ -2,7 +2,8 @@
 //!
 //! The nodes, the gateway, the broker and the client run in this process, and one operation runs at a time. Timers allocate and
 //! sync too, and a slow machine has more of that in each operation. So the result is that of a quiet operation: the tenth
-//! percentile. Stored bytes are the mean growth of the rows and the streams, so they include compression.
+//! percentile. Stored bytes are the mean growth of the rows and the streams, so they include compression. Appends are the
+//! messages in all streams. On a cluster, each is a replicated write, and the servers themselves are not counted.
 
 use crate::error::BenchError;
 use crate::http::Client;
@@ -16,6 +17,7 @@ use cloudlysis_core::wire::response::PublishResponse;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::{ReadTxn, StoreError, Table};
 use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::journal;
 use cloudlysis_io_nats::store::{Snapshots, Statistics};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -24,7 +26,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 use tokio::time::timeout;
 
-pub const HEADER: &str = "OPERATION   ALLOCATIONS  SYNCS  STORED BYTES";
+pub const HEADER: &str = "OPERATION   ALLOCATIONS  SYNCS  STORED BYTES  APPENDS";
 
 const FILES: [(&str, &str); 3] = [
     ("aggregates/note.yaml", include_str!("note.yaml")),
@@ -70,13 +72,15 @@ pub struct Cost {
     allocations: u64,
     syncs: u64,
     stored_bytes: u64,
+    appends: u64,
+    on_cluster: bool,
 }
 
 impl Cost {
     #[must_use]
     pub fn text(&self) -> String {
-        let Self { operation, allocations, syncs, stored_bytes } = self;
-        format!("{operation:10}  {allocations:11}  {syncs:5}  {stored_bytes:12}")
+        let Self { operation, allocations, syncs, stored_bytes, appends, .. } = self;
+        format!("{operation:10}  {allocations:11}  {syncs:5}  {stored_bytes:12}  {appends:7}")
     }
 }
 
@@ -120,6 +124,7 @@ impl Installation {
         }
 
         let stored_before = self.stored_bytes().await?;
+        let appends_before = self.appends().await?;
         let mut allocations = Vec::new();
         let mut syncs = Vec::new();
         for number in WARM_UP..WARM_UP + COUNTED {
@@ -136,6 +141,8 @@ impl Installation {
             allocations: of_quiet_operation(allocations),
             syncs: of_quiet_operation(syncs),
             stored_bytes: self.stored_bytes().await?.saturating_sub(stored_before) / COUNTED as u64,
+            appends: (self.appends().await? - appends_before) / COUNTED as u64,
+            on_cluster: self.broker.is_cluster(),
         })
     }
 
@@ -196,10 +203,25 @@ impl Installation {
         }
 
         for stream in PlatformStream::ALL {
-            let info = self.broker.api::<StreamInfo>(&format!("STREAM.INFO.{stream}"), &Value::Null).await;
-            bytes += info.ok().ok_or_else(|| io::Error::other("the broker does not respond"))?.state.bytes;
+            bytes += self.describe(stream.name()).await?.state.bytes;
         }
         Ok(bytes)
+    }
+
+    async fn appends(&self) -> io::Result<u64> {
+        let journals = journal::names(&self.broker).await.map_err(io::Error::other)?;
+        let streams = PlatformStream::ALL.map(|stream| stream.to_string());
+
+        let mut appends = 0;
+        for stream in journals.iter().map(ToString::to_string).chain(streams) {
+            appends += self.describe(&stream).await?.state.last_seq;
+        }
+        Ok(appends)
+    }
+
+    async fn describe(&self, stream: &str) -> io::Result<StreamInfo> {
+        let info = self.broker.api(&format!("STREAM.INFO.{stream}"), &Value::Null).await;
+        info.ok().ok_or_else(|| io::Error::other("the broker does not respond"))
     }
 }
 

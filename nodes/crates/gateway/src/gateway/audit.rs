@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 
-const STREAM: &str = "ACCESS_AUDIT";
+const STREAM: &str = cloudlysis_io_nats::names::AUDIT_STREAM;
 const QUEUED_MAX: u32 = 50_000;
 /// Records that are published at the same time.
 const BATCH_MAX: usize = 256;

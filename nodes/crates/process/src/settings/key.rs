@@ -170,6 +170,7 @@ const fn number((min, max): (u64, u64)) -> Kind {
 keys! {
     Listen = "listen", EVERY, Kind::Text, "127.0.0.1:0", "The address on which the node listens.";
     Advertise = "advertise", SERVE_ALL, Kind::Nodes, "", "The address at which the other processes reach this one. By default it has the IP address from which the NATS servers are reached, or with TLS the name of the machine.";
+    ColocateLeaders = "colocate_leaders", SERVE_ALL, Kind::Switch, "true", "One NATS server leads all streams and consumers, so that the loss of another one needs no election. Turn it off if you place the leaders yourself.";
     AllowUnauthenticated = "allow_unauthenticated", EVERY, Kind::Switch, "false", "Accepts commands, queries and signals without credentials, also from other machines.";
     AdminTokenFile = "admin.token_file", EVERY, Kind::File, "", "The file with the admin token. A node requires it for `/admin`, and for all calls if other machines can reach its address. A gateway sends it to the nodes.";
     AdminToken = "admin.token", EVERY, Kind::Secret, "", "The token itself, for environments that pass secrets as variables.";

@@ -205,6 +205,7 @@ impl EventLog {
             found,
             subjects,
             consumer: None,
+            has_lease: false,
             siblings: Siblings::default(),
             losses: self.losses.clone(),
         }
