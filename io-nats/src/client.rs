@@ -4,8 +4,11 @@
 //! missing leader as "stream not found", hides error codes, and takes any reply for success. Here a response is mapped only
 //! to what it proves.
 
+mod leaders;
+
+pub(crate) use leaders::{Leaders, PROMPTLY};
+
 use crate::connect::Connection;
-use crate::leaders::Leaders;
 use crate::names::Names;
 use async_nats::{HeaderMap, Message, Request, RequestError, RequestErrorKind};
 use base64::Engine;

@@ -8,29 +8,19 @@
 //! ```
 //!
 //! Only the system account can move the first. Nothing is moved while a server is away, and no guarantee depends on a move.
-//!
-//! The process also watches the streams that sagas read:
-//!
-//! - It keeps a [`Lease`] for each, so a new owner need not wait for a heartbeat.
-//! - Requests to a stream without a leader get no response. They time out as soon as the events have another leader.
 
-use crate::client::{ApiResponse, JetStreamClient};
-use crate::clock::Clock;
+use crate::client::{ApiResponse, JetStreamClient, Leaders, PROMPTLY};
 use crate::names::AUDIT_STREAM;
 use crate::{erasure, journal, task, versions};
-use cloudlysis_core::Mono;
-use cloudlysis_core::consumer::Lease;
 use cloudlysis_core::wire::jetstream::{ClusterInfo, PeerInfo, StreamInfo};
 use cloudlysis_core::wire::stream::PlatformStream;
 use futures_util::StreamExt;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 use std::future::ready;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 /// It is shorter than an election, so that the leases have no gap.
@@ -38,8 +28,6 @@ const WATCH_EVERY: Duration = Duration::from_millis(1_500);
 const MOVE_EVERY: Duration = Duration::from_secs(10);
 /// The pause doubles up to this while the leaders do not stay together, for example without the permission to move them.
 const MOVE_EVERY_MAX: Duration = Duration::from_secs(3_600);
-/// A leader usually responds within this time.
-const PROMPTLY: Duration = Duration::from_millis(300);
 /// A server does not respond to a request that it forbids.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(1);
 /// The time in which a subscription reaches the other servers.
@@ -49,58 +37,20 @@ const LATE_NS: u64 = 400_000_000;
 /// A follower that is further behind could not take over at once.
 const LAG_MAX: u64 = 16;
 
-/// What a process knows about the leaders of its streams.
-#[derive(Debug, Default)]
-pub(crate) struct Leaders {
-    clock: Clock,
-    leases: Mutex<BTreeMap<PlatformStream, Lease>>,
-    of_events: Mutex<Option<String>>,
-    changed: Notify,
-}
+/// Asks for the leaders. Returns whether each has all its followers.
+async fn update(leaders: &Leaders, broker: &JetStreamClient) -> bool {
+    let mut is_healthy = true;
+    for stream in [PlatformStream::AggregateEvents, PlatformStream::WorkflowEvents] {
+        let requested = leaders.now();
+        let Some(replicas) = replicas_of(broker, broker.stream(stream)).await else { return false };
 
-impl Leaders {
-    pub(crate) fn now(&self) -> Mono {
-        self.clock.now().mono
-    }
-
-    /// Takes in a response. Returns whether its server had all committed messages at the request.
-    pub(crate) fn confirm(&self, stream: PlatformStream, replicas: &ClusterInfo, requested: Mono) -> bool {
-        let mut leases = self.leases.lock().unwrap_or_else(PoisonError::into_inner);
-        leases.entry(stream).or_default().confirm(replicas, requested, self.now()) == Some(requested)
-    }
-
-    /// Waits for a response. `None` if the events get another leader, and it does not come soon after that.
-    pub(crate) async fn unless_changed<T>(&self, response: impl Future<Output = T>) -> Option<T> {
-        let mut response = pin!(response);
-        tokio::select! {
-            biased;
-            response = &mut response => Some(response),
-            () = self.changed.notified() => timeout(PROMPTLY, response).await.ok(),
+        leaders.confirm(stream, &replicas, requested);
+        if stream == PlatformStream::AggregateEvents {
+            leaders.set_leader_of_events(&replicas.leader);
         }
+        is_healthy &= healthy_leader(&replicas).is_some();
     }
-
-    fn set_leader_of_events(&self, leader: &str) {
-        let before = self.of_events.lock().unwrap_or_else(PoisonError::into_inner).replace(leader.to_owned());
-        if before.is_some_and(|before| before != leader) {
-            self.changed.notify_waiters();
-        }
-    }
-
-    /// Asks for the leaders. Returns whether each has all its followers.
-    async fn update(&self, broker: &JetStreamClient) -> bool {
-        let mut is_healthy = true;
-        for stream in [PlatformStream::AggregateEvents, PlatformStream::WorkflowEvents] {
-            let requested = self.now();
-            let Some(replicas) = replicas_of(broker, broker.stream(stream)).await else { return false };
-
-            self.confirm(stream, &replicas, requested);
-            if stream == PlatformStream::AggregateEvents {
-                self.set_leader_of_events(&replicas.leader);
-            }
-            is_healthy &= healthy_leader(&replicas).is_some();
-        }
-        is_healthy
-    }
+    is_healthy
 }
 
 /// Keeps the leaders together for as long as the returned client, or a clone of it, exists.
@@ -118,7 +68,7 @@ async fn watch(broker: JetStreamClient, leaders: Weak<Leaders>) {
     let mut move_at = Instant::now();
 
     while let Some(leaders) = leaders.upgrade() {
-        let is_healthy = async { broker.is_cluster() && leaders.update(&broker).await };
+        let is_healthy = async { broker.is_cluster() && update(&leaders, &broker).await };
         match timeout(PROMPTLY, is_healthy).await {
             // During an election, it asks again at once.
             Err(_) => continue,
@@ -211,18 +161,6 @@ fn can_move(group: &ClusterInfo, server: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_request_times_out_early_only_if_the_leader_changes() {
-        let leaders = Leaders::default();
-        for (leader, takes_ms, has_response) in
-            [("a", 4_000, true), ("a", 4_000, true), ("b", 4_000, false), ("a", 10, true)]
-        {
-            let response = leaders.unless_changed(sleep(Duration::from_millis(takes_ms)));
-            let (response, ()) = tokio::join!(response, async { leaders.set_leader_of_events(leader) });
-            assert_eq!(response.is_some(), has_response, "{leader}, {takes_ms} ms");
-        }
-    }
 
     #[test]
     fn a_leader_moves_only_to_a_current_follower_while_no_server_is_away() {

@@ -3,6 +3,7 @@
 use super::Finding;
 use super::Severity::{self, Error, Warning};
 use super::facts::{BrokerProblem, ClockOffset, Facts, Node, Stream, StreamState};
+use super::gauges::GAUGES;
 use cloudlysis_core::placement::Placement;
 use cloudlysis_core::wire::jetstream::StreamInfo;
 use cloudlysis_core::wire::stream::{
@@ -26,47 +27,6 @@ const FREE_BYTES_ERROR: u64 = 64 << 20;
 const PENDING_WARNING: u64 = 10_000;
 /// A follower hears from its leader every second.
 const SILENT_REPLICA_NS: u64 = 10_000_000_000;
-
-/// A gauge, the value above which it is a finding, the problem with `{}` for the value, and the advice.
-const GAUGES: [(&str, f64, &str, &str); 7] = [
-    (
-        "effect_circuit_state",
-        0.0,
-        "a service does not respond, and its effects wait",
-        "Check the service; the log of the runner names it.",
-    ),
-    (
-        "outbox_oldest_age_seconds",
-        60.0,
-        "a command or message has been waiting for {} s",
-        "Check that the runner reaches the gateway, and that its key has the role `node`.",
-    ),
-    (
-        "erasure_oldest_age_seconds",
-        60.0,
-        "an aggregate was erased {} s ago, and the event stream, a sink or a mirror still has its data",
-        "`cloudlysis erasure ls --unfinished` shows what it waits for.",
-    ),
-    (
-        "erasure_held_age_seconds",
-        60.0,
-        "an aggregate was erased {} s ago, and a saga instance still has its data",
-        "`cloudlysis erasure ls --unfinished` names the instance. Let it finish, or cancel it.",
-    ),
-    ("view_lag_seconds", 60.0, "a view is {} s behind", "`cloudlysis view ls` shows which one."),
-    (
-        "deadletter_keys",
-        0.0,
-        "{} key(s) are blocked by dead letters",
-        "`cloudlysis dlq groups` shows the causes.",
-    ),
-    (
-        "effects_parked",
-        0.0,
-        "{} effect(s) need a decision",
-        "`cloudlysis effect ls --stage parked` lists them.",
-    ),
-];
 
 #[derive(Default)]
 struct Findings {

@@ -11,6 +11,7 @@ mod capacity;
 mod checks;
 mod facts;
 mod failover;
+mod gauges;
 mod manifests;
 mod parts;
 mod sagas;
