@@ -9,7 +9,7 @@
 //!
 //! Only the system account can move the first. Nothing is moved while a server is away, and no guarantee depends on a move.
 
-use crate::client::{ApiResponse, JetStreamClient, Leaders, PROMPTLY};
+use crate::client::{ApiResponse, JetStreamClient, Leaders, PROMPTLY, REQUEST_TIMEOUT};
 use crate::names::AUDIT_STREAM;
 use crate::{erasure, journal, task, versions};
 use cloudlysis_core::wire::jetstream::{ClusterInfo, PeerInfo, StreamInfo};
@@ -25,6 +25,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// It is shorter than an election, so that the leases have no gap.
 const WATCH_EVERY: Duration = Duration::from_millis(1_500);
+/// If no response is prompt for longer, the servers are probably far away or busy.
+const ELECTION_MAX: Duration = Duration::from_secs(20);
 const MOVE_EVERY: Duration = Duration::from_secs(10);
 /// The pause doubles up to this while the leaders do not stay together, for example without the permission to move them.
 const MOVE_EVERY_MAX: Duration = Duration::from_secs(3_600);
@@ -66,10 +68,12 @@ pub fn colocate(mut broker: JetStreamClient) -> JetStreamClient {
 async fn watch(broker: JetStreamClient, leaders: Weak<Leaders>) {
     let mut pause = MOVE_EVERY;
     let mut move_at = Instant::now();
+    let mut responded_at = Instant::now();
 
     while let Some(leaders) = leaders.upgrade() {
         let is_healthy = async { broker.is_cluster() && update(&leaders, &broker).await };
-        match timeout(PROMPTLY, is_healthy).await {
+        let is_slow = responded_at.elapsed() > ELECTION_MAX;
+        match timeout(if is_slow { REQUEST_TIMEOUT } else { PROMPTLY }, is_healthy).await {
             // During an election, it asks again at once.
             Err(_) => continue,
             Ok(false) => move_at = Instant::now(),
@@ -80,6 +84,7 @@ async fn watch(broker: JetStreamClient, leaders: Weak<Leaders>) {
             Ok(true) => {}
         }
         sleep(WATCH_EVERY).await;
+        responded_at = Instant::now();
     }
 }
 

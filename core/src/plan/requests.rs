@@ -4,7 +4,7 @@
 
 use super::meanings::sent;
 use super::places::Place;
-use super::texts::Manifest;
+use super::texts::{Manifest, Writers};
 use super::{Finding, Section, Severity};
 use crate::CollectTree;
 use crate::manifest::{App, RenamedField, WorkKind};
@@ -63,20 +63,28 @@ fn reads_both(app: &App, RenamedField { effect, old, new }: &RenamedField) -> bo
     !of_old.is_disjoint(&of_new)
 }
 
-/// Those that still count in an application: it reads only the new name, and no saga sends the old one instead.
+/// Those that still count in an application: it reads only the new name, and nothing sends the old one instead.
 pub(super) fn in_force(fields: impl IntoIterator<Item = RenamedField>, app: &App) -> BTreeSet<RenamedField> {
     let counts = |RenamedField { effect, old, new }: &RenamedField| {
         let Some(definition) = app.effects.get(effect) else { return false };
         let reads = |name: &str| definition.fields().any(|(path, _)| path.join(".") == name);
 
-        let receiver = WorkKind::Effect { effect: effect.clone() };
-        let mut payloads =
-            app.sagas.values().map(|saga| sent(saga, &Manifest::of_definition(saga), &receiver));
-        reads(new)
-            && !reads(old)
-            && !payloads.any(|payload| payload.contains_key(old) && !payload.contains_key(new))
+        let has_only_old = |payload: Writers| payload.contains_key(old) && !payload.contains_key(new);
+        reads(new) && !reads(old) && !payloads(app, effect).any(has_only_old)
     };
     fields.into_iter().filter(counts).collect_tree()
+}
+
+/// What each saga and each schedule sends to an effect.
+fn payloads(app: &App, effect: &Name) -> impl Iterator<Item = Writers> {
+    let receiver = WorkKind::Effect { effect: effect.clone() };
+    let of_sagas = app.sagas.values().map(move |saga| sent(saga, &Manifest::of_definition(saga), &receiver));
+
+    let schedules = app.schedules.keys().map(|name| Manifest::of(app, "schedule", name));
+    let of_schedules = schedules
+        .filter(|schedule| schedule.value["effect"]["name"] == effect.as_str())
+        .map(|schedule| schedule.writers_in(std::iter::once(&schedule.value["effect"]["payload"])));
+    of_sagas.chain(of_schedules)
 }
 
 fn first_name(path: &str) -> &str {

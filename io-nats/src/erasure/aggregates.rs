@@ -29,7 +29,7 @@ use cloudlysis_core::wire::envelope::EventMessage;
 use cloudlysis_core::wire::headers::{self, Headers};
 use cloudlysis_core::wire::id::derive_hex;
 use cloudlysis_core::wire::jetstream::{ConsumerInfo, err_code};
-use cloudlysis_core::wire::stream::{ConsumerRole, OWNER_METADATA, PlatformStream};
+use cloudlysis_core::wire::stream::{OWNER_METADATA, PlatformStream};
 use cloudlysis_core::wire::subject::Route;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -103,9 +103,7 @@ fn is_behind(consumer: &ConsumerInfo, seq: u64) -> bool {
 /// The names of our consumers that are behind, or may be.
 fn awaited(consumers: &Listed<ConsumerInfo>, seq: u64) -> impl Iterator<Item = &String> {
     let behind = consumers.items.iter().filter(move |consumer| is_behind(consumer, seq));
-    let silent =
-        consumers.missing.iter().filter(|name| ConsumerRole::ALL.iter().any(|role| role.is_of(name)));
-    behind.map(|consumer| &consumer.name).chain(silent)
+    behind.map(|consumer| &consumer.name).chain(consumers.silent())
 }
 
 pub(super) async fn event(

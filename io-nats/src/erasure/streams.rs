@@ -5,7 +5,9 @@ use crate::client::{ApiResponse, JetStreamClient, MessageSelector};
 use cloudlysis_core::erasure::losses::Extent;
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::wire::jetstream::{ConsumerInfo, StreamInfo, err_code};
-use cloudlysis_core::wire::stream::{ConsumerName, OWNER_METADATA, PlatformStream, TENANTS_METADATA};
+use cloudlysis_core::wire::stream::{
+    ConsumerName, ConsumerRole, OWNER_METADATA, PlatformStream, TENANTS_METADATA,
+};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -77,16 +79,22 @@ pub async fn messages_of(
 pub async fn readers(broker: &JetStreamClient) -> Result<BTreeMap<String, Report>, ErasureError> {
     let mut readers = BTreeMap::new();
     for stream in PlatformStream::ALL {
-        for ConsumerInfo { name, config, .. } in consumers(broker, stream).await? {
-            // The owner is the id of a node's data directory. A consumer without one is not counted as a node.
-            let Some(data) = config.metadata.get(OWNER_METADATA) else { continue };
-            let node = if name.starts_with("projection-") { "projection" } else { "runner" };
-            let partition = ConsumerName::node_of(&name).map(|(partition, _)| partition);
-            let reader = Report { node: node.to_owned(), partition, removed: None, counted: None };
-            readers.insert(data.clone(), reader);
-        }
+        readers.extend(readers_in(&list_consumers(broker, stream).await?));
     }
     Ok(readers)
+}
+
+/// The owner of a silent consumer is unknown. So it is listed under its own name, for which no report can arrive.
+fn readers_in(consumers: &Listed<ConsumerInfo>) -> impl Iterator<Item = (String, Report)> {
+    let owned =
+        consumers.items.iter().filter_map(|own| Some((own.config.metadata.get(OWNER_METADATA)?, &own.name)));
+    let silent = consumers.silent().map(|name| (name, name));
+
+    owned.chain(silent).map(|(data, name)| {
+        let node = if name.starts_with("projection-") { "projection" } else { "runner" };
+        let partition = ConsumerName::node_of(name).map(|(partition, _)| partition);
+        (data.clone(), Report { node: node.to_owned(), partition, removed: None, counted: None })
+    })
 }
 
 /// Deletes the consumers whose metadata still contains the tenant, if their nodes have already erased it. Such a node either
@@ -170,6 +178,13 @@ pub(super) struct Listed<T> {
     pub(super) items: Vec<T>,
     /// The names of those that exist, but have not responded.
     pub(super) missing: Vec<String>,
+}
+
+impl Listed<ConsumerInfo> {
+    /// The names of our consumers that have not responded.
+    pub(super) fn silent(&self) -> impl Iterator<Item = &String> {
+        self.missing.iter().filter(|name| ConsumerRole::ALL.iter().any(|role| role.is_of(name)))
+    }
 }
 
 impl<T> Listed<T> {
@@ -289,5 +304,19 @@ pub(crate) async fn purge(
         ApiResponse::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => Ok(0),
         ApiResponse::Error(error) => Err(refused(&format!("to purge stream {stream}"), error)),
         ApiResponse::NoResponse => Err(ErasureError::NoResponse),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_whose_consumer_is_silent_is_expected_to_report() {
+        let own = ConsumerName::new(ConsumerRole::SagaEvents, None, 3).to_string();
+        let consumers = Listed { items: Vec::new(), missing: vec![own, "of-another-program".to_owned()] };
+
+        let partitions = Vec::from_iter(readers_in(&consumers).map(|(_, report)| report.partition));
+        assert_eq!(partitions, [Some(3)]);
     }
 }

@@ -158,14 +158,18 @@ impl Simulation {
     /// The services and the allowances of the version before it still apply to the work that has begun.
     fn deployed_after(&self, before: &Self) -> Self {
         let plan = Planner::new(&before.app, &self.app, &Forms::default()).finish(&OpenWork::default());
-        let Deployment { version, unfit, .. } =
+        let Deployment { version, unfit, renamed_fields, .. } =
             plan.deployment(&before.app, &self.app, before.app.version() + 1);
 
         let mut services = before.services.clone();
         services.extend(self.services.clone());
 
         let allowed = self.allowed.or(&before.allowed);
-        Self { services, allowed, ..self.deployed(Deployment { version, unfit, ..Deployment::default() }) }
+        Self {
+            services,
+            allowed,
+            ..self.deployed(Deployment { version, unfit, renamed_fields, ..Deployment::default() })
+        }
     }
 
     /// This version, and those that follow it.
