@@ -88,6 +88,11 @@ impl<S: ReportSink> ConsumerAdapter<S> {
         Self { broker, sink, runtime, subscriptions: BTreeMap::new(), acks }
     }
 
+    /// Sends the acknowledgements that are delayed.
+    pub fn flush(&self) {
+        self.acks.flush();
+    }
+
     /// Performs an output. Its result is reported.
     pub fn perform(&mut self, output: Output) {
         // Nothing overtakes an acknowledgement. An inspection would count its message as open.

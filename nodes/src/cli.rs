@@ -7,6 +7,7 @@ mod audit;
 mod batch;
 mod bench;
 mod broker;
+mod clock;
 mod command;
 mod completions;
 mod deploy;
@@ -35,13 +36,15 @@ mod view;
 
 use application::parse_var;
 
-pub use access::{AccessVerb, CheckArguments, KeyVerb};
+pub use access::{AccessVerb, ActAs, CheckArguments, KeyVerb};
 pub use aggregate::{Aggregate, EraseAggregate};
 pub use application::ApplicationArguments;
+pub(crate) use application::overrides_of_environment;
 pub use audit::Audit;
 pub use batch::{Batch, BatchOptions, EffectBatch, InstanceBatch, NamedBatch, UnsettledStage};
 pub use bench::{Bench, BenchBrokerArguments, BenchEffects, BenchJournal, BenchSagaArguments, Durability};
 pub use broker::BrokerAccess;
+pub use clock::ClockVerb;
 pub use command::CommandArguments;
 pub use completions::{CompletionsArguments, Shell};
 pub use deploy::{ChangeArguments, PlanArguments, RollbackArguments};
@@ -111,6 +114,9 @@ pub enum Verb {
     New(NewArguments),
     /// Run an application with all nodes in one process.
     Dev(DevArguments),
+    /// Show the clock of `dev`, or move it forward.
+    #[command(subcommand)]
+    Clock(ClockVerb),
     /// Check the manifests of an application.
     Validate(ValidateArguments),
     /// Run the tests of an application.
@@ -130,6 +136,12 @@ pub enum Verb {
     Generate(GenerateArguments),
     /// Print a diagram of an application's aggregates, events, views, sagas, effects and schedules.
     Graph(GraphArguments),
+    /// Run the language server for editors, on standard input and output.
+    Lsp {
+        /// Some editors add this option. It changes nothing.
+        #[arg(long)]
+        stdio: bool,
+    },
     /// Print a JSON Schema of manifests, for editors.
     Schema(SchemaArguments),
     /// Explain what a caller may do.
@@ -266,6 +278,8 @@ pub struct NodeArguments {
     pub tenant: Option<String>,
     #[command(flatten)]
     pub credentials: Credentials,
+    #[command(flatten)]
+    pub act_as: ActAs,
     /// Name of the node behind a gateway, if several could serve the request.
     #[arg(help_heading = COMMON, long, value_name = "NAME")]
     pub target: Option<String>,

@@ -2,6 +2,7 @@
 
 use super::ApplicationArguments;
 use clap::{ArgGroup, Args, Subcommand};
+use cloudlysis_core::access::Impersonation;
 use cloudlysis_core::wire::id::{Name, TenantId};
 use serde_json::Value;
 use std::path::PathBuf;
@@ -12,6 +13,32 @@ pub enum AccessVerb {
     ///
     /// It reads only files. The exit code is 0 if the action is allowed, and 5 if it is denied.
     Check(CheckArguments),
+}
+
+#[derive(Clone, Debug, Default, Args)]
+pub struct ActAs {
+    /// Act as a user with these roles, so that their access rules apply. Only `dev` allows it.
+    #[arg(help_heading = super::COMMON, long = "as", value_name = "ROLES", value_delimiter = ',')]
+    roles: Vec<String>,
+    /// With --as: the id of the user, or the whole name of a caller, such as `staff:anna` or `key:ci`.
+    #[arg(help_heading = super::COMMON, long, requires = "roles")]
+    user: Option<String>,
+    /// With --as: the claims of the user's token, as a JSON object.
+    #[arg(help_heading = super::COMMON, long, requires = "roles", value_parser = parse_object)]
+    claims: Option<Value>,
+}
+
+impl ActAs {
+    /// `None` without `--as`.
+    #[must_use]
+    pub fn impersonation(&self) -> Option<Impersonation> {
+        let claims = self.claims.as_ref().and_then(Value::as_object).cloned().unwrap_or_default();
+        (!self.roles.is_empty()).then(|| Impersonation {
+            roles: self.roles.clone(),
+            user: self.user.clone(),
+            claims,
+        })
+    }
 }
 
 #[derive(Debug, Args)]

@@ -28,14 +28,10 @@ impl ApplicationArguments {
     /// The variables from the command line and from the environment (`CLOUDLYSIS_VARS__NAME`).
     #[must_use]
     pub fn overrides(&self) -> Overrides {
-        let from_environment = environment().into_iter().filter_map(|(name, value)| {
-            Some((name.strip_prefix("CLOUDLYSIS_VARS__")?.to_lowercase(), value))
-        });
         Overrides {
             explicit: self.vars.iter().cloned().collect_tree(),
-            environment: from_environment.collect_tree(),
             zones: self.time_zones.zones.clone(),
-            shows_values: false,
+            ..overrides_of_environment()
         }
     }
 
@@ -44,6 +40,13 @@ impl ApplicationArguments {
     pub fn overrides_for_tests(&self) -> Overrides {
         Overrides { shows_values: true, ..self.overrides() }
     }
+}
+
+pub(crate) fn overrides_of_environment() -> Overrides {
+    let variables = environment()
+        .into_iter()
+        .filter_map(|(name, value)| Some((name.strip_prefix("CLOUDLYSIS_VARS__")?.to_lowercase(), value)));
+    Overrides { environment: variables.collect_tree(), ..Overrides::default() }
 }
 
 pub(super) fn parse_var(text: &str) -> Result<(String, String), String> {

@@ -25,7 +25,14 @@ impl NodeList {
     #[must_use]
     pub fn at(&self, node: &Address) -> NodeArguments {
         let credentials = self.credentials.clone();
-        NodeArguments { node: node.clone(), tenant: None, credentials, target: None, json: false }
+        NodeArguments {
+            node: node.clone(),
+            tenant: None,
+            credentials,
+            act_as: super::ActAs::default(),
+            target: None,
+            json: false,
+        }
     }
 }
 

@@ -17,7 +17,7 @@ const EXIT_CODES: [(u8, &str); 7] = [
 ];
 
 /// The JSON that a command prints with `--json`. Lists print one object on each line.
-const JSON: [(&str, &str); 83] = [
+const JSON: [(&str, &str); 84] = [
     ("access check", "`allowed`, `tenant_id`, `rule`, `reason`, `row`, `steps`"),
     ("aggregate accept-gap", "`changed`"),
     ("aggregate claim", "on each line `tenant_id`, `id`, `problem`"),
@@ -49,6 +49,7 @@ const JSON: [(&str, &str); 83] = [
     ("bench gateway", "one object for each measurement"),
     ("bench saga", "one object with all figures"),
     ("bench view", "one object for each measurement"),
+    ("clock show, advance", "`now`, `ahead_ms`, `next` (`at`, `what`), `unfinished`"),
     (
         "command",
         "`command_id`, `version`, `stream_seq`, `position`, `duplicate`, `reply`; with `--wait` also `saga` (`name`, `id`, `status`, `result`, `url`); if it was refused, `status`, `code`, `detail`; with `--from` only `rows`, `accepted`, `accepted_before`, `valid`, `rejected`, `finished`, `rejects_file`",

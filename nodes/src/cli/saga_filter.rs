@@ -3,8 +3,8 @@
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use cloudlysis_backends::admin::messages::sagas::InstancesQuery;
+use cloudlysis_core::Wall;
 use cloudlysis_core::saga::queries::{StatusFilter, WaitCause};
-use cloudlysis_io_nats::clock::Clock;
 use jiff::{Span, SpanRelativeTo, Timestamp};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -40,10 +40,10 @@ pub struct SagaFilterArguments {
     pub prefix: Option<String>,
     /// Only instances that started at this time or later: RFC 3339, or a duration before now such as `2h`.
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
-    pub since: Option<Timestamp>,
+    pub since: Option<Time>,
     /// Only instances that started before this time.
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
-    pub until: Option<Timestamp>,
+    pub until: Option<Time>,
     /// Only instances whose state has this value in a field that `searchable` lists. It can be repeated for other fields.
     #[arg(long = "field", value_name = "PATH=VALUE", value_parser = parse_field)]
     pub fields: Vec<(String, String)>,
@@ -64,16 +64,29 @@ pub(super) fn one_of<T: DeserializeOwned + Clone + Send + Sync + 'static>(
     names.into().try_map(|name| serde_json::from_value::<T>(name.into()))
 }
 
-fn parse_time(text: &str) -> Result<Timestamp, String> {
+#[derive(Clone, Copy, Debug)]
+pub enum Time {
+    At(Timestamp),
+    MillisecondsAgo(u64),
+}
+
+impl Time {
+    fn rfc3339(self, now: Wall) -> String {
+        match self {
+            Self::At(time) => time.to_string(),
+            Self::MillisecondsAgo(ms) => Wall::from_ms(now.as_ms().saturating_sub(ms)).rfc3339(),
+        }
+    }
+}
+
+fn parse_time(text: &str) -> Result<Time, String> {
     let before_now = || {
-        let span = text.parse::<Span>().ok().filter(|span| !span.is_negative())?;
-        let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
-        let now_ms = Clock::default().now().wall.as_ms().try_into().ok()?;
-        Timestamp::from_millisecond(now_ms).ok()?.checked_sub(duration).ok()
+        let duration = text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+        duration.as_millis().try_into().ok().map(Time::MillisecondsAgo)
     };
     let expected =
         || "expected a time such as `2026-12-24T18:00:00Z`, or a duration such as `48h` or `7d`".to_owned();
-    text.parse().ok().or_else(before_now).ok_or_else(expected)
+    text.parse().ok().map(Time::At).or_else(before_now).ok_or_else(expected)
 }
 
 fn parse_field(text: &str) -> Result<(String, String), String> {
@@ -86,7 +99,7 @@ impl SagaFilterArguments {
     ///
     /// # Errors
     /// If a field is given twice. One of its values would be ignored.
-    pub fn into_query(self) -> Result<InstancesQuery, String> {
+    pub fn into_query(self, now: Wall) -> Result<InstancesQuery, String> {
         let Self {
             saga,
             open,
@@ -119,8 +132,8 @@ impl SagaFilterArguments {
             version,
             id,
             prefix,
-            since: since.map(|time| time.to_string()),
-            until: until.map(|time| time.to_string()),
+            since: since.map(|time| time.rfc3339(now)),
+            until: until.map(|time| time.rfc3339(now)),
             fields: (!values.is_empty()).then(|| Value::Object(values).to_string()),
             by_hand,
             related_id,

@@ -135,7 +135,7 @@ async fn for_instances(action: Action, batch: InstanceBatch) -> Result<(), VerbE
 
 async fn start_for_instances(action: Action, batch: InstanceBatch) -> Result<(), VerbError> {
     let InstanceBatch { ids, filter, options } = batch;
-    let query = filter.into_query().map_err(VerbError::Argument)?;
+    let query = super::clock::query_at(&options.node, filter).await?;
 
     let mut tenants = tenants_of_earlier_batches(&options, ItemKind::Saga).await?;
     if options.all_tenants && options.from_batch.is_none() {

@@ -8,6 +8,7 @@ use super::services::Services;
 use super::validate::contents;
 use super::{VerbError, print};
 use crate::cli::DevArguments;
+use cloudlysis_backends::admin::clock;
 use cloudlysis_backends::admin::deployments::{Deployments, Work};
 use cloudlysis_backends::admin::reload::Reloaders;
 use cloudlysis_backends::runner::OutboxHold;
@@ -15,6 +16,7 @@ use cloudlysis_backends::versions::Versions;
 use cloudlysis_core::manifest::App;
 use cloudlysis_gateway::authentication::read_grants;
 use cloudlysis_gateway::gateway::{Gateway, console};
+use cloudlysis_io_nats::clock::{Clock, skipped_ms};
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_process::application::watch::Watch;
 use cloudlysis_process::placement::PartitionTenants;
@@ -46,6 +48,7 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), VerbError> {
     let secrets = Secrets::new(arguments.secrets_dir.as_deref());
     node::check_secrets(&app, &secrets)?;
     let settings = NodeSettings::load(&arguments)?;
+    restore_clock(&arguments)?;
     let stores = Stores::open(&arguments.data, &app, &settings)?;
     print_heading(&app, &arguments.data, stores.has_checkpoints);
 
@@ -89,7 +92,7 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), VerbError> {
         erased: erasure::find(&broker.client).await,
     };
     let (stop_listener, stopping) = watch::channel(false);
-    let nodes = Nodes::start(&common, &settings, stores)?;
+    let nodes = Nodes::start(&common, &settings, stores)?.with_clock(&arguments.data, &broker);
     let info = nodes.info(&common.versions, &arguments, &broker, &settings.gateway);
     let probes = nodes.probes(&broker, stopping.clone(), metrics, info);
 
@@ -121,6 +124,14 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), VerbError> {
     services.stop().await;
     broker.stop().await?;
     Ok(stopped.done()?)
+}
+
+fn restore_clock(arguments: &DevArguments) -> Result<(), VerbError> {
+    if arguments.broker.is_some() {
+        return Ok(());
+    }
+    clock::restore(&arguments.data)
+        .map_err(|source| VerbError::System { what: "the file `clock` in the data directory", source })
 }
 
 /// Binds the address of the gateway. It also checks the grants, so that an error is reported before anything is started.
@@ -169,6 +180,13 @@ fn print_heading(app: &App, data: &Path, has_checkpoints: bool) {
     let version = env!("CARGO_PKG_VERSION");
     let state = if has_checkpoints { "existing" } else { "new" };
     print(&format!("cloudlysis {version} dev   {}   data {} ({state})", app.name, data.display()));
+
+    if skipped_ms() > 0 {
+        print(&format!(
+            "  clock     {}",
+            super::clock::describe(&Clock::default().now().wall.rfc3339(), skipped_ms())
+        ));
+    }
 }
 
 fn print_gateway(url: &str, settings: &Settings, app: &App) {

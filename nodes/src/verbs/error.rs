@@ -270,7 +270,9 @@ impl VerbError {
                 ConnectError::Unreachable { .. } => exit::UNAVAILABLE,
             },
             Self::Serve(error) => match error {
-                ServeError::Store(_) | ServeError::AnotherApplication { .. } => exit::CONFLICT,
+                ServeError::Store(_) | ServeError::AnotherApplication { .. } | ServeError::MovedClock => {
+                    exit::CONFLICT
+                }
                 ServeError::Sink(_) => exit::INVALID,
                 ServeError::Http(_)
                 | ServeError::Secret { .. }

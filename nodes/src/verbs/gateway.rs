@@ -146,6 +146,7 @@ fn upstreams(settings: &Settings, token: Option<Token>) -> Result<Upstreams, Ver
         aggregate: aggregate.of_role(NodeKind::Aggregate),
         projections: listed(settings, Key::Projection, NodeKind::Projection, &pool)?,
         runners: listed(settings, Key::Runner, NodeKind::Runner, &pool)?,
+        is_dev: false,
     })
 }
 

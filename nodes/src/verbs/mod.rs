@@ -9,6 +9,7 @@ mod bench;
 mod bench_cost;
 mod bench_nodes;
 mod bench_saga;
+mod clock;
 mod command;
 mod completions;
 mod deploy;
@@ -58,7 +59,7 @@ mod view;
 
 pub use error::VerbError;
 
-use crate::cli::{AccessVerb, Cli, Serve, Verb};
+use crate::cli::{AccessVerb, Cli, Serve, Verb, overrides_of_environment};
 use error::exit;
 use futures_util::future::LocalBoxFuture;
 use output::{print, print_error, progress};
@@ -86,6 +87,9 @@ async fn dispatch(verb: Verb) -> Result<(), VerbError> {
     match verb {
         Verb::New(arguments) => new::run(&arguments).map_err(VerbError::from),
         Verb::Dev(arguments) => boxed(|| dev::run(arguments)).await,
+        Verb::Clock(verb) => boxed(|| clock::run(verb)).await,
+        Verb::Lsp { .. } => cloudlysis_lsp::run(overrides_of_environment())
+            .map_err(|source| VerbError::System { what: "the language server", source }),
         Verb::Validate(arguments) => boxed(|| validate::run(&arguments)).await,
         Verb::Test(arguments) => boxed(|| test::run(&arguments)).await,
         Verb::Simulate(arguments) => simulate::run(&arguments).map_err(VerbError::from),
@@ -156,6 +160,8 @@ fn service_name(verb: &Verb) -> Option<String> {
             Serve::Broker(_) => return None,
         },
         Verb::Validate(_)
+        | Verb::Clock(_)
+        | Verb::Lsp { .. }
         | Verb::Access(_)
         | Verb::Key(_)
         | Verb::Setup(_)

@@ -17,7 +17,7 @@ use std::num::NonZeroUsize;
 pub(super) async fn run(command: Saga) -> Result<(), VerbError> {
     match command {
         Saga::Ls { node, filter, sort, limit } => {
-            let query = InstancesQuery { sort, ..filter.into_query().map_err(VerbError::Argument)? };
+            let query = InstancesQuery { sort, ..super::clock::query_at(&node, filter).await? };
             saga_list::list(&node, query, limit.map_or(usize::MAX, NonZeroUsize::get)).await
         }
         Saga::Totals { node } => saga_list::totals(&node).await,

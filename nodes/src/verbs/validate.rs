@@ -86,16 +86,14 @@ fn load(arguments: &ValidateArguments) -> Result<ValidApplication, ApplicationEr
     Ok(ValidApplication { app, warnings, grants })
 }
 
-/// The mistakes in the tests and the simulations. They are warnings, because a node does not need these files.
+/// The mistakes in the tests and the simulations.
 fn check_tests(folder: &Path, app: &Arc<App>, manifests: &[SourceFile]) -> Diagnostics {
     // `test` and `simulate` report files that cannot be read.
-    let files = ["tests", "simulation"]
+    let files = application::TEST_FOLDERS
         .map(|name| application::read_within(folder, name).unwrap_or_default())
         .concat();
 
-    let mut found = Suite::check(app, manifests, &files);
-    found.iter_mut().for_each(|diagnostic| diagnostic.is_warning = true);
-    Diagnostics::of(found, &files)
+    Diagnostics::of(Suite::check(app, manifests, &files), &files)
 }
 
 fn json_of_error(error: &ApplicationError) -> Value {

@@ -28,11 +28,11 @@ mod tests;
 
 pub use check::{Certainty, Checker, Finding};
 pub use eval::Evaluator;
-pub use functions::{is_reserved, url_encode};
+pub use functions::{describe_function, is_reserved, url_encode};
 pub use syntax::ExprError;
 pub use syntax::definitions::Definitions;
 pub use syntax::parser::SOURCE_BYTES_MAX;
-pub use syntax::parser::{Parsed, parse};
+pub use syntax::parser::{Parsed, function_names, parse};
 pub use syntax::{Form, Literal, Node, Operator, Relation};
 pub use values::decimal::Decimal;
 pub use values::duration::parse as parse_duration;

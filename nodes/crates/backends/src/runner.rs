@@ -3,11 +3,13 @@
 pub(crate) mod first_events;
 pub mod gauges;
 mod hold;
+mod inspector;
 mod pages;
 mod submit;
 mod tenants;
 
 pub use hold::{HOLD_MAX, OutboxHold};
+pub use inspector::Inspector;
 
 use crate::jobs::{JobAdapter, JobClient};
 use crate::upstream::Upstream;
@@ -26,6 +28,7 @@ use cloudlysis_core::wire::headers::NATS_MSG_ID;
 use cloudlysis_core::wire::response::publish_outcome;
 use cloudlysis_core::{Now, Outcome, Token};
 use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient, MessageSelector};
+use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::connect::Connection;
 use cloudlysis_io_nats::consumer::{ConsumerAdapter, Report as ConsumerReport, ReportSink};
 use cloudlysis_io_nats::http::{Attempt, CallResult, HttpProvider, Proxy, SetupError};
@@ -193,6 +196,7 @@ pub struct RunnerAdapter {
     redeliveries: BTreeMap<Source, Redeliveries>,
     waiting: PendingRequests,
     jobs: JobAdapter,
+    inspector: Inspector,
     delays: watch::Sender<Arc<Delays>>,
     tenants_behind: watch::Sender<Tenants>,
     /// The position of the last event that the sagas know of.
@@ -216,6 +220,7 @@ impl RunnerAdapter {
             redeliveries: BTreeMap::new(),
             waiting: PendingRequests::default(),
             jobs: JobAdapter::new(),
+            inspector: Inspector::new(inputs.downgrade()),
             delays: watch::Sender::default(),
             tenants_behind: watch::channel(Tenants::All).0,
             known_events: None,
@@ -228,6 +233,11 @@ impl RunnerAdapter {
     #[must_use]
     pub fn operator(&self) -> OperatorClient {
         OperatorClient::new(self.inputs.clone(), self.waiting.clone())
+    }
+
+    #[must_use]
+    pub fn inspector(&self) -> Inspector {
+        self.inspector.clone()
     }
 
     /// The access of workers to this runner.
@@ -455,6 +465,25 @@ impl Adapter<Runner> for RunnerAdapter {
             self.listing = Some(task::spawn_on(&self.runtime, listing));
         }
         outputs.into_iter().for_each(|output| self.perform(output));
+    }
+
+    fn clock() -> Clock {
+        Clock::skipping()
+    }
+
+    fn after_turn(&mut self, machine: &Runner, now: Now) {
+        for visit in self.inspector.take_visits() {
+            // The visitor asks the broker what is still unread.
+            self.consumers.values().for_each(|(consumer, _)| consumer.flush());
+            visit(machine, now);
+        }
+    }
+
+    /// The events of its own commands usually only move the checkpoint.
+    fn may_linger(&self, machine: &Runner, input: &Input) -> bool {
+        let Input::Delivered { source: Source::Events, delivery } = input else { return false };
+        let is_known = self.known_events.as_ref().is_some_and(|known| delivery.stream_seq <= known.seq);
+        is_known && !self.is_idle(machine)
     }
 
     fn is_request(input: &Input) -> bool {

@@ -8,10 +8,11 @@ pub mod watch;
 use cloudlysis_core::calendar::Zones;
 use cloudlysis_core::manifest::{App, Diagnostic, Overrides, SourceFile, StoredApp};
 use cloudlysis_core::program::Natives;
-use cloudlysis_core::source::Certainty;
+use cloudlysis_core::source::{Certainty, align, yaml};
 use excerpt::Excerpt;
 use folder::{FILES_MAX, Found};
 use miette::{Diagnostic as MietteDiagnostic, LabeledSpan, Severity, SourceCode};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::{fmt, io};
@@ -65,9 +66,16 @@ impl Diagnostics {
     /// Adds the excerpts from the files.
     #[must_use]
     pub fn of(diagnostics: Vec<Diagnostic>, files: &[SourceFile]) -> Self {
-        let with_excerpt = |diagnostic: Diagnostic| {
-            let source = files.iter().find(|file| file.path == diagnostic.file);
-            SourceDiagnostic::new(diagnostic, source.map_or("", |file| &file.text))
+        let mut trees = BTreeMap::new();
+        let with_excerpt = |mut diagnostic: Diagnostic| {
+            let Some(SourceFile { path, text }) = files.iter().find(|file| file.path == diagnostic.file)
+            else {
+                return SourceDiagnostic::new(diagnostic, "");
+            };
+            if let Ok(root) = trees.entry(path).or_insert_with(|| yaml::parse(path, text)) {
+                diagnostic.span = align(diagnostic.span, root, text);
+            }
+            SourceDiagnostic::new(diagnostic, text)
         };
         Self { entries: diagnostics.into_iter().map(with_excerpt).collect() }
     }
@@ -75,6 +83,10 @@ impl Diagnostics {
     #[must_use]
     pub const fn len(&self) -> usize {
         self.entries.len()
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &Diagnostic> {
+        self.entries.iter().map(|entry| &entry.diagnostic)
     }
 
     pub fn append(&mut self, mut others: Self) {
@@ -232,6 +244,19 @@ pub fn read_manifests(folder: &Path) -> Result<Vec<SourceFile>, ApplicationError
 /// [`ApplicationError`] if they cannot be read.
 pub fn read_within(folder: &Path, name: &str) -> Result<Vec<SourceFile>, ApplicationError> {
     files_or_errors(Found::read_subfolder(folder, name)?)
+}
+
+/// The folders with tests and simulations. A node does not read them.
+pub const TEST_FOLDERS: [&str; 2] = ["tests", "simulation"];
+
+/// Reads the manifests, tests and simulations that can be read. The diagnostics are about the other files.
+pub fn read_all(folder: &Path) -> Result<(Vec<SourceFile>, Diagnostics), ApplicationError> {
+    let Found { mut files, diagnostics: mut entries, warnings } = Found::read(folder)?;
+    entries.extend(warnings);
+    for name in TEST_FOLDERS {
+        files.extend(Found::read_subfolder(folder, name)?.files);
+    }
+    Ok((files, Diagnostics { entries }))
 }
 
 fn files_or_errors(Found { files, diagnostics, .. }: Found) -> Result<Vec<SourceFile>, ApplicationError> {

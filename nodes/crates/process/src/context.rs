@@ -38,6 +38,8 @@ pub fn idempotency_key(raw: &str) -> Cow<'_, str> {
 pub const REQUEST_ID_HEADER: &str = "x-request-id";
 /// The name of the authenticated caller. A gateway sets it, and never copies it from a request.
 pub const CALLER_HEADER: &str = "cloudlysis-caller";
+/// The caller that a developer acts as, in JSON. Only `dev` accepts it.
+pub const ACT_AS_HEADER: &str = "cloudlysis-act-as";
 /// The header with the tenant.
 pub const TENANT_HEADER: &str = "x-tenant-id";
 /// The header with the name of a node, or of the store of one of its partitions.

@@ -157,7 +157,7 @@ where
             store_error: None,
             growth: StoreGrowth::of(store.directory()),
             adapter,
-            clock: Clock::default(),
+            clock: E::clock(),
         };
 
         // After a panic the machine may be inconsistent. It is not used again; only the adapter is told that it has stopped.
@@ -499,7 +499,9 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         if backlog.len() > 0 {
             let capacity = E::TURN_INPUTS_MAX.saturating_sub(backlog.len());
             inputs.extend(std::iter::from_fn(|| self.inputs.try_recv().ok()).take(capacity));
-        } else if !self.wait(driver, store, observed_at, inputs).await {
+        } else if self.wait(driver, store, observed_at, inputs).await {
+            self.linger(driver.machine(), inputs).await;
+        } else {
             return Err(Ended::Closed);
         }
         backlog.extend(inputs);
@@ -550,6 +552,7 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         let released = self.commit(store, |store| driver.turn(store, now, backlog.turn(started))).await?;
         telemetry::turn(self.name, waiting - backlog.len(), started.elapsed());
         self.adapter.committed(driver.machine(), released.into_outputs());
+        self.adapter.after_turn(driver.machine(), now);
 
         if self.sweeping.is_unfinished() {
             self.sweep(store).await?;

@@ -20,6 +20,11 @@ pub enum ServeError {
          was renamed, add `renamed_from: {owner}` to app.yaml"
     )]
     AnotherApplication { owner: String, app: Name },
+    #[error(
+        "the clock of this data directory was moved forward, so only `dev` with its built-in server can use it; choose another \
+         one with --data"
+    )]
+    MovedClock,
     /// A secret that an effect needs cannot be used.
     #[error("effect `{effect}`, {source}")]
     Secret { effect: Name, source: CredentialError },

@@ -1,11 +1,13 @@
 //! Opens the store of a node, and checks that it belongs to the application.
 
 use crate::ServeError;
+use cloudlysis_backends::admin::clock;
 use cloudlysis_core::Table;
 use cloudlysis_core::consumer::CheckpointedConsumer;
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::placement::Share;
 use cloudlysis_core::wire::id::derive_hex;
+use cloudlysis_io_nats::clock::skipped_ms;
 use cloudlysis_io_nats::store::{HeedStore, MapSize};
 use cloudlysis_process::settings::{Key, Settings};
 use std::path::Path;
@@ -26,6 +28,10 @@ pub fn seed(store: &HeedStore) -> u64 {
 
 /// Opens the store of a node. It belongs to one application, which may have been renamed.
 pub fn open(data: &Path, name: &str, app: &App, settings: &Settings) -> Result<HeedStore, ServeError> {
+    if skipped_ms() == 0 && data.join(clock::FILE).is_file() {
+        return Err(ServeError::MovedClock);
+    }
+
     let directory = data.join(name);
     let max_bytes = usize::try_from(settings.number(Key::StoreGib) << 30).unwrap_or(usize::MAX);
     let store = HeedStore::open(&directory, MapSize { max_bytes, ..MapSize::default() })?;

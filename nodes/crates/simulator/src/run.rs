@@ -28,8 +28,12 @@ pub(crate) fn run(test: &Test, world: &World) -> Result<(), StepFailure> {
 
 fn run_step(step: &Step, world: &mut World) -> Result<(), StepFailure> {
     world.begin_step();
-    let mut notes = Vec::new();
-    let response = act(&step.action, world).unwrap_or_else(|error| {
+    let denial = step.rights.as_ref().and_then(|rights| world.why_denied(rights, &step.action));
+    let is_denied = denial.is_some();
+    let mut notes = Vec::from_iter(denial.filter(|_| !step.expected.has(Section::Denied)));
+
+    let done = if is_denied { Ok(Ok(Value::Null)) } else { act(step, world) };
+    let response = done.unwrap_or_else(|error| {
         notes.push(error.to_string());
         Ok(Value::Null)
     });
@@ -38,7 +42,7 @@ fn run_step(step: &Step, world: &mut World) -> Result<(), StepFailure> {
     let mut differences = Vec::new();
     // After an action that was not carried out, everything else differs too.
     if notes.is_empty() {
-        match all_differences(&step.expected, &response, world) {
+        match all_differences(&step.expected, &response, is_denied, world) {
             Ok(found) => differences = found,
             Err(error) => notes.push(error.to_string()),
         }
@@ -73,11 +77,12 @@ fn surprises(expected: &Expected, refusal: Option<&Refusal>, world: &World) -> V
     notes
 }
 
-fn act(action: &Action, world: &mut World) -> Result<Response, NotDone> {
+fn act(step: &Step, world: &mut World) -> Result<Response, NotDone> {
     let done = |()| Ok(Value::Null);
-    match action {
+    match &step.action {
         Action::Command { aggregate, name, id, payload, caller } => {
-            world.command(aggregate, id, name, payload, caller.as_deref())
+            let caller = step.rights.as_ref().map(|rights| &*rights.caller.name).or(caller.as_deref());
+            world.command(aggregate, id, name, payload, caller)
         }
         Action::Event { aggregate, name, id, payload } => {
             world.append(aggregate, id, name, payload).map(done)
@@ -96,6 +101,7 @@ fn act(action: &Action, world: &mut World) -> Result<Response, NotDone> {
 fn all_differences(
     expected: &Expected,
     response: &Response,
+    is_denied: bool,
     world: &World,
 ) -> Result<Vec<Difference>, NotDone> {
     let mut found = Vec::new();
@@ -107,6 +113,7 @@ fn all_differences(
             }
         };
         let actual = match section {
+            Section::Denied => is_denied.into(),
             Section::Refusal => json!(response.as_ref().err()),
             Section::Reply => json!(response.as_ref().ok()),
             Section::Queries => world.queries(&node.to_json()),

@@ -154,6 +154,9 @@ impl Suite {
         if !simulations.is_empty() {
             Simulation::read_all(app, &Arc::new(Sources::of(manifests)), &simulations, &mut found);
         }
+
+        // A node does not need these files.
+        found.iter_mut().for_each(|diagnostic| diagnostic.is_warning = true);
         found
     }
 

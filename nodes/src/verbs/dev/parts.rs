@@ -199,6 +199,15 @@ impl Nodes {
         Ok(Self { all: [aggregate, projection, runner], commands, queries })
     }
 
+    /// The clock of another server cannot be moved.
+    pub(super) fn with_clock(mut self, data: &Path, broker: &Broker) -> Self {
+        let [_, _, runner] = &mut self.all;
+        if broker.embedded.is_some() {
+            runner.serve_clock(data, &broker.client);
+        }
+        self
+    }
+
     pub(super) fn reloader(&self) -> Option<Reloader> {
         let [_, _, runner] = &self.all;
         runner.reloader()
@@ -257,7 +266,7 @@ impl Nodes {
             router,
             replicas: None,
         };
-        Upstreams::local(Upstream::local(local))
+        Upstreams { is_dev: true, ..Upstreams::local(Upstream::local(local)) }
     }
 
     /// Drains the nodes. The aggregate node stops last, because the others need it.

@@ -309,6 +309,7 @@ async fn examine_broker(client: &JetStreamClient, has_journals: bool) -> Broker 
 async fn examine_monitor(address: &Address) -> (Address, Result<bool, String>) {
     let server = NodeArguments {
         node: address.clone(),
+        act_as: crate::cli::ActAs::default(),
         tenant: None,
         credentials: Credentials::default(),
         target: None,

@@ -3,6 +3,7 @@
 //! A place that could not be checked does not count as clean.
 
 use crate::cli::NodeArguments;
+use crate::verbs::clock::now_at;
 use crate::verbs::request::{RequestError, call, on_each_node};
 use crate::verbs::{VerbError, output, print};
 use cloudlysis_backends::admin::messages::erasures::{
@@ -11,7 +12,6 @@ use cloudlysis_backends::admin::messages::erasures::{
 };
 use cloudlysis_backends::admin::verbs::Operation;
 use cloudlysis_core::Wall;
-use cloudlysis_io_nats::clock::Clock;
 use serde_json::{Value, json};
 
 /// The places that no node can check.
@@ -94,7 +94,7 @@ impl Report {
             stream_seq: progress.stream_seq,
             erasure: progress.erasure.take(),
             progress: Some(progress),
-            made_at: Clock::default().now().wall,
+            made_at: now_at(node).await,
         })
     }
 
@@ -109,7 +109,7 @@ impl Report {
             stream_seq: erasure.stream_seq,
             erasure: Some(erasure.clone()),
             progress: None,
-            made_at: Clock::default().now().wall,
+            made_at: now_at(&node).await,
         })
     }
 

@@ -3,7 +3,7 @@
 use super::{DEADLINE, RequestError, client, token, url};
 use crate::cli::NodeArguments;
 use cloudlysis_core::json;
-use cloudlysis_process::context::ROLE_HEADER;
+use cloudlysis_process::context::{ACT_AS_HEADER, ROLE_HEADER};
 use cloudlysis_process::loopback::is_loopback_host;
 use futures_util::future::BoxFuture;
 use reqwest::header::{CONTENT_TYPE, ETAG};
@@ -68,6 +68,9 @@ fn request(node: &NodeArguments, method: Method, path: &[&str]) -> Result<Reques
     }
     if let Some(role) = node.credentials.role {
         request = request.header(ROLE_HEADER, role.name());
+    }
+    if let Some(caller) = node.act_as.impersonation() {
+        request = request.header(ACT_AS_HEADER, json::encode(&caller));
     }
     if let Some(token) = token(node)? {
         request = request.bearer_auth(token.as_str());

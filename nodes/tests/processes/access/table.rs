@@ -30,6 +30,8 @@ node.info        /info
 node.metrics     /metrics
 node.drain       Drain !drain
 node.reload      Reload !reload
+clock.show       clock
+clock.advance    !clock
 version.list     versions
 plan             !candidate !nodes/version !plan
 deploy           !deploy
@@ -74,7 +76,7 @@ aggregate.accept-gap !accept-gap";
 /// The rights of the built-in role `deployer`. No other role can have the last three.
 const OF_DEPLOYER: [&str; 4] = ["version.list", "plan", "deploy", "rollback"];
 
-const FOR_ALL_TENANTS: [&str; 15] = [
+const FOR_ALL_TENANTS: [&str; 17] = [
     "version.list",
     "plan",
     "deploy",
@@ -89,6 +91,8 @@ const FOR_ALL_TENANTS: [&str; 15] = [
     "node.metrics",
     "node.drain",
     "node.reload",
+    "clock.show",
+    "clock.advance",
     "dlq.groups",
 ];
 

@@ -103,6 +103,19 @@ pub(crate) fn find(name: &str) -> Option<&'static Function> {
     FUNCTIONS.iter().find(|function| function.name == name)
 }
 
+/// What a built-in function takes: `split(a string, a string, [an integer])`.
+#[must_use]
+pub fn describe_function(name: &str) -> Option<String> {
+    let function = find(name)?;
+    let (least, most) = function.counts;
+    let parameters = function.parameters.iter().enumerate().map(|(position, parameter)| {
+        let text = parameter.described().unwrap_or("a value");
+        if position < least { text.to_owned() } else { format!("[{text}]") }
+    });
+    let more = if most == usize::MAX { ", …" } else { "" };
+    Some(format!("{name}({}{more})", Vec::from_iter(parameters).join(", ")))
+}
+
 /// The functions that have a node of their own in the syntax tree.
 pub(crate) const FORMS: [&str; 7] = ["cel.bind", "get", "has", "optFlatMap", "optMap", "or", "orValue"];
 

@@ -385,7 +385,8 @@ impl Type {
     }
 
     /// With the content of an optional in place of the optional.
-    pub(crate) fn content(&self) -> Self {
+    #[must_use]
+    pub fn content(&self) -> Self {
         let rest =
             Self { kinds: self.kinds & !Kind::Optional.bit(), content: None, ..self.clone() }.measured();
         self.content.as_ref().map_or_else(|| rest.clone(), |content| rest.or(content))

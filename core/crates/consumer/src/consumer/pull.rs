@@ -147,6 +147,15 @@ impl CheckpointedConsumer {
         cx.emit(Output::Fetch { generation: bound.generation, pull, request });
     }
 
+    /// Time has passed only for this machine, so the silence of the broker means nothing.
+    pub fn on_time_skipped(&mut self, now: Now) {
+        let Phase::Bound(bound) = &mut self.phase else { return };
+        bound.record_activity(now);
+        for pull in &mut bound.pulls {
+            pull.ends_at = now.mono.plus_ms(self.config.limits.pull_expires_ms);
+        }
+    }
+
     pub(super) fn give_up_silent_pulls<I>(&mut self, now: Now, cx: &mut Cx<'_, I, Output>) {
         let limits = self.config.limits;
         let Phase::Bound(bound) = &self.phase else { return };

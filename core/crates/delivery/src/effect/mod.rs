@@ -413,13 +413,23 @@ impl Effects {
         if self.can_load_more() || self.needs_pass() || startable {
             return Some((Mono::ZERO, Timer::Retry));
         }
-        let due = self.attempts.deadline();
-        due.into_iter()
-            .chain(self.upstreams.deadline())
-            .chain(self.throttles.deadline())
-            .chain(self.jobs.deadline().filter(|_| !self.calls_paused))
+        let of_jobs = self.jobs.deadline().filter(|_| !self.calls_paused);
+        self.next_retry().into_iter().chain(of_jobs).min().map(|at| (at, Timer::Retry))
+    }
+
+    /// When a call can start that waits now, or one in flight is given up.
+    #[must_use]
+    pub fn next_retry(&self) -> Option<Mono> {
+        [self.attempts.deadline(), self.upstreams.deadline(), self.throttles.deadline()]
+            .into_iter()
+            .flatten()
             .min()
-            .map(|at| (at, Timer::Retry))
+    }
+
+    /// When the next time limit of a call ends. It reads all calls that are in memory.
+    #[must_use]
+    pub fn next_time_limit(&self, now: Mono) -> Option<Mono> {
+        self.tracked.values().filter_map(|tracked| tracked.ends_at).filter(|at| *at > now).min()
     }
 
     /// INV-EFF-12: calls in flight get back the time in which the runner was blocked. A call leaves only after its commit,

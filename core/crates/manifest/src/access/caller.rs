@@ -6,6 +6,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
+/// The names of other callers than those with a token begin with these.
+pub(super) const RESERVED_ISSUERS: [&str; 5] = ["key", "certificate", "saga", "schedule", "webhook"];
+
 /// What a caller has proved.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Credential {

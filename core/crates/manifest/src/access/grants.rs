@@ -112,7 +112,7 @@ impl Grants {
     fn add_issuers(&mut self, entries: &[(Key, Node)], reader: &mut Reader<'_>) {
         for (key, node) in entries {
             // The names of its callers would be those of other callers, such as `key:ci`.
-            if ["key", "certificate", "saga", "schedule", "webhook"].contains(&key.text.as_str()) {
+            if super::caller::RESERVED_ISSUERS.contains(&key.text.as_str()) {
                 reader.error(key.span, format!("`{}` cannot be the name of an issuer", key.text), None);
             }
             if let Some(issuer) = reader.key_name(key).and_then(|name| issuer::read(name, node, reader))

@@ -17,6 +17,7 @@ mod branches;
 mod caller;
 mod decide;
 pub mod grants;
+mod impersonation;
 pub(crate) mod role;
 mod rows;
 #[cfg(test)]
@@ -26,6 +27,7 @@ mod verb;
 pub use branches::{BRANCHES_MAX, RuleBranch};
 pub use caller::{Caller, CallerGrant, Credential, GrantedTenants, Rights};
 pub use decide::{Action, Allowed, Denied, JobStep, Message, decide, explain, may_use};
+pub use impersonation::{Impersonation, ImpersonationError};
 pub use role::{DEPLOYER_ROLE, NODE_ROLE, Role, Roles};
 pub use rows::{RowRule, RowRules};
 pub use verb::{AdminVerb, Scope};
@@ -44,7 +46,7 @@ fn holds(condition: &Expression, inputs: &[(&str, &Value)], gas: &mut Gas) -> Re
 }
 
 /// The types of the variables of a rule: those that all rules have, and further ones.
-fn variables<const N: usize>(further: [(&str, Type); N]) -> Variables {
+pub(crate) fn variables<const N: usize>(further: [(&str, Type); N]) -> Variables {
     let string = || Type::from(Kind::String);
     let caller = Type::record(["id", "name", "kind"].map(|name| (name, string())));
     let common = [("caller", caller), ("claims", Type::dynamic()), ("tenant", string()), ("id", string())];

@@ -91,6 +91,8 @@ verbs! {
     NodeMetrics = "node.metrics", "read", Installation;
     NodeDrain = "node.drain", "manage", Installation;
     NodeReload = "node.reload", "manage", Installation;
+    ClockShow = "clock.show", "read", Installation;
+    ClockAdvance = "clock.advance", "manage", Installation;
     VersionList = "version.list", "read", Installation;
     Plan = "plan", "deploy", Installation;
     Deploy = "deploy", "deploy", Installation;

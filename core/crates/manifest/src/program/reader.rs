@@ -288,7 +288,7 @@ impl<'f> Reader<'f> {
         self.error(span, format!("unknown {what} `{name}`"), Some(proposal(name, known)));
     }
 
-    pub(crate) fn flag(&mut self, node: &Node) -> bool {
+    pub fn flag(&mut self, node: &Node) -> bool {
         let flag = node.to_json().as_bool();
         if flag.is_none() {
             self.error(node.span, "expected `true` or `false`".to_owned(), None);

@@ -41,7 +41,7 @@ pub(crate) fn have_errors(errors: &[Diagnostic]) -> bool {
 }
 
 /// The name of a definition, and its parameters if it is a function.
-fn signature(key: &str) -> (&str, Option<Vec<String>>) {
+pub(crate) fn signature(key: &str) -> (&str, Option<Vec<String>>) {
     match key.strip_suffix(')').and_then(|key| key.split_once('(')) {
         Some((name, parameters)) => {
             let parameters = parameters.split(',').map(|parameter| parameter.trim().to_owned());

@@ -1,5 +1,6 @@
 //! The files of an application as text: YAML with positions, exact numbers, and diagnostics that point into a file.
 
+mod alignment;
 pub(crate) mod bare_keys;
 pub mod diagnostic;
 pub mod exact;
@@ -7,6 +8,7 @@ mod lines;
 pub mod repair;
 pub mod yaml;
 
+pub use alignment::align;
 pub use cloudlysis_cel::{Certainty, suggest};
 pub use diagnostic::Diagnostic;
 pub use lines::SourceLines;

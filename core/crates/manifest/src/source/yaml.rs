@@ -62,6 +62,23 @@ impl Node {
         entries.iter().find(|(key, _)| key.text == name).map(|(_, value)| value)
     }
 
+    /// Empty unless it is an object.
+    #[must_use]
+    pub fn entries(&self) -> &[(Key, Self)] {
+        if let Yaml::Map(entries) = &self.value { entries } else { &[] }
+    }
+
+    /// Empty unless it is a list.
+    #[must_use]
+    pub fn items(&self) -> &[Self] {
+        if let Yaml::List(items) = &self.value { items } else { &[] }
+    }
+
+    #[must_use]
+    pub fn as_text(&self) -> Option<&str> {
+        if let Yaml::Text(text) = &self.value { Some(text) } else { None }
+    }
+
     /// Whether it is a null that stands in the file, and not a value that was left out.
     #[must_use]
     pub fn is_written_null(&self) -> bool {

@@ -31,6 +31,7 @@
 //!
 //! Not here: decisions. The parts make them.
 
+mod agenda;
 mod blocked;
 mod check;
 pub mod compression;
@@ -51,6 +52,7 @@ mod streams;
 pub(crate) mod tests;
 mod tick;
 
+pub use agenda::Agenda;
 pub use check::store_check;
 pub use cloudlysis_consumer::dead_letters::KeyBlocked;
 pub use config::Config;
@@ -120,6 +122,8 @@ pub enum Input {
     ConnectionChanged {
         connected: bool,
     },
+    /// `dev` has moved both clocks forward.
+    TimeSkipped,
     /// All tenants that have events, as [`Runner::needs_tenants`] asks for them.
     TenantsListed(BTreeSet<TenantId>),
     /// The response to [`Output::ReadEvents`].
@@ -617,6 +621,10 @@ impl Runner {
                     let input = consumer::Input::ConnectionChanged { connected };
                     consumer_cx(*source, cx, |cx| consumer.handle(now, input, cx))?;
                 }
+                Ok(())
+            }
+            Input::TimeSkipped => {
+                self.streams.consumers.values_mut().for_each(|consumer| consumer.on_time_skipped(now));
                 Ok(())
             }
             Input::Stopped { deadline_ms } => {

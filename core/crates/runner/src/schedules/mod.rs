@@ -228,6 +228,12 @@ impl Schedules {
         until < at && at <= now.wall && self.due_for_sagas.contains(entry)
     }
 
+    /// When the next occurrence fires by the calendar, and its schedule.
+    #[must_use]
+    pub fn next_due(&self) -> Option<(Wall, &Name)> {
+        self.due.first().map(|(at, key)| (*at, &key.schedule))
+    }
+
     /// When the next occurrence for a saga fires by the calendar.
     #[must_use]
     pub fn next_due_for_sagas(&self) -> Option<Wall> {

@@ -279,6 +279,12 @@ impl Timers {
         self.skipped.count > 0
     }
 
+    /// When those are visited again.
+    #[must_use]
+    pub const fn next_visit(&self) -> Option<Mono> {
+        self.skipped.visit_at
+    }
+
     /// When to check for a timer that is due at this time.
     fn check_time(&self, now: Now, due: Wall) -> Mono {
         let ms = due.as_ms().saturating_sub(now.wall.as_ms());
@@ -352,6 +358,13 @@ impl Timers {
 pub fn find(txn: &dyn ReadTxn, tenant: &TenantId, id: &CommandId) -> Result<Option<Timer>> {
     let Some(row) = txn.get(Table::Timer, &keys::timer(tenant, id))? else { return Ok(None) };
     TIMERS.get(txn, &keys::timer_due(read_due(row)?, tenant, id))
+}
+
+/// The first timer that is due after this time.
+pub fn first_after(txn: &dyn ReadTxn, time: Wall) -> Result<Option<Timer>> {
+    let from = keys::position(time.as_ms() + 1);
+    let first = TIMERS.rows_from(txn, b"", &from).next().transpose()?;
+    Ok(first.map(|(_, timer)| timer))
 }
 
 fn read_due(row: &[u8]) -> Result<Wall> {

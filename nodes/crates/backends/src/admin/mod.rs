@@ -29,6 +29,7 @@
 pub mod aggregates;
 pub mod batches;
 pub mod claims;
+pub mod clock;
 pub mod deployments;
 pub mod dlq;
 pub mod drain;
@@ -77,6 +78,7 @@ pub struct Runner {
     pub effects: Option<Effects>,
     pub dead_letters: DeadLetterReader,
     pub redrive: Redrive,
+    pub inspector: crate::runner::Inspector,
     /// Present if the manifests can be reloaded.
     pub reloads: Option<Reloader>,
 }

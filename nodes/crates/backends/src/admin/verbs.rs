@@ -92,6 +92,9 @@ operations! {
     NodeBackupRelease = POST "/admin/backup/holds/{id}/release", Absent;
     // The damaged rows can be those of any tenant.
     NodeCheck = GET "/admin/{node}/check", Absent;
+    // Only `dev` has these two.
+    ClockShow = GET "/admin/clock", Forward(Right::ClockShow, Runner);
+    ClockAdvance = POST "/admin/clock", Forward(Right::ClockAdvance, Runner);
 
     VersionList = GET "/admin/versions", Forward(Right::VersionList, Aggregate);
     VersionInstances = GET "/admin/runner/versions", Forward(Right::VersionList, Sagas);

@@ -232,7 +232,7 @@ impl Versions {
         }
         if version > 0 && folder.as_ref().is_some_and(|folder| *folder != latest.fingerprint) {
             warnings.push(format!(
-                "the folder is not used, because version {version} is deployed: start with `--app {}`",
+                "the folder is not used, because version {version} is deployed: change it with `deploy`, and start `serve` with `--app {}`",
                 latest.name
             ));
         }

@@ -14,6 +14,7 @@
 //! | `enforce` | the rules | the rules |
 
 mod caller;
+mod impersonation;
 mod permit;
 mod webhook;
 
@@ -95,6 +96,7 @@ pub struct Gateway {
     command_deadline: Duration,
     query_deadline: Duration,
     is_console_read_only: bool,
+    is_dev: bool,
 }
 
 /// What is known of a request before it is parsed.
@@ -144,7 +146,7 @@ impl Gateway {
 
         metrics::begin();
         let upstream_findings = readiness::follow(upstreams.clone());
-        let Upstreams { aggregate, projections, runners } = upstreams;
+        let Upstreams { aggregate, projections, runners, is_dev } = upstreams;
         Ok(Arc::new(Self {
             nodes: Nodes {
                 aggregate,
@@ -165,12 +167,8 @@ impl Gateway {
             command_deadline: settings.time(Key::CommandDeadlineMs),
             query_deadline: settings.time(Key::QueryDeadlineMs),
             is_console_read_only: settings.text(Key::Console) == "read-only",
+            is_dev,
         }))
-    }
-
-    /// Whether it is the gateway of `dev`.
-    fn is_for_development(&self) -> bool {
-        self.nodes.runners.are_local()
     }
 
     /// Makes `/ready` of these probes report the findings of this gateway.
@@ -313,7 +311,9 @@ impl Incoming {
 
     /// Whether the rules can refuse this request. For operators they always can.
     fn is_enforced(&self) -> bool {
-        self.route.is_for_operators || matches!(self.gateway.access, Access::Rules { is_enforced: true, .. })
+        self.route.is_for_operators
+            || self.is_impersonated()
+            || matches!(self.gateway.access, Access::Rules { is_enforced: true, .. })
     }
 
     /// An audit record about this request, still without a tenant and ids.
@@ -328,15 +328,16 @@ impl Incoming {
         }
     }
 
-    /// Finds out who the caller is. Without rules everyone is `Anonymous`, also an operator who has passed the guard.
+    /// Finds out who the caller is. Without grants, the guard for operators applies to an impersonated caller too.
     async fn authenticate(&self, request: &Parts) -> Result<Identity, Problem> {
+        let impersonated = self.impersonated(&request.headers)?;
         let problem = match &self.gateway.access {
             Access::Open(_) | Access::Rules { .. } if self.route.kind == WEBHOOK => {
                 return Ok(Identity::Unverified);
             }
-            Access::Open(_) if !self.route.is_for_operators => return Ok(Identity::Anonymous),
+            Access::Open(_) if !self.route.is_for_operators => return Ok(impersonated),
             Access::Open(Some(guard)) => match guard.check(&request.headers, &request.extensions) {
-                Ok(()) => return Ok(Identity::Anonymous),
+                Ok(()) => return Ok(impersonated),
                 Err(error) => error.into(),
             },
             Access::Open(None) => Problem::new(
@@ -408,9 +409,10 @@ impl Incoming {
             self.check_version()?;
         }
 
-        let has_only_default = self.gateway.tenancy == Tenancy::Single && action.scope() == Scope::Tenant;
+        let has_default = (self.gateway.tenancy == Tenancy::Single || self.is_impersonated())
+            && action.scope() == Scope::Tenant;
         let requested =
-            requested.or_else(|| (has_only_default && !self.has_one_tenant()).then(TenantId::default_tenant));
+            requested.or_else(|| (has_default && !self.has_one_tenant()).then(TenantId::default_tenant));
 
         // A switch before the decision only makes the nodes refuse the call.
         let version = (self.gateway.app)().version();
@@ -489,7 +491,12 @@ impl Incoming {
                         ids,
                         Decision::Denied(denied.reason(), &explain(denied, rights)),
                     );
-                    Err(forbidden(denied, &rights.caller.name, action))
+                    Err(self.with_verdicts(
+                        forbidden(denied, &rights.caller.name, action),
+                        rights,
+                        requested,
+                        action,
+                    ))
                 }
             };
         }
@@ -542,7 +549,7 @@ impl Incoming {
             }
             Action::Admin(verb) => {
                 // An open console would fill the terminal of `dev` with lines that name no caller.
-                let is_quiet = gateway.is_for_development() && self.caller().is_none() && verb.only_reads();
+                let is_quiet = gateway.is_dev && self.caller().is_none() && verb.only_reads();
                 Treatment { class: Some(Class::Operators), deadline: ADMIN_DEADLINE, is_audited: !is_quiet }
             }
         }

@@ -58,11 +58,18 @@ pub struct Upstreams {
     pub projections: Vec<Upstream>,
     /// Each has the saga instances of its partition's tenants.
     pub runners: Vec<Upstream>,
+    /// Whether they are those of `cloudlysis dev`.
+    pub is_dev: bool,
 }
 
 impl Upstreams {
     /// All nodes are in this process.
     pub fn local(nodes: Upstream) -> Self {
-        Self { projections: vec![nodes.clone()], runners: vec![nodes.clone()], aggregate: nodes }
+        Self {
+            projections: vec![nodes.clone()],
+            runners: vec![nodes.clone()],
+            aggregate: nodes,
+            is_dev: false,
+        }
     }
 }

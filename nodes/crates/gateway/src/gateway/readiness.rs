@@ -34,7 +34,7 @@ pub(super) fn follow(upstreams: Upstreams) -> watch::Receiver<Findings> {
 
 /// Probes each node once, and returns the findings for `/ready`. `is_ready` is `None` for a node that does not answer.
 async fn probe(upstreams: Upstreams) -> Findings {
-    let Upstreams { aggregate, projections, runners } = upstreams;
+    let Upstreams { aggregate, projections, runners, .. } = upstreams;
     // The aggregate node and the projection nodes come first in the results.
     let serving = 1 + projections.len();
     // The probes of one round share a correlation id and a trace.

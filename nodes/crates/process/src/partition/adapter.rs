@@ -2,6 +2,7 @@
 
 use cloudlysis_core::drain::Report;
 use cloudlysis_core::{Machine, Now};
+use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::store::Usage;
 use cloudlysis_io_nats::task;
 use tokio::runtime::Handle;
@@ -12,6 +13,13 @@ pub trait Adapter<M: Machine>: Send + 'static {
     /// The most inputs of one turn, if they are fast.
     const TURN_INPUTS_MAX: usize = cloudlysis_core::driver::TURN_INPUTS_MAX;
 
+    fn clock() -> Clock {
+        Clock::default()
+    }
+
+    /// Called when the outputs of the turn at this time were performed.
+    fn after_turn(&mut self, _machine: &M, _now: Now) {}
+
     /// Performs the outputs of a turn.
     fn committed(&mut self, _machine: &M, outputs: Vec<M::Output>) {
         outputs.into_iter().for_each(|output| self.perform(output));
@@ -19,6 +27,11 @@ pub trait Adapter<M: Machine>: Send + 'static {
 
     /// Performs a released output, and sends its result back as an input.
     fn perform(&mut self, output: M::Output);
+
+    /// Whether this input is rarely urgent, and another one is expected soon. Then both can share a replicated commit.
+    fn may_linger(&self, _machine: &M, _input: &M::Input) -> bool {
+        false
+    }
 
     /// Whether a caller waits for the response to this input. While a machine is replaced, such inputs wait for the next one.
     fn is_request(input: &M::Input) -> bool;

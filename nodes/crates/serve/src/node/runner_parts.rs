@@ -5,6 +5,7 @@
 use super::{Common, NodeServices, describe_consumer, names};
 use crate::node_store::seed;
 use cloudlysis_backends::admin;
+use cloudlysis_backends::admin::clock::DevClock;
 use cloudlysis_backends::admin::dlq::{DeadLetterReader, Manifests};
 use cloudlysis_backends::admin::effects::Effects;
 use cloudlysis_backends::admin::redrive::Redrive;
@@ -24,6 +25,7 @@ use cloudlysis_core::runner::{Config, Mode, stored_app};
 use cloudlysis_core::saga::queries::open_work::OpenWork;
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole};
+use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::http::Proxy;
 use cloudlysis_io_nats::store::{HeedStore, Snapshots};
 use cloudlysis_io_nats::task;
@@ -37,6 +39,7 @@ use cloudlysis_proto::result::result_service_server::{self, ResultServiceServer}
 use cloudlysis_proto::signal::signal_service_server::{self, SignalServiceServer};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -138,7 +141,18 @@ pub(super) fn admin(
             manifests: Manifests::OfRunner(application.clone()),
         },
         redrive: Redrive { snapshots: snapshots.clone(), operator },
+        inspector: adapter.inspector(),
         reloads: None,
+    }
+}
+
+impl super::Node {
+    /// Lets operators of a runner move the clock of this process.
+    pub fn serve_clock(&mut self, data: &Path, broker: &JetStreamClient) {
+        let Some(admin::Runner { inspector, redrive, .. }) = &self.admin.runner else { return };
+        let clock =
+            DevClock::new(data.to_owned(), inspector.clone(), redrive.snapshots.clone(), broker.clone());
+        self.admin.http = admin::http::clock(clock).merge(self.admin.http.clone());
     }
 }
 

@@ -1,27 +1,13 @@
 //! The queries of tests and simulations. They have the rules and the indexes of real ones, and read all pages unless they have a `limit`.
 
 use super::Cluster;
+use crate::format::caller::rights_of;
 use crate::format::query::Arguments;
-use cloudlysis_core::access::{
-    self, Action, Caller, CallerGrant, Credential, GrantedTenants, Rights, RowRules,
-};
+use cloudlysis_core::access::{self, Action, Rights, RowRules};
 use cloudlysis_core::json;
 use cloudlysis_core::query::{IncludedView, QueryError, Row, Search, View};
-use cloudlysis_core::wire::id::{Name, TenantId};
+use cloudlysis_core::wire::id::TenantId;
 use serde_json::{Value, json};
-
-/// The rights of the caller in `as`.
-fn rights_of(written: &Value) -> Option<Rights> {
-    let role = Name::parse(written["role"].as_str()?).ok()?;
-    let mut claims = written["claims"].clone();
-    claims["sub"] = written.get("id").unwrap_or(&claims["sub"]).clone();
-
-    let mut caller = Caller::new(Credential::Issuer(Name::parse("test").ok()?), claims);
-    caller.fields["name"] = written.get("name").unwrap_or(&caller.fields["name"]).clone();
-
-    let grant = CallerGrant { origin: "the test".into(), roles: vec![role], tenants: GrantedTenants::All };
-    Some(Rights { caller, granted: vec![grant], not_granted: Vec::new() })
-}
 
 fn rows_of(search: &Search<'_>, others: &[IncludedView<'_>], limit: usize) -> Result<Value, QueryError> {
     let mut rows: Vec<Row> = Vec::new();
@@ -52,7 +38,11 @@ impl Cluster {
         // The view of the query comes first, and then the included ones.
         let views =
             Vec::from_iter([&definition.name].into_iter().chain(includes.iter().map(|one| &one.view)));
-        let rights = rights_of(&written["as"]);
+        let rights = match written.get("as").map(|caller| rights_of(caller, app)).transpose() {
+            Ok(rights) => rights,
+            // A deployment has removed its role.
+            Err(_) => return Ok(json!({ "denied": true })),
+        };
         let mut rules = Vec::new();
         for (position, view) in views.iter().enumerate() {
             let action = Action::Query { view: view.as_str(), is_by_id: position > 0 };

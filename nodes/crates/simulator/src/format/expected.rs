@@ -30,6 +30,7 @@ const STATUSES: [&str; 5] = ["running", "compensating", "completed", "compensate
 /// What can be compared after a step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Section {
+    Denied,
     Events,
     Refusal,
     Reply,
@@ -45,7 +46,8 @@ pub(crate) enum Section {
 }
 
 impl Section {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
+        Self::Denied,
         Self::Refusal,
         Self::Reply,
         Self::Events,
@@ -70,6 +72,7 @@ impl Section {
     /// The name of the field.
     pub(crate) const fn name(self) -> &'static str {
         match self {
+            Self::Denied => "denied",
             Self::Events => "events",
             Self::Refusal => "refusal",
             Self::Reply => "reply",
@@ -123,6 +126,9 @@ fn check(section: Section, node: &mut Node, app: &App, reader: &mut Reader<'_>) 
             if node.value != Yaml::Null {
                 texts(node, "refusal", ["code", "message"], reader);
             }
+        }
+        Section::Denied => {
+            reader.flag(node);
         }
         Section::Reply => {}
         Section::Views => {

@@ -2,6 +2,7 @@
 //!
 //! [`test_case`](crate::test_case) reads whole tests.
 
+pub(crate) mod caller;
 mod expected;
 mod expected_types;
 pub(crate) mod names;

@@ -1,7 +1,7 @@
 //! An item of `queries` in a test: the arguments of a query, its caller, and what it must return.
 //!
 //! ```yaml
-//! - { view: contracts, sort: -cents, as: { role: member, id: u-1 }, ids: [c-2, c-1] }
+//! - { view: contracts, sort: -cents, as: { roles: [member], user: u-1 }, ids: [c-2, c-1] }
 //! ```
 
 use super::names;
@@ -71,7 +71,7 @@ pub(crate) fn read<'a>(
         reader.integer(limit, 1, LIMIT_MAX as u64);
     }
     if let Some(caller) = fields.optional("as") {
-        check_caller(caller, app, reader);
+        super::caller::read(caller, app, reader);
     }
 
     let (_, view) = names::find("view", &reader.text(view?)?, &app.projections, view?.span, reader)?;
@@ -109,20 +109,4 @@ fn unknown_field(expected: &Value, view: &ProjectionDef) -> Option<String> {
     let missing =
         names_of(expected).find_map(|field| view.row.missing(&[view.name.to_string(), field.clone()]));
     missing.map(|(message, help)| format!("{message}; {help}"))
-}
-
-fn check_caller(node: &Node, app: &App, reader: &mut Reader<'_>) {
-    let mut fields = Fields::of(node, "caller", reader);
-    if let Some(role) = fields.required("role", reader)
-        && let Some(name) = reader.text(role)
-    {
-        names::find("role", &name, &app.roles, role.span, reader);
-    }
-    for text in ["id", "name"].into_iter().filter_map(|name| fields.optional(name)) {
-        reader.text(text);
-    }
-    if let Some(claims) = fields.optional("claims") {
-        reader.entries(claims);
-    }
-    fields.finish(reader);
 }

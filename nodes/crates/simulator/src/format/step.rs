@@ -20,8 +20,9 @@
 
 use super::expected::Expected;
 use super::responses::{self, Responses};
-use super::{first_byte, names};
+use super::{caller, first_byte, names};
 use cloudlysis_core::Wall;
+use cloudlysis_core::access::Rights;
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::program::contract::after_ms;
 use cloudlysis_core::program::reader::{Fields, Reader};
@@ -33,9 +34,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 /// The fields that a step may have.
-const FIELDS: [&str; 17] = [
+const FIELDS: [&str; 18] = [
     "command", "event", "signal", "webhook", "body", "headers", "schedule", "respond", "answer", "wait",
-    "until", "id", "payload", "caller", "then", "migrate", "state",
+    "until", "id", "payload", "caller", "then", "migrate", "state", "as",
 ];
 
 /// The year 2500. The broker counts nanoseconds in 64 bits, which end in 2554.
@@ -49,6 +50,8 @@ pub(crate) struct Step {
     /// The position of the action.
     pub(crate) span: Span,
     pub(crate) action: Action,
+    /// Those of the caller in `as`.
+    pub(crate) rights: Option<Rights>,
     pub(crate) expected: Expected,
 }
 
@@ -126,6 +129,7 @@ pub(crate) struct Parts<'n> {
     id: Option<&'n Node>,
     payload: Option<&'n Node>,
     caller: Option<&'n Node>,
+    acts_as: Option<&'n Node>,
     body: Option<&'n Node>,
     headers: Option<&'n Node>,
     state: Option<&'n Node>,
@@ -146,6 +150,7 @@ impl<'n> Parts<'n> {
             id: fields.optional("id"),
             payload: fields.optional("payload"),
             caller: fields.optional("caller"),
+            acts_as: fields.optional("as"),
             body: fields.optional("body"),
             headers: fields.optional("headers"),
             state: fields.optional("state"),
@@ -183,8 +188,36 @@ impl<'n> Parts<'n> {
             }
         };
 
+        let rights = self.rights(word, app, reader);
         let action = self.action(word, value, node, app, reader)?;
-        Some(Step { span: value.span, action, expected })
+        Some(Step { span: value.span, action, rights, expected })
+    }
+
+    fn rights(&self, word: &str, app: &App, reader: &mut Reader<'_>) -> Option<Rights> {
+        let Some(node) = self.acts_as else {
+            let denied = self.then?.field("denied")?;
+            reader.error(
+                denied.span,
+                "no access rule applies to this step".into(),
+                Some("add `as: { roles: [NAME] }`".into()),
+            );
+            return None;
+        };
+
+        if !matches!(word, "command" | "signal") {
+            reader.error(
+                node.span,
+                format!("`{word}` has no `as`"),
+                Some("commands, signals and queries have it".into()),
+            );
+        } else if let Some(caller) = self.caller {
+            reader.error(
+                caller.span,
+                "this step has both `as` and `caller`".into(),
+                Some("write the caller as `user` in `as`".into()),
+            );
+        }
+        caller::read(node, app, reader)
     }
 
     /// Reads the action `word: value` of the step in the object `node`.
@@ -312,17 +345,18 @@ impl Step {
         let id = fields.optional("id");
         let payload = fields.optional("payload");
         let caller = fields.optional("caller");
+        let acts_as = fields.optional("as");
         fields.finish(reader);
 
         if event.is_none() && command.is_none() {
-            if !has_unknown_field(node, &["id", "payload", "caller"]) {
+            if !has_unknown_field(node, &["id", "payload", "caller", "as"]) {
                 let help = "add `event` or `command`".to_owned();
                 reader.error(first_byte(node), "this is neither an event nor a command".into(), Some(help));
             }
             return None;
         }
 
-        let mut parts = Parts { id, payload, caller, ..Parts::default() };
+        let mut parts = Parts { id, payload, caller, acts_as, ..Parts::default() };
         // The other actions stay empty. `read` reports it if both of these are written.
         parts.actions[0] = ("command", command);
         parts.actions[1] = ("event", event);

@@ -75,7 +75,7 @@ fn a_response_has_a_status_that_means_the_same_for_the_effect() {
 
 #[test]
 fn errors_point_at_the_mistake_and_propose_a_correction() {
-    let known = "test, simulation, tenant, at, given, effects, steps, command, event, signal, webhook, schedule, respond, wait, until, migrate, id, payload, caller, body, headers, state, then";
+    let known = "test, simulation, tenant, at, given, effects, steps, command, event, signal, webhook, schedule, respond, wait, until, migrate, id, payload, caller, as, body, headers, state, then";
     for (fields, error) in [
         ("comand: booking.book", "comand: unknown field `comand` in this test (did you mean `command`?)"),
         ("xyz: 1", &format!("xyz: unknown field `xyz` in this test (allowed: {known})")),

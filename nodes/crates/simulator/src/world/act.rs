@@ -5,7 +5,9 @@
 
 use super::{Caller, MS, Stuck, World};
 use crate::cluster::webhook;
+use crate::format::Action;
 use crate::format::responses::Responses;
+use cloudlysis_core::access::{self, Message, Rights};
 use cloudlysis_core::aggregate::{Input as AggregateInput, Record, Reply, RequestId, keys};
 use cloudlysis_core::manifest::{MessageKind, WebhookMessage};
 use cloudlysis_core::operator::{self, Reason};
@@ -75,6 +77,36 @@ impl World {
     pub(super) fn submit(&mut self, caller: Caller, command: Command) {
         let request = self.register(caller);
         self.cluster.aggregate.send(AggregateInput::Commanded { request, command });
+    }
+
+    /// Applies the access rules to a command or a signal, as a gateway does. `None` if they allow it.
+    pub(crate) fn why_denied(&self, rights: &Rights, action: &Action) -> Option<String> {
+        let (Action::Command { aggregate: receiver, name, id, payload, .. }
+        | Action::Signal { saga: receiver, name, id, payload }) = action
+        else {
+            return None;
+        };
+        let payload = payload.to_string();
+        let message = Message {
+            receiver: receiver.as_str(),
+            name: name.as_str(),
+            id: id.as_str(),
+            payload: payload.as_bytes(),
+        };
+        let action = if matches!(action, Action::Signal { .. }) {
+            access::Action::Signal(message)
+        } else {
+            access::Action::Command(message)
+        };
+
+        let roles = &self.cluster.app.roles;
+        let denied = access::decide(roles, rights, Some(&self.tenant), &action).err()?;
+        let steps = access::explain(roles, rights, Some(&self.tenant), &action);
+        Some(format!(
+            "denied for {}: {denied} ({})",
+            rights.caller.name,
+            steps[rights.granted.len()..].join("; ")
+        ))
     }
 
     /// Sends a command, and lets everything that it causes run to its end.

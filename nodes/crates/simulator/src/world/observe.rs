@@ -113,7 +113,7 @@ impl World {
                 effects.map(|(_, effect, _)| Value::String(effect.to_string())).collect()
             }
             // These need more than keys, so the runner of the test finds them.
-            Section::Queries | Section::Refusal | Section::Reply => Value::Null,
+            Section::Denied | Section::Queries | Section::Refusal | Section::Reply => Value::Null,
         })
     }
 

@@ -254,6 +254,7 @@ impl<'f> Roles<'f> {
         // Separate nodes are listed while an installation changes from them to this.
         let separate = |key, role| gateway::listed(settings, key, role, &pool);
         let upstreams = Upstreams {
+            is_dev: false,
             aggregate: local.for_gateway(&probes),
             projections: [vec![projections], separate(Key::Projection, NodeKind::Projection)?].concat(),
             runners: [vec![runners], separate(Key::Runner, NodeKind::Runner)?].concat(),

@@ -5,6 +5,8 @@
 
 mod names;
 
+pub use names::function_names;
+
 use crate::syntax::definitions::Definitions;
 use crate::syntax::lexer::{self, Spanned, Token};
 use crate::syntax::{Element, ExprError, Form, Literal, Node, Operator, Relation, Term};

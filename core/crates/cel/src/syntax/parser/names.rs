@@ -10,7 +10,7 @@ use crate::syntax::definitions::Definition;
 use crate::syntax::lexer::Token;
 use crate::syntax::{Binding, ExprError, Form, Literal, Loop, LoopKind, Node};
 use crate::values::pattern::Pattern;
-use crate::values::types::Kind;
+use crate::values::types::{Kind, Type};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -242,4 +242,25 @@ impl<'s> Parser<'s> {
 fn exactly<const N: usize>(name: &str, arguments: Vec<Node>, span: Range<usize>) -> Parse<Box<[Node; N]>> {
     let count = arguments.len();
     arguments.try_into().map_err(|_| ExprError::new(span, functions::wrong_count(name, N..=N, count)))
+}
+
+/// The built-in functions and loops. With a receiver, only those that can follow a value of its type and a dot.
+#[must_use]
+pub fn function_names(receiver: Option<&Type>) -> Vec<&'static str> {
+    let Some(receiver) = receiver else {
+        return FUNCTIONS.iter().map(|function| function.name).chain(["has", "cel.bind"]).collect();
+    };
+
+    let methods = FUNCTIONS
+        .iter()
+        .filter(|function| !function.name.contains('.') && function.parameter(0).admits(receiver));
+    let mut names = Vec::from_iter(methods.map(|function| function.name));
+    if receiver.has(Kind::List) || receiver.has(Kind::Map) {
+        names.extend(LOOPS.map(|(name, ..)| name));
+        names.push("get");
+    }
+    if receiver.has(Kind::Optional) {
+        names.extend(["optFlatMap", "optMap", "or", "orValue"]);
+    }
+    names
 }

@@ -185,6 +185,20 @@ impl Entry {
 }
 
 impl Effects {
+    #[must_use]
+    pub const fn open_jobs(&self) -> u64 {
+        self.jobs.open()
+    }
+
+    /// When the first lease, pause or time limit of a job ends, and the status of that job.
+    ///
+    /// # Errors
+    /// When a table cannot be read.
+    pub fn next_job(txn: &dyn ReadTxn) -> Result<Option<(Wall, JobStatus)>, Halt> {
+        let (mut first, _) = index::due(txn, Wall::MAX, 1)?;
+        Ok(first.pop().and_then(|entry| Some((entry.row.job?.due, entry.row.job_status()?))))
+    }
+
     /// The queues that have got jobs since the last call.
     pub fn take_queued(&mut self) -> BTreeSet<JobsQueued> {
         std::mem::take(&mut self.jobs.queued)

@@ -71,6 +71,33 @@ impl FileKind {
         }
     }
 
+    /// The kind of the file at a path within an application.
+    #[must_use]
+    pub fn of_path(path: &str) -> Option<Self> {
+        let stem =
+            [".yaml", ".yml", ".json"].into_iter().find_map(|extension| path.strip_suffix(extension))?;
+        match stem.split_once('/') {
+            None => [Self::App, Self::Definitions].into_iter().find(|kind| kind.as_str() == stem),
+            Some((_, name)) if name.starts_with('.') || name.contains('/') => None,
+            Some((folder, _)) => Self::ALL.into_iter().find(|kind| kind.folder() == Some(folder)),
+        }
+    }
+
+    const fn folder(self) -> Option<&'static str> {
+        Some(match self {
+            Self::App | Self::Definitions => return None,
+            Self::Aggregate => "aggregates",
+            Self::Projection => "projections",
+            Self::Saga => "sagas",
+            Self::Effect => "effects",
+            Self::Schedule => "schedules",
+            Self::Webhook => "webhooks",
+            Self::Role => "access",
+            Self::Test => "tests",
+            Self::Simulation => "simulation",
+        })
+    }
+
     fn schema(self) -> Value {
         match self {
             Self::App => application::app(),

@@ -37,6 +37,7 @@ fn target() -> Vec<Field> {
         field("event", "", "appends an event: `AGGREGATE.NAME`", named("order.order_placed")),
         field("id", "", "the id of the aggregate or of the saga instance", text()),
         field("caller", "none", "who sends the `command`, such as `staff:anna`", text()),
+        acts_as(),
         field(
             "payload",
             "none",
@@ -121,6 +122,12 @@ fn then() -> Value {
     object(
         "`then`",
         vec![
+            field(
+                "denied",
+                "",
+                "the roles in `as` do not allow the command or signal",
+                json!({ "type": "boolean" }),
+            ),
             field("refusal", "", "the command or signal is refused", refusal),
             field("reply", "", "the reply of the command", value()),
             field("events", "", "all new events, in order", list(event)),
@@ -169,21 +176,29 @@ fn request() -> Value {
     )
 }
 
-pub(super) fn query_arguments() -> Vec<Field> {
+fn acts_as() -> Field {
+    let roles = || json!({ "anyOf": [list(name()), name()] });
     let caller = vec![
-        field("role", "required", "its role", name()),
-        field("id", "", "`caller.id` in rules", text()),
-        field("name", "", "`caller.name` in rules", text()),
+        field("roles", "", "its roles", roles()),
+        alias("role", "roles", roles()),
+        field("user", "`someone`", "its id, or its whole name, such as `staff:anna` or `key:ci`", text()),
+        alias("id", "user", text()),
+        field("name", "", "replaces `caller.name` in rules", text()),
         field("claims", "", "the claims of its token", json!({ "type": "object" })),
     ];
+    field(
+        "as",
+        "",
+        "the caller. Without it, no rule applies",
+        with_one_of(object("caller", caller), &["roles", "role"]),
+    )
+}
 
+pub(super) fn query_arguments() -> Vec<Field> {
     let mut fields = vec![field("view", "required", "the view", name())];
     let arguments = ["filter", "sort", "fields", "include", "group", "totals", "time_zone"];
     fields.extend(arguments.map(|name| field(name, "", "the argument of a query", text())));
-    fields.extend([
-        field("limit", "", "the most rows or groups", whole(1, 1_000)),
-        field("as", "", "the caller. Without it, no rule applies", object("caller", caller)),
-    ]);
+    fields.extend([field("limit", "", "the most rows or groups", whole(1, 1_000)), acts_as()]);
     fields
 }
 

@@ -16,6 +16,7 @@ mod inference;
 pub(super) mod inputs;
 mod payloads;
 mod sagas;
+mod scope;
 mod sent;
 mod serving;
 pub(super) mod stored;
@@ -24,6 +25,7 @@ mod writers;
 pub use earlier::{Misfit, MisfitCause, Unfit};
 pub(super) use inference::infer;
 pub use sagas::ProgramName;
+pub use scope::Scope;
 pub use serving::LostField;
 
 use crate::cel::Type;

@@ -157,7 +157,7 @@ impl Inference {
     }
 
     /// The type of `event` for a trigger.
-    fn trigger(&self, saga: Saga<'_>, trigger: &Trigger) -> Type {
+    pub(super) fn trigger(&self, saga: Saga<'_>, trigger: &Trigger) -> Type {
         match trigger {
             Trigger::Event { aggregate, event } => self.event(aggregate, event),
             Trigger::Timer { .. } => inputs::timer(),
@@ -261,9 +261,9 @@ fn missing_field<'p>(of: &Type, path: &'p [String]) -> Option<(&'p str, String)>
 
 /// The parts of a saga that its programs need while they are changed.
 #[derive(Clone, Copy)]
-struct Saga<'s> {
-    name: &'s Name,
-    works: &'s BTreeMap<Name, (WorkKind, Span)>,
+pub(super) struct Saga<'s> {
+    pub(super) name: &'s Name,
+    pub(super) works: &'s BTreeMap<Name, (WorkKind, Span)>,
 }
 
 /// What a saga gets from a work item that is done.

@@ -102,6 +102,7 @@ mod aggregates;
 mod backup;
 mod batches;
 mod check;
+mod clock;
 mod dlq;
 mod drain;
 mod effects;
@@ -169,6 +170,10 @@ pub fn aggregates(aggregates: Aggregates) -> Router {
     Handlers { aggregates: Some(aggregates), ..Handlers::default() }.router()
 }
 
+pub fn clock(clock: super::clock::DevClock) -> Router {
+    Handlers { clock: Some(clock), ..Handlers::default() }.router()
+}
+
 pub fn views(views: ViewsHandle) -> Router {
     Handlers { views: Some(views), ..Handlers::default() }.router()
 }
@@ -186,7 +191,8 @@ pub fn redrive(node: &str, redrive: Redrive) -> Router {
 
 /// The routes of a runner.
 pub fn runner(runner: Runner) -> Router {
-    let Runner { sagas, schedules, effects, dead_letters: reader, redrive: changes, reloads } = runner;
+    let Runner { sagas, schedules, effects, dead_letters: reader, redrive: changes, reloads, inspector: _ } =
+        runner;
     let handlers = Handlers { sagas, schedules, effects, reloader: reloads, ..Handlers::default() };
     handlers.router().merge(dead_letters("runner", reader)).merge(redrive("runner", changes))
 }

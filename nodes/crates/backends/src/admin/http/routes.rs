@@ -5,10 +5,11 @@
 
 use super::request::Request;
 use super::{
-    aggregates, backup, batches, check, dlq, drain, effects, events, nodes, redrive, reload, sagas,
+    aggregates, backup, batches, check, clock, dlq, drain, effects, events, nodes, redrive, reload, sagas,
     schedules, versions, views,
 };
 use crate::admin::aggregates::Aggregates;
+use crate::admin::clock::DevClock;
 use crate::admin::deployments::{Deployments, Work};
 use crate::admin::dlq::DeadLetterReader;
 use crate::admin::drain::Process;
@@ -42,6 +43,7 @@ pub(super) struct Handlers<'n> {
     pub(super) deployments: Option<Deployments>,
     pub(super) work: Option<Work>,
     pub(super) process: Option<Process>,
+    pub(super) clock: Option<DevClock>,
     pub(super) reloader: Option<Reloader>,
     pub(super) backup: Option<backup::Source>,
     pub(super) checked: Option<Snapshots>,
@@ -98,6 +100,8 @@ impl Handlers<'_> {
             Operation::NodeBackup => serve(method, backup::send, &self.backup),
             Operation::NodeBackupRelease => serve(method, backup::release, &self.backup),
             Operation::NodeCheck => serve(method, check::page, &self.checked),
+            Operation::ClockShow => serve(method, clock::show, &self.clock),
+            Operation::ClockAdvance => serve(method, clock::advance, &self.clock),
 
             Operation::VersionList => serve(method, versions::list, &self.deployments),
             Operation::VersionInstances => serve(method, versions::instances, &self.work),

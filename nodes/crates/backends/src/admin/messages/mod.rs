@@ -8,6 +8,7 @@
 
 pub mod aggregates;
 pub mod batches;
+pub mod clock;
 pub mod dead_letters;
 pub mod effects;
 pub mod erasures;

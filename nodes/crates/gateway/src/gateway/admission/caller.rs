@@ -98,7 +98,9 @@ impl Incoming {
 
         let caller = json!({
             "application": app.name,
-            "development": gateway.is_for_development(),
+            "development": gateway.is_dev,
+            "can_act_as": Vec::from_iter(app.roles.keys().filter(|_| gateway.allows_impersonation())),
+            "clock_ahead_ms": cloudlysis_io_nats::clock::skipped_ms(),
             "read_only": gateway.is_console_read_only,
             "accepts_token": accepts_token,
             "caller": self.caller(),

@@ -1,0 +1,66 @@
+//! Decides how long a move of the clock waits for workers, and at which retries it stops.
+
+use cloudlysis_core::Wall;
+use cloudlysis_core::effect::job::JobStatus;
+use cloudlysis_core::runner::Agenda;
+use std::time::{Duration, Instant};
+
+/// The real time that workers get to take a new job, and to finish it.
+const TAKE_WITHIN: Duration = Duration::from_secs(2);
+const FINISH_WITHIN: Duration = Duration::from_secs(10);
+/// A service that is down for a day would be called thousands of times. Only so many retries in a row keep their time.
+const EXACT_RETRIES_MAX: u32 = 200;
+
+#[derive(Debug, Default)]
+pub(super) struct Pace {
+    streak: Option<Streak>,
+    /// The jobs at the last stop: their number, and when the first is due.
+    jobs: (u64, Option<Wall>),
+    jobs_changed_at: Option<Instant>,
+}
+
+/// The stops since anything else than a retry has happened.
+#[derive(Debug)]
+struct Streak {
+    /// The progress of the runner, and its open calls.
+    work: (u64, u64),
+    since: Wall,
+    stops: u32,
+}
+
+impl Pace {
+    pub(super) fn waits_for_workers(&mut self, open: u64, next: Option<&(Wall, JobStatus)>) -> bool {
+        let time = match next {
+            Some((_, JobStatus::Leased { .. })) => FINISH_WITHIN,
+            Some((_, JobStatus::Queued | JobStatus::Backoff)) => TAKE_WITHIN,
+            None => Duration::ZERO,
+        };
+        let jobs = (open, next.map(|(due, _)| *due));
+        if jobs != self.jobs && self.jobs_changed_at.get_or_insert_with(Instant::now).elapsed() < time {
+            return true;
+        }
+
+        self.jobs = jobs;
+        self.jobs_changed_at = None;
+        false
+    }
+
+    /// The next stop for what is tried again.
+    pub(super) fn next_retry(&mut self, now: Wall, agenda: &Agenda) -> Option<Wall> {
+        if agenda.next_retry.or(agenda.next_visit).is_none() {
+            self.streak = None;
+            return None;
+        }
+
+        let work = (agenda.progress, agenda.open_calls);
+        self.streak.take_if(|streak| streak.work != work);
+        let streak = self.streak.get_or_insert(Streak { work, since: now, stops: 0 });
+        streak.stops += 1;
+
+        // Pauses that grow like this cover a week in thirty stops.
+        let spaced = |at: Wall| at.max(Wall::from_ms(now.as_ms() + now.ms_since(streak.since) / 2));
+        let retry =
+            agenda.next_retry.map(|at| if streak.stops > EXACT_RETRIES_MAX { spaced(at) } else { at });
+        [retry, agenda.next_visit.map(spaced), agenda.next_time_limit].into_iter().flatten().min()
+    }
+}
