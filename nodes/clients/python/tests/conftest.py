@@ -10,6 +10,8 @@ from app import Client, OutcomesRow
 from proxy import Proxy
 
 GATEWAY = os.environ["TEST_GATEWAY"]
+# That of a `dev` without a grants file.
+OPEN_GATEWAY = os.environ["TEST_OPEN_GATEWAY"]
 TOKEN = os.environ["TEST_TOKEN"]
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from app import Client, WriteNotePayload
 from cloudlysis import OutcomeUnknownError, ProblemError
-from conftest import TOKEN, outcome_of
+from conftest import OPEN_GATEWAY, TOKEN, outcome_of
 from proxy import BAD_GATEWAY, Fault, Proxy, Response, problem
 
 NOTE: WriteNotePayload = {"text": "hello"}
@@ -122,3 +122,10 @@ def test_a_value_that_another_aggregate_has_is_refused(client: Client) -> None:
 
     with pytest.raises(ProblemError, match="422 email_taken"):
         client.command("account", "b", "open", {"email": "anna@example.com"})
+
+
+def test_a_client_acts_as_a_user_with_roles_and_claims() -> None:
+    with Client(OPEN_GATEWAY, act_as={"roles": ["author"], "user": "ann", "claims": {"city": "Łódź 🏭"}}) as ann:
+        assert ann.command("note", "ann", "write", NOTE).version == 1
+        with pytest.raises(ProblemError, match="denied for dev:ann"):
+            ann.command("note", "bob", "write", NOTE)

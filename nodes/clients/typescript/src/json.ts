@@ -89,3 +89,8 @@ type Scalar = string | number | bigint | boolean | null;
 export function literal(value: Scalar | readonly Scalar[]): string {
   return stringify(value);
 }
+
+/** JSON that has only ASCII characters. */
+export function stringifyForHeader(value: unknown): string {
+  return stringify(value).replace(/[^ -~]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`);
+}

@@ -1,7 +1,7 @@
 // HTTP requests to the gateway: credentials, errors and retries.
 
 import { ConnectionError, type Problem, ProblemError } from "./errors.js";
-import { parse } from "./json.js";
+import { parse, stringifyForHeader } from "./json.js";
 import { Backoff, Scope, sleep } from "./time.js";
 import type { CallOptions, ClientOptions } from "./types.js";
 
@@ -128,6 +128,7 @@ export class Transport {
     const headers = new Headers(
       present({
         authorization: token === undefined ? undefined : `Bearer ${token}`,
+        "cloudlysis-act-as": this.#options.actAs && stringifyForHeader(this.#options.actAs),
         "content-type": request.body === undefined ? undefined : "application/json",
         "x-tenant-id": this.#options.tenant,
         ...request.headers,

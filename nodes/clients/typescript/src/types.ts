@@ -22,8 +22,17 @@ export interface ClientOptions {
   tenant?: string | undefined;
   /** A JWT or an API key. A function is called before each request, so it can renew the token. */
   token?: string | (() => string | Promise<string>) | undefined;
+  /** Instead of a token: the user whose access rules apply. Only `cloudlysis dev` allows it. */
+  actAs?: ActAs | undefined;
   /** How long a call may take, with all its retries. The default is 30,000. */
   timeoutMs?: number | undefined;
+}
+
+export interface ActAs {
+  roles: readonly string[];
+  /** An id, or the whole name of a caller, such as `staff:anna` or `key:ci`. */
+  user?: string | undefined;
+  claims?: Record<string, unknown> | undefined;
 }
 
 export interface CallOptions {

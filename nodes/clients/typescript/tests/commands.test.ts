@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { OutcomeUnknownError, ProblemError } from "cloudlysis";
 import { BAD_GATEWAY, problem } from "./proxy.js";
-import { outcomeOf, setup, TOKEN } from "./setup.js";
+import { OPEN_GATEWAY, outcomeOf, setup, TOKEN } from "./setup.js";
 
 const NOTE = { text: "hello" };
 
@@ -134,4 +134,13 @@ test("a value that another aggregate has is refused", async (context) => {
 
   const refusal = { name: "ProblemError", status: 422, code: "email_taken" };
   await assert.rejects(client.command("account", "b", "open", { email: "anna@example.com" }), refusal);
+});
+
+test("a client acts as a user with roles and claims", async (context) => {
+  const { connect } = await setup(context);
+  const actAs = { roles: ["author"], user: "ann", claims: { city: "Łódź 🏭" } };
+  const ann = connect({ url: OPEN_GATEWAY, token: undefined, actAs });
+
+  assert.equal((await ann.command("note", "ann", "write", NOTE)).version, 1);
+  await assert.rejects(ann.command("note", "bob", "write", NOTE), /denied for dev:ann/);
 });

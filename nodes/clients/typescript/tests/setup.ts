@@ -12,6 +12,8 @@ function variable(name: string): string {
 }
 
 export const TOKEN = variable("TEST_TOKEN");
+/** That of a `dev` without a grants file. */
+export const OPEN_GATEWAY = variable("TEST_OPEN_GATEWAY");
 
 /** `client` uses the proxy, and `direct` does not. `connect` makes another client that uses it. */
 export async function setup(context: TestContext) {

@@ -14,6 +14,7 @@ from ._errors import (
 from ._json import literal
 from ._lease import Job
 from ._options import (
+    ActAs,
     CommandAndWaitOptions,
     CommandOptions,
     ExportOptions,
@@ -44,6 +45,7 @@ from ._where import Amount, Constant, Time, Where, WordSearch
 __all__ = [
     "AcceptedCommand",
     "AcceptedSignal",
+    "ActAs",
     "Amount",
     "AwaitedCommand",
     "Client",

@@ -1,5 +1,6 @@
 """The client: one method for each thing that a program does with an application."""
 
+import json
 import re
 import ssl
 import sys
@@ -13,7 +14,7 @@ from ._errors import ProblemError
 from ._json import encode, without_none
 from ._lease import Job
 from ._live import LiveQuery
-from ._options import CommandOptions, RowsOptions
+from ._options import ActAs, CommandOptions, RowsOptions
 from ._results import (
     AcceptedCommand,
     AcceptedSignal,
@@ -48,6 +49,7 @@ class Client:
         token: A JWT or an API key. A function is called before each request, so it can renew the token.
         timeout: How long a call may take, with all its retries.
         ssl_context: For a private CA or a client certificate.
+        act_as: Instead of a token: the user whose access rules apply. Only `cloudlysis dev` allows it.
     """
 
     def __init__(
@@ -58,8 +60,10 @@ class Client:
         token: str | Callable[[], str] | None = None,
         timeout: float = 30,
         ssl_context: ssl.SSLContext | None = None,
+        act_as: ActAs | None = None,
     ) -> None:
-        self._transport = Transport(url, tenant, token, timeout, ssl_context)
+        headers = {"x-tenant-id": tenant, "cloudlysis-act-as": None if act_as is None else json.dumps(act_as)}
+        self._transport = Transport(url, headers, token, timeout, ssl_context)
         self._last_command = _LastCommand()
 
     def __enter__(self) -> Self:

@@ -99,3 +99,14 @@ class WorkOptions(TypedDict, total=False):
     concurrency: int
     name: str | None
     stop: Event | None
+
+
+class _Roles(TypedDict):
+    roles: list[str]
+
+
+class ActAs(_Roles, total=False):
+    """`user` is an id, or the whole name of a caller, such as `staff:anna` or `key:ci`."""
+
+    user: str
+    claims: dict[str, Any]

@@ -69,13 +69,13 @@ class Backoff:
 
 class Transport:
     def __init__(
-        self, url: str, tenant: str | None, token: Token, timeout: float, ssl_context: ssl.SSLContext | None
+        self, url: str, headers: Mapping[str, str | None], token: Token, timeout: float, ssl_context: ssl.SSLContext | None
     ) -> None:
         parts = urlsplit(url)
         self._timeout = timeout
         self._pool = Pool(parts, ssl_context)
         self._prefix = parts.path.rstrip("/")
-        self._tenant = tenant
+        self._common_headers = headers
         self._token = token
 
     def close(self) -> None:
@@ -210,7 +210,7 @@ class Transport:
         headers = {
             "authorization": None if token is None else f"Bearer {token.strip()}",
             "content-type": None if request.body is None else "application/json",
-            "x-tenant-id": self._tenant,
+            **self._common_headers,
             **request.headers,
         }
         return {name: value for name, value in headers.items() if value is not None}

@@ -1,0 +1,3 @@
+role: author
+commands:
+  note.write: { when: id == caller.id && claims.city == 'Łódź 🏭' }
