@@ -4,6 +4,7 @@ import type { FunctionComponent } from "preact";
 import { useEffect, useErrorBoundary, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { ApiError, missingNodes } from "./api/http";
 import { ActionDialog } from "./components/Action";
+import { DevelopmentActions, DevelopmentBanner } from "./components/Development";
 import { Icon, type IconName } from "./components/Icon";
 import { ErrorNotice, Heading, Loaded, Notice, submitted, type PageProps } from "./components/layout";
 import { SignIn } from "./components/SignIn";
@@ -29,7 +30,7 @@ import { useResource } from "./resource";
 import { href, navigate, useRoute, type Route } from "./route";
 import { loadSession, seenTenants, SessionContext, useSession, type Session } from "./session";
 import { SEVERITIES, total, useFindings, useReport } from "./severity";
-import { refresh, theme, timeZone, token, useStore, type Store } from "./store";
+import { actAs, refresh, theme, timeZone, token, useStore, type Store } from "./store";
 
 const SESSION_EVERY_MS = 15_000;
 /** How often other pages than the overview repeat its checks, for the counts in the menu. */
@@ -234,6 +235,9 @@ function Header({ route }: { route: Route }) {
               onChoose={() => setOpen(false)}
             />
           ))}
+          <li>
+            <DevelopmentActions session={session} />
+          </li>
         </ul>
       </nav>
       {route.page !== "" && <BackgroundChecks />}
@@ -268,7 +272,8 @@ function Page({ route }: { route: Route }) {
 export function App() {
   const [route, chosenTheme, currentToken] = [useRoute(), useStore(theme), useStore(token)];
   const { tenant } = route.parameters;
-  const session = useResource([tenant, currentToken], () => loadSession(tenant), SESSION_EVERY_MS);
+  const user = useStore(actAs);
+  const session = useResource([tenant, currentToken, user], () => loadSession(tenant), SESSION_EVERY_MS);
   const main = useRef<HTMLElement>(null);
   useLayoutEffect(() => {
     document.documentElement.dataset.theme = chosenTheme;
@@ -293,6 +298,7 @@ export function App() {
       </button>
       {current && <Header route={route} />}
       <main ref={main} tabIndex={-1} class={current ? "" : "alone"}>
+        <DevelopmentBanner session={current} />
         {current ? (
           <Page key={place + currentToken} route={route} />
         ) : status === 401 ? (

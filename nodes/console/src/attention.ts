@@ -8,6 +8,7 @@ import { loadAll, loadPage } from "./api/pages";
 import { loadCauses, type WaitCause, type WaitingGroup } from "./api/sagas";
 import { EFFECTS, NODES, SCHEDULES, VIEWS } from "./api/types";
 import type { Effect, NodeStatus, Schedule, ViewVersion } from "./api/types";
+import { clock } from "./clock";
 import type { Action } from "./components/Action";
 import { CAUSES, type Details } from "./components/Cause";
 import { count, formatDuration, tenantName } from "./format";
@@ -92,7 +93,7 @@ function scheduleFinding(row: Schedule): Finding | undefined {
   // The last error is kept for ever, so it alone says nothing about now.
   const { fired = 0, triggered = 0, backfilled = 0, failed = 0 } = counts;
   const oftenFails = 2 * failed > fired + triggered + backfilled;
-  const state = scheduleState(row, Date.now());
+  const state = scheduleState(row, clock.now());
   if (state === "active" && !oftenFails) return undefined;
   return {
     tone: state === "paused" ? "neutral" : "warning",
@@ -111,7 +112,7 @@ const TRANSIENT: WaitCause[] = ["effect_failing", "command_failing"];
 
 function causeFinding(group: WaitingGroup, isPartial: boolean): Finding | undefined {
   const { cause, saga, step, instances, upstream, description, advice, since } = group;
-  const isBrief = TRANSIENT.includes(cause) && Date.now() - (since ?? 0) < LAG_MS;
+  const isBrief = TRANSIENT.includes(cause) && clock.now() - (since ?? 0) < LAG_MS;
   if (advice === null || isBrief || REPORTED_ELSEWHERE.includes(cause)) return undefined;
 
   const [name, tone] = CAUSES[cause];
@@ -189,7 +190,7 @@ export const CHECKS: [string, string, (session: Session) => Promise<(Finding | u
       const pages = await onEachNode((node) => get<{ effects: Effect[] }>(EFFECTS, { tenant, node, query }));
       const slow = pages
         .flatMap(({ effects }) => effects)
-        .filter(({ last, since }) => last || Date.now() - Date.parse(since) > LAG_MS);
+        .filter(({ last, since }) => last || clock.now() - Date.parse(since) > LAG_MS);
       return [...new Set(slow.map(({ effect }) => effect))].map((effect) => ({
         tone: "warning",
         title: `Calls of ${effect} are failing or waiting`,

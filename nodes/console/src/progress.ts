@@ -18,6 +18,7 @@ const open = (word: string, tone: Tone): Progress => ({ word, tone, icon: tone, 
 
 export const NOT_REACHED = ended("not reached", "neutral", "untouched");
 export const RECEIVED = ended("received", "good", "message");
+export const FAILED_MESSAGE = open("failed", "bad");
 export const COMPLETED = ended("completed", "good");
 export const COMPENSATED = ended("compensated", "neutral", "undone");
 

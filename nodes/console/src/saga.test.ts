@@ -32,10 +32,10 @@ test("an axis keeps the order of any moments, and fills its width", () => {
   }
 });
 
-test("a day between two short stretches leaves them most of the axis", () => {
+test("a day between two short stretches gets most of the axis", () => {
   const { segments, position } = timeAxis([0, 20, 50, DAY + 50, DAY + 100]);
   expect(segments.filter(({ isGap }) => isGap)).toMatchObject([{ from: 50, to: DAY + 50 }]);
-  expect([position(50), position(DAY + 50)]).toEqual([expect.closeTo(0.45), expect.closeTo(0.55)]);
+  expect([position(50), position(DAY + 50)]).toEqual([expect.closeTo(0.125), expect.closeTo(0.875)]);
 });
 
 test("outcomes and attempts find their work items, and timers end", () => {
@@ -58,7 +58,7 @@ test("outcomes and attempts find their work items, and timers end", () => {
 
 /** Steps that follow each other in any way, also in loops. */
 function anyOutline(next: (below: number) => number): Outline {
-  const names = Array.from({ length: 1 + next(9) }, (_, nth) => `s${nth}`);
+  const names = Array.from({ length: 1 + next(20) }, (_, nth) => `s${nth}`);
   const some = () => names.filter(() => next(names.length) === 0);
   const reaction = (trigger: string, kind: string) => {
     return { trigger, kind, starts: trigger === "a.began", steps: some(), timers: [], completes: next(6) === 0 };
@@ -85,11 +85,13 @@ function linesOf(path: string): [number, number, number, number][] {
   });
 }
 
-test("the diagram of any saga has each step in a cell of its own, and no arrow crosses a box", () => {
+test("the diagram of any saga fits its width, has each step in a cell of its own, and no arrow crosses a box", () => {
   const next = random(2);
   for (let round = 0; round < 200; round++) {
     const outline = anyOutline(next);
-    const { parts, arrows } = sagaDiagram(outline, []);
+    const widthMax = 300 + next(1_200);
+    const { parts, arrows, width } = sagaDiagram(outline, [], widthMax);
+    expect(width).toBeLessThanOrEqual(widthMax);
     expect(parts.filter(({ kind }) => kind === "step")).toHaveLength(Object.keys(outline.steps).length);
     expect(new Set(parts.map(({ x, y }) => `${x} ${y}`)).size).toBe(parts.length);
     expect(parts.filter(({ x }) => x < 0)).toEqual([]);

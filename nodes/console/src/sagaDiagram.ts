@@ -40,6 +40,13 @@ const MESSAGES = ["event", "signal", "schedule", "parent"];
 /** Whether a step of the timeline is a message from outside the instance. */
 export const isMessage = (step: Step) => MESSAGES.includes(step.kind) && !isIgnored(step);
 
+/** Whether the trigger is this message, or the end of this step or timer. */
+export function causes({ kind, name }: Part, trigger: string): boolean {
+  if (kind === "message") return name === trigger;
+  const [source, ending] = splitTrigger(trigger);
+  return name === source && kind === (ending === "fired" ? "timer" : "step");
+}
+
 function targetOf({ command, effect, saga, read }: WorkRequest): string | undefined {
   if (read) return "view" in read ? read.view : read.aggregate;
   return command ? `${command.aggregate}.${command.name}` : (effect ?? saga)?.name;
@@ -162,10 +169,38 @@ export function pathOf({ from, to }: Arrow): string {
   return `${start}h${GAP.x / 3}V${to.y - GAP.y / 2}H${to.x - GAP.x / 2}${end}`;
 }
 
-export function sagaDiagram(outline: Outline | undefined, steps: Step[]): SagaDiagram {
+/** Moves the columns that do not fit below the others, like the words of a paragraph. */
+function wrap(parts: Part[], widthMax: number) {
+  const pitch = BOX.width + GAP.x;
+  const columns = Math.floor(Math.max(0, ...parts.map(({ x }) => x)) / pitch) + 1;
+  const columnsMax = Math.max(Math.floor((widthMax - 2 * MARGIN + GAP.x) / pitch), 2);
+  // All lines have about the same length.
+  const lineWidth = pitch * Math.ceil(columns / Math.ceil(columns / columnsMax));
+
+  let top = MARGIN;
+  for (let rest = parts; rest.length > 0;) {
+    const line = rest.filter(({ x }) => x < lineWidth);
+    rest = rest.filter(({ x }) => x >= lineWidth);
+    for (const part of rest) part.x -= lineWidth;
+
+    const shift = top - Math.min(...line.map(({ y }) => y));
+    for (const part of line) part.y += shift;
+    top = Math.max(top, ...line.map(({ y }) => y + BOX.height + 2 * GAP.y));
+  }
+}
+
+/** `failed` is the trigger of a message that has arrived, but could not be applied. */
+export function sagaDiagram(
+  outline: Outline | undefined,
+  steps: Step[],
+  widthMax: number,
+  failed?: string,
+): SagaDiagram {
   const graph = new Graph();
   if (outline) graph.addOutline(outline);
   steps.forEach((step, at) => graph.addStep(step, at === 0));
+  if (failed?.includes(".") && ![...graph.parts.values()].some((part) => causes(part, failed)))
+    graph.part("message", failed);
 
   const parts: Part[] = [];
   for (const [part, column] of columnsOf(graph)) {
@@ -176,6 +211,7 @@ export function sagaDiagram(outline: Outline | undefined, steps: Step[]): SagaDi
     while (parts.some(({ x, y }) => x === part.x && y === part.y)) part.y += BOX.height + GAP.y;
     parts.push(part);
   }
+  wrap(parts, widthMax);
 
   return {
     parts,

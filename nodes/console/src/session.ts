@@ -4,6 +4,7 @@ import { createContext } from "preact";
 import { useContext } from "preact/hooks";
 import { get } from "./api/http";
 import type { Caller, Graph, PartKind } from "./api/types";
+import { clock } from "./clock";
 import { token } from "./store";
 
 export interface Session {
@@ -19,6 +20,7 @@ export interface Session {
 
 export async function loadSession(requested?: string): Promise<Session> {
   const me = await get<Caller>(["me"], { tenant: requested });
+  clock.aheadMs = me.clock_ahead_ms;
   const first = me.tenants?.[0];
   if (requested === undefined && first !== undefined) return loadSession(first);
   const may = (verb: string) => me.verbs.includes(verb);

@@ -49,3 +49,5 @@ export const refresh = saved(() => localStorage, "refresh", "on");
 export const token = saved(() => sessionStorage, "token", "");
 /** It is increased after a change, so that everything on the page is loaded again. */
 export const changes = new Store(0);
+/** In `dev`: whom the developer acts as. */
+export const actAs = saved(() => sessionStorage, "act-as", "");

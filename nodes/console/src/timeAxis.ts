@@ -1,17 +1,19 @@
-// A time axis on which a long wait does not squeeze everything else into one pixel.
+// A broken time axis: long waits get most of the width, and the short stretches between them stay visible.
 //
-// A gap between two moments is shortened if it is much longer than all that is not shortened together. The stretches
-// between such gaps have the same scale. Positions are between 0 and 1.
+// A gap between two moments is long if it is much longer than all stretches together. The stretches have one scale.
+// Positions are between 0 and 1.
 
 import { formatDuration } from "./format";
 
 const GAPS_MAX = 4;
-const GAP_WIDTH = 0.1;
+/** The width of all long gaps together, and the least of each. They share the rest by their lengths. */
+const GAPS_WIDTH = 0.75;
+const GAP_WIDTH_MIN = 0.1;
 /** A gap is long if it is so many times longer than the rest, and lasts at least `GAP_MIN_MS`. */
 const GAP_FACTOR = 4;
 const GAP_MIN_MS = 2_000;
 /** The room that the label of a tick needs. */
-const TICK_DISTANCE = 0.13;
+const TICK_DISTANCE = 0.1;
 
 const SECONDS = [1, 2, 5, 10, 30, 60, 120, 300, 600, 1_800, 3_600, 7_200, 21_600, 43_200];
 const DAYS = [1, 2, 5, 10, 30, 100, 365, 3_650];
@@ -71,13 +73,20 @@ export function timeAxis(moments: number[]): TimeAxis {
   const start = sorted[0] ?? 0;
   const whole = { from: start, to: Math.max(sorted.at(-1) ?? 0, start + 1) };
   const gaps = longGaps(sorted.slice(1).map((to, at) => ({ from: sorted[at] ?? to, to })));
-  const scale = (1 - gaps.length * GAP_WIDTH) / (length(whole) - sum(gaps));
+  const scale = (gaps.length > 0 ? 1 - GAPS_WIDTH : 1) / (length(whole) - sum(gaps));
+  const widthOfGap = (ms: number) => GAP_WIDTH_MIN + ((GAPS_WIDTH - gaps.length * GAP_WIDTH_MIN) * ms) / sum(gaps);
 
   const segments: Segment[] = [];
   const extendTo = (to: number, isGap: boolean) => {
     const { to: from, left, width } = segments.at(-1) ?? { to: start, left: 0, width: 0 };
     if (to > from)
-      segments.push({ from, to, left: left + width, width: isGap ? GAP_WIDTH : (to - from) * scale, isGap });
+      segments.push({
+        from,
+        to,
+        left: left + width,
+        width: isGap ? widthOfGap(to - from) : (to - from) * scale,
+        isGap,
+      });
   };
   for (const gap of gaps) {
     extendTo(gap.from, false);

@@ -43,7 +43,7 @@ interface Verb {
   isDestructive?: boolean;
   /** Fields that its dry run does without. */
   switches?: Field[];
-  /** An action with such values has no dry run in its dialog, because that begins before they are known. */
+  /** The values that its dry run needs. */
   input?: { fields: Field[]; argument: (value: Values) => string; body: (value: Values) => object };
 }
 
@@ -87,8 +87,9 @@ function batchAction(verb: Verb, { tenants, filter, options }: BatchSelection): 
   };
 
   let dryRuns: Promise<Batch[]> | undefined;
-  const preview = async () => {
-    const started = start(tenants.map((tenant) => [tenant, { ...byFilter, dry_run: true }]));
+  const preview = async (value: Values) => {
+    const body = withPayload({ ...input?.body(value), ...byFilter, dry_run: true }, value("payload"));
+    const started = start(tenants.map((tenant) => [tenant, body]));
     dryRuns = started.then((all) => Promise.all(all.map(waitForEnd)));
     return describeDryRuns(await dryRuns, noun);
   };
@@ -103,10 +104,9 @@ function batchAction(verb: Verb, { tenants, filter, options }: BatchSelection): 
     };
     const body = (selection: object) => withPayload({ ...common, ...selection }, value("payload"));
 
-    const frozen = await dryRuns;
+    const frozen = (await dryRuns) ?? [];
     const started = await start(
-      frozen?.map(({ tenant_id, batch }) => [tenant_id, body({ batch })]) ??
-        tenants.map((tenant) => [tenant, body(byFilter)]),
+      frozen.map(({ tenant_id, batch }) => [tenant_id, body({ batch })]),
       key,
     );
 
@@ -124,7 +124,8 @@ function batchAction(verb: Verb, { tenants, filter, options }: BatchSelection): 
     rights: [verb.right, LIST_RIGHTS[kind]],
     isDestructive: verb.isDestructive,
     fields: [...(input?.fields ?? []), RATE, REASON, ...(verb.switches ?? [])],
-    preview: input ? undefined : preview,
+    preview,
+    previewNeeds: input?.fields,
     command: (value) => ({
       verb: `batch ${action}`,
       arguments: [input?.argument(value)],

@@ -32,6 +32,15 @@ function describeMigration({ obstacle, complete, comparison, different_state }: 
   ].join(" ");
 }
 
+/** What the instance has done by now, and what becomes of that. */
+async function describeWork(instance: Promise<Instance>, fateOfDone: string): Promise<string> {
+  const { works, earlier_works } = await instance;
+  const named = (...states: string[]) =>
+    [...new Set(works.filter(({ state }) => states.includes(state)).map(({ name }) => name))].join(", ") || "none";
+  const earlier = earlier_works > 0 ? ` Not listed: ${count(earlier_works, "earlier step")}.` : "";
+  return `${fateOfDone}: ${named("done", "in_doubt")}. Steps in flight: ${named("in_flight")}.${earlier}`;
+}
+
 export function sagaActions({ tenant_id, saga, correlation, restarts }: Instance) {
   const [path, target, name] = [[...SAGAS, saga, correlation], { tenant: tenant_id }, `${saga} ${correlation}`];
   const send = (verb: string, body: object) => post<Changed>([...path, verb], body, target);
@@ -68,6 +77,7 @@ export function sagaActions({ tenant_id, saga, correlation, restarts }: Instance
         `${name} compensates its steps, the last one first. An aggregate that no compensation changes stays as it is. This cannot be undone.`,
       ),
       isDestructive: true,
+      preview: () => describeWork(get(path, target), "Steps that are undone if they have a compensation"),
     },
     kill: {
       ...change(
@@ -76,6 +86,7 @@ export function sagaActions({ tenant_id, saga, correlation, restarts }: Instance
         `${name} ends at once, and nothing is compensated. Requested work is still carried out.`,
       ),
       isDestructive: true,
+      preview: () => describeWork(get(path, target), "Steps that stay done"),
     },
     migrate: (mayPreview: boolean): Action => ({
       ...change("migrate", "Migrate", `${name} uses the current manifest from now on. It keeps its state.`),

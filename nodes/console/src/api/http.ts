@@ -1,5 +1,6 @@
 // Requests to the gateway that has served the console. There are no others.
 
+import { currentUser, headerOf, type User } from "../actAs";
 import { queryString, type Parameters } from "../route";
 import { Store, token } from "../store";
 import { parseJson } from "./json";
@@ -31,6 +32,8 @@ export interface Options extends Target {
   idempotencyKey?: string;
   /** The request is sent without the token. */
   anonymous?: boolean;
+  /** Replaces the user that the developer acts as. */
+  actAs?: User;
 }
 
 /** Gives the token for the next request. The sign-in with OpenID Connect replaces it, because its tokens expire. */
@@ -53,6 +56,7 @@ async function headersOf(options: Options, others: Record<string, string | undef
   const bearer = options.anonymous ? "" : await tokenSource.current();
   return Object.entries({
     authorization: bearer ? `Bearer ${bearer}` : undefined,
+    "cloudlysis-act-as": headerOf(options.actAs ?? currentUser()),
     "idempotency-key": options.idempotencyKey,
     "x-node": options.node,
     "x-tenant-id": options.tenant,

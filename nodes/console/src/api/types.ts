@@ -15,6 +15,9 @@ export const CLAIMS = "cloudlysis-unique";
 export interface Caller {
   application: string;
   development: boolean;
+  /** The roles that a developer can act as. */
+  can_act_as: string[];
+  clock_ahead_ms: number;
   read_only: boolean;
   accepts_token: boolean;
   caller: string | null;

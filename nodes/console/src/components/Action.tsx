@@ -3,6 +3,7 @@
 // The dialog belongs to the application and not to the button, because a refresh can remove the button.
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { currentUser } from "../actAs";
 import { ApiError, newKey, type Target } from "../api/http";
 import { commandLine, tenantName, type CommandLine } from "../format";
 import { useSession } from "../session";
@@ -33,7 +34,9 @@ export interface Action {
   /** What will happen. */
   description: string;
   /** A dry run. Its result is shown before the operator confirms. */
-  preview?: () => Promise<string>;
+  preview?: (value: Values) => Promise<string>;
+  /** The fields that the dry run needs. Then it begins with a button, and not when the dialog opens. */
+  previewNeeds?: Field[];
   fields?: Field[];
   isDestructive?: boolean;
   command: (value: Values) => CommandLine;
@@ -43,16 +46,24 @@ export interface Action {
 
 const opened = new Store<Action | undefined>(undefined);
 
-export function Actions({ of, suggested }: { of: (Action | false | null | undefined)[]; suggested?: boolean }) {
+interface ActionsProps {
+  of: (Action | false | null | undefined)[];
+  suggested?: boolean;
+  /** The buttons appear only after a click on this text. */
+  behind?: string;
+}
+
+export function Actions({ of, suggested, behind }: ActionsProps) {
   const { me, may } = useSession();
   const allowed = of.filter((action): action is Action => !!action && !me.read_only && action.rights.every(may));
   if (allowed.length === 0) return null;
-  return (
+
+  const buttons = (
     <div class="actions">
       {allowed.map((action, at) => (
         <button
           key={action.label}
-          class={suggested && at === 0 ? "primary" : ""}
+          class={suggested && at === 0 ? "primary" : action.isDestructive ? "risky" : ""}
           data-verb={action.command(() => "").verb}
           onClick={() => opened.set(action)}
         >
@@ -60,6 +71,13 @@ export function Actions({ of, suggested }: { of: (Action | false | null | undefi
         </button>
       ))}
     </div>
+  );
+  if (!behind) return buttons;
+  return (
+    <details class="bulk">
+      <summary>{behind}</summary>
+      {buttons}
+    </details>
   );
 }
 
@@ -107,9 +125,12 @@ function Dialog({ action }: { action: Action }) {
   const [preview, setPreview] = useState<string | Error>();
   const [outcome, setOutcome] = useState<{ result?: string; error?: Error; isRunning?: boolean }>({});
   const isDone = outcome.result !== undefined;
+  const needsPreview = !!action.previewNeeds && preview === undefined;
+  const awaitsPreview = !!isDestructive && !!action.preview && !action.previewNeeds && preview === undefined;
+  const isBusy = outcome.isRunning || awaitsPreview;
   useLayoutEffect(() => {
     dialog.current?.showModal();
-    action.preview?.().then(setPreview, setPreview);
+    if (!action.previewNeeds) action.preview?.(() => "").then(setPreview, setPreview);
   }, [action]);
   useLayoutEffect(() => {
     if (isDone) dialog.current?.querySelector<HTMLElement>(".close")?.focus();
@@ -119,6 +140,7 @@ function Dialog({ action }: { action: Action }) {
     setValues((all) => ({ ...all, [field.name]: text }));
     // With other values it is another request. With another reason it is still a repetition.
     if (field !== REASON) setKey(newKey());
+    if (action.previewNeeds?.includes(field)) setPreview(undefined);
   };
   // The page behind it has changed. Actions that have run may lead to another page themselves.
   const isIdle = !outcome.isRunning && !isDone;
@@ -129,10 +151,11 @@ function Dialog({ action }: { action: Action }) {
   }, [isIdle]);
   const submit = async (event: Event) => {
     event.preventDefault();
-    if (outcome.isRunning || isDone) return;
+    if (isBusy || isDone) return;
     setOutcome({ isRunning: true });
     try {
-      setOutcome({ result: await action.run(value, key) });
+      if (needsPreview) setPreview(await action.preview?.(value));
+      setOutcome(needsPreview ? {} : { result: await action.run(value, key) });
     } catch (error) {
       setOutcome({ error: error as Error });
     }
@@ -171,7 +194,15 @@ function Dialog({ action }: { action: Action }) {
         </fieldset>
         <p class="quiet">The same on the command line:</p>
         <code class="command">
-          {commandLine({ ...command, options: { ...command.options, tenant, target: target.node } })}
+          {commandLine({
+            ...command,
+            options: {
+              ...(action.rights.length > 0 && currentUser()),
+              ...command.options,
+              tenant,
+              target: target.node,
+            },
+          })}
         </code>
         {outcome.error && <ErrorNotice error={outcome.error} />}
         <div role="status">
@@ -183,8 +214,8 @@ function Dialog({ action }: { action: Action }) {
         </div>
         <div class="actions">
           {!isDone && (
-            <button class={isDestructive ? "destructive" : "primary"} aria-disabled={outcome.isRunning}>
-              {outcome.isRunning ? "Waiting for the response…" : label}
+            <button class={isDestructive && !needsPreview ? "destructive" : "primary"} aria-disabled={isBusy}>
+              {isBusy ? "Waiting for the response…" : needsPreview ? "Dry run" : label}
             </button>
           )}
           <button type="button" class="close" disabled={outcome.isRunning} onClick={() => dialog.current?.close()}>

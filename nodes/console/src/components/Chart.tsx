@@ -1,6 +1,7 @@
 // A line chart of one hour. Lines differ in their dashes as well as their colours. The legend has the values as text.
 
 import { useState } from "preact/hooks";
+import { clock } from "../clock";
 import { formatNumber, formatTime } from "../format";
 import { axisEnd, SAMPLE_MS, type Point } from "../samples";
 import { timeZone, useStore } from "../store";
@@ -20,14 +21,14 @@ export function Chart({ title, unit, points: all, lines }: Props) {
   const isUtc = useStore(timeZone) === "utc";
   const [pointedAt, setPointedAt] = useState<number>();
   const names = Object.keys(lines);
-  const end = all.at(-1)?.at ?? Date.now();
+  const end = all.at(-1)?.at ?? clock.now();
   const start = end - SPAN_MS;
   const points = all.filter(({ at }) => at >= start);
   const highest = (name: string) => Math.max(...points.map(({ values }) => values[name] ?? -Infinity));
   const top = axisEnd(Math.max(0, ...names.map(highest)));
   const x = (at: number) => LEFT + ((at - start) / (end - start)) * (WIDTH - LEFT - 4);
   const y = (value: number) => BOTTOM - (value / top) * (BOTTOM - TOP);
-  const clock = (at: number) => formatTime(at, isUtc).slice(11);
+  const timeOfDay = (at: number) => formatTime(at, isUtc).slice(11);
   const path = (name: string, onlyDots: boolean) =>
     points.map(({ at, values: { [name]: value } }, index) => {
       if (value === undefined) return "";
@@ -64,13 +65,13 @@ export function Chart({ title, unit, points: all, lines }: Props) {
           </g>
         ))}
         <text x={LEFT} y={HEIGHT - 3}>
-          {clock(start)}
+          {timeOfDay(start)}
         </text>
         <text x={x(end - SPAN_MS / 2)} y={HEIGHT - 3} text-anchor="middle">
-          {clock(end - SPAN_MS / 2)}
+          {timeOfDay(end - SPAN_MS / 2)}
         </text>
         <text x={WIDTH} y={HEIGHT - 3} text-anchor="end">
-          {clock(end)}
+          {timeOfDay(end)}
         </text>
         {pointedAt !== undefined && shown && <path class="grid" d={`M${x(shown.at)} ${TOP}V${BOTTOM}`} />}
         {names.map((name, index) => (
@@ -84,7 +85,7 @@ export function Chart({ title, unit, points: all, lines }: Props) {
         <thead>
           <tr>
             <td />
-            <th>{shown ? clock(shown.at) : "no data yet"}</th>
+            <th>{shown ? timeOfDay(shown.at) : "no data yet"}</th>
             <th>highest</th>
           </tr>
         </thead>

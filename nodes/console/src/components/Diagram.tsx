@@ -3,6 +3,9 @@
 import { useState } from "preact/hooks";
 import { showControls } from "../format";
 
+/** A wide diagram shrinks down to this, and then scrolls. */
+const SCALE_MIN = 0.75;
+
 export interface DiagramBox {
   x: number;
   y: number;
@@ -35,7 +38,7 @@ export function Diagram({ label, width, height, boxes, edges }: DiagramProps) {
   edges.forEach(({ from, to }) => targets[from]?.push(`${boxes[to]?.caption} ${boxes[to]?.name}`));
   return (
     <div class="diagram" role="region" aria-label={label} tabIndex={0}>
-      <svg width={width} height={height}>
+      <svg viewBox={`0 0 ${width} ${height}`} style={{ minWidth: width * SCALE_MIN, maxWidth: width }}>
         <marker
           id="arrow"
           markerUnits="userSpaceOnUse"

@@ -7,9 +7,16 @@ import { loadPage, type Cursor, type OnNode } from "../api/pages";
 import { useResource } from "../resource";
 import { setParameters, useRoute } from "../route";
 import { Incomplete, Loaded } from "./layout";
+import { Tenant } from "./values";
 
-/** A title, and the content of a cell. `false` leaves the column out. */
-export type Column<T> = [string, (item: T) => ComponentChildren] | false;
+/** A title, and the content of a cell. `false` leaves the column out, and so does a condition that no row meets. */
+export type Column<T> = [title: string, cell: (item: T) => ComponentChildren, isNeeded?: (item: T) => boolean] | false;
+
+export const TENANT_COLUMN: Column<{ tenant_id?: string | null }> = [
+  "Tenant",
+  ({ tenant_id }) => <Tenant id={tenant_id} />,
+  ({ tenant_id }) => tenant_id !== "",
+];
 
 interface TableProps<T> {
   label: string;
@@ -21,7 +28,9 @@ interface TableProps<T> {
 
 export function Table<T>({ label, columns, identify, empty, items }: TableProps<T> & { items: T[] }) {
   if (items.length === 0) return <p class="empty">{empty}</p>;
-  const shown = columns.filter((column) => column !== false);
+  const shown = columns
+    .filter((column) => column !== false)
+    .filter(([, , isNeeded]) => !isNeeded || items.some(isNeeded));
   return (
     <div class="table" role="region" aria-label={label} tabIndex={0}>
       <table>

@@ -2,6 +2,7 @@
 
 import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
+import { currentUser } from "../actAs";
 import { ApiError } from "../api/http";
 import { commandLine, showControls, tenantName, type CommandLine } from "../format";
 import type { Resource } from "../resource";
@@ -19,7 +20,11 @@ export function Heading(props: { title: string; command?: CommandLine; children?
   useEffect(() => {
     document.title = `${title} · ${me.application} · Cloudlysis`;
   }, [title, me.application]);
-  const options = { tenant: tenant === undefined ? undefined : tenantName(tenant), ...command?.options };
+  const options = {
+    tenant: tenant === undefined ? undefined : tenantName(tenant),
+    ...command?.options,
+    ...currentUser(),
+  };
   return (
     <div class="heading">
       <h1>

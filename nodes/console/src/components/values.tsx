@@ -4,6 +4,7 @@ import { toChildArray, type ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { subjectOf } from "../api/deadLetters";
 import type { InstanceKey, Read, Relative } from "../api/types";
+import { clock } from "../clock";
 import { formatDuration, formatTime, rowFilter, showControls, tenantName, textOf } from "../format";
 import { href } from "../route";
 import { seenTenants } from "../session";
@@ -13,7 +14,7 @@ import { Icon } from "./Icon";
 export function Time({ at }: { at: number | string | null | undefined }) {
   const isUtc = useStore(timeZone) === "utc";
   if (at == null) return <>–</>;
-  const age = Date.now() - new Date(at).getTime();
+  const age = clock.now() - new Date(at).getTime();
   const relative = age < 0 ? `in ${formatDuration(-age)}` : `${formatDuration(age)} ago`;
   return <time title={`${formatTime(at, true)} UTC, ${relative}`}>{formatTime(at, isUtc)}</time>;
 }
@@ -49,13 +50,17 @@ export function Status({ is }: { is: string }) {
 export function Tenant({ id }: { id: string | null | undefined }) {
   if (id == null) return <>–</>;
   seenTenants.add(id);
-  return <>{id === "" ? "_ (default)" : tenantName(id)}</>;
+  return <>{id === "" ? "_\u00a0(default)" : tenantName(id)}</>;
 }
+
+/** A table does not break an id with up to so many characters. */
+const SHORT_ID_MAX = 20;
 
 /** A text of users. It cannot change its own direction, or that of the text around it. */
 export function Id({ children }: { children: ComponentChildren }) {
   const parts = toChildArray(children).map((part) => (typeof part === "string" ? showControls(part) : part));
-  return <bdi class="id">{parts}</bdi>;
+  const length = parts.filter((part) => typeof part === "string").join("").length;
+  return <bdi class={length > SHORT_ID_MAX ? "id long" : "id short"}>{parts}</bdi>;
 }
 
 const CELL_CHARACTERS_MAX = 80;

@@ -4,8 +4,8 @@ import { get, post } from "../api/http";
 import { CLAIMS, EVENTS, type Aggregate, type EventRecord } from "../api/types";
 import { Actions, REASON, type Action } from "../components/Action";
 import { allOr, Choice, Heading, Loaded, Notice, submitted, type PageProps } from "../components/layout";
-import { List } from "../components/Table";
-import { AggregateLink, Id, Json, Message, Payload, Sign, Tenant, Time } from "../components/values";
+import { List, TENANT_COLUMN } from "../components/Table";
+import { AggregateLink, Id, Json, Message, Payload, Sign, Time } from "../components/values";
 import { useResource } from "../resource";
 import { href, setParameters, type Parameters } from "../route";
 import { useSession } from "../session";
@@ -87,7 +87,7 @@ function Events({ tenant, query, empty }: { tenant?: string; query: Parameters; 
       columns={(records) => [
         ["Sequence", ({ seq }) => seq],
         ["Stored", ({ stored_at }) => <Time at={stored_at} />],
-        tenant === undefined && ["Tenant", ({ tenant_id }) => <Tenant id={tenant_id} />],
+        tenant === undefined && TENANT_COLUMN,
         query.id === undefined && ["Aggregate", (record) => <Source record={record} />],
         ["Version", (record) => ("version" in record ? record.version : "–")],
         ["Events", (record) => <EventContent record={record} />],
@@ -156,6 +156,8 @@ function State({ tenant, type, id, at }: { tenant: string; type: string; id: str
     target: { tenant },
     rights: ["aggregate.erase"],
     isDestructive: true,
+    preview: async () =>
+      `All events up to version ${(await get<Aggregate>(path, { tenant })).version} would be deleted.`,
     fields: [REASON],
     command: (value) => ({
       verb: "aggregate erase",

@@ -6,8 +6,8 @@ import type { Batch, BatchItem, BatchKind } from "../api/batches";
 import { loadAll } from "../api/pages";
 import { Actions } from "../components/Action";
 import { allOr, Choice, Heading, Loaded, Notice, type PageProps } from "../components/layout";
-import { List, Table } from "../components/Table";
-import { Facts, Id, InstanceLink, Message, Status, Tenant, Time } from "../components/values";
+import { List, Table, TENANT_COLUMN } from "../components/Table";
+import { Facts, Id, InstanceLink, Message, Status, Time } from "../components/values";
 import { count, formatNumber } from "../format";
 import { useResource } from "../resource";
 import { href } from "../route";
@@ -50,7 +50,7 @@ export function BatchesPage() {
                 "Batch",
                 (batch) => <a href={href("batch", { tenant: batch.tenant_id, id: batch.batch })}>{title(batch)}</a>,
               ],
-              session.tenant === undefined && ["Tenant", ({ tenant_id }) => <Tenant id={tenant_id} />],
+              session.tenant === undefined && TENANT_COLUMN,
               ["State", ({ state }) => <Status is={state} />],
               ["Items", ({ items }) => formatNumber(items)],
               ["Results", outcomes],

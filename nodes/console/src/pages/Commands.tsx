@@ -2,6 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { dlq } from "../api/deadLetters";
+import { currentUser } from "../actAs";
 import { ApiError, get, newKey, post, unless } from "../api/http";
 import { withPayload } from "../api/json";
 import { findInstances, loadAll } from "../api/pages";
@@ -16,6 +17,7 @@ import {
   type Timeline,
   type ViewVersion,
 } from "../api/types";
+import { clock } from "../clock";
 import { BOXES_MAX, findConsequences } from "../consequences";
 import { Diagram } from "../components/Diagram";
 import { ErrorNotice, Heading, Loaded, Notice, type PageProps } from "../components/layout";
@@ -108,7 +110,7 @@ export function SendPage({ parameters }: PageProps) {
           {commandLine({
             verb: "command",
             arguments: [type, id, command],
-            options: { payload: payload || undefined, tenant: tenantName(tenant) },
+            options: { payload: payload || undefined, tenant: tenantName(tenant), ...currentUser() },
           })}
         </code>
         {error && (
@@ -200,7 +202,7 @@ export function ConsequencesPage({ parameters: { seq = "" } }: PageProps) {
   const found = useResource(
     [seq],
     () => load(session, Number(seq)),
-    (data) => (data && Date.now() - data.storedAt > 30_000 ? 30_000 : 1_000),
+    (data) => (data && clock.now() - data.storedAt > 30_000 ? 30_000 : 1_000),
   );
   return (
     <>

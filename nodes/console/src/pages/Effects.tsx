@@ -7,7 +7,7 @@ import { EFFECTS, type Effect } from "../api/types";
 import { Actions } from "../components/Action";
 import { JobState } from "../components/Job";
 import { allOr, Choice, Heading, Loaded, Notice, type PageProps } from "../components/layout";
-import { List, Table } from "../components/Table";
+import { List, Table, TENANT_COLUMN } from "../components/Table";
 import {
   Facts,
   Id,
@@ -44,7 +44,7 @@ function BatchActions({ effect, stage }: { effect?: string; stage?: string }) {
     return <p class="quiet">Choose a tenant to retry or settle all matching effects at once.</p>;
 
   const { retry, settle } = effectBatches([tenant], { effect, stage });
-  return <Actions of={[retry, settle]} />;
+  return <Actions behind="Change all matching effects" of={[retry, settle]} />;
 }
 
 export function EffectsPage({ parameters: { effect, stage } }: PageProps) {
@@ -74,7 +74,7 @@ export function EffectsPage({ parameters: { effect, stage } }: PageProps) {
               <a href={href("effect", { tenant: tenant_id, id: command_id })}>{effect}</a>
             ),
           ],
-          tenant === undefined && ["Tenant", ({ tenant_id }) => <Tenant id={tenant_id} />],
+          tenant === undefined && TENANT_COLUMN,
           ["Status", (effect) => <EffectStatus {...effect} />],
           ["Attempts", ({ attempts }) => attempts],
           ["Requested", ({ since }) => <Time at={since} />],
@@ -155,7 +155,7 @@ export function EffectPage({ parameters: { id = "" } }: PageProps) {
                 of={{
                   Tenant: <Tenant id={effect.tenant_id} />,
                   Requested: <Time at={effect.since} />,
-                  Attempts: `${effect.attempts}, of which ${effect.ambiguous} had no definite response`,
+                  Attempts: `${effect.attempts}${effect.ambiguous ? `, of which ${effect.ambiguous} had no definite response` : ""}`,
                   Job: effect.job && <JobState job={effect.job} />,
                   Instance: <Requester effect={effect} />,
                   Id: <Id>{effect.command_id}</Id>,

@@ -1,8 +1,8 @@
 // The erased aggregates, and the places that still have their data.
 
 import { Choice, Heading, type PageProps } from "../components/layout";
-import { List } from "../components/Table";
-import { AggregateLink, Id, InstanceLink, Message, Sign, Tenant, Time } from "../components/values";
+import { List, TENANT_COLUMN } from "../components/Table";
+import { AggregateLink, Id, InstanceLink, Message, Sign, Time } from "../components/values";
 import { useSession } from "../session";
 
 interface Place {
@@ -61,7 +61,7 @@ function Holders({ tenant }: { tenant?: string }) {
         columns={[
           ["Instance", (holder) => <InstanceLink {...holder} />],
           ["Saga", ({ saga }) => saga],
-          tenant === undefined && ["Tenant", ({ tenant_id }) => <Tenant id={tenant_id} />],
+          tenant === undefined && TENANT_COLUMN,
           ["Erased", ({ erased_at }) => <Time at={erased_at} />],
         ]}
       />
@@ -90,7 +90,7 @@ export function ErasuresPage({ parameters: { show } }: PageProps) {
             "Aggregate",
             ({ tenant_id, aggregate, id }) => <AggregateLink tenant={tenant_id} type={aggregate} id={id} />,
           ],
-          tenant === undefined && ["Tenant", ({ tenant_id }) => <Tenant id={tenant_id} />],
+          tenant === undefined && TENANT_COLUMN,
           ["Requested", ({ requested_at }) => <Time at={requested_at} />],
           ["By", ({ requested_by }) => (requested_by ? <Id>{requested_by}</Id> : "–")],
           ["Reason", ({ reason }) => <bdi>{reason ?? "–"}</bdi>],

@@ -1,12 +1,23 @@
 // Where an instance is on the diagram of its saga. Each box says in a word how far its step has come.
 
-import { useLayoutEffect, useRef } from "preact/hooks";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { messageName } from "../api/deadLetters";
 import type { Instance, Step } from "../api/types";
 import { Icon } from "../components/Icon";
-import { COMPENSATED, COMPLETED, NOT_REACHED, progressOf, progressOfWork, RECEIVED, type Progress } from "../progress";
-import { BOX, isMessage, pathOf, sagaDiagram, type Part } from "../sagaDiagram";
+import {
+  COMPENSATED,
+  COMPLETED,
+  FAILED_MESSAGE,
+  NOT_REACHED,
+  progressOf,
+  progressOfWork,
+  RECEIVED,
+  type Progress,
+} from "../progress";
+import { BOX, causes, isMessage, pathOf, sagaDiagram, type Part } from "../sagaDiagram";
 import { useSession } from "../session";
 import { spansOf, type Span } from "../spans";
+import { useFirstDeadLetter } from "./Why";
 
 /** The progress of each time that the instance has reached a part, oldest first. */
 function visitsOf({ kind, name }: Part, instance: Instance, steps: Step[], spans: Span[]): Progress[] {
@@ -46,25 +57,34 @@ function Box({ part, progress, visits }: { part: Part; progress: Progress; visit
 }
 
 export function Position({ instance, steps }: { instance: Instance; steps: Step[] }) {
+  const deadLetter = useFirstDeadLetter(instance.tenant_id, instance.quarantined?.key);
+  const failed = deadLetter && messageName(deadLetter);
   const outline = useSession().graph?.sagas?.[instance.saga];
-  const { parts, arrows, width, height } = sagaDiagram(outline, steps);
+  const [widthMax, setWidthMax] = useState(innerWidth);
+  const { parts, arrows, width, height } = sagaDiagram(outline, steps, widthMax, failed);
   const spans = spansOf(steps);
 
-  // A diagram that is wider than the page begins where the instance is.
   const panel = useRef<HTMLDivElement>(null);
+  const isEmpty = parts.length === 0;
   useLayoutEffect(() => {
-    const current = panel.current?.querySelector<HTMLElement>("[aria-current]");
-    if (current) panel.current?.scrollTo(current.offsetLeft - (panel.current.clientWidth - BOX.width) / 2, 0);
-  }, []);
+    const measure = () => setWidthMax(panel.current?.clientWidth ?? innerWidth);
+    measure();
+    addEventListener("resize", measure);
+    return () => removeEventListener("resize", measure);
+  }, [isEmpty]);
 
   const box = (part: Part) => {
     const visits = visitsOf(part, instance, steps, spans);
+    if (failed && causes(part, failed) && part.kind !== "step") {
+      // A timer has been counted when it was set.
+      visits.splice(part.kind === "timer" ? -1 : visits.length, 1, FAILED_MESSAGE);
+    }
     const latest = visits.find(({ isOpen }) => isOpen) ?? visits.at(-1) ?? NOT_REACHED;
     const progress = isCompensated(part, instance, spans) ? COMPENSATED : latest;
     return <Box key={`${part.kind} ${part.name}`} part={part} progress={progress} visits={visits.length} />;
   };
 
-  if (parts.length === 0) return null;
+  if (isEmpty) return null;
   return (
     <div ref={panel} class="position" role="region" aria-label="Diagram of the saga" tabIndex={0}>
       <div style={{ width, height }}>

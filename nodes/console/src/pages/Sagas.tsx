@@ -3,11 +3,12 @@
 import { instanceBatches } from "../actions/batches";
 import { hasStatus, loadTotals, type Total, type Totals } from "../api/sagas";
 import { SAGAS, type ListedInstance } from "../api/types";
+import { clock } from "../clock";
 import { Actions } from "../components/Action";
 import { CauseName, CAUSES } from "../components/Cause";
 import { allOr, Choice, Heading, Notice, submitted, type PageProps } from "../components/layout";
-import { List, type Column } from "../components/Table";
-import { Id, InstanceLink, InstanceStatus, Tenant, Time } from "../components/values";
+import { List, type Column, TENANT_COLUMN } from "../components/Table";
+import { Id, InstanceLink, InstanceStatus, Time } from "../components/values";
 import { formatDuration, formatNumber, formatTime } from "../format";
 import { useResource } from "../resource";
 import { href, setParameters, type Parameters } from "../route";
@@ -144,8 +145,14 @@ function BatchActions({ parameters, totals }: { parameters: Route; totals: Total
   if (totals.has_more_tenants) return <p class="quiet">Choose a tenant to change all matching instances at once.</p>;
   if (totals.tenants.length === 0 || status === "all") return null;
 
-  const all = instanceBatches({ tenants: totals.tenants, ...filterOf(parameters) });
-  if (FINISHED.includes(status)) return <Actions of={[all.restart]} />;
+  const selection = filterOf(parameters);
+  const all = instanceBatches({ tenants: totals.tenants, ...selection });
+
+  // What cannot be undone is offered only for a list that the operator has narrowed.
+  const filters = Object.values(selection.filter).filter((value) => value !== undefined);
+  const isNarrowed = filters.length > 1 || !(status in TABS);
+  const behind = "Change all matching instances";
+  if (FINISHED.includes(status)) return <Actions behind={behind} of={[isNarrowed && all.restart]} />;
 
   const reactions = (saga !== undefined && graph?.sagas?.[saga]?.reactions) || [];
   const signals = reactions
@@ -153,14 +160,15 @@ function BatchActions({ parameters, totals }: { parameters: Route; totals: Total
     .map(({ trigger }) => trigger.replace(/^signal\./, ""));
   return (
     <Actions
+      behind={behind}
       suggested={status === "stuck" || status === "paused"}
       of={[
         status === "stuck" && all.retry,
         status === "paused" || parameters["cause"] === "recovery" ? all.resume : all.pause,
         all.migrate,
         signals.length > 0 && all.signal(signals),
-        all.cancel,
-        all.kill,
+        isNarrowed && all.cancel,
+        isNarrowed && all.kill,
       ]}
     />
   );
@@ -178,7 +186,7 @@ function columnsOf(tab: string, paths: string[], hasTenant: boolean, hasVersions
         </>
       ),
     ],
-    hasTenant && ["Tenant", ({ tenant_id }) => <Tenant id={tenant_id} />],
+    hasTenant && TENANT_COLUMN,
     // The column of the cause says that an instance is stuck.
     ["Status", (instance) => <InstanceStatus {...instance} stuck={instance.stuck && instance.cause !== "stuck"} />],
     tab !== "finished" && ["Step", ({ step }) => step ?? "–"],
@@ -193,7 +201,7 @@ function columnsOf(tab: string, paths: string[], hasTenant: boolean, hasVersions
     tab === "finished" && ["Finished", ({ ended_at }) => <Time at={ended_at} />],
     [
       tab === "open" ? "Age" : "Duration",
-      ({ started_at, ended_at }) => (started_at ? formatDuration((ended_at ?? Date.now()) - started_at) : "–"),
+      ({ started_at, ended_at }) => (started_at ? formatDuration((ended_at ?? clock.now()) - started_at) : "–"),
     ],
   ];
 }

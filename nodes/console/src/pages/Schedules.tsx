@@ -2,19 +2,21 @@
 
 import { scheduleActions } from "../actions/schedules";
 import { SCHEDULES, type Schedule } from "../api/types";
+import { clock } from "../clock";
 import { scheduleState } from "../attention";
 import { Actions } from "../components/Action";
 import { Heading } from "../components/layout";
-import { List } from "../components/Table";
-import { InstanceLink, Message, Status, Tenant, Time } from "../components/values";
+import { List, TENANT_COLUMN } from "../components/Table";
+import { Message, Status, Time } from "../components/values";
 import { formatNumber } from "../format";
+import { href } from "../route";
 import { useSession } from "../session";
 
 function State({ schedule }: { schedule: Schedule }) {
   const { tenant_id, paused, running, backfill, error } = schedule;
   return (
     <>
-      <Status is={scheduleState(schedule, Date.now())} />
+      <Status is={scheduleState(schedule, clock.now())} />
       {paused && (
         <p>
           <bdi>{paused.reason}</bdi>
@@ -22,8 +24,11 @@ function State({ schedule }: { schedule: Schedule }) {
       )}
       {running && (
         <p>
-          Running:{" "}
-          {running.kind === "instance" ? <InstanceLink tenant_id={tenant_id} {...running} /> : "its last occurrence"}
+          {running.kind === "instance" ? (
+            <a href={href("saga", { tenant: tenant_id, saga: running.saga, id: running.correlation })}>Last instance</a>
+          ) : (
+            "Its last occurrence is running."
+          )}
         </p>
       )}
       {backfill && (
@@ -67,7 +72,7 @@ export function SchedulesPage() {
               </>
             ),
           ],
-          tenant === undefined && ["Tenant", ({ tenant_id }) => <Tenant id={tenant_id} />],
+          tenant === undefined && TENANT_COLUMN,
           ["Status", (schedule) => <State schedule={schedule} />],
           ["Next", ({ next_at }) => <Time at={next_at} />],
           ["Last", ({ fired }) => <Time at={fired?.at} />],

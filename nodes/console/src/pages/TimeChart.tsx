@@ -3,6 +3,7 @@
 // Limits: the last `BARS_MAX` work items and timers, and the last `MARKS_MAX` messages.
 
 import type { Instance, Step } from "../api/types";
+import { clock } from "../clock";
 import { Icon } from "../components/Icon";
 import { count, formatDuration, formatTime } from "../format";
 import { progressOf, type Progress } from "../progress";
@@ -42,7 +43,7 @@ function Scale({ axis: { segments, ticks } }: { axis: TimeAxis }) {
 }
 
 function durationText({ span, progress, to }: Bar): string {
-  if (progress.word === "waiting" && span.due !== undefined) return `due in ${formatDuration(span.due - Date.now())}`;
+  if (progress.word === "waiting" && span.due !== undefined) return `due in ${formatDuration(span.due - clock.now())}`;
   return to === undefined ? "" : formatDuration(to - span.from);
 }
 
@@ -74,7 +75,7 @@ function BarRow({ bar, axis }: { bar: Bar; axis: TimeAxis }) {
 export function TimeChart({ instance, steps }: { instance: Instance; steps: Step[] }) {
   const isUtc = useStore(timeZone) === "utc";
   // The clock of the browser can be behind that of the node.
-  const now = Math.max(Date.now(), steps.at(-1)?.at ?? 0);
+  const now = Math.max(clock.now(), steps.at(-1)?.at ?? 0);
 
   const spans = spansOf(steps);
   const bars = spans.slice(-BARS_MAX).map((span): Bar => {

@@ -2,6 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { isIgnored, type Step, type Timeline, type WorkRequest } from "../api/types";
+import { clock } from "../clock";
 import { Notice } from "../components/layout";
 import { AggregateLink, Id, Payload, ReadLink, RelativeLink, Sign, Status, Time } from "../components/values";
 import { count, formatDuration } from "../format";
@@ -79,7 +80,7 @@ export function Steps({ timeline, tenant, now }: { timeline: Timeline; tenant: s
   const [showsAll, setShowsAll] = useState(false);
   const rows = steps.map((step, at) => ({ step, at, ms: at > 0 ? step.at - (steps[at - 1]?.at ?? 0) : undefined }));
   const last = steps.at(-1);
-  const waiting = now && last && !truncated ? Date.now() - last.at : undefined;
+  const waiting = now && last && !truncated ? clock.now() - last.at : undefined;
   const matches = (step: Step) => text === "" || JSON.stringify(step).toLowerCase().includes(text.toLowerCase());
   const found = rows.filter(({ step }) => (step.failed || !onlyFailures) && matches(step));
   const hidden = showsAll ? 0 : Math.max(found.length - SHOWN_AT_FIRST, 0);

@@ -196,9 +196,15 @@ function Hold({ instance, wait }: { instance: Instance; wait: Wait }) {
   );
 }
 
+export function useFirstDeadLetter(tenant: string, key?: string) {
+  const mayRead = useSession().may("dlq.show");
+  const load = async () => (key && mayRead ? findKey(key, { of: "runner", tenant }) : undefined);
+  return useResource([key, mayRead], load).data?.messages[0];
+}
+
 /** Names the message that has failed, so that nobody skips it unseen. */
 function FailedMessage({ tenant, blocked }: { tenant: string; blocked: string }) {
-  const first = useResource([blocked], () => findKey(blocked, { of: "runner", tenant })).data?.messages[0];
+  const first = useFirstDeadLetter(tenant, blocked);
   if (!first) return null;
   return (
     <p>
