@@ -49,6 +49,31 @@ fn an_optional_field_of_an_effect_is_renamed_in_two_steps() {
 }
 
 #[test]
+fn a_schedule_that_still_sends_the_old_name_gets_the_default() {
+    let app = |sent: &str, read: &str| {
+        let effect = format!(
+            "effect: pay\nhttp: {{ method: POST, url: 'https://pay.example', body: {{ cents: '= command.payload.?{read}.orValue(0)' }} }}"
+        );
+        let schedule =
+            format!("schedule: daily\ncron: '0 0 * * *'\neffect: {{ name: pay, payload: {{ {sent}: 5 }} }}");
+        let files = [
+            ("app.yaml", "app: escrow\negress: ['pay.example:443']"),
+            ("effects/pay.yaml", &effect),
+            ("schedules/daily.yaml", &schedule),
+        ];
+        let files = files.map(|(path, text)| SourceFile { path: path.to_owned(), text: text.to_owned() });
+        App::load(&files, &BTreeMap::new()).expect("valid manifests")
+    };
+    let is_guarded = |sent| {
+        let next =
+            with_guards_after(&app("cents", "cents").stored(), &app(sent, "amount"), &OpenWork::default());
+        next.effects.values().any(|effect| !effect.renamed_fields.is_empty())
+    };
+
+    assert_eq!(["amount", "cents"].map(is_guarded), [true, false]);
+}
+
+#[test]
 fn a_view_keeps_the_strings_that_a_filter_looks_for() {
     for query in ["filter: \"sum == 'open'\"", "filter: sum == $s, with: { s: open }"] {
         let step = format!("name: book, for_rows: {{ one: {{ view: sums, {query} }} }},");

@@ -87,6 +87,24 @@ pub(super) fn a_leader_that_is_cut_off_does_not_move_the_watermark() {
 }
 
 #[test]
+fn a_new_consumer_uses_the_lease_of_its_process() {
+    let first_audit_counts = |has_lease: bool| {
+        let (mut harness, mut upstream) = current_consumer();
+        let replicas = ClusterInfo {
+            leader: "a".to_owned(),
+            replicas: vec![PeerInfo { active: 1, ..PeerInfo::default() }; 2],
+        };
+        let watermark = audit(&mut harness, &mut upstream, |facts| {
+            facts.replicas = Some(Box::new(replicas));
+            facts.has_lease = has_lease;
+        });
+        watermark == Some(harness.now.mono)
+    };
+
+    assert_eq!([false, true].map(first_audit_counts), [false, true]);
+}
+
+#[test]
 fn a_late_acknowledgement_costs_only_another_audit() {
     let (mut harness, mut upstream) = current_consumer();
     let at_the_end = audit(&mut harness, &mut upstream, |facts| counts(facts).replicating = 1);
