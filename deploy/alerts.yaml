@@ -116,7 +116,7 @@ groups:
         annotations:
           summary: "A saga instance has data of an aggregate a week after its erasure. See `cloudlysis erasure ls --unfinished`."
           dashboard: /d/cloudlysis?viewPanel=22
-      # The other causes for which sagas wait have their own rules: see docs/operations/monitoring.md.
+      # The other causes for which sagas wait have their own rules: see docs/operations/repair.md.
       - alert: CloudlysisSagasStuck
         expr: sum by (saga) (cloudlysis_saga_waiting_instances{cause=~"stuck|recovery|not_rebuilt"}) > 0
         labels: { severity: warning }

@@ -1,4 +1,4 @@
-"""Measures the figures of docs/operations/sizing.md. It is no test, and needs optimised programs and a quiet machine.
+"""Measures the figures of docs/reference/measurements.md. It is no test, and needs optimised programs and a quiet machine.
 
     python3 deploy/tests/sizing.py PROGRAMS orders COUNT PER_SECOND     the nodes of the shop, on a real NATS server
     python3 deploy/tests/sizing.py PROGRAMS growth COUNT PER_SECOND     the same after 10,000 orders and after COUNT

@@ -53,14 +53,14 @@ pub enum StreamsError {
     #[error(
         "stream {0} was restored from a backup, but the data directory of this runner is empty, so it would call the \
          services for all old sagas again; check --data, or delete the empty folder of the runner and restore it with \
-         `cloudlysis restore --data`; if no backup has it, start once with --adopt: see docs/operations/recovery.md"
+         `cloudlysis restore --data`; if no backup has it, start once with --adopt: see docs/special/lost-data.md"
     )]
     RunnerNotRestored(PlatformStream),
     /// A runner with an empty store would do the work of an earlier runner again.
     #[error(
         "stream {0} has messages of an earlier runner, but the data directory of this runner is empty, so it would call \
          the services for all old sagas again; check --data, or delete the empty folder of the runner and restore it with \
-         `cloudlysis restore --data`; if no backup has it, start once with --adopt: see docs/operations/recovery.md"
+         `cloudlysis restore --data`; if no backup has it, start once with --adopt: see docs/special/lost-data.md"
     )]
     RunnerLost(PlatformStream),
     /// A stream is missing, and bootstrap was not requested.

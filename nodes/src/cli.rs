@@ -221,7 +221,7 @@ pub enum Verb {
     /// List the owners and standbys of the runners, split a partition, or give up a journal in a stream.
     #[command(subcommand)]
     Partition(Partition),
-    /// List the streams, or raise their limits.
+    /// List the streams, raise their limits, or mirror them to a second region and fail over.
     #[command(subcommand)]
     Stream(Stream),
     /// Shrink or convert the stores of stopped nodes.

@@ -20,7 +20,7 @@ all:
   partitions: 1
   journalGib: 4
   storage: 20Gi
-  # It needs its own token if the cluster is an issuer: see docs/operations/access.md.
+  # It needs its own token if the cluster is an issuer: see docs/reference/access.md.
   mountServiceAccountToken: false
   settings: {}
   resources: { requests: { cpu: "1", memory: 512Mi }, limits: { memory: 4Gi } }
@@ -41,10 +41,10 @@ storageClass: ""
 keepLongNames: false
 
 # `settings` are those of docs/reference/settings.md, such as `consumer.batch: 64`.
-# An `image`, such as `shop:2`, replaces the one above for one kind of node: see docs/operations/upgrade.md.
+# An `image`, such as `shop:2`, replaces the one above for one kind of node: see docs/special/separate.md.
 gateway:
   replicas: 2
-  # The gateway needs its own token if the cluster is an issuer: see docs/operations/access.md.
+  # The gateway needs its own token if the cluster is an issuer: see docs/reference/access.md.
   mountServiceAccountToken: false
   settings: {}
   resources: { requests: { cpu: 250m, memory: 128Mi }, limits: { memory: 1Gi } }

@@ -106,7 +106,7 @@ pub(super) fn warn_if_open(settings: &Settings) {
         }
         (None, true) => tracing::warn!(
             "callers are not authenticated, and can use every tenant: define roles, start with --access FILE --access-mode \
-             report, then enforce the rules (docs/operations/access.md)"
+             report, then enforce the rules (docs/reference/access.md)"
         ),
         (_, false) => {}
     }

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! While a log is replaced, it has no leader for longer than the time between two audits of a node. Detection relies on this
-//! assumption (docs/operations/recovery.md). Holes in a log appear without any sign.
+//! assumption (docs/special/lost-data.md). Holes in a log appear without any sign.
 
 use super::event::Event;
 use super::{MS, World};

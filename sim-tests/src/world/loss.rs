@@ -1,4 +1,4 @@
-//! The store of the runner is lost, and operators follow the runbook (docs/operations/recovery.md).
+//! The store of the runner is lost, and operators follow the runbook (docs/special/lost-data.md).
 //!
 //! ```text
 //! normal work ─► (backup) ─► the store is lost ─► the runner starts with the backup, or empty and with `adopt` ─► end

@@ -1,4 +1,4 @@
-//! After a disaster: checks how the nodes reacted, follows the runbook (docs/operations/recovery.md), and checks that the world works
+//! After a disaster: checks how the nodes reacted, follows the runbook (docs/special/lost-data.md), and checks that the world works
 //! again.
 
 use super::clients::Step;

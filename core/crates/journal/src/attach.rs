@@ -57,10 +57,10 @@ pub struct Beginning {
 pub enum CannotBegin {
     #[error(
         "another data directory has the work of this partition: start its runner with --journal stream; if it is lost, see \
-         docs/operations/recovery.md"
+         docs/special/lost-data.md"
     )]
     OtherStore,
-    #[error("only a split or a restore begins this partition: see docs/operations/failover.md")]
+    #[error("only a split or a restore begins this partition: see docs/operations/backup.md")]
     Child,
     #[error("this data directory is empty: in a new partition, start a runner with --bootstrap")]
     Empty,

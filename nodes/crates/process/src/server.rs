@@ -55,7 +55,8 @@ pub enum ListenError {
     OpenBroker(SocketAddr),
     /// Without a token, everyone on the network could use the API for operators.
     #[error(
-        "{0} can be reached from other machines, and /admin is not protected: set a token with --admin-token-file"
+        "{0} can be reached from other machines, directly or through the proxy that --allow-unauthenticated implies, \
+         and /admin is not protected: set a token with --admin-token-file"
     )]
     NoToken(SocketAddr),
 }

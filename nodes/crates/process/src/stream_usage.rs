@@ -106,7 +106,7 @@ impl Mirror {
         if self.differs {
             usage
                 .warnings
-                .push(format!("stream {name}: {}; see docs/operations/topologies.md", mirrors::DIFFERS));
+                .push(format!("stream {name}: {}; see docs/special/topologies.md", mirrors::DIFFERS));
         }
     }
 }

@@ -19,11 +19,11 @@ pub enum AccessError {
     File(std::io::Error),
     #[error(
         "`{0}` must have the form postgres://user:password@host:port/database, with special characters in percent-encoding; \
-         docs/operations/postgresql.md lists its parameters"
+         docs/guides/postgresql.md lists its parameters"
     )]
     Url(&'static str),
     #[error(
-        "the URL of the database: the parameter `{0}` is not supported, or not with this value; docs/operations/postgresql.md lists the parameters"
+        "the URL of the database: the parameter `{0}` is not supported, or not with this value; docs/guides/postgresql.md lists the parameters"
     )]
     Parameter(String),
     #[error(

@@ -64,7 +64,7 @@ pub enum BackupError {
     )]
     NoRunner,
     #[error(
-        "{0}; repair that as docs/operations/failover.md says, or use --partial to make a backup without them"
+        "{0}; repair that as docs/operations/recovery.md says, or use --partial to make a backup without them"
     )]
     Gap(Gap),
     #[error("stream {stream}: {source}")]

@@ -346,13 +346,13 @@ fn nodes(facts: &Facts, out: &mut Findings) {
                 "A restart does not help. Find this message in docs/operations/recovery.md.",
             );
         } else if !reasons.is_empty() {
-            let advice = "docs/operations/monitoring.md explains each reason.";
+            let advice = "docs/operations/repair.md explains each reason.";
             out.add(Error, &node.name, format!("it is not ready: {reasons}"), advice);
         }
         for warning in &node.readiness.warnings {
             let is_new = warnings.insert(warning);
             if is_new {
-                out.add(Warning, &node.name, warning, "See docs/operations/monitoring.md.");
+                out.add(Warning, &node.name, warning, "See docs/operations/repair.md.");
             }
         }
         for part in &node.readiness.catching_up {
@@ -522,7 +522,7 @@ fn settings(facts: &Facts, out: &mut Findings) {
                 Warning,
                 &node.name,
                 "it accepts callers without credentials",
-                "Switch the rules on: docs/operations/access.md.",
+                "Switch the rules on: docs/reference/access.md.",
             );
         }
     }

@@ -76,7 +76,7 @@ fn of_journal(journal: &Listed) -> Vec<Finding> {
 
     for replica in with_role(Role::Halted) {
         let problem = format!("it contradicts the store of the runner {}", replica.name.escape_debug());
-        add(Severity::Error, &problem, "See /ready of that runner, and docs/operations/failover.md.");
+        add(Severity::Error, &problem, "See /ready of that runner, and docs/operations/recovery.md.");
     }
 
     let parent = partition_of(&journal.info).splits_from();

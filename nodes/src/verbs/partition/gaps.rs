@@ -21,7 +21,7 @@ pub enum Gap {
 
 impl Gap {
     pub(in crate::verbs) const ADVICE: &str =
-        "Restore the store of each partition, or reseed its journal: see docs/operations/failover.md.";
+        "Restore the store of each partition, or reseed its journal: see docs/operations/recovery.md.";
 
     pub(in crate::verbs) async fn all(broker: &JetStreamClient) -> Result<Vec<Self>, VerbError> {
         let mut layouts = journal::layouts(broker).await?;

@@ -78,7 +78,7 @@ pub(in crate::verbs) async fn run(wanted: &Wanted, arguments: &NewPartition) -> 
     let broker = installation::connect(&arguments.at.broker, &arguments.at.access).await?;
     let layouts = journal::layouts(&broker).await?;
     if layouts.is_empty() {
-        let advice = "only runners with --journal stream can be split: see docs/operations/failover.md";
+        let advice = "only runners with --journal stream can be split: see docs/special/separate.md";
         return Err(VerbError::Conflict(advice.to_owned()));
     }
 

@@ -115,7 +115,7 @@ impl Attachment<'_> {
             Attach::Conflict => {
                 return Err(VerbError::Conflict(format!(
                     "journal {name} exists, and {} has the work of another runner or of a backup: move this folder away to \
-                     follow the journal, or see docs/operations/failover.md to begin a new journal from it",
+                     follow the journal, or see docs/operations/recovery.md to begin a new journal from it",
                     store.directory().display()
                 )));
             }

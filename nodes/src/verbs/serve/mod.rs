@@ -255,7 +255,7 @@ async fn refuse_if_journal_exists(broker: &JetStreamClient, settings: &Settings)
     match Journal::new(broker.clone(), name).describe().await {
         Ok(Some(info)) if info.state.last_seq > 0 => Err(VerbError::Conflict(format!(
             "the journal of this partition is the stream {name}: start with --journal stream, or see \
-             docs/operations/failover.md to go back"
+             docs/special/separate.md to go back"
         ))),
         Ok(_) | Err(_) => Ok(()),
     }

@@ -216,7 +216,7 @@ impl<'f> Process<'f> {
         if self.settings.is_on(Key::AllowUnauthenticated) {
             tracing::warn!(
                 "this node accepts calls without credentials: start the gateways with --admin-token-file, then remove \
-                 --allow-unauthenticated here (docs/operations/access.md)"
+                 --allow-unauthenticated here (docs/reference/access.md)"
             );
             services
         } else if self.address.ip().is_loopback() && self.settings.file(Key::TlsClientCaFile).is_none() {

@@ -1,4 +1,4 @@
-//! The shop on topologies of the original `nats-server`, as `docs/operations/topologies.md` describes them.
+//! The shop on topologies of the original `nats-server`, as `docs/special/topologies.md` describes them.
 
 mod mirrors;
 mod slow;

@@ -210,7 +210,7 @@ fn actions_without_a_role_are_listed() {
 
 #[test]
 fn every_verb_is_documented_in_its_group() {
-    let page = include_str!("../../../../../docs/operations/access.md");
+    let page = include_str!("../../../../../docs/reference/access.md");
     for verb in AdminVerb::ALL {
         let row = page.lines().find(|line| line.starts_with(&format!("| `{}`", verb.group())));
         assert!(row.is_some_and(|row| row.contains(&format!("`{}`", verb.name()))), "{verb:?}");

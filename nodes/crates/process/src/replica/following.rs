@@ -253,7 +253,7 @@ const fn advice(damage: Damage) -> &'static str {
         Damage::Unreadable { error: DecodeError::LaterFormat(_), .. } => "upgrade this runner",
         Damage::BegunElsewhere => "move this data directory away, and start the runner again",
         Damage::Gone | Damage::Missing { .. } | Damage::Replaced { .. } | Damage::Unreadable { .. } => {
-            "keep all data directories, and see docs/operations/failover.md"
+            "keep all data directories, and see docs/operations/recovery.md"
         }
     }
 }
