@@ -58,7 +58,7 @@ projection:
   settings: {}
   resources: { requests: { cpu: 250m, memory: 256Mi }, limits: { memory: 2Gi } }
 runner:
-  # With `stream`, the replicas take over from each other, and share `runner.partitions`: see docs/operations/failover.md.
+  # With `stream`, the replicas take over from each other, and share `runner.partitions`: see docs/special/separate.md.
   journal: local
   replicas: 1
   partitions: 1
