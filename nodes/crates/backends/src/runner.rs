@@ -479,13 +479,6 @@ impl Adapter<Runner> for RunnerAdapter {
         }
     }
 
-    /// The events of its own commands usually only move the checkpoint.
-    fn may_linger(&self, machine: &Runner, input: &Input) -> bool {
-        let Input::Delivered { source: Source::Events, delivery } = input else { return false };
-        let is_known = self.known_events.as_ref().is_some_and(|known| delivery.stream_seq <= known.seq);
-        is_known && !self.is_idle(machine)
-    }
-
     fn is_request(input: &Input) -> bool {
         matches!(input, Input::OperatorRequest { .. } | Input::JobRequest { .. })
     }

@@ -499,9 +499,7 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         if backlog.len() > 0 {
             let capacity = E::TURN_INPUTS_MAX.saturating_sub(backlog.len());
             inputs.extend(std::iter::from_fn(|| self.inputs.try_recv().ok()).take(capacity));
-        } else if self.wait(driver, store, observed_at, inputs).await {
-            self.linger(driver.machine(), inputs).await;
-        } else {
+        } else if !self.wait(driver, store, observed_at, inputs).await {
             return Err(Ended::Closed);
         }
         backlog.extend(inputs);

@@ -28,11 +28,6 @@ pub trait Adapter<M: Machine>: Send + 'static {
     /// Performs a released output, and sends its result back as an input.
     fn perform(&mut self, output: M::Output);
 
-    /// Whether this input is rarely urgent, and another one is expected soon. Then both can share a replicated commit.
-    fn may_linger(&self, _machine: &M, _input: &M::Input) -> bool {
-        false
-    }
-
     /// Whether a caller waits for the response to this input. While a machine is replaced, such inputs wait for the next one.
     fn is_request(input: &M::Input) -> bool;
 

@@ -20,18 +20,8 @@ use std::time::Duration;
 
 /// Pause before the machine is recovered, so that a store that fails repeatedly is not overloaded.
 const RECOVER_PAUSE: Duration = Duration::from_millis(RECOVER_PAUSE_MS);
-const LINGER: Duration = Duration::from_millis(10);
 
 impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
-    /// Group commit: waits a moment for further inputs, if none of these is worth an append to the journal.
-    pub(super) async fn linger(&mut self, machine: &M, inputs: &mut Vec<M::Input>) {
-        let can_wait = self.ownership.is_some() && (1..E::TURN_INPUTS_MAX).contains(&inputs.len());
-        if can_wait && inputs.iter().all(|input| self.adapter.may_linger(machine, input)) {
-            let capacity = E::TURN_INPUTS_MAX - inputs.len();
-            drop(tokio::time::timeout(LINGER, self.inputs.recv_many(inputs, capacity)).await);
-        }
-    }
-
     /// Runs work on the store, and returns its result when its writes are durable.
     pub(super) async fn commit<'s, R>(
         &mut self,
