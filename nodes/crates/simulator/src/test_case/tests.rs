@@ -116,7 +116,7 @@ fn errors_point_at_the_mistake_and_propose_a_correction() {
         ),
         (
             "wait: 1s, given: [{ wait: 1s }]",
-            "wait: unknown field `wait` in this event or command (allowed: event, command, id, payload, caller)",
+            "wait: unknown field `wait` in this event or command (allowed: event, command, id, payload, caller, as)",
         ),
         (
             "wait: 1s, then: { event: [] }",
