@@ -73,6 +73,7 @@ function makeRepeatable() {
   const replacements: [RegExp, string][] = [
     [/\d{4}-\d\d-\d\d \d\d:\d\d:\d\d/g, "2026-12-24 18:00:00"],
     [/\d\d:\d\d:\d\d/g, "18:00:00"],
+    [/\d{4}-\d\d-\d\d \d\d:\d\d/g, "2026-12-24 18:00"],
     [/\b([wcg]|saga|effect)-[\da-f]{12,}/g, "$1-0123456789ab"],
     [/\b[\d.]+ (ms|s|min)\b/g, "1 s"],
     [/\b[\d.]+ [KM]iB/g, "1 MiB"],

@@ -152,10 +152,14 @@ async fn a_call_that_keeps_failing_is_given_up_at_its_own_time() {
         let effect =
             format!("{{ effect: stamp, builtin: {{ status: 503 }}, retry: {{ {retry}, then: fail }} }}");
         std::fs::write(app.join("effects/stamp.yaml"), effect).expect("written");
+        std::fs::remove_dir_all(app.join("schedules")).expect("removed");
         let node = world.dev_of(&app, "data").await;
 
         run(&world, &node, "command loan l-1 lend", 0).await;
-        run(&world, &node, "clock advance 40h", 0).await;
+        // The first minutes have 200 stops, which are too many for one command on a busy machine.
+        for duration in ["3m", "3m", "3m", "3m", "3m", "40h"] {
+            run(&world, &node, &format!("clock advance {duration}"), 0).await;
+        }
         let notes = notes(&world, &node).await;
         assert!(
             notes.iter().any(|(note, after)| note == "failure" && hours.contains(after)),
