@@ -1,4 +1,4 @@
-"""Measures the figures on failover in docs/reference/measurements.md. It is no test, and needs optimised programs and a quiet machine.
+"""Measures the figures on failover in docs/reference/measurements.md. It needs optimised programs and a quiet machine.
 
     python3 deploy/tests/failover.py PROGRAMS takeovers ROUNDS     three runners under load; the owner fails in each way
     python3 deploy/tests/failover.py PROGRAMS shares PAIRS         `bench saga` with the journal in a stream, and with a local one
