@@ -69,7 +69,12 @@ class Backoff:
 
 class Transport:
     def __init__(
-        self, url: str, headers: Mapping[str, str | None], token: Token, timeout: float, ssl_context: ssl.SSLContext | None
+        self,
+        url: str,
+        headers: Mapping[str, str | None],
+        token: Token,
+        timeout: float,
+        ssl_context: ssl.SSLContext | None,
     ) -> None:
         parts = urlsplit(url)
         self._timeout = timeout
