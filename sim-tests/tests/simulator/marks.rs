@@ -34,6 +34,8 @@ const FIRST: &[(Application, u64, Scenario)] = &[
     (Application::Shop, 45, Scenario::Operators),
     (Application::Shop, 162, Scenario::Operators),
     (Application::Shop, 14, Scenario::Network),
+    (Application::Shop, 5, Scenario::Network),
+    (Application::Club, 72, Scenario::Operators),
     (Application::Club, 1, Scenario::Everything),
     (Application::Club, 13, Scenario::SimulatedServer),
     (Application::Club, 16, Scenario::Owners),
