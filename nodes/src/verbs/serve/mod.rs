@@ -238,6 +238,9 @@ async fn prepare(
     let has_checkpoints = node_store::has_checkpoints(store);
     check_streams(broker, versions, settings, has_checkpoints).await?;
     refuse_if_journal_exists(broker, settings).await?;
+    if settings.node() == NodeKind::Runner {
+        manifests::refuse_if_plan_is_needed(store, &versions.latest())?;
+    }
 
     let placed = read_tenants(broker, settings, store).await?;
     let erased = erasure::find(broker).await;

@@ -1,7 +1,9 @@
 //! Changes of a folder, which no plan has checked.
 
 use super::{HOLD, JOB, says, shows, write};
-use crate::world::World;
+use crate::serve_all::path;
+use crate::world::fleet::STREAM_SIZES;
+use crate::world::{Node, World, cloudlysis};
 use cloudlysis_testkit::shop::Command;
 use serde_json::json;
 
@@ -41,6 +43,59 @@ async fn an_open_instance_does_not_repeat_a_moved_step_after_a_reload_or_a_resta
         node.shop().accepted(&Command::new("acme", "job", "j-1", "release")).await;
         shows(&world, &node, &["dlq", "ls"], "program_unfit").await;
     }
+}
+
+const CHARGING: &str = "
+saga: hold
+correlate: { job.funded: event.aggregate_id, job.released: event.aggregate_id }
+starts_on: [job.funded]
+on_event:
+  job.funded: { state: { cents: 500 } }
+  job.released: { work: [{ name: pay, effect: { name: charge, payload: { sum: '= state.?cents.orValue(0)' } } }], complete: true }
+";
+const CHARGE: &str = "
+effect: charge
+http: { method: POST, url: 'http://127.0.0.1:1/', body: { cents: = command.payload.sum } }
+retry: { attempts_max: 1 }
+";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_folder_that_would_change_an_open_amount_is_refused() {
+    let world = World::without_broker();
+    let folder = world.data("app");
+    let save = |saga: &str, effect: &str| {
+        write(&folder, &[("sagas/hold.yaml", saga), ("effects/charge.yaml", effect)])
+    };
+    write(&folder, &[("app.yaml", "app: escrow\negress: ['127.0.0.1:1']"), ("aggregates/job.yaml", JOB)]);
+    save(CHARGING, CHARGE);
+
+    let serve =
+        ["serve", "all", &path(&world, "app"), "--data", &path(&world, "data"), "--listen=127.0.0.1:0"];
+    let serve = Vec::from_iter(serve.into_iter().chain(STREAM_SIZES).map(str::to_owned));
+    let mut node = Node::start("all", &serve, world.dir()).await;
+    node.ready().await;
+    node.shop().accepted(&Command::new("acme", "job", "j-1", "fund").with(json!({ "owner": "anna" }))).await;
+    shows(&world, &node, &["saga", "show", "hold", "j-1"], "running").await;
+
+    save(&(CHARGING.replace("cents", "amount") + "auto_migrate: true"), CHARGE);
+    says(&world, &node, &["node", "reload"], 4, "after the migration, it reads `state.amount`").await;
+
+    let in_euros = CHARGING.replace("orValue(0)", "orValue(0) / 100");
+    save(&in_euros, &CHARGE.replace("sum", "sum * 100"));
+    says(&world, &node, &["node", "reload"], 4, "`sum` for the effect `charge`").await;
+
+    // From now on, only a parked call is left.
+    node.shop().accepted(&Command::new("acme", "job", "j-1", "release")).await;
+    shows(&world, &node, &["effect", "ls", "--stage", "parked"], "charge").await;
+    node.kill();
+    let mut refused = cloudlysis("refused", &serve, world.dir());
+    assert_eq!(refused.exit().await.code(), Some(4), "{}", refused.log());
+    assert!(refused.log().contains("could get a wrong value"), "{}", refused.log());
+
+    // A change of only one side is a new price.
+    save(&in_euros, CHARGE);
+    node.restart().await;
+    node.ready().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -21,6 +21,7 @@ use crate::runner::Application;
 use crate::versions::Versions;
 use cloudlysis_core::drain::Report;
 use cloudlysis_core::manifest::App;
+use cloudlysis_core::plan::why_plan_is_needed;
 use cloudlysis_core::runner::Mode;
 use cloudlysis_core::saga::DEFINITIONS_MAX;
 use cloudlysis_core::saga::queries::{self, InstanceFilter};
@@ -259,7 +260,7 @@ pub fn why_not_reloadable(txn: &dyn ReadTxn, old: &App, new: &App) -> Result<Opt
             return Ok(Some(is_open("effect", effect)));
         }
     }
-    Ok(None)
+    why_plan_is_needed(txn, old, new)
 }
 
 fn why_not_restartable(txn: &dyn ReadTxn, old: &App, new: &App) -> Result<Option<String>, Halt> {

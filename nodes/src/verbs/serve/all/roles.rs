@@ -1,6 +1,6 @@
 //! The nodes of `serve all`: their stores, how they call each other, and the order in which they stop.
 
-use super::super::manifests::Manifests;
+use super::super::manifests::{Manifests, refuse_if_plan_is_needed};
 use super::super::process::{Process, backup_routes};
 use super::super::runners::{self, Runner};
 use super::super::{attach, open_local_store, prepare, sink, with_replica_name};
@@ -74,8 +74,13 @@ impl Stores {
         local.map(|role| &role.store).chain(self.partitions.values()).any(node_store::has_checkpoints)
     }
 
-    /// Checks that a local runner may start, and returns the erased tenants.
+    /// Checks that the runner may start, and returns the erased tenants.
     pub(super) async fn prepare(&self, process: &Process<'_>) -> Result<Erased, VerbError> {
+        // A takeover would keep the earlier manifests, but only for the runner. So a rolling restart must stop here.
+        for store in self.partitions.values() {
+            refuse_if_plan_is_needed(store, &process.versions.latest())?;
+        }
+
         match &self.runner {
             Some(Stored { settings, store }) => Ok(prepare(process, settings, store).await?.1),
             None => Ok(erasure::find(&process.broker).await),
