@@ -245,9 +245,9 @@ impl Effects {
     pub fn fail_if_unknown<I, O>(
         &self,
         now: Now,
-        tenant: &TenantId,
-        command_id: &CommandId,
+        (tenant, command_id): (&TenantId, &CommandId),
         effect: &Name,
+        maybe_called: bool,
         reason: &str,
         cx: &mut Cx<'_, I, O>,
     ) -> Result<bool, Halt> {
@@ -260,6 +260,9 @@ impl Effects {
         let reason = reason.to_owned();
         let row = LedgerRow {
             intervention: Some(Intervention { verb, at: now.wall, attempts: 0, reason }),
+            attempts: maybe_called.into(),
+            ambiguous: maybe_called.into(),
+            in_doubt: maybe_called,
             ..LedgerRow::settled(effect.clone(), now.wall, EffectOutcome::Failed)
         };
         cx.put(Table::Effect, &key, &row.encode());

@@ -164,8 +164,9 @@ impl Runner {
 
                 // Another process may have the effect already. In this process, the ledger prevents the call.
                 let is_elsewhere = self.config.mode == Mode::Sagas;
+                let id = (&work.tenant, &work.work_id);
                 if is_elsewhere
-                    || self.effects.fail_if_unknown(now, &work.tenant, &work.work_id, &effect, reason, cx)?
+                    || self.effects.fail_if_unknown(now, id, &effect, is_from_backup, reason, cx)?
                 {
                     self.on_effect_settled(now);
                     let ended = unknown_end(work, WorkOutcome::Failed, is_elsewhere || is_from_backup);
@@ -194,7 +195,8 @@ impl Runner {
         let Some(Route::Effect { tenant, effect, command: id }) = Route::parse(&message.subject) else {
             return Ok(());
         };
-        if !self.effects.fail_if_unknown(now, &tenant, &id, &effect, reason, cx)? {
+        let maybe_called = message.payload["metadata"]["maybe_called"] == true;
+        if !self.effects.fail_if_unknown(now, (&tenant, &id), &effect, maybe_called, reason, cx)? {
             return Ok(());
         }
 
@@ -204,7 +206,7 @@ impl Runner {
             effect,
             command_id: id,
             outcome: EffectOutcome::Failed,
-            in_doubt: false,
+            in_doubt: maybe_called,
             earlier_definition: false,
             payload: json!({ "code": "dropped", "message": reason }),
             saga: saga_of(&message.payload),

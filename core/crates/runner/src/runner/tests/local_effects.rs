@@ -6,6 +6,7 @@ use super::restore::restored;
 use super::{Config, Dispatch, Harness, Mode, Source, Table, World, shop_with};
 use crate::saga::WorkState;
 use crate::saga::queries::open_work::OpenWork;
+use cloudlysis_delivery::effect::LedgerRow;
 
 fn config(calls: usize, mode: Mode) -> Config {
     let programs = format!(
@@ -98,6 +99,9 @@ fn a_discarded_effect_from_a_backup_is_in_doubt() {
 
     let instance = world.instance("timed", "acme", "o-1").expect("an instance");
     assert_eq!(instance.works[1].state, WorkState::InDoubt);
+
+    let (_, row) = world.harness.store.table(Table::Effect).next().expect("a row");
+    assert!(LedgerRow::decode(row).expect("a valid row").in_doubt, "operators see the doubt too");
 }
 
 #[test]
