@@ -47,7 +47,7 @@ pub use search::{Query, Search};
 pub use totals::{GROUPS_MAX, Groups, Totals};
 
 use crate::projection::keys::{self, ViewMeta};
-use crate::projection::{self, VersionRecord, ViewRow};
+use crate::projection::{self, Source, VersionRecord, ViewRow};
 use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::{Halt, StoreError};
 use cloudlysis_machine::json;
@@ -166,7 +166,7 @@ impl View {
 }
 
 /// The version up to which the view has applied the aggregate with this id. `None` if it has applied none of its
-/// events, or if aggregates of several types have this id.
+/// events or has dropped one, or if aggregates of several types have this id.
 ///
 /// # Errors
 /// When the store cannot be read.
@@ -178,19 +178,19 @@ pub fn version(
 ) -> Result<Option<u64>, Halt> {
     let prefix = keys::view_sources(tenant, name);
     let mut from = prefix.clone();
-    let mut version = None;
+    let mut found: Option<Source> = None;
     // One scan for each aggregate type; the other keys of that type are skipped.
     loop {
         let key = Table::ViewSource.first_key(txn, &from)?.unwrap_or_default();
         let rest = key.strip_prefix(&prefix[..]).and_then(|rest| std::str::from_utf8(rest).ok());
         let kind = rest.and_then(|rest| Name::from_token(rest.split(':').next()?));
-        let Some(kind) = kind else { return Ok(version) };
+        let Some(kind) = kind else { return Ok(found.and_then(Source::complete_version)) };
 
         if let Some(row) = txn.get(Table::ViewSource, &keys::view_source(tenant, name, &kind, id))? {
-            if version.is_some() {
+            if found.is_some() {
                 return Ok(None);
             }
-            version = keys::parse_position(row);
+            found = Some(Source::decode(row)?);
         }
 
         from.truncate(prefix.len());

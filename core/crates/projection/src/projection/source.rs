@@ -49,6 +49,11 @@ impl Source {
         row
     }
 
+    /// The version, if the view shows all events up to it.
+    pub(crate) fn complete_version(self) -> Option<u64> {
+        (self.dropped == 0 && !self.open && !self.is_erased).then_some(self.version)
+    }
+
     /// Whether a message with this first version is the next one.
     pub(super) const fn is_next(self, version: u64) -> bool {
         version == self.version + 1 || (self.open && version > self.version)

@@ -105,14 +105,20 @@ fn version_needs_exactly_one_aggregate_with_the_id() {
         ("acme", "orders", "order", "o-2", 4),
         ("acme", "orders", "order-line", "o-2", 9),
         ("acme", "orders", "orders", "o-3", 5),
+        ("acme", "orders", "orders", "o-5", 8),
         ("acme", "orders2", "order", "o-4", 6),
         ("acme2", "orders", "order", "o-4", 7),
     ] {
         let key = keys::view_source(&tenant(tenant_id), &name(view), &name(kind), &id(aggregate));
         store.rows.insert((Table::ViewSource, key), keys::position(applied).to_vec());
     }
+
+    let key = keys::view_source(&tenant("acme"), &name("orders"), &name("order"), &id("o-5"));
+    let with_dropped_event = [&2_u64.to_be_bytes()[..], &1_u64.to_be_bytes(), &[0]].concat();
+    store.rows.insert((Table::ViewSource, key), with_dropped_event);
+
     let shown = |aggregate| version(&store, &tenant("acme"), &name("orders"), &id(aggregate)).expect("reads");
-    assert_eq!(["o-1", "o-2", "o-3", "o-4"].map(shown), [Some(3), None, Some(5), None]);
+    assert_eq!(["o-1", "o-2", "o-3", "o-4", "o-5"].map(shown), [Some(3), None, Some(5), None, None]);
 }
 
 fn ids(rows: &[Row]) -> Vec<&str> {
