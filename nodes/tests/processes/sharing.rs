@@ -304,8 +304,21 @@ pub(crate) async fn the_views_of_a_tenant_move_to_replicas_without_names_and_bac
 
     // A replica keeps its name, and its consumers expire.
     stop(&mut replicas[0]).await;
+    shop.accepted(&Command::place("acme", "o-missed")).await;
+    replicas[1].kill();
     replicas[0].restart().await;
-    replicas[0].ready().await;
+
+    // It serves nothing before it has read what it has missed, which could be an erasure.
+    let first_response = async {
+        loop {
+            let response = shop.get_as("acme", "/v1/query/order_summary/o-missed").await.expect("a response");
+            if response.status != 503 {
+                return response;
+            }
+        }
+    };
+    let (first_response, ()) = tokio::join!(first_response, replicas[0].ready());
+    assert_eq!(first_response.status, 200, "{first_response:?}");
     assert_eq!(std::fs::read_dir(world.data("a")).expect("a directory").count(), 1);
     for consumer in
         consumers(&world.broker().await, PlatformStream::AggregateEvents).await.expect("consumers")
@@ -322,7 +335,7 @@ pub(crate) async fn the_views_of_a_tenant_move_to_replicas_without_names_and_bac
     let (code, output) = tenant(&["move", "acme", "--views-to", "0"]).await;
     assert_eq!(code, 0, "{output}");
 
-    replicas.iter_mut().for_each(Node::kill);
+    replicas[0].kill();
     for (tenant, order) in [("acme", "o-1"), ("acme", "o-2"), ("globex", "o-1")] {
         shop.order_becomes(tenant, order, "placed").await;
     }

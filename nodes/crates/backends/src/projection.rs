@@ -8,6 +8,7 @@
 mod changes;
 pub mod errors;
 pub mod lag;
+mod leases;
 mod live;
 mod lookup;
 mod observer;
@@ -45,6 +46,7 @@ use cloudlysis_process::telemetry::message_spans::UnsettledSpans;
 use cloudlysis_process::telemetry::redeliveries::Redeliveries;
 use cloudlysis_process::telemetry::{self, attention};
 use lag::Lag;
+use leases::Leases;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::runtime::Handle;
@@ -68,12 +70,13 @@ pub struct Shared {
     /// Both by the names of the versions.
     statuses: watch::Sender<BTreeMap<Name, VersionStatus>>,
     lags: watch::Sender<BTreeMap<Name, Lag>>,
+    leases: Leases,
     /// The views that had no serving version after the last turn.
     unserved: watch::Sender<Vec<Name>>,
 }
 
 impl Shared {
-    pub fn new(snapshots: Snapshots, lag_ms_max: u64) -> Arc<Self> {
+    pub fn new(snapshots: Snapshots, lag_ms_max: u64, consumers_expire: bool) -> Arc<Self> {
         Arc::new(Self {
             snapshots,
             clock: Clock::default(),
@@ -82,12 +85,17 @@ impl Shared {
             changes: ChangeLogs::default(),
             statuses: watch::Sender::default(),
             lags: watch::Sender::default(),
+            leases: Leases::new(consumers_expire),
             unserved: watch::Sender::default(),
         })
     }
 
     pub(crate) fn now(&self) -> Wall {
         self.clock.now().wall
+    }
+
+    fn may_serve(&self, version: &Name) -> bool {
+        self.leases.may_serve(version, self.clock.now())
     }
 
     pub(crate) fn status(&self, version: &Name) -> VersionStatus {
@@ -283,7 +291,9 @@ impl Adapter<Projection> for ProjectionAdapter {
             Output::Progressed { view, progress } => {
                 log_progress(&view, &progress);
                 match progress {
+                    Progress::Building { .. } => self.shared.leases.grant(&view, self.shared.clock.now()),
                     Progress::Removed => {
+                        self.shared.leases.remove(&view);
                         self.consumers.remove(&view);
                         self.redeliveries.remove(&view);
                     }
@@ -292,10 +302,7 @@ impl Adapter<Projection> for ProjectionAdapter {
                         self.changes.clear();
                         self.shared.changes.clear();
                     }
-                    Progress::Building { .. }
-                    | Progress::Failed(_)
-                    | Progress::Complete
-                    | Progress::Promoted => {}
+                    Progress::Failed(_) | Progress::Complete | Progress::Promoted => {}
                 }
             }
             Output::Drained(report) => self.drained = Some(report),
@@ -333,6 +340,13 @@ impl Adapter<Projection> for ProjectionAdapter {
 
     fn not_ready(&self, machine: &Projection) -> Vec<String> {
         let mut reasons = machine.not_ready();
+        for (view, version) in machine.serving() {
+            let is_bound = || machine.statuses().any(|(name, status)| name == *version && status.is_bound);
+            if !self.shared.may_serve(version) && is_bound() {
+                reasons
+                    .push(format!("view {view}: it reads the events that came while the process was away"));
+            }
+        }
 
         // The lag matters only if it has a limit, and if the node is ready otherwise.
         let ms_max = self.shared.lag_ms_max;

@@ -24,7 +24,7 @@ use cloudlysis_backends::admin::signal_service::{Quota, UncheckedSignals};
 use cloudlysis_backends::admin::{self, grpc, http};
 use cloudlysis_backends::aggregate::{Commands, unknown};
 use cloudlysis_backends::erasure;
-use cloudlysis_backends::projection::{ProjectionAdapter, Queries, RowObserver, Shared, lag};
+use cloudlysis_backends::projection::{ProjectionAdapter, Queries, RowObserver};
 use cloudlysis_backends::runner::{Application, OutboxHold, RunnerAdapter, Targets, Watcher};
 use cloudlysis_backends::upstream::Upstream;
 use cloudlysis_backends::versions::{Gate, Versions};
@@ -415,8 +415,7 @@ fn observed_projection(
 
     // A turn of this node can take `INPUTS_MAX` inputs, so the channel has room for two turns.
     let (sender, receiver) = mpsc::channel(2 * INPUTS_MAX);
-    let shared = Shared::new(store.snapshots(), common.settings.number(Key::ReadyLagMsMax));
-    task::spawn(lag::follow(Arc::downgrade(&shared), common.broker.clone(), store.store_id().to_owned()));
+    let shared = projection_parts::shared(common, &store);
     let adapter = ProjectionAdapter::new(
         common.broker.clone(),
         &sender,

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 const UNCHECKED: [&str; 15] = [
     "ids, and the views, tables, sagas and aggregates that have copied it under another id: `cloudlysis simulate` finds those of personal fields",
     "the views in sinks, and in replicas that the gateway does not know, if they have lag, dead letters or versions that do not serve: `cloudlysis view ls` at each one",
-    "the views of a process that has been away for more than two minutes, until it is back and has caught up",
+    "the files of a process that has been away for more than two minutes: it serves no view until it has caught up",
     "tables and mirrors that only an earlier release has written",
     "signals, effects and results in the workflow streams, and in runners with `--mode effect`, until they expire",
     "parked effects of removed sagas that an earlier release had started: `cloudlysis effect ls --stage parked`",

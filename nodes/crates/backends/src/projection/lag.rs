@@ -5,6 +5,7 @@
 //!
 //! A consumer counts only what its server has copied. So a count of zero proves nothing while that server is behind.
 
+use super::leases::Observation;
 use super::{STREAM, Shared, stored_versions};
 use cloudlysis_core::consumer::Members;
 use cloudlysis_core::placement::Tenants;
@@ -13,7 +14,7 @@ use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::jetstream::{AckPolicy, ConsumerConfig, ConsumerInfo, DeliverPolicy, StreamInfo};
 use cloudlysis_core::wire::stream::OWNER_METADATA;
 use cloudlysis_core::wire::subject::Filter;
-use cloudlysis_core::{Halt, ReadTxn};
+use cloudlysis_core::{Halt, Now, ReadTxn};
 use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient, MessageSelector};
 use cloudlysis_process::telemetry::{self, views as metrics};
 use serde_json::{Value, json};
@@ -60,7 +61,7 @@ pub(super) fn ok<T>(response: ApiResponse<T>) -> Option<T> {
 pub async fn follow(shared: Weak<Shared>, broker: JetStreamClient, store_id: String) {
     let mut reported: Vec<(Name, VersionRecord)> = Vec::new();
     while let Some(shared) = shared.upgrade() {
-        let meter = Meter { shared, broker: &broker, store_id: &store_id };
+        let meter = Meter { began_at: shared.clock.now(), shared, broker: &broker, store_id: &store_id };
         let versions = meter.read(stored_versions).unwrap_or_else(|| reported.clone());
 
         meter.forget_removed(&reported, &versions);
@@ -84,7 +85,9 @@ pub async fn follow(shared: Weak<Shared>, broker: JetStreamClient, store_id: Str
     }
 }
 
+/// One round of measurements.
 struct Meter<'m> {
+    began_at: Now,
     shared: Arc<Shared>,
     broker: &'m JetStreamClient,
     store_id: &'m str,
@@ -132,7 +135,7 @@ impl Meter<'_> {
         }
     }
 
-    /// The current lag of a version. `None` if the store or the broker does not answer.
+    /// Measures the lag of a version, and renews its lease. `None` if the store or the broker does not answer.
     async fn measure(&self, version: &VersionRecord, stream: &StreamInfo) -> Option<Lag> {
         let stream_end = stream.state.last_seq;
         let endpoint = self.broker.names().consumer_endpoint("INFO", STREAM, version.consumer.as_str());
@@ -153,7 +156,9 @@ impl Meter<'_> {
             status.is_bound
                 && info.config.metadata.get(OWNER_METADATA).is_some_and(|owner| owner == self.store_id)
         };
-        let counter = match info.filter(is_ours) {
+        let own = info.filter(is_ours);
+        let has_open_pull = own.as_ref().map(|info| info.num_waiting > 0);
+        let counter = match own {
             None if seq < stream_end => self.count(version, &members.tenants, seq + 1).await,
             info => info,
         };
@@ -162,6 +167,18 @@ impl Meter<'_> {
             info.num_pending + info.num_ack_pending.min(info.delivered.stream_seq.saturating_sub(seq))
         });
         let is_reliable = counter.is_none_or(|info| has_whole_stream(&info, stream));
+
+        if let Some(has_open_pull) = has_open_pull {
+            let has_read_all = unread == 0 && is_reliable && members.catch_up.is_none();
+            let observed = Observation {
+                requested_at: self.began_at,
+                stream_end,
+                checkpoint: seq,
+                has_read_all,
+                has_open_pull,
+            };
+            self.shared.leases.renew(&version.name, observed, self.shared.clock.now());
+        }
 
         // Deferred events are before the checkpoint, but not applied. The status may not count them yet.
         let deferred_messages = if deferred.is_some() { status.deferred.max(1) } else { 0 };

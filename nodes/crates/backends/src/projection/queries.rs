@@ -173,12 +173,26 @@ impl Service {
             return Err(incomplete());
         }
 
-        let result = request
-            .snapshots
-            .read_for_query(|txn| View::open(txn, tenant, view)?.map(|view| read(txn, &view)).transpose());
+        let result = request.snapshots.read_for_query(|txn| {
+            let opened = View::open(txn, tenant, view).map_err(unreadable)?.ok_or_else(incomplete)?;
+            self.check_lease(&opened)?;
+            for (_, included) in &request.includes {
+                if let Some(other) = View::open(txn, tenant, &included.view).map_err(unreadable)? {
+                    self.check_lease(&other)?;
+                }
+            }
 
-        // The snapshot can fail, then the query. No result means that the view is not complete.
-        result.map_err(unreadable)?.map_err(of_query)?.ok_or_else(incomplete)
+            read(txn, &opened).map_err(of_query)
+        });
+        result.map_err(unreadable)?
+    }
+
+    fn check_lease(&self, view: &View) -> Result<(), Status> {
+        if self.shared.may_serve(&view.version.name) {
+            return Ok(());
+        }
+        Err(DECLINED
+            .status(format!("view `{}` must first read the events that it may have missed", view.name)))
     }
 
     /// Whether the view has no serving version yet. This needs no checkpoint, so clients that retry do not slow the build down.

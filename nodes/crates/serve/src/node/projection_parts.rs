@@ -1,14 +1,15 @@
-//! The parts of a projection node that follow its manifests: `/info`, and the configuration of its machine.
+//! The parts of a projection node: its shared state, `/info`, and the configuration of its machine.
 
 use super::{Common, describe_consumer, names};
 use crate::node_store::seed;
-use cloudlysis_backends::projection::Shared;
+use cloudlysis_backends::projection::{Shared, lag};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::{fairness, projection};
 use cloudlysis_io_nats::store::HeedStore;
+use cloudlysis_io_nats::task;
 use cloudlysis_process::probes::Info;
 use cloudlysis_process::settings::Key;
 use serde_json::json;
@@ -17,6 +18,15 @@ use tokio::sync::watch;
 
 /// Rows of a changed view that are removed in one commit. It takes a few milliseconds, and other views wait for it.
 const ROWS_REMOVED_AT_ONCE_MAX: usize = 1_000;
+
+/// Creates the shared state, and starts to measure the lag.
+pub(super) fn shared(common: &Common, store: &HeedStore) -> Arc<Shared> {
+    let lag_ms_max = common.settings.number(Key::ReadyLagMsMax);
+    let shared = Shared::new(store.snapshots(), lag_ms_max, common.settings.is_on(Key::AutoReplica));
+
+    task::spawn(lag::follow(Arc::downgrade(&shared), common.broker.clone(), store.store_id().to_owned()));
+    shared
+}
 
 /// Returns the function that creates `/info`.
 pub(super) fn info(
