@@ -68,12 +68,18 @@ pub fn colocate(mut broker: JetStreamClient) -> JetStreamClient {
 async fn watch(broker: JetStreamClient, leaders: Weak<Leaders>) {
     let mut pause = MOVE_EVERY;
     let mut move_at = Instant::now();
-    let mut responded_at = Instant::now();
+    let mut last_prompt_response = Instant::now();
 
     while let Some(leaders) = leaders.upgrade() {
         let is_healthy = async { broker.is_cluster() && update(&leaders, &broker).await };
-        let is_slow = responded_at.elapsed() > ELECTION_MAX;
-        match timeout(if is_slow { REQUEST_TIMEOUT } else { PROMPTLY }, is_healthy).await {
+        let is_slow = last_prompt_response.elapsed() > ELECTION_MAX;
+        let requested_at = Instant::now();
+        let response = timeout(if is_slow { REQUEST_TIMEOUT } else { PROMPTLY }, is_healthy).await;
+        if response.is_ok() && requested_at.elapsed() < PROMPTLY {
+            last_prompt_response = Instant::now();
+        }
+
+        match response {
             // During an election, it asks again at once.
             Err(_) => continue,
             Ok(false) => move_at = Instant::now(),
@@ -84,7 +90,6 @@ async fn watch(broker: JetStreamClient, leaders: Weak<Leaders>) {
             Ok(true) => {}
         }
         sleep(WATCH_EVERY).await;
-        responded_at = Instant::now();
     }
 }
 
