@@ -2,6 +2,7 @@
 
 use crate::world::{Node, World, cloudlysis};
 use cloudlysis_core::Wall;
+use cloudlysis_testkit::eventually;
 use serde_json::Value;
 use std::path::PathBuf;
 
@@ -30,6 +31,36 @@ on_event:
   stamp.failed:
     work: [{ name: lost, command: { aggregate: loan, id: other, name: note, payload: failure } }]
   signal.return: { complete: true }
+";
+
+const RECALL: &str = "
+saga: recall
+auto_migrate: true
+correlate: { loan.lent: event.aggregate_id }
+starts_on: [loan.lent]
+on_event:
+  loan.lent: { work: [{ name: wait, saga: { name: grace } }] }
+  wait.succeeded:
+    work: [{ name: note, command: { aggregate: loan, id: other, name: note, payload: recalled } }]
+    complete: true
+";
+
+const GRACE: &str = "
+saga: grace
+starts_on: [parent.started]
+on_event:
+  parent.started: { timers: [{ name: end, after: 30h }] }
+  end.fired: { complete: true }
+";
+
+const CARD: &str = "
+aggregate: card
+initial_state: {}
+retention: { after: [returned], keep: 20h, command: forget }
+commands:
+  return: { events: [{ type: returned, payload: { holder: Ann } }] }
+  forget: { erase: true }
+events: { returned: {} }
 ";
 
 const LOANS: &str = "
@@ -142,6 +173,38 @@ async fn a_week_passes_in_order_and_a_restart_keeps_the_time() {
     let mut with_real_time = cloudlysis("refused", &arguments, world.dir());
     assert!(!with_real_time.exit().await.success());
     assert!(with_real_time.log().contains("was moved forward"), "{}", with_real_time.log());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_includes_child_sagas_erasures_and_changed_manifests() {
+    let world = World::without_broker();
+    let app = world.application_with(&[
+        ("aggregates/loan.yaml", LOAN),
+        ("aggregates/card.yaml", CARD),
+        ("sagas/recall.yaml", RECALL),
+        ("sagas/grace.yaml", GRACE),
+    ]);
+    let node = world.dev_of(&app, "data").await;
+
+    run(&world, &node, "command loan l-1 lend", 0).await;
+    run(&world, &node, "command card c-1 return", 0).await;
+    run(&world, &node, "clock advance 10h", 0).await;
+    assert!(run(&world, &node, "event ls --json", 0).await.contains("holder"));
+
+    std::fs::write(app.join("sagas/recall.yaml"), RECALL.replace("recalled", "overdue")).expect("written");
+    eventually("the change is loaded", async || {
+        let output = node.out() + &node.log();
+        if output.contains("changed: saga recall") { Ok(()) } else { Err(output) }
+    })
+    .await;
+    run(&world, &node, "clock advance 7d", 0).await;
+
+    assert_eq!(notes(&world, &node).await, [("overdue".to_owned(), 30)]);
+    eventually("the card is erased", async || {
+        let events = run(&world, &node, "event ls --json", 0).await;
+        if events.contains("holder") { Err(events) } else { Ok(()) }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -64,3 +64,31 @@ impl Pace {
         [retry, agenda.next_visit.map(spaced), agenda.next_time_limit].into_iter().flatten().min()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retries_are_exact_at_first_and_no_stop_passes_the_time_limit() {
+        let limit = Wall::from_ms(7 * 86_400_000);
+        let failing_each_second = |now: Wall| Agenda {
+            busy_with: None,
+            progress: 1,
+            open_calls: 1,
+            open_jobs: 0,
+            next_occurrence: None,
+            next_retry: Some(Wall::from_ms(now.as_ms() + 1_000)),
+            next_time_limit: Some(limit),
+            next_visit: None,
+        };
+
+        let mut pace = Pace::default();
+        let next = |now: &Wall| pace.next_retry(*now, &failing_each_second(*now)).filter(|_| *now < limit);
+        let stops = Vec::from_iter(std::iter::successors(Some(Wall::from_ms(0)), next));
+
+        assert_eq!(stops[200], Wall::from_ms(200_000));
+        assert_eq!(stops.last(), Some(&limit));
+        assert!(stops.len() < 230, "{} stops", stops.len());
+    }
+}
