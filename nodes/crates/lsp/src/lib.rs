@@ -57,6 +57,7 @@ pub fn run(overrides: Overrides) -> io::Result<()> {
 fn serve(connection: &Connection, mut server: Server) -> io::Result<()> {
     let send = |message: Message| connection.sender.send(message).map_err(io::Error::other);
     let mut timeout = POLL_EVERY;
+
     loop {
         match connection.receiver.recv_timeout(timeout) {
             Ok(Message::Request(request)) if request.method == "shutdown" => {
@@ -74,15 +75,19 @@ fn serve(connection: &Connection, mut server: Server) -> io::Result<()> {
             Ok(Message::Response(_)) => {}
             Err(error) if error.is_disconnected() => return Ok(()),
             Err(_) => {
-                for params in server.changed_diagnostics() {
-                    send(
-                        Notification { method: "textDocument/publishDiagnostics".to_owned(), params }.into(),
-                    )?;
-                }
+                publish_diagnostics(connection, &mut server)?;
                 timeout = POLL_EVERY;
             }
         }
     }
+}
+
+fn publish_diagnostics(connection: &Connection, server: &mut Server) -> io::Result<()> {
+    for params in server.changed_diagnostics() {
+        let notification = Notification { method: "textDocument/publishDiagnostics".to_owned(), params };
+        connection.sender.send(notification.into()).map_err(io::Error::other)?;
+    }
+    Ok(())
 }
 
 /// The connection ends after `exit`.

@@ -1,6 +1,7 @@
 //! What the JSON Schema of manifests says about a place. All alternatives count, and a list stands for its items.
 
 use cloudlysis_core::manifest::json_schema::{FileKind, schema_of};
+use cloudlysis_core::program::payload::FORMATS;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -13,7 +14,7 @@ static INLINE_SCHEMA: LazyLock<Value> = LazyLock::new(|| {
     let nested = json!({ "type": INLINE_TYPES });
     json!({ "properties": {
         "type": { "enum": ["object", "array", "string", "integer", "number", "boolean"] },
-        "format": { "enum": ["decimal", "date-time", "date", "duration", "email", "uuid"] },
+        "format": { "enum": Vec::from_iter(FORMATS.split_whitespace()) },
         "properties": { "additionalProperties": nested }, "additionalProperties": nested, "items": nested,
         "required": {}, "enum": {}, "pattern": {}, "description": {},
         "minimum": {}, "maximum": {}, "minLength": {}, "maxLength": {}, "minItems": {}, "maxItems": {},

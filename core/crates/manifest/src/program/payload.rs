@@ -10,6 +10,8 @@ pub(crate) mod keywords;
 pub mod limits;
 mod types;
 
+pub use keywords::FORMATS;
+
 use super::ProgramError;
 use crate::cel::Type;
 use boon::{Compiler, Draft, ErrorKind, SchemaIndex, Schemas, UrlLoader, ValidationError};

@@ -15,7 +15,8 @@ const WITH_VALUES: &str = "$anchor $comment $dynamicAnchor $dynamicRef $id $ref 
     maxContains maxItems maxLength maxProperties maximum minContains minItems minLength minProperties minimum multipleOf pattern \
     readOnly required title type uniqueItems writeOnly";
 
-const FORMATS: &str = "date date-time decimal duration email hostname idn-email idn-hostname ipv4 ipv6 iri iri-reference \
+/// The values of `format` that are checked, separated by spaces.
+pub const FORMATS: &str = "date date-time decimal duration email hostname idn-email idn-hostname ipv4 ipv6 iri iri-reference \
     json-pointer period regex relative-json-pointer time uri uri-reference uri-template uuid";
 /// The formats with which OpenAPI only describes a value.
 const DESCRIPTIVE_FORMATS: &str = "binary byte double float int32 int64 password";
