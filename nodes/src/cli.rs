@@ -191,37 +191,37 @@ pub enum Verb {
     /// Inspect and control saga instances.
     #[command(subcommand)]
     Saga(Saga),
-    /// Inspect, pause and trigger schedules.
+    /// Inspect, pause, resume, trigger and backfill schedules.
     #[command(subcommand)]
     Schedule(Schedule),
-    /// Inspect, retry and settle effects.
+    /// Inspect, retry, migrate and settle effects.
     #[command(subcommand)]
     Effect(Effect),
-    /// Apply one action to many saga instances or effects.
+    /// Apply one action to many saga instances or effects, and inspect or stop such batches.
     #[command(subcommand)]
     Batch(Box<Batch>),
-    /// List, rebuild, compare and promote the versions of views.
+    /// List, rebuild, compare, promote, roll back and drop the versions of views.
     #[command(subcommand)]
     View(View),
-    /// Show the state of an aggregate, erase it, or accept that events are missing.
+    /// Show or erase an aggregate, accept that its events are lost, or claim unique values.
     #[command(subcommand)]
     Aggregate(Aggregate),
     /// List the erasures of aggregates, or repeat them after a restore.
     #[command(subcommand)]
     Erasure(Erasure),
-    /// Place tenants in partitions, move them, or erase them.
+    /// List tenants, place them in partitions, move them, or erase them.
     #[command(subcommand)]
     Tenant(Tenant),
-    /// Inspect, replay and discard dead letters.
+    /// Inspect, edit, replay and discard dead letters.
     #[command(subcommand)]
     Dlq(Dlq),
     /// List running nodes, drain one, or reload its manifests.
     #[command(subcommand)]
     Node(NodeVerb),
-    /// List the owners and standbys of the runners, split a partition, or give up a journal in a stream.
+    /// List the owners and standbys of the runners, split a partition, or detach or replace its journal.
     #[command(subcommand)]
     Partition(Partition),
-    /// List the streams, raise their limits, or mirror them to a second region and fail over.
+    /// List the streams, raise their limits, compress them, or mirror them to a second region and fail over.
     #[command(subcommand)]
     Stream(Stream),
     /// Shrink or convert the stores of stopped nodes.
@@ -552,7 +552,7 @@ pub enum NodeVerb {
         #[arg(long)]
         deadline_ms: Option<u64>,
     },
-    /// Reload the manifests of a runner or of `dev`.
+    /// Reload the manifests of a runner, of `dev`, or of `serve all` with the built-in server.
     ///
     /// If the new manifests cannot be used, the node continues with the old ones, and the response says why.
     Reload {

@@ -33,7 +33,7 @@ pub enum Tenant {
         #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=5))]
         replicas: u32,
     },
-    /// Give the sagas and effects of a tenant a partition of their own, while the runners work.
+    /// Give the sagas and effects of a tenant a partition of their own, or move its views, while the nodes work.
     ///
     /// The runners need --journal stream, and no placement. Its old partition pauses for one drain. This cannot be undone.
     Move {

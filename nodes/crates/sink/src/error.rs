@@ -10,9 +10,7 @@ use tokio_postgres::error::SqlState;
 /// The settings for the database, or their files, cannot be used.
 #[derive(Debug, Error)]
 pub enum AccessError {
-    #[error(
-        "a sink needs either `postgres.url_file` (--postgres-url-file) or `postgres.url` (SINK_POSTGRES__URL)"
-    )]
+    #[error("a sink needs either `postgres.url_file` or `postgres.url`")]
     NotOneUrl,
     /// Without the path, which may be a URL in the wrong setting.
     #[error("`postgres.url_file` cannot be read: {0}")]

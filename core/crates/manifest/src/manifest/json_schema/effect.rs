@@ -63,10 +63,15 @@ pub(super) fn effect() -> Value {
             field("timeout_ms", "10000", "how long one attempt may take", whole(1, effect::TIMEOUT_MS_MAX)),
             field("delivery", "`at_least_once`", delivery, choice(&["at_least_once", "at_most_once"])),
             field("retry", "", "when a call is repeated", retry()),
-            field("succeeded", "200–299", "which statuses mean done", statuses()),
+            field(
+                "succeeded",
+                "200–299; 303, except for GET and signed calls",
+                "which statuses mean done",
+                statuses(),
+            ),
             field(
                 "failed",
-                "400–499, except 401, 407, 408, 409, 423, 425, 429",
+                "307, 308, 501, 505 and 400–499, except 401, 407, 408, 409, 423, 425, 429",
                 "which statuses mean refused. Others are tried again",
                 statuses(),
             ),
