@@ -4,7 +4,7 @@ use crate::backup::run;
 use crate::failover::{IN_STREAM, partition, runner, stop};
 use crate::world::fleet::STREAM_SIZES;
 use crate::world::{Fleet, Node, World};
-use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_core::wire::stream::{OWNER_METADATA, PlatformStream};
 use cloudlysis_io_nats::erasure::consumers;
 use cloudlysis_io_nats::journal::{self, Journal};
 use cloudlysis_testkit::eventually;
@@ -304,21 +304,8 @@ pub(crate) async fn the_views_of_a_tenant_move_to_replicas_without_names_and_bac
 
     // A replica keeps its name, and its consumers expire.
     stop(&mut replicas[0]).await;
-    shop.accepted(&Command::place("acme", "o-missed")).await;
-    replicas[1].kill();
     replicas[0].restart().await;
-
-    // It serves nothing before it has read what it has missed, which could be an erasure.
-    let first_response = async {
-        loop {
-            let response = shop.get_as("acme", "/v1/query/order_summary/o-missed").await.expect("a response");
-            if response.status != 503 {
-                return response;
-            }
-        }
-    };
-    let (first_response, ()) = tokio::join!(first_response, replicas[0].ready());
-    assert_eq!(first_response.status, 200, "{first_response:?}");
+    replicas[0].ready().await;
     assert_eq!(std::fs::read_dir(world.data("a")).expect("a directory").count(), 1);
     for consumer in
         consumers(&world.broker().await, PlatformStream::AggregateEvents).await.expect("consumers")
@@ -335,8 +322,52 @@ pub(crate) async fn the_views_of_a_tenant_move_to_replicas_without_names_and_bac
     let (code, output) = tenant(&["move", "acme", "--views-to", "0"]).await;
     assert_eq!(code, 0, "{output}");
 
-    replicas[0].kill();
+    replicas.iter_mut().for_each(Node::kill);
     for (tenant, order) in [("acme", "o-1"), ("acme", "o-2"), ("globex", "o-1")] {
         shop.order_becomes(tenant, order, "placed").await;
     }
+}
+
+/// What it has missed could be an erasure.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_whose_consumers_can_expire_serves_nothing_before_it_has_caught_up() {
+    let world = World::on_our_server().await;
+    let mut aggregate =
+        world.serve("aggregate", "data", &[&["--bootstrap"][..], &STREAM_SIZES].concat()).await;
+    aggregate.ready().await;
+
+    let mut replica = world.serve("projection", "views", &["--auto-replica"]).await;
+    replica.keep_address();
+    let gateway =
+        world.serve_gateway(&["--aggregate", &aggregate.url(), "--projection", &replica.url()]).await;
+    let shop = gateway.shop();
+    shop.accepted(&Command::place("acme", "o-1")).await;
+    shop.order_becomes("acme", "o-1", "placed").await;
+    stop(&mut replica).await;
+
+    // The replica cannot catch up while its consumer has another owner.
+    let broker = world.broker().await;
+    let events = PlatformStream::AggregateEvents;
+    let all = consumers(&broker, events).await.expect("consumers");
+    let mut consumer =
+        all.into_iter().find(|found| found.name.contains("order_summary")).expect("a consumer");
+    let endpoint = |verb| broker.names().consumer_endpoint(verb, events, &consumer.name);
+    consumer.config.metadata.insert(OWNER_METADATA.to_owned(), "another".to_owned());
+    let update = json!({ "stream_name": broker.stream(events), "config": consumer.config });
+    broker.api::<Value>(&endpoint("CREATE"), &update).await.ok().expect("updated");
+
+    replica.restart().await;
+    eventually("the replica declines", async || {
+        let response = shop.get_as("acme", "/v1/query/order_summary/o-1").await?;
+        assert_ne!(response.status, 200, "{response:?}");
+
+        let problem = response.body.to_string();
+        if problem.contains("may have missed") { Ok(()) } else { Err(problem) }
+    })
+    .await;
+
+    replica.kill();
+    broker.api::<Value>(&endpoint("DELETE"), &Value::Null).await.ok().expect("deleted");
+    replica.restart().await;
+    shop.order_becomes("acme", "o-1", "placed").await;
 }
