@@ -33,7 +33,7 @@ use cloudlysis_core::projection::{
     self, Catalog, Failure, Input, Output, Progress, Projection, RowChanged, VersionRecord, VersionStatus,
 };
 use cloudlysis_core::runner::operate::{Operation, OperationResult, Responded};
-use cloudlysis_core::wire::id::Name;
+use cloudlysis_core::wire::id::{Name, TenantId};
 use cloudlysis_core::wire::stream::{ConsumerName, PlatformStream};
 use cloudlysis_core::{CollectTree, Halt, ReadTxn, Wall, consumer};
 use cloudlysis_io_nats::client::JetStreamClient;
@@ -46,7 +46,7 @@ use cloudlysis_process::telemetry::message_spans::UnsettledSpans;
 use cloudlysis_process::telemetry::redeliveries::Redeliveries;
 use cloudlysis_process::telemetry::{self, attention};
 use lag::Lag;
-use leases::Leases;
+use leases::{Leases, Missed};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::runtime::Handle;
@@ -94,8 +94,20 @@ impl Shared {
         self.clock.now().wall
     }
 
-    fn may_serve(&self, version: &Name) -> bool {
-        self.leases.may_serve(version, self.clock.now())
+    fn lease(&self, version: &Name) -> Option<Missed> {
+        self.leases.held(version, self.clock.now())
+    }
+
+    /// Returns a test for the next snapshot: whether a version has applied all finished erasures in a tenant.
+    pub(crate) fn erasure_test(self: &Arc<Self>) -> impl Fn(&Name, &TenantId) -> bool + use<> {
+        let shared = Arc::clone(self);
+        let now = self.clock.now();
+        move |version, tenant| {
+            shared
+                .leases
+                .held(version, now)
+                .is_some_and(|missed| missed.up_to.is_none() && !missed.tenants.has(tenant))
+        }
     }
 
     pub(crate) fn status(&self, version: &Name) -> VersionStatus {
@@ -342,7 +354,7 @@ impl Adapter<Projection> for ProjectionAdapter {
         let mut reasons = machine.not_ready();
         for (view, version) in machine.serving() {
             let is_bound = || machine.statuses().any(|(name, status)| name == *version && status.is_bound);
-            if !self.shared.may_serve(version) && is_bound() {
+            if self.shared.lease(version).is_none() && is_bound() {
                 reasons
                     .push(format!("view {view}: it reads the events that came while the process was away"));
             }

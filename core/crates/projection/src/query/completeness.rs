@@ -10,9 +10,11 @@ use crate::projection::keys::ViewMeta;
 use crate::projection::registry::faults;
 use crate::projection::rows::may_change_row;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
+use cloudlysis_consumer::fairness::{self, Flow};
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::json;
 use cloudlysis_machine::store::{ReadTxn, Table};
+use cloudlysis_machine::wire::envelope::EventMessage;
 use cloudlysis_machine::wire::id::EntityId;
 use cloudlysis_manifest::manifest::ProjectionDef;
 
@@ -37,6 +39,20 @@ impl View {
 
         let Some(of_tenant) = self.dead_letters() else { return Ok(false) };
         Ok(DeadLetters::search_all(txn, &of_tenant, |_, _| Some(()))?.is_some())
+    }
+
+    /// Whether the rows of the tenant may lack an erasure that the view has read up to this sequence.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn may_lack_erasure(&self, txn: &dyn ReadTxn, up_to: u64) -> Result<bool, Halt> {
+        let flow = Flow { tenant: self.tenant.clone(), name: self.version.name.clone() };
+        if fairness::first_order(txn, &flow)?.is_some_and(|first| first <= up_to) {
+            return Ok(true);
+        }
+
+        let Some(of_tenant) = self.dead_letters() else { return Ok(false) };
+        Ok(DeadLetters::search_all(txn, &of_tenant, EventMessage::decode_erasure)?.is_some())
     }
 
     /// Whether this definition has made the rows.

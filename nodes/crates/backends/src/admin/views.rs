@@ -81,6 +81,7 @@ impl ViewsHandle {
 
         let permit = DIFFS.acquire().await;
         let now = self.shared.now();
+        let has_all_erasures = self.shared.erasure_test();
 
         // The outer error is one of the store; the inner one is a refusal of the request.
         let compare = move |txn: &dyn ReadTxn| {
@@ -98,7 +99,12 @@ impl ViewsHandle {
                 let detail = format!("view `{view}` has only one version");
                 return Ok(Err(AdminError::new(Kind::Refused, "conflict", detail)));
             };
-            Diff::of(txn, pair.into(), tenant.as_ref(), sample, now).map(Ok)
+
+            let versions = <[_; 2]>::from(pair);
+            let mut diff = Diff::of(txn, versions, tenant.as_ref(), sample, now)?;
+            diff.examples
+                .retain(|row| versions.iter().all(|version| has_all_erasures(&version.name, &row.tenant_id)));
+            Ok(Ok(diff))
         };
 
         task::blocking(move || rows::read(&self.shared.snapshots, compare)?)

@@ -5,7 +5,7 @@
 //!
 //! A consumer counts only what its server has copied. So a count of zero proves nothing while that server is behind.
 
-use super::leases::Observation;
+use super::leases::{Missed, Observation};
 use super::{STREAM, Shared, stored_versions};
 use cloudlysis_core::consumer::Members;
 use cloudlysis_core::placement::Tenants;
@@ -16,6 +16,7 @@ use cloudlysis_core::wire::stream::OWNER_METADATA;
 use cloudlysis_core::wire::subject::Filter;
 use cloudlysis_core::{Halt, Now, ReadTxn};
 use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient, MessageSelector};
+use cloudlysis_io_nats::erasure::Bucket;
 use cloudlysis_process::telemetry::{self, views as metrics};
 use serde_json::{Value, json};
 use std::sync::{Arc, Weak};
@@ -60,8 +61,15 @@ pub(super) fn ok<T>(response: ApiResponse<T>) -> Option<T> {
 /// Measures all versions in rounds, until the node has stopped.
 pub async fn follow(shared: Weak<Shared>, broker: JetStreamClient, store_id: String) {
     let mut reported: Vec<(Name, VersionRecord)> = Vec::new();
+    let mut erasures = Bucket::new(broker.clone());
     while let Some(shared) = shared.upgrade() {
-        let meter = Meter { began_at: shared.clock.now(), shared, broker: &broker, store_id: &store_id };
+        let mut meter = Meter {
+            began_at: shared.clock.now(),
+            shared,
+            broker: &broker,
+            store_id: &store_id,
+            erasures: &mut erasures,
+        };
         let versions = meter.read(stored_versions).unwrap_or_else(|| reported.clone());
 
         meter.forget_removed(&reported, &versions);
@@ -91,6 +99,7 @@ struct Meter<'m> {
     shared: Arc<Shared>,
     broker: &'m JetStreamClient,
     store_id: &'m str,
+    erasures: &'m mut Bucket,
 }
 
 impl Meter<'_> {
@@ -119,7 +128,7 @@ impl Meter<'_> {
     }
 
     /// Measures a version and updates its metrics. With `view`, the lag is also reported as that of the view.
-    async fn update(&self, view: Option<&Name>, version: &VersionRecord, stream: Option<&StreamInfo>) {
+    async fn update(&mut self, view: Option<&Name>, version: &VersionRecord, stream: Option<&StreamInfo>) {
         if let Some(stream) = stream
             && let Ok(Some(lag)) = timeout(2 * PAUSE, self.measure(version, stream)).await
         {
@@ -136,7 +145,7 @@ impl Meter<'_> {
     }
 
     /// Measures the lag of a version, and renews its lease. `None` if the store or the broker does not answer.
-    async fn measure(&self, version: &VersionRecord, stream: &StreamInfo) -> Option<Lag> {
+    async fn measure(&mut self, version: &VersionRecord, stream: &StreamInfo) -> Option<Lag> {
         let stream_end = stream.state.last_seq;
         let endpoint = self.broker.names().consumer_endpoint("INFO", STREAM, version.consumer.as_str());
         let info = ok(self.broker.api::<ConsumerInfo>(&endpoint, &Value::Null).await);
@@ -170,14 +179,10 @@ impl Meter<'_> {
 
         if let Some(has_open_pull) = has_open_pull {
             let has_read_all = unread == 0 && is_reliable && members.catch_up.is_none();
-            let observed = Observation {
-                requested_at: self.began_at,
-                stream_end,
-                checkpoint: seq,
-                has_read_all,
-                has_open_pull,
-            };
-            self.shared.leases.renew(&version.name, observed, self.shared.clock.now());
+            let read_up_to = if has_read_all { seq.max(stream_end) } else { seq };
+            let observed =
+                Observation { requested_at: self.began_at, checkpoint: seq, read_up_to, has_open_pull };
+            self.renew_lease(version, observed).await;
         }
 
         // Deferred events are before the checkpoint, but not applied. The status may not count them yet.
@@ -202,6 +207,27 @@ impl Meter<'_> {
             (messages * previous.ms_since()).checked_div(shrunk_by)
         });
         Some(Lag { messages, age_ms, remaining_ms, complete_up_to, stream_end, measured_at: Instant::now() })
+    }
+
+    async fn renew_lease(&mut self, version: &VersionRecord, observed: Observation) {
+        let name = &version.name;
+        let is_broken = self.shared.leases.is_broken(name, self.shared.clock.now());
+        let missed = if is_broken { self.missed_erasures().await } else { None };
+        self.shared.leases.renew(name, observed, missed, self.shared.clock.now());
+
+        let unapplied = self.shared.lease(name).and_then(|missed| missed.up_to);
+        if let Some(up_to) = unapplied
+            && self.read(|txn| version.has_applied_erasures(txn, up_to)) == Some(true)
+        {
+            self.shared.leases.note_applied(name, self.shared.clock.now());
+        }
+    }
+
+    /// `None` if the broker does not answer.
+    async fn missed_erasures(&mut self) -> Option<Missed> {
+        let up_to = self.stream().await?.state.last_seq;
+        let tenants = self.erasures.read().await.ok()?.erased;
+        Some(Missed { up_to: Some(up_to), tenants })
     }
 
     /// The age of the oldest event of the version from a sequence on. `None` if the broker does not answer.

@@ -5,7 +5,6 @@ use super::errors::{DECLINED, invalid, of_query, unreadable};
 use super::lookup::Lookups;
 use super::row_rules::{CallerRules, CompiledRules, Cursors};
 use super::waiting::Freshness;
-use cloudlysis_core::ReadTxn;
 use cloudlysis_core::erasure::{Erased, TENANT_ERASED};
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::placement::Tenants;
@@ -13,6 +12,7 @@ use cloudlysis_core::query::{
     COUNT_MAX, GROUPS_MAX, Include, LIMIT_DEFAULT, LIMIT_MAX, Page, Query, QueryError, Search, Totals, View,
 };
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
+use cloudlysis_core::{Now, ReadTxn};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::store::Snapshots;
 use cloudlysis_io_nats::task;
@@ -173,12 +173,13 @@ impl Service {
             return Err(incomplete());
         }
 
+        let began_at = self.shared.clock.now();
         let result = request.snapshots.read_for_query(|txn| {
             let opened = View::open(txn, tenant, view).map_err(unreadable)?.ok_or_else(incomplete)?;
-            self.check_lease(&opened)?;
+            self.check_lease(txn, &opened, began_at)?;
             for (_, included) in &request.includes {
                 if let Some(other) = View::open(txn, tenant, &included.view).map_err(unreadable)? {
-                    self.check_lease(&other)?;
+                    self.check_lease(txn, &other, began_at)?;
                 }
             }
 
@@ -187,12 +188,26 @@ impl Service {
         result.map_err(unreadable)?
     }
 
-    fn check_lease(&self, view: &View) -> Result<(), Status> {
-        if self.shared.may_serve(&view.version.name) {
-            return Ok(());
+    fn check_lease(&self, txn: &dyn ReadTxn, view: &View, began_at: Now) -> Result<(), Status> {
+        let name = &view.name;
+        let Some(missed) = self.shared.leases.held(&view.version.name, began_at) else {
+            return Err(
+                DECLINED.status(format!("view `{name}` must first read the events that it may have missed"))
+            );
+        };
+
+        if missed.tenants.has(&view.tenant) {
+            return Err(Status::not_found(TENANT_ERASED));
         }
-        Err(DECLINED
-            .status(format!("view `{}` must first read the events that it may have missed", view.name)))
+        if let Some(up_to) = missed.up_to
+            && view.may_lack_erasure(txn, up_to).map_err(unreadable)?
+        {
+            let problem = format!(
+                "view `{name}` must first apply the erasures that it may have missed: see `view ls` and `dlq ls`"
+            );
+            return Err(DECLINED.status(problem));
+        }
+        Ok(())
     }
 
     /// Whether the view has no serving version yet. This needs no checkpoint, so clients that retry do not slow the build down.

@@ -4,6 +4,7 @@ use super::{
     Config, Harness, Projection, Upstream, added, bind, config, message, name, sent, store, tenant, value,
 };
 use crate::projection::is_complete_for;
+use crate::query::View;
 use cloudlysis_consumer::fairness::Limits;
 use cloudlysis_machine::store::Table;
 use serde_json::json;
@@ -66,4 +67,27 @@ fn a_view_is_removed_with_its_deferred_events() {
     for table in [Table::Deferred, Table::View, Table::ViewSource] {
         assert_eq!(harness.store.table(table).count(), 0, "{table}");
     }
+}
+
+/// For `acme` and `globex`.
+pub(super) fn may_lack_erasures(harness: &Harness<Projection>, up_to: u64) -> [bool; 2] {
+    ["acme", "globex"].map(|tenant_id| {
+        let view =
+            View::open(&harness.store, &tenant(tenant_id), &name(VIEW)).expect("reads").expect("it serves");
+        view.may_lack_erasure(&harness.store, up_to).expect("reads")
+    })
+}
+
+#[test]
+fn only_the_tenant_of_a_deferred_event_may_lack_an_erasure() {
+    let mut upstream = Upstream::new();
+    let mut harness = Harness::new(with_short_slices(config(VIEW)));
+    bind(&mut harness, &mut upstream, VIEW);
+    for qty in 1..=4 {
+        store(&mut upstream, &message("acme", "tea", qty, vec![added(qty)]));
+    }
+
+    consume_at_once(&mut harness, &mut upstream);
+    assert_eq!(may_lack_erasures(&harness, 1), [false, false]);
+    assert_eq!(may_lack_erasures(&harness, 2), [true, false]);
 }

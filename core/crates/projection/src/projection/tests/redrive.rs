@@ -80,6 +80,7 @@ fn an_erasure_that_a_view_cannot_apply_stays_until_the_view_is_corrected() {
     );
     assert_eq!(remains, Ok(Remains { first_deferred: None, blocked_key: Some(blocked), has_row: true }));
     assert_eq!(catalog.versions[0].has_applied_erasures(&harness.store, 2), Ok(false));
+    assert_eq!(super::deferred::may_lack_erasures(&harness, 2), [true, false]);
 }
 
 /// An event that the view `odd` cannot apply.
