@@ -31,6 +31,7 @@ fn an_encoded_id_stays_in_its_segment_however_the_url_is_built() {
         "'http://h/orders/' + urlEncode(ID)",
         "'http://h/orders/' + ID.urlEncode() + '/cancel?now=1'",
         "'http://h/orders/%s'.format([urlEncode(ID)])",
+        "'http://h/{kind}/{id}'.replace('{kind}', 'orders').replace('{id}', urlEncode(ID))",
         "['http://h', 'orders', urlEncode(ID)].join('/')",
         "'http://h/orders/' + [ID].map(s, urlEncode(s)).join('/')",
         "'http://h' + (ID == 'all' ? '/all' : '/orders/' + urlEncode(ID))",
@@ -46,6 +47,7 @@ fn an_encoded_id_stays_in_its_segment_however_the_url_is_built() {
 fn a_value_that_is_not_encoded_cannot_leave_its_segment() {
     for id in ["a/b", "/b", "a\\b", "a?", "a#", " ", "\t", "%2e%2E", ".%2e", "..;a"] {
         assert_refused(&http("'http://h/orders/' + ID + '/cancel'", id));
+        assert_refused(&http("'http://h/orders/{id}/cancel'.replace('{id}', ID)", id));
     }
     for path in ["/a?", "/a#", "?a", "/.."] {
         assert_refused(&http("'http://h/v1' + ID + '/cancel'", path));
@@ -165,6 +167,10 @@ fn a_field_in_a_url_without_url_encode_gets_a_warning() {
         ("'http://h/orders/' + ID", 1),
         ("'http://h/orders/o-' + ID + '/cancel'", 1),
         ("ID + '/orders?id=' + ID", 1),
+        ("'http://h/orders/{id}'.replace('{id}', ID)", 1),
+        ("'http://h/orders/%s'.format([ID])", 1),
+        ("['http://h', 'orders', ID].join('/')", 1),
+        ("'http://h/orders/' + ID.replace('/', '%2F')", 0),
         ("'http://h/orders/' + urlEncode(ID) + ID", 0),
         ("'http://h/files/' + string(ID)", 0),
         ("'http://h/' + command.tenant_id", 0),

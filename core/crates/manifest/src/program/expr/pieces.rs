@@ -1,12 +1,16 @@
 //! Splits the string that an expression builds into what its author wrote, and the values that it inserts.
 //!
-//! It follows `+`, `?:`, `format` and `join` with a written list, a `join` of segments or tokens, and the functions of the
-//! application. The result of anything else is one value. The pieces are for checks only: a number in `format` may have other
+//! It follows `+`, `?:`, `format` and `join` with a written list, a `join` of segments or tokens, a `replace` of a
+//! placeholder, and the functions of the application.
+//! The result of anything else is one value. The pieces are for checks only: a number in `format` may have other
 //! digits than in the real string.
 
 use super::{Expr, Run, plain_path};
 use crate::cel::{Evaluator, Form, Node, Operator, Outcome, Value};
 use serde_json::Value as Json;
+
+/// The most pieces that one `replace` inserts.
+const REPLACED_MAX: usize = 64;
 
 /// A piece of a computed string.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -37,7 +41,7 @@ impl Expr {
         Ok((result, splitter.pieces))
     }
 
-    /// The operands of `+`, not evaluated. A field is inserted as its name, such as `command.payload.id`, and any other
+    /// The pieces, not evaluated. A field is inserted as its name, such as `command.payload.id`, and any other
     /// value as an empty string.
     pub(in crate::program) fn outline(&self) -> Vec<Piece> {
         outline_of(self.root(), &[])
@@ -69,7 +73,66 @@ fn outline_of(node: &Node, arguments: &[Vec<Piece>]) -> Vec<Piece> {
     {
         return argument.clone();
     }
-    vec![Piece::Inserted(plain_path(node).unwrap_or_default().join("."))]
+    outline_of_call(node, arguments)
+        .unwrap_or_else(|| vec![Piece::Inserted(plain_path(node).unwrap_or_default().join("."))])
+}
+
+fn outline_of_call(node: &Node, arguments: &[Vec<Piece>]) -> Option<Vec<Piece>> {
+    let Form::Call(function, own) = &node.form else { return None };
+    let outline = |node: &Node| outline_of(node, arguments);
+
+    match (function.name, &own[..]) {
+        ("format", [pattern, list]) => {
+            let mut items = written_list(list)?.into_iter();
+            let parts =
+                parts_of_format(pattern.as_string_literal()?).into_iter().flat_map(|part| match part {
+                    Some(text) => vec![Piece::Written(text.to_owned())],
+                    None => items.next().map(outline).unwrap_or_default(),
+                });
+            Some(parts.collect())
+        }
+        ("join", [list, separator]) => {
+            let items = Vec::from_iter(written_list(list)?.into_iter().map(outline));
+            Some(items.join(&Piece::Written(separator.as_string_literal()?.to_owned())))
+        }
+        ("replace", [text, placeholder, value]) => {
+            replaced(outline(text), placeholder.as_string_literal()?, &outline(value))
+        }
+        _ => None,
+    }
+}
+
+/// The written parts of a pattern, and `None` for each clause, such as `%s` or `%.2f`.
+fn parts_of_format(pattern: &str) -> Vec<Option<&str>> {
+    let mut parts = Vec::new();
+    let mut rest = pattern;
+    while let Some((text, clause)) = rest.split_once('%') {
+        let mut characters = clause.trim_start_matches(|c: char| c == '.' || c.is_ascii_digit()).chars();
+        parts.push(Some(text));
+        parts.push((characters.next() == Some('%')).then_some("%"));
+        rest = characters.as_str();
+    }
+    parts.push(Some(rest));
+    parts
+}
+
+/// Puts a value in the place of a placeholder. `None` if none is written, or if the pieces would be too many.
+fn replaced(pieces: Vec<Piece>, placeholder: &str, value: &[Piece]) -> Option<Vec<Piece>> {
+    let count_in = |piece: &Piece| match piece {
+        Piece::Written(text) => text.matches(placeholder).count(),
+        Piece::Inserted(_) => 0,
+    };
+    let count: usize = pieces.iter().map(count_in).sum();
+    if count == 0 || count * value.len().max(1) > REPLACED_MAX {
+        return None;
+    }
+
+    let written = |text: &str| Vec::from_iter((!text.is_empty()).then(|| Piece::Written(text.to_owned())));
+    let replace_in = |piece: Piece| match &piece {
+        Piece::Written(text) => Vec::from_iter(text.split(placeholder).map(written)).join(value),
+        Piece::Inserted(_) => vec![piece],
+    };
+    Some(pieces.into_iter().flat_map(replace_in).collect())
 }
 
 struct Splitter<'a, 'e> {
@@ -130,6 +193,9 @@ impl<'a> Splitter<'a, '_> {
             ("join", [list, separator]) => {
                 separator.as_string_literal().map_or(Ok(false), |text| self.split_join(list, text))
             }
+            ("replace", [text, placeholder, value]) => placeholder
+                .as_string_literal()
+                .map_or(Ok(false), |placeholder| self.split_replace(text, placeholder, value)),
             _ => Ok(false),
         }
     }
@@ -156,22 +222,41 @@ impl<'a> Splitter<'a, '_> {
         Ok(items.len() > 0)
     }
 
-    /// Each clause of the pattern, such as `%s` or `%.2f`, inserts the next item.
+    /// Each clause of the pattern inserts the next item.
     fn split_format(&mut self, pattern: &str, items: &[&'a Node]) -> Outcome<()> {
         let mut items = items.iter();
-        let mut rest = pattern;
-        while let Some((text, clause)) = rest.split_once('%') {
-            self.push_written(text)?;
-
-            let mut characters = clause.trim_start_matches(|c: char| c == '.' || c.is_ascii_digit()).chars();
-            if characters.next() == Some('%') {
-                self.push_written("%")?;
+        for part in parts_of_format(pattern) {
+            if let Some(text) = part {
+                self.push_written(text)?;
             } else if let Some(item) = items.next() {
                 self.split(item)?;
             }
-            rest = characters.as_str();
         }
-        self.push_written(rest)
+        Ok(())
+    }
+
+    fn split_replace(&mut self, text: &'a Node, placeholder: &str, value: &'a Node) -> Outcome<bool> {
+        let mut pieces = self.pieces_of(text)?;
+        let value = self.pieces_of(value)?;
+
+        // An earlier value can contain the placeholder too.
+        let replacement: String = value.iter().map(Piece::text).collect();
+        for piece in &mut pieces {
+            if let Piece::Inserted(text) = piece {
+                *text = text.replace(placeholder, &replacement);
+            }
+        }
+
+        let Some(pieces) = replaced(pieces, placeholder, &value) else { return Ok(false) };
+        self.pieces.extend(pieces);
+        Ok(true)
+    }
+
+    /// Splits a node without appending its pieces.
+    fn pieces_of(&mut self, node: &'a Node) -> Outcome<Vec<Piece>> {
+        let start = self.pieces.len();
+        self.split(node)?;
+        Ok(self.pieces.split_off(start))
     }
 
     fn value(&mut self, node: &'a Node) -> Outcome<Value<'a>> {
