@@ -3,7 +3,8 @@
 //! The probe is a message that expects a stream which does not exist. Every stream that receives it refuses it, so nothing
 //! is stored. Two refusals from streams with our name are two installations.
 //!
-//! Limits: it finds only links that are up, and that carry the subjects of the default tenant from here to there.
+//! Limits: it finds only links that are up, and that carry the subjects of the default tenant from here to there. A link that comes
+//! up later is found after some seconds, and the messages of that time are stored twice.
 
 use crate::client::JetStreamClient;
 use crate::streams::StreamsError;
@@ -22,6 +23,13 @@ use tokio::time::timeout;
 const RESPOND_WITHIN: Duration = Duration::from_secs(2);
 /// How long a starting node waits for a second response. Every start takes so much longer.
 const WAIT_AT_START: Duration = Duration::from_millis(250);
+
+/// The pause between the probes of a running node.
+const PAUSE: Duration = Duration::from_secs(3);
+/// Without a response, the pause grows up to this. The NATS user may lack the permission, and the server logs each attempt.
+const PAUSE_MAX: Duration = Duration::from_secs(300);
+/// A running node stops after so many probes in a row have found a second stream. An election must not stop it.
+const CONFIRMATIONS: u32 = 3;
 
 /// How many streams with one name receive our messages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -47,6 +55,23 @@ pub async fn check(broker: &JetStreamClient, streams: &[PlatformStream]) -> Resu
         Some(at) => Err(StreamsError::Joined(broker.stream(streams[at]).to_owned())),
         None => Ok(()),
     }
+}
+
+/// Probes a stream until another installation receives its messages too.
+pub async fn wait_until_joined(broker: &JetStreamClient, stream: PlatformStream) -> StreamsError {
+    let mut pause = PAUSE;
+    let mut has_responded = false;
+    let mut confirmations = 0;
+
+    while confirmations < CONFIRMATIONS {
+        tokio::time::sleep(pause).await;
+        let receivers = probe(broker, stream, RESPOND_WITHIN).await;
+
+        has_responded |= receivers != Receivers::Unknown;
+        pause = if has_responded { PAUSE } else { PAUSE_MAX.min(2 * pause) };
+        confirmations = if receivers == Receivers::Several { confirmations + 1 } else { 0 };
+    }
+    StreamsError::Joined(broker.stream(stream).to_owned())
 }
 
 /// Probes the subjects of a stream. `wait` is how much later than the first response a second one may come.

@@ -168,6 +168,9 @@ pub(crate) async fn a_second_installation_that_receives_our_messages_is_found(wo
         ask::<StreamInfo>(&world.broker().await, &format!("STREAM.INFO.{stream}"), &Value::Null).await.state;
     assert_eq!(state.last_seq, 0, "a probe is not stored");
 
+    let mut running = world.serve("aggregate", "other", &[]).await;
+    running.ready().await;
+
     respond_to_probes(&world, stream, stream.name()).await;
     let doctor = ["doctor", "--node", &node.url(), "--broker", &world.broker_url()];
     let (code, output) = crate::backup::run(&world, &doctor).await;
@@ -176,4 +179,7 @@ pub(crate) async fn a_second_installation_that_receives_our_messages_is_found(wo
     stop(node).await;
     let (code, log) = run_dev(&world, "data").await;
     assert!(code == Some(4) && log.contains("two streams named AGGREGATE_EVENTS"), "{log}");
+
+    assert_eq!(running.exit().await.code(), Some(4));
+    assert!(running.log().contains("two streams named"), "{}", running.log());
 }

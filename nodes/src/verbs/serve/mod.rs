@@ -14,6 +14,7 @@ mod splitting;
 pub(super) use application::manifest_reader;
 pub(super) use attach::{read_position, write};
 
+use super::error::exit;
 use super::{VerbError, embedded, gateway, print};
 use crate::cli::{Flags, NodeFlags, Serve};
 use cloudlysis_backends::versions::Versions;
@@ -29,6 +30,7 @@ use cloudlysis_io_nats::restored::{self, EmptyRunner};
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::store::HeedStore;
 use cloudlysis_io_nats::streams::{self, Application, IfMissing, StreamsError};
+use cloudlysis_io_nats::task;
 use cloudlysis_process::erasure;
 use cloudlysis_process::placement::PartitionTenants;
 use cloudlysis_process::random::random;
@@ -273,8 +275,21 @@ async fn check_streams(
 ) -> Result<(), VerbError> {
     application::refuse_renaming(&versions.latest(), broker).await?;
     ensure_streams(broker.connection(), broker, &versions.latest(), settings, has_checkpoints).await?;
-    links::check(broker, streams_written_by(settings.node())).await?;
+
+    let written = streams_written_by(settings.node());
+    links::check(broker, written).await?;
+    for stream in written {
+        task::spawn(exit_when_joined(broker.clone(), *stream));
+    }
+
     versions.follow_bucket(broker).await.map_err(VerbError::Conflict)
+}
+
+/// Ends the process without a drain, which would carry out more work of the other installation.
+async fn exit_when_joined(broker: JetStreamClient, stream: PlatformStream) {
+    let error = links::wait_until_joined(&broker, stream).await;
+    tracing::error!(%error, "the node stops");
+    std::process::exit(exit::CONFLICT.into());
 }
 
 /// Reads the tenants of the node's partition.
