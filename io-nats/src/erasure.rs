@@ -413,6 +413,25 @@ impl Bucket {
         Err(ErasureError::StillPublished(stream))
     }
 
+    /// Repeats a purge in a mirror. Returns `false` if that is too early: the nodes there accept the missing messages only when
+    /// they have the record of the purge.
+    pub(crate) async fn purge_in_mirror(
+        &self,
+        mirror: &JetStreamClient,
+        stream: PlatformStream,
+        tenant: &TenantId,
+    ) -> Result<bool, ErasureError> {
+        let is_purged = messages_of(&self.broker, stream, tenant).await?.messages == 0;
+        let (_, revision) = self.stream_record(stream).await?;
+        let copied_revision = stream_info(mirror, STREAM, &Value::Null).await?.state.last_seq;
+        if !is_purged || copied_revision < revision {
+            return Ok(false);
+        }
+
+        purge(mirror, self.broker.stream(stream), &every_message(tenant), None).await?;
+        Ok(true)
+    }
+
     /// Records what is missing after a purge, unless the record of the stream has another revision by now.
     async fn record_as_done(
         &self,

@@ -11,9 +11,9 @@
 //! `nats-server` 2.15 drops a message that a mirror cannot store, and gives its sequence to the next one. So a mirror must never
 //! be full. The bucket of erasures explains the gaps that a mirror has if messages were deleted before it copied them.
 //!
-//! Both steps can be repeated. No deletion reaches a mirror by itself, so `create` repeats those of erased aggregates.
+//! Both steps can be repeated. No deletion reaches a mirror by itself, so `create` repeats those of erased aggregates and tenants.
 //!
-//! Limits: journals are not mirrored. The messages of erased tenants stay.
+//! Limits: journals are not mirrored.
 
 use crate::archive::{self, ArchiveError, Description};
 use crate::client::{ApiResponse, JetStreamClient, MessageSelector};
@@ -51,6 +51,8 @@ pub enum MirrorError {
     Stream { stream: String, source: ArchiveError },
     #[error(transparent)]
     List(#[from] ErasureError),
+    #[error(transparent)]
+    Tenants(#[from] placement::BucketError),
     #[error(
         "stream {stream} does not respond at {api_prefix}: check --origin-domain, and that the link is up"
     )]
@@ -155,11 +157,32 @@ pub async fn create(
         archive::create(broker, &name, &mirror).await.map_err(of_stream(&name))?;
     }
 
-    let events = PlatformStream::AggregateEvents;
-    let mirror = discover(broker, &[events]).await;
+    let mirror = discover(broker, &[PlatformStream::AggregateEvents]).await;
     check_consumer_names(&mirror, &origin).await?;
-    repeat_deletions(&mirror, &AggregateErasures::new(origin)).await?;
+    repeat_deletions(&mirror, &AggregateErasures::new(origin.clone())).await?;
+    repeat_purges(&mirror, origin).await?;
     Ok(names.into())
+}
+
+/// Removes the messages of erased tenants from the mirrors.
+async fn repeat_purges(mirror: &JetStreamClient, origin: JetStreamClient) -> Result<(), MirrorError> {
+    let mut bucket = erasure::Bucket::new(origin.clone());
+    let erased = bucket.read().await?.erased;
+    if erased.is_empty() {
+        return Ok(());
+    }
+
+    for stream in PlatformStream::ALL {
+        // The bucket has only hashes of their names.
+        let name = origin.stream(stream);
+        let present = placement::messages_by_tenant_in(mirror, name).await?;
+        for tenant in present.keys().filter(|tenant| erased.has(tenant)) {
+            if !bucket.purge_in_mirror(mirror, stream, tenant).await? {
+                return Err(MirrorError::BehindErasure(name.to_owned()));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Deletes the events of erased aggregates in the mirror, and tells the origin how far that is.

@@ -62,10 +62,18 @@ pub enum BucketError {
 /// Number of messages of each tenant in the stream of events. The broker reads all subjects for each page, so this must
 /// not be called regularly.
 pub async fn messages_by_tenant(broker: &JetStreamClient) -> Result<BTreeMap<TenantId, u64>, BucketError> {
+    messages_by_tenant_in(broker, broker.stream(PlatformStream::AggregateEvents)).await
+}
+
+/// The same for the stream with this name.
+pub(crate) async fn messages_by_tenant_in(
+    broker: &JetStreamClient,
+    stream: &str,
+) -> Result<BTreeMap<TenantId, u64>, BucketError> {
     let mut counts = BTreeMap::new();
     let mut offset = 0;
     loop {
-        let endpoint = format!("STREAM.INFO.{}", broker.stream(PlatformStream::AggregateEvents));
+        let endpoint = format!("STREAM.INFO.{stream}");
         let request = json!({ "subjects_filter": ">", "offset": offset });
         let page = match broker.api::<StreamInfo>(&endpoint, &request).await {
             ApiResponse::Ok(info) => info.state.subjects,

@@ -325,7 +325,7 @@ impl VerbError {
                 JournalError::Refused(_) | JournalError::Mismatch(_) => exit::CONFLICT,
             },
             Self::Mirror(error) => match error {
-                MirrorError::Stream { .. } | MirrorError::List(_) => exit::FAILED,
+                MirrorError::Stream { .. } | MirrorError::List(_) | MirrorError::Tenants(_) => exit::FAILED,
                 MirrorError::NoOrigin { .. }
                 | MirrorError::NotCompared { .. }
                 | MirrorError::BehindErasure(_) => exit::UNAVAILABLE,

@@ -10,6 +10,7 @@ use crate::backup::expect;
 use crate::deployments::{deploy_unchecked, edition, files_in, runs_version};
 use crate::world::{Fleet, World, cloudlysis, copy_folder};
 use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_io_nats::placement::tenants_with_events;
 use cloudlysis_testkit::audit::ask;
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::{Command, Shop};
@@ -180,6 +181,12 @@ async fn an_erasure_reaches_the_second_region_and_explains_the_gaps_of_its_mirro
 
     wait_until_mirrored(&hub, &edge, &runner.shop()).await;
     expect(&edge, &mirror, 0, "AGGREGATE_EVENTS").await;
+    let tenants = tenants_with_events(&edge.broker().await).await.expect("the tenants");
+    assert_eq!(Vec::from_iter(tenants.iter().map(ToString::to_string)), ["acme"]);
+
+    projection.kill();
+    projection.restart().await;
+    projection.ready().await;
     runner.kill();
     projection.kill();
     drop((fleet, queries));
