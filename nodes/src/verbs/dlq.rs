@@ -4,7 +4,7 @@
 
 use super::output::Table;
 use super::redrive::Client;
-use super::request::{RequestError, call, each_node, for_each, on_each_node};
+use super::request::{RequestError, call, for_each, on_each_node, wherever_found};
 use super::response::NodeResponse;
 use super::{VerbError, print, progress};
 use crate::cli::{Dlq, DlqNode, NodeArguments, SelectionArguments};
@@ -39,7 +39,7 @@ pub(super) async fn run(command: Dlq) -> Result<(), VerbError> {
             let select = async |node: &NodeArguments| {
                 Client::new(node, node_kind, keys.key.as_deref()).select(&keys, &because.reason).await
             };
-            wherever_found(&node, select).await
+            change_everywhere(&node, select).await
         }
         Dlq::Selections { node, of: node_kind } => Client::new(&node, node_kind, None).selections().await,
         Dlq::Replay { node, of: node_kind, what, per_second, migrate } => {
@@ -59,7 +59,7 @@ pub(super) async fn run(command: Dlq) -> Result<(), VerbError> {
             let purge = async |node: &NodeArguments| {
                 Client::new(node, node_kind, None).purge(because.reason.clone()).await
             };
-            wherever_found(&node, purge).await
+            change_everywhere(&node, purge).await
         }
         Dlq::Unselect { node, of: node_kind, selection } => {
             Client::new(&node, node_kind, None).unselect(&selection).await
@@ -70,7 +70,7 @@ pub(super) async fn run(command: Dlq) -> Result<(), VerbError> {
                     .skip(key.clone(), position, because.reason.clone())
                     .await
             };
-            wherever_found(&node, skip).await
+            change_everywhere(&node, skip).await
         }
         Dlq::Edit { node, of: node_kind, key, position, payload, because } => {
             Client::new(&node, node_kind, Some(&key)).edit(key, position, &payload, because.reason).await
@@ -89,32 +89,21 @@ async fn change(
     let change_at = async |node: &NodeArguments| {
         Client::new(node, node_kind, what.keys.key.as_deref()).run(what.clone(), operation, options).await
     };
-    if what.selection.is_some() { change_at(node).await } else { wherever_found(node, change_at).await }
+    if what.selection.is_some() { change_at(node).await } else { change_everywhere(node, change_at).await }
 }
 
-/// Changes dead letters at each node that has some of them. A failure at one node does not spare the others.
-async fn wherever_found(
+/// Changes dead letters at each node that has some of them, and names these nodes.
+async fn change_everywhere(
     node: &NodeArguments,
     change: impl AsyncFn(&NodeArguments) -> Result<(), VerbError>,
 ) -> Result<(), VerbError> {
-    let nodes = match change(node).await {
-        Err(VerbError::Request(error)) => each_node(node, error)?,
-        result => return result,
+    let named = async |at: &NodeArguments| {
+        if let (None, Some(name)) = (&node.target, &at.target) {
+            progress(&format!("{name}:"));
+        }
+        change(at).await
     };
-
-    let mut results = Vec::new();
-    for node in &nodes {
-        progress(&format!("{}:", node.target.as_deref().unwrap_or_default()));
-        results.push(change(node).await);
-    }
-
-    let is_not_found = |result: &Result<_, _>| {
-        matches!(result, Err(VerbError::Request(RequestError::Refused { status: 404, .. })))
-    };
-    if !results.iter().all(is_not_found) {
-        results.retain(|result| !is_not_found(result));
-    }
-    results.into_iter().collect()
+    wherever_found(node, named).await
 }
 
 /// The kinds of nodes to which requests are sent: both, unless one is selected.

@@ -145,6 +145,7 @@ fn upstreams(settings: &Settings, token: Option<Token>) -> Result<Upstreams, Ver
     Ok(Upstreams {
         aggregate: aggregate.of_role(NodeKind::Aggregate),
         projections: listed(settings, Key::Projection, NodeKind::Projection, &pool)?,
+        sinks: None,
         runners: listed(settings, Key::Runner, NodeKind::Runner, &pool)?,
         is_dev: false,
     })

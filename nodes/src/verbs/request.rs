@@ -3,7 +3,7 @@
 mod each_node;
 mod response;
 
-pub(super) use each_node::{each_node, on_each_node};
+pub(super) use each_node::{on_each_node, wherever_found};
 pub(super) use response::{Download, Response, download, download_with, exchange};
 
 use super::exit;

@@ -1,7 +1,7 @@
 //! `cloudlysis view`: shows and changes the versions of views through `/admin` of a running node.
 
 use super::output::{Table, cell, tenant};
-use super::request::{RequestError, call, on_each_node};
+use super::request::{RequestError, call, on_each_node, wherever_found};
 use super::response::NodeResponse;
 use super::{VerbError, print};
 use crate::cli::reference::is_on_command_line;
@@ -20,9 +20,9 @@ pub(super) async fn run(command: View) -> Result<(), VerbError> {
             let compare = async |at: &NodeArguments| {
                 let diff: NodeResponse<Diff> =
                     call(at, Operation::ViewDiff, &[&view], &DiffQuery { sample }).await?;
-                diff.print(at, |diff| of_node(&node, at, describe(&diff)))
+                Ok(diff.print(at, |diff| of_node(&node, at, describe(&diff)))?)
             };
-            Ok(on_each_node(&node, compare).await.map(drop)?)
+            wherever_found(&node, compare).await
         }
         // `CLOUDLYSIS_TENANT` is a default for all commands, so it must not turn a new version into the rebuild of one tenant.
         View::Rebuild { change, from_seq, no_promote } if is_on_command_line("tenant") => {
@@ -72,16 +72,16 @@ async fn operate(
     let body = OperationBody { reason, ..body };
     let change = async |at: &NodeArguments| {
         let changed: NodeResponse<ChangedVersion> = call(at, operation, &[&view], &body).await?;
-        changed.print(at, |ChangedVersion { version }| {
+        Ok(changed.print(at, |ChangedVersion { version }| {
             of_node(&node, at, format!("version {version} of {view} {result}"))
-        })
+        })?)
     };
 
     // Each replica numbers its versions itself, so the operator must choose one.
     if body.version.is_some() {
-        return Ok(change(&node).await?);
+        return change(&node).await;
     }
-    Ok(on_each_node(&node, change).await.map(drop)?)
+    wherever_found(&node, change).await
 }
 
 /// Adds the name of the node that has responded, unless the operator has chosen it.

@@ -4,6 +4,7 @@
 
 use super::RequestError;
 use crate::cli::NodeArguments;
+use crate::verbs::VerbError;
 
 /// Returns the result of `request` for the node, or else its results for all nodes behind that.
 pub(in crate::verbs) async fn on_each_node<T>(
@@ -22,11 +23,32 @@ pub(in crate::verbs) async fn on_each_node<T>(
     Ok(results)
 }
 
-/// The nodes among which this error lets the operator choose. Any other error is returned.
-pub(in crate::verbs) fn each_node(
+/// Sends a request to each node that has its subject, such as a view. A failure at one node does not spare the others.
+pub(in crate::verbs) async fn wherever_found(
     node: &NodeArguments,
-    error: RequestError,
-) -> Result<Vec<NodeArguments>, RequestError> {
+    request: impl AsyncFn(&NodeArguments) -> Result<(), VerbError>,
+) -> Result<(), VerbError> {
+    let nodes = match request(node).await {
+        Err(VerbError::Request(error)) => each_node(node, error)?,
+        result => return result,
+    };
+
+    let mut results = Vec::new();
+    for node in &nodes {
+        results.push(request(node).await);
+    }
+
+    let is_not_found = |result: &Result<_, _>| {
+        matches!(result, Err(VerbError::Request(RequestError::Refused { status: 404, .. })))
+    };
+    if !results.iter().all(is_not_found) {
+        results.retain(|result| !is_not_found(result));
+    }
+    results.into_iter().collect()
+}
+
+/// The nodes among which this error lets the operator choose. Any other error is returned.
+fn each_node(node: &NodeArguments, error: RequestError) -> Result<Vec<NodeArguments>, RequestError> {
     let RequestError::SeveralNodes { names, missing, .. } = &error else { return Err(error) };
     if node.target.is_some() || names.is_empty() {
         return Err(error);

@@ -6,11 +6,13 @@ mod server;
 mod setup;
 
 use crate::access::openssl;
+use crate::backup::run;
 use crate::deployments::{deploy_unchecked, files_in};
-use crate::world::{Node, cloudlysis};
+use crate::world::fleet::STREAM_SIZES;
+use crate::world::{Node, World, cloudlysis};
 use cloudlysis_testkit::eventually;
 use serde_json::json;
-use server::PASSWORD;
+use server::{PASSWORD, Postgres};
 use setup::{Setup, VIEW, until_checkpoint, until_metric, until_ready_says};
 use std::path::Path;
 
@@ -449,4 +451,21 @@ async fn a_self_signed_certificate_is_trusted_if_the_url_names_it() {
     setup.set_url(&trusting("server.pem"));
     setup.put("acme", "a", json!({})).await;
     setup.table_equals_view(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn the_verbs_for_views_reach_the_sink_of_serve_all() {
+    let world = World::with_broker().await;
+    let postgres = Postgres::create().await;
+    let url = format!("postgres.url={}", postgres.url());
+    let flags = ["--bootstrap", "--set", &url, "--set", "postgres.views=stock_level"];
+    let mut node = world.serve("all", "data", &[&flags[..], &STREAM_SIZES].concat()).await;
+    node.ready().await;
+
+    for (view, copies) in [("stock_level", 2), ("order_summary", 1), ("unknown", 0)] {
+        let (code, output) =
+            run(&world, &["view", "rebuild", view, "--reason", "test", "--node", &node.url()]).await;
+        assert_eq!((output.matches("is being built").count(), code == 0), (copies, copies > 0), "{output}");
+    }
 }

@@ -20,6 +20,7 @@ use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_process::context::{self, NODE_HEADER, TENANT_HEADER};
 use cloudlysis_process::problem::Problem;
 use cloudlysis_proto::node::{DescribeRequest, DescribeResponse, OperateRequest, OperateResponse};
+use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -72,7 +73,10 @@ pub(super) async fn locate(
     };
     let candidates = Vec::from_iter(candidates.into_iter().map(addressed));
     let responses = stream::iter(candidates).map(|node| describe_stores(node, request, call));
-    let mut responses = responses.buffer_unordered(FAN_OUT_MAX).flat_map(stream::iter);
+    let sinks = nodes.sinks.as_ref().filter(|_| kind == NodeKind::Projection);
+    let of_sinks = stream::once(Box::pin(describe_sinks(sinks, request, call)));
+    let mut responses =
+        stream::select(responses.buffer_unordered(FAN_OUT_MAX), of_sinks).flat_map(stream::iter);
 
     let mut search = Search::default();
     let mut responded = Vec::new();
@@ -150,6 +154,21 @@ async fn describe_stores(node: Upstream, request: &DescribeRequest, call: Call<'
     let Some(stores) = first.response.as_ref().err().and_then(stores_of) else { return vec![first] };
     let each = stream::iter(stores).map(|store| describe(node.clone().of_store(&store), Some(store)));
     each.buffered(FAN_OUT_MAX).collect().await
+}
+
+/// Asks each process to describe its sink. Those that have none are left out.
+async fn describe_sinks(
+    sinks: Option<&Upstream>,
+    request: &DescribeRequest,
+    call: Call<'_>,
+) -> Vec<Described> {
+    let each = sinks.map(Upstream::each_address).unwrap_or_default();
+    let responses = join_all(each.into_iter().map(|sink| describe_stores(sink, request, call))).await;
+
+    let may_exist = |sink: &Described| {
+        !sink.response.as_ref().is_err_and(|status| status.code() == tonic::Code::Unimplemented)
+    };
+    responses.into_iter().flatten().filter(may_exist).collect()
 }
 
 /// The nodes to ask. `None` if the aggregate node serves the request.

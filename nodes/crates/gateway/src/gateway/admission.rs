@@ -67,6 +67,7 @@ pub(super) const WEBHOOK: &str = "webhook";
 pub(super) struct Nodes {
     pub(super) aggregate: Upstream,
     pub(super) projections: Replicas,
+    pub(super) sinks: Option<Upstream>,
     pub(super) runners: PartitionNodes,
     pub(super) queues: Arc<Queues>,
 }
@@ -146,11 +147,12 @@ impl Gateway {
 
         metrics::begin();
         let upstream_findings = readiness::follow(upstreams.clone());
-        let Upstreams { aggregate, projections, runners, is_dev } = upstreams;
+        let Upstreams { aggregate, projections, runners, sinks, is_dev } = upstreams;
         Ok(Arc::new(Self {
             nodes: Nodes {
                 aggregate,
                 projections: Replicas::new(projections),
+                sinks,
                 queues: Queues::follow(runners.clone(), Arc::clone(&app)),
                 runners: PartitionNodes::new(runners),
             },

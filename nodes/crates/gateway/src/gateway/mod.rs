@@ -58,6 +58,8 @@ pub struct Upstreams {
     pub projections: Vec<Upstream>,
     /// Each has the saga instances of its partition's tenants.
     pub runners: Vec<Upstream>,
+    /// The sinks of `serve all`. They get the verbs for views, but no queries.
+    pub sinks: Option<Upstream>,
     /// Whether they are those of `cloudlysis dev`.
     pub is_dev: bool,
 }
@@ -67,6 +69,7 @@ impl Upstreams {
     pub fn local(nodes: Upstream) -> Self {
         Self {
             projections: vec![nodes.clone()],
+            sinks: None,
             runners: vec![nodes.clone()],
             aggregate: nodes,
             is_dev: false,

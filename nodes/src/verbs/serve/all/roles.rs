@@ -260,6 +260,7 @@ impl<'f> Roles<'f> {
         let separate = |key, role| gateway::listed(settings, key, role, &pool);
         let upstreams = Upstreams {
             is_dev: false,
+            sinks: local.sink.is_some().then(|| in_all_processes(NodeKind::Sink, &routes, peers, &pool)),
             aggregate: local.for_gateway(&probes),
             projections: [vec![projections], separate(Key::Projection, NodeKind::Projection)?].concat(),
             runners: [vec![runners], separate(Key::Runner, NodeKind::Runner)?].concat(),
