@@ -148,7 +148,6 @@ impl World {
             | Output::Outbox(_)
             | Output::EntryEnded(_)
             | Output::StartIgnored(_)
-            | Output::OutOfOrder(_)
             | Output::KeyBlocked(_)
             | Output::Responded(_)
             | Output::JobResponded(_)
@@ -255,6 +254,7 @@ fn config(app: &App) -> Config {
         retention_ms: 3_600_000,
         dead_letters_max: 1_000,
         listed_sources_max: cloudlysis_core::defaults::LISTED_SOURCES_MAX,
+        waiting_max: cloudlysis_core::saga::WAITING_MAX,
         gas_max: cloudlysis_core::program::GAS_MAX_DEFAULT,
         fairness: fairness::Limits::default(),
         seed: 7,

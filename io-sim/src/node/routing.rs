@@ -159,7 +159,6 @@ impl NodeMachine for Runner {
             runner::Output::EntryEnded(_)
             | runner::Output::Finished(_)
             | runner::Output::StartIgnored(_)
-            | runner::Output::OutOfOrder(_)
             | runner::Output::KeyBlocked(_) => None,
             // Only a batch requests them, and no simulated operator starts one.
             runner::Output::ReadEvents(_) => None,

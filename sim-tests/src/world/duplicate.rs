@@ -96,7 +96,6 @@ impl World {
             Output::EntryEnded(_)
             | Output::Finished(_)
             | Output::StartIgnored(_)
-            | Output::OutOfOrder(_)
             | Output::KeyBlocked(_)
             | Output::Responded(_)
             | Output::JobResponded(_)

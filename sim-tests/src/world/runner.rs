@@ -72,11 +72,18 @@ fn runner_node(plan: &Plan, editions: &Editions, id: NodeId, mode: Mode) -> SimN
         is_deployed: false,
         // No instance of a world has so many sources that the usual limit would move them to rows.
         listed_sources_max: [0, 1, cloudlysis_core::defaults::LISTED_SOURCES_MAX][(plan.seed % 3) as usize],
+        waiting_max: waiting_max(plan),
         fairness: plan.fairness,
         seed: plan.seed,
         faults: plan.injected,
     };
     super::node::new(id, config, plan)
+}
+
+/// No inbox of a world reaches the usual limit. A rebuild looks ahead in the row, so with a short one it needs more decisions.
+fn waiting_max(plan: &Plan) -> usize {
+    let is_rebuilt = plan.club.loss.is_some() || plan.disaster.is_some();
+    if plan.seed.is_multiple_of(2) && !is_rebuilt { 1 } else { cloudlysis_core::saga::WAITING_MAX }
 }
 
 impl Shell for Runner {
@@ -140,7 +147,6 @@ impl Shell for Runner {
             Output::EntryEnded(_)
             | Output::Finished(_)
             | Output::StartIgnored(_)
-            | Output::OutOfOrder(_)
             | Output::KeyBlocked(_)
             | Output::Responded(_)
             | Output::JobResponded(_)

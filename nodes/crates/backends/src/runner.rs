@@ -437,7 +437,6 @@ impl Adapter<Runner> for RunnerAdapter {
                 telemetry::count_ignored_starts(ignored.saga.as_str(), 1);
                 attention::ignored_start(&ignored);
             }
-            Output::OutOfOrder(instance) => attention::out_of_order(&instance),
             Output::KeyBlocked(blocked) => attention::dead_letter("runner", &blocked),
             Output::Responded(responded) => self.waiting.responded(*responded),
             Output::JobResponded(responded) => self.jobs.responded(*responded),

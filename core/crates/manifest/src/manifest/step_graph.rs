@@ -45,6 +45,8 @@ pub struct StepGraph {
     children: BTreeSet<Name>,
     /// Whether a program can return a result.
     pub has_result: bool,
+    /// The effects that an instance can leave in flight when it finishes.
+    pub unawaited_effects: Vec<Name>,
 }
 
 /// What an instance waits for.
@@ -118,7 +120,15 @@ impl StepGraph {
         }
 
         let children = saga.steps().filter(|(_, kind)| matches!(kind, WorkKind::Saga { .. }));
-        Self { cases, children: children.map(|(name, _)| name.clone()).collect_tree(), has_result }
+        let effects = saga.steps().filter(|(_, kind)| matches!(kind, WorkKind::Effect { .. }));
+        let unawaited_effects =
+            effects.map(|(name, _)| name).filter(|name| !is_awaited(name, &cases)).cloned().collect();
+        Self {
+            cases,
+            children: children.map(|(name, _)| name.clone()).collect_tree(),
+            has_result,
+            unawaited_effects,
+        }
     }
 
     /// Whether an instance may start another child before it finishes. `last_command` was accepted, and has completed it.
@@ -191,4 +201,14 @@ impl StepGraph {
 fn ends_of(step: &Name, open: &OpenWork<'_>, requested: &BTreeMap<&Name, u8>) -> u8 {
     let in_flight = open.steps.iter().filter(|open| **open == step).take(MANY.into()).count();
     MANY.min(in_flight as u8 + requested.get(step).copied().unwrap_or_default())
+}
+
+/// Whether a step is always requested alone, and later work depends on its end. A compensation waits for each of its steps.
+fn is_awaited(step: &Name, cases: &[Case]) -> bool {
+    let its_end = Source::Step(step.clone());
+    let mut on_success = cases.iter().filter(|case| case.source == its_end && !case.is_for_failure);
+    let leads_on = on_success.any(|case| !case.steps.is_empty() || !case.timers.is_empty());
+
+    let mut requests = cases.iter().filter(|case| case.steps.contains(step));
+    requests.all(|case| case.steps.len() == 1 && (leads_on || case.source == Source::Compensation))
 }

@@ -189,6 +189,13 @@ pub fn downgrade_obstacle(txn: &dyn ReadTxn) -> Result<Option<String>> {
                 .into(),
         ));
     }
+    if let Some(key) = Table::SagaHeld.keys(txn, keys::OVERFLOWS, 1)?.first() {
+        return Ok(Some(format!(
+            "too many messages wait for {}: start the runner, and see `saga why`",
+            name(key)
+        )));
+    }
+
     let held = Table::SagaHeld.keys(txn, b"", usize::MAX)?;
     let found = held.iter().find(|key| key.ends_with(&position(EARLIER_HELD_MAX)));
     Ok(found

@@ -51,6 +51,8 @@ pub struct Config {
     pub gas_max: u64,
     /// The most sources in the row of an instance: at most [`LISTED_SOURCES_MAX`](crate::saga::LISTED_SOURCES_MAX).
     pub listed_sources_max: usize,
+    /// The most messages for its open run in the row of an instance: at most [`WAITING_MAX`](crate::saga::WAITING_MAX).
+    pub waiting_max: usize,
     /// How much one tenant can delay others.
     pub fairness: fairness::Limits,
     /// For the jitter of the pauses.

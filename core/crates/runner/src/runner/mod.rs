@@ -57,7 +57,6 @@ pub use check::store_check;
 pub use cloudlysis_consumer::dead_letters::KeyBlocked;
 pub use config::Config;
 pub use route::correlate::HAPPENED_MAX;
-pub use route::instance::OutOfOrder;
 pub use route::jobs::JobResponded;
 pub use route::occurrence::OccurrenceEnded;
 pub use streams::source::{Mode, Source};
@@ -237,8 +236,6 @@ pub enum Output {
     Finished(Finished),
     /// A finished instance ignored a start event: for statistics and the log.
     StartIgnored(Box<IgnoredStart>),
-    /// Too many messages waited for an instance, and it got the oldest one too early: for the log.
-    OutOfOrder(Box<OutOfOrder>),
     /// A key is blocked from now on: for the log.
     KeyBlocked(Box<KeyBlocked>),
     Responded(Box<Responded>),
@@ -343,6 +340,7 @@ impl Machine for Runner {
             dispatch: config.mode.dispatch(),
             gas_max: config.gas_max,
             listed_sources_max: config.listed_sources_max,
+            waiting_max: config.waiting_max,
             faults: config.faults,
         };
         let mut sagas = Sagas::recover(&sagas, txn)?;
@@ -470,6 +468,7 @@ impl Machine for Runner {
             (self.timers.deadline().filter(|_| has_read_past), Timer::SagaTimers),
             (self.schedules.deadline().filter(|_| has_read_past), Timer::Schedules),
             (self.streams.held_deadline(), Timer::Held),
+            (self.sagas.is_refill_due().then_some(Mono::ZERO), Timer::Held),
             (self.recovery_deadline(), Timer::Recovery),
             (self.dead_letters.deadline(), Timer::DeadLetters),
             (self.fairness.deadline(|_| true), Timer::Deferred),

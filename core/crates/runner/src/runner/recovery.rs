@@ -9,6 +9,7 @@ use cloudlysis_consumer::consumer::{CheckpointedConsumer, PreviousOwner};
 use cloudlysis_delivery::effect::{Arrival, LedgerResponse};
 use cloudlysis_delivery::outbox::Entry;
 use cloudlysis_machine::wire::envelope::{EffectCommand, EffectResult, EventMessage};
+use cloudlysis_machine::wire::fingerprint::Fingerprint;
 use cloudlysis_machine::{Mono, Now, ReadTxn, Result, Wall};
 
 impl Runner {
@@ -84,9 +85,10 @@ impl Runner {
         now: Now,
         message: &EventMessage,
         stream_seq: u64,
+        fingerprint: Option<Fingerprint>,
         cx: &mut Cx<'_>,
     ) -> Result<()> {
-        match self.recovery.on_event(now, &mut self.sagas, message, stream_seq, cx)? {
+        match self.recovery.on_event(now, &mut self.sagas, message, stream_seq, fingerprint, cx)? {
             Learned::Nothing => {}
             Learned::Outcome(ended) => cx.then(Input::SagaReceived(Incoming::WorkEnded(ended))),
             Learned::Finished(finished) => {

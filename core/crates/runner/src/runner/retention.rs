@@ -291,7 +291,9 @@ impl Retention {
 
         let mut is_needed = earlier_runs::has_open_steps(&row_key, txn)?;
         if let Some(instance) = instance {
-            is_needed |= awaits_call(instance) || instances.index.may_have_receivers(key, instance, txn)?;
+            is_needed |= awaits_call(instance)
+                || instance.overflow.is_some()
+                || instances.index.may_have_receivers(key, instance, txn)?;
         }
         Ok(is_needed.then_some(self.retention_ms / RECHECKS_PER_RETENTION))
     }

@@ -56,7 +56,7 @@ impl Runner {
             self.fire_timers(now, cx)?;
             self.list_lost_occurrences(now, cx)?;
             for occurrence in self.schedules.tick(now, self.occurrences_until(now), cx)? {
-                self.on_occurrence(now, occurrence, cx);
+                self.on_occurrence(now, occurrence, cx)?;
             }
         }
         self.retention.remove_expired(now, &mut self.sagas.instances, &self.streams, cx)?;
@@ -64,6 +64,7 @@ impl Runner {
             cx.then(Input::ErasureDue);
         }
 
+        self.refill_next_inbox(cx);
         if self.can_store_given_up() {
             cx.then(Input::GivenUp { remaining: STORED_AT_ONCE_MAX });
         }

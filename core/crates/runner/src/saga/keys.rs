@@ -65,6 +65,14 @@ pub fn saga_waiting_input(tenant: &TenantId, saga: &Name, correlation: &EntityId
     [&saga_waiting_input_prefix(tenant, saga, correlation)[..], &position(at)].concat()
 }
 
+/// The common prefix of all [`overflow`] keys.
+pub(crate) const OVERFLOWS: &[u8] = b"overflow:";
+
+/// The common prefix of the waiting messages for which the row with this key has no room.
+pub(crate) fn overflow(instance: &[u8]) -> Vec<u8> {
+    [OVERFLOWS, instance.strip_prefix(b"saga:").unwrap_or(instance), b":"].concat()
+}
+
 /// The common prefix of all messages that are kept for children.
 pub(crate) const KEPT_MESSAGES: &[u8] = b"kept:";
 
@@ -146,9 +154,19 @@ pub(crate) fn waiting_receivers(instance: &[u8]) -> Vec<u8> {
     part_of(instance, 0xF9)
 }
 
+/// The common prefix of all [`applied_cause`] keys of an instance.
+fn applied_causes(instance: &[u8]) -> Vec<u8> {
+    part_of(instance, 0xF8)
+}
+
+/// The row with the number of the run that has applied the message with this cause.
+pub(crate) fn applied_cause(instance: &[u8], cause: &str) -> Vec<u8> {
+    [&applied_causes(instance), derive_hex(&[cause]).as_bytes()].concat()
+}
+
 /// The prefixes of the rows that outlast both the erasure and the end of a run.
-pub(crate) fn lasting_parts(instance: &[u8]) -> [Vec<u8>; 4] {
-    [open_steps(instance), sources(instance), erased_sources(instance), waiting_receivers(instance)]
+pub(crate) fn lasting_parts(instance: &[u8]) -> [Vec<u8>; 5] {
+    [open_steps, sources, erased_sources, waiting_receivers, applied_causes].map(|prefix| prefix(instance))
 }
 
 /// The common prefix of the effects whose responses are in the ledger, and that the history of their instance does not name.

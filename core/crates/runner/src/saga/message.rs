@@ -10,6 +10,7 @@ use cloudlysis_delivery::outbox::WorkRef;
 use cloudlysis_machine::Wall;
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::{SagaRef, is_erasure};
+use cloudlysis_machine::wire::fingerprint::Fingerprint;
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_manifest::manifest::{Trigger, WorkOutcome};
 use cloudlysis_manifest::program::contract::CommandAccepted;
@@ -110,6 +111,9 @@ pub struct WorkEnded {
     /// When the result of an effect was stored, by the broker or in the ledger.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored_at: Option<Wall>,
+    /// What the stream says about the payload of a command that a rebuilt instance has not requested again yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fingerprint: Option<Fingerprint>,
     /// What an operator decided about this message, if it was a dead letter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by_operator: Option<ByOperator>,
@@ -308,6 +312,7 @@ impl WorkEnded {
             sources: None,
             timestamp: None,
             stored_at: None,
+            fingerprint: None,
             by_operator: None,
         }
     }

@@ -9,13 +9,13 @@
 
 use super::definitions::Definitions;
 use super::history::Received;
-use super::inbox::{self, InboxWait, is_long_ago};
+use super::inbox::{self, is_long_ago, overflow};
 use super::instance::source_rows;
 use super::instance::sources::Sources;
 use super::instance::{Instance, Status, WorkState, child};
 use super::message::{CompensationStep, Incoming, InstanceEvent, TimerFired, WorkEnded, timer_event};
 use super::operate::dropped::ByOperator;
-use super::recovery::{Age, Past, list_refused_child};
+use super::recovery::{Age, Past, Recovery, list_refused_child};
 use super::store::{Instances, PriorState, earlier_runs, responses};
 use super::transition::react::WorkEnd;
 use super::transition::{NotApplied, Settings, Transition};
@@ -42,6 +42,8 @@ pub struct SagaConfig {
     pub gas_max: u64,
     /// The most sources in the row of an instance.
     pub listed_sources_max: usize,
+    /// The most messages for its open run in that row.
+    pub waiting_max: usize,
     pub faults: InjectedFaults,
 }
 
@@ -54,6 +56,8 @@ pub struct Sagas {
     pub(crate) past: Past,
     /// The keys of the instances that can apply a message from their inbox. The owner takes them after each step.
     ready: BTreeSet<Vec<u8>>,
+    /// The keys of those whose next message may be in their overflow. The owner takes one in each turn.
+    to_refill: BTreeSet<Vec<u8>>,
 }
 
 /// A message from an inbox that was applied.
@@ -61,8 +65,6 @@ pub struct Sagas {
 pub struct InboxReaction {
     pub message: Incoming,
     pub outcome: ReactionOutcome,
-    /// Only the limits ended its wait.
-    pub is_out_of_order: bool,
 }
 
 impl Sagas {
@@ -71,8 +73,8 @@ impl Sagas {
     /// # Errors
     /// [`Fence`](cloudlysis_machine::halt::Fence) when a definition cannot be read, or when there are too many.
     pub fn recover(config: &SagaConfig, txn: &dyn ReadTxn) -> Result<Self> {
-        let SagaConfig { dispatch, gas_max, listed_sources_max, faults, .. } = *config;
-        let settings = Settings { dispatch, gas_max, listed_sources_max, faults };
+        let SagaConfig { dispatch, gas_max, listed_sources_max, waiting_max, faults, .. } = *config;
+        let settings = Settings { dispatch, gas_max, listed_sources_max, waiting_max, faults };
         let definitions = Arc::new(Definitions::recover(config, txn)?);
 
         Ok(Self {
@@ -81,6 +83,7 @@ impl Sagas {
             past: Past::recover(Arc::clone(&definitions), gas_max, faults, txn)?,
             definitions,
             ready: BTreeSet::new(),
+            to_refill: overflow::instances(txn)?,
         })
     }
 
@@ -108,13 +111,21 @@ impl Sagas {
             };
         }
 
-        let definition = self.definitions.get(&instance);
-        let Some((position, waiting)) = inbox::place(now, definition, &instance, incoming, &self.past) else {
-            return self.apply(now, &key, Some(instance), incoming, cx);
-        };
+        let is_stored =
+            instance.overflow.as_mut().is_some_and(|overflow| overflow.try_add(now, incoming, cx));
+        if !is_stored {
+            let definition = self.definitions.get(&instance);
+            let Some((position, waiting)) = inbox::place(now, definition, &instance, incoming, &self.past)
+            else {
+                return self.apply(now, &key, Some(instance), incoming, cx);
+            };
+            instance.inbox.insert(position, waiting);
+            if matches!(incoming, Incoming::Happened(_)) {
+                instance.spill(self.settings.waiting_max, cx);
+            }
+        }
 
         cx.mark(marks::SAGA_LATE);
-        instance.inbox.insert(position, waiting);
         self.write_inbox(&key, &instance, cx)?;
         self.instances.keep(&key, instance);
         Ok(ReactionOutcome::Applied(Requests::default()))
@@ -159,7 +170,9 @@ impl Sagas {
 
     /// Records the instance for [`take_ready`](Self::take_ready), if it can apply a message from its inbox.
     pub(crate) fn note_if_ready(&mut self, key: &[u8], instance: &Instance, cx: &mut StoreCx<'_>) {
-        if self.is_ready(instance) {
+        if instance.needs_refill() {
+            self.to_refill.insert(key.to_vec());
+        } else if self.is_ready(instance) {
             self.ready.insert(key.to_vec());
         }
         self.past.on_written(key, instance, cx);
@@ -167,13 +180,16 @@ impl Sagas {
 
     fn is_ready(&self, instance: &Instance) -> bool {
         !instance.inbox.current().is_empty()
-            && self
-                .why_first_waits(instance)
-                .is_none_or(|wait| wait != InboxWait::Pause && instance.inbox.overflows())
+            && inbox::why_first_waits(self.definitions.get(instance), instance, &self.past).is_none()
     }
 
-    fn why_first_waits(&self, instance: &Instance) -> Option<InboxWait> {
-        inbox::why_first_waits(self.definitions.get(instance), instance, &self.past)
+    pub(crate) fn is_refill_due(&self) -> bool {
+        !self.to_refill.is_empty()
+    }
+
+    /// The key of an instance that [`receive_next`](Self::receive_next) must refill.
+    pub(crate) fn take_refill(&mut self) -> Option<Vec<u8>> {
+        self.to_refill.pop_first()
     }
 
     /// The keys of the instances that may have become ready for [`receive_next`](Self::receive_next) since the last call.
@@ -189,25 +205,40 @@ impl Sagas {
         cx: &mut StoreCx<'_>,
     ) -> Result<Option<InboxReaction>> {
         let Some(mut instance) = self.instances.load(key, cx.txn())? else { return Ok(None) };
+        if instance.needs_refill() {
+            self.refill(key, instance, cx)?;
+            return Ok(None);
+        }
         if !self.is_ready(&instance) {
             self.past.on_written(key, &instance, cx);
             return Ok(None);
         }
 
         // The row is written here, because a message that the instance ignores does not write it.
-        let is_out_of_order = self.why_first_waits(&instance).is_some();
         let message = instance.inbox.take_first();
         self.write_inbox(key, &instance, cx)?;
 
         let outcome = self.apply(now, key, Some(instance), &message, cx)?;
-        Ok(Some(InboxReaction { message, outcome, is_out_of_order }))
+        Ok(Some(InboxReaction { message, outcome }))
+    }
+
+    fn refill(&mut self, key: &[u8], mut instance: Instance, cx: &mut StoreCx<'_>) -> Result<()> {
+        instance.refill(key, self.settings.waiting_max, cx)?;
+        self.write_inbox(key, &instance, cx)?;
+        self.instances.keep(key, instance);
+
+        // In a rebuild, the stream may show the command of the message that is first now.
+        if let Some((tenant, saga, correlation)) = &keys::parse_saga(key) {
+            Recovery::after_reaction(self, (tenant, saga, correlation), cx);
+        }
+        Ok(())
     }
 
     /// Empties the inbox for the open run, because its first message has failed in this step. Returns the messages, with that one.
     pub(crate) fn take_inbox(&mut self, key: &[u8], cx: &mut StoreCx<'_>) -> Result<Vec<Incoming>> {
         // A step does not see its own writes, so the row still has the message that has failed.
         let Some(mut instance) = self.instances.load(key, cx.txn())? else { return Ok(Vec::new()) };
-        let messages = instance.inbox.take_current();
+        let messages = instance.take_waiting(key, cx)?;
         self.instances.put(key, &instance, cx)?;
         Ok(messages)
     }
@@ -270,10 +301,16 @@ impl Sagas {
                 return self.react_to_event(now, key, PriorState::Missing, instance, happened, cx);
             }
             if can_be_child {
-                self.past.keep_for_child(happened, cx);
+                self.past.keep_for_child(happened, cx)?;
             }
             return ignore(marks::SAGA_UNCORRELATED, cx);
         };
+
+        if runs::was_applied_earlier(key, &instance, cause, cx.txn())?
+            && !faults.has(faults::SAGA_SKIP_DEDUPE)
+        {
+            return ignore(marks::SAGA_DUPLICATE_CAUSE, cx);
+        }
 
         // Injected fault: a finished instance reacts like an open one.
         if instance.status.is_final() && !faults.has(faults::SAGA_REACT_WHEN_FINISHED) {
@@ -297,10 +334,6 @@ impl Sagas {
             instance.starts.remember(cause);
         }
 
-        // Injected fault: the next run does not know that this message was applied.
-        if (definition.has_many_runs || can_be_child) && !faults.has(faults::SAGA_RUN_TAKES_COPY) {
-            instance.starts.note_applied(cause);
-        }
         let requests = self.react_to_event(now, key, PriorState::of(&instance), instance, happened, cx)?;
         Ok(Requests { ignored, ..requests })
     }
@@ -334,6 +367,7 @@ impl Sagas {
         requests.to_relatives.extend(self.past.take_kept(happened, cx)?);
 
         transition.remember_cause(&instance, cx);
+        runs::note_applied(&transition, &instance, trigger, cx);
         instance.record(&transition, Received::message(trigger, event), cx);
         Ok(self.write(now, &transition, prior, instance, requests, cx)?)
     }

@@ -24,14 +24,14 @@ use super::instance::Instance;
 use super::message::InstanceEvent;
 use super::receive::{Applied, Sagas, ignore};
 use super::registry::{faults, marks};
-use super::store::{PriorState, responses};
+use super::store::{PriorState, delete_except, responses};
 use super::transition::Transition;
 use super::{Requests, keys};
 use crate::saga::store::earlier_runs;
 use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_delivery::retention::{self, FinishedKind};
 use cloudlysis_machine::{InjectedFaults, Now, ReadTxn, Result, StoreCx, Table};
-use cloudlysis_manifest::manifest::{SagaDef, SagaProgram};
+use cloudlysis_manifest::manifest::{SagaDef, SagaProgram, Trigger};
 use cloudlysis_manifest::program::{Gas, contract};
 use std::sync::Arc;
 
@@ -57,6 +57,38 @@ pub(crate) fn is_for_other_run(
         && (definition.is_started_by(&happened.trigger)
             || instance.is_of_earlier_run(happened)
             || (may_be_left && definition.on_event.get(&happened.trigger).is_some_and(has_no_case)))
+}
+
+/// Records an event or a signal that a run applies, so that later runs recognise its copies. Other messages have no copies.
+pub(crate) fn note_applied(
+    transition: &Transition<'_>,
+    instance: &Instance,
+    trigger: &Trigger,
+    cx: &mut StoreCx<'_>,
+) {
+    let Transition { key, cause, definition, settings, .. } = *transition;
+    let may_run_again = definition.has_many_runs || definition.starts_on_parent;
+    let can_have_copies = matches!(trigger, Trigger::Event { .. } | Trigger::Signal { .. });
+
+    // Injected fault: the next run does not know that this message was applied.
+    if may_run_again && can_have_copies && !settings.faults.has(faults::SAGA_RUN_TAKES_COPY) {
+        cx.put(Table::SagaDone, &keys::applied_cause(key, cause), &keys::position(instance.run()));
+    }
+}
+
+/// Whether an earlier run has applied the message with this cause. The current run does not count, because it can be restarted.
+pub(crate) fn was_applied_earlier(
+    key: &[u8],
+    instance: &Instance,
+    cause: &str,
+    txn: &dyn ReadTxn,
+) -> Result<bool> {
+    if instance.earlier_runs() == 0 {
+        return Ok(false);
+    }
+
+    let run = txn.get(Table::SagaDone, &keys::applied_cause(key, cause))?.and_then(keys::parse_position);
+    Ok(run.is_some_and(|run| run < instance.run()))
 }
 
 impl Definitions {
@@ -114,6 +146,11 @@ impl Sagas {
             return self.begin_next_run(now, key, &current, &finished, happened, cx);
         }
 
+        // A rebuilt child gets all its old messages at once, also those of its next run.
+        if finished.is_rebuilt && finished.parent.is_some() {
+            self.past.keep_for_child(happened, cx)?;
+        }
+
         // `starts` is not set if an older definition found the instance, while it was still running.
         let InstanceEvent { saga, cause, trigger, event, .. } = happened;
         let current = self.definitions.current(saga).filter(|current| current.is_started_by(trigger));
@@ -154,10 +191,12 @@ impl Sagas {
         let mut instance = self.past.begin(definition, happened);
         instance.inherit(starts, cause);
         instance.inbox.clone_from(&finished.inbox);
+        instance.overflow.clone_from(&finished.overflow);
         let time = self.past.time_of_event(now, happened, &mut instance, cx.txn())?;
         let transition =
             Transition::new((tenant, saga, correlation), key, definition, cause, time, self.settings);
-        let requests = transition.react(&mut instance, trigger, event, cx)?;
+        let mut requests = transition.react(&mut instance, trigger, event, cx)?;
+        requests.to_relatives.extend(self.past.take_kept(happened, cx)?);
 
         // Injected fault: the result of the finished run is lost.
         if !self.settings.faults.has(faults::SAGA_RUN_TAKES_RESULT) {
@@ -171,6 +210,7 @@ impl Sagas {
         }
 
         transition.remember_cause(&instance, cx);
+        note_applied(&transition, &instance, trigger, cx);
         instance.record(&transition, Received::message(trigger, event), cx);
         Ok(self.write(now, &transition, PriorState::Missing, instance, requests, cx)?)
     }
@@ -189,10 +229,7 @@ fn remove_finished_run(transition: &Transition<'_>, finished: &Instance, cx: &mu
     }
 
     let kept = [&keys::lasting_parts(key)[..], &[keys::earlier_runs(transition.subject())]].concat();
-    let is_kept = |part: &&Vec<u8>| kept.iter().any(|prefix| part.starts_with(prefix));
-    let parts =
-        Table::SagaDone.keys(cx.txn(), &keys::saga_done_prefix(tenant, saga, correlation), usize::MAX)?;
-    parts.iter().filter(|part| !is_kept(part)).for_each(|part| cx.delete(Table::SagaDone, part));
+    delete_except(Table::SagaDone, &keys::saga_done_prefix(tenant, saga, correlation), &kept, cx)?;
     Table::SagaHistory.delete_all(&keys::saga_history_prefix(key), cx)
 }
 

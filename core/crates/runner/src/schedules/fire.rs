@@ -179,6 +179,13 @@ impl Schedules {
         Some((self.config.definitions.get(&key.schedule)?.clone(), row.clone()))
     }
 
+    /// A deferred occurrence counts as running.
+    pub(crate) fn set_deferred(&mut self, key: RowKey, is_deferred: bool, cx: &mut StoreCx<'_>) {
+        if let Some((_, row)) = self.look_up(&key) {
+            self.write(key, Row { is_deferred, ..row }, cx);
+        }
+    }
+
     /// Whether the last occurrence is still running.
     pub(super) fn is_running(&self, tenant: &TenantId, row: &Row, txn: &dyn ReadTxn) -> Result<bool> {
         if self.config.faults.has(faults::RECURRING_IGNORE_OVERLAP) {
@@ -187,6 +194,7 @@ impl Schedules {
         match &row.running {
             None => Ok(false),
             Some(Running::Work { .. }) => Ok(true),
+            Some(Running::Instance { .. }) if row.is_deferred => Ok(true),
             Some(Running::Instance { saga, correlation }) => {
                 let row = txn.get(Table::Saga, &keys::saga(tenant, saga, correlation))?;
                 Ok(row.map(Instance::decode).transpose()?.is_some_and(|instance| !instance.status.is_final()))

@@ -51,6 +51,9 @@ pub struct Row {
     /// What the last occurrence has started, until its end is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub running: Option<Running>,
+    /// The last occurrence has not reached its saga instance yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_deferred: bool,
     /// An occurrence that waits for the end of the previous one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queued: Option<Wall>,

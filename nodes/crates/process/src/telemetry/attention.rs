@@ -10,7 +10,7 @@ use cloudlysis_core::effect::NotSent;
 use cloudlysis_core::fairness::Fairness;
 use cloudlysis_core::manifest::UNAUTHORIZED_STATUSES;
 use cloudlysis_core::registry::marks;
-use cloudlysis_core::runner::{KeyBlocked, OutOfOrder};
+use cloudlysis_core::runner::KeyBlocked;
 use cloudlysis_core::saga::IgnoredStart;
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::id::{Name, TenantId};
@@ -139,21 +139,6 @@ pub fn ignored_start(ignored: &IgnoredStart) {
         trigger = trigger.to_string(),
         stream_seq = *stream_seq,
         "a start event is ignored, because its instance has finished: see `saga show --history`"
-    );
-}
-
-/// Logs that an instance got a message too early.
-pub fn out_of_order(instance: &OutOfOrder) {
-    let OutOfOrder { tenant, saga, correlation, context } = instance;
-    let (correlation_id, trace_id) = ids(context.as_ref());
-    tracing::warn!(
-        node = "runner",
-        tenant_id = tenant.to_string(),
-        correlation_id,
-        trace_id,
-        saga = saga.as_str(),
-        instance = correlation.as_str(),
-        "too many messages wait for this instance, so the oldest one is applied out of order: see `saga why`"
     );
 }
 

@@ -230,6 +230,7 @@ pub(super) fn config(
             retention_ms: settings.number(Key::RetentionMs),
             gas_max: settings.number(Key::GasMax),
             listed_sources_max: cloudlysis_core::defaults::LISTED_SOURCES_MAX,
+            waiting_max: cloudlysis_core::saga::WAITING_MAX,
             fairness: fairness::Limits::default(),
             seed,
             faults: InjectedFaults::NONE,

@@ -114,6 +114,7 @@ pub(super) fn runner(app: &App, tenants: &[TenantId], faults: InjectedFaults) ->
         retention_ms: defaults::RETENTION_MS,
         gas_max: GAS_MAX_DEFAULT,
         listed_sources_max: defaults::LISTED_SOURCES_MAX,
+        waiting_max: cloudlysis_core::saga::WAITING_MAX,
         fairness: fairness::Limits::default(),
         seed: SEED,
         faults,

@@ -20,7 +20,7 @@ use cloudlysis_machine::wire::stream::PlatformStream;
 use cloudlysis_machine::{Now, ReadTxn, Result};
 
 /// The context of a message for an instance. Only events and signals have their own; the others have that of the instance.
-pub(crate) fn context_of(incoming: &Incoming, txn: &dyn ReadTxn) -> Result<Option<Context>> {
+fn context_of(incoming: &Incoming, txn: &dyn ReadTxn) -> Result<Option<Context>> {
     if let Incoming::Happened(happened) = incoming {
         return Ok(Some(happened.context.clone()));
     }

@@ -146,7 +146,7 @@ impl Runner {
             }
             Operation::Schedule(schedule) => {
                 let (operated, fired) = self.schedules.operate(now, schedule, cx)?;
-                fired.into_iter().for_each(|occurrence| self.on_occurrence(now, occurrence, cx));
+                fired.into_iter().try_for_each(|occurrence| self.on_occurrence(now, occurrence, cx))?;
                 OperationResult::Schedule(operated)
             }
             Operation::Effect(effect) => {

@@ -8,18 +8,20 @@
 //! Messages between a parent and its child are deferred, so that they cannot keep one turn from ending. Only a rebuilt child
 //! gets them at once, while the past events are read.
 //!
-//! Some messages never wait: the next step of a compensation, occurrences of schedules, released dead letters, and the
+//! Some messages never wait: the next step of a compensation, released dead letters, and the
 //! events from which sagas are rebuilt after the store was lost. They can overtake deferred messages, as they can
 //! overtake messages that are still in the stream.
 
 use super::correlate::deliver_stored_to_saga;
 use crate::runner::{Cx, Input, Runner};
 use crate::saga::Incoming;
+use crate::schedules::RowKey;
 use cloudlysis_consumer::dead_letters::release::ReleasedMessage;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, NewDeadLetter};
 use cloudlysis_consumer::fairness::{Due, Flow, MESSAGES_PER_TURN};
 use cloudlysis_machine::wire::id::{Name, TenantId};
 use cloudlysis_machine::{Now, Result, Table};
+use cloudlysis_manifest::manifest::Trigger;
 
 /// First byte of the row of an event message.
 const EVENT: u8 = b'e';
@@ -75,6 +77,36 @@ impl Runner {
         self.on_received(now, incoming, cx)
     }
 
+    /// Defers an occurrence if a deferred message may be for its instance, and returns whether it did.
+    pub(crate) fn defer_occurrence(&mut self, occurrence: &Incoming, cx: &mut Cx<'_>) -> Result<bool> {
+        let flow = flow_of(occurrence);
+        if !self.must_wait(&flow) {
+            return Ok(false);
+        }
+
+        let gets_other_messages = self
+            .sagas
+            .definitions
+            .of_saga(&flow.name)
+            .any(|saga| saga.starts_on_parent || !saga.correlate.is_empty());
+        if !gets_other_messages && cx.txn().get(Table::Saga, &occurrence.instance_key())?.is_none() {
+            return Ok(false);
+        }
+
+        self.defer(flow, INCOMING, &occurrence.encode(), cx);
+        self.tell_schedule(occurrence, true, cx);
+        Ok(true)
+    }
+
+    /// Tells the schedule whether its occurrence is deferred, if this message is one.
+    fn tell_schedule(&mut self, incoming: &Incoming, is_deferred: bool, cx: &mut Cx<'_>) {
+        if let Incoming::Happened(happened) = incoming
+            && let Trigger::Schedule { schedule } = &happened.trigger
+        {
+            self.schedules.set_deferred(RowKey::new(schedule, &happened.tenant), is_deferred, cx);
+        }
+    }
+
     /// Sends a message of an instance to its parent or its child.
     pub(crate) fn send_to_relative(&mut self, message: Incoming, cx: &mut Cx<'_>) {
         // A rebuilt child must exist before the next event is read, which may show the outcome of its first command.
@@ -109,6 +141,7 @@ impl Runner {
             }
             Some((&INCOMING, message)) => {
                 let incoming = Incoming::decode(message).map_err(|error| Table::Deferred.corrupt(error))?;
+                self.tell_schedule(&incoming, false, cx);
                 if !self.put_timer_back(now, &incoming, cx)? {
                     self.on_received(now, &incoming, cx)?;
                 }

@@ -15,6 +15,7 @@ use cloudlysis_delivery::effect::Arrival;
 use cloudlysis_machine::wire::envelope::{
     EffectCommand, EffectResult, EventMessage, JobCancellation, Occurrence, WorkflowEvent,
 };
+use cloudlysis_machine::wire::fingerprint::Fingerprint;
 use cloudlysis_machine::wire::headers::{COMMAND_FINGERPRINT, SIGNAL_UNCHECKED};
 use cloudlysis_machine::wire::subject::{Filter, Route};
 use cloudlysis_machine::{Now, Result, Wall};
@@ -124,11 +125,18 @@ impl Runner {
                     self.erasures.add(now, &message, stream_seq, cx);
                 }
 
-                let is_own = headers.get(COMMAND_FINGERPRINT).is_some();
+                let fingerprint = headers.get(COMMAND_FINGERPRINT);
+                let is_own = fingerprint.is_some();
                 if self.is_dropped(&message, is_own, stream_seq, cx)? {
                     return Ok(());
                 }
-                self.learn_from_event(now, &message, stream_seq, cx)?;
+                self.learn_from_event(
+                    now,
+                    &message,
+                    stream_seq,
+                    fingerprint.and_then(Fingerprint::parse),
+                    cx,
+                )?;
                 self.deliver_to_sagas(now, &message, raw, cx)?;
             }
             Source::Results if matches!(Route::parse(subject), Some(Route::WorkflowEvent { .. })) => {

@@ -2,23 +2,11 @@
 
 use super::deferred::flow_of;
 use super::delivery::reason;
-use crate::runner::blocked::context_of;
-use crate::runner::{Cx, Output, Runner};
-use crate::saga::{InboxReaction, Incoming, ReactionOutcome};
+use crate::runner::{Cx, Input, Runner};
+use crate::saga::{InboxReaction, Incoming, ReactionOutcome, keys};
 use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, DeadLetters};
-use cloudlysis_machine::wire::context::Context;
-use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_machine::{Now, Result};
 use std::slice;
-
-/// An instance that got a message too early, because too many messages waited.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct OutOfOrder {
-    pub tenant: TenantId,
-    pub saga: Name,
-    pub correlation: EntityId,
-    pub context: Option<Context>,
-}
 
 impl Runner {
     pub(crate) fn on_received(&mut self, now: Now, incoming: &Incoming, cx: &mut Cx<'_>) -> Result<()> {
@@ -74,23 +62,22 @@ impl Runner {
         }
     }
 
+    /// Continues with an inbox whose next message is in its overflow. The rows of a tenant that has left are about to be removed.
+    pub(crate) fn refill_next_inbox(&mut self, cx: &mut Cx<'_>) {
+        let Some(row) = self.sagas.take_refill() else { return };
+        let Some((tenant, ..)) = keys::parse_saga(&row) else { return };
+
+        if self.config.tenants.has(&tenant) && !self.config.erased.has(&tenant) {
+            cx.then(Input::InboxDue(row));
+        }
+    }
+
     /// Applies the next message in the inbox of the instance with this row. It is older than the dead letters of the instance, so
     /// it does not wait for them.
     pub(crate) fn on_inbox_due(&mut self, now: Now, row: &[u8], cx: &mut Cx<'_>) -> Result<()> {
         let Some(reaction) = self.sagas.receive_next(now, row, cx)? else { return Ok(()) };
-        let InboxReaction { message, outcome, is_out_of_order } = reaction;
+        let InboxReaction { message, outcome } = reaction;
         let (tenant, saga, correlation) = message.subject();
-
-        if is_out_of_order {
-            let context = context_of(&message, cx.txn())?;
-            let instance = OutOfOrder {
-                tenant: tenant.clone(),
-                saga: saga.clone(),
-                correlation: correlation.clone(),
-                context,
-            };
-            cx.emit(Output::OutOfOrder(Box::new(instance)));
-        }
 
         match outcome {
             ReactionOutcome::Applied(requests) => {

@@ -2,7 +2,7 @@
 //!
 //! | target | sent | ends |
 //! |---|---|---|
-//! | saga | to the instance, in the same commit | when the instance finishes |
+//! | saga | to the instance, in the same commit or behind its deferred messages | when the instance finishes |
 //! | command | through the outbox | when it is answered |
 //! | effect | through the outbox, or to the ledger in the same commit | when its result arrives |
 
@@ -15,7 +15,7 @@ use cloudlysis_delivery::outbox::{End, Entry, Origin, Settlement};
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::EffectCommand;
 use cloudlysis_machine::wire::id::{CommandId, TenantId};
-use cloudlysis_machine::{CollectTree, Now};
+use cloudlysis_machine::{CollectTree, Now, Result};
 use cloudlysis_manifest::manifest::{FilledTarget, ScheduleDef, Trigger};
 use cloudlysis_manifest::program::contract::CommandTarget;
 use serde_json::json;
@@ -65,7 +65,7 @@ pub(crate) fn ended(settlement: &Settlement) -> Option<OccurrenceEnded> {
 
 impl Runner {
     /// Sends an occurrence that fires to its target: a saga instance, an aggregate or an effect.
-    pub(crate) fn on_occurrence(&self, now: Now, occurrence: Occurrence, cx: &mut Cx<'_>) {
+    pub(crate) fn on_occurrence(&mut self, now: Now, occurrence: Occurrence, cx: &mut Cx<'_>) -> Result<()> {
         let Occurrence { id, schedule, tenant, seen, target } = occurrence;
         let context = Context::generate(id.as_str()).caused_by(id.as_str());
 
@@ -85,8 +85,11 @@ impl Runner {
                     event,
                     context,
                 );
-                let happened = InstanceEvent { starts, ..happened };
-                Input::SagaReceived(Incoming::Happened(Box::new(happened)))
+                let incoming = Incoming::Happened(Box::new(InstanceEvent { starts, ..happened }));
+                if self.defer_occurrence(&incoming, cx)? {
+                    return Ok(());
+                }
+                Input::SagaReceived(incoming)
             }
             FilledTarget::Command { aggregate, id: aggregate_id, command: name, payload } => {
                 let target = CommandTarget { aggregate, id: aggregate_id, name, payload };
@@ -113,6 +116,7 @@ impl Runner {
             }
         };
         cx.then(input);
+        Ok(())
     }
 
     /// Tells the schedule that the command or effect of its occurrence has ended.

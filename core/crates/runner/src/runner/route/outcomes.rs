@@ -90,12 +90,12 @@ impl Runner {
         }
 
         let types = match &read.source {
-            ReadSource::Aggregate(kind) => std::slice::from_ref(kind),
-            ReadSource::View(view) => self.config.view_sources.get(view).map_or(&[][..], Vec::as_slice),
+            ReadSource::Aggregate(kind) => vec![kind.clone()],
+            ReadSource::View(view) => self.read_types.of_view(view, &self.config.view_sources),
         };
 
         let mut sources = Vec::new();
-        for source in types.iter().map(|kind| (kind.clone(), read.id.clone())) {
+        for source in types.into_iter().map(|kind| (kind, read.id.clone())) {
             if erased_at(&work.tenant, &source, txn)? != Some(found.seq) {
                 sources.push(source);
             }

@@ -11,7 +11,6 @@ use crate::saga::{Incoming, WorkRequest};
 use cloudlysis_delivery::outbox::{Body, End, Entry, Origin, RowsPart, WorkRef};
 use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::{Now, Result};
-use std::collections::BTreeMap;
 
 pub(crate) fn input_of(part: &RowsPart, end: End) -> RowsInput {
     match end {
@@ -32,13 +31,13 @@ pub(crate) fn not_done(part: &RowsPart, reason: &str) -> RowsInput {
     }
 }
 
-/// The aggregates whose data the command for a row of this view can have.
-fn sources_of(entry: &Entry, view: &Name, view_sources: &BTreeMap<Name, Vec<Name>>) -> Vec<Source> {
+/// The aggregates whose data the command for a row can have, if its view reads these types.
+fn sources_of(entry: &Entry, types: &[Name]) -> Vec<Source> {
     let Entry { origin: Origin::Rows(_, RowsPart::Command(row)), body: Body::Command(command) } = entry
     else {
         return Vec::new();
     };
-    let of_row = view_sources.get(view).into_iter().flatten().map(|kind| (kind.clone(), row.clone()));
+    let of_row = types.iter().map(|kind| (kind.clone(), row.clone()));
     of_row.chain([(command.aggregate.clone(), command.id.clone())]).collect()
 }
 
@@ -70,10 +69,11 @@ impl Runner {
     ) -> Result<()> {
         let txn = cx.txn();
         let erased_in = |view: &Name| {
+            let types = self.read_types.of_view(view, &self.config.view_sources);
             let mut erased = Vec::new();
             for command in commands {
                 let WorkRequest::Decided(entry) = command else { continue };
-                for source in sources_of(entry, view, &self.config.view_sources) {
+                for source in sources_of(entry, &types) {
                     erased.extend(erased_at(&work.tenant, &source, txn)?.map(|_| source));
                 }
             }
@@ -85,6 +85,7 @@ impl Runner {
     /// An entry of the outbox becomes a dead letter.
     pub(crate) fn record_given_up_row(&mut self, entry: &Entry, cx: &mut Cx<'_>) -> Result<()> {
         let Origin::Rows(work, RowsPart::Command(_)) = &entry.origin else { return Ok(()) };
-        self.sagas.add_row_sources(work, |view| Ok(sources_of(entry, view, &self.config.view_sources)), cx)
+        let types_of = |view: &Name| self.read_types.of_view(view, &self.config.view_sources);
+        self.sagas.add_row_sources(work, |view| Ok(sources_of(entry, &types_of(view))), cx)
     }
 }

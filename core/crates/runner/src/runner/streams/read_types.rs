@@ -8,7 +8,7 @@
 use crate::saga::Sagas;
 use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::{ReadTxn, Result, StoreCx, Table};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 const PREFIX: &[u8] = b"saga_reads:";
 
@@ -41,6 +41,11 @@ impl ReadTypes {
 
     pub(crate) fn contains(&self, kind: &Name) -> bool {
         self.all.contains(kind)
+    }
+
+    /// The types whose data a row of this view can have. A node with earlier manifests can still serve a removed view.
+    pub(crate) fn of_view(&self, view: &Name, view_sources: &BTreeMap<Name, Vec<Name>>) -> Vec<Name> {
+        view_sources.get(view).cloned().unwrap_or_else(|| self.iter().cloned().collect())
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Name> {

@@ -233,6 +233,24 @@ fn a_step_can_start_its_finished_child_again() {
 }
 
 #[test]
+fn the_second_run_of_a_rebuilt_child_gets_its_events() {
+    let mut first = World::with_open_child(REPEATS);
+    for (version, event) in [(2, "order_cancelled"), (3, "order_confirmed")] {
+        first.store_event("o-1", version, event);
+        first.live(2_000);
+    }
+    let before = first.member("child");
+
+    let mut world = replaced(first, family(REPEATS));
+    world.live(8_000);
+    retry_all(&mut world);
+    world.live(8_000);
+    let child = world.member("child");
+    assert_eq!((child.run(), child.state), (2, before.state));
+    assert_eq!(world.kept_messages(), 0);
+}
+
+#[test]
 fn the_cancellation_of_a_child_cannot_be_discarded() {
     let row = serde_json::json!({ "happened": {
         "tenant": "acme", "saga": "child", "correlation": "o-1", "cause": "parent/cancelled/1", "starts": false, "event": {},

@@ -263,3 +263,34 @@ compensation:
     assert_eq!(world.services.log_of("acme/o-1"), ["add", "ship"], "INV-SAGA-18");
     assert_eq!(world.with_cause(WaitCause::Recovery), ["o-1"]);
 }
+
+#[test]
+fn a_new_signal_makes_no_call_without_permission_if_the_instance_may_have_ended() {
+    let after_read = "
+  order.order_placed: { work: [{ name: look, read: { view: order_summary, id: o-1 } }] }
+  look.succeeded: { set: { found: true } }
+  look.failed: { complete: true }
+";
+    let after_deadline = "
+  order.order_placed: { work: [{ name: pay, effect: { name: send_receipt, payload: { order: o-1, cents: 1 } } }] }
+  pay.succeeded: { timers: [{ name: deadline, after: 5s }] }
+  deadline.fired: { complete: true }
+";
+    let call = "  signal.approve: { work: [{ name: pack, effect: { name: send_receipt, payload: { order: o-1, cents: 2 } } }] }";
+
+    for programs in [after_read, after_deadline].map(|start| [start, call].concat()) {
+        let mut first = World::new(config_with(&programs));
+        first.run();
+        first.store_event("o-1", 1, "order_placed");
+        first.live(8_000);
+
+        let mut world = replaced(first, config_with(&programs));
+        world.live(8_000);
+        super::recovery::retry_all(&mut world);
+        world.store_approval("timed", "o-1");
+        world.live(1_000);
+
+        let effect = super::recovery::needs_attention(&world).pop().expect("a parked effect");
+        assert!(super::recovery::retry(&mut world, effect, false).is_err(), "INV-SAGA-25: {programs}");
+    }
+}

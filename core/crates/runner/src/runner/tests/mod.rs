@@ -53,6 +53,7 @@ use cloudlysis_machine::store::Table;
 use cloudlysis_machine::testkit::{Committed, Harness, injected_faults};
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::{Command, Event, EventMessage, Read};
+use cloudlysis_machine::wire::fingerprint::Fingerprint;
 use cloudlysis_machine::wire::headers;
 use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_machine::wire::keys::event_message_id;
@@ -131,6 +132,7 @@ fn config() -> Config {
         schedule_limits: crate::timers::Limits { fired_max: 3, clock_check_ms_max: 1_000, settle_ms: 0 },
         dead_letters_max: 2_000,
         listed_sources_max: crate::saga::LISTED_SOURCES_MAX,
+        waiting_max: crate::saga::WAITING_MAX,
         retention_ms: 3_600_000_000,
         gas_max: 100_000,
         fairness: cloudlysis_consumer::fairness::Limits::default(),
@@ -174,8 +176,6 @@ struct World {
     /// All messages for this stream are too large.
     refusing_stream: Option<PlatformStream>,
     dead_letters: Vec<KeyBlocked>,
-    /// For each message that was applied out of order, its instance.
-    out_of_order: Vec<String>,
     /// The sequence of the event of each accepted command.
     command_events: BTreeMap<String, u64>,
 }
@@ -189,7 +189,6 @@ impl World {
             services: Services::default(),
             drained: Vec::new(),
             finished: Vec::new(),
-            out_of_order: Vec::new(),
             responded: Vec::new(),
             server_is_down: false,
             refusing_stream: None,
@@ -238,6 +237,10 @@ impl World {
         message.timestamp = Some(self.harness.now.wall.rfc3339());
         let mut headers = message.context.headers(tenant);
         headers.append(headers::NATS_MSG_ID, &event_message_id(tenant, aggregate, id, Some(command_id)));
+        headers.append(
+            headers::COMMAND_FINGERPRINT,
+            &Fingerprint::of(&command.name, &command.payload).to_string(),
+        );
         let subject = message.route().subject();
         let seq = self.stream(Source::Events).store(subject.as_str(), headers, message.encode());
         self.command_events.insert(key.to_owned(), seq);
@@ -265,10 +268,6 @@ impl World {
                 Some(Input::Effect(effect::Input::Returned { token, outcome, why: None }))
             }
             Output::EntryEnded(_) | Output::StartIgnored(_) => None,
-            Output::OutOfOrder(instance) => {
-                self.out_of_order.push(format!("{} {}", instance.saga, instance.correlation));
-                None
-            }
             Output::KeyBlocked(blocked) => {
                 self.dead_letters.push(*blocked);
                 None

@@ -6,6 +6,7 @@ use super::{
 use crate::saga::registry::marks;
 use crate::saga::{Verb, WAITING_MAX};
 use cloudlysis_consumer::fairness;
+use cloudlysis_machine::Table;
 use cloudlysis_machine::cx::Tick;
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::{Occurrence, WorkflowEvent};
@@ -283,15 +284,75 @@ pub(super) fn late_messages_wait_with_a_timer_that_waits_for_a_command() {
 }
 
 #[test]
-fn beyond_the_limit_the_oldest_late_message_waits_no_longer() {
-    let world = with_unanswered_command(true, |world| {
-        for version in (3..).take(WAITING_MAX + 1) {
+fn more_late_messages_than_a_row_holds_keep_their_order_among_the_timers() {
+    let manifest = PAYMENT
+        .replace("after: 8s }", "after: 8s }, { name: later, after: 20s }")
+        .replace("['paid']", "[event.version]");
+    let mut world = placed(
+        &[&manifest, "  later.fired: { set: { seen: \"= state.seen + ['later']\" } }"].concat(),
+        &["o-1"],
+    );
+    world.services.commands_fail = true;
+    world.store_event("o-1", 2, "order_invoiced");
+
+    let mut expected = vec![json!("held")];
+    let mut versions = 3..;
+    for (timer, messages) in [("deadline", WAITING_MAX + 40), ("later", 2)] {
+        world.live(12_000);
+        expected.push(json!(timer));
+        for version in versions.by_ref().take(messages) {
             world.store_event("o-1", version, "order_confirmed");
+            expected.push(json!(version));
         }
-        world.live(500);
-        assert_eq!(world.seen("o-1"), json!(["paid"]));
-    });
-    assert_eq!(world.out_of_order, ["payment o-1"], "only that message is reported");
+    }
+    world.restart();
+    assert_eq!(world.seen("o-1"), json!([]), "INV-TIME-2");
+
+    world.services.commands_fail = false;
+    world.replay_all();
+    world.restart();
+    world.live(2_000);
+    assert_eq!(world.seen("o-1"), json!(expected));
+    assert_eq!(world.harness.store.table(Table::SagaHeld).count(), 0);
+}
+
+#[test]
+fn a_late_message_that_fails_takes_the_overflow_into_the_dead_letters() {
+    let mut world = placed(&PAYMENT.replace("['approved']", "[state.missing]"), &["o-1"]);
+    world.services.commands_fail = true;
+    world.store_event("o-1", 2, "order_invoiced");
+    world.live(12_000);
+    world.store_approval("payment", "o-1");
+    world.live(500);
+    (3..).take(WAITING_MAX + 1).for_each(|version| world.store_event("o-1", version, "order_confirmed"));
+    world.live(500);
+
+    world.services.commands_fail = false;
+    world.replay_all();
+    world.live(2_000);
+    assert_eq!(world.seen("o-1"), json!(["held", "deadline"]));
+    assert_eq!(world.only_blocked_key().1.messages, WAITING_MAX as u64 + 2);
+}
+
+#[test]
+fn an_occurrence_does_not_overtake_deferred_events() {
+    let saga = [PAYMENT, "  schedule.close: { set: { seen: \"= state.seen + ['closed']\" } }"].concat();
+    let schedule =
+        "{ schedule: close, every: 5s, tenants: [acme], saga: { name: payment, correlation: o-1 } }";
+    let mut app = shop_with(&[("sagas/payment.yaml", &saga), ("schedules/close.yaml", schedule)]);
+    app.sagas.retain(|name, _| name.as_str() == "payment");
+    app.schedules.retain(|name, _| name.as_str() == "close");
+    let fairness = fairness::Limits { slice_ns: 1, ..fairness::Limits::default() };
+    let mut world = World::new(Config { sagas: app.sagas, schedules: app.schedules, fairness, ..config() });
+    world.run();
+
+    world.store_event("o-1", 1, "order_placed");
+    (2..12).for_each(|version| world.store_event("o-1", version, "order_confirmed"));
+    world.harness.advance_without_waking(6_000);
+    world.store_event("o-1", 12, "order_confirmed");
+    world.deliver_in_batches();
+    world.live(1_000);
+    assert_eq!(world.seen("o-1")[10], "closed");
 }
 
 #[test]

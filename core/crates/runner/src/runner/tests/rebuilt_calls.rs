@@ -196,3 +196,20 @@ fn an_event_ends_a_call_that_repeats_itself() {
     retry_all(&mut world);
     assert_eq!(status(&world), Status::Completed);
 }
+
+#[test]
+fn an_event_comes_before_a_result_that_would_change_its_stored_command() {
+    let mut world = paid_during_call_and_lost(
+        "
+  charge.succeeded: { set: { charged: true } }
+  order.order_confirmed:
+    set: { sent: = state.charged }
+    work: [{ name: ship, command: { aggregate: order, id: o-1, name: ship, payload: { parcel: = string(state.charged) } } }]
+",
+    );
+    retry_all(&mut world);
+    world.live(2_000);
+
+    let instance = world.instance("timed", "acme", "o-1").expect("an instance");
+    assert_eq!(instance.state, serde_json::json!({ "charged": true, "sent": false }));
+}

@@ -3,6 +3,7 @@
 
 use super::{Config, Dispatch, Mode, Source, Status, World, config, tenant};
 use crate::runner::{Input, operate};
+use crate::saga::queries::WaitCause;
 use cloudlysis_consumer::consumer::keys;
 use cloudlysis_delivery::effect::operate::{Operation, Verb};
 use cloudlysis_delivery::effect::queries::{self, EffectFilter, ListedEffect, Stage};
@@ -68,6 +69,12 @@ fn finished_sagas_stay_finished_and_new_ones_run() {
             "nobody is asked for anything"
         );
         assert_eq!(world.status("acme", "o-1"), Some(Status::Completed));
+        assert_eq!(
+            world.with_cause(WaitCause::NotRebuilt),
+            ["step.receipt"],
+            "the saga does not wait for it"
+        );
+
         world.place_order("acme", "o-2");
         world.run();
         assert_eq!(world.services.log_of("acme/o-2"), WHOLE);

@@ -210,6 +210,21 @@ fn a_copy_reaches_no_later_run_whichever_aggregate_has_started_that() {
 }
 
 #[test]
+fn a_copy_is_recognised_after_many_runs() {
+    let mut world = World::with_odd_saga(RUNS);
+    for run in 2..40 {
+        world.send_to_run(&format!("o-{run}"), &[START], &json!(run));
+        world.send_to_run(&format!("end-{run}"), &[FINISH], &Value::Null);
+    }
+
+    world.send_to_run("o-2", &[START], &json!(2));
+    world.send_to_run("o-40", &[START], &json!(40));
+    world.send_to_run("end-2", &[FINISH], &Value::Null);
+    let instance = world.instance("odd", "acme", "p").expect("an instance");
+    assert_eq!((instance.run(), instance.status), (39, Status::Running), "INV-SAGA-1");
+}
+
+#[test]
 fn a_start_event_that_was_discarded_has_started_nothing() {
     let mut world = World::with_odd_saga(RUNS);
     world.send_to_run("o-1", &[START], &json!("no number"));

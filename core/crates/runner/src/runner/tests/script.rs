@@ -42,7 +42,6 @@ fn responses(outputs: &[Output]) -> Vec<String> {
         | Output::Effect(_)
         | Output::Finished(_)
         | Output::StartIgnored(_)
-        | Output::OutOfOrder(_)
         | Output::Responded(_)
         | Output::JobResponded(_)
         | Output::JobsQueued(_)

@@ -288,3 +288,17 @@ fn a_row_is_a_source_unless_the_erasure_has_written_it() {
         assert_eq!(world.has_text(SECRET), is_kept);
     }
 }
+
+#[test]
+fn a_row_of_a_removed_view_is_a_source() {
+    let parent = PARENT.replace("WORK", "{ name: step, read: { view: order_summary, id: o-2 } }");
+    let mut config = config();
+    config.view_sources.clear();
+
+    let mut world = World::of_family(&[&parent, CHILD], config);
+    world.publish(&placed("o-1", SECRET, 1));
+    world.live(1_000);
+    world.publish(&erasure("o-2"));
+    world.live(5_000);
+    assert!(!world.has_text(SECRET), "INV-ERS-3");
+}

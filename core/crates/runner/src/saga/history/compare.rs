@@ -67,6 +67,7 @@ pub fn compare(history: &SagaHistory, definition: &Arc<SagaDef>, natives: &Nativ
         dispatch: Dispatch::Commit,
         gas_max: GAS_MAX_DEFAULT,
         listed_sources_max: crate::saga::LISTED_SOURCES_MAX,
+        waiting_max: crate::saga::WAITING_MAX,
         faults: InjectedFaults::NONE,
     };
     let mut store = MemoryStore::default();

@@ -1,8 +1,8 @@
 //! The inbox of an instance: the messages that it has received, but not applied. It is empty for nearly all instances.
 //!
 //! ```text
-//!   for the next run │ for this run, in the order of their times │ held during a pause
-//!  └──────────────── in the row of the instance ────────────────┘ └─ rows of their own ─┘
+//!   for the next run │ for this run, in the order of their times │ its overflow │ held during a pause
+//!  └──────────────── in the row of the instance ────────────────┘ └──────── rows of their own ────────┘
 //! ```
 //!
 //! [`why_first_waits`] is the only function that says whether the instance may apply the next one. [`place`] says where a new
@@ -10,10 +10,11 @@
 //! received again, oldest first.
 //!
 //! Limits: [`WAITING_MAX`] messages and [`WAITING_BYTES_MAX`] for each of the first two parts. Beyond them, a message for the next run
-//! becomes a dead letter, and the first message for this run waits no longer, which is reported. For a pause, see [`held`].
+//! becomes a dead letter, and one for this run moves to the [`overflow`]. For a pause, see [`held`].
 
 pub(crate) mod held;
 mod order;
+pub(crate) mod overflow;
 
 use super::instance::{Instance, PendingTimer, Work, WorkState};
 use super::message::{Incoming, InstanceEvent, WorkEnded};
@@ -102,12 +103,6 @@ impl Inbox {
         self.0.insert(self.start() + position, waiting);
     }
 
-    /// Adds an old message behind all others.
-    pub(crate) fn push(&mut self, message: Incoming) {
-        let place = self.current().last().map(|last| last.place).unwrap_or_default();
-        self.0.push(Waiting::new(place, true, message));
-    }
-
     /// Removes the first message for this run.
     pub(crate) fn take_first(&mut self) -> Incoming {
         self.0.remove(self.start()).message
@@ -118,9 +113,16 @@ impl Inbox {
         self.0.drain(self.start()..).map(|waiting| waiting.message).collect()
     }
 
-    /// Whether the first message for this run must be applied, whatever it waits for.
-    pub(crate) fn overflows(&self) -> bool {
-        self.current().len() > WAITING_MAX || is_too_large(self.current())
+    /// Removes the last event, signal or occurrence for this run, unless it is the only one.
+    fn take_last_event(&mut self) -> Option<Waiting> {
+        let is_event = |waiting: &Waiting| waiting.event().is_some();
+        let first = self.current().iter().position(is_event)?;
+        let last = self.current().iter().rposition(is_event)?;
+        (first < last).then(|| self.0.remove(self.start() + last))
+    }
+
+    fn is_too_full(&self, waiting_max: usize) -> bool {
+        self.current().len() > waiting_max || is_too_large(self.current())
     }
 
     pub(crate) fn has_room_for_next_run(&self) -> bool {
@@ -155,6 +157,23 @@ impl Instance {
     /// The events, signals and occurrences in its row that it has not applied.
     pub(crate) fn unapplied(&self) -> impl Iterator<Item = &InstanceEvent> {
         self.inbox.0.iter().filter_map(Waiting::event)
+    }
+
+    /// Adds an old outcome behind all waiting events.
+    pub(crate) fn push_to_inbox(&mut self, message: Incoming) {
+        self.inbox.0.push(Waiting::new(self.last_place(), true, message));
+    }
+
+    /// The place of a message that comes after all waiting events.
+    fn last_place(&self) -> Wall {
+        let in_row = self.inbox.current().last().map(|last| last.place);
+        let after_overflow = self.overflow.as_ref().and_then(|overflow| overflow.after_last_event());
+        in_row.max(after_overflow).unwrap_or_default()
+    }
+
+    /// Whether it has events, signals or occurrences that it has not applied, in its row or in its overflow.
+    pub(crate) fn has_unapplied(&self) -> bool {
+        self.unapplied().next().is_some() || self.overflow.is_some()
     }
 
     /// The work items whose end has not arrived yet.

@@ -134,7 +134,8 @@ pub(crate) fn place(
     let inbox = instance.inbox.current();
     let earlier = past.messages_before(instance, incoming);
     if let Some(last) = inbox[..earlier].last() {
-        return Some((earlier, Waiting { message: incoming.clone(), ..*last }));
+        let place = if earlier == inbox.len() { instance.last_place() } else { last.place };
+        return Some((earlier, Waiting { place, message: incoming.clone(), ..*last }));
     }
 
     let place = incoming.place(instance);
@@ -143,6 +144,7 @@ pub(crate) fn place(
         timers_before(instance, incoming, place, past).next().is_some()
             || waits_for_work(definition, instance, is_backlog, incoming, past)
             || past.delays_new(instance, incoming, place)
+            || follows_overflow(instance, incoming, place)
     });
     let previous = inbox.iter().rposition(|waiting| {
         let place = place.map(|place| past.place_against(instance, waiting, incoming, place));
@@ -158,6 +160,12 @@ pub(crate) fn place(
     let position = previous.map_or(0, |previous| previous + 1);
     let place = previous.map(|previous| inbox[previous].place).max(place)?;
     Some((position, Waiting::new(place, is_backlog, incoming.clone())))
+}
+
+/// Whether a timer or an outcome comes after messages in the overflow. An outcome still passes them while they wait.
+fn follows_overflow(instance: &Instance, incoming: &Incoming, place: Wall) -> bool {
+    let is_later = instance.overflow.as_ref().is_some_and(|overflow| overflow.from < place);
+    is_later && (matches!(incoming, Incoming::TimerFired(_)) || instance.needs_refill())
 }
 
 /// Whether a timer that has not fired yet comes before the first message.

@@ -39,7 +39,8 @@ pub(crate) struct Found {
 
 /// The terms for the sources of an instance, of its earlier runs, and of the messages in its inbox.
 pub(super) fn terms(key: InstanceKey<'_>, instance: &Instance) -> Vec<String> {
-    let mut of_inbox = Sources::default();
+    let mut of_inbox =
+        instance.overflow.as_ref().map_or_else(Sources::default, |overflow| overflow.sources.clone());
     instance.inbox.messages().for_each(|message| message.add_sources_to(&mut of_inbox));
 
     let mut terms = Vec::new();

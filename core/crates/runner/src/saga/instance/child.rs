@@ -99,7 +99,7 @@ impl Instance {
         InstanceEvent {
             starts: what == ParentEvent::Started,
             first_sent_after: self.earliest_time_of(at),
-            follows_read: self.has_read_again,
+            follows_read: self.may_diverge,
             sources: self.sources_for_child(transition, payload),
             ..InstanceEvent::new(
                 (tenant, &child.saga, &child.id),
@@ -162,7 +162,7 @@ impl Instance {
         let ended = parent.end(tenant, outcome, payload);
         Some(WorkEnded {
             in_doubt: self.status == Status::Killed,
-            follows_read: self.has_read_again,
+            follows_read: self.may_diverge,
             sources,
             ..ended
         })

@@ -13,6 +13,7 @@ use super::for_rows::RowsProgress;
 use super::history;
 use super::inbox::Inbox;
 use super::inbox::held::Paused;
+use super::inbox::overflow::Overflow;
 use super::message::{InstanceEvent, WorkEnded};
 use super::operate::dropped::ByOperator;
 use super::recovery::OldTimer;
@@ -61,9 +62,10 @@ pub struct Instance {
     /// While it is being rebuilt: an operator has decided that it continues.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_reviewed: bool,
-    /// While it is being rebuilt: it has reacted to a read, also through a relative. The value may have changed.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) has_read_again: bool,
+    /// While it is being rebuilt: it may decide otherwise than before, so its calls may be new. For example, it or a relative
+    /// has read a value again.
+    #[serde(rename = "has_read_again", default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) may_diverge: bool,
     /// While it is being rebuilt: how much later than the first time its timers may be due, in milliseconds.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(crate) rebuild_delay_ms: u64,
@@ -105,6 +107,8 @@ pub struct Instance {
     pub timers: Vec<PendingTimer>,
     #[serde(rename = "late", default, skip_serializing_if = "Inbox::is_empty")]
     pub inbox: Inbox,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) overflow: Option<Box<Overflow>>,
     /// The commands of timers that fired late. Later messages wait for their responses.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) overdue_commands: Vec<CommandId>,
@@ -321,7 +325,7 @@ impl Instance {
             steps: Some(Steps::of(happened)),
             is_rebuilt: false,
             is_reviewed: false,
-            has_read_again: false,
+            may_diverge: false,
             rebuild_delay_ms: 0,
             reacted_to: happened.stream_seq,
             last_caused_event: None,
@@ -337,6 +341,7 @@ impl Instance {
             last_moved_out: None,
             timers: Vec::new(),
             inbox: Inbox::default(),
+            overflow: None,
             overdue_commands: Vec::new(),
             old_timers: BTreeMap::new(),
             intervention: None,

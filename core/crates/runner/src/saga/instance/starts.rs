@@ -11,7 +11,7 @@
 //!
 //! - INV-RENEW-1: a finished instance reports each new start event that it ignores, and no repeated one.
 //!
-//! Limit: [`REMEMBERED_MAX`]. An event that is no longer remembered counts as new.
+//! Limit: [`REMEMBERED_MAX`]. An ignored event that is no longer remembered is reported again.
 
 use super::Instance;
 use super::ids::Steps;
@@ -43,7 +43,7 @@ pub(crate) struct Starts {
     pub(crate) waiting: Vec<InstanceEvent>,
     /// The causes of start events that have waited, and have begun no run yet. A later version may overtake them.
     released: BTreeSet<String>,
-    /// The causes of the last messages that this run has applied, oldest first, if another run can follow it.
+    /// Only in rows of earlier releases: the causes of the last messages that this run has applied, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     applied: Vec<String>,
     /// The same for the earlier runs, unless a start event covers them.
@@ -102,11 +102,6 @@ impl Starts {
 
         self.received.retain(|known| !covers(cause, known));
         push_bounded(&mut self.received, cause);
-    }
-
-    /// Records a message that the open run applies, so that later runs recognise its copies.
-    pub(crate) fn note_applied(&mut self, cause: &str) {
-        push_bounded(&mut self.applied, cause);
     }
 }
 

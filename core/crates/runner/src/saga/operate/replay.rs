@@ -23,6 +23,7 @@ use crate::saga::definitions::Definitions;
 use crate::saga::instance::{INSTANCES, Instance};
 use crate::saga::message::InstanceEvent;
 use crate::saga::registry::faults;
+use crate::saga::runs::was_applied_earlier;
 use cloudlysis_machine::{ReadTxn, Result, Table};
 use serde::{Deserialize, Serialize};
 
@@ -119,6 +120,9 @@ impl Definitions {
 
         if instance.unapplied().any(|waiting| waiting.cause == *cause) {
             return Ok(ReplayResult::Known);
+        }
+        if was_applied_earlier(&keys::saga(tenant, saga, correlation), &instance, cause, txn)? {
+            return Ok(if *starts { ReplayResult::Known } else { ReplayResult::Ended });
         }
         if let Some(result) = self.replay_result_of_runs(&instance, happened) {
             return Ok(result);

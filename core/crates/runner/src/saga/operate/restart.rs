@@ -100,6 +100,9 @@ impl Sagas {
         if holds::exist(cx.txn(), &key)? {
             return conflict(format!("a recovery holds {what}: resume or kill it first"));
         }
+        if finished.overflow.is_some() {
+            return conflict(format!("{what} still applies the messages that have waited: try again"));
+        }
         let definition = self.definitions.require_current(saga)?.clone();
 
         // If the store was lost, it may have restarted the instance before. So the instance is still being rebuilt.

@@ -53,7 +53,8 @@ pub fn inbox(
     instance: &Instance,
 ) -> Result<Option<InboxSummary>> {
     let held_count = instance.paused.as_ref().map_or(0, |paused| paused.messages);
-    let total = (instance.inbox.current().len() + instance.inbox.for_next_run().count()) as u64 + held_count;
+    let overflow_count = instance.overflow.as_ref().map_or(0, |overflow| overflow.messages);
+    let total = instance.inbox.messages().count() as u64 + overflow_count + held_count;
     if total == 0 {
         return Ok(None);
     }

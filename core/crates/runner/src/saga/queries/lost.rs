@@ -82,7 +82,8 @@ pub fn list(
 
         let is_lost = |seq: u64| seq >= from_seq;
 
-        let has_lost_event = instance.unapplied().any(|happened| happened.stream_seq.is_some_and(is_lost));
+        let has_lost_event = instance.unapplied().any(|happened| happened.stream_seq.is_some_and(is_lost))
+            || instance.overflow.as_ref().is_some_and(|overflow| overflow.may_have_event_from(from_seq));
 
         // Without a recorded sequence, the instance may have reacted to a lost event.
         if has_lost_event

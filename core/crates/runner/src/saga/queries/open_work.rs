@@ -162,7 +162,7 @@ impl OpenWork {
                     continue;
                 };
 
-                if instance.paused.is_none() && !instance.inbox.is_empty() {
+                if instance.paused.is_none() && (!instance.inbox.is_empty() || instance.overflow.is_some()) {
                     *self.holding.entry(listed.saga.clone()).or_default() += 1;
                 }
 
@@ -244,6 +244,7 @@ pub fn why_not_migrated(
         dispatch: Dispatch::Commit,
         gas_max: GAS_MAX_DEFAULT,
         listed_sources_max: LISTED_SOURCES_MAX,
+        waiting_max: crate::saga::WAITING_MAX,
         faults: InjectedFaults::NONE,
     };
     let transition = Transition::new(key, b"", own, "", (now, Age::New), settings);

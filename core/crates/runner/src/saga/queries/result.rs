@@ -125,7 +125,8 @@ fn progress_of(
     };
 
     let is_in_inbox = instance.paused.is_some()
-        || instance.unapplied().any(|happened| happened.stream_seq == Some(stream_seq));
+        || instance.unapplied().any(|happened| happened.stream_seq == Some(stream_seq))
+        || instance.overflow.as_ref().is_some_and(|overflow| overflow.may_have_event_from(stream_seq));
     match instance.first_seq().unwrap_or_default().cmp(&stream_seq) {
         Ordering::Equal if instance.status.is_final() && instance.has_lost_result() && has_result(saga) => {
             Ok(Progress::Expired)

@@ -8,7 +8,8 @@
 //! | is in `WORKFLOW_EVENTS` | at the time of that result |
 //! | is lost, so an operator decides | at its request; messages of the next half second still come first |
 //!
-//! The stream may show the command of a waiting event. Then the event comes first if the result would prevent that command.
+//! The stream may show the command of a waiting event. Then the event comes first if the result would prevent that command, or
+//! change its stored payload.
 //!
 //! The messages wait among the inbox. They do not wait for a call that is repeated at
 //! once, because such a loop may end only with one of them.
@@ -89,12 +90,12 @@ impl Past {
         // that is not in the stream.
         let would_add_command = !instance.has_confirmed_event()
             && self.unconfirmed_command(instance).is_some()
-            && matches!(self.forecast(definition, instance, earlier.clone()), Forecast::Command(_));
+            && matches!(self.forecast(definition, instance, earlier.clone()), Forecast::Command(..));
         if would_add_command || first_waits_for_timer(instance, self) { 0 } else { earlier.count() }
     }
 
-    /// Whether the waiting messages would send the same command after this result as before it. The stream shows only the id
-    /// of a command, so its payload says nothing about the order.
+    /// Whether the waiting messages would send the same command after this result as before it. Its payload may change, unless the
+    /// stream shows the earlier one.
     fn keeps_command(&self, definition: &SagaDef, instance: &Instance, ended: &WorkEnded) -> bool {
         let Some(program) = definition.on_event.get(&ended.trigger()) else {
             // A failure without a program starts the compensation.
@@ -106,10 +107,19 @@ impl Past {
             return false;
         };
 
+        if reaction.then != Then::Continue {
+            return false;
+        }
+
         let messages = instance.inbox.current().iter().map(|late| &late.message);
-        reaction.then == Then::Continue
-            && self.forecast_from(reaction.state, definition, instance, messages.clone())
-                == self.forecast(definition, instance, messages)
+        let before = self.forecast(definition, instance, messages.clone());
+        let after = self.forecast_from(reaction.state, definition, instance, messages);
+        if let (Forecast::Command(step, content), Forecast::Command(later_step, _)) = (&before, &after)
+            && instance.late_outcomes().all(|stored| stored.fingerprint != Some(*content))
+        {
+            return step == later_step;
+        }
+        before == after
     }
 
     /// Whether this is the result of a call, and a message from before the loss of the store has waited for it.

@@ -4,7 +4,7 @@
 //! and signals of the child were read, for example if an operator must first decide about an effect.
 //!
 //! ```text
-//! message for a child saga, and no instance has its id ─► kept
+//! message for a child saga, and no open instance has its id ─► kept
 //! a rebuilt parent starts the child ─► the child gets the messages since the earliest time at which it can have started
 //! ```
 //!
@@ -18,7 +18,7 @@ use crate::saga::inbox::held::HELD;
 use crate::saga::instance::sources::Source;
 use crate::saga::instance::starts::aggregate_and_version;
 use crate::saga::message::{Incoming, InstanceEvent};
-use crate::saga::{Child, Instance, Work, keys};
+use crate::saga::{Child, Instance, Parent, Work, keys};
 use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_machine::{Now, ReadTxn, Result, StoreCx, Table, Wall};
 
@@ -26,6 +26,11 @@ const KEPT_BYTES_MAX: usize = 64 << 20;
 
 pub(super) fn kept_bytes(txn: &dyn ReadTxn) -> Result<usize> {
     Table::SagaHeld.rows(txn, keys::KEPT_MESSAGES).map(|row| Ok(row?.1.len())).sum()
+}
+
+fn is_erased(happened: &InstanceEvent, txn: &dyn ReadTxn) -> Result<bool> {
+    let Some(source) = happened.source() else { return Ok(false) };
+    Ok(txn.get(Table::SagaForgotten, &keys::erased(&happened.tenant, &source))?.is_some())
 }
 
 impl Work {
@@ -45,20 +50,22 @@ impl Work {
 }
 
 impl Past {
-    /// Keeps a message for a child saga that has no instance with its id, if that may still be rebuilt.
-    pub(crate) fn keep_for_child(&mut self, happened: &InstanceEvent, cx: &mut StoreCx<'_>) {
-        if !self.is_recovering {
-            return;
+    /// Keeps a message for a child saga that has no open instance with its id, if that may still be rebuilt.
+    pub(crate) fn keep_for_child(&mut self, happened: &InstanceEvent, cx: &mut StoreCx<'_>) -> Result<()> {
+        if !self.is_recovering || Parent::of(happened).is_some() {
+            return Ok(());
         }
 
         let row = Incoming::Happened(Box::new(happened.clone())).encode();
-        if self.kept_bytes + row.len() > KEPT_BYTES_MAX {
-            return lost::note_incomplete_children(cx);
+        if self.kept_bytes + row.len() > KEPT_BYTES_MAX || is_erased(happened, cx.txn())? {
+            lost::note_incomplete_children(cx);
+            return Ok(());
         }
 
         let InstanceEvent { tenant, saga, correlation, cause, .. } = happened;
         self.kept_bytes += row.len();
         cx.put(Table::SagaHeld, &keys::kept_message(tenant, saga, correlation, cause), &row);
+        Ok(())
     }
 
     /// Removes the messages that were kept for the child of this start. Returns those that it must receive, oldest first.

@@ -87,7 +87,7 @@ impl Past {
 
         // The calls of a child are as doubtful as those of its parent: the lost runner may have reached them in another way.
         instance.is_rebuilt |= sent_after.is_some();
-        instance.has_read_again |= sent_after.is_some() && happened.follows_read;
+        instance.may_diverge |= sent_after.is_some() && happened.follows_read;
         Ok((time, age))
     }
 
@@ -102,13 +102,18 @@ impl Past {
     ) -> Result<(Now, Age)> {
         let (true, Some(before)) = (instance.is_rebuilt, self.before) else { return Ok((now, Age::New)) };
         // Injected fault: a read counts as if it had returned the same value as before.
-        instance.has_read_again |= ended.follows_read && !self.faults.has(faults::SAGA_TRUSTS_REPEATED_READ);
+        instance.may_diverge |= ended.follows_read && !self.faults.has(faults::SAGA_TRUSTS_REPEATED_READ);
 
         // After an exact restore, the stream also lacks the commands of the lost runner.
         let is_not_stored = ended.caused_event().is_some_and(|seq| seq > before.stored);
         let is_new_command = is_not_stored && !self.is_exact();
         let is_new =
             is_new_command || instance.works.iter().any(|work| work.id == ended.work_id && work.is_new);
+
+        // An earlier decision does not cover the value that it has read now.
+        if ended.follows_read && !is_new {
+            instance.is_reviewed = false;
+        }
 
         // A call of a rebuilt instance is made only after a decision. Reads and children have no timestamp.
         let is_new_result =
@@ -167,7 +172,8 @@ impl Past {
     }
 }
 
-/// A new message may end the rebuild. But nothing is new while a missing event or a pending timer may have finished the instance.
+/// A new message may end the rebuild. But nothing is new while the instance may have finished before: because of a pending timer, a
+/// missing event, or another value of a read.
 fn age_of_message(
     is_new: bool,
     before: PreviousOwner,
@@ -175,10 +181,19 @@ fn age_of_message(
     instance: &mut Instance,
     txn: &dyn ReadTxn,
 ) -> Result<Age> {
-    let has_old_timer = instance.timers.iter().any(|timer| instance.may_have_fired(timer.due, before));
-    if !is_new || has_old_timer || (!instance.is_reviewed && lost::may_lack_events(key, instance, txn)?) {
+    if !is_new {
         return Ok(Age::Old);
     }
+
+    let has_old_timer = instance.timers.iter().any(|timer| instance.may_have_fired(timer.due, before));
+    let is_unproven =
+        (instance.may_diverge && !before.is_exact) || lost::may_lack_events(key, instance, txn)?;
+    if has_old_timer || (is_unproven && !instance.is_reviewed) {
+        // The lost runner has not got this message, so no service knows the keys of the calls that follow.
+        instance.may_diverge = true;
+        return Ok(Age::Old);
+    }
+
     instance.end_rebuild_if_idle();
     Ok(Age::New)
 }
@@ -205,7 +220,7 @@ impl Instance {
         if !self.has_work_in_flight() {
             self.is_rebuilt = false;
             self.is_reviewed = false;
-            self.has_read_again = false;
+            self.may_diverge = false;
             self.rebuild_delay_ms = 0;
             self.old_timers.clear();
         }

@@ -22,7 +22,7 @@
 //! Limit: [`WITHOUT_WORK_MAX`] events that request no work wait at once. Beyond that, the oldest one is applied,
 //! unless it waits for a call.
 
-use super::{Past, first_command};
+use super::Past;
 use crate::saga::InstanceKey;
 use crate::saga::inbox::first_waits_for_timer;
 use crate::saga::instance::ids::Step;
@@ -31,9 +31,10 @@ use crate::saga::message::{Incoming, InstanceEvent, WorkEnded};
 use crate::saga::registry::faults;
 use crate::saga::runs::is_for_other_run;
 use cloudlysis_machine::Wall;
+use cloudlysis_machine::wire::fingerprint::Fingerprint;
 use cloudlysis_machine::wire::id::{CommandId, Name};
 use cloudlysis_manifest::manifest::{SagaDef, Trigger};
-use cloudlysis_manifest::program::contract::Then;
+use cloudlysis_manifest::program::contract::{Target, Then};
 use serde_json::Value;
 
 /// Most events without work that wait in one instance. Their programs are tried again for each further event.
@@ -42,8 +43,8 @@ const WITHOUT_WORK_MAX: usize = 16;
 /// The first work that some events would request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Forecast {
-    /// The command with this name.
-    Command(Name),
+    /// The step with this name, and the content of its command.
+    Command(Name, Fingerprint),
     Nothing,
     /// Only effects, or something that cannot be foreseen.
     Other,
@@ -97,7 +98,7 @@ impl Past {
         }
 
         match forecast() {
-            Forecast::Command(_) => true,
+            Forecast::Command(..) => true,
             Forecast::Nothing => {
                 let has_call = self.awaited_calls(definition, instance).next().is_some();
                 (has_call || !has_work) && instance.inbox.current().len() <= WITHOUT_WORK_MAX
@@ -121,7 +122,7 @@ impl Past {
         // An old signal does not wait: the lost runner has stored it only if the instance was open.
         let is_new = message.stored_at > self.before.map(|before| before.at);
         let has_work = instance.uncertain_work().next().is_some();
-        (is_event || is_new) && has_work && matches!(forecast(), Forecast::Command(_))
+        (is_event || is_new) && has_work && matches!(forecast(), Forecast::Command(..))
     }
 
     /// Whether an outcome among the waiting messages ends their wait for the past.
@@ -138,7 +139,7 @@ impl Past {
 
         let messages = instance.inbox.current().iter().map(|late| &late.message);
         match self.forecast(definition, instance, messages) {
-            Forecast::Command(name) => Some(name),
+            Forecast::Command(name, _) => Some(name),
             Forecast::Nothing | Forecast::Other => None,
         }
     }
@@ -213,11 +214,18 @@ impl Past {
                 return Forecast::Other;
             };
 
-            match first_command(&reaction) {
-                Some(name) => return Forecast::Command(name.clone()),
-                None if !reaction.work.is_empty() => return Forecast::Other,
-                None => {}
+            for item in &reaction.work {
+                if let Target::Command(command) = &item.target {
+                    return Forecast::Command(
+                        item.name.clone(),
+                        Fingerprint::of(&command.name, &command.payload),
+                    );
+                }
             }
+            if !reaction.work.is_empty() {
+                return Forecast::Other;
+            }
+
             has_ended = reaction.then != Then::Continue;
             state = reaction.state;
         }

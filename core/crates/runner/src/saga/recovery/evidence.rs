@@ -16,6 +16,7 @@ use cloudlysis_delivery::effect;
 use cloudlysis_delivery::outbox::WorkRef;
 use cloudlysis_machine::typed::TypedTable;
 use cloudlysis_machine::wire::envelope::{EventMessage, SagaRef};
+use cloudlysis_machine::wire::fingerprint::Fingerprint;
 use cloudlysis_machine::wire::id::{CommandId, TenantId};
 use cloudlysis_machine::{Now, Result, StoreCx, Table};
 use cloudlysis_manifest::manifest::WorkOutcome;
@@ -72,6 +73,7 @@ impl Recovery {
         sagas: &mut Sagas,
         message: &EventMessage,
         stream_seq: u64,
+        fingerprint: Option<Fingerprint>,
         cx: &mut StoreCx<'_>,
     ) -> Result<Learned> {
         if !sagas.past.reads_past_events() {
@@ -94,10 +96,11 @@ impl Recovery {
         commands::note_stored(message, id, cx);
         if let Some(row) = take(Evidence::Event, tenant, id, cx)? {
             // The waiting event is applied, and after it this outcome.
-            let ended = Incoming::WorkEnded(Box::new(outcome_of(STEPS.decode(&row)?, message, stream_seq)));
+            let outcome = outcome_of(STEPS.decode(&row)?, message, stream_seq);
+            let ended = Incoming::WorkEnded(Box::new(WorkEnded { fingerprint, ..outcome }));
             let key = ended.instance_key();
             if let Some(mut instance) = sagas.instances.load(&key, cx.txn())? {
-                instance.inbox.push(ended);
+                instance.push_to_inbox(ended);
                 sagas.write_inbox(&key, &instance, cx)?;
             }
             return Ok(Learned::Nothing);

@@ -14,7 +14,7 @@
 //! parent needs its result. Then it is rebuilt step by step, and no input is new for it or its open children.
 //!
 //! Limits: nothing shows the end if the last step is an effect, or if the instance started under release 0.1.0.
-//! Effects that were requested together with the last command count as carried out.
+//! Nothing shows whether an effect was called for which the instance did not wait, so such steps are listed (`lost`).
 
 use super::clock::Age;
 use super::evidence::Learned;
@@ -189,6 +189,10 @@ impl Recovery {
             return Ok(Learned::Nothing);
         }
 
+        for step in &self.graph_of(&definition).unawaited_effects {
+            lost::list_unproven_step(now, sagas, tenant, saga, step, cx)?;
+        }
+
         let released = instance.end_pause_for_good(&transition, cx)?;
         let mut requests = Requests::default();
         instance.cancel_all_timers(&transition, &mut requests.timers);
@@ -216,6 +220,10 @@ impl Recovery {
         Ok(Learned::Finished(Box::new(FinishedBeforeLoss { requests, effects, released })))
     }
 
+    fn graph_of(&mut self, definition: &SagaDef) -> &StepGraph {
+        self.graphs.entry(definition.hash.clone()).or_insert_with(|| StepGraph::of(definition))
+    }
+
     /// Whether an instance that had finished must still be rebuilt step by step, for the sake of its parent or its children.
     fn needs_remaining_steps(
         &mut self,
@@ -225,7 +233,7 @@ impl Recovery {
         message: &EventMessage,
     ) -> bool {
         let Transition { definition, settings, .. } = *transition;
-        let graph = self.graphs.entry(definition.hash.clone()).or_insert_with(|| StepGraph::of(definition));
+        let graph = self.graph_of(definition);
 
         let is_shown = |name: &&Name| {
             message.command_id == Some(instance.first_id(transition.subject(), Step::Work(name), None))

@@ -11,7 +11,8 @@
 //!
 //! A missing instance may have finished, or may never have existed. It is stored as killed. If its id cannot be
 //! known, it gets one of the form `erased.TYPE.ID`. No stream has the occurrences of a schedule, so `schedule.NAME` stands for all of them.
-//! `child.ID` stands for the child that the step with this id cannot start.
+//! `child.ID` stands for the child that the step with this id cannot start, and `step.NAME` for the calls of finished instances
+//! that may not have been made.
 //!
 //! Durable: a marker among the causes of an instance, or one row in `meta` for a saga and a tenant; [`CHILDREN`] and [`SCHEDULES`].
 
@@ -28,7 +29,7 @@ use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::{ERASED, EventMessage};
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId, derive_hex};
 use cloudlysis_machine::{Now, ReadTxn, Result, StoreCx, Table, Wall};
-use cloudlysis_manifest::manifest::Trigger;
+use cloudlysis_manifest::manifest::{Trigger, WorkOutcome};
 use serde_json::Value;
 use std::sync::Arc;
 
@@ -131,6 +132,21 @@ pub(crate) fn list_refused_child(
         start.correlation, parent.saga, parent.id
     );
     list_as_lost(now, sagas, (&start.tenant, &start.saga, &id), Trigger::PARENT_STARTED, &why, cx)
+}
+
+/// An instance is restored as finished, but has not waited for this effect. Lists the step once for all such instances.
+pub(super) fn list_unproven_step(
+    now: Now,
+    sagas: &mut Sagas,
+    tenant: &TenantId,
+    saga: &Name,
+    step: &Name,
+    cx: &mut StoreCx<'_>,
+) -> Result<()> {
+    let id = invented_id("step", step.as_str());
+    let trigger = Trigger::Work { work: step.clone(), outcome: WorkOutcome::Succeeded };
+    let why = format!("no stream shows whether the finished instances have made the call of step `{step}`");
+    list_as_lost(now, sagas, (tenant, saga, &id), trigger, &why, cx)
 }
 
 fn invented_id(kind: &str, name: &str) -> EntityId {

@@ -61,7 +61,7 @@ impl Past {
     /// Records what an instance waits for, whenever its row is written.
     pub(crate) fn on_written(&mut self, key: &[u8], instance: &Instance, cx: &mut StoreCx<'_>) {
         let Some(before) = self.before else { return };
-        let has_waiting = !instance.inbox.current().is_empty();
+        let has_waiting = !instance.inbox.current().is_empty() || instance.overflow.is_some();
         if self.awaits_old_signals && instance.is_rebuilt && has_waiting {
             self.has_signal_waiters = true;
             cx.put(Table::Recovery, &[AWAITS_SIGNALS, key].concat(), b"");

@@ -16,6 +16,7 @@ use crate::saga::instance::{INSTANCES, Instance, Work, WorkState};
 use crate::saga::message::{Incoming, aggregate_of, source_of};
 use crate::saga::recovery::holds;
 use crate::saga::registry::faults;
+use crate::saga::store::delete_except;
 use crate::saga::{InstanceKey, keys};
 use cloudlysis_machine::wire::id::{EntityId, Name};
 use cloudlysis_machine::{InjectedFaults, Now, ReadTxn, Result, StoreCx, Table};
@@ -102,6 +103,12 @@ pub(crate) fn sources(
 ) -> Result<Sources> {
     let mut sources = instance.sources.clone().detached(instance.run_of(key));
     instance.inbox.messages().for_each(|message| message.add_sources_to(&mut sources));
+    if instance.overflow.is_some() {
+        let (tenant, saga, correlation) = key;
+        for row in HELD.rows(txn, &keys::overflow(&keys::saga(tenant, saga, correlation))) {
+            row?.1.add_sources_to(&mut sources);
+        }
+    }
     if sources.is_partial {
         add_unrecorded(key, instance, definitions, &mut sources, txn)?;
     }
@@ -159,6 +166,7 @@ impl Instance {
             sources,
             // These are empty, because it has finished and no message waits for it.
             inbox: _,
+            overflow: _,
             paused: _,
             timers: _,
             overdue_commands: _,
@@ -172,7 +180,7 @@ impl Instance {
             steps: _,
             is_rebuilt: _,
             is_reviewed: _,
-            has_read_again: _,
+            may_diverge: _,
             rebuild_delay_ms: _,
             reacted_to: _,
             last_caused_event: _,
@@ -311,7 +319,7 @@ impl Instances {
         let row_key = keys::saga(tenant, saga, correlation);
         let Some(row) = cx.txn().get(Table::Saga, &row_key)? else { return Ok(true) };
         let mut instance = Instance::decode(row)?.with_list_items(cx.txn(), &row_key)?;
-        let has_messages = instance.unapplied().next().is_some() || holds::exist(cx.txn(), &row_key)?;
+        let has_messages = instance.has_unapplied() || holds::exist(cx.txn(), &row_key)?;
         if !instance.status.is_final() || has_messages {
             // Injected fault: it counts as clean.
             return Ok(self.faults.has(faults::SAGA_ERASURE_SKIPS_OPEN));
@@ -325,10 +333,7 @@ impl Instances {
         let lasting = keys::lasting_parts(&row_key);
         for table in Table::ALL {
             if let Treatment::Deleted(prefix_of) = treatment(*table) {
-                let rows = table.keys(cx.txn(), &prefix_of(key), usize::MAX)?;
-                rows.iter()
-                    .filter(|row| !lasting.iter().any(|prefix| row.starts_with(prefix)))
-                    .for_each(|row| cx.delete(*table, row));
+                delete_except(*table, &prefix_of(key), &lasting, cx)?;
             }
         }
         instance.remove_data(self.faults);

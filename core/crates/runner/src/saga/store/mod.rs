@@ -171,3 +171,21 @@ impl Instances {
         Ok(())
     }
 }
+
+/// Deletes the rows with a prefix, but not those with one of the `kept` prefixes. These can be many, so they are not read.
+pub(crate) fn delete_except(
+    table: Table,
+    prefix: &[u8],
+    kept: &[Vec<u8>],
+    cx: &mut StoreCx<'_>,
+) -> Result<()> {
+    let mut from = prefix.to_vec();
+    while let Some(key) = table.first_key(cx.txn(), &from)?.filter(|key| key.starts_with(prefix)) {
+        from = [&key[..], &[0]].concat();
+        match kept.iter().find(|kept| key.starts_with(kept)) {
+            Some(kept) => from = from.max([&kept[..], &[u8::MAX]].concat()),
+            None => cx.delete(table, &key),
+        }
+    }
+    Ok(())
+}

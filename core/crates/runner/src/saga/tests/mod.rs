@@ -338,6 +338,7 @@ fn harness_with(dispatch: Dispatch) -> Harness<TestMachine> {
         dispatch,
         gas_max: 100_000,
         listed_sources_max: crate::saga::LISTED_SOURCES_MAX,
+        waiting_max: crate::saga::WAITING_MAX,
         faults: injected_faults(),
     })
 }
@@ -411,6 +412,7 @@ fn ended(saga: &str, order: &str, work: &Work, done: bool) -> Input {
     let payload = json!({ "id": format!("from {}", work.id), "code": "no", "message": "never" });
     let saga = SagaRef { saga, correlation, work: work.name.clone() };
     Input::Ended(Box::new(WorkEnded {
+        fingerprint: None,
         tenant: tenant(),
         saga,
         work_id: work.id.clone(),

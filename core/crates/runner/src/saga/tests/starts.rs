@@ -31,6 +31,7 @@ fn config(manifest: &str) -> SagaConfig {
         dispatch: Dispatch::Broker,
         gas_max: 100_000,
         listed_sources_max: crate::saga::LISTED_SOURCES_MAX,
+        waiting_max: crate::saga::WAITING_MAX,
         faults: injected_faults(),
     }
 }

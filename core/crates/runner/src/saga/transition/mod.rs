@@ -38,6 +38,7 @@ pub(crate) struct Settings {
     pub(crate) dispatch: Dispatch,
     pub(crate) gas_max: u64,
     pub(crate) listed_sources_max: usize,
+    pub(crate) waiting_max: usize,
     pub(crate) faults: InjectedFaults,
 }
 

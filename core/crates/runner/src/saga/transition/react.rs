@@ -289,7 +289,7 @@ impl Transition<'_> {
                     saga: Some(saga.clone()),
                     can_be_undone: !compensates && has_compensation,
                     maybe_called: instance.is_rebuilt,
-                    follows_read: instance.has_read_again,
+                    follows_read: instance.may_diverge,
                     timestamp: Some(self.now.wall.rfc3339()),
                     context,
                 };

@@ -36,8 +36,20 @@ pub(super) fn show(
 }
 
 fn wire_schedule(ScheduleDetails { key, row, definition }: ScheduleDetails) -> wire::Schedule {
-    let Row { times: _, next, fired, running, queued, late_until: _, paused, asked, backfill, counts, error } =
-        row;
+    let Row {
+        times: _,
+        next,
+        fired,
+        running,
+        queued,
+        late_until: _,
+        is_deferred: _,
+        paused,
+        asked,
+        backfill,
+        counts,
+        error,
+    } = row;
     let overlap = definition.as_ref().map(|definition| match definition.overlap {
         Overlap::Skip => schedule::Overlap::Skip,
         Overlap::Allow => schedule::Overlap::Allow,

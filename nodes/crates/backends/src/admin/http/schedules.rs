@@ -13,8 +13,20 @@ use cloudlysis_core::schedules::{self, Row, ScheduleAfterCommand, Verb};
 use cloudlysis_process::admin_error::AdminError;
 
 fn shown_schedule(ScheduleDetails { key, row, definition }: ScheduleDetails) -> ShownSchedule {
-    let Row { times: _, next, fired, running, queued, late_until: _, paused, asked, backfill, counts, error } =
-        row;
+    let Row {
+        times: _,
+        next,
+        fired,
+        running,
+        queued,
+        late_until: _,
+        is_deferred: _,
+        paused,
+        asked,
+        backfill,
+        counts,
+        error,
+    } = row;
     ShownSchedule {
         schedule: key.schedule,
         tenant_id: key.tenant,
