@@ -64,7 +64,7 @@ impl Runner {
             cx.then(Input::ErasureDue);
         }
 
-        self.refill_next_inbox(cx);
+        self.refill_next_inbox(now, cx);
         if self.can_store_given_up() {
             cx.then(Input::GivenUp { remaining: STORED_AT_ONCE_MAX });
         }

@@ -63,11 +63,13 @@ impl Runner {
     }
 
     /// Continues with an inbox whose next message is in its overflow. The rows of a tenant that has left are about to be removed.
-    pub(crate) fn refill_next_inbox(&mut self, cx: &mut Cx<'_>) {
+    pub(crate) fn refill_next_inbox(&mut self, now: Now, cx: &mut Cx<'_>) {
         let Some(row) = self.sagas.take_refill() else { return };
         let Some((tenant, ..)) = keys::parse_saga(&row) else { return };
 
         if self.config.tenants.has(&tenant) && !self.config.erased.has(&tenant) {
+            // A finished instance may have waited for its last messages, to lose its data.
+            self.erasures.check_again(now);
             cx.then(Input::InboxDue(row));
         }
     }

@@ -302,3 +302,34 @@ fn a_row_of_a_removed_view_is_a_source() {
     world.live(5_000);
     assert!(!world.has_text(SECRET), "INV-ERS-3");
 }
+
+#[test]
+fn a_finished_instance_loses_its_data_when_its_overflow_is_empty() {
+    let manifest = "
+saga: parent
+correlate: { order.order_placed: \"'o-1'\", order.order_confirmed: event.payload.missing }
+starts_on: [order.order_placed]
+on_event:
+  order.order_placed: { set: { email: = event.payload.email }, timers: [{ name: deadline, after: 1s }] }
+  order.order_confirmed: { complete: true }
+  deadline.fired: { complete: true }
+";
+    let mut world = World::of_family(&[manifest], Config { waiting_max: 1, ..config() });
+    world.publish(&placed("o-1", SECRET, 1));
+    world.store_event("unknown", 1, "order_confirmed");
+    world.live(3_000);
+    (2..14).for_each(|order| world.store_event(&format!("o-{order}"), 1, "order_placed"));
+    world.publish(&erasure("o-1"));
+    world.live(3_000);
+    assert!(world.member("parent").overflow.is_some());
+
+    // Each turn takes time, so the erasure looks at the instance while messages still wait.
+    world.operate_on("parent", super::Verb::Kill { reason: super::redrive::reason() });
+    for _ in 0..20 {
+        world.harness.advance_without_waking(300);
+        let outputs = world.harness.turn([cloudlysis_machine::cx::Tick.into()]);
+        world.deliver_all(outputs);
+    }
+    world.live(3_000);
+    assert!(!world.has_text(SECRET), "INV-ERS-3");
+}

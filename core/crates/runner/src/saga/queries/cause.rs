@@ -62,7 +62,7 @@ impl WaitCause {
                 "Read its cause first. Correct the manifest or the message, and replay the dead letter."
             }
             Self::NotRebuilt => {
-                "It may never have existed. If it was open, do its remaining work by hand, or with `schedule backfill` for a schedule with `for_rows`. Then `saga kill` clears the entry."
+                "It may never have existed. If it was open, do its remaining work by hand, or with `schedule backfill` for a schedule with `for_rows`. For `step.NAME`, ask the service of that step whether calls are missing. Then `saga kill` clears the entry."
             }
             Self::Recovery => {
                 "Compare the instance with its aggregates. Resume it to send the command, or kill it to drop the command."
