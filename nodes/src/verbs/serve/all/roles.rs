@@ -260,7 +260,7 @@ impl<'f> Roles<'f> {
         let separate = |key, role| gateway::listed(settings, key, role, &pool);
         let upstreams = Upstreams {
             is_dev: false,
-            sinks: local.sink.is_some().then(|| in_all_processes(NodeKind::Sink, &routes, peers, &pool)),
+            sinks: Some(in_all_processes(NodeKind::Sink, &routes, peers, &pool)),
             aggregate: local.for_gateway(&probes),
             projections: [vec![projections], separate(Key::Projection, NodeKind::Projection)?].concat(),
             runners: [vec![runners], separate(Key::Runner, NodeKind::Runner)?].concat(),
@@ -301,13 +301,13 @@ impl<'f> Roles<'f> {
     }
 }
 
-/// One role of this process and of its peers.
+/// One role of this process and of its peers. A process without that role responds with 404.
 fn in_all_processes(
     role: NodeKind,
     routes: &[(NodeKind, Router)],
     peers: &Peers,
     pool: &Arc<Pool>,
 ) -> Upstream {
-    let (_, own) = routes.iter().find(|(kind, _)| *kind == role).expect("each process has this role");
-    Upstream::of_peers(role, own.clone(), peers.urls(), pool)
+    let own = routes.iter().find(|(kind, _)| *kind == role).map(|(_, own)| own.clone());
+    Upstream::of_peers(role, own.unwrap_or_default(), peers.urls(), pool)
 }
