@@ -33,6 +33,10 @@ impl Migrations {
         Self { sagas, scans, waiting: BTreeMap::new() }
     }
 
+    pub(super) fn delays_messages(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     pub(super) fn deadline(&self) -> Option<Mono> {
         (!self.scans.is_empty()).then_some(Mono::ZERO)
     }

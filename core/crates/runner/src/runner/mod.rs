@@ -546,6 +546,14 @@ fn effect_cx<R>(cx: &mut Cx<'_>, run: impl FnOnce(&mut EffectCx<'_>) -> R) -> R 
 impl Runner {
     fn handle_input(&mut self, now: Now, input: Input, cx: &mut Cx<'_>) -> Result<()> {
         match input {
+            // These need the reactions to all earlier messages: their failures, timers and requests.
+            Input::DeliveryApplied(_) | Input::HeldDue { .. } | Input::RecoveryDue { .. }
+                if self.migrations.delays_messages() =>
+            {
+                cx.then(input);
+                Ok(())
+            }
+
             // Messages from the streams.
             Input::Delivered { source, delivery } => self.on_arrived(now, source, delivery, cx),
             Input::HeldDue { remaining } => self.on_held_due(now, remaining, cx),
@@ -560,7 +568,7 @@ impl Runner {
             Input::ReceivedAfterMigration(incoming) => self.on_received_after_migration(now, &incoming, cx),
             Input::MigrationDue(key) => self.auto_migrate(now, (&key.0, &key.1, &key.2), cx).map(drop),
             Input::EarlySignalsDue(early) => self.on_early_signals_due(now, *early, cx),
-            Input::DeferOrReceive(incoming) => self.defer_or_receive(now, &incoming, cx),
+            Input::DeferOrReceive(incoming) => self.defer_or_receive(now, incoming, cx),
             Input::InboxDue(row) => self.on_inbox_due(now, &row, cx),
             Input::RecoveryDue { remaining } => self.on_recovery_due(now, remaining, cx),
             Input::CompressionDue => {

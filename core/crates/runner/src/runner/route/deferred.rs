@@ -68,13 +68,13 @@ impl Runner {
     }
 
     /// Handles a message for an instance: it reacts, or the message is deferred.
-    pub(crate) fn defer_or_receive(&mut self, now: Now, incoming: &Incoming, cx: &mut Cx<'_>) -> Result<()> {
-        let flow = flow_of(incoming);
+    pub(crate) fn defer_or_receive(&mut self, now: Now, incoming: Incoming, cx: &mut Cx<'_>) -> Result<()> {
+        let flow = flow_of(&incoming);
         if self.must_wait(&flow) {
             self.defer(flow, INCOMING, &incoming.encode(), cx);
             return Ok(());
         }
-        self.on_received(now, incoming, cx)
+        self.migrate_and_receive(now, incoming, cx)
     }
 
     /// Defers an occurrence if a deferred message may be for its instance, and returns whether it did.
@@ -143,7 +143,7 @@ impl Runner {
                 let incoming = Incoming::decode(message).map_err(|error| Table::Deferred.corrupt(error))?;
                 self.tell_schedule(&incoming, false, cx);
                 if !self.put_timer_back(now, &incoming, cx)? {
-                    self.on_received(now, &incoming, cx)?;
+                    self.migrate_and_receive(now, incoming, cx)?;
                 }
             }
             Some(_) | None => {

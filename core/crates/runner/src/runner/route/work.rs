@@ -76,7 +76,7 @@ impl Runner {
             WorkRequest::DoubtfulEffect(command) => {
                 self.on_doubtful_effect(now, &command, Arrival::HandedOver, cx)
             }
-            WorkRequest::ToRelative(message) => self.defer_or_receive(now, &message, cx),
+            WorkRequest::ToRelative(message) => self.defer_or_receive(now, message, cx),
         }
     }
 

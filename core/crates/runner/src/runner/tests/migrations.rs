@@ -54,6 +54,22 @@ fn an_instance_is_migrated_before_a_message_that_waits_for_it() {
 }
 
 #[test]
+fn an_instance_is_migrated_before_a_timer() {
+    let timers = "{ n: 1 }, timers: [{ name: early, after: 2s }, { name: late, after: 4s }]";
+    let first = FIRST.replace("{ n: 1 }", timers)
+        + "  early.fired: { set: { n: 2 } }\n  late.fired: { set: { seen: = state.n } }\n";
+    let mut world = World::with_odd_saga(&first);
+    world.place_order("acme", "o-1");
+    world.run();
+
+    // The migration fails until the first timer has fired, so the scan cannot do it.
+    let mut world =
+        world.restarted_with(&(first + "auto_migrate: true\nmigrate: { set: { n: = 10 / (state.n - 1) } }"));
+    world.live(6_000);
+    assert_eq!(state(&world), json!({ "n": 10, "seen": 10 }));
+}
+
+#[test]
 fn a_migration_that_fails_changes_nothing() {
     let failing = MIGRATION.replace("state.n + 1", "1 / (state.n - 1)");
     let mut world = with_open_instance().restarted_with(&[FIRST, &failing].concat());
