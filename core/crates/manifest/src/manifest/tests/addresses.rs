@@ -169,6 +169,8 @@ fn a_field_in_a_url_without_url_encode_gets_a_warning() {
         ("ID + '/orders?id=' + ID", 1),
         ("'http://h/orders/{id}'.replace('{id}', ID)", 1),
         ("'http://h/orders/%s'.format([ID])", 1),
+        ("'http://h/orders/' + (ID == '' ? 'all' : ID)", 1),
+        ("ID != '' ? 'http://h/orders/' + ID : 'http://h/orders'", 1),
         ("['http://h', 'orders', ID].join('/')", 1),
         ("'http://h/orders/' + ID.replace('/', '%2F')", 0),
         ("'http://h/orders/' + urlEncode(ID) + ID", 0),

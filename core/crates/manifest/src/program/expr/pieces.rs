@@ -42,7 +42,7 @@ impl Expr {
     }
 
     /// The pieces, not evaluated. A field is inserted as its name, such as `command.payload.id`, and any other
-    /// value as an empty string.
+    /// value as an empty string. Of the branches of `?:`, it has the one with more fields.
     pub(in crate::program) fn outline(&self) -> Vec<Piece> {
         outline_of(self.root(), &[])
     }
@@ -73,8 +73,17 @@ fn outline_of(node: &Node, arguments: &[Vec<Piece>]) -> Vec<Piece> {
     {
         return argument.clone();
     }
+    if let Form::Conditional(parts) = &node.form {
+        let [_, then, otherwise] = &**parts;
+        let [then, otherwise] = [then, otherwise].map(|branch| outline_of(branch, arguments));
+        return std::cmp::max_by_key(otherwise, then, |pieces| count_fields(pieces));
+    }
     outline_of_call(node, arguments)
         .unwrap_or_else(|| vec![Piece::Inserted(plain_path(node).unwrap_or_default().join("."))])
+}
+
+fn count_fields(outline: &[Piece]) -> usize {
+    outline.iter().filter(|piece| matches!(piece, Piece::Inserted(field) if !field.is_empty())).count()
 }
 
 fn outline_of_call(node: &Node, arguments: &[Vec<Piece>]) -> Option<Vec<Piece>> {
