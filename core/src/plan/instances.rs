@@ -142,6 +142,19 @@ pub fn with_guards_after(before: &StoredApp, next: &App, work: &OpenWork) -> App
     next.clone().deployed(deployment)
 }
 
+/// The fields that probably have another meaning than open instances expect.
+pub(super) fn other_meanings(active: &App, next: &App, work: &OpenWork) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for open in earlier_definitions(active, next, work).values().filter(|open| open.instances > 0) {
+        if let Ok(def) = SagaDef::of_canonical(&open.canonical, open.types.as_deref(), &next.natives)
+            && let Some(successor) = next.sagas.get(&def.name)
+        {
+            findings.extend(Earlier { active, next, def: &def, open, work }.other_meanings(successor));
+        }
+    }
+    findings
+}
+
 /// The errors of the open instances with an application that runs already. A change of a folder has no plan.
 #[must_use]
 pub fn unfit_definitions(app: &App, work: &OpenWork) -> Vec<Finding> {

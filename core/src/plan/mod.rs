@@ -30,7 +30,7 @@ mod values;
 pub use histories::{History, StoredEvent, why_unreadable};
 pub use instances::{unfit_definitions, with_guards_after};
 pub use parts::changed_parts;
-pub use unplanned::why_plan_is_needed;
+pub use unplanned::{Scope, why_plan_is_needed};
 
 use crate::InjectedFaults;
 use crate::manifest::{App, Deployment, UnfitPrograms};

@@ -1,35 +1,59 @@
-//! The part of a plan that a runner makes by itself, when its folder changes.
+//! The part of a plan that a process makes by itself, when its folder changes.
 //!
 //! Most misfits of open work become dead letters or parked calls ([`with_guards_after`](super::with_guards_after)). Those here
-//! would give a wrong value without an error, so the runner refuses the folder.
+//! would give a wrong value without an error, so the process refuses the folder.
 //!
-//! Limit: the runner must own both sides. If it refused a change that the aggregate nodes have taken, all new work would be wrong too.
+//! Limit: a process must own both sides. If a runner refused a change that the aggregate nodes have taken, all new work would be
+//! wrong too.
 
-use super::{meanings, moves};
+use super::{instances, meanings, moves};
 use crate::manifest::{App, MisfitCause, SagaDef, WorkKind};
 use crate::saga::queries::open_work::OpenWork;
 use crate::{Halt, Now, ReadTxn};
+
+/// The roles that keep the earlier manifests if a folder is refused.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Scope {
+    Runner,
+    AllRoles,
+}
 
 /// Why the open work in a runner's store must not continue with `next`, unless a deployer accepts that.
 ///
 /// # Errors
 /// If the store cannot be read.
-pub fn why_plan_is_needed(txn: &dyn ReadTxn, active: &App, next: &App) -> Result<Option<String>, Halt> {
+pub fn why_plan_is_needed(
+    txn: &dyn ReadTxn,
+    active: &App,
+    next: &App,
+    scope: Scope,
+) -> Result<Option<String>, Halt> {
     if active.fingerprint == next.fingerprint {
         return Ok(None);
     }
 
-    let why = match changed_call(txn, active, next)? {
-        Some(why) => Some(why),
-        None => changed_instance(&OpenWork::definitions_in(txn)?, active, next),
-    };
+    let work = OpenWork::definitions_in(txn)?;
+    let in_runner = changed_call(txn, active, next)?.or_else(|| changed_instance(&work, active, next));
+    let why =
+        in_runner.map(|why| format!("{why}, so open work could get a wrong value")).or_else(|| match scope {
+            Scope::Runner => None,
+            Scope::AllRoles => changed_between_roles(&work, active, next),
+        });
 
     Ok(why.map(|why| {
-        format!(
-            "{why}, so open work could get a wrong value: run the nodes with the earlier folder, and use \
-             `cloudlysis deploy`, which can accept this finding"
-        )
+        format!("{why}: run the nodes with the earlier folder, and use `cloudlysis deploy`, which checks the stored data, and can accept a finding")
     }))
+}
+
+/// A field with another meaning in a command, a result or an event. The store does not say which types of events exist.
+fn changed_between_roles(work: &OpenWork, active: &App, next: &App) -> Option<String> {
+    let mut findings = instances::other_meanings(active, next, work);
+    for (name, aggregate) in &active.aggregates {
+        findings.extend(
+            aggregate.events.keys().flat_map(|event| meanings::in_views(name, event, [active, next])),
+        );
+    }
+    findings.into_iter().next().map(|finding| finding.message)
 }
 
 /// A call can wait, or be parked, although its instance has finished.

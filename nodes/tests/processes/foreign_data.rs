@@ -163,7 +163,7 @@ async fn respond_to_probes(world: &World, stream: PlatformStream, name: &str) {
 pub(crate) async fn a_second_installation_that_receives_our_messages_is_found(world: World) {
     let stream = PlatformStream::AggregateEvents;
     respond_to_probes(&world, stream, "ARCHIVE").await;
-    let node = world.dev("data").await;
+    let mut node = world.dev("data").await;
     let state =
         ask::<StreamInfo>(&world.broker().await, &format!("STREAM.INFO.{stream}"), &Value::Null).await.state;
     assert_eq!(state.last_seq, 0, "a probe is not stored");
@@ -176,7 +176,7 @@ pub(crate) async fn a_second_installation_that_receives_our_messages_is_found(wo
     let (code, output) = crate::backup::run(&world, &doctor).await;
     assert!(code != 0 && output.contains("another installation receives the messages"), "{output}");
 
-    stop(node).await;
+    assert_eq!(node.exit().await.code(), Some(4));
     let (code, log) = run_dev(&world, "data").await;
     assert!(code == Some(4) && log.contains("two streams named AGGREGATE_EVENTS"), "{log}");
 

@@ -4,6 +4,7 @@
 
 use crate::cli::DevArguments;
 use crate::verbs::embedded;
+use crate::verbs::serve::watch_links;
 use crate::verbs::{VerbError, info, print};
 use axum::Router;
 use cloudlysis_backends::admin::http::store_check;
@@ -21,7 +22,6 @@ use cloudlysis_io_nats::address::Address;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::connect::{Connection, Options};
 use cloudlysis_io_nats::discovery::discover;
-use cloudlysis_io_nats::links;
 use cloudlysis_io_nats::restored::{self, EmptyRunner};
 use cloudlysis_io_nats::store::{HeedStore, Snapshots};
 use cloudlysis_io_nats::streams::{self, Application, IfMissing};
@@ -151,7 +151,7 @@ impl Broker {
 
         // The embedded broker has no leaf links.
         if self.embedded.is_none() {
-            links::check(&self.client, &PlatformStream::ALL).await?;
+            watch_links(&self.client, &PlatformStream::ALL).await?;
         }
         Ok(())
     }

@@ -20,6 +20,7 @@ use crate::cli::{Flags, NodeFlags, Serve};
 use cloudlysis_backends::versions::Versions;
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::manifest::App;
+use cloudlysis_core::plan::Scope;
 use cloudlysis_core::wire::jetstream::err_code;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::JetStreamClient;
@@ -241,7 +242,7 @@ async fn prepare(
     check_streams(broker, versions, settings, has_checkpoints).await?;
     refuse_if_journal_exists(broker, settings).await?;
     if settings.node() == NodeKind::Runner {
-        manifests::refuse_if_plan_is_needed(store, &versions.latest())?;
+        manifests::refuse_if_plan_is_needed(store, &versions.latest(), Scope::Runner)?;
     }
 
     let placed = read_tenants(broker, settings, store).await?;
@@ -275,14 +276,20 @@ async fn check_streams(
 ) -> Result<(), VerbError> {
     application::refuse_renaming(&versions.latest(), broker).await?;
     ensure_streams(broker.connection(), broker, &versions.latest(), settings, has_checkpoints).await?;
+    watch_links(broker, streams_written_by(settings.node())).await?;
+    versions.follow_bucket(broker).await.map_err(VerbError::Conflict)
+}
 
-    let written = streams_written_by(settings.node());
-    links::check(broker, written).await?;
-    for stream in written {
+/// Fails if another installation receives the messages of these streams, and ends the process if one does later.
+pub(super) async fn watch_links(
+    broker: &JetStreamClient,
+    streams: &[PlatformStream],
+) -> Result<(), VerbError> {
+    links::check(broker, streams).await?;
+    for stream in streams {
         task::spawn(exit_when_joined(broker.clone(), *stream));
     }
-
-    versions.follow_bucket(broker).await.map_err(VerbError::Conflict)
+    Ok(())
 }
 
 /// Ends the process without a drain, which would carry out more work of the other installation.

@@ -69,9 +69,7 @@ async fn a_folder_that_would_change_an_open_amount_is_refused() {
     write(&folder, &[("app.yaml", "app: escrow\negress: ['127.0.0.1:1']"), ("aggregates/job.yaml", JOB)]);
     save(CHARGING, CHARGE);
 
-    let serve =
-        ["serve", "all", &path(&world, "app"), "--data", &path(&world, "data"), "--listen=127.0.0.1:0"];
-    let serve = Vec::from_iter(serve.into_iter().chain(STREAM_SIZES).map(str::to_owned));
+    let serve = serve_all(&world);
     let mut node = Node::start("all", &serve, world.dir()).await;
     node.ready().await;
     node.shop().accepted(&Command::new("acme", "job", "j-1", "fund").with(json!({ "owner": "anna" }))).await;
@@ -96,6 +94,53 @@ async fn a_folder_that_would_change_an_open_amount_is_refused() {
     save(&in_euros, CHARGE);
     node.restart().await;
     node.ready().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn serve_all_refuses_a_folder_in_which_an_event_has_another_meaning() {
+    let world = World::without_broker();
+    let folder = world.data("app");
+    let save = |[written, in_saga, in_view]: [&str; 3]| {
+        let job = format!(
+            "aggregate: job\ninitial_state: {{}}\nevents: {{ funded: {{}} }}\n\
+             commands: {{ fund: [{{ events: [{{ type: funded, payload: {{ sum: = command.payload.sum{written} }} }}] }}] }}"
+        );
+        let saga = format!(
+            "saga: hold\ncorrelate: {{ job.funded: event.aggregate_id }}\nstarts_on: [job.funded]\n\
+             on_event: {{ job.funded: {{ set: {{ cents: = event.payload.sum{in_saga} }} }} }}"
+        );
+        let view = format!(
+            "projection: jobs\n\
+             on: {{ job.funded: {{ view_id: event.aggregate_id, project: {{ view: {{ cents: = event.payload.sum{in_view} }} }} }} }}"
+        );
+        write(&folder, &[("app.yaml", "app: escrow"), ("aggregates/job.yaml", &job)]);
+        write(&folder, &[("sagas/hold.yaml", &saga), ("projections/jobs.yaml", &view)]);
+    };
+    save(["", "", ""]);
+
+    let serve = serve_all(&world);
+    let mut node = Node::start("all", &serve, world.dir()).await;
+    node.ready().await;
+    node.shop().accepted(&Command::new("acme", "job", "j-1", "fund").with(json!({ "sum": 500 }))).await;
+    shows(&world, &node, &["saga", "show", "hold", "j-1"], "running").await;
+
+    save([" / 100", " * 100", ""]);
+    says(&world, &node, &["node", "reload"], 4, "would mix both").await;
+
+    node.kill();
+    save([" / 100", "", " * 100"]);
+    let mut refused = cloudlysis("refused", &serve, world.dir());
+    assert_eq!(refused.exit().await.code(), Some(4), "{}", refused.log());
+    assert!(refused.log().contains("`jobs` is built from stored"), "{}", refused.log());
+
+    save(["", " * 2", " * 2"]);
+    node.restart().await;
+    node.ready().await;
+}
+
+fn serve_all(world: &World) -> Vec<String> {
+    let serve = ["serve", "all", &path(world, "app"), "--data", &path(world, "data"), "--listen=127.0.0.1:0"];
+    serve.into_iter().chain(STREAM_SIZES).map(str::to_owned).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -21,7 +21,7 @@ use crate::runner::Application;
 use crate::versions::Versions;
 use cloudlysis_core::drain::Report;
 use cloudlysis_core::manifest::App;
-use cloudlysis_core::plan::why_plan_is_needed;
+use cloudlysis_core::plan::{Scope, why_plan_is_needed};
 use cloudlysis_core::runner::Mode;
 use cloudlysis_core::saga::DEFINITIONS_MAX;
 use cloudlysis_core::saga::queries::{self, InstanceFilter};
@@ -243,7 +243,12 @@ impl ReloadContext {
 ///
 /// # Errors
 /// If the store cannot be read.
-pub fn why_not_reloadable(txn: &dyn ReadTxn, old: &App, new: &App) -> Result<Option<String>, Halt> {
+pub fn why_not_reloadable(
+    txn: &dyn ReadTxn,
+    old: &App,
+    new: &App,
+    scope: Scope,
+) -> Result<Option<String>, Halt> {
     if let Some(why) = why_not_restartable(txn, old, new)? {
         return Ok(Some(why));
     }
@@ -260,7 +265,7 @@ pub fn why_not_reloadable(txn: &dyn ReadTxn, old: &App, new: &App) -> Result<Opt
             return Ok(Some(is_open("effect", effect)));
         }
     }
-    why_plan_is_needed(txn, old, new)
+    why_plan_is_needed(txn, old, new, scope)
 }
 
 fn why_not_restartable(txn: &dyn ReadTxn, old: &App, new: &App) -> Result<Option<String>, Halt> {
@@ -374,11 +379,12 @@ impl ReloadContext {
         let old = Arc::clone(&self.current.borrow().app);
         let (changed, elsewhere) = self.compare(&old, &new);
 
-        let why_not = match removable {
-            Removable::Finished => why_not_reloadable,
-            Removable::All => why_not_restartable,
-        };
-        if let Some(detail) = rows::read(&self.snapshots, |txn| why_not(txn, &old, &new))? {
+        let scope = if self.peers.is_empty() { Scope::Runner } else { Scope::AllRoles };
+        let why_not = rows::read(&self.snapshots, |txn| match removable {
+            Removable::Finished => why_not_reloadable(txn, &old, &new, scope),
+            Removable::All => why_not_restartable(txn, &old, &new),
+        })?;
+        if let Some(detail) = why_not {
             return Err(AdminError::new(Kind::Refused, "not_reloadable", detail).into());
         }
         for (effect, definition) in &new.effects {

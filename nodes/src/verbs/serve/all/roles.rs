@@ -11,6 +11,7 @@ use cloudlysis_backends::projection::Queries;
 use cloudlysis_backends::upstream::{Bearer, Local, Pool, Upstream};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::manifest::App;
+use cloudlysis_core::plan::Scope;
 use cloudlysis_gateway::gateway::Upstreams;
 use cloudlysis_io_nats::store::HeedStore;
 use cloudlysis_process::erasure;
@@ -78,11 +79,15 @@ impl Stores {
     pub(super) async fn prepare(&self, process: &Process<'_>) -> Result<Erased, VerbError> {
         // A takeover would keep the earlier manifests, but only for the runner. So a rolling restart must stop here.
         for store in self.partitions.values() {
-            refuse_if_plan_is_needed(store, &process.versions.latest())?;
+            refuse_if_plan_is_needed(store, &process.versions.latest(), Scope::AllRoles)?;
         }
 
         match &self.runner {
-            Some(Stored { settings, store }) => Ok(prepare(process, settings, store).await?.1),
+            Some(Stored { settings, store }) => {
+                let (_, erased) = prepare(process, settings, store).await?;
+                refuse_if_plan_is_needed(store, &process.versions.latest(), Scope::AllRoles)?;
+                Ok(erased)
+            }
             None => Ok(erasure::find(&process.broker).await),
         }
     }
