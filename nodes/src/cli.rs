@@ -283,6 +283,9 @@ pub struct NodeArguments {
     /// Name of the node behind a gateway, if several could serve the request.
     #[arg(help_heading = COMMON, long, value_name = "NAME")]
     pub target: Option<String>,
+    /// The request is for the sink of `serve all` too.
+    #[arg(skip)]
+    pub includes_sinks: bool,
     /// Print JSON.
     #[arg(help_heading = COMMON, long)]
     pub json: bool,
@@ -325,6 +328,11 @@ impl NodeArguments {
     pub const fn of_role(mut self, role: NodeKind) -> Self {
         self.credentials.role = Some(role);
         self
+    }
+
+    #[must_use]
+    pub fn with_sinks(&self) -> Self {
+        Self { includes_sinks: true, ..self.clone() }
     }
 
     /// The same node, but with another tenant.

@@ -31,6 +31,7 @@ impl NodeList {
             credentials,
             act_as: super::ActAs::default(),
             target: None,
+            includes_sinks: false,
             json: false,
         }
     }

@@ -39,6 +39,7 @@ pub(super) async fn run(command: Dlq) -> Result<(), VerbError> {
             let select = async |node: &NodeArguments| {
                 Client::new(node, node_kind, keys.key.as_deref()).select(&keys, &because.reason).await
             };
+            // A later request for the selection does not reach the sink unless it names it, so this one does not either.
             change_everywhere(&node, select).await
         }
         Dlq::Selections { node, of: node_kind } => Client::new(&node, node_kind, None).selections().await,
@@ -59,7 +60,7 @@ pub(super) async fn run(command: Dlq) -> Result<(), VerbError> {
             let purge = async |node: &NodeArguments| {
                 Client::new(node, node_kind, None).purge(because.reason.clone()).await
             };
-            change_everywhere(&node, purge).await
+            change_everywhere(&node.with_sinks(), purge).await
         }
         Dlq::Unselect { node, of: node_kind, selection } => {
             Client::new(&node, node_kind, None).unselect(&selection).await
@@ -70,7 +71,7 @@ pub(super) async fn run(command: Dlq) -> Result<(), VerbError> {
                     .skip(key.clone(), position, because.reason.clone())
                     .await
             };
-            change_everywhere(&node, skip).await
+            change_everywhere(&node.with_sinks(), skip).await
         }
         Dlq::Edit { node, of: node_kind, key, position, payload, because } => {
             Client::new(&node, node_kind, Some(&key)).edit(key, position, &payload, because.reason).await
@@ -89,7 +90,11 @@ async fn change(
     let change_at = async |node: &NodeArguments| {
         Client::new(node, node_kind, what.keys.key.as_deref()).run(what.clone(), operation, options).await
     };
-    if what.selection.is_some() { change_at(node).await } else { change_everywhere(node, change_at).await }
+    if what.selection.is_some() {
+        change_at(node).await
+    } else {
+        change_everywhere(&node.with_sinks(), change_at).await
+    }
 }
 
 /// Changes dead letters at each node that has some of them, and names these nodes.

@@ -22,7 +22,7 @@ pub(super) async fn run(command: View) -> Result<(), VerbError> {
                     call(at, Operation::ViewDiff, &[&view], &DiffQuery { sample }).await?;
                 Ok(diff.print(at, |diff| of_node(&node, at, describe(&diff)))?)
             };
-            wherever_found(&node, compare).await
+            wherever_found(&node.with_sinks(), compare).await
         }
         // `CLOUDLYSIS_TENANT` is a default for all commands, so it must not turn a new version into the rebuild of one tenant.
         View::Rebuild { change, from_seq, no_promote } if is_on_command_line("tenant") => {
@@ -81,7 +81,7 @@ async fn operate(
     if body.version.is_some() {
         return change(&node).await;
     }
-    wherever_found(&node, change).await
+    wherever_found(&node.with_sinks(), change).await
 }
 
 /// Adds the name of the node that has responded, unless the operator has chosen it.

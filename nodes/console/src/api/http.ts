@@ -57,6 +57,7 @@ async function headersOf(options: Options, others: Record<string, string | undef
   return Object.entries({
     authorization: bearer ? `Bearer ${bearer}` : undefined,
     "cloudlysis-act-as": headerOf(options.actAs ?? currentUser()),
+    "cloudlysis-with-sinks": "true",
     "idempotency-key": options.idempotencyKey,
     "x-node": options.node,
     "x-tenant-id": options.tenant,

@@ -44,6 +44,8 @@ pub const ACT_AS_HEADER: &str = "cloudlysis-act-as";
 pub const TENANT_HEADER: &str = "x-tenant-id";
 /// The header with the name of a node, or of the store of one of its partitions.
 pub const NODE_HEADER: &str = "x-node";
+/// With this header, a gateway counts the sink of a single `serve all` process as a second replica of the views.
+pub const WITH_SINKS_HEADER: &str = "cloudlysis-with-sinks";
 /// The header with the role that a request is for, in a process that has all. A request without it is for the gateway.
 pub const ROLE_HEADER: &str = "cloudlysis-role";
 

@@ -313,6 +313,7 @@ async fn examine_monitor(address: &Address) -> (Address, Result<bool, String>) {
         tenant: None,
         credentials: Credentials::default(),
         target: None,
+        includes_sinks: false,
         json: false,
     };
     let server = server.without_token();

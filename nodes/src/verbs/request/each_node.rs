@@ -11,7 +11,7 @@ pub(in crate::verbs) async fn on_each_node<T>(
     node: &NodeArguments,
     mut request: impl AsyncFnMut(&NodeArguments) -> Result<T, RequestError>,
 ) -> Result<Vec<T>, RequestError> {
-    let nodes = match request(node).await {
+    let nodes = match request(&node.with_sinks()).await {
         Ok(result) => return Ok(vec![result]),
         Err(error) => each_node(node, error)?,
     };

@@ -3,7 +3,7 @@
 use super::{DEADLINE, RequestError, client, token, url};
 use crate::cli::NodeArguments;
 use cloudlysis_core::json;
-use cloudlysis_process::context::{ACT_AS_HEADER, ROLE_HEADER};
+use cloudlysis_process::context::{ACT_AS_HEADER, ROLE_HEADER, WITH_SINKS_HEADER};
 use cloudlysis_process::loopback::is_loopback_host;
 use futures_util::future::BoxFuture;
 use reqwest::header::{CONTENT_TYPE, ETAG};
@@ -65,6 +65,9 @@ fn request(node: &NodeArguments, method: Method, path: &[&str]) -> Result<Reques
     }
     if let Some(target) = &node.target {
         request = request.header("x-node", target);
+    }
+    if node.includes_sinks {
+        request = request.header(WITH_SINKS_HEADER, "true");
     }
     if let Some(role) = node.credentials.role {
         request = request.header(ROLE_HEADER, role.name());

@@ -468,4 +468,9 @@ async fn the_verbs_for_views_reach_the_sink_of_serve_all() {
             run(&world, &["view", "rebuild", view, "--reason", "test", "--node", &node.url()]).await;
         assert_eq!((output.matches("is being built").count(), code == 0), (copies, copies > 0), "{output}");
     }
+
+    // A request for one replica needs no name because of the sink.
+    let drop = ["view", "drop", "stock_level", "99", "--reason", "test", "--node", &node.url()];
+    let (code, output) = run(&world, &drop).await;
+    assert_eq!(code, 3, "{output}");
 }

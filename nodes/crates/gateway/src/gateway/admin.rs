@@ -17,7 +17,7 @@ use cloudlysis_backends::upstream::{Call, Retry, Upstream, standby_of, stores_of
 use cloudlysis_core::access::{Action, AdminVerb};
 use cloudlysis_core::dead_letters::operate::EDITED_BYTES_MAX;
 use cloudlysis_core::wire::id::TenantId;
-use cloudlysis_process::context::{self, NODE_HEADER, TENANT_HEADER};
+use cloudlysis_process::context::{self, NODE_HEADER, TENANT_HEADER, WITH_SINKS_HEADER};
 use cloudlysis_process::problem::Problem;
 use cloudlysis_proto::node::{DescribeRequest, DescribeResponse, OperateRequest, OperateResponse};
 use futures_util::future::join_all;
@@ -72,31 +72,20 @@ pub(super) async fn locate(
         (None, None) => node,
     };
     let candidates = Vec::from_iter(candidates.into_iter().map(addressed));
+
+    // With one replica, the sink counts only on request. Otherwise all callers would have to name a node.
+    let wants_sinks = headers.get(WITH_SINKS_HEADER).is_some_and(|value| value == "true");
+    let can_choose = candidates.len() > 1 || chosen_name.is_some() || wants_sinks;
+    let sinks = nodes.sinks.as_ref().filter(|_| kind == NodeKind::Projection && can_choose);
+
     let responses = stream::iter(candidates).map(|node| describe_stores(node, request, call));
-    let sinks = nodes.sinks.as_ref().filter(|_| kind == NodeKind::Projection);
     let of_sinks = stream::once(Box::pin(describe_sinks(sinks, request, call)));
     let mut responses =
         stream::select(responses.buffer_unordered(FAN_OUT_MAX), of_sinks).flat_map(stream::iter);
 
     let mut search = Search::default();
-    let mut responded = Vec::new();
-    let mut standbys = Vec::new();
-    let mut all_stores = BTreeSet::new();
-    while let Some(Described { response, node, store }) = responses.next().await {
-        all_stores.extend(store);
-        let description: DescribeResponse = match response {
-            Ok(description) => description,
-            Err(status) => {
-                match standby_of(&status) {
-                    Some(store) => standbys.push((store.to_owned(), node, status.clone())),
-                    None => search.add_silent(&node, &status),
-                }
-                continue;
-            }
-        };
-
-        let node = node.of_store(&description.name);
-        responded.push(description.name.clone());
+    while let Some(described) = responses.next().await {
+        let Some((node, description)) = search.add(described) else { continue };
         let can_serve = serves(&description, kind) && description.has_tenant;
         if !can_serve {
             continue;
@@ -111,18 +100,7 @@ pub(super) async fn locate(
         }
     }
 
-    // Runners that share partitions name all of them. If these have answered, a silent runner is a standby.
-    if kind != NodeKind::Any
-        && !all_stores.is_empty()
-        && all_stores.iter().all(|store| responded.contains(store))
-    {
-        (search.silent, search.failure) = (Vec::new(), None);
-    }
-
-    // A standby matters only if the owner of its partition has not answered.
-    for (_, node, status) in standbys.iter().filter(|(store, ..)| !responded.contains(store)) {
-        search.add_silent(node, status);
-    }
+    search.settle_standbys(kind);
 
     // A node that did not answer may be the right one, so its error is returned instead of a guess.
     if search.is_incomplete(kind, tenant.is_some())
@@ -218,9 +196,48 @@ struct Search {
     silent: Vec<String>,
     /// The error of the last node that did not answer.
     failure: Option<Problem>,
+    /// The stores that have described themselves.
+    responded: BTreeSet<String>,
+    /// The stores that runners with several partitions have named.
+    all_stores: BTreeSet<String>,
+    /// The standbys with their refusals.
+    standbys: Vec<(Upstream, tonic::Status)>,
 }
 
 impl Search {
+    /// Records a response. Returns the node, if it has described itself.
+    fn add(
+        &mut self,
+        Described { response, node, store }: Described,
+    ) -> Option<(Upstream, DescribeResponse)> {
+        self.all_stores.extend(store);
+        match response {
+            Ok(description) => {
+                self.responded.insert(description.name.clone());
+                return Some((node.of_store(&description.name), description));
+            }
+            Err(status) if standby_of(&status).is_some() => self.standbys.push((node, status)),
+            Err(status) => self.add_silent(&node, &status),
+        }
+        None
+    }
+
+    /// Counts a standby as silent only if the owner of its partition has not answered.
+    fn settle_standbys(&mut self, kind: NodeKind) {
+        // Runners that share partitions name all of them. If these have answered, a silent runner is a standby.
+        if kind != NodeKind::Any && !self.all_stores.is_empty() && self.all_stores.is_subset(&self.responded)
+        {
+            self.silent.clear();
+            self.failure = None;
+        }
+
+        for (node, status) in std::mem::take(&mut self.standbys) {
+            if standby_of(&status).is_some_and(|store| !self.responded.contains(store)) {
+                self.add_silent(&node, &status);
+            }
+        }
+    }
+
     fn add_silent(&mut self, node: &Upstream, status: &tonic::Status) {
         self.silent.extend(node.name().map(str::to_owned));
         self.failure = Some(unavailable(node.name().unwrap_or("a node"), status));
