@@ -216,7 +216,7 @@ impl RejectsFile {
         self.pending.rewind().map_err(failed(&self.path))?;
         if self.path.exists() && !self.is_saved().map_err(failed(&self.path))? {
             // It may have corrections that are not imported yet.
-            let previous = self.path.with_added_extension("previous");
+            let previous = unused_previous_path(&self.path);
             fs::rename(&self.path, &previous).map_err(failed(&self.path))?;
             progress(&format!(
                 "{} is outdated, and is now called {}",
@@ -258,4 +258,30 @@ fn start_of(path: &Path) -> io::Result<Vec<u8>> {
     let mut start = Vec::new();
     File::open(path)?.take(4 << 20).read_to_end(&mut start)?;
     Ok(start)
+}
+
+/// The first of `PATH.previous`, `PATH.previous-2` and so on that does not exist.
+fn unused_previous_path(path: &Path) -> PathBuf {
+    let mut previous = path.with_added_extension("previous");
+    let mut number = 1;
+    while previous.exists() {
+        number += 1;
+        previous = path.with_added_extension(format!("previous-{number}"));
+    }
+    previous
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_earlier_file_of_rejected_rows_is_replaced() {
+        let folder = tempfile::tempdir().expect("a folder");
+        for name in ["a.csv.previous", "a.csv.previous-2", "a.csv.previous-3"] {
+            let path = unused_previous_path(&folder.path().join("a.csv"));
+            assert_eq!(path, folder.path().join(name));
+            fs::write(path, "").expect("written");
+        }
+    }
 }
