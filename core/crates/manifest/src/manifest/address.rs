@@ -3,6 +3,7 @@
 //! A value that is inserted into a path stays within one segment, and a value in a subject within one token. A value at the
 //! beginning or the end of the address may have several: manifests use it for a base URL, a prefix, or the rest of a path.
 //! No computed URL has a segment `.` or `..`, and a value that is a part of a host stays within that host.
+//! The value of a query parameter adds no other parameter.
 //!
 //! An id at the end of a URL cannot be told from the rest of a path. So a field without `urlEncode` gets a warning.
 //!
@@ -48,6 +49,9 @@ pub(super) fn check_url(url: &str, pieces: &[Piece]) -> Result<(), ProgramError>
         if is_value && text.contains('#') && (has_path(&before) || before.contains('?')) {
             return Err(moved("url", "needs `urlEncode`"));
         }
+        if is_value && leaves_parameter(&before, text) {
+            return Err(moved("url", "needs `urlEncode`"));
+        }
 
         let is_in_query = before.contains(PATH_ENDS) || begins_query(&before, text, after);
         // A value may be a whole path after a base URL, but not after another value in the path, such as an id.
@@ -63,6 +67,16 @@ pub(super) fn check_url(url: &str, pieces: &[Piece]) -> Result<(), ProgramError>
         before.push_str(text);
     }
     Ok(())
+}
+
+/// Whether the value of a query parameter would add further ones. After a whole parameter, `&limit=5` is meant to do that.
+fn leaves_parameter(before: &str, value: &str) -> bool {
+    let Some((_, query)) = before.split_once('?') else { return false };
+    let parameter = query.rsplit('&').next().unwrap_or_default();
+    let Some((_, so_far)) = parameter.split_once('=') else { return false };
+
+    let is_own_parameter = value.starts_with('&') && !so_far.is_empty();
+    value.contains('&') && !is_own_parameter
 }
 
 /// The first field of the payload that the outline of a URL puts into a segment or a query as it is.

@@ -200,7 +200,7 @@ fn retry() -> Value {
             field(
                 "total_ms_max",
                 "82800000",
-                "when the last attempt may start, after the effect was requested. The default is 23 hours",
+                "when the last attempt may start, after the effect was requested. The default is 23 hours, plus `worker.timeout`",
                 whole(1, effect::TOTAL_MS_MAX),
             ),
             field(

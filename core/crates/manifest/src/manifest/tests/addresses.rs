@@ -76,6 +76,9 @@ fn a_value_may_be_a_whole_url_its_base_its_rest_or_a_part_of_its_query() {
         ("'http://h/orders' + ID + '&c=d'", "?a=b", "http://h/orders?a=b&c=d"),
         ("'http://h/' + ID.split('/').map(s, urlEncode(s)).join('/')", "a/b?", "http://h/a/b%3F"),
         ("'http://h/orders?id=' + ID", "", "http://h/orders?id="),
+        ("'http://h/?' + ID", "a=1&b=2", "http://h/?a=1&b=2"),
+        ("'http://h/?a=1' + ID", "&b=2&c=3", "http://h/?a=1&b=2&c=3"),
+        ("'http://h/?a=' + ID.split(',').join('&a=')", "1,2", "http://h/?a=1&a=2"),
         ("'http://h/' + ID", "a/b?c", "http://h/a/b?c"),
         ("string('http://h/' + ID + '/c')", "a/b", "http://h/a/b/c"),
     ] {
@@ -154,6 +157,9 @@ fn a_value_at_the_end_of_a_url_is_not_cut_off_or_changed() {
     }
     assert_refused(&http("'http://h/v1' + ID", "/a#b"));
     assert_refused(&http("'http://h?id=' + ID + '&force=0'", "a#"));
+    for (query, id) in [("id=", "a&force=1"), ("a=1&id=", "&force=1"), ("id=o-", "1&force=1")] {
+        assert_refused(&http(&format!("'http://h/x?{query}' + ID"), id));
+    }
 
     for (id, encoded) in [("%2e%2e", "%252e%252e"), ("a\\b?c#d@e", "a%5Cb%3Fc%23d%40e")] {
         let request = http("'http://h/orders/' + urlEncode(ID)", id);

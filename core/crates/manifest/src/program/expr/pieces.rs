@@ -218,9 +218,10 @@ impl<'a> Splitter<'a, '_> {
             return Ok(true);
         }
 
-        // A computed list that is joined with `/` or `.` gives one value for each segment or token. But at the beginning of
-        // the string it stays one value: there it is a base URL or a whole address.
-        if !matches!(separator, "/" | ".") || self.pieces.is_empty() {
+        // A computed list gives one value for each segment, token or query parameter. But at the beginning of the string it stays
+        // one value: there it is a base URL or a whole address.
+        let divides_address = matches!(separator, "/" | ".") || separator.starts_with('&');
+        if !divides_address || self.pieces.is_empty() {
             return Ok(false);
         }
         let Value::List(items) = self.value(list)? else { return Ok(false) };
