@@ -17,7 +17,9 @@
 //! Limits: [`AT_ONCE_MAX`] aggregates in one plan. An announcement is kept for [`ANNOUNCED_FOR`], and until all mirrors have applied it.
 
 use super::records::{CopyKind, record_subject};
-use super::streams::{Listed, consumers, delete, list_consumers, overwrite, purge, replicas, stream_info};
+use super::streams::{
+    Listed, REPLACED_WITHIN, delete, list_consumers, overwrite, purge, replicas, stream_info,
+};
 use super::{
     Bucket, ErasureError, PREFIX, Pending, STREAM, StreamRecord, extent, read, result_of, stream_subject,
 };
@@ -259,12 +261,19 @@ pub async fn is_replica_away(broker: &JetStreamClient) -> Result<bool, ErasureEr
     Ok(has_absent_follower(&result_of("to describe the event stream", response)?))
 }
 
-/// Whether each replica responds after the start of this call. A server that has just died still counts as present for a while.
-async fn are_replicas_alive(broker: &JetStreamClient) -> Result<bool, ErasureError> {
-    if replicas(broker).await? > 1 {
-        tokio::time::sleep(SILENT_MAX).await;
+/// Whether the events before this sequence can still be deleted after a pause.
+///
+/// One look is not enough. A server that has just died counts as present for a while, and a consumer is missing while its node
+/// replaces it.
+async fn stays_deletable(broker: &JetStreamClient, seq: u64) -> Result<bool, ErasureError> {
+    let pause = if replicas(broker).await? > 1 { SILENT_MAX } else { REPLACED_WITHIN };
+    tokio::time::sleep(pause).await;
+
+    if is_replica_away(broker).await? {
+        return Ok(false);
     }
-    Ok(!is_replica_away(broker).await?)
+    let consumers = list_consumers(broker, EVENTS).await?;
+    Ok(awaited(&consumers, seq).next().is_none())
 }
 
 /// Reads a response to `STREAM.INFO`. A follower that only lags applies each deletion by itself.
@@ -369,13 +378,14 @@ impl AggregateErasures {
         Ok(Round::Drafted(Box::new(Draft { aggregates, events, before, record, revision })))
     }
 
-    /// Records a plan, unless a NATS server is away.
+    /// Records a plan, unless a NATS server is away or a consumer still needs the events.
     ///
     /// # Errors
     /// If the broker refuses a request or does not answer.
     pub async fn record_plan(&self, draft: Draft) -> Result<(), ErasureError> {
         let Draft { aggregates, events, before, mut record, revision } = draft;
-        if !are_replicas_alive(&self.bucket.broker).await? {
+        let last_seq = aggregates.iter().map(|erased| erased.seq).max().unwrap_or_default();
+        if !stays_deletable(&self.bucket.broker, last_seq).await? {
             return Ok(());
         }
 
@@ -446,7 +456,7 @@ impl AggregateErasures {
         let stream = mirror.stream(EVENTS);
         let copied_revision = stream_info(mirror, STREAM, &Value::Null).await?.state.last_seq;
         let copied_seq = stream_info(mirror, stream, &Value::Null).await?.state.last_seq;
-        let consumers = consumers(mirror, EVENTS).await?;
+        let consumers = list_consumers(mirror, EVENTS).await?;
 
         let mut after = 0;
         while let Some((revision, aggregates)) = self.announced_after(after).await? {
@@ -459,7 +469,7 @@ impl AggregateErasures {
 
                 // The nodes at the mirror accept the missing events only with the plan and the event `erased`.
                 let is_copied = revision <= copied_revision && seq <= copied_seq;
-                if !is_copied || consumers.iter().any(|consumer| is_behind(consumer, seq)) {
+                if !is_copied || awaited(&consumers, seq).next().is_some() {
                     return Ok(false);
                 }
 

@@ -9,12 +9,13 @@
 //! A copy names the revision of the last record that it has applied.
 
 use super::aggregates::{AggregateErasures, age, event, find_erasure, is_erasure, request_subject};
-use super::streams::{consumers, stream_info};
+use super::streams::{Listed, REPLACED_WITHIN, list_consumers, stream_info};
 use super::{ErasureError, PREFIX, STREAM, read};
 use crate::client::{MessageSelector, StoredMessage};
 use crate::clock::Clock;
 use cloudlysis_core::Wall;
 use cloudlysis_core::wire::id::derive_hex;
+use cloudlysis_core::wire::jetstream::ConsumerInfo;
 use cloudlysis_core::wire::stream::{ConsumerName, OWNER_METADATA, PlatformStream};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -43,6 +44,38 @@ pub struct Copy {
     /// The id of the data directory of its sink.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
+}
+
+/// The nodes that may be sinks: their consumers have the name of a replica.
+#[derive(Debug, Default)]
+pub struct PossibleSinks {
+    /// The ids of their data directories.
+    nodes: Vec<String>,
+    /// Whether such a consumer has not responded, so that its node is unknown.
+    has_unknown: bool,
+}
+
+impl PossibleSinks {
+    fn add(&mut self, consumers: &Listed<ConsumerInfo>) {
+        let is_of_replica =
+            |name: &str| ConsumerName::node_of(name).is_some_and(|(_, replica)| !replica.is_empty());
+        let of_replicas = consumers.items.iter().filter(|consumer| is_of_replica(&consumer.name));
+        let nodes = of_replicas.filter_map(|consumer| consumer.config.metadata.get(OWNER_METADATA));
+
+        self.nodes.extend(nodes.cloned());
+        self.has_unknown |= consumers.silent().any(|name| is_of_replica(name));
+    }
+
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.nodes.is_empty() && !self.has_unknown
+    }
+
+    /// Whether one of them may write this copy. Otherwise its sink was removed, or it is a mirror.
+    #[must_use]
+    pub fn may_write(&self, copy: &Copy) -> bool {
+        copy.node.as_ref().is_some_and(|node| self.has_unknown || self.nodes.contains(node))
+    }
 }
 
 /// The erasure of one aggregate.
@@ -186,19 +219,20 @@ impl AggregateErasures {
         Ok(copies)
     }
 
-    /// The ids of the data directories of all nodes that may be sinks: their consumers have the name of a replica.
+    /// Finds the sinks of these copies. If one is missing, it looks again, because that sink may be replacing its consumer.
     ///
     /// # Errors
     /// If the broker refuses a request or does not answer.
-    pub async fn possible_sinks(&self) -> Result<Vec<String>, ErasureError> {
-        let mut all = consumers(&self.bucket.broker, PlatformStream::AggregateEvents).await?;
-        all.retain(|consumer| {
-            ConsumerName::node_of(&consumer.name).is_some_and(|(_, replica)| !replica.is_empty())
-        });
-        Ok(all
-            .into_iter()
-            .filter_map(|mut consumer| consumer.config.metadata.remove(OWNER_METADATA))
-            .collect())
+    pub async fn possible_sinks(&self, copies: &[(String, Copy)]) -> Result<PossibleSinks, ErasureError> {
+        let list = || list_consumers(&self.bucket.broker, PlatformStream::AggregateEvents);
+        let mut sinks = PossibleSinks::default();
+        sinks.add(&list().await?);
+
+        if copies.iter().any(|(_, copy)| copy.kind == CopyKind::Table && !sinks.may_write(copy)) {
+            tokio::time::sleep(REPLACED_WITHIN).await;
+            sinks.add(&list().await?);
+        }
+        Ok(sinks)
     }
 
     /// Whether the first erasure has only just created the bucket, so that a sink may not have found it yet.
@@ -210,5 +244,27 @@ impl AggregateErasures {
             Wall::of_rfc3339(&stream_info(&self.bucket.broker, STREAM, &Value::Null).await?.created);
         let now = Clock::default().now().wall;
         Ok(created.is_some_and(|created| now.as_ms().abs_diff(created.as_ms()) < REGISTERED_WITHIN_MS))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_consumer_of_a_replica_may_be_that_of_a_sink() {
+        let table = Copy {
+            kind: CopyKind::Table,
+            name: "orders".to_owned(),
+            revision: 0,
+            at: Wall::default(),
+            node: Some("store-1".to_owned()),
+        };
+
+        for (silent, expected) in [("projection-orders-p0_sink", true), ("projection-orders-p0", false)] {
+            let mut sinks = PossibleSinks::default();
+            sinks.add(&Listed { items: Vec::new(), missing: vec![silent.to_owned()] });
+            assert_eq!(sinks.may_write(&table), expected, "{silent}");
+        }
     }
 }

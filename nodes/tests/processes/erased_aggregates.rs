@@ -5,7 +5,9 @@ use crate::world::{Node, World, cloudlysis};
 use cloudlysis_core::erasure::ErasureId;
 use cloudlysis_core::runner::erasure_report::rows_with;
 use cloudlysis_core::wire::headers::Headers;
+use cloudlysis_core::wire::stream::OWNER_METADATA;
 use cloudlysis_io_nats::client::{ApiResponse, MessageSelector};
+use cloudlysis_io_nats::erasure::aggregates::{AggregateErasures, Round};
 use cloudlysis_io_nats::store::{HeedStore, MapSize};
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::{Command, Shop};
@@ -225,6 +227,40 @@ pub(crate) async fn the_deletion_waits_for_a_stopped_view_and_reaches_every_cach
     let typo = ["erase", "customer", "ana", "--reason", "request 19", "--yes"];
     assert_eq!(second.run_for_acme(&world, "aggregate", &typo).await.0, Some(3));
     assert_eq!(second.run_for_acme(&world, "aggregate", &typo[..5]).await.0, Some(2), "it needs --yes");
+}
+
+/// A node deletes and creates its consumer at each binding. Here a deletion is drafted just in between.
+pub(crate) async fn the_deletion_waits_for_a_view_that_replaces_its_consumer(world: World) {
+    const LAGGING: &str = "projection-lagging-p0";
+    let mut node = world.dev_of(Path::new(APP), "data").await;
+    node.shop().accepted(&register("anna", ADDRESS)).await;
+
+    let broker = world.broker().await;
+    let config = json!({ "durable_name": LAGGING, "ack_policy": "all", "metadata": { OWNER_METADATA: "another-store" } });
+    let creation = json!({ "stream_name": "AGGREGATE_EVENTS", "config": config });
+    let ask = async |verb: &str, body: &Value| {
+        let response =
+            broker.api::<Value>(&format!("CONSUMER.{verb}.AGGREGATE_EVENTS.{LAGGING}"), body).await;
+        assert!(matches!(response, ApiResponse::Ok(_)), "{response:?}");
+    };
+
+    ask("CREATE", &creation).await;
+    eventually("all other consumers have read the erasure", async || {
+        let (_, result) = erase(&world, &node, &["--wait", "0"]).await;
+        if result["waits_for"] == json!([LAGGING]) { Ok(()) } else { Err(result.to_string()) }
+    })
+    .await;
+    stop(&mut node).await;
+
+    let erasures = AggregateErasures::new(broker.clone());
+    ask("DELETE", &Value::Null).await;
+    let Ok(Round::Drafted(draft)) = erasures.delete_events().await else { panic!("nothing is drafted") };
+    let erased = draft.aggregates[0].clone();
+    ask("CREATE", &creation).await;
+
+    erasures.record_plan(*draft).await.expect("the broker responds");
+    erasures.delete_events().await.expect("the broker responds");
+    assert_eq!(erased.messages_left(&broker).await.ok(), Some(1), "the view has not read the first event");
 }
 
 pub(crate) async fn an_aggregate_node_leaves_the_plan_of_a_tenant_alone_and_a_failing_view_is_named(

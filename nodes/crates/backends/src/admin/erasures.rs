@@ -22,7 +22,7 @@ use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::wire::subject::Route;
 use cloudlysis_io_nats::erasure::ErasureError;
 use cloudlysis_io_nats::erasure::aggregates::{AggregateErasures, ErasedAggregate, is_replica_away};
-use cloudlysis_io_nats::erasure::records::{Copy, CopyKind, Deletion, Entry};
+use cloudlysis_io_nats::erasure::records::{Copy, CopyKind, Deletion, Entry, PossibleSinks};
 use cloudlysis_process::admin_error::{AdminError, Kind};
 use cloudlysis_process::operator::caller;
 
@@ -30,17 +30,20 @@ use cloudlysis_process::operator::caller;
 struct Copies {
     /// Each with its key in the bucket.
     all: Vec<(String, Copy)>,
-    /// The nodes that can write a table: the others were removed.
-    possible_sinks: Vec<String>,
+    possible_sinks: PossibleSinks,
     /// A sink may not have reported its tables yet.
     may_be_incomplete: bool,
 }
 
 impl Copies {
     async fn read(erasures: &AggregateErasures) -> Result<Self, ErasureError> {
-        let possible_sinks = erasures.possible_sinks().await?;
-        let may_be_incomplete = !possible_sinks.is_empty() && erasures.is_bucket_new().await?;
-        Ok(Self { all: erasures.copies().await?, possible_sinks, may_be_incomplete })
+        // Before the copies, so that a sink which reports in between is not missed.
+        let is_bucket_new = erasures.is_bucket_new().await?;
+        let all = erasures.copies().await?;
+        let possible_sinks = erasures.possible_sinks(&all).await?;
+
+        let may_be_incomplete = is_bucket_new && !possible_sinks.is_empty();
+        Ok(Self { all, possible_sinks, may_be_incomplete })
     }
 
     fn places(&self, deletion: Option<Deletion>) -> Vec<Place> {
@@ -57,7 +60,7 @@ impl Copies {
 
     fn place_of(&self, key: &str, copy: &Copy, deletion: Option<Deletion>) -> Place {
         let clean_at = deletion.filter(|deletion| deletion.revision <= copy.revision).map(|_| copy.at);
-        let has_sink = copy.node.as_ref().is_some_and(|node| self.possible_sinks.contains(node));
+        let has_sink = self.possible_sinks.may_write(copy);
         let or_forget =
             format!("or delete this copy of the data, and then run `nats kv del TENANT_ERASURE {key}`");
 
