@@ -122,6 +122,7 @@ tests_with_broker!(
     separate_nodes::four_processes_ship_an_order,
     signals::a_signal_from_a_client_is_applied_once,
     client_verbs::commands_and_queries_work_on_the_command_line,
+    signals::a_runner_without_deliveries_refuses_no_signal,
     signals::a_signal_reaches_the_runner_of_its_tenant,
     client_verbs::events_are_listed_shown_and_followed,
     partitions::tenants_are_placed_in_two_partitions_under_load,

@@ -3,6 +3,7 @@
 use crate::timers::ALARM;
 use crate::world::World;
 use crate::world::fleet::{Fleet, STREAM_SIZES};
+use cloudlysis_io_nats::client::ApiResponse;
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::{Command, Response, Shop};
 use reqwest::header::HeaderMap;
@@ -21,6 +22,15 @@ fn header<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
 async fn stop(shop: &Shop, order: &str, key: &str, who: &str) -> Response {
     let headers = [("x-tenant-id", "acme"), ("idempotency-key", key), ("x-correlation-id", "c-7")];
     shop.post_with(&path(order, "stop"), &headers, &json!({ "payload": { "who": who } })).await
+}
+
+/// Repeats the signal `stop` until it is accepted or refused.
+async fn decision(shop: &Shop, order: &str) -> Response {
+    eventually("the runner decides", async || {
+        let response = stop(shop, order, "bye", "me").await;
+        if response.status < 500 { Ok(response) } else { Err(response.body.to_string()) }
+    })
+    .await
 }
 
 /// Places orders, and waits until each has an instance of the saga `alarm`.
@@ -147,6 +157,31 @@ pub(crate) async fn a_runner_that_is_behind_refuses_no_signal(world: World) {
         .await;
         assert_eq!(response.status, 202, "{round}: {response:?}");
     }
+}
+
+/// A paused consumer is like one without a leader: the stream takes events, and the runner hears nothing of them.
+pub(crate) async fn a_runner_without_deliveries_refuses_no_signal(world: World) {
+    let app = world.application_with(&[("sagas/alarm.yaml", ALARM)]);
+    let node = world.dev_of(&app, "data").await;
+    let shop = node.shop();
+    let broker = world.broker().await;
+    let pause = async |request: Value| {
+        let response = broker.api::<Value>("CONSUMER.PAUSE.AGGREGATE_EVENTS.saga_events-p0", &request).await;
+        assert!(matches!(response, ApiResponse::Ok(_)), "{response:?}");
+    };
+
+    // No saga reads the events of the stock, so they do not delay a refusal.
+    set_alarms(&shop, &shop, "acme", &["o-1"]).await;
+    shop.accepted(&Command::new("acme", "stock", "mug", "add").with(json!({ "qty": 1 }))).await;
+    assert_eq!(decision(&shop, "o-9").await.problem(), "instance_not_found");
+
+    pause(json!({ "pause_until": "2200-01-01T00:00:00Z" })).await;
+    shop.accepted(&Command::place("acme", "o-2")).await;
+    let response = stop(&shop, "o-2", "bye", "me").await;
+    assert_eq!((response.status, response.problem()), (503, "busy"), "{response:?}");
+
+    pause(Value::Null).await;
+    assert_eq!(decision(&shop, "o-2").await.status, 202);
 }
 
 pub(crate) async fn a_signal_counts_while_no_runner_is_up(world: World) {

@@ -5,11 +5,13 @@ pub mod gauges;
 mod hold;
 mod inspector;
 mod pages;
+mod progress;
 mod submit;
 mod tenants;
 
 pub use hold::{HOLD_MAX, OutboxHold};
 pub use inspector::Inspector;
+pub use progress::Progress;
 
 use crate::jobs::{JobAdapter, JobClient};
 use crate::upstream::Upstream;
@@ -19,7 +21,6 @@ use cloudlysis_core::effect::{self, NotSent};
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::manifest::{App, BuiltinRequest, Delivery, EffectRequest};
 use cloudlysis_core::outbox::{self, Found, SubjectEnd, Target};
-use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::query::Position;
 use cloudlysis_core::runner::{Input, Output, Runner, Source};
 use cloudlysis_core::saga::Finished;
@@ -198,7 +199,7 @@ pub struct RunnerAdapter {
     jobs: JobAdapter,
     inspector: Inspector,
     delays: watch::Sender<Arc<Delays>>,
-    tenants_behind: watch::Sender<Tenants>,
+    progress: watch::Sender<Progress>,
     /// The position of the last event that the sagas know of.
     known_events: Option<Position>,
     /// The task that lists the tenants for schedules.
@@ -222,7 +223,7 @@ impl RunnerAdapter {
             jobs: JobAdapter::new(),
             inspector: Inspector::new(inputs.downgrade()),
             delays: watch::Sender::default(),
-            tenants_behind: watch::channel(Tenants::All).0,
+            progress: watch::Sender::new(Progress::UNKNOWN),
             known_events: None,
             listing: None,
             drained: None,
@@ -252,10 +253,10 @@ impl RunnerAdapter {
         self.delays.subscribe()
     }
 
-    /// See [`Runner::tenants_behind`]. They are updated together with the metrics.
+    /// How far the sagas are. It is updated together with the metrics.
     #[must_use]
-    pub fn tenants_behind(&self) -> watch::Receiver<Tenants> {
-        self.tenants_behind.subscribe()
+    pub fn progress(&self) -> watch::Receiver<Progress> {
+        self.progress.subscribe()
     }
 
     fn follow_reload(&mut self) {
@@ -510,7 +511,7 @@ impl Adapter<Runner> for RunnerAdapter {
             effects.queue_lengths().map(|(effect, length)| (effect.as_str(), length)),
         );
         self.delays.send_replace(Arc::new(machine.delays(now)));
-        self.tenants_behind.send_replace(machine.tenants_behind());
+        self.progress.send_replace(Progress::of(machine));
 
         let dead_letters = machine.dead_letters();
         telemetry::dead_letters("runner", dead_letters.message_count(), dead_letters.keys());

@@ -5,11 +5,10 @@
 
 use super::rows::{self, PAGE, PageRequest};
 use super::{fields, streams};
-use crate::runner::Application;
+use crate::runner::{Application, Progress};
 use cloudlysis_core::dead_letters::{BlockedKey, DeadLetterKey, DeadLetters, Page};
 use cloudlysis_core::manifest::SagaDef;
 use cloudlysis_core::outbox::lane_of_instance;
-use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::saga::lost::{self, AffectedInstance};
 use cloudlysis_core::saga::queries::{self, Delays, InboxSummary, Moment, Wait, WaitsFor};
 use cloudlysis_core::saga::{self, Instance, InstanceAfterCommand, Operation, Verb};
@@ -38,8 +37,7 @@ pub struct Sagas {
     pub operator: OperatorClient,
     /// Why calls and commands are delayed. Only the machine knows that.
     pub delays: watch::Receiver<Arc<Delays>>,
-    /// The tenants whose instances may lack stored events.
-    pub tenants_behind: watch::Receiver<Tenants>,
+    pub progress: watch::Receiver<Progress>,
 }
 
 /// Identifies an instance.

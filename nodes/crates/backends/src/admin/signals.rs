@@ -5,22 +5,31 @@
 //! ```
 //!
 //! A runner that is behind may not have the instance yet, or not its present state. It refuses a signal only when it has caught
-//! up, and after `CATCH_UP_WAIT` it asks the caller to repeat it.
+//! up, and after `CATCH_UP_WAIT` it asks the caller to repeat it. Only the stream shows whether it has caught up: in a
+//! cluster, a consumer can be without a leader while the stream takes events.
 
 pub use super::signal_stream::{Signal, StoredSignal};
 
 use super::rows;
-use super::sagas::{Key, Sagas};
+use super::sagas::{EVENTS, Key, Sagas};
 use super::signal_stream::{Checked, SignalStream};
+use crate::runner::Progress;
 use cloudlysis_core::erasure::sweep::tables::of_recovery;
 use cloudlysis_core::program::GAS_MAX_DEFAULT;
 use cloudlysis_core::saga::{self, SignalWithoutEffect};
 use cloudlysis_core::store::Table;
 use cloudlysis_core::wire::id::{Name, TenantId};
-use cloudlysis_core::{Halt, ReadTxn, Wall};
+use cloudlysis_core::wire::subject::Filter;
+use cloudlysis_core::{CollectTree, Halt, ReadTxn, Wall};
+use cloudlysis_io_nats::client::MessageSelector;
+use cloudlysis_io_nats::streams;
 use cloudlysis_process::admin_error::{AdminError, Kind};
 use serde_json::Value;
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::timeout;
 
 /// The longest time for which a signal waits for a runner that is behind.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(2);
@@ -42,22 +51,50 @@ impl Sagas {
     }
 
     /// Waits until the runner has applied the stored events of the tenant.
-    async fn catch_up(&self, key: &Key) -> Result<(), AdminError> {
-        let mut behind = self.tenants_behind.clone();
-        let caught_up = async {
-            // The present value can be older than the event that starts the instance.
-            behind.mark_unchanged();
-            behind.changed().await?;
-            behind.wait_for(|tenants| !tenants.has(&key.tenant)).await.map(drop)
-        };
-        if tokio::time::timeout(CATCH_UP_WAIT, caught_up).await.is_ok_and(|result| result.is_ok()) {
-            return Ok(());
+    async fn catch_up(&self, tenant: &TenantId) -> Result<(), AdminError> {
+        let caught_up = timeout(CATCH_UP_WAIT, self.wait_for_stored_events(tenant)).await;
+        caught_up.ok().flatten().ok_or_else(|| {
+            let detail = "the runner has not read all events yet: send the signal again";
+            AdminError::new(Kind::Unavailable, "busy", detail)
+        })
+    }
+
+    /// `None` if the broker does not respond, or the runner has stopped.
+    async fn wait_for_stored_events(&self, tenant: &TenantId) -> Option<()> {
+        // The present value can be older than a deferred message that starts the instance.
+        let mut progress = self.progress.clone();
+        progress.mark_unchanged();
+
+        let stream = streams::describe(&self.broker, EVENTS).await.ok()?;
+        let last_seq = stream.map_or(0, |stream| stream.state.last_seq);
+
+        loop {
+            progress.changed().await.ok()?;
+            let Progress { read_up_to, tenants_behind } = progress.borrow_and_update().clone();
+            if !tenants_behind.has(tenant)
+                && !self.has_event_for_sagas(tenant, read_up_to + 1..=last_seq).await?
+            {
+                return Some(());
+            }
         }
-        Err(AdminError::new(
-            Kind::Unavailable,
-            "busy",
-            "the runner has not read all events yet: send the signal again",
-        ))
+    }
+
+    /// Whether one of these sequences has an event of the tenant that sagas read. `None` if the broker does not respond.
+    async fn has_event_for_sagas(&self, tenant: &TenantId, sequences: RangeInclusive<u64>) -> Option<bool> {
+        if sequences.is_empty() {
+            return Some(false);
+        }
+
+        let app = Arc::clone(&self.application.borrow().app);
+        let types: BTreeSet<Name> = app.sagas.values().flat_map(|saga| saga.aggregates()).collect_tree();
+        for aggregate in types {
+            let filter = Filter::aggregates(&aggregate).of_tenant(tenant).to_string();
+            let next = self.event_message(MessageSelector::NextOn(&filter, *sequences.start())).await.ok()?;
+            if next.is_some_and(|event| sequences.contains(&event.seq)) {
+                return Some(true);
+            }
+        }
+        Some(false)
     }
 
     /// Fails unless the instance exists and the signal would change it.
@@ -76,7 +113,7 @@ impl Sagas {
 
         let mut refusal = check(self.snapshots.up_to_date().await);
         if refusal.as_ref().map_or(true, |reason| reason.as_ref().is_some_and(depends_on_events)) {
-            self.catch_up(key).await?;
+            self.catch_up(&key.tenant).await?;
             refusal = check(self.snapshots.up_to_date().await);
         }
         if refusal.as_ref().is_err_and(AdminError::is_not_found) && self.may_be_rebuilt_later(key).await? {

@@ -122,7 +122,7 @@ pub(super) fn admin(
             broker: common.broker.clone(),
             operator: operator.clone(),
             delays: adapter.delays(),
-            tenants_behind: adapter.tenants_behind(),
+            progress: adapter.progress(),
         }),
         schedules: runs_sagas(mode).then(|| Schedules {
             application: application.clone(),
