@@ -220,7 +220,15 @@ async fn send(
     body: &DeployBody,
 ) -> Result<(Plan, Option<u32>), RequestError> {
     loop {
-        match ask(node, operation, body).await? {
+        let response = ask(node, operation, body).await;
+        let is_undecided = response.as_ref().is_err_and(|error| error.exit_code() == exit::UNAVAILABLE);
+        if is_undecided && operation != Operation::Plan {
+            progress(
+                "the version may be deployed already: `cloudlysis versions` at any node shows the active one",
+            );
+        }
+
+        match response? {
             Planned::Indexing { read, of } => {
                 progress(&format!("indexed {read} of {of} sequences in the stream of events"))
             }

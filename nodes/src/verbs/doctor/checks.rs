@@ -444,6 +444,10 @@ fn consumers(facts: &Facts, out: &mut Findings) {
         } else if !is_known && consumer.num_waiting == 0 && facts.silent.is_empty() {
             let advice = match facts.unready_node_for(&consumer.name) {
                 Some(node) => format!("Its node runs, but is not ready. First solve the error of {}.", node.name),
+                None if consumer.config.inactive_threshold_ns > 0 => {
+                    "Start its node. If its data directory was lost, NATS removes the consumer after two minutes."
+                        .to_owned()
+                }
                 None => "Start its node. Delete the consumer only if it is of a projection node that you have removed."
                     .to_owned(),
             };
