@@ -28,6 +28,7 @@ tests:
       - { series: 'cloudlysis_effect_attempts_total{outcome="unknown"}', values: 2x60 }
       - { series: 'cloudlysis_marks_total{mark="effect_unauthorized"}', values: 2x60 }
       - { series: 'cloudlysis_effects_queued', values: 5x60 }
+      - { series: 'cloudlysis_jobs_queued', values: 0x50 5x9 }
       - { series: 'cloudlysis_effect_circuit_state', values: 0x57 2x2 }
       - { series: 'cloudlysis_effects_in_flight', values: 3x60 }
       - { series: 'cloudlysis_effect_attempts_total{outcome="answered_2xx"}', values: 0+9x60 }
@@ -49,6 +50,8 @@ tests:
       - { series: 'cloudlysis_saga_waiting_instances{cause="paused"}', values: 5x60 }
       - { series: 'cloudlysis_view_lag_seconds', values: 1x60 }
       - { series: 'cloudlysis_view_complete', values: 1x40 0x19 }
+      - { series: 'cloudlysis_sink_writing{instance="a", view="orders"}', values: 1x60 }
+      - { series: 'cloudlysis_sink_writing{instance="b", view="orders"}', values: 0x60 }
     promql_expr_test: [{ expr: 'ALERTS{alertstate="firing"}', eval_time: 1h, exp_samples: [] }]
   - interval: 1m
     input_series:
@@ -301,3 +304,14 @@ tests:
           - { labels: '{alertname="CloudlysisBackupOld", severity="critical"}', value: 1 }
           - { labels: '{alertname="CloudlysisManySubjects", severity="warning"}', value: 1 }
           - { labels: '{alertname="CloudlysisMirrorDiffers", severity="critical"}', value: 1 }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_jobs_queued', values: 5x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisJobsWait", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_sink_writing{view="orders"}', values: 0x60 }
+      - { series: 'cloudlysis_sink_writing{view="stock"}', values: 1x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisSinkStopped", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }

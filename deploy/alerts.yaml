@@ -167,6 +167,13 @@ groups:
         annotations:
           summary: "The application requests more calls than the `limits` of an effect allow. Raise them."
           dashboard: /d/cloudlysis-node?viewPanel=7
+      - alert: CloudlysisJobsWait
+        expr: cloudlysis_jobs_queued > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} jobs of {{ $labels.effect }} wait for a worker. Start more workers."
+          dashboard: /d/cloudlysis-node?viewPanel=7
       - alert: CloudlysisUpstreamAway
         expr: cloudlysis_effect_circuit_state > 0
         for: 5m
@@ -275,3 +282,10 @@ groups:
         annotations:
           summary: "The view {{ $labels.view }} serves no queries. /ready of its node says why."
           dashboard: /d/cloudlysis?viewPanel=6
+      - alert: CloudlysisSinkStopped
+        expr: max by (view) (cloudlysis_sink_writing) == 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "No process writes the table of the view {{ $labels.view }}. /ready says why."
+          dashboard: /d/cloudlysis?viewPanel=23
