@@ -3,7 +3,7 @@
     python3 deploy/tests/machines.py PROGRAMS kill ROUNDS      the process that owns the sagas is killed
     python3 deploy/tests/machines.py PROGRAMS loss ROUNDS      a random process is killed, together with its NATS server
     python3 deploy/tests/machines.py PROGRAMS busy SECONDS     no owner may change while you keep all cores busy
-    python3 deploy/tests/machines.py PROGRAMS cost ORDERS      the CPU time of an order
+    python3 deploy/tests/machines.py PROGRAMS cost SECONDS     the CPU time without load, and that of an order
 
 A failure lasts until a view shows an order as shipped that was placed after it.
 PROGRAMS is target/release, or a folder that deploy/build has filled.
@@ -17,6 +17,8 @@ import statistics
 import sys
 import tempfile
 import time
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from failover import SERVERS, Cluster, Start, require_each_once, wait_for_owner, wait_until_ready
@@ -24,6 +26,7 @@ from project import ROOT, require, run
 from sizing import Process, free_addresses, request, send_all
 
 PRODUCTS = 100
+ORDERS_PER_SECOND = [10, 100]
 # A standby sends no probes in the first three seconds of its connection, and the leaders need as long to move.
 SETTLE_SECONDS = 5
 
@@ -60,6 +63,11 @@ class Machines:
         while not request(connection, "/v1/query/order_summary", query)["rows"]:
             require(time.monotonic() < deadline, "the order is not shipped")
             time.sleep(0.02)
+
+    def ship_many(self, orders: int, per_second: int) -> None:
+        """Places orders, and waits until the last one is shipped."""
+        send_all(self.processes[0].address, [self.next_order() for _ in range(orders - 1)], per_second)
+        self.ship(self.processes[0])
 
     def outage(self, with_server: bool) -> tuple[str, float]:
         """What the machine had, and the seconds that its failure has lasted."""
@@ -103,16 +111,26 @@ def busy(machines: Machines, seconds: int) -> None:
     print(f"no takeover in {seconds} s")
 
 
-def cost(machines: Machines, orders: int) -> None:
+def cpu_ms(machines: Machines, work: Callable[[], None]) -> dict[str, float]:
+    """The CPU time that our processes and the NATS servers use while `work` runs."""
     groups = {"our processes": machines.processes, "NATS servers": machines.cluster.servers}
     before = {name: sum(process.seconds() for process in group) for name, group in groups.items()}
 
-    send_all(machines.processes[0].address, [machines.next_order() for _ in range(orders - 1)], 100)
-    machines.ship(machines.processes[0])
+    work()
+    return {name: (sum(process.seconds() for process in group) - before[name]) * 1_000 for name, group in groups.items()}
 
-    for name, group in groups.items():
-        seconds = sum(process.seconds() for process in group) - before[name]
-        print(f"{name:<14} {seconds * 1_000 / orders:.1f} ms for an order")
+
+def cost(machines: Machines, seconds: int) -> None:
+    def report(title: str, used: dict[str, float], count: int) -> None:
+        print(f"{title:<26}", ", ".join(f"{name} {ms / count:5.1f} ms" for name, ms in used.items()))
+
+    time.sleep(SETTLE_SECONDS)
+    report("a second without load", cpu_ms(machines, partial(time.sleep, seconds)), seconds)
+
+    for per_second in ORDERS_PER_SECOND:
+        orders = per_second * seconds
+        used = cpu_ms(machines, partial(machines.ship_many, orders, per_second))
+        report(f"an order, at {per_second} a second", used, orders)
 
 
 if __name__ == "__main__":
