@@ -424,11 +424,13 @@ impl Adapter<Runner> for RunnerAdapter {
                     };
                     (ConsumerAdapter::new(self.targets.broker.clone(), sink, self.runtime.clone()), unsettled)
                 });
+
                 unsettled.output_requested(&output);
                 consumer.perform(output);
             }
             Output::Outbox(output) => self.send_outbox_entry(output),
             Output::Effect(output) => self.execute_effect(output),
+
             Output::EntryEnded(stats) => telemetry::outbox_entry_finished(stats),
             Output::Finished(finished) => {
                 telemetry::saga_finished(&finished);
@@ -439,9 +441,11 @@ impl Adapter<Runner> for RunnerAdapter {
                 attention::ignored_start(&ignored);
             }
             Output::KeyBlocked(blocked) => attention::dead_letter("runner", &blocked),
+
             Output::Responded(responded) => self.waiting.responded(*responded),
             Output::JobResponded(responded) => self.jobs.responded(*responded),
             Output::JobsQueued(queued) => self.jobs.queued(queued),
+
             Output::ReadEvents(request) => {
                 self.spawn_and_report(first_events::read(self.targets.broker.clone(), request))
             }
