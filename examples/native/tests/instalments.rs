@@ -36,6 +36,7 @@ async fn native_programs_of_earlier_releases_still_run() {
         (env!("CARGO_BIN_EXE_native-saga-f90d9ff"), "f90d9ff"),
         (env!("CARGO_BIN_EXE_native-saga-a1f0132"), "a1f0132"),
         (env!("CARGO_BIN_EXE_native-saga-2fb01c52"), "2fb01c52"),
+        (env!("CARGO_BIN_EXE_native-saga-0763611b"), "0763611b"),
     ] {
         let manifests = format!("{}/../../nodes/tests/released/{release}/examples/native", NOW[1]);
         an_order_is_paid_in_instalments([binary, &manifests]).await;

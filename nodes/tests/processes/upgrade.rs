@@ -11,7 +11,7 @@ use tokio::sync::watch;
 const ORDERS: usize = 270;
 const CUSTOMERS: usize = 4;
 const CURRENT: &str = env!("CARGO_BIN_EXE_cloudlysis");
-const OLD_SHOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/2fb01c52/examples/shop");
+const OLD_SHOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/0763611b/examples/shop");
 
 async fn start(world: &World, program: &str, kind: &str, extra: &[&str]) -> Node {
     let mut arguments = [&["serve", kind, OLD_SHOP, "--listen", "127.0.0.1:0"], extra].concat();

@@ -6,6 +6,7 @@
 //! | `check.py`, `data-*.tar.xz`, `app/` | data directories of the release open without loss, and their work continues |
 //! | `backup.tar.xz`, from `a1f0132` on | a backup of the release is restored |
 //! | `members/`, from `2fb01c52` on | children, jobs, unique values, webhooks, batches and journals in streams open without loss |
+//! | `deployed/`, from `0763611b` on | `serve all` and its backup open without loss, with open instances of two deployed versions |
 //! | `surface.py`, `surface.json` | verbs, flags, settings, metrics and gRPC fields of the release still exist |
 //! | `examples/` | the example applications of the release are valid; `examples/native` builds and runs the native one |
 //!
@@ -61,7 +62,13 @@ fn data_of_earlier_releases_still_works() {
 #[test]
 #[ignore = "needs Python, tar and xz"]
 fn installations_of_earlier_releases_still_work() {
-    run_in_releases("members/check.py", &[], 1);
+    run_in_releases("members/check.py", &[], 2);
+}
+
+#[test]
+#[ignore = "needs Python, tar and xz"]
+fn deployed_versions_of_earlier_releases_still_work() {
+    run_in_releases("deployed/check.py", &[], 1);
 }
 
 #[test]
