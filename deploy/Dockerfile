@@ -22,7 +22,7 @@ FROM ${PROGRAMS} AS programs
 FROM scratch AS cloudlysis
 ARG COMMIT
 LABEL org.opencontainers.image.title="Cloudlysis" \
-      org.opencontainers.image.version="0.3.0" \
+      org.opencontainers.image.version="0.4.0" \
       org.opencontainers.image.revision="$COMMIT" \
       org.opencontainers.image.licenses="Apache-2.0"
 COPY --from=programs --chmod=755 /out/ca-certificates.crt /etc/ssl/certs/

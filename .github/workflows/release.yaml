@@ -1,4 +1,4 @@
-# Publishes the archives and the wheels of a release when a tag such as v0.3.0 is pushed.
+# Publishes the archives and the wheels of a release when a tag such as v0.4.0 is pushed.
 name: release
 
 on:

@@ -66,7 +66,7 @@ spec:
         app.kubernetes.io/name: shop-services
     spec:
       containers:
-      - image: 'cloudlysis-shop-services:0.3.0'
+      - image: 'cloudlysis-shop-services:0.4.0'
         name: services
         securityContext:
           allowPrivilegeEscalation: false
@@ -122,7 +122,7 @@ spec:
               app.kubernetes.io/component: all
       containers:
         - name: all
-          image: "cloudlysis-shop:0.3.0"
+          image: "cloudlysis-shop:0.4.0"
           args:
             - serve
             - all

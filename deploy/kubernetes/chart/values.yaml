@@ -1,5 +1,5 @@
 # The image of the application. A digest is used before the tag.
-image: { repository: cloudlysis-shop, tag: "0.3.0", digest: "", pullSecrets: [] }
+image: { repository: cloudlysis-shop, tag: "0.4.0", digest: "", pullSecrets: [] }
 
 # The name of the application, if the image has no folder. The nodes then wait for `cloudlysis deploy`, and take no `vars`.
 app: ""
