@@ -32,6 +32,7 @@ pub use single::{Expression, ValueTemplate};
 use super::contract::items_max;
 use super::coverage::Coverage;
 use super::expr::Expr;
+use super::opaque::Opaque;
 use super::payload::{FieldError, PayloadSchema};
 use super::reader::{Fields, Reader};
 use super::template::{Template, is_identifier};
@@ -135,7 +136,7 @@ impl Case {
 #[derive(Clone, PartialEq)]
 pub struct DagProgram {
     steps: Vec<Step>,
-    cases: Vec<Case>,
+    cases: Opaque<Vec<Case>>,
     zones: Zones,
     coverage: Coverage,
     pub(crate) reads: Reads,
@@ -169,7 +170,7 @@ impl DagProgram {
         let reads = reads_of(&steps, &cases);
         Self {
             steps,
-            cases,
+            cases: Opaque::new(cases),
             zones: reader.zones().clone(),
             coverage: Coverage::default(),
             reads,

@@ -10,6 +10,7 @@ pub(crate) use pieces::Piece;
 use super::ProgramError;
 use super::expected::Expected;
 use super::gas::Gas;
+use super::opaque::Opaque;
 use super::reader::{OptionalRead, Reader, part_of};
 use crate::cel::{
     self, Checker, Definitions, Evaluator, Fault, Kind, Parsed, Shapes, Type, Value, Variables,
@@ -18,14 +19,13 @@ use crate::source::yaml::{Node, Span, Yaml};
 use cloudlysis_machine::calendar::Zones;
 use serde_json::Value as Json;
 use std::fmt;
-use std::sync::Arc;
 
 /// The most bytes of an expression that an error shows.
 const SHOWN_BYTES_MAX: usize = 160;
 
 #[derive(Clone)]
 pub(super) struct Expr {
-    compiled: Arc<Compiled>,
+    compiled: Opaque<Compiled>,
     pub(super) expected: Expected,
 }
 
@@ -139,7 +139,7 @@ impl Expr {
         let span = node.span_after(skipped);
         let compiled =
             Compiled { parsed, definitions, source: source.to_owned(), span, line: reader.line_of(span) };
-        Some(Self { compiled: Arc::new(compiled), expected })
+        Some(Self { compiled: Opaque::new(compiled), expected })
     }
 
     pub(super) fn root(&self) -> &cel::Node {

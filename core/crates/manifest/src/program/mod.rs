@@ -25,6 +25,7 @@ pub mod fields;
 mod gas;
 mod missing_equals;
 pub mod native;
+mod opaque;
 pub mod payload;
 pub mod reader;
 mod reads;

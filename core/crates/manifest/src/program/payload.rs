@@ -13,6 +13,7 @@ mod types;
 pub use keywords::FORMATS;
 
 use super::ProgramError;
+use super::opaque::Opaque;
 use crate::cel::Type;
 use boon::{Compiler, Draft, ErrorKind, SchemaIndex, Schemas, UrlLoader, ValidationError};
 use serde::{Deserialize, Serialize};
@@ -20,7 +21,6 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::fmt;
-use std::sync::Arc;
 
 /// The maximum number of wrong fields that are reported together.
 const ERRORS_MAX: usize = 50;
@@ -40,7 +40,7 @@ pub struct FieldError {
 pub struct PayloadSchema {
     /// The schema as it is written.
     pub source: Value,
-    compiled: Arc<Compiled>,
+    compiled: Opaque<Compiled>,
 }
 
 struct Compiled {
@@ -110,7 +110,7 @@ impl PayloadSchema {
         let index = index.map_err(|error| format!("{error:#}").replace(BASE, ""))?;
 
         let described = types::type_of(&source, files);
-        Ok(Self { source, compiled: Arc::new(Compiled { schemas, index, rules, files: used, described }) })
+        Ok(Self { source, compiled: Opaque::new(Compiled { schemas, index, rules, files: used, described }) })
     }
 
     /// All wrong fields of a payload, in order.

@@ -34,7 +34,7 @@ impl DagProgram {
     /// The parts of the outputs of all cases.
     pub(crate) fn copies(&self) -> Vec<Copied<'_>> {
         let mut all = Vec::new();
-        for case in &self.cases {
+        for case in self.cases.iter() {
             let completes = case.sections.iter().any(|(section, template)| {
                 *section == "complete" && matches!(template, Template::Expr(flag) if flag.is_true())
             });

@@ -26,7 +26,7 @@ impl DagProgram {
         let variables = with_steps(&self.steps, inputs, reader);
 
         let mut written = Vec::new();
-        for case in &self.cases {
+        for case in self.cases.iter() {
             if let Some(when) = &case.when {
                 when.check(&variables, reader);
             }
