@@ -126,11 +126,17 @@ fn references_across_files_must_resolve() {
     );
 }
 
+/// An application that has only the effect `e`. The whole shop would take most of the time of a test.
+fn app_with_effect(effect: &str) -> App {
+    let mut files = shop_files();
+    files.retain(|file| file.path == "app.yaml");
+    files.push(file("effects/e.yaml", &format!("effect: e\n{effect}")));
+    App::load(&files, &BTreeMap::new()).unwrap_or_else(|errors| panic!("{errors:#?}"))
+}
+
 /// The request that an effect builds for an order, or the error.
 fn request_of(effect: &str, order: &str) -> String {
-    let mut files = shop_files();
-    files.push(file("effects/e.yaml", &format!("effect: e\n{effect}")));
-    let app = App::load(&files, &BTreeMap::new()).unwrap_or_else(|errors| panic!("{errors:#?}"));
+    let app = app_with_effect(effect);
     let command = json!({ "tenant_id": "acme", "payload": { "order": order } });
     let effect = app.effects.iter().find(|(name, _)| name.as_str() == "e").expect("the effect").1;
     match effect.request(&command, &mut Gas::new(10_000)) {

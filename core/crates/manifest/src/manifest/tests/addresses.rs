@@ -1,13 +1,11 @@
 //! No value moves a call to another path or subject.
 
-use super::{App, BTreeMap, Gas, file, json, request_of, shop_files};
+use super::{App, Gas, app_with_effect, json, request_of};
 
-/// The shop with the effect `e`, which calls a URL in which `ID` stands for the value.
+/// An application with the effect `e`, which calls a URL in which `ID` stands for the value.
 fn app_with(url: &str) -> App {
     let url = url.replace("ID", "command.payload.order");
-    let mut files = shop_files();
-    files.push(file("effects/e.yaml", &format!("effect: e\nhttp: {{ method: DELETE, url: \"= {url}\" }}")));
-    App::load(&files, &BTreeMap::new()).unwrap_or_else(|errors| panic!("{errors:#?}"))
+    app_with_effect(&format!("http: {{ method: DELETE, url: \"= {url}\" }}"))
 }
 
 /// The request or the error for a URL, in which `ID` stands for the value.
