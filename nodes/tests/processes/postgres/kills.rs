@@ -2,6 +2,7 @@
 
 use super::setup::Setup;
 use crate::world::cloudlysis;
+use cloudlysis_testkit::process::Process;
 use cloudlysis_testkit::{eventually, note};
 use std::cell::Cell;
 use tokio_postgres::Client;
@@ -16,21 +17,44 @@ async fn load(setup: &Setup) {
     }
 }
 
-/// Waits until the table has this many rows, and exactly the rows of its checkpoint. Meanwhile it has no later rows, and loses
-/// none. It lacks earlier ones while their events are deferred, which happens on a busy machine.
-async fn until_rows(client: &Client, rows_per_command: usize, wanted: usize, seen: &Cell<usize>) {
+/// Whether the table has this many rows, and exactly the rows of its checkpoint. It must have no later rows, and lose none. It
+/// lacks earlier ones while their events are deferred, which happens on a busy machine.
+async fn has_rows(
+    client: &Client,
+    rows_per_command: usize,
+    wanted: usize,
+    seen: &Cell<usize>,
+) -> Result<(), String> {
     let query = "SELECT (SELECT count(*) FROM items), sequence FROM cloudlysis_sinks";
-    eventually("the table has more rows", async || {
-        let row = client.query_one(query, &[]).await.expect("a record");
-        let [rows, seq] = [0, 1].map(|column| usize::try_from(row.get::<_, i64>(column)).expect("a number"));
-        let of_checkpoint = seq * rows_per_command;
-        assert!(rows <= of_checkpoint && rows % rows_per_command == 0, "{rows} rows at the checkpoint {seq}");
-        assert!(rows >= seen.get(), "{rows} rows after {}", seen.get());
+    let row = client.query_one(query, &[]).await.expect("a record");
+    let [rows, seq] = [0, 1].map(|column| usize::try_from(row.get::<_, i64>(column)).expect("a number"));
+    let of_checkpoint = seq * rows_per_command;
+    assert!(rows <= of_checkpoint && rows % rows_per_command == 0, "{rows} rows at the checkpoint {seq}");
+    assert!(rows >= seen.get(), "{rows} rows after {}", seen.get());
 
-        seen.set(rows);
-        if rows >= wanted && rows == of_checkpoint { Ok(()) } else { Err(format!("{rows} rows at {seq}")) }
-    })
-    .await;
+    seen.set(rows);
+    if rows >= wanted && rows == of_checkpoint { Ok(()) } else { Err(format!("{rows} rows at {seq}")) }
+}
+
+async fn until_rows(client: &Client, rows_per_command: usize, wanted: usize, seen: &Cell<usize>) {
+    eventually("the table has more rows", async || has_rows(client, rows_per_command, wanted, seen).await)
+        .await;
+}
+
+/// Like [`until_rows`], but it waits as long as the import reports progress. A repeated import first sends all earlier rows
+/// again, and the table does not grow meanwhile.
+async fn until_imported(client: &Client, import: &Process, wanted: usize, seen: &Cell<usize>) {
+    let mut is_imported = false;
+    while !is_imported {
+        let reported = import.log();
+        is_imported =
+            eventually("the import continues", async || match has_rows(client, 1, wanted, seen).await {
+                Ok(()) => Ok(true),
+                Err(_) if import.log() != reported => Ok(false),
+                Err(error) => Err(format!("{error}\n{reported}")),
+            })
+            .await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -87,7 +111,7 @@ async fn the_table_equals_the_view_after_an_import_that_was_interrupted_three_ti
     let seen = Cell::new(0);
     for round in 1..=3 {
         let mut import = cloudlysis("import", &arguments, setup.world.dir());
-        until_rows(&client, 1, ROWS * round / 20, &seen).await;
+        until_imported(&client, &import, ROWS * round / 20, &seen).await;
         import.kill();
 
         let node = if round == 2 { &mut setup.aggregate } else { &mut sink };
@@ -95,10 +119,10 @@ async fn the_table_equals_the_view_after_an_import_that_was_interrupted_three_ti
         node.restart().await;
     }
 
-    // One wait for all rows would take longer than a test may wait.
+    // The sink may be far behind when the import ends, so each wait is for a part of the rows.
     let mut import = cloudlysis("import", &arguments, setup.world.dir());
     for twentieths in 4..=20 {
-        until_rows(&client, 1, ROWS * twentieths / 20, &seen).await;
+        until_imported(&client, &import, ROWS * twentieths / 20, &seen).await;
     }
     assert!(import.exit().await.success(), "{}", import.log());
     setup.table_equals_view(ROWS).await;
