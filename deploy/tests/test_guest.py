@@ -30,8 +30,11 @@ class Guest(unittest.TestCase):
     def test_compose(self):
         self.run_in_guest("compose.sh")
 
-    def test_swarm(self):
-        self.run_in_guest("swarm.sh")
+    def test_swarm_update(self):
+        self.run_in_guest("swarm-update.sh")
+
+    def test_swarm_restore(self):
+        self.run_in_guest("swarm-restore.sh")
 
     def test_power_loss(self):
         self.run_in_guest("power-loss.sh")

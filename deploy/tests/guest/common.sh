@@ -1,5 +1,5 @@
 #!/bin/sh
-# What both scenarios need in the guest. It has no registry, so the images of NATS and Alpine are stand-ins with busybox.
+# What all scenarios need in the guest. It has no registry, so the images of NATS and Alpine are stand-ins with busybox.
 set -eu
 export COMPOSE_ANSI=never COMPOSE_PROGRESS=plain
 

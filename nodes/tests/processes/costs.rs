@@ -1,6 +1,6 @@
 //! The counts of `cloudlysis bench cost` are at most 5 % above those in `nodes/benches/costs.jsonl`.
 //!
-//! The file has the counts of the build for tests. `CLOUDLYSIS_WRITE_DOCS=1` writes it; use that on an idle machine.
+//! The file has the counts of the profile `sim`. `CLOUDLYSIS_WRITE_DOCS=1` writes it; use that on an idle machine.
 
 use crate::world::{World, cloudlysis};
 use cloudlysis_testkit::audit::ask;

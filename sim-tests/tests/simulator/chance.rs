@@ -25,6 +25,7 @@ fn the_details_of_a_fault_do_not_depend_on_other_faults() {
 }
 
 #[test]
+#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn without_its_first_fault_a_world_has_the_other_faults_at_the_same_moments() {
     let mut compared = 0;
     for scenario in [Scenario::Crashes, Scenario::Network, Scenario::Cluster] {

@@ -5,6 +5,7 @@ use cloudlysis_core::{InjectedFaults, quick_or_full};
 use sim_tests::deployments::{Counts, run_pairs};
 
 #[test]
+#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn no_generated_pair_fails_after_a_clean_plan() {
     let pairs = quick_or_full(20, 100);
     let Counts { clean, harmful, failures, .. } = run_pairs(1..pairs + 1, InjectedFaults::NONE);
@@ -13,6 +14,7 @@ fn no_generated_pair_fails_after_a_clean_plan() {
 }
 
 #[test]
+#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn pairs_that_have_failed_before_hold() {
     let seeds = [
         (49, "a program reads a new field of an untyped event"),
@@ -29,6 +31,7 @@ fn pairs_that_have_failed_before_hold() {
 }
 
 #[test]
+#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn a_plan_that_ignores_instances_is_caught() {
     let faults = InjectedFaults::planted(faults::PLAN_IGNORES_INSTANCES);
     let is_caught = |seed: u64| !run_pairs(seed..seed + 1, faults).failures.is_empty();

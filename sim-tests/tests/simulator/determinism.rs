@@ -9,6 +9,7 @@ use sim_tests::trace::Keep;
 use std::io;
 
 #[test]
+#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn one_seed_always_gives_the_same_run() {
     let differing = report::meta(
         &mut io::stdout(),
@@ -19,6 +20,7 @@ fn one_seed_always_gives_the_same_run() {
 }
 
 #[test]
+#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn one_seed_always_gives_the_same_club() {
     let differing = report::meta(
         &mut io::stdout(),
@@ -35,6 +37,7 @@ fn one_seed_always_gives_the_same_generated_world() {
 }
 
 #[test]
+#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn different_seeds_give_different_runs() {
     let hash = |seed| {
         Job { application: Application::Shop, seed, scenario: Scenario::Everything, fault: None }
@@ -46,7 +49,7 @@ fn different_seeds_give_different_runs() {
 }
 
 #[test]
-#[ignore = "slow: a recorded world is checked after every turn"]
+#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn recording_a_trace_does_not_change_the_run() {
     let job = Job { application: Application::Shop, seed: 7, scenario: Scenario::Everything, fault: None };
     let (recorded, unrecorded) = (job.run(Keep::Lines).0, job.run(Keep::Nothing).0);

@@ -12,6 +12,7 @@ const SEEDS_MAX: u64 = 400;
 const CAUGHT_BY_SEED: &[(InjectedFault, u64)] = &[(faults::JOURNAL_SKIPS_HASH, 170)];
 
 #[test]
+#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn worlds_with_takeovers_and_splits_hold() {
     let counts =
         failover::report(&mut io::stdout(), 1, quick_or_full(15, 100), None).expect("standard output");
@@ -30,6 +31,7 @@ fn worlds_that_have_failed_before_hold() {
 }
 
 #[test]
+#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn every_injected_fault_of_the_journal_is_caught_by_its_oracle() {
     for &(fault, invariant) in MUTANTS {
         let is_caught = |seed: &u64| {

@@ -248,7 +248,7 @@ fn responses(nodes: &Nodes, mut runner: SimStore, views: &dyn ReadTxn) -> Vec<St
 }
 
 #[test]
-#[ignore = "slow: it asks at many moments of 30 worlds"]
+#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn a_second_tenant_learns_nothing_about_the_others() {
     let mut tried = BTreeSet::new();
     for seed in 0..30 {

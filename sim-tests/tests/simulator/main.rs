@@ -1,4 +1,6 @@
 //! The tests of the simulator. They are one program, so they are linked once and share the cores.
+//!
+//! Without optimisation, only a few worlds run. `cargo test -p sim-tests --profile sim` runs all tests.
 
 mod chance;
 mod deployments;

@@ -88,7 +88,7 @@ fn search(out: &mut impl Write, summary: &mut Summary) -> io::Result<()> {
 }
 
 #[test]
-#[ignore = "slow: some marks need large worlds"]
+#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn every_registered_mark_is_hit() {
     let out = &mut io::stdout();
     let first: Vec<Job> = FIRST

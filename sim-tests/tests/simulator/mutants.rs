@@ -7,6 +7,7 @@ use std::path::Path;
 use std::{fs, io};
 
 #[test]
+#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn every_injected_fault_is_caught_by_its_oracle() {
     let alive = report::mutants(&mut io::stdout(), 1, None).expect("standard output");
     assert_eq!(alive, Vec::<&sim_tests::mutants::Mutant>::new());

@@ -25,7 +25,7 @@ fn scripts(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-#[ignore = "slow: it runs each script twice"]
+#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn every_script_holds_and_catches_its_fault() {
     let all = scripts(&Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts"));
     let errors: Vec<String> = all
@@ -80,6 +80,7 @@ fn a_syntax_error_has_its_line_number() {
 }
 
 #[test]
+#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn a_script_that_does_not_catch_its_fault_is_an_error() {
     let world = "scenario calm\nseed 2\nduplicate 0\ndeploys 0\nhalves 0\ntenants 2\norders 1\n";
     let check = |shows: &str| Script::parse(&format!("{world}{shows}\n")).expect("a script").check();
@@ -92,6 +93,7 @@ fn a_script_that_does_not_catch_its_fault_is_an_error() {
 
 /// `shrink` finds a smaller script than the seed itself, and every fault in it is needed.
 #[test]
+#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn an_injected_fault_is_caught_by_a_smaller_script() {
     let fault = faults::OUTBOX_DELETE_ON_UNKNOWN;
     let found = (1..40).find_map(|seed| {

@@ -26,36 +26,49 @@ fn first_seed() -> u64 {
 }
 
 #[test]
+fn two_worlds_of_each_application_hold() {
+    let scenarios = [Scenario::Everything, Scenario::Crashes];
+    hold(&Application::ALL.map(|application| jobs(application, first_seed(), 2, &scenarios, None)).concat());
+}
+
+#[test]
+#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn all_invariants_hold_in_every_scenario() {
     hold(&jobs(Application::Shop, first_seed(), seeds(), &Scenario::CONTRACT, None));
 }
 
 #[test]
+#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn nodes_notice_disasters() {
     hold(&jobs(Application::Shop, first_seed(), seeds() / 7, &[Scenario::Disaster], None));
 }
 
 #[test]
+#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn all_invariants_hold_in_the_club() {
     hold(&jobs(Application::Club, first_seed(), seeds() / 2, &Scenario::ALL, None));
 }
 
 #[test]
+#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn all_invariants_hold_in_the_hotel() {
     hold(&jobs(Application::Hotel, first_seed(), seeds() / 5, &Scenario::CONTRACT, None));
 }
 
 #[test]
+#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn all_invariants_hold_in_generated_applications() {
     hold(&jobs(Application::Generated, first_seed(), seeds(), &Scenario::CONTRACT, None));
 }
 
 #[test]
+#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn generated_applications_survive_a_lost_store() {
     hold(&jobs(Application::Generated, first_seed(), seeds() / 7, &[Scenario::Disaster], None));
 }
 
 #[test]
+#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn operators_replay_a_lane_before_events_that_they_do_not_correct_yet() {
     let job = Job { application: Application::Club, seed: 104, scenario: Scenario::Network, fault: None };
     assert_eq!(job.run(Keep::Nothing).0.failure, None);

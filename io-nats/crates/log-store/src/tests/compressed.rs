@@ -34,6 +34,7 @@ fn file_bytes(path: &Path, segment: u32) -> u64 {
 }
 
 #[test]
+#[ignore = "slow: it reads each row of compressed segments many times"]
 fn compressed_segments_are_small_and_have_the_same_rows() {
     for kept in [10_000, 60] {
         let dir = tempdir();

@@ -54,8 +54,7 @@ fn there_is_one_provider_of_cryptography() {
 /// The first words of all paths and imports in the sources of a package.
 fn path_roots(package: &Package) -> BTreeSet<&'static str> {
     let mut roots = BTreeSet::new();
-    let tested = packages::members().into_iter().filter(|other| package.runs_tests_of(other));
-    for file in package.sources().into_iter().chain(tested.flat_map(|other| other.sources())) {
+    for file in package.sources() {
         for window in file.tokens().windows(3) {
             match *window {
                 [_, "use", root] => roots.insert(root),

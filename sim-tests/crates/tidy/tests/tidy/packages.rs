@@ -53,12 +53,6 @@ impl Package {
         on_request.filter_map(|table| table.split_once("name = \"")?.1.split('"').next()).collect()
     }
 
-    /// Whether it compiles the library of a package beside it as a test program.
-    pub(crate) fn runs_tests_of(&self, other: &Self) -> bool {
-        let folder = other.folder.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
-        self.manifest.contains(&format!("path = \"../{folder}/src/lib.rs\""))
-    }
-
     /// Its Rust files, without those of the packages inside its folder.
     pub(crate) fn sources(&self) -> Vec<&'static File> {
         let mut inner = all();

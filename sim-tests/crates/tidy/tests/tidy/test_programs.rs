@@ -15,11 +15,9 @@ fn library_files(package: &Package) -> Vec<&'static File> {
 
 #[test]
 fn every_unit_test_is_compiled() {
-    let members = packages::members();
     let mut problems = Vec::new();
-    for package in &members {
-        let is_tested =
-            !package.library_has("test = false") || members.iter().any(|other| other.runs_tests_of(package));
+    for package in &packages::members() {
+        let is_tested = !package.library_has("test = false");
 
         for file in library_files(package) {
             let is_program = file.path.ends_with("/main.rs") || file.path.contains("/bin/");
@@ -54,10 +52,10 @@ fn every_doctest_is_compiled() {
 
 #[test]
 fn ci_runs_every_test_program_that_cargo_leaves_out() {
-    let script = tree::text_of(".ci/run");
+    let script = tree::text_of(".ci/step");
     let programs: Vec<&str> = packages::members().iter().flat_map(Package::tests_on_request).collect();
     assert!(programs.contains(&"processes"), "{programs:?}");
 
     let missing = programs.into_iter().filter(|name| !script.contains(&format!("--test {name}")));
-    assert_none(&Vec::from_iter(missing.map(|name| format!(".ci/run has no `--test {name}`"))));
+    assert_none(&Vec::from_iter(missing.map(|name| format!(".ci/step has no `--test {name}`"))));
 }

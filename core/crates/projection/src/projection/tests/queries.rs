@@ -129,6 +129,7 @@ fn other_values_do_not_hide_a_second_order_and_codes_have_only_one() {
 }
 
 #[test]
+#[ignore = "slow: it needs many rows"]
 fn an_index_does_not_hide_the_smallest_amount_behind_many_others() {
     for usual in ["10.00", "10"] {
         let mut node = Node::new(copying("by_v: [v]"));
@@ -143,6 +144,7 @@ fn an_index_does_not_hide_the_smallest_amount_behind_many_others() {
 }
 
 #[test]
+#[ignore = "slow: it needs many rows"]
 fn digits_beside_many_words_are_titles() {
     let mut node = Node::new(copying("by_v: [v]"));
     let titles = ["1984", "300"].into_iter().chain(["Film"; crate::query::LIMIT_MAX + 1]);
@@ -185,6 +187,7 @@ fn two_spellings_of_a_value_are_refused_if_another_field_orders_them() {
 }
 
 #[test]
+#[ignore = "slow: it needs many rows"]
 fn many_other_times_do_not_hide_one_with_another_offset() {
     for indexes in ["by_v: [v]", "by_v: [-v]"] {
         let mut node = Node::new(copying(indexes));

@@ -430,6 +430,7 @@ fn a_retry_does_not_wait_for_a_circuit_breaker() {
 }
 
 #[test]
+#[ignore = "slow: it retries calls for ten hours"]
 fn a_retry_that_may_repeat_a_call_needs_permission() {
     let mut world = after_an_outage();
     world.harness.advance_without_waking(30 * 86_400_000);

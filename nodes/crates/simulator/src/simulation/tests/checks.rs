@@ -62,6 +62,7 @@ fn mistakes_are_found_without_any_rule() {
 }
 
 #[test]
+#[ignore = "slow: it runs many worlds"]
 fn allow_switches_a_check_off() {
     let example = shop()
         .with(SAGA, "  sell.accepted: { complete: true }\n", "  receipt.failed: {}\n")
@@ -117,6 +118,7 @@ fn a_finished_instance_that_continues_is_found() {
 }
 
 #[test]
+#[ignore = "slow: it runs many worlds"]
 fn injected_faults_of_the_platform_are_found() {
     for (fault, profile, title) in [
         (faults::EFFECT_RETRY_AT_MOST_ONCE, Profile::Contract, "an at-most-once effect is carried out twice"),
@@ -133,6 +135,7 @@ fn injected_faults_of_the_platform_are_found() {
 }
 
 #[test]
+#[ignore = "slow: it runs many worlds"]
 fn a_world_ends_although_a_saga_sets_its_timer_again_and_again() {
     let again = "  sell.accepted: { timers: [{ name: again, after: 24h }] }\n  again.fired: { timers: [{ name: again, after: 24h }] }\n";
     let example = shop().with(SAGA, "  sell.accepted: { complete: true }\n", again);

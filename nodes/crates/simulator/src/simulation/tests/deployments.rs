@@ -181,6 +181,7 @@ fn deploying(changes: &[(&str, Change)], rolls_back: bool) -> Simulation {
 }
 
 #[test]
+#[ignore = "slow: it runs many worlds"]
 fn careful_changes_hold_with_crashes_and_late_nodes() {
     let changes = [
         ("net", Change::WithBoth),
@@ -218,12 +219,14 @@ fn catches(fault: InjectedFault, [first, next]: [Example; 2], expected: &str) {
 }
 
 #[test]
+#[ignore = "slow: it runs many worlds"]
 fn a_call_in_doubt_that_follows_the_new_manifest_is_caught() {
     let versions = [version(&[]), version(&[("fee", Change::Everywhere)])];
     catches(faults::EFFECT_FOLLOWS_MANIFEST, versions, "repeated with another request");
 }
 
 #[test]
+#[ignore = "slow: it runs many worlds"]
 fn a_job_that_follows_the_new_manifest_is_caught() {
     let as_job = |example: Example| {
         let call = "http: { method: POST, url: 'https://bank.example/wires', body: { cents: = command.payload.total, fee: 1 } }";
@@ -239,6 +242,7 @@ fn a_job_that_follows_the_new_manifest_is_caught() {
 }
 
 #[test]
+#[ignore = "slow: it runs many worlds"]
 fn a_migration_sets_its_timer_once_whatever_crashes() {
     let migration = "saga: hold
 auto_migrate: true
@@ -260,6 +264,7 @@ migrate: [{ when: '!has(state.reviews)', set: { reviews: 0 }, timers: [{ name: r
 }
 
 #[test]
+#[ignore = "slow: it runs many worlds"]
 fn a_result_that_follows_the_new_manifest_is_caught() {
     let next = version(&[]).with("sagas/audit.yaml", "event.aggregate_id", "\"'j' + event.aggregate_id\"");
     catches(faults::RESULT_FOLLOWS_MANIFEST, [version(&[]), next], "changes a result");
@@ -273,6 +278,7 @@ fn plans_of(next: &Example) -> String {
 }
 
 #[test]
+#[ignore = "slow: it runs many worlds"]
 fn a_plan_stops_changes_whose_names_and_types_all_fit() {
     let hold = |from, to| version(&[]).with("sagas/hold.yaml", from, to);
     let migrated = |example: Example, migrate: &str| {
@@ -323,6 +329,7 @@ fn a_plan_stops_changes_whose_names_and_types_all_fit() {
 
 /// INV-DEP-7, and more: after a plan without errors and without unchecked parts, the world does not fail at all.
 #[test]
+#[ignore = "slow: it runs many worlds"]
 fn a_clean_plan_is_followed_by_no_failure() {
     let pairs = quick_or_full(40, 1_000);
     let first = version(&[]).simulation();

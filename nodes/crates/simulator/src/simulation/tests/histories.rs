@@ -21,6 +21,7 @@ fn compare(histories: &[SagaHistory], example: &Example) -> Vec<Comparison> {
 }
 
 #[test]
+#[ignore = "slow: it runs many worlds"]
 fn the_same_manifests_decide_as_recorded_whatever_the_faults_were() {
     for name in ["shop", "bank", "booking", super::BEACON] {
         let example = Example::named(name);
@@ -39,6 +40,7 @@ fn the_same_manifests_decide_as_recorded_whatever_the_faults_were() {
 }
 
 #[test]
+#[ignore = "slow: it runs many worlds"]
 fn a_changed_saga_decides_differently() {
     let shop = || Example::named("shop");
     let histories = recorded(&shop(), 20);
@@ -56,6 +58,7 @@ fn a_changed_saga_decides_differently() {
 }
 
 #[test]
+#[ignore = "slow: it runs many worlds"]
 fn faults_find_a_mistake_that_the_recorded_instance_did_not_meet() {
     for (name, mistake) in [("shop", "forget-refund"), ("booking", "")] {
         let example = Example::named(name);

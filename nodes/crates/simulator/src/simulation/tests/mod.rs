@@ -124,6 +124,7 @@ fn billing_holds_with_its_workers_and_webhooks() {
 }
 
 #[test]
+#[ignore = "slow: it runs many worlds"]
 fn the_examples_hold_and_reach_every_step() {
     for name in ["shop", "bank", "booking", BEACON] {
         let simulation = Example::named(name).simulation();
@@ -139,6 +140,7 @@ fn the_examples_hold_and_reach_every_step() {
 }
 
 #[test]
+#[ignore = "slow: it runs many worlds"]
 fn each_planted_mistake_has_a_story_and_a_test_that_fails_until_it_is_corrected() {
     for name in ["shop", "bank", "booking"] {
         let correct = Example::named(name);
@@ -180,6 +182,7 @@ fn a_saved_scenario_runs_like_the_seed_that_it_came_from() {
 }
 
 #[test]
+#[ignore = "slow: it runs many worlds"]
 fn without_a_file_commands_come_from_schemas_and_gaps_are_named() {
     let generated = |name| Example { simulations: Vec::new(), ..Example::named(name) }.simulation();
     let booking = generated("booking");

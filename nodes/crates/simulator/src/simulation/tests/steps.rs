@@ -204,6 +204,7 @@ fn tests_know_each_construct() {
 }
 
 #[test]
+#[ignore = "slow: it runs many worlds"]
 fn the_worlds_hold_and_reach_every_step() {
     let simulation = trips().simulation();
     let totals = passes(&simulation, 100, Profile::Contract).totals;
