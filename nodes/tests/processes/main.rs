@@ -1,5 +1,5 @@
 //! End-to-end tests: real processes, real brokers, real files and real signals. Steps of CI run them:
-//! `cargo test --workspace --test processes`. Without `--test`, Cargo runs only those in `main_paths.rs`.
+//! `cargo test --workspace --profile sim --test processes`. Without `--test`, Cargo runs only those in `main_paths.rs`.
 //!
 //! | module | what it tests |
 //! |---|---|
