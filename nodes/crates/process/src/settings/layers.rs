@@ -5,10 +5,8 @@ use super::diagnostic::{Diagnostic, SettingsError};
 use super::key::{Key, NodeKind};
 use cloudlysis_core::source::yaml;
 use cloudlysis_io_nats::address::Address;
-use figment::providers::{Format, Serialized, Toml};
-use figment::value::{Dict, Map, Tag, Value as Tagged};
-use figment::{Figment, Metadata, Profile, Provider};
-use serde_json::{Value, json};
+use serde_json::{Map, Value};
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::{fmt, fs};
@@ -77,96 +75,70 @@ pub(super) struct LayerValue {
     pub(super) origin: Origin,
 }
 
-const DEFAULT: &str = "default";
-const FILE: &str = "file";
-const ENV: &str = "env";
-const FLAG: &str = "flag";
+/// The values of one source, by the full names of their settings, such as `consumer.batch`.
+type Layer = BTreeMap<String, Value>;
 
-/// A layer of values. The dots in their names separate groups.
-struct Layer {
-    metadata: Metadata,
-    values: Vec<(String, Value)>,
+/// Reads a file of settings in the format of its extension, and gives renamed settings their current names.
+fn read_file(node: NodeKind, path: &Path) -> Result<Layer, SettingsError> {
+    let io_error = |source| SettingsError::Io { path: path.to_owned(), source };
+    // The message may contain lines of the file, and these may contain passwords.
+    let syntax_error = |detail: String| {
+        let lines: Vec<String> = detail.lines().map(|line| Address::from(line).to_string()).collect();
+        SettingsError::Syntax { path: path.to_owned(), detail: lines.join("\n") }
+    };
+
+    let bytes = fs::metadata(path).map_err(io_error)?.len();
+    if bytes > FILE_BYTES_MAX {
+        return Err(syntax_error(format!(
+            "the file has {bytes} bytes; at most {FILE_BYTES_MAX} are allowed"
+        )));
+    }
+    let text = fs::read_to_string(path).map_err(io_error)?;
+
+    let parsed = match path.extension().and_then(|extension| extension.to_str()) {
+        Some("toml") => parse_toml(&text),
+        Some("yaml" | "yml") => yaml::parse(&path.display().to_string(), &text)
+            .map(|node| node.to_json())
+            .map_err(|diagnostic| diagnostic.describe(&text)),
+        Some("json") => serde_json::from_str(&text).map_err(|error| error.to_string()),
+        Some(_) | None => return Err(SettingsError::Extension(path.to_owned())),
+    };
+
+    let Value::Object(root) = parsed.map_err(syntax_error)? else {
+        return Err(syntax_error("the file must contain names with values".to_owned()));
+    };
+
+    let mut layer = Layer::new();
+    flatten(node, &root, "", &mut layer);
+    rename_earlier_settings(&mut layer).map_err(syntax_error)?;
+    Ok(layer)
 }
 
-impl Provider for Layer {
-    fn metadata(&self) -> Metadata {
-        self.metadata.clone()
-    }
-
-    /// Turns names with dots into nested groups: `a.b = 1` becomes `{"a": {"b": 1}}`.
-    fn data(&self) -> Result<Map<Profile, Dict>, figment::Error> {
-        let mut nested = json!({});
-        for (name, value) in &self.values {
-            let mut target = &mut nested;
-            for part in name.split('.') {
-                // If another name has put a value here, the group replaces it.
-                if !target.is_object() {
-                    *target = json!({});
-                }
-                target = &mut target[part];
-            }
-            *target = value.clone();
+/// Adds the values of nested groups to `layer`: `{"a": {"b": 1}}` becomes `a.b = 1`.
+fn flatten(node: NodeKind, group: &Map<String, Value>, prefix: &str, layer: &mut Layer) {
+    for (key, value) in group {
+        let name = format!("{prefix}{key}");
+        if let Value::Object(members) = value
+            && is_group(node, &name, members)
+        {
+            flatten(node, members, &format!("{name}."), layer);
+        } else {
+            layer.insert(name, value.clone());
         }
-        Serialized::defaults(nested).data()
     }
 }
 
-/// A file with settings.
-struct File {
-    path: PathBuf,
-    dict: Dict,
+/// An object in the place of a setting is a wrong value. An empty object must have a known name, or nothing would report a typo.
+fn is_group(node: NodeKind, name: &str, members: &Map<String, Value>) -> bool {
+    if members.is_empty() {
+        let prefix = format!("{name}.");
+        return Key::ALL.iter().any(|key| key.is_of(node) && key.name().starts_with(&prefix));
+    }
+    Key::named(name).is_none()
 }
 
-impl Provider for File {
-    fn metadata(&self) -> Metadata {
-        Metadata::from(FILE, self.path.as_path())
-    }
-
-    fn data(&self) -> Result<Map<Profile, Dict>, figment::Error> {
-        Ok(Profile::Default.collect(self.dict.clone()))
-    }
-}
-
-impl File {
-    /// Reads a file of settings in the format of its extension, and gives renamed settings their current names.
-    fn read(path: &Path) -> Result<Self, SettingsError> {
-        let io_error = |source| SettingsError::Io { path: path.to_owned(), source };
-        // The message may contain lines of the file, and these may contain passwords.
-        let syntax_error = |detail: String| {
-            let lines: Vec<String> = detail.lines().map(|line| Address::from(line).to_string()).collect();
-            SettingsError::Syntax { path: path.to_owned(), detail: lines.join("\n") }
-        };
-
-        let bytes = fs::metadata(path).map_err(io_error)?.len();
-        if bytes > FILE_BYTES_MAX {
-            return Err(syntax_error(format!(
-                "the file has {bytes} bytes; at most {FILE_BYTES_MAX} are allowed"
-            )));
-        }
-        let text = fs::read_to_string(path).map_err(io_error)?;
-
-        let from_json = |value: Value| Tagged::serialize(value).map_err(|error| error.to_string());
-        let parsed = match path.extension().and_then(|extension| extension.to_str()) {
-            Some("toml") => parse_toml(&text),
-            Some("yaml" | "yml") => yaml::parse(&path.display().to_string(), &text)
-                .map_err(|diagnostic| diagnostic.describe(&text))
-                .and_then(|node| from_json(node.to_json())),
-            Some("json") => {
-                serde_json::from_str(&text).map_err(|error| error.to_string()).and_then(from_json)
-            }
-            Some(_) | None => return Err(SettingsError::Extension(path.to_owned())),
-        };
-
-        let dict = parsed.map_err(syntax_error)?.into_dict();
-        let mut dict =
-            dict.ok_or_else(|| syntax_error("the file must contain names with values".to_owned()))?;
-        rename_earlier_settings(&mut dict).map_err(syntax_error)?;
-        Ok(Self { path: path.to_owned(), dict })
-    }
-}
-
-fn parse_toml(text: &str) -> Result<Tagged, String> {
-    Toml::from_str::<Dict>(text).map(Tagged::from).map_err(|error| {
+fn parse_toml(text: &str) -> Result<Value, String> {
+    toml::from_str(text).map_err(|error| {
         // The text of the error would contain the whole line, which may contain a token.
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
         format!("line {}: {}", before.matches('\n').count() + 1, error.message())
@@ -245,35 +217,15 @@ fn current_name(name: String) -> String {
 }
 
 /// Moves values from earlier names to the current names.
-fn rename_earlier_settings(dict: &mut Dict) -> Result<(), String> {
+fn rename_earlier_settings(layer: &mut Layer) -> Result<(), String> {
     for key in Key::ALL {
         let Some(earlier) = key.earlier_name() else { continue };
-        let Some(value) = take(dict, earlier) else { continue };
-        if !insert(dict, key.name(), value) {
+        let Some(value) = layer.remove(earlier) else { continue };
+        if layer.insert(key.name().to_owned(), value).is_some() {
             return Err(format!("`{earlier}` is the earlier name of `{}`: remove one of them", key.name()));
         }
     }
     Ok(())
-}
-
-/// Removes the value with this dotted name from nested groups, and its group if that is then empty.
-fn take(dict: &mut Dict, name: &str) -> Option<Tagged> {
-    let Some((group, rest)) = name.split_once('.') else { return dict.remove(name) };
-    let Some(Tagged::Dict(_, inner)) = dict.get_mut(group) else { return None };
-    let value = take(inner, rest);
-    if value.is_some() && inner.is_empty() {
-        dict.remove(group);
-    }
-    value
-}
-
-/// Puts a value under a dotted name into nested groups. Returns `false` if there is already a value.
-fn insert(dict: &mut Dict, name: &str, value: Tagged) -> bool {
-    let Some((group, rest)) = name.split_once('.') else {
-        return dict.insert(name.to_owned(), value).is_none();
-    };
-    let inner = dict.entry(group.to_owned()).or_insert_with(|| Tagged::from(Dict::new()));
-    if let Tagged::Dict(_, inner) = inner { insert(inner, rest, value) } else { false }
 }
 
 /// Parses the text of a setting. If the name is unknown or the type is wrong, the result is the text itself.
@@ -331,62 +283,30 @@ pub(super) fn duplicate_variables(node: NodeKind, sources: &SettingSources) -> V
     diagnostics
 }
 
-/// Reads all layers and merges them.
+/// Reads all layers and merges them. The result is sorted by name.
 pub(super) fn merge(node: NodeKind, sources: &SettingSources) -> Result<Vec<LayerValue>, SettingsError> {
-    let keys = Key::ALL.iter().filter(|key| key.is_of(node));
-    let defaults = keys.map(|key| (key.name().to_owned(), parse_text(key.name(), &key.default_of(node))));
-    let variables = variables(node, &sources.env);
-    let env =
-        variables.iter().map(|variable| (variable.name.clone(), parse_text(&variable.name, variable.text)));
-    let flags = sources.flags.iter().map(|(name, text)| (current_name(name.clone()), parse_text(name, text)));
-
-    let layer = |name, values| Layer { metadata: Metadata::named(name), values };
-    let mut figment = Figment::from(layer(DEFAULT, defaults.collect()));
-    if let Some(path) = sources.file.clone().or_else(|| file_of(&sources.env, node)) {
-        figment = figment.merge(File::read(&path)?);
-    }
-    let figment = figment.merge(layer(ENV, env.collect())).merge(layer(FLAG, flags.collect()));
-
-    // The merged groups become a flat list again, with the origin of each value.
-    let mut values = Vec::new();
-    let syntax = |error: figment::Error| SettingsError::Syntax {
-        path: sources.file.clone().unwrap_or_default(),
-        detail: error.to_string(),
+    let mut merged = BTreeMap::new();
+    let mut set = |name: &str, value, origin| {
+        merged.insert(name.to_owned(), LayerValue { name: name.to_owned(), value, origin });
     };
-    let Tagged::Dict(_, dict) = figment.find_value("").map_err(syntax)? else { return Ok(values) };
-    visit_settings(&dict, "", &mut |name, value| {
-        let variable =
-            variables.iter().find(|known| known.name == name).map_or("", |known| known.variable).to_owned();
-        let origin = origin(&figment, value.tag(), variable);
-        let value = serde_json::to_value(value).unwrap_or(Value::Null);
-        values.push(LayerValue { name, value, origin });
-    });
-    Ok(values)
-}
 
-/// Visits all settings in nested groups. The name of a setting is never treated as a group.
-fn visit_settings(dict: &Dict, prefix: &str, visit: &mut impl FnMut(String, &Tagged)) {
-    for (key, value) in dict {
-        let name = if prefix.is_empty() { key.clone() } else { format!("{prefix}.{key}") };
-        let group = value.as_dict().filter(|inner| Key::named(&name).is_none() && !inner.is_empty());
-        match group {
-            Some(inner) => visit_settings(inner, &name, visit),
-            None => visit(name, value),
+    for key in Key::ALL.iter().filter(|key| key.is_of(node)) {
+        set(key.name(), parse_text(key.name(), &key.default_of(node)), Origin::Default);
+    }
+
+    if let Some(path) = sources.file.clone().or_else(|| file_of(&sources.env, node)) {
+        for (name, value) in read_file(node, &path)? {
+            set(&name, value, Origin::File(path.clone()));
         }
     }
-}
 
-/// The layer from which the value with this tag came. `variable` is the environment variable of its setting, if any.
-fn origin(figment: &Figment, tag: Tag, variable: String) -> Origin {
-    let metadata = figment.get_metadata(tag);
-    match metadata.map(|metadata| metadata.name.as_ref()) {
-        Some(FILE) => {
-            let path =
-                metadata.and_then(|metadata| metadata.source.as_ref()).and_then(|from| from.file_path());
-            Origin::File(path.unwrap_or(Path::new("")).to_owned())
-        }
-        Some(ENV) => Origin::Env(variable),
-        Some(FLAG) => Origin::Flag,
-        Some(_) | None => Origin::Default,
+    for Variable { name, variable, text } in variables(node, &sources.env) {
+        set(&name, parse_text(&name, text), Origin::Env(variable.to_owned()));
     }
+
+    for (name, text) in &sources.flags {
+        set(&current_name(name.clone()), parse_text(name, text), Origin::Flag);
+    }
+
+    Ok(merged.into_values().collect())
 }

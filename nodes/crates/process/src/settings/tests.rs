@@ -83,6 +83,26 @@ fn flags_override_the_environment_the_file_and_the_defaults() {
 }
 
 #[test]
+fn a_flag_overrides_a_name_with_dots_in_a_file() {
+    let (_dir, sources) = file("a.yaml", "outbox.backoff_ms: 7\ngate.batch: 5\n");
+    let sources = SettingSources { flags: pairs(&[("outbox.backoff_ms", "8")]), ..sources };
+
+    let settings = Settings::load(NodeKind::Runner, &sources).expect("settings");
+    assert_eq!(settings.number(Key::OutboxBackoffMs), 8);
+    assert_eq!(settings.number(Key::ConsumerBatch), 5);
+}
+
+#[test]
+fn an_empty_group_needs_a_known_name() {
+    let (_dir, known) = file("a.toml", "[outbox]\n");
+    Settings::load(NodeKind::Runner, &known).expect("settings");
+
+    let (_dir, unknown) = file("a.toml", "[outbx]\n");
+    let error = Settings::load(NodeKind::Runner, &unknown).expect_err("a typo").to_string();
+    assert!(error.contains("`outbx`"), "{error}");
+}
+
+#[test]
 fn all_file_types_give_the_same_settings() {
     let texts = [
         ("a.toml", "adopt = true\nlisten = \"127.0.0.1:9\"\n[outbox]\nbackoff_ms = 7\n"),
