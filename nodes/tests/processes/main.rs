@@ -39,7 +39,7 @@
 //! | [`jobs`] | workers at the gateway |
 //! | [`client_verbs`] | `command`, `query` and `event` on the command line |
 //! | [`import_export`] | `command --from`, and views as CSV |
-//! | [`clients`] | async-nats on the broker of a running shop |
+//! | `clients` | async-nats on the broker of a running shop; needs the feature `jetstream-client` |
 //! | [`serve_all`] | all nodes in one process, alone and with peers; `setup`; scheduled backups |
 //! | [`separate_nodes`] | each node as a separate process |
 //! | [`partitions`] | tenants in two partitions |
@@ -75,6 +75,7 @@ mod batches;
 mod blocked_keys;
 mod broker_outage;
 mod client_verbs;
+#[cfg(feature = "jetstream-client")]
 mod clients;
 mod cluster;
 mod console;
@@ -154,6 +155,7 @@ async fn a_collector_without_the_otlp_feature_is_reported() {
     traces::a_collector_without_the_otlp_feature_is_reported().await;
 }
 
+#[cfg(feature = "jetstream-client")]
 #[tokio::test(flavor = "multi_thread")]
 async fn async_nats_works_with_the_embedded_broker() {
     clients::async_nats_works_with_the_broker_of_a_running_shop(World::without_broker()).await;

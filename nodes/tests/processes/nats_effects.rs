@@ -1,8 +1,7 @@
 //! Effects that are not HTTP calls: requests to NATS services, and built-in effects that need no service.
 
 use crate::world::{World, cloudlysis};
-use async_nats::jetstream::{self, stream::Config};
-use async_nats::{HeaderMap, Message};
+use async_nats::{Client, HeaderMap, Message};
 use cloudlysis_testkit::shop::Command;
 use cloudlysis_testkit::{PATIENCE, eventually};
 use futures_util::StreamExt;
@@ -37,6 +36,14 @@ failed: [422]
 
 fn key(message: &Message) -> String {
     message.headers.as_ref().and_then(|headers| headers.get("Idempotency-Key")).expect("a key").to_string()
+}
+
+async fn create_payments_stream(client: &Client) {
+    let config = json!({ "name": "PAYMENTS", "subjects": ["payments.>"] }).to_string();
+    let response = client.request("$JS.API.STREAM.CREATE.PAYMENTS", config.into()).await.expect("a response");
+
+    let stream: Value = serde_json::from_slice(&response.payload).expect("JSON");
+    assert_eq!(stream["config"]["name"], "PAYMENTS", "{stream}");
 }
 
 pub(crate) async fn effects_dispatched_by_commit_call_nats_services(world: World) {
@@ -108,8 +115,7 @@ async fn effects_call_services(world: World, dispatch: &str) {
 
     // A stream that stores the subject acknowledges the request at once. Only the service's answer counts, and its
     // code need not be an HTTP status.
-    let stream = Config { name: "PAYMENTS".into(), subjects: vec!["payments.>".into()], ..Config::default() };
-    jetstream::new(client.clone()).create_stream(stream).await.expect("a stream");
+    create_payments_stream(&client).await;
     shop.accepted(&Command::place("acme", "o-3")).await;
     let stored = next(&mut requests).await;
     response(&stored, Some("card_expired"), "").await;

@@ -97,6 +97,7 @@ tests_with_broker!(
     views::a_replica_that_cannot_apply_events_reports_its_lag_and_is_left_out,
     views::a_live_query_follows_its_filter_and_resumes,
     views::a_changed_view_is_rebuilt_and_a_removed_view_is_deleted,
+    #[cfg(feature = "jetstream-client")]
     clients::async_nats_works_with_the_broker_of_a_running_shop,
     timers::a_timer_survives_a_restart_and_a_signal_is_applied_once,
     timers::a_paused_saga_stores_its_messages_until_it_is_resumed,

@@ -13,8 +13,8 @@
 //! | [`killed`] | SIGKILL under load: no acknowledged message is lost |
 //! | [`servers`], [`client`] | starts the servers, and a minimal NATS client |
 //!
-//! `cargo test --workspace --test conformance` runs them. Those that need the original also need
-//! `CLOUDLYSIS_TEST_NATS_SERVER="$(.ci/nats-server)"` and `-- --ignored`.
+//! `cargo test --workspace --features jetstream-client --test conformance` runs them. Those that need the original
+//! also need `CLOUDLYSIS_TEST_NATS_SERVER="$(.ci/nats-server)"` and `-- --ignored`.
 
 mod archives;
 mod async_nats;
