@@ -429,9 +429,14 @@ fn errors_of_files_and_variables_contain_no_secrets() {
         file("runner.toml", "partition = 1\n[admin]\ntoken = \"very-secret-token-of-mine\n");
     let error = Settings::load(NodeKind::Runner, &sources).expect_err("no such text").to_string();
     assert!(error.contains("line 3: ") && !error.contains("very-secret"), "{error}");
+
+    let (_dir, object) = file("runner.toml", "[broker]\npassword = \"very-secret\"\n");
+    let error = diagnostics(NodeKind::Runner, &object).concat();
+    assert!(error.contains("setting `broker` is \"***\"") && !error.contains("very-secret"), "{error}");
+
     let nested = env(&[("RUNNER_BROKER__PASSWORD", "very-secret")]);
     let error = diagnostics(NodeKind::Runner, &nested).concat();
-    assert!(error.contains("setting `broker` is \"***\"") && !error.contains("very-secret"), "{error}");
+    assert!(error.contains("unknown setting `broker.password`") && !error.contains("very-secret"), "{error}");
 }
 
 #[test]
