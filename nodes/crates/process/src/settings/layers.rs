@@ -93,7 +93,8 @@ fn read_file(node: NodeKind, path: &Path) -> Result<Layer, SettingsError> {
             "the file has {bytes} bytes; at most {FILE_BYTES_MAX} are allowed"
         )));
     }
-    let text = fs::read_to_string(path).map_err(io_error)?;
+    let saved = fs::read_to_string(path).map_err(io_error)?;
+    let text = saved.trim_start_matches('\u{feff}').replace("\r\n", "\n");
 
     let parsed = match path.extension().and_then(|extension| extension.to_str()) {
         Some("toml") => parse_toml(&text),
@@ -109,32 +110,48 @@ fn read_file(node: NodeKind, path: &Path) -> Result<Layer, SettingsError> {
     };
 
     let mut layer = Layer::new();
-    flatten(node, &root, "", &mut layer);
+    flatten(node, &root, "", &mut layer).map_err(syntax_error)?;
     rename_earlier_settings(&mut layer).map_err(syntax_error)?;
     Ok(layer)
 }
 
 /// Adds the values of nested groups to `layer`: `{"a": {"b": 1}}` becomes `a.b = 1`.
-fn flatten(node: NodeKind, group: &Map<String, Value>, prefix: &str, layer: &mut Layer) {
+fn flatten(
+    node: NodeKind,
+    group: &Map<String, Value>,
+    prefix: &str,
+    layer: &mut Layer,
+) -> Result<(), String> {
     for (key, value) in group {
         let name = format!("{prefix}{key}");
+
+        // In YAML, a group whose lines are all comments is null.
+        let is_empty = value.is_null() || value.as_object().is_some_and(Map::is_empty);
+        if is_empty && is_group(node, &name) {
+            continue;
+        }
+
+        // An object in the place of a setting is a wrong value, and an empty one has an unknown name. Both are reported later.
         if let Value::Object(members) = value
-            && is_group(node, &name, members)
+            && !is_empty
+            && Key::named(&name).is_none()
         {
-            flatten(node, members, &format!("{name}."), layer);
-        } else {
-            layer.insert(name, value.clone());
+            flatten(node, members, &format!("{name}."), layer)?;
+        } else if !insert_unless_different(layer, &name, value) {
+            return Err(format!("`{name}` has two values: remove one of them"));
         }
     }
+    Ok(())
 }
 
-/// An object in the place of a setting is a wrong value. An empty object must have a known name, or nothing would report a typo.
-fn is_group(node: NodeKind, name: &str, members: &Map<String, Value>) -> bool {
-    if members.is_empty() {
-        let prefix = format!("{name}.");
-        return Key::ALL.iter().any(|key| key.is_of(node) && key.name().starts_with(&prefix));
-    }
-    Key::named(name).is_none()
+fn is_group(node: NodeKind, name: &str) -> bool {
+    let prefix = format!("{name}.");
+    Key::ALL.iter().any(|key| key.is_of(node) && key.name().starts_with(&prefix))
+}
+
+/// Returns `false` if the setting already has another value.
+fn insert_unless_different(layer: &mut Layer, name: &str, value: &Value) -> bool {
+    layer.entry(name.to_owned()).or_insert_with(|| value.clone()) == value
 }
 
 fn parse_toml(text: &str) -> Result<Value, String> {
@@ -221,7 +238,7 @@ fn rename_earlier_settings(layer: &mut Layer) -> Result<(), String> {
     for key in Key::ALL {
         let Some(earlier) = key.earlier_name() else { continue };
         let Some(value) = layer.remove(earlier) else { continue };
-        if layer.insert(key.name().to_owned(), value).is_some() {
+        if !insert_unless_different(layer, key.name(), &value) {
             return Err(format!("`{earlier}` is the earlier name of `{}`: remove one of them", key.name()));
         }
     }

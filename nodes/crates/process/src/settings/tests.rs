@@ -94,12 +94,35 @@ fn a_flag_overrides_a_name_with_dots_in_a_file() {
 
 #[test]
 fn an_empty_group_needs_a_known_name() {
-    let (_dir, known) = file("a.toml", "[outbox]\n");
-    Settings::load(NodeKind::Runner, &known).expect("settings");
+    for (name, text) in [("a.toml", "[outbox]\n"), ("a.yaml", "outbox:\n  # backoff_ms: 7\n")] {
+        let (_dir, known) = file(name, text);
+        Settings::load(NodeKind::Runner, &known).expect(name);
 
-    let (_dir, unknown) = file("a.toml", "[outbx]\n");
-    let error = Settings::load(NodeKind::Runner, &unknown).expect_err("a typo").to_string();
-    assert!(error.contains("`outbx`"), "{error}");
+        let (_dir, unknown) = file(name, &text.replace("outbox", "outbx"));
+        let error = Settings::load(NodeKind::Runner, &unknown).expect_err("a typo").to_string();
+        assert!(error.contains("`outbx`"), "{error}");
+    }
+}
+
+#[test]
+fn two_values_for_a_setting_are_refused() {
+    let (_dir, sources) = file("a.yaml", "outbox.backoff_ms: 7\noutbox: { backoff_ms: 8 }\n");
+    let error = Settings::load(NodeKind::Runner, &sources).expect_err("two values").to_string();
+    assert!(error.ends_with("`outbox.backoff_ms` has two values: remove one of them"), "{error}");
+}
+
+#[test]
+fn a_file_that_was_saved_on_windows_gives_the_same_settings() {
+    let texts = [
+        ("a.toml", "data = \"\"\"\na\nb\"\"\"\n"),
+        ("a.yaml", "data: |-\n  a\n  b\n"),
+        ("a.json", "{\n\"data\": \"a\\nb\"\n}\n"),
+    ];
+    for (name, text) in texts {
+        let (_dir, sources) = file(name, &format!("\u{feff}{}", text.replace('\n', "\r\n")));
+        let settings = Settings::load(NodeKind::Runner, &sources).expect(name);
+        assert_eq!(settings.text(Key::Data), "a\nb", "{name}");
+    }
 }
 
 #[test]
