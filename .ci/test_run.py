@@ -15,9 +15,14 @@ CI = Path(__file__).resolve().parent
 ROWS = [line.split() for line in (CI / "steps.txt").read_text().splitlines() if line[:1].isalpha()]
 
 PART_MINUTES_MAX = 45
+RUN_MINUTES_MAX = 70
 QUICK_PARTS = {"1", "2"}
-# A part with slow steps first builds what the quick steps would have built.
+QUICK_MINUTES = sum(int(row[2]) for row in ROWS if row[1] in QUICK_PARTS)
+SLOW_ROWS = [row for row in ROWS if row[1] not in QUICK_PARTS]
+# A part with slow steps first builds what the quick steps would have built. The tests of deploy/ have a build of their own.
 BUILD_MINUTES = 12
+# Three NATS servers and three nodes overload the emulator. These steps run only by name or in their parts.
+TOO_LONG_FOR_A_TURN = ["deploy-swarm-update", "deploy-swarm-restore"]
 
 TABLE = """
 build    1  20
@@ -35,9 +40,21 @@ class Table(unittest.TestCase):
 
     def test_each_part_fits_into_its_time(self):
         for part in {row[1] for row in ROWS}:
-            minutes = sum(int(row[2]) for row in ROWS if row[1] == part)
-            build = 0 if part in QUICK_PARTS else BUILD_MINUTES
+            rows = [row for row in ROWS if row[1] == part]
+            minutes = sum(int(row[2]) for row in rows)
+            builds_itself = part in QUICK_PARTS or all(row[0].startswith(("deploy-", "drill")) for row in rows)
+            build = 0 if builds_itself else BUILD_MINUTES
             self.assertLessEqual(build + minutes, PART_MINUTES_MAX, f"part {part}")
+
+    def test_each_slow_step_can_get_its_turn(self):
+        planned = int(re.search(r"^PLANNED_MINUTES=(\d+)", (CI / "run").read_text(), re.MULTILINE)[1])
+        too_long = [row[0] for row in SLOW_ROWS if QUICK_MINUTES + int(row[2]) > planned]
+        self.assertEqual(too_long, TOO_LONG_FOR_A_TURN)
+
+    def test_a_run_fits_into_its_time_if_all_inputs_have_changed(self):
+        changed = sum(int(row[2]) for row in SLOW_ROWS if row[3:])
+        in_turn = min(int(row[2]) for row in SLOW_ROWS if not row[3:])
+        self.assertLess(QUICK_MINUTES + changed + in_turn, RUN_MINUTES_MAX)
 
     def test_each_input_exists(self):
         for pattern in (pattern for row in ROWS for pattern in row[3:]):
@@ -63,8 +80,8 @@ class Run(unittest.TestCase):
         (self.project / name).write_text(text)
         return self.project / name
 
-    def call(self, *arguments, failing=""):
-        variables = {"XDG_CACHE_HOME": str(self.folder / "cache"), "CI_BASE": "HEAD", "FAILING": failing}
+    def call(self, *arguments, failing="", base="HEAD"):
+        variables = {"XDG_CACHE_HOME": str(self.folder / "cache"), "CI_BASE": base, "FAILING": failing}
         command = ["bash", self.project / ".ci/run", *arguments]
         return subprocess.run(command, env={**os.environ, **variables}, capture_output=True, text=True)
 
@@ -103,6 +120,17 @@ class Run(unittest.TestCase):
         self.assertEqual(self.steps(), ["build", "browser", "medium"])
         self.assertEqual(self.steps(failing="browser"), ["build", "browser", "short"])
 
+    def test_a_new_file_is_a_change(self):
+        self.write(".ci/steps.txt", TABLE.replace("web", "*.html"))
+        self.steps("short", "medium", "browser")
+        self.write("new.html", "")
+        self.assertEqual(self.steps(), ["build", "browser", "short"])
+
+    def test_an_unknown_base_is_refused(self):
+        done = self.call(base="nothing")
+        self.assertEqual((done.returncode, done.stdout), (2, ""))
+        self.assertIn("the commit nothing", done.stderr)
+
     def test_a_step_waits_until_there_is_time_for_it(self):
         self.steps("medium", "browser", "short")
         self.write(".ci/steps.txt", TABLE.replace("10", "1000"))
@@ -118,10 +146,10 @@ class Run(unittest.TestCase):
         self.assertEqual(self.steps("build", "short", failing="build"), ["build", "short"])
 
     def test_wrong_arguments_run_nothing(self):
-        for arguments in (["part"], ["part", "9"], ["part", "1", "3"], ["part", ""], ["all", "build"], ["shorts"], ["*"], [" "]):
+        for arguments in (["part"], ["part", "9"], ["part", "1", "3"], ["part", ""], ["all", "build"], ["shorts"], ["*"], [""]):
             done = self.call(*arguments)
             self.assertEqual((done.returncode, done.stdout), (2, ""), arguments)
-            self.assertIn("part 3: browser short", done.stderr)
+            self.assertIn("part 3, 10 minutes: browser short", done.stderr)
 
 
 if __name__ == "__main__":
