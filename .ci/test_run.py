@@ -146,7 +146,9 @@ class Run(unittest.TestCase):
         self.assertEqual(self.steps("build", "short", failing="build"), ["build", "short"])
 
     def test_wrong_arguments_run_nothing(self):
-        for arguments in (["part"], ["part", "9"], ["part", "1", "3"], ["part", ""], ["all", "build"], ["shorts"], ["*"], [""]):
+        wrong_parts = [["part"], ["part", "9"], ["part", "1", "3"], ["part", ""]]
+        wrong_steps = [["all", "build"], ["shorts"], ["*"], [" "], [""]]
+        for arguments in wrong_parts + wrong_steps:
             done = self.call(*arguments)
             self.assertEqual((done.returncode, done.stdout), (2, ""), arguments)
             self.assertIn("part 3, 10 minutes: browser short", done.stderr)
