@@ -6,6 +6,7 @@ use super::compression::expand_row;
 use super::registry::faults;
 use crate::saga::instance::sources::Source;
 use crate::saga::keys;
+use crate::saga::recovery::has_old_responses;
 use cloudlysis_delivery::outbox;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_machine::{
@@ -16,7 +17,8 @@ use serde::{Deserialize, Serialize};
 /// What a runner still has of an erased aggregate.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Remains {
-    /// Its instances are still searched for, or the outbox has an earlier message or read that may have its data.
+    /// Its instances are still searched for. Or its data may be in an earlier entry of the outbox, or in a response that a
+    /// recovery keeps.
     pub is_pending: bool,
     /// The sagas and correlation ids of instances that are open, have a step in flight, or have dead letters.
     pub instances: Vec<(Name, EntityId)>,
@@ -76,6 +78,7 @@ pub fn remains(txn: &dyn ReadTxn, tenant: &TenantId, source: &Source, max: usize
     let times = Times::read(&prefix, txn)?;
 
     let mut is_pending = txn.get(Table::Erasure, &keys::erased(tenant, source))?.is_some();
+    is_pending |= has_old_responses(tenant, txn)?;
     if let Some(last_entry) = times.and_then(|times| times.last_entry) {
         is_pending |= outbox::has_unsettled(txn, tenant, &source.1, last_entry)?;
     }

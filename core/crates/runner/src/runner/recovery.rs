@@ -121,6 +121,7 @@ impl Runner {
         let Some(before) = self.streams.previous_owner(Source::Results) else { return Ok(()) };
         if stream_seq <= before.stored || is_ahead_of_instance(result, cx.txn())? {
             effect_cx(cx, |cx| self.effects.on_stream_result(now, result, cx))?;
+            self.sagas.past.note_response(result, cx);
             self.on_effect_settled(now);
         }
         Ok(())

@@ -67,6 +67,17 @@ on_event:
     work: [{ name: mail, effect: { name: send_receipt, payload: { order: = event.payload.email, cents: 1 } } }]
     complete: true
 ";
+/// Its command shows that it has finished, so a rebuilt instance skips the second call.
+const TWO_CALLS: &str = "
+saga: odd
+correlate: { order.order_placed: event.aggregate_id }
+starts_on: [order.order_placed]
+on_event:
+  order.order_placed: { work: [{ name: first, effect: { name: send_receipt, payload: { order: o-1, cents: 1 } } }] }
+  first.succeeded: { work: [{ name: second, effect: { name: send_receipt, payload: { order: o-1, cents: 2 } } }] }
+  second.succeeded: { work: [{ name: close, command: { aggregate: order, id: o-1, name: cancel } }] }
+  close.accepted: { complete: true }
+";
 /// Reads no orders.
 const STOCK: &str = "
 saga: odd
@@ -85,14 +96,17 @@ pub(super) fn erasure(order: &str) -> EventMessage {
     EventMessage { events: vec![Event::erasure(None)], ..order_events("acme", order, 3, &[]) }
 }
 
+fn hiding_config(manifest: &str) -> Config {
+    let mut sagas = shop_with(&[("sagas/odd.yaml", manifest)]).sagas;
+    sagas.retain(|name, _| name.as_str() == "odd");
+    sagas.values_mut().for_each(|saga| Arc::make_mut(saga).names.hides_values = true);
+    Config { sagas, ..config() }
+}
+
 impl World {
     /// With one saga, of an application that has personal fields.
     fn hiding_values(manifest: &str) -> Self {
-        let mut sagas = shop_with(&[("sagas/odd.yaml", manifest)]).sagas;
-        sagas.retain(|name, _| name.as_str() == "odd");
-        sagas.values_mut().for_each(|saga| Arc::make_mut(saga).names.hides_values = true);
-
-        let mut world = Self::new(Config { sagas, ..config() });
+        let mut world = Self::new(hiding_config(manifest));
         world.run();
         world
     }
@@ -329,6 +343,23 @@ pub(super) fn an_erasure_waits_for_the_call_of_an_earlier_run_and_spares_the_nex
         ledger.any(|row| row.attempts > 1 && row.failures.is_empty()),
         "the first call has lost its responses"
     );
+}
+
+#[test]
+fn with_personal_fields_no_response_of_a_skipped_step_survives_a_recovery() {
+    let config = Config { mode: Mode::Combined(Dispatch::Broker), ..hiding_config(TWO_CALLS) };
+    let mut lost = World::new(config.clone());
+    lost.run();
+    lost.place_with("o-1", SECRET, SHORT);
+
+    let mut world = replaced(lost, config);
+    world.live(60_000);
+    assert_eq!(world.instance("odd", "acme", "o-1").expect("an instance").status, Status::Completed);
+
+    let ledger = world.harness.store.table(Table::Effect);
+    let responses = ledger.map(|(_, row)| LedgerRow::decode(row).expect("a row").response);
+    assert_eq!(Vec::from_iter(responses), [None, None]);
+    assert_eq!(world.harness.store.table(Table::Recovery).count(), 0);
 }
 
 #[test]

@@ -23,7 +23,7 @@
 //! | `evidence`, `finished` | what a command in the stream shows, if no instance has requested it yet |
 //! | `timers`, `events`, `calls` | in which order old input comes, so that few instances need an operator |
 //! | `children`, `lost` | what becomes of the messages for absent children, and of instances that lack events |
-//! | `progress` | when the recovery is over |
+//! | `progress`, `responses` | when the recovery is over, and what the ledger loses then |
 //!
 //! Normal work calls it in these places. Without a lost store, each call returns at once.
 //!
@@ -53,6 +53,7 @@ mod finished;
 pub(crate) mod holds;
 mod lost;
 mod progress;
+mod responses;
 mod timers;
 
 use super::definitions::Definitions;
@@ -77,6 +78,7 @@ pub(crate) use evidence::{Learned, RESTORED};
 pub(crate) use finished::FinishedBeforeLoss;
 pub(crate) use lost::{ERASED_AT, list_lost_occurrences, list_refused_child};
 pub(crate) use progress::{BEHIND, Recovery};
+pub(crate) use responses::has_old_responses;
 pub(crate) use timers::OldTimer;
 
 /// What the sagas know about a lost runner. By default there is none.

@@ -14,7 +14,7 @@
 
 use super::commands::QUEUE;
 use super::evidence::{EVIDENCE, RESTORED};
-use super::{Past, holds, lost};
+use super::{Past, holds, lost, responses};
 use crate::saga::instance::Instance;
 use crate::saga::keys;
 use crate::saga::receive::Sagas;
@@ -159,14 +159,21 @@ impl Recovery {
             return Ok(());
         }
 
-        // The start of a child can be among the deferred messages, or among the dead letters.
-        let may_start_child = !is_idle || (dead_letters.keys() > 0 && past.kept_bytes > 0);
-        let has_caught_up = !may_start_child && !Table::Recovery.has_any(cx.txn(), BEHIND)?;
+        // A deferred message or a dead letter can start a child, or request an effect whose response the ledger has.
+        let has_responses = Table::Recovery.has_any(cx.txn(), responses::PREFIX)?;
+        let keeps_input = past.kept_bytes > 0 || has_responses;
+        let may_need_input = !is_idle || (dead_letters.keys() > 0 && keeps_input);
+        let has_caught_up = !may_need_input && !Table::Recovery.has_any(cx.txn(), BEHIND)?;
 
         if !has_caught_up && past.is_recent(now) {
             // These name commands that the stream does not show.
             self.has_more = Table::Recovery.delete_some(EVIDENCE, ROWS_MAX, cx)? == ROWS_MAX;
             return Ok(());
+        }
+
+        if has_responses {
+            self.has_more = true;
+            return responses::remove_some(now, cx);
         }
 
         if !has_caught_up && past.kept_bytes > 0 {
