@@ -24,7 +24,7 @@ mod identity;
 mod key;
 mod labels;
 mod lines;
-mod members;
+pub mod members;
 mod numbers;
 mod options;
 mod plain;

@@ -4,8 +4,11 @@ use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor}
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// The error names the member. Text that is not JSON passes: its parser reports that.
-pub(crate) fn check(json: &str) -> Result<(), String> {
+/// Text that is not JSON passes: its parser reports that.
+///
+/// # Errors
+/// A message that names the member.
+pub fn check(json: &str) -> Result<(), String> {
     match serde_json::from_str::<Unique>(json) {
         Err(error) if error.is_data() => Err(error.to_string().replace("line 1 column", "character")),
         Ok(Unique) | Err(_) => Ok(()),

@@ -119,6 +119,9 @@ impl Kind {
     pub fn without_secrets(self, value: &Value) -> Value {
         match self {
             Self::Broker | Self::Nodes => match value {
+                Value::String(text) if self == Self::Broker && lacks_host(text) => {
+                    Value::from(Address::HIDDEN)
+                }
                 Value::String(text) => Value::from(Address::from(text.as_str()).to_string()),
                 // The address was written as a list or an object. Any part of it may be the password.
                 Value::Array(_) | Value::Object(_) => Value::from(Address::HIDDEN),
@@ -163,6 +166,17 @@ impl Kind {
 /// The items of a list with commas, without empty ones.
 pub(super) fn items(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+/// Whether an address may be only a user and a password, as in `nats://me:secret`.
+fn lacks_host(addresses: &str) -> bool {
+    let has_password_as_port = |address: &str| {
+        let authority = address.split_once("://").map_or(address, |(_, rest)| rest);
+        authority.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_err())
+    };
+    !addresses.contains('@')
+        && !servers::is_usable(&addresses.into())
+        && items(addresses).any(has_password_as_port)
 }
 
 fn is_nats_name(text: &str) -> bool {

@@ -4,6 +4,7 @@
 use super::diagnostic::{Diagnostic, SettingsError};
 use super::key::{Key, NodeKind};
 use cloudlysis_core::source::yaml;
+use cloudlysis_import::members;
 use cloudlysis_io_nats::address::Address;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -13,6 +14,8 @@ use std::{fmt, fs};
 
 /// Maximum size of a file with settings, in bytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
+/// An error does not show a longer number, because it may be a token.
+const SHOWN_DIGITS_MAX: usize = 8;
 /// Variables that begin with our prefix but are not settings. The runners of GitHub and GitLab set them.
 const FOREIGN_VARIABLES: [&str; 14] = [
     "RUNNER_ALLOW_RUNASROOT",
@@ -98,10 +101,8 @@ fn read_file(node: NodeKind, path: &Path) -> Result<Layer, SettingsError> {
 
     let parsed = match path.extension().and_then(|extension| extension.to_str()) {
         Some("toml") => parse_toml(&text),
-        Some("yaml" | "yml") => yaml::parse(&path.display().to_string(), &text)
-            .map(|node| node.to_json())
-            .map_err(|diagnostic| diagnostic.describe(&text)),
-        Some("json") => serde_json::from_str(&text).map_err(|error| error.to_string()),
+        Some("yaml" | "yml") => parse_yaml(path, &text),
+        Some("json") => parse_json(&text),
         Some(_) | None => return Err(SettingsError::Extension(path.to_owned())),
     };
 
@@ -155,11 +156,38 @@ fn insert_unless_different(layer: &mut Layer, name: &str, value: &Value) -> bool
 }
 
 fn parse_toml(text: &str) -> Result<Value, String> {
-    toml::from_str(text).map_err(|error| {
-        // The text of the error would contain the whole line, which may contain a token.
+    // The text of an error would contain the whole line, which may contain a token.
+    let describe = |error: &toml::de::Error, message: &str| {
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-        format!("line {}: {}", before.matches('\n').count() + 1, error.message())
-    })
+        format!("line {}: {message}", before.matches('\n').count() + 1)
+    };
+    let value = toml::from_str(text).map_err(|error| describe(&error, error.message()))?;
+
+    // TOML 1.1 has the escapes `\e` and `\x`, so "C:\events" would become another path. The unknown escape `\q` is an error in
+    // exactly the places where they are escapes.
+    let without_escapes = text.replace(r"\e", r"\q").replace(r"\x", r"\q");
+    let refusal =
+        r"the escapes `\e` and `\x` are not allowed: write a path with backslashes in single quotes";
+    toml::from_str::<Value>(&without_escapes).map_err(|error| describe(&error, refusal))?;
+    Ok(value)
+}
+
+fn parse_yaml(path: &Path, text: &str) -> Result<Value, String> {
+    let parsed = yaml::parse(&path.display().to_string(), text).map_err(|mut diagnostic| {
+        let written = text.get(diagnostic.span.start..diagnostic.span.end).unwrap_or_default();
+        if written.len() > SHOWN_DIGITS_MAX && written.starts_with(|first: char| first.is_ascii_digit()) {
+            "the value is not a plain integer: correct it, or put it in quotes"
+                .clone_into(&mut diagnostic.message);
+            diagnostic.help = None;
+        }
+        diagnostic.describe(text)
+    });
+    parsed.map(|node| node.to_json())
+}
+
+fn parse_json(text: &str) -> Result<Value, String> {
+    members::check(text).map_err(|error| format!("an object {error}"))?;
+    serde_json::from_str(text).map_err(|error| error.to_string())
 }
 
 /// The environment of the process. Text that is not UTF-8 contains [`char::REPLACEMENT_CHARACTER`], which is refused in

@@ -306,7 +306,7 @@ fn check(node: NodeKind, layer_value: LayerValue) -> Result<(Key, Value, Origin)
         let names = Key::ALL.iter().filter(|key| key.is_of(node));
         let names = names.flat_map(|key| [Some(key.name()), key.earlier_name()]).flatten();
         let closest = closest(&name, names).map(str::to_owned);
-        return Err(Diagnostic::Unknown { node, name, origin, closest });
+        return Err(Diagnostic::Unknown { node, name: without_value(&name), origin, closest });
     };
     let name = key.name();
     if !key.is_of(node) {
@@ -328,4 +328,10 @@ fn check(node: NodeKind, layer_value: LayerValue) -> Result<(Key, Value, Origin)
         return Err(Diagnostic::Value { name, value: allowed.without_secrets(&value), origin, allowed });
     }
     Ok((key, value, origin))
+}
+
+/// An unknown name, for printing. If a separator is missing, as in `admin.token:secret`, the name contains a value.
+fn without_value(name: &str) -> String {
+    name.split_once([':', '=', ' '])
+        .map_or_else(|| name.to_owned(), |(start, _)| format!("{}…", &name[..=start.len()]))
 }

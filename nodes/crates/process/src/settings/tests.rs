@@ -112,6 +112,27 @@ fn two_values_for_a_setting_are_refused() {
 }
 
 #[test]
+fn a_repeated_name_in_json_is_refused() {
+    let (_dir, sources) = file("a.json", r#"{ "outbox": { "backoff_ms": 7 }, "outbox": {} }"#);
+    let error = Settings::load(NodeKind::Runner, &sources).expect_err("two groups").to_string();
+    assert!(error.contains("an object has the field `outbox` twice"), "{error}");
+}
+
+#[test]
+fn a_path_with_backslashes_in_toml_is_unchanged_or_refused() {
+    for path in [r"C:\events", r"C:\x86"] {
+        let (_dir, sources) = file("a.toml", &format!("# {path}\ndata = \"{path}\"\n"));
+        let error = Settings::load(NodeKind::Runner, &sources).expect_err(path).to_string();
+        assert!(error.contains("line 2: the escapes"), "{error}");
+
+        for written in [format!("'{path}'"), format!("{path:?}")] {
+            let (_dir, sources) = file("a.toml", &format!("data = {written}\n"));
+            assert_eq!(Settings::load(NodeKind::Runner, &sources).expect(path).text(Key::Data), path);
+        }
+    }
+}
+
+#[test]
 fn a_file_that_was_saved_on_windows_gives_the_same_settings() {
     let texts = [
         ("a.toml", "data = \"\"\"\na\nb\"\"\"\n"),
@@ -460,6 +481,20 @@ fn errors_of_files_and_variables_contain_no_secrets() {
     let nested = env(&[("RUNNER_BROKER__PASSWORD", "very-secret")]);
     let error = diagnostics(NodeKind::Runner, &nested).concat();
     assert!(error.contains("unknown setting `broker.password`") && !error.contains("very-secret"), "{error}");
+}
+
+#[test]
+fn a_misplaced_secret_is_not_printed() {
+    for text in [
+        "admin: { token: 918273645091827364509182736450 }",
+        "admin: { token: 09182736450 }",
+        "{ admin.token:9182736450 }",
+        "broker: nats://me:9182736450",
+    ] {
+        let (_dir, sources) = file("a.yaml", text);
+        let error = Settings::load(NodeKind::Runner, &sources).expect_err(text).to_string();
+        assert!(!error.contains("9182736450"), "{error}");
+    }
 }
 
 #[test]
