@@ -161,6 +161,13 @@ async fn async_nats_works_with_the_embedded_broker() {
     clients::async_nats_works_with_the_broker_of_a_running_shop(World::without_broker()).await;
 }
 
+#[cfg(not(feature = "jetstream-client"))]
+#[test]
+#[ignore = "needs `--features jetstream-client`"]
+fn async_nats_works_with_each_broker() {
+    panic!("the tests of the module `clients` need `--features jetstream-client`");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn schedules_continue_after_kills_with_the_embedded_broker() {
     schedules::every_occurrence_has_one_effect_despite_kills(World::without_broker()).await;
