@@ -15,13 +15,17 @@ pub struct Exemption {
     pub test: &'static str,
 }
 
-/// The injected faults that the test of an exemption catches.
+/// The injected faults that no world of [`MUTANTS`](crate::mutants::MUTANTS) catches.
 pub const EXEMPT_FAULTS: &[InjectedFault] = &[
+    // The tests of the exemptions below catch these.
     faults::EFFECT_FOLLOWS_MANIFEST,
     faults::MIGRATION_FORGETS_TIMERS,
     faults::PLAN_IGNORES_INSTANCES,
     faults::RESULT_FOLLOWS_MANIFEST,
     faults::UNFIT_PROGRAM_RUNS,
+    // Only the mutation tests of the outbox and of the runner catch these.
+    faults::OUTBOX_LOOKS_AT_LAST,
+    faults::SAGA_RUN_TAKES_COPY,
 ];
 
 const DEPLOYED_ELSEWHERE: &str =

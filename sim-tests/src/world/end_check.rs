@@ -18,7 +18,7 @@ use cloudlysis_core::store::count_prefix;
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
 use cloudlysis_core::wire::subject::Route;
-use cloudlysis_core::{InjectedFaults, Invariant, ReadTxn, Table, quick_or_full};
+use cloudlysis_core::{Invariant, ReadTxn, Table};
 use cloudlysis_io_sim::node::{NodeMachine, SimNode};
 use std::ops::ControlFlow;
 
@@ -32,12 +32,6 @@ const LAST_OCCURRENCE_NS: u64 = 10_000 * MS;
 const ROWS_SHOWN: usize = 4;
 
 impl World {
-    /// A world that an injected fault has blocked needs long to reach the real limit. So a quick test gives up sooner.
-    fn liveness_ns(&self) -> u64 {
-        let has_fault = self.plan.injected != InjectedFaults::NONE;
-        if has_fault { quick_or_full(LIVENESS_NS / 10, LIVENESS_NS) } else { LIVENESS_NS }
-    }
-
     /// Ends the run if everything has finished. Otherwise checks again later, until [`LIVENESS_NS`] is over.
     pub(super) fn on_end_checked(&mut self) -> Result<(), Violation> {
         if self.had_disaster() {
@@ -45,7 +39,7 @@ impl World {
         }
 
         let faults_ended_at = self.faults_ended_at.unwrap_or(self.now_ns);
-        let limit_ns = faults_ended_at + self.liveness_ns();
+        let limit_ns = faults_ended_at + LIVENESS_NS;
         if self.now_ns > limit_ns && self.plan.application == Application::Generated {
             self.stop_schedules();
         }
@@ -61,11 +55,8 @@ impl World {
         let Some((invariant, what)) = unfinished else { return self.end() };
 
         if is_overdue {
-            let detail = format!(
-                "{} s after the faults ended: {what}{}",
-                self.liveness_ns() / MS / 1_000,
-                self.open_rows()
-            );
+            let detail =
+                format!("{} s after the faults ended: {what}{}", LIVENESS_NS / MS / 1_000, self.open_rows());
             return Err(Violation::new(invariant, detail));
         }
         self.after(CHECK_NS, Event::EndChecked);
