@@ -8,7 +8,7 @@ from pathlib import Path
 
 DEPLOY = Path(__file__).resolve().parent.parent
 ROOT = DEPLOY.parent
-# All builds of these tests share it. They are not optimised, unless PROFILE=dist is set.
+# All builds of these tests share it.
 TARGET = ROOT / "target" / "installed"
 CARGO = {"CARGO_TARGET_DIR": str(TARGET), "CARGO_PROFILE_DEV_DEBUG": "0", "CARGO_INCREMENTAL": "0"}
 
@@ -56,10 +56,10 @@ def bind_mounts(service: dict, folder: Path) -> dict[str, Path]:
 
 
 @functools.cache
-def programs():
-    """The folder that deploy/build fills."""
-    folder = TARGET / "programs"
-    run(DEPLOY / "build", folder, env={"PROFILE": os.environ.get("PROFILE", "dev"), **CARGO})
+def programs(profile: str = "dev") -> Path:
+    """The folder that deploy/build fills. The variable PROFILE overrides the profile."""
+    folder = TARGET / "programs" / profile
+    run(DEPLOY / "build", folder, env={"PROFILE": os.environ.get("PROFILE", profile), **CARGO})
     return folder
 
 
