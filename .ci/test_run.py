@@ -10,25 +10,39 @@ import subprocess
 import tempfile
 import unittest
 from pathlib import Path
+from typing import NamedTuple
 
 CI = Path(__file__).resolve().parent
-ROWS = [line.split() for line in (CI / "steps.txt").read_text().splitlines() if line[:1].isalpha()]
+
+
+class Row(NamedTuple):
+    step: str
+    part: int
+    minutes: int
+    build: int
+    inputs: list[str]
+
+    @classmethod
+    def parse(cls, line: str) -> "Row":
+        step, part, minutes, build, *inputs = line.split()
+        return cls(step, int(part), int(minutes), int(build), inputs)
+
+
+ROWS = [Row.parse(line) for line in (CI / "steps.txt").read_text().splitlines() if line[:1].isalpha()]
 
 PART_MINUTES_MAX = 45
 RUN_MINUTES_MAX = 70
-QUICK_PARTS = {"1", "2"}
-QUICK_MINUTES = sum(int(row[2]) for row in ROWS if row[1] in QUICK_PARTS)
-SLOW_ROWS = [row for row in ROWS if row[1] not in QUICK_PARTS]
-# A part with slow steps first builds what the quick steps would have built. The tests of deploy/ have a build of their own.
-BUILD_MINUTES = 12
-# Three NATS servers and three nodes overload the emulator. These steps run only by name or in their parts.
-TOO_LONG_FOR_A_TURN = ["deploy-swarm-update", "deploy-swarm-restore"]
+QUICK_PART = 1
+QUICK_MINUTES = sum(row.minutes for row in ROWS if row.part == QUICK_PART)
+SLOW_ROWS = [row for row in ROWS if row.part != QUICK_PART]
+# A part with slow steps first builds what the quick steps would have built. The tests of deploy/ do not need that.
+QUICK_BUILD_MINUTES = 12
 
 TABLE = """
-build    1  20
-browser  3   9  web
-short    3   1
-medium   4  10
+build    1  20  0
+browser  3   9  0  web
+short    3   1  0
+medium   4  10  0
 """
 STEP = '#!/bin/sh\n[ "$1" != "${FAILING-}" ]\n'
 
@@ -36,28 +50,31 @@ STEP = '#!/bin/sh\n[ "$1" != "${FAILING-}" ]\n'
 class Table(unittest.TestCase):
     def test_each_step_has_one_row(self):
         functions = re.findall(r"^step_(\w+)\(\)", (CI / "step").read_text(), re.MULTILINE)
-        self.assertCountEqual([row[0] for row in ROWS], [name.replace("_", "-") for name in functions])
+        self.assertCountEqual([row.step for row in ROWS], [name.replace("_", "-") for name in functions])
 
     def test_each_part_fits_into_its_time(self):
-        for part in {row[1] for row in ROWS}:
-            rows = [row for row in ROWS if row[1] == part]
-            minutes = sum(int(row[2]) for row in rows)
-            builds_itself = part in QUICK_PARTS or all(row[0].startswith(("deploy-", "drill")) for row in rows)
-            build = 0 if builds_itself else BUILD_MINUTES
-            self.assertLessEqual(build + minutes, PART_MINUTES_MAX, f"part {part}")
+        for part in {row.part for row in ROWS}:
+            rows = [row for row in ROWS if row.part == part]
+            minutes = sum(row.minutes for row in rows) + max(row.build for row in rows)
+            if part != QUICK_PART and not all(row.step.startswith(("deploy-", "drill")) for row in rows):
+                minutes += QUICK_BUILD_MINUTES
+            self.assertLessEqual(minutes, PART_MINUTES_MAX, f"part {part}")
 
-    def test_each_slow_step_can_get_its_turn(self):
-        planned = int(re.search(r"^PLANNED_MINUTES=(\d+)", (CI / "run").read_text(), re.MULTILINE)[1])
-        too_long = [row[0] for row in SLOW_ROWS if QUICK_MINUTES + int(row[2]) > planned]
-        self.assertEqual(too_long, TOO_LONG_FOR_A_TURN)
+    def test_the_steps_of_a_part_share_one_build(self):
+        for part in {row.part for row in ROWS}:
+            self.assertLessEqual(len({row.build for row in ROWS if row.part == part} - {0}), 1, f"part {part}")
+
+    def test_each_slow_step_fits_into_a_run(self):
+        for row in SLOW_ROWS:
+            self.assertLessEqual(QUICK_MINUTES + row.minutes + row.build, RUN_MINUTES_MAX, row.step)
 
     def test_a_run_fits_into_its_time_if_all_inputs_have_changed(self):
-        changed = sum(int(row[2]) for row in SLOW_ROWS if row[3:])
-        in_turn = min(int(row[2]) for row in SLOW_ROWS if not row[3:])
+        changed = sum(row.minutes + row.build for row in SLOW_ROWS if row.inputs)
+        in_turn = min(row.minutes + row.build for row in SLOW_ROWS if not row.inputs)
         self.assertLess(QUICK_MINUTES + changed + in_turn, RUN_MINUTES_MAX)
 
     def test_each_input_exists(self):
-        for pattern in (pattern for row in ROWS for pattern in row[3:]):
+        for pattern in (pattern for row in ROWS for pattern in row.inputs):
             files = subprocess.run(["git", "ls-files", pattern], cwd=CI.parent, check=True, capture_output=True).stdout
             self.assertTrue(files, f"no file matches {pattern}")
 
@@ -96,8 +113,8 @@ class Run(unittest.TestCase):
         self.assertEqual(parts, [["build"], ["browser", "short"], ["medium"]])
         self.assertEqual(self.steps("all"), ["build", "browser", "short", "medium"])
 
-    def test_both_quick_parts_run_every_time(self):
-        self.write(".ci/steps.txt", "build 1 20\nworlds 2 20\nshort 3 1\n")
+    def test_all_quick_steps_run_every_time(self):
+        self.write(".ci/steps.txt", "build 1 20 0\nworlds 1 20 0\nshort 3 1 0\n")
         self.assertEqual([self.steps(), self.steps()], [["build", "worlds", "short"]] * 2)
 
     def test_a_cache_that_cannot_be_written_fails_no_run(self):
@@ -138,8 +155,13 @@ class Run(unittest.TestCase):
         self.write(".ci/steps.txt", TABLE)
         self.assertEqual(self.steps(), ["build", "medium"])
 
+    def test_a_build_counts_for_each_turn_and_once_for_a_part(self):
+        self.write(".ci/steps.txt", "build 1 20 0\nfirst 2 1 100\nsecond 2 1 100\nshort 2 5 0\n")
+        self.assertEqual([self.steps() for _ in range(3)], [["build", "short"]] * 3)
+        self.assertIn("part 2, 107 minutes", self.call("list").stdout)
+
     def test_the_shortest_step_runs_if_none_fits(self):
-        self.write(".ci/steps.txt", "build 1 20\nlong 3 2000\nshorter 3 1000\n")
+        self.write(".ci/steps.txt", "build 1 20 0\nlong 3 2000 0\nshorter 3 1000 0\n")
         self.assertEqual([self.steps(), self.steps()], [["build", "shorter"]] * 2)
 
     def test_a_failure_does_not_hide_later_steps(self):
