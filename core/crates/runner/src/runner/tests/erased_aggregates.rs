@@ -1,5 +1,6 @@
 //! The data of an erased aggregate in instances and dead letters.
 
+use super::erasing::publish_unreadable_event;
 use super::rebuilt::replaced;
 use super::replay::Options;
 use super::{Config, Dispatch, Mode, Source, Status, World, config, order_events, shop_with, tenant};
@@ -351,10 +352,20 @@ fn with_personal_fields_no_response_of_a_skipped_step_survives_a_recovery() {
     let mut lost = World::new(config.clone());
     lost.run();
     lost.place_with("o-1", SECRET, SHORT);
+    publish_unreadable_event(&mut lost, "acme");
+    lost.run();
 
+    // The dead letter could still start an instance that needs one of the responses.
     let mut world = replaced(lost, config);
-    world.live(60_000);
-    assert_eq!(world.instance("odd", "acme", "o-1").expect("an instance").status, Status::Completed);
+    world.live(5_000);
+    world.store_erasure("o-1");
+    world.live(5_000);
+    let order = ("order".parse().expect("a name"), "o-1".parse().expect("an id"));
+    assert!(remains(&world.harness.store, &tenant("acme"), &order, 10).expect("reads").is_pending);
+
+    assert_eq!(world.discard_all().discarded, 1);
+    world.live(30_000);
+    assert_eq!(world.holders("o-1"), [""; 0]);
 
     let ledger = world.harness.store.table(Table::Effect);
     let responses = ledger.map(|(_, row)| LedgerRow::decode(row).expect("a row").response);

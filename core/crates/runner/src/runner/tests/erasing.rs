@@ -22,7 +22,7 @@ fn of_three(dispatch: Dispatch, erased: Erased) -> Config {
 }
 
 /// An event that cannot be decoded.
-fn publish_unreadable_event(world: &mut World, tenant_id: &str) {
+pub(super) fn publish_unreadable_event(world: &mut World, tenant_id: &str) {
     let subject = order_events(tenant_id, "spoilt", 1, &["order_placed"]).route().subject();
     world.stream(Source::Events).store(subject.as_str(), Headers::default(), "no JSON");
 }

@@ -19,8 +19,9 @@ pub(super) const PREFIX: &[u8] = b"response:";
 impl Past {
     /// Records that the ledger has got this result from the stream.
     pub(crate) fn note_response(&mut self, result: &EffectResult, cx: &mut StoreCx<'_>) {
-        let definition = result.saga.as_ref().and_then(|saga| self.definitions.current(&saga.saga));
-        if definition.is_some_and(|definition| definition.names.hides_values) {
+        // The saga of the result may have been removed since.
+        let has_personal_fields = self.definitions.in_use().any(|saga| saga.names.hides_values);
+        if has_personal_fields && result.saga.is_some() {
             cx.put(Table::Recovery, &[PREFIX, &effect(&result.tenant, &result.command_id)].concat(), b"");
             self.is_recovering = true;
         }
