@@ -79,6 +79,14 @@ on_event:
   second.succeeded: { work: [{ name: close, command: { aggregate: order, id: o-1, name: cancel } }] }
   close.accepted: { complete: true }
 ";
+const WAITS_FOR_ERASURE: &str = "
+saga: odd
+correlate: { order.order_placed: event.aggregate_id, order.erased: event.aggregate_id }
+starts_on: [order.order_placed]
+on_event:
+  order.order_placed: { set: { is_placed: true } }
+  order.erased: { complete: true }
+";
 /// Reads no orders.
 const STOCK: &str = "
 saga: odd
@@ -370,6 +378,28 @@ fn with_personal_fields_no_response_of_a_skipped_step_survives_a_recovery() {
     let ledger = world.harness.store.table(Table::Effect);
     let responses = ledger.map(|(_, row)| LedgerRow::decode(row).expect("a row").response);
     assert_eq!(Vec::from_iter(responses), [None, None]);
+    assert_eq!(world.harness.store.table(Table::Recovery).count(), 0);
+}
+
+#[test]
+fn an_open_instance_keeps_the_responses_that_it_may_still_request() {
+    let config =
+        |manifest: &str| Config { mode: Mode::Combined(Dispatch::Broker), ..hiding_config(manifest) };
+    let responses = |world: &World| {
+        let ledger = world.harness.store.table(Table::Effect);
+        ledger.filter(|(_, row)| LedgerRow::decode(row).expect("a row").response.is_some()).count()
+    };
+    let mut lost = World::new(config(TWO_CALLS));
+    lost.run();
+    lost.place_with("o-1", SECRET, SHORT);
+
+    let mut world = replaced(lost, config(WAITS_FOR_ERASURE));
+    world.live(60_000);
+    assert_eq!(responses(&world), 2);
+
+    world.store_erasure("o-1");
+    world.live(30_000);
+    assert_eq!(responses(&world), 0);
     assert_eq!(world.harness.store.table(Table::Recovery).count(), 0);
 }
 

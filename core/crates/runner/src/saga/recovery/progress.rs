@@ -34,7 +34,7 @@ pub(super) const AWAITS_SIGNALS: &[u8] = b"signals:";
 /// Prefix of the row of an instance that is behind; a hash of its key follows, and the row has the key.
 pub(crate) const BEHIND: &[u8] = b"behind:";
 
-fn behind_key(instance: &[u8]) -> Vec<u8> {
+pub(super) fn behind_key(instance: &[u8]) -> Vec<u8> {
     [BEHIND, derive_hex(&[&String::from_utf8_lossy(instance)]).as_bytes()].concat()
 }
 
@@ -173,7 +173,7 @@ impl Recovery {
 
         if has_responses {
             self.has_more = true;
-            return responses::remove_some(now, cx);
+            return responses::release_some(now, past.is_recent(now), cx);
         }
 
         if !has_caught_up && past.kept_bytes > 0 {

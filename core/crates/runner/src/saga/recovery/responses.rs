@@ -1,13 +1,16 @@
 //! The responses that a recovery copies from `WORKFLOW_EVENTS` into the ledger, in an application with personal fields.
 //!
 //! A rebuilt instance may skip the steps that they belong to. Then no instance names them, and an erasure would not find them.
-//! So the ledger keeps them only until the recovery ends, and erasures are pending until then.
+//! So the ledger keeps them only until the recovery ends, and erasures are pending until then. An open instance that has not
+//! requested such a step yet delays that end.
 //!
-//! Durable: one row in [`Table::Recovery`] for each of these responses.
+//! Durable: one row in [`Table::Recovery`] for each of these responses, with the key of its instance.
 
 use super::Past;
-use super::progress::ROWS_MAX;
-use crate::saga::store::responses::remove_one;
+use super::progress::{ROWS_MAX, behind_key};
+use crate::saga::instance::Instance;
+use crate::saga::keys;
+use crate::saga::store::responses::{remove_one, work_ids};
 use cloudlysis_delivery::effect::keys::{effect, effect_prefix, parse_effect};
 use cloudlysis_machine::wire::envelope::EffectResult;
 use cloudlysis_machine::wire::id::TenantId;
@@ -21,8 +24,13 @@ impl Past {
     pub(crate) fn note_response(&mut self, result: &EffectResult, cx: &mut StoreCx<'_>) {
         // The saga of the result may have been removed since.
         let has_personal_fields = self.definitions.in_use().any(|saga| saga.names.hides_values);
-        if has_personal_fields && result.saga.is_some() {
-            cx.put(Table::Recovery, &[PREFIX, &effect(&result.tenant, &result.command_id)].concat(), b"");
+        if let Some(step) = result.saga.as_ref().filter(|_| has_personal_fields) {
+            let instance = keys::saga(&result.tenant, &step.saga, &step.correlation);
+            cx.put(
+                Table::Recovery,
+                &[PREFIX, &effect(&result.tenant, &result.command_id)].concat(),
+                &instance,
+            );
             self.is_recovering = true;
         }
     }
@@ -33,13 +41,24 @@ pub(crate) fn has_old_responses(tenant: &TenantId, txn: &dyn ReadTxn) -> Result<
     Table::Recovery.has_any(txn, &[PREFIX, &effect_prefix(tenant)].concat())
 }
 
-/// Removes the next of these responses from the ledger.
-pub(super) fn remove_some(now: Now, cx: &mut StoreCx<'_>) -> Result<()> {
-    for row in Table::Recovery.keys(cx.txn(), PREFIX, ROWS_MAX)? {
-        if let Some((tenant, id)) = parse_effect(&row[PREFIX.len()..]) {
-            remove_one(&tenant, &id, cx)?;
+/// Removes the next of these responses from the ledger, unless an open instance names them. With `may_wait`, it keeps those that an
+/// open instance can still request, and counts that instance as behind until its next change.
+pub(super) fn release_some(now: Now, may_wait: bool, cx: &mut StoreCx<'_>) -> Result<()> {
+    for row in Table::Recovery.rows(cx.txn(), PREFIX).take(ROWS_MAX) {
+        let (key, owner) = row?;
+        let ((tenant, id), (_, saga, correlation)) = parse_effect(&key[PREFIX.len()..])
+            .zip(keys::parse_saga(&owner))
+            .ok_or_else(|| Table::Recovery.corrupt("a response names no effect of an instance"))?;
+
+        match Instance::read(cx.txn(), &owner)?.filter(|instance| !instance.status.is_final()) {
+            Some(open) if work_ids((&tenant, &saga, &correlation), &open, cx.txn())?.contains(&id) => {}
+            Some(_) if may_wait => {
+                cx.put(Table::Recovery, &behind_key(&owner), &owner);
+                continue;
+            }
+            Some(_) | None => remove_one(&tenant, &id, cx)?,
         }
-        cx.delete(Table::Recovery, &row);
+        cx.delete(Table::Recovery, &key);
     }
 
     cx.remove_copies(now);

@@ -43,7 +43,11 @@ pub(crate) fn remove_one(tenant: &TenantId, id: &CommandId, cx: &mut StoreCx<'_>
 }
 
 /// The ids of all steps of an instance for which the ledger may have responses.
-fn work_ids(key: InstanceKey<'_>, instance: &Instance, txn: &dyn ReadTxn) -> Result<BTreeSet<CommandId>> {
+pub(crate) fn work_ids(
+    key: InstanceKey<'_>,
+    instance: &Instance,
+    txn: &dyn ReadTxn,
+) -> Result<BTreeSet<CommandId>> {
     let history = history::read(txn, key, instance)?;
     let ended = history.entries.iter().chain(&history.newest).filter_map(|entry| {
         let Received::Message { event, .. } = &entry.received else { return None };
