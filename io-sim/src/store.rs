@@ -130,6 +130,19 @@ pub struct Committed<'s> {
     rows: &'s Rows,
 }
 
+impl<'s> Committed<'s> {
+    /// The keys and rows of a table, in key order.
+    pub fn table(self, table: Table) -> impl Iterator<Item = (&'s [u8], &'s [u8])> {
+        self.with_prefix(table, b"")
+    }
+
+    /// The same, for the keys with this prefix.
+    pub fn with_prefix(self, table: Table, prefix: &[u8]) -> impl Iterator<Item = (&'s [u8], &'s [u8])> {
+        let rows = self.rows.starting_at(table, prefix).take_while(move |(key, _)| key.starts_with(prefix));
+        rows.map(|(key, row)| (key.as_slice(), row.as_slice()))
+    }
+}
+
 impl ReadTxn for Committed<'_> {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<&[u8]>, StoreError> {
         Ok(self.rows.get(table, key).map(Vec::as_slice))

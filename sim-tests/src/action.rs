@@ -6,46 +6,25 @@ use cloudlysis_io_sim::node::{Fate, Share};
 use cloudlysis_io_sim::store::CommitFate;
 use std::fmt;
 
-/// A point in a turn at which a script lets a process crash.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum DiesAt {
-    /// Before the turn.
-    C1,
-    /// The commit is refused.
-    C2,
-    /// The commit has no response, and is not stored.
-    C3,
-    /// The commit has no response, but is stored.
-    C3Landed,
-    /// After the commit, before any output is performed.
-    C4,
-    /// After all outputs are performed.
-    C5,
+cloudlysis_machine::named_enum! {
+    /// A point in a turn at which a script lets a process crash.
+    pub enum DiesAt {
+        /// Before the turn.
+        C1 = "C1",
+        /// The commit is refused.
+        C2 = "C2",
+        /// The commit has no response, and is not stored.
+        C3 = "C3",
+        /// The commit has no response, but is stored.
+        C3Landed = "C3-landed",
+        /// After the commit, before any output is performed.
+        C4 = "C4",
+        /// After all outputs are performed.
+        C5 = "C5",
+    }
 }
 
 impl DiesAt {
-    const ALL: [Self; 6] = [Self::C1, Self::C2, Self::C3, Self::C3Landed, Self::C4, Self::C5];
-
-    const fn name(self) -> &'static str {
-        match self {
-            Self::C1 => "C1",
-            Self::C2 => "C2",
-            Self::C3 => "C3",
-            Self::C3Landed => "C3-landed",
-            Self::C4 => "C4",
-            Self::C5 => "C5",
-        }
-    }
-
-    /// Parses a crash point.
-    ///
-    /// # Errors
-    /// The list of valid names.
-    pub fn parse(name: &str) -> Result<Self, String> {
-        let found = Self::ALL.into_iter().find(|point| point.name() == name);
-        found.ok_or_else(|| format!("`{name}` is none of {}", Self::ALL.map(Self::name).join(", ")))
-    }
-
     pub(crate) fn fate(self) -> Fate {
         let commit = |fate| Fate::Commit { fate, dies: true };
         match self {
@@ -79,7 +58,7 @@ impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Dies(id) => write!(f, "{id} dies"),
-            Self::DiesAt(id, at) => write!(f, "{id} dies {}", at.name()),
+            Self::DiesAt(id, at) => write!(f, "{id} dies {}", at.as_str()),
             Self::Drains(id, deadline_ms) => write!(f, "{id} drains {deadline_ms}ms"),
             Self::LosesConnection(id) => write!(f, "{id} loses-connection"),
             Self::Clock(id, by_ms) => write!(f, "{id} clock {by_ms}ms"),

@@ -1,10 +1,13 @@
 //! The applications of the simulated worlds. Most worlds have the example shop with short delays, an alarm clock, a bank, and
-//! recurring schedules. Some also run the [club] or the [hotel]. A [generated](crate::generated) application replaces all of these.
+//! recurring schedules. A [generated](crate::generated) application replaces all of these.
 
-use crate::generated::{Shape, manifests};
-use crate::{club, hotel};
-use cloudlysis_core::manifest::{AggregateDef, App, ProjectionDef, SagaDef, ScheduleDef, SourceFile};
+use crate::generated::changes::Version;
+use crate::plan::Plan;
+use cloudlysis_core::manifest::{AggregateDef, App, EffectDef, SagaDef, SourceFile};
+use cloudlysis_core::plan::Planner;
+use cloudlysis_core::plan::forms::Forms;
 use cloudlysis_core::runner::Source;
+use cloudlysis_core::saga::queries::open_work::OpenWork;
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
 use serde_json::{Value, json};
@@ -20,8 +23,6 @@ const OPEN_ORDERS: &str = "projections/open_orders.yaml";
 const STOCK: &str = "aggregates/stock.yaml";
 /// The aggregate that gets an upcast in the edition of the views.
 const ORDER: &str = "aggregates/order.yaml";
-/// The aggregate whose constant a deployment changes.
-const MEMBER: &str = "aggregates/member.yaml";
 const VIEWS_EDITION: u8 = 3;
 
 /// Manifests of the simulator. They are added to those of the shop, or replace them.
@@ -40,68 +41,19 @@ const ADDED: [&str; 12] = [
     "effects/ship_parcel.yaml",
 ];
 
-/// What a world is mostly about.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Application {
-    /// Many orders and transfers.
-    Shop,
-    /// Deadlines, signals and renewals, beside a few orders.
-    Club,
-    /// Guests that are erased, beside a few orders.
-    Hotel,
-    /// Manifests that the seed generates.
-    Generated,
-}
-
-impl Application {
-    pub const ALL: [Self; 4] = [Self::Shop, Self::Club, Self::Hotel, Self::Generated];
-
-    /// The name on the command line and in scripts.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Shop => "shop",
-            Self::Club => "club",
-            Self::Hotel => "hotel",
-            Self::Generated => "generated",
-        }
-    }
-
-    /// Parses a name.
-    ///
-    /// # Errors
-    /// The list of valid names.
-    pub fn parse(name: &str) -> Result<Self, String> {
-        let found = Self::ALL.into_iter().find(|application| application.name() == name);
-        found.ok_or_else(|| format!("there are: {}", Self::ALL.map(Self::name).join(", ")))
-    }
-
-    /// The sagas of an edition that such a world runs.
-    pub(crate) fn sagas(self, edition: &App) -> BTreeMap<Name, Arc<SagaDef>> {
-        let mut sagas = edition.sagas.clone();
-        sagas.retain(|name, _| self == Self::Club || !club::SAGAS.contains(&name.as_str()));
-        sagas.retain(|name, _| self == Self::Hotel || name.as_str() != hotel::VISIT);
-        sagas
-    }
-
-    /// The views of an edition that such a world builds.
-    pub(crate) fn views(self, edition: &App) -> BTreeMap<Name, Arc<ProjectionDef>> {
-        let mut views = edition.projections.clone();
-        views.retain(|name, _| self == Self::Hotel || name.as_str() != hotel::GUESTS);
-        views
-    }
-
-    /// The schedules that such a world runs. All but the shop have at most one, which starts sagas.
-    pub(crate) fn schedules(self, edition: &App) -> BTreeMap<Name, Arc<ScheduleDef>> {
-        let mut schedules = edition.schedules.clone();
-        schedules.retain(|name, _| self == Self::Shop || name.as_str() == "rounds");
-        schedules
+cloudlysis_machine::named_enum! {
+    /// What a world is mostly about.
+    pub enum Application {
+        /// Many orders and transfers.
+        Shop = "shop",
+        /// Manifests that the seed generates.
+        Generated = "generated",
     }
 }
 
 static SHOP: LazyLock<Editions> = LazyLock::new(|| {
     let load = |edition| Arc::new(load(&shop_folder(), &ADDED, edition));
-    Editions { first: load(1), next: load(2), next_views: load(VIEWS_EDITION) }
+    Editions { first: load(1), next: load(2), next_views: load(VIEWS_EDITION), deployed: Vec::new() }
 });
 static CLAIMS: LazyLock<Arc<AggregateDef>> = LazyLock::new(|| Arc::new(AggregateDef::of_claims()));
 
@@ -109,50 +61,91 @@ static CLAIMS: LazyLock<Arc<AggregateDef>> = LazyLock::new(|| Arc::new(Aggregate
 #[derive(Clone, Debug)]
 pub struct Editions {
     pub first: Arc<App>,
-    /// Its sagas, a view and the state of the stock have another `edition`. The shop also loses a view, and gets other indexes
-    /// and another fee.
+    /// Its sagas, a view and the state of the stock have another `edition`. The shop also loses a view, and gets other indexes.
     pub next: Arc<App>,
     /// What a deployment gives to the projection node. The shop also gets an upcast with a constant. It changes a field that
     /// only views read, so the rows of a version show whose upcasts it has applied.
     pub next_views: Arc<App>,
+    /// In a generated world: the first version, and those that have been deployed since.
+    pub deployed: Vec<Deployed>,
+}
+
+/// A version of a generated application that is or was active.
+#[derive(Clone, Debug)]
+pub struct Deployed {
+    pub app: Arc<App>,
+    pub version: Arc<Version>,
+    pub is_rollback: bool,
 }
 
 impl Editions {
-    /// The shop, with the club and the hotel. They are loaded only once.
-    #[must_use]
+    /// The shop is loaded only once.
     pub fn of_shop() -> &'static Self {
         &SHOP
     }
 
     /// # Panics
     /// If a generated manifest is invalid.
-    #[must_use]
-    pub fn of(application: Application, shape: &Shape, deploys: bool) -> Self {
-        if application != Application::Generated {
+    pub fn of(plan: &Plan) -> Self {
+        if plan.application != Application::Generated {
             return SHOP.clone();
         }
 
-        let load = |edition| Arc::new(parse(&manifests::files(shape, edition)));
-        let first = load(1);
-        let next = if deploys { load(2) } else { Arc::clone(&first) };
-        Self { first, next_views: Arc::clone(&next), next }
+        let load = |version: &Version| load_generated(version).unwrap_or_else(|errors| panic!("{errors}"));
+        let version = Arc::new(Version::first(&plan.shape, 1));
+        let mut first = load(&version);
+        if !plan.deployments.is_empty() {
+            let empty = Planner::new(&first, &first, &Forms::default()).finish(&OpenWork::default());
+            let deployment = empty.deployment(&first, &first, 1);
+            first = first.deployed(deployment);
+        }
+
+        let first = Arc::new(first);
+        let next =
+            if plan.deploys { Arc::new(load(&Version::first(&plan.shape, 2))) } else { Arc::clone(&first) };
+        let deployed = vec![Deployed { app: Arc::clone(&first), version, is_rollback: false }];
+        Self { first, next_views: Arc::clone(&next), next, deployed }
     }
 
-    /// The definition of an aggregate type in the first edition, or that of claims.
+    /// The last version that was deployed, or else the first edition.
+    pub(crate) fn active(&self) -> &Arc<App> {
+        self.deployed.last().map_or(&self.first, |deployed| &deployed.app)
+    }
+
+    /// All definitions that a node can have had. The active ones come first.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &App> {
+        let deployed = self.deployed.iter().rev().map(|deployed| &deployed.app);
+        deployed.chain([&self.first, &self.next, &self.next_views]).map(Arc::as_ref)
+    }
+
+    /// The active definition of an aggregate type, or that of claims.
     pub(crate) fn aggregate(&self, name: &Name) -> Option<&Arc<AggregateDef>> {
-        self.first.aggregates.get(name).or((CLAIMS.name == *name).then_some(&CLAIMS))
+        self.active().aggregates.get(name).or((CLAIMS.name == *name).then_some(&CLAIMS))
     }
 
     /// The definition of a saga with this hash.
     pub(crate) fn saga(&self, hash: &str) -> Option<&Arc<SagaDef>> {
-        self.first.sagas.values().chain(self.next.sagas.values()).find(|saga| saga.hash == hash)
+        self.all().flat_map(|app| app.sagas.values()).find(|saga| saga.hash == hash)
+    }
+
+    /// The last definition of an effect. Its delivery is the same in all versions.
+    pub(crate) fn effect(&self, name: &Name) -> Option<&Arc<EffectDef>> {
+        self.all().find_map(|app| app.effects.get(name))
+    }
+
+    /// The number that the saga with this hash writes into its state.
+    pub(crate) fn edition_of(&self, hash: &str) -> Option<u8> {
+        let deployed = self.deployed.iter().map(|deployed| (&deployed.app, deployed.version.edition));
+        let mut all = deployed.chain([(&self.first, 1), (&self.next, 2)]);
+        all.find(|(app, _)| app.sagas.values().any(|saga| saga.hash == hash)).map(|(_, edition)| edition)
     }
 
     /// The state of an aggregate for the fold with this hash, computed from the state in the first edition; `None` if no
     /// edition has this fold.
     pub(crate) fn state_under(&self, fold: &str, state: &Value) -> Option<Value> {
         let has = |app: &App| app.aggregates.values().any(|aggregate| aggregate.fold == fold);
-        if has(&self.first) || CLAIMS.fold == fold {
+        if has(&self.first) || self.deployed.iter().any(|deployed| has(&deployed.app)) || CLAIMS.fold == fold
+        {
             return Some(state.clone());
         }
 
@@ -170,13 +163,12 @@ impl Editions {
 
     /// The aggregate types whose events sagas read.
     pub(crate) fn sources_of_sagas(&self) -> impl Iterator<Item = &Name> {
-        self.first.sagas.values().flat_map(|saga| saga.correlate.keys()).map(|(kind, _)| kind)
+        self.active().sagas.values().flat_map(|saga| saga.correlate.keys()).map(|(kind, _)| kind)
     }
 
     /// The durable consumers that every world with these definitions has.
     pub(crate) fn consumers(&self) -> Vec<(PlatformStream, ConsumerName)> {
-        let views = Application::Shop.views(&self.first);
-        let views = views.keys().map(|view| {
+        let views = self.first.projections.keys().map(|view| {
             let name = ConsumerName::new(ConsumerRole::Projection, Some(view), 0);
             (PlatformStream::AggregateEvents, name)
         });
@@ -191,7 +183,6 @@ impl Editions {
 }
 
 /// The folder of the shop's manifests.
-#[must_use]
 pub fn shop_folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/shop")
 }
@@ -206,14 +197,6 @@ fn load(folder: &Path, added: &[&str], edition: u8) -> App {
     files[0].text = files[0].text.replace("types: strict\n", "");
 
     files.extend(read_manifests(folder, &["aggregates", "projections", "sagas", "effects"]));
-    files.extend(read_manifests(
-        &Path::new(env!("CARGO_MANIFEST_DIR")).join("club"),
-        &["aggregates", "sagas", "effects"],
-    ));
-    files.extend(read_manifests(
-        &Path::new(env!("CARGO_MANIFEST_DIR")).join("hotel"),
-        &["aggregates", "projections", "sagas"],
-    ));
     files.retain(|file| !added.contains(&file.path.as_str()));
     for name in added {
         files.push(read(&Path::new(env!("CARGO_MANIFEST_DIR")).join(name), (*name).to_owned()));
@@ -228,6 +211,15 @@ fn load(folder: &Path, added: &[&str], edition: u8) -> App {
     }
 
     parse(&files)
+}
+
+/// Loads a version of a generated application.
+///
+/// # Errors
+/// Its errors and its manifests, as text.
+pub(crate) fn load_generated(version: &Version) -> Result<App, String> {
+    let files = version.files();
+    App::load(&files, &BTreeMap::new()).map_err(|errors| format!("{errors:#?} in {files:#?}"))
 }
 
 fn parse(files: &[SourceFile]) -> App {
@@ -269,11 +261,6 @@ fn upgrade(file: &mut SourceFile, edition: u8) {
         assert!(file.text.contains(shipped), "the order has changed");
         file.text = file.text.replacen(shipped, &format!("{shipped}{upcast}"), 1);
         file.text.push_str("define: { carrier: post }\n");
-    }
-
-    if file.path == MEMBER {
-        assert!(file.text.contains("fee: 10"), "the member has changed");
-        file.text = file.text.replacen("fee: 10", "fee: 12", 1);
     }
 
     if file.path == STOCK {

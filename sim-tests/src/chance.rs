@@ -49,7 +49,6 @@ pub struct FaultId {
 }
 
 impl FaultId {
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (kind, rest) = text.split_once('/')?;
         let (place, moment) = rest.split_once('/')?;
@@ -108,7 +107,6 @@ pub struct Chance {
 }
 
 impl Chance {
-    #[must_use]
     pub fn new(seed: u64, allowed: RandomFaults) -> Self {
         let root = Rng::new(seed).fork("faults");
         Self { root, allowed, opportunities: BTreeMap::new(), timings: BTreeMap::new(), happened: Vec::new() }
@@ -134,13 +132,11 @@ impl Chance {
     }
 
     /// The faults that happened, in order.
-    #[must_use]
     pub fn happened(&self) -> &[FaultId] {
         &self.happened
     }
 
     /// The number of opportunities so far.
-    #[must_use]
     pub fn opportunities(&self, kind: FaultKind, place: Place) -> u64 {
         self.opportunities.get(&(kind, place)).map_or(0, |(count, _)| *count)
     }

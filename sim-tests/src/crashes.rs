@@ -54,7 +54,6 @@ impl CrashPoint {
     pub const ALL: [Self; 6] = [Self::C1, Self::C2, Self::C3, Self::C4, Self::C5, Self::C6];
 
     /// The possible results of a crash at this point.
-    #[must_use]
     pub const fn outcomes(self) -> &'static [CrashOutcome] {
         match self {
             Self::C1 => &[CrashOutcome::FactsUnapplied],
@@ -115,7 +114,6 @@ impl Crashes {
     }
 
     /// Cells that are zero without a listed reason.
-    #[must_use]
     pub fn unexplained(&self) -> Vec<(Kind, CrashPoint, CrashOutcome)> {
         let never = self.cells().filter(|(cell, times)| *times == 0 && explained(*cell).is_none());
         never.map(|(cell, _)| cell).collect()

@@ -1,8 +1,79 @@
-//! The invariants that have no injected fault in [`MUTANTS`](crate::mutants::MUTANTS).
+//! What the worlds do not prove: the faults that are known, what worlds leave out, and the invariants that have no injected fault
+//! in [`MUTANTS`](crate::mutants::MUTANTS).
 
+use crate::findings::Kind;
+use crate::plan::Scenario;
 use cloudlysis_core::registry::{faults, invariants};
 use cloudlysis_core::{InjectedFault, Invariant};
 use cloudlysis_nats_core::jetstream::registry as jetstream_registry;
+
+/// A kind of finding that the product still has, with a generated world that shows it.
+pub type Expected = (Kind, Scenario, u64);
+
+/// The expected failures. A test fails if one of them no longer occurs, and prints a new seed if only this world has changed.
+pub const EXPECTED: &[Expected] = &[
+    (Kind::MigratedMeaning, Scenario::Calm, 1),
+    (Kind::MigratedName, Scenario::Calm, 1),
+    (Kind::MigratedBack, Scenario::Calm, 1),
+    (Kind::MigratedTwice, Scenario::Calm, 1),
+    (Kind::ChildPayload, Scenario::Calm, 1),
+    (Kind::ChildResult, Scenario::Calm, 1),
+    (Kind::JobResult, Scenario::Calm, 1),
+    (Kind::EffectPayload, Scenario::Calm, 1),
+    (Kind::OldEvent, Scenario::Calm, 1),
+    (Kind::UnknownEvent, Scenario::Calm, 1),
+    (Kind::WaitingStart, Scenario::Calm, 1),
+    (Kind::DeferredStart, Scenario::Services, 63_886),
+    (Kind::RenamedStartsAgain, Scenario::Services, 61_426),
+    (Kind::Rebuilt, Scenario::Calm, 1),
+    (Kind::KilledActs, Scenario::Calm, 1),
+    (Kind::RestoredCallsAgain, Scenario::Calm, 1),
+    (Kind::OldSignal, Scenario::Calm, 1),
+    (Kind::NewEvent, Scenario::Calm, 1),
+    (Kind::WrongSum, Scenario::Calm, 1),
+    (Kind::CarefulAmountRefused, Scenario::Calm, 1),
+    (Kind::CarefulAmountBlocks, Scenario::Calm, 1),
+    (Kind::RunOvertakes, Scenario::Calm, 1),
+    (Kind::IgnoredMessage, Scenario::Calm, 1),
+    (Kind::CopiedEvent, Scenario::Calm, 1),
+    (Kind::TakenVersion, Scenario::Calm, 1),
+    (Kind::ViewKeepsErased, Scenario::Calm, 1),
+    (Kind::OrphanedConsumer, Scenario::Calm, 1),
+    (Kind::LoneErasure, Scenario::Calm, 1),
+];
+
+/// A file in `src`, what it leaves out of the worlds, and why.
+pub type Narrowing = (&'static str, &'static str, &'static str);
+
+#[rustfmt::skip]
+pub const NARROWINGS: &[Narrowing] = &[
+    ("plan.rs", "lost messages in generated worlds", "the oracle of divergence knows only the shop"),
+    ("plan.rs", "a second runner in generated worlds", "no oracle reads its histories"),
+    ("plan.rs", "editions in a world with deployments", "a deployed process does not read its folder"),
+    ("plan.rs", "clock jumps and broker faults beside a lost store", "its runbook needs right clocks and consumers"),
+    ("plan.rs", "two halves, joining or leaving tenants, and late sagas beside a lost store", "the world replaces one runner with fixed tenants"),
+    ("plan.rs", "a short retention beside a disaster or a lost store", "the oracles compare all instances and effects"),
+    ("plan.rs", "the deletion of erased events beside a lost store", "their instances cannot be rebuilt, as the manual says"),
+    ("plan.rs", "operators and transfers beside lost messages", "operators then follow only the runbook"),
+    ("plan.rs", "tenants that leave while others join, or from two halves", "the world sweeps one runner that has had all tenants"),
+    ("generated/saga.rs", "side work beside a child or a wait", "the next run could replace the row before an oracle has read it"),
+    ("generated/changes.rs", "another meaning for the result of a job", "a worker is not deployed with the application"),
+    ("generated/changes.rs", "renamed commands and signals", "clients are not deployed with the application"),
+    ("world/deployments.rs", "nodes that switch at different times, and `--accept`", "the network simulation and `simulate --deploy` run these"),
+    ("world/loss.rs", "deployments between an exact backup and the loss", "the runbook repeats them, and the world does so anyway"),
+    ("world/runner.rs", "a short inbox beside a rebuild", "the rebuild then needs more decisions than INV-SAGA-24 allows"),
+    ("world/first_sagas.rs", "first sagas while events are unread", "nothing defines which of these events they get"),
+    ("world/operators.rs", "single requests that kill a running instance", "the shop could ship at the same moment; batches do it"),
+    ("world/random_faults.rs", "copies of messages with a short retention", "after the retention, a copy causes its work again"),
+    ("world/random_faults.rs", "copies of erased events, and of events without a version", "each would be a new event"),
+    ("world/random_faults.rs", "unreadable messages for an order with an open saga", "the saga would wait for ever"),
+    ("world/random_faults.rs", "an old store of the views after events were deleted", "the oracle could not compute its rows"),
+    ("world/calls.rs", "effects on NATS, and the HTTP client", "these are adapters, which the process tests run"),
+    ("oracles/histories.rs", "the replay of migrated instances, and of bills after a deployment", "a history names no earlier definition or upcast"),
+    ("oracles/sagas.rs", "steps that a bill repeats after a deployment", "the oracle of money judges them, and names their cause"),
+    ("oracles/recovery.rs", "the decisions of a rebuilt random saga", "the streams do not determine them; its amounts and calls are checked"),
+    ("oracles/runs.rs", "the order of timers and messages after a clock has jumped", "the times can no longer be compared"),
+];
 
 /// An invariant that has no injected fault of its own in a world.
 #[derive(Clone, Copy, Debug)]
@@ -20,16 +91,16 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     // The tests of the exemptions below catch these.
     faults::EFFECT_FOLLOWS_MANIFEST,
     faults::MIGRATION_FORGETS_TIMERS,
-    faults::PLAN_IGNORES_INSTANCES,
     faults::RESULT_FOLLOWS_MANIFEST,
     faults::UNFIT_PROGRAM_RUNS,
     // Only the mutation tests of the outbox and of the runner catch these.
     faults::OUTBOX_LOOKS_AT_LAST,
+    faults::SAGA_IGNORES_NEXT_RUN,
     faults::SAGA_RUN_TAKES_COPY,
 ];
 
 const DEPLOYED_ELSEWHERE: &str =
-    "The worlds of `simulate --deploy` have a fault for this invariant. These worlds do not deploy.";
+    "The worlds of `simulate --deploy` have a fault for this invariant. These worlds check only the amounts.";
 const IN_ADAPTERS: &str = "The switch between versions is asynchronous code. The network simulation runs it, and has a fault for this invariant.";
 const NETWORK_SCENARIO: &str = "sim-tests/network/src/deployments.rs";
 const DEPLOYMENT_TESTS: &str = "nodes/crates/simulator/src/simulation/tests/deployments.rs";
@@ -64,13 +135,13 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
     },
     Exemption {
         invariant: invariants::CUT_1,
-        reason: "The hold of the outbox is asynchronous code of the adapter, and no world restores its streams.",
+        reason: "Worlds check that the restore holds no command. The fault would be in the backup, which is asynchronous code.",
         file: "core/crates/runner/src/runner/tests/restore.rs",
         test: "after_the_restore_of_an_exact_backup_only_effects_wait_for_an_operator",
     },
     Exemption {
         invariant: invariants::SIGNAL_1,
-        reason: "Worlds have no gateway, and their clients send a signal only to an instance that exists.",
+        reason: "Worlds store unchecked signals, but they have no gateway that tells the sender about a missing instance.",
         file: "core/crates/runner/src/runner/tests/signals.rs",
         test: "an_unchecked_signal_is_a_dead_letter_until_its_instance_exists",
     },
@@ -109,12 +180,6 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
         reason: DEPLOYED_ELSEWHERE,
         file: DEPLOYMENT_TESTS,
         test: "a_result_that_follows_the_new_manifest_is_caught",
-    },
-    Exemption {
-        invariant: invariants::DEP_7,
-        reason: DEPLOYED_ELSEWHERE,
-        file: "sim-tests/tests/simulator/deployments.rs",
-        test: "a_plan_that_ignores_instances_is_caught",
     },
     Exemption {
         invariant: invariants::DEP_8,

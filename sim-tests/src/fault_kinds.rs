@@ -13,7 +13,6 @@ macro_rules! fault_kinds {
             pub const ALL: &'static [Self] = &[$(Self::$kind,)*];
 
             /// The name in scripts.
-            #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$kind => stringify!($name),)* }
             }
@@ -24,7 +23,6 @@ macro_rules! fault_kinds {
         pub struct Faults { $($(#[$doc])* pub $name: OneIn,)* }
 
         impl Faults {
-            #[must_use]
             pub const fn rate(&self, kind: FaultKind) -> OneIn {
                 match kind { $(FaultKind::$kind => self.$name,)* }
             }
@@ -89,7 +87,7 @@ fault_kinds! {
     TimerLate = timer_late;
     /// The broker's clock jumps.
     BrokerClock = broker_clock;
-    /// A commit of the runner takes longer than a call may. Only worlds with the club have this.
+    /// A commit of the runner takes longer than a call may. Only generated worlds have this.
     SlowCommit = slow_commit;
     /// The cache of an aggregate node is full.
     CacheFull = cache_full;

@@ -39,7 +39,6 @@ impl Grid {
     }
 
     /// Cells without any reaction, although the nodes read the damaged stream.
-    #[must_use]
     pub fn unexplained(&self) -> Vec<(Disaster, PlatformStream, Kind)> {
         let noticed =
             |cell: &BTreeMap<Reaction, u64>| cell.keys().any(|reaction| *reaction != Reaction::NotAffected);
@@ -57,7 +56,7 @@ impl Grid {
         for (disaster, stream, kind) in self.0.keys().copied() {
             let affects_all = disaster == Disaster::PowerLost;
             let affected = if affects_all { "every stream".to_owned() } else { stream.to_string() };
-            write!(out, "| {} | {affected} | {kind:?} |", disaster.name())?;
+            write!(out, "| {} | {affected} | {kind:?} |", disaster.as_str())?;
             if !kind.reads(stream) {
                 writeln!(
                     out,

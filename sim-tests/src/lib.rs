@@ -19,17 +19,17 @@
 //! | [`script`] | scenarios as text files: actions on a world, and the expected result |
 //! | [`shrink`] | reduces a failing world to a small script |
 //! | [`mutants`] | all injected faults, with the oracles that must catch them |
-//! | [`exemptions`] | the invariants without an injected fault in a world, and why |
+//! | [`exemptions`] | the expected findings, what worlds leave out, and the invariants without an injected fault |
 //! | [`grid`] | how each kind of node reacted to each disaster |
 //! | [`crashes`] | counts at which points processes crashed, and with which result |
 //! | [`meetings`] | counts which actions of operators have met which kinds of steps |
 //! | [`report`] | the text output for `sim` and for the tests |
-//! | [`app`] | the applications that worlds run: the example shop, the club, the hotel, and generated ones |
+//! | [`app`] | the applications that worlds run: the example shop, and generated ones |
 //! | [`generated`] | the manifests and the requests of an application that a seed generates |
-//! | [`deployments`] | pairs of generated applications, and whether the plan of their deployment foresees what goes wrong |
+//! | [`deployment`] | when a generated world deploys which change |
+//! | [`findings`] | wrong amounts and rows, by the kinds of their causes |
 //! | [`failover`] | worlds of their own for the journal in a stream: its owner, standbys and takeovers |
-//! | [`club`] | the members, outages and troubles of a world with the club |
-//! | [`hotel`] | the guests of a world with the hotel, and when they are erased |
+//! | [`outages`] | the processes, stores and receivers that fail at a planned time |
 //!
 //! The machines are those of production; `io-sim` replaces everything else. Clients send requests as long as faults are
 //! possible. Then the faults stop, and everything that was accepted must finish (INV-LIVE-1).
@@ -41,21 +41,21 @@
 pub mod action;
 pub mod app;
 pub mod chance;
-pub mod club;
 pub mod crashes;
 pub mod departure;
-pub mod deployments;
+pub mod deployment;
 pub mod disaster;
 pub mod exemptions;
 pub mod failover;
 pub mod fault_kinds;
+pub mod findings;
 pub mod generated;
 pub mod grid;
-pub mod hotel;
 pub mod meetings;
 pub mod mutants;
 pub mod node_id;
 pub mod oracles;
+pub mod outages;
 pub mod plan;
 pub mod report;
 pub mod run;
@@ -66,6 +66,17 @@ pub mod workload;
 pub mod world;
 
 use cloudlysis_allocator as _;
+use std::fmt::Display;
+
+/// The variant with this name.
+///
+/// # Errors
+/// The list of valid names.
+pub fn one_of<T: Copy + Display>(all: &[T], name: &str) -> Result<T, String> {
+    let names = Vec::from_iter(all.iter().map(T::to_string));
+    let position = names.iter().position(|other| other == name);
+    position.map(|position| all[position]).ok_or_else(|| format!("there are: {}", names.join(", ")))
+}
 
 /// The invariants of the platform and of the NATS server.
 pub fn invariants() -> impl Iterator<Item = cloudlysis_core::Invariant> {

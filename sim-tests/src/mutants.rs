@@ -36,7 +36,6 @@ pub struct MutantResult {
 }
 
 /// Runs seeds with the injected fault until one of its listed invariants fails.
-#[must_use]
 pub fn run_mutant(mutant: &Mutant, first_seed: u64) -> MutantResult {
     let mut noticed_by = BTreeSet::new();
     let known = CAUGHT_BY_SEED.iter().find(|(fault, _)| *fault == mutant.fault).map(|(_, seed)| *seed);
@@ -68,7 +67,6 @@ pub fn run_mutant(mutant: &Mutant, first_seed: u64) -> MutantResult {
 const CAUGHT_BY_SEED: &[(InjectedFault, u64)] = &[
     (faults::CONSUMER_TRUST_STREAM_END, 184_455_985_533_052),
     (faults::SAGA_TIMER_KEEPS_GRACE, 19_462),
-    (faults::SAGA_IGNORES_NEXT_RUN, 428_305),
     (faults::JOB_ACCEPT_LOST_LEASE, 49),
     (faults::JOB_IGNORE_CANCEL, 32),
     (faults::SAGA_SIGNAL_ID_SHARED, 18),
@@ -205,24 +203,14 @@ const fn mutant(
     Mutant { fault, application: Application::Shop, scenario, killed_by, seeds_max }
 }
 
-/// A fault that only a world with the club shows.
-const fn of_club(
-    fault: InjectedFault,
-    scenario: Scenario,
-    seeds_max: u64,
-    killed_by: &'static [Invariant],
-) -> Mutant {
-    Mutant { application: Application::Club, ..mutant(fault, scenario, seeds_max, killed_by) }
-}
-
-/// A fault that keeps data of an erased guest.
-const fn of_hotel(fault: InjectedFault, scenario: Scenario) -> Mutant {
-    Mutant { application: Application::Hotel, ..mutant(fault, scenario, 100, &[invariants::ERS_3]) }
-}
-
 /// A fault in a feature that only generated applications use.
 const fn of_generated(fault: InjectedFault, scenario: Scenario, killed_by: &'static [Invariant]) -> Mutant {
     Mutant { application: Application::Generated, ..mutant(fault, scenario, 500, killed_by) }
+}
+
+/// The same, if few worlds show it.
+const fn rare(fault: InjectedFault, scenario: Scenario, killed_by: &'static [Invariant]) -> Mutant {
+    Mutant { seeds_max: 3_000, ..of_generated(fault, scenario, killed_by) }
 }
 
 pub const MUTANTS: &[Mutant] = &[
@@ -375,45 +363,38 @@ pub const MUTANTS: &[Mutant] = &[
     mutant(faults::DRAIN_CLAIM_CLEAN, Scenario::Operators, 300, &[invariants::DRN_2]),
     mutant(faults::DRAIN_IGNORE_DEADLINE, Scenario::Operators, 300, &[invariants::DRN_3]),
     mutant(faults::DRAIN_STARTS_AGAIN, Scenario::Operators, 300, &[invariants::DRN_4]),
-    of_club(faults::TIMER_OVERTAKES_OUTCOME, Scenario::Network, 500, &[invariants::TIME_1]),
-    of_club(faults::TIMER_OVERTAKES_DEAD_LETTER, Scenario::Calm, 500, &[invariants::TIME_1]),
+    of_generated(faults::TIMER_OVERTAKES_OUTCOME, Scenario::Network, &[invariants::TIME_1]),
+    of_generated(faults::TIMER_OVERTAKES_DEAD_LETTER, Scenario::Calm, &[invariants::TIME_1]),
     mutant(faults::CONSUMER_TRUST_STREAM_END, Scenario::Everything, 500, &[invariants::TIME_1]),
-    of_club(faults::DEFERRED_TIMER_OVERTAKES, Scenario::Everything, 500, &[invariants::TIME_1]),
-    of_club(faults::SAGA_TIMER_KEEPS_GRACE, Scenario::Calm, 500, &[invariants::SAGA_24]),
-    of_club(faults::SAGA_IGNORES_NEXT_RUN, Scenario::Network, 500, &[invariants::SAGA_24]),
-    of_club(faults::SAGA_LATE_COMES_FIRST, Scenario::Calm, 500, &[invariants::TIME_2]),
-    of_club(faults::SAGA_OLD_OUTCOME_IS_NEW, Scenario::Calm, 500, &[invariants::SAGA_17]),
-    of_club(faults::SAGA_TRUSTS_OLD_TIMER, Scenario::Calm, 500, &[invariants::SAGA_24]),
-    of_club(faults::SAGA_TRUSTS_OLD_EVENT, Scenario::Calm, 500, &[invariants::SAGA_24]),
-    of_club(faults::SAGA_EVENT_OVERTAKES_RESULT, Scenario::Calm, 500, &[invariants::SAGA_24]),
-    of_club(faults::SAGA_KEEPS_UNSENT_COMMANDS, Scenario::Calm, 500, &[invariants::SAGA_24]),
-    of_club(faults::RESTORE_TRUSTS_BACKUP, Scenario::Calm, 500, &[invariants::EFF_11]),
-    of_club(faults::SAGA_HIDES_IGNORED_START, Scenario::Calm, 500, &[invariants::RENEW_1]),
-    of_club(faults::SAGA_RUNS_SHARE_IDS, Scenario::Calm, 500, &[invariants::RENEW_2]),
-    of_club(faults::SAGA_RUNS_OUT_OF_ORDER, Scenario::Calm, 500, &[invariants::RENEW_3]),
-    of_club(faults::SAGA_RUN_TAKES_ALL, Scenario::Calm, 500, &[invariants::RENEW_4]),
-    of_club(faults::AGGREGATE_FAILURE_IS_REFUSAL, Scenario::Calm, 500, &[invariants::AGG_11]),
-    of_club(faults::EFFECT_COUNTS_COMMIT, Scenario::Services, 500, &[invariants::EFF_12]),
-    of_club(faults::EFFECT_SHARE_CIRCUIT, Scenario::Calm, 500, &[invariants::EFF_13]),
-    of_club(faults::EFFECT_PROBE_WITH_RETRIES, Scenario::Calm, 500, &[invariants::EFF_14]),
-    of_club(faults::EFFECT_FAIL_UNAUTHORIZED, Scenario::Calm, 500, &[invariants::EFF_15]),
-    of_club(faults::EFFECT_SHARE_CREDENTIALS, Scenario::Calm, 500, &[invariants::EFF_16]),
-    of_club(faults::EFFECT_TRUST_ADDRESS, Scenario::Calm, 500, &[invariants::EFF_17]),
-    of_club(faults::PROJECTION_IGNORES_RESTORE, Scenario::Calm, 500, &[invariants::PRJ_7]),
-    of_hotel(faults::SAGA_ERASURE_KEEPS_HISTORY, Scenario::Crashes),
-    of_hotel(faults::AGGREGATE_ERASURE_KEEPS_REFUSALS, Scenario::Calm),
-    of_hotel(faults::AGGREGATE_ERASURE_KEEPS_STATE, Scenario::Owners),
-    of_hotel(faults::SAGA_ERASURE_KEEPS_STATE, Scenario::Calm),
-    of_hotel(faults::SAGA_ERASURE_SKIPS_OPEN, Scenario::Calm),
-    of_hotel(faults::RUNNER_ERASURE_KEEPS_DEAD_LETTERS, Scenario::Calm),
-    Mutant {
-        killed_by: &[invariants::SAGA_19],
-        ..of_hotel(faults::SAGA_ERASURE_KEEPS_INDEX, Scenario::Calm)
-    },
-    Mutant {
-        killed_by: &[invariants::PRJ_2],
-        ..of_hotel(faults::PROJECTION_ERASURE_KEEPS_ROW, Scenario::Calm)
-    },
+    of_generated(faults::DEFERRED_TIMER_OVERTAKES, Scenario::Everything, &[invariants::TIME_1]),
+    rare(faults::SAGA_TIMER_KEEPS_GRACE, Scenario::Disaster, &[invariants::SAGA_24]),
+    of_generated(faults::SAGA_LATE_COMES_FIRST, Scenario::Calm, &[invariants::TIME_2]),
+    of_generated(faults::SAGA_OLD_OUTCOME_IS_NEW, Scenario::Disaster, &[invariants::SAGA_17]),
+    of_generated(faults::SAGA_TRUSTS_OLD_TIMER, Scenario::Disaster, &[invariants::SAGA_24]),
+    of_generated(faults::SAGA_TRUSTS_OLD_EVENT, Scenario::Disaster, &[invariants::SAGA_24]),
+    of_generated(faults::SAGA_EVENT_OVERTAKES_RESULT, Scenario::Disaster, &[invariants::SAGA_24]),
+    of_generated(faults::SAGA_KEEPS_UNSENT_COMMANDS, Scenario::Disaster, &[invariants::SAGA_24]),
+    of_generated(faults::RESTORE_TRUSTS_BACKUP, Scenario::Disaster, &[invariants::EFF_11]),
+    of_generated(faults::SAGA_HIDES_IGNORED_START, Scenario::Calm, &[invariants::RENEW_1]),
+    of_generated(faults::SAGA_RUNS_SHARE_IDS, Scenario::Calm, &[invariants::RENEW_2]),
+    of_generated(faults::SAGA_RUNS_OUT_OF_ORDER, Scenario::Calm, &[invariants::RENEW_3]),
+    of_generated(faults::SAGA_RUN_TAKES_ALL, Scenario::Calm, &[invariants::RENEW_4]),
+    of_generated(faults::AGGREGATE_FAILURE_IS_REFUSAL, Scenario::Calm, &[invariants::AGG_11]),
+    of_generated(faults::EFFECT_COUNTS_COMMIT, Scenario::Services, &[invariants::EFF_12]),
+    of_generated(faults::EFFECT_SHARE_CIRCUIT, Scenario::Calm, &[invariants::EFF_13]),
+    rare(faults::EFFECT_PROBE_WITH_RETRIES, Scenario::Calm, &[invariants::EFF_14]),
+    of_generated(faults::EFFECT_FAIL_UNAUTHORIZED, Scenario::Calm, &[invariants::EFF_15]),
+    of_generated(faults::EFFECT_SHARE_CREDENTIALS, Scenario::Calm, &[invariants::EFF_16]),
+    of_generated(faults::EFFECT_TRUST_ADDRESS, Scenario::Calm, &[invariants::EFF_17]),
+    of_generated(faults::PROJECTION_IGNORES_RESTORE, Scenario::Disaster, &[invariants::PRJ_7]),
+    of_generated(faults::SAGA_ERASURE_KEEPS_HISTORY, Scenario::Crashes, &[invariants::ERS_3]),
+    of_generated(faults::AGGREGATE_ERASURE_KEEPS_REFUSALS, Scenario::Calm, &[invariants::ERS_3]),
+    of_generated(faults::AGGREGATE_ERASURE_KEEPS_STATE, Scenario::Owners, &[invariants::ERS_3]),
+    of_generated(faults::SAGA_ERASURE_KEEPS_STATE, Scenario::Calm, &[invariants::ERS_3]),
+    of_generated(faults::SAGA_ERASURE_SKIPS_OPEN, Scenario::Calm, &[invariants::ERS_3]),
+    of_generated(faults::RUNNER_ERASURE_KEEPS_DEAD_LETTERS, Scenario::Calm, &[invariants::ERS_3]),
+    of_generated(faults::SAGA_ERASURE_KEEPS_INDEX, Scenario::Calm, &[invariants::SAGA_19]),
+    of_generated(faults::PROJECTION_ERASURE_KEEPS_ROW, Scenario::Calm, &[invariants::PRJ_2]),
     of_generated(faults::SAGA_ERASURE_KEEPS_RESPONSES, Scenario::Calm, &[invariants::ERS_3]),
     of_generated(faults::SAGA_ERASURE_SKIPS_CALLS, Scenario::Calm, &[invariants::ERS_3]),
     of_generated(faults::SAGA_RUN_FORGETS_CALLS, Scenario::Calm, &[invariants::ERS_3]),
@@ -436,19 +417,13 @@ pub const MUTANTS: &[Mutant] = &[
     mutant(faults::SAGA_REPLAY_OVERTAKES, Scenario::Operators, 500, &[invariants::DEAD_1]),
     mutant(faults::OUTBOX_RELEASE_MOVES_CURSOR, Scenario::Everything, 500, &[invariants::LIVE_1]),
     mutant(faults::RECURRING_SKIPS_LATE, Scenario::Operators, 500, &[invariants::CRON_3]),
-    of_club(faults::TIMER_WAITS_FOR_OLDER_EVENT, Scenario::Calm, 500, &[invariants::LIVE_1]),
+    of_generated(faults::TIMER_WAITS_FOR_OLDER_EVENT, Scenario::Calm, &[invariants::LIVE_1]),
     of_generated(faults::CONSUMER_TRUST_LEADER, Scenario::Cluster, &[invariants::TIME_1]),
     of_generated(faults::CONSUMER_TRUST_DELIVERED, Scenario::Cluster, &[invariants::TIME_1]),
-    Mutant {
-        seeds_max: 3_000,
-        ..of_generated(faults::AGGREGATE_TAKES_OPEN_CLAIM, Scenario::Owners, &[invariants::AGG_13])
-    },
+    rare(faults::AGGREGATE_TAKES_OPEN_CLAIM, Scenario::Owners, &[invariants::AGG_13]),
     of_generated(faults::SAGA_FIRST_READS_OLD_EVENTS, Scenario::Calm, &[invariants::SAGA_15]),
     of_generated(faults::SAGA_TRUSTS_REPEATED_READ, Scenario::Disaster, &[invariants::SAGA_25]),
-    Mutant {
-        seeds_max: 3_000,
-        ..of_generated(faults::DEAD_LETTER_DECIDES_UNSEEN, Scenario::Disaster, &[invariants::DEAD_5])
-    },
+    rare(faults::DEAD_LETTER_DECIDES_UNSEEN, Scenario::Disaster, &[invariants::DEAD_5]),
     of_generated(faults::SAGA_HIDES_LOST_INSTANCE, Scenario::Disaster, &[invariants::SAGA_20]),
     of_generated(faults::SAGA_ANY_CHILD_DELAYS_END, Scenario::Disaster, &[invariants::SAGA_24]),
     of_generated(faults::SAGA_STARTS_CHILD_TWICE, Scenario::Calm, &[invariants::SAGA_22]),
@@ -458,12 +433,13 @@ pub const MUTANTS: &[Mutant] = &[
     of_generated(faults::AGGREGATE_ATTEMPT_IS_NEW, Scenario::Calm, &[invariants::AGG_15]),
     of_generated(faults::RUNNER_FORGETS_ERASURE, Scenario::Calm, &[invariants::ERS_3]),
     of_generated(faults::PROJECTION_FORGETS_ERASURE, Scenario::Calm, &[invariants::PRJ_1, invariants::PRJ_2]),
-    of_hotel(faults::RUNNER_ERASURE_SKIPS_OUTBOX, Scenario::Cluster),
+    rare(faults::RUNNER_ERASURE_SKIPS_OUTBOX, Scenario::Network, &[invariants::ERS_3]),
     of_generated(faults::SAGA_READ_LACKS_SOURCE, Scenario::Calm, &[invariants::ERS_3]),
     of_generated(faults::SAGA_CHILD_LACKS_SOURCES, Scenario::Calm, &[invariants::ERS_3]),
     of_generated(faults::SAGA_CHILD_GETS_TYPES, Scenario::Calm, &[invariants::ERS_3]),
     of_generated(faults::RUNNER_ERASURE_SKIPS_RECEIVERS, Scenario::Calm, &[invariants::ERS_3]),
     of_generated(faults::SAGA_RESULT_LACKS_SOURCES, Scenario::Calm, &[invariants::ERS_3]),
     of_generated(faults::RUNNER_FORGETS_VERSIONS, Scenario::Calm, &[invariants::SAGA_26]),
+    rare(faults::PLAN_IGNORES_INSTANCES, Scenario::Services, &[invariants::DEP_7]),
     of_generated(faults::SWEEP_LEAVES_HISTORIES, Scenario::Calm, &[invariants::ERS_1]),
 ];

@@ -23,7 +23,6 @@ pub enum NodeId {
 
 impl NodeId {
     /// Its number in reply subjects.
-    #[must_use]
     pub const fn number(self) -> u8 {
         match self {
             Self::Aggregate(number) => number,
@@ -35,7 +34,6 @@ impl NodeId {
     }
 
     /// Whether it is a runner, but not the second one that was started by mistake.
-    #[must_use]
     pub const fn is_runner(self) -> bool {
         match self {
             Self::Runner | Self::Effects => true,
@@ -43,7 +41,6 @@ impl NodeId {
         }
     }
 
-    #[must_use]
     pub const fn of_number(number: u8) -> Option<Self> {
         match number {
             0..AGGREGATES_MAX => Some(Self::Aggregate(number)),
@@ -83,7 +80,6 @@ impl Kind {
     pub const ALL: [Self; 3] = [Self::Aggregate, Self::Projection, Self::Runner];
 
     /// The kind of a node.
-    #[must_use]
     pub const fn of(id: NodeId) -> Self {
         match id {
             NodeId::Aggregate(_) => Self::Aggregate,
@@ -93,7 +89,6 @@ impl Kind {
     }
 
     /// Whether nodes of this kind use a stream.
-    #[must_use]
     pub const fn reads(self, stream: PlatformStream) -> bool {
         match (self, stream) {
             (_, PlatformStream::AggregateEvents) | (Self::Runner, _) => true,

@@ -7,12 +7,13 @@
 use crate::action::Action;
 use crate::app::Application;
 use crate::chance::RandomFaults;
-use crate::club::{Club, Loss, Outage};
 use crate::departure::Departure;
+use crate::deployment::Deployment;
 use crate::disaster::Disaster;
 use crate::fault_kinds::{Faults, OneIn};
-use crate::generated::{Feature, Shape};
-use crate::hotel::Guest;
+use crate::generated::{Feature, HIDE_RACES, Shape};
+use crate::node_id::NodeId;
+use crate::outages::{Loss, Outage, ReplicaFault, Troubles};
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::saga::Dispatch;
 use cloudlysis_core::wire::stream::PlatformStream;
@@ -22,80 +23,36 @@ use cloudlysis_io_sim::rng::Rng;
 use cloudlysis_io_sim::services::Keys;
 use std::num::NonZeroU64;
 
-/// The group of faults that are possible in a run.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Scenario {
-    /// All contract faults.
-    Everything,
-    /// No faults.
-    Calm,
-    /// Crashes of nodes, and errors of their stores.
-    Crashes,
-    /// A broker that crashes, answers with errors, and loses what its contract allows.
-    SimulatedServer,
-    /// Slow networks and cut connections.
-    Network,
-    /// Services that fail before or after they carried out the request.
-    Services,
-    /// Two owners of the aggregates at the same time.
-    Owners,
-    /// Faults of a cluster: leader changes, slow quorums, server restarts, outdated responses, and full disks.
-    Cluster,
-    /// Faults that violate the contract: lost messages, and streams that disappear and return.
-    Disaster,
-    /// Actions of operators: drains, repeated and unreadable messages, clock jumps, and a view's store that is restored from
-    /// a backup.
-    Operators,
+cloudlysis_machine::named_enum! {
+    /// The group of faults that are possible in a run.
+    pub enum Scenario {
+        /// All contract faults.
+        Everything = "everything",
+        /// No faults.
+        Calm = "calm",
+        /// Crashes of nodes, and errors of their stores.
+        Crashes = "crashes",
+        /// A broker that crashes, answers with errors, and loses what its contract allows.
+        SimulatedServer = "broker",
+        /// Slow networks and cut connections.
+        Network = "network",
+        /// Services that fail before or after they carried out the request.
+        Services = "outside",
+        /// Two owners of the aggregates at the same time.
+        Owners = "owners",
+        /// Faults of a cluster: leader changes, slow quorums, server restarts, outdated responses, and full disks.
+        Cluster = "cluster",
+        /// Actions of operators: drains, repeated and unreadable messages, clock jumps, and a view's store that is restored from
+        /// a backup.
+        Operators = "operators",
+        /// Faults that violate the contract: lost messages, and streams that disappear and return.
+        Disaster = "disaster",
+    }
 }
 
 impl Scenario {
-    pub const ALL: [Self; 10] = [
-        Self::Everything,
-        Self::Calm,
-        Self::Crashes,
-        Self::SimulatedServer,
-        Self::Network,
-        Self::Services,
-        Self::Owners,
-        Self::Cluster,
-        Self::Operators,
-        Self::Disaster,
-    ];
-
-    /// The scenarios in which the broker keeps its contract.
-    pub const CONTRACT: [Self; 9] = [
-        Self::Everything,
-        Self::Calm,
-        Self::Crashes,
-        Self::SimulatedServer,
-        Self::Network,
-        Self::Services,
-        Self::Owners,
-        Self::Cluster,
-        Self::Operators,
-    ];
-
-    /// The name on the command line.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Everything => "everything",
-            Self::Calm => "calm",
-            Self::Crashes => "crashes",
-            Self::SimulatedServer => "broker",
-            Self::Network => "network",
-            Self::Services => "outside",
-            Self::Owners => "owners",
-            Self::Cluster => "cluster",
-            Self::Disaster => "disaster",
-            Self::Operators => "operators",
-        }
-    }
-
-    #[must_use]
-    pub fn parse(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|scenario| scenario.name() == name)
-    }
+    /// The scenarios in which the broker keeps its contract: all but the last one.
+    pub const CONTRACT: &[Self] = Self::ALL.split_last().expect("there are scenarios").1;
 }
 
 /// The runbook for a lost runner relies on correct clocks, and on consumers that know how far it was.
@@ -129,8 +86,6 @@ pub struct Plan {
     pub seed: u64,
     pub scenario: Scenario,
     pub application: Application,
-    pub club: Club,
-    pub guests: Vec<Guest>,
     pub shape: Shape,
     /// The fault rates.
     pub faults: Faults,
@@ -179,6 +134,13 @@ pub struct Plan {
     pub retention_ms: u64,
     /// Whether restarts of the runner switch between two editions of the manifests.
     pub deploys: bool,
+    /// The deployments with a plan. A world with these has no editions.
+    pub deployments: Vec<Deployment>,
+    pub outages: Vec<Outage>,
+    pub loss: Option<Loss>,
+    pub troubles: Troubles,
+    /// What happens to the machine of the projection node.
+    pub replica_fault: Option<ReplicaFault>,
     /// Whether tenants join the partition during the run.
     pub placement: bool,
     /// Some tenants leave the runner during the run.
@@ -199,13 +161,10 @@ pub struct Plan {
 
 impl Plan {
     /// The plan of a seed. The order of the draws is part of each seed; a value from a `fork` does not move the others.
-    #[must_use]
     pub fn draw(application: Application, seed: u64, scenario: Scenario, injected: InjectedFaults) -> Self {
         let shop = Self::draw_shop(seed, scenario, injected);
         match application {
             Application::Shop => shop,
-            Application::Club => shop.with_club(),
-            Application::Hotel => shop.with_hotel(),
             Application::Generated if scenario == Scenario::Disaster => Self::draw_lost_store(seed, injected),
             Application::Generated => shop.with_generated(),
         }
@@ -215,10 +174,34 @@ impl Plan {
     fn draw_lost_store(seed: u64, injected: InjectedFaults) -> Self {
         let mut rng = Rng::new(seed).fork("lost store");
         let scenario = *rng.pick(&SCENARIOS_WITH_LOSS);
-        let plan = Self::draw_shop(seed, scenario, injected).with_generated().with_loss(Loss::draw(&mut rng));
+        let mut plan = Self::draw_shop(seed, scenario, injected).with_generated();
 
-        // These begin only with the new store.
-        Self { operators: rng.one_in(2), deploys: rng.one_in(3), ..plan }
+        // Only without these can an oracle know how the racing sagas must be rebuilt.
+        let is_about_races = rng.fork("races").one_in(4);
+        if is_about_races {
+            plan.shape.features.retain(|feature| !HIDE_RACES.contains(feature));
+            plan.shape.features.extend([Feature::Races, Feature::Effects]);
+            plan.deployments.clear();
+            // After an outage, a deadline begins later than its event.
+            plan.outages.push(Outage {
+                node: Some(NodeId::Runner),
+                at_ms: 0,
+                length_ms: 500 * rng.within(1, 6),
+            });
+        }
+
+        Self {
+            loss: Some(Loss::draw(&mut rng)),
+            operators: rng.one_in(2) && !is_about_races,
+            // The editions begin only with the new store.
+            deploys: rng.one_in(3) && plan.deployments.is_empty(),
+            halves: false,
+            placement: false,
+            departure: None,
+            first_sagas_at_ms: None,
+            retention_ms: RETENTION_MS_LONG,
+            ..plan
+        }
     }
 
     /// The same kind of run, with a generated application in place of the shop.
@@ -226,11 +209,14 @@ impl Plan {
         let mut rng = Rng::new(self.seed).fork("outages");
         self.application = Application::Generated;
         self.shape = Shape::draw(self.seed);
+        self.deployments = Deployment::draw_all(self.seed, &self.shape);
+        self.deploys &= self.deployments.is_empty();
+        self.replica_fault = ReplicaFault::draw(&mut Rng::new(self.seed).fork("replica"));
         self.orders = 0;
         self.transfers = 0;
         // No oracle reads the histories of a second runner.
         self.duplicate = None;
-        self.club.outages = (0..rng.within(0, 2)).map(|_| Outage::draw(&mut rng)).collect();
+        self.outages = (0..rng.within(0, 2)).map(|_| Outage::draw(&mut rng)).collect();
         self.operators |= rng.one_in(3);
         if self.replicas > 1 && self.faults.leader_change > 0 {
             self.faults.replication_slow = 6;
@@ -245,69 +231,30 @@ impl Plan {
             _ => {}
         }
 
-        self
-    }
-
-    /// The same kind of run, with the hotel in place of most orders.
-    fn with_hotel(mut self) -> Self {
-        let mut rng = Rng::new(self.seed).fork("hotel");
-        self.application = Application::Hotel;
-        self.orders = 2;
-        self.transfers = 0;
-
-        // No oracle checks guests after a disaster.
-        if self.disaster.is_none() {
-            self.guests =
-                (0..rng.within(3, 8)).map(|number| Guest::draw(&mut rng, number, self.tenants)).collect();
-        }
-        // A copy of an erased event would be new data.
-        self.faults.republish = 0;
-        self
-    }
-
-    /// The same kind of run, with the club in place of most orders.
-    fn with_club(mut self) -> Self {
-        let mut rng = Rng::new(self.seed).fork("club");
-        self.application = Application::Club;
-        self.orders = 2;
-        self.transfers = 0;
-
-        // After a disaster no operator corrects a dead letter or settles an effect.
-        self.club = Club::draw(&mut rng, self.tenants, self.disaster.is_none());
-        if matches!(self.scenario, Scenario::Crashes | Scenario::Services | Scenario::Everything)
-            && rng.one_in(2)
-        {
+        self.troubles = Troubles::draw(&mut rng);
+        if self.faults.node_kill > 0 && rng.one_in(3) {
             self.faults.slow_commit = 8;
         }
         // With these limits, no call waits for a place, and the oracle can judge its delay.
-        if rng.one_in(2) {
+        if self.shape.has(Feature::Receivers) && rng.one_in(2) {
             self.effect.in_flight_max = 64;
             self.effect.tracked_max = 256;
         }
-
-        let loses_runner = SCENARIOS_WITH_LOSS.contains(&self.scenario) && rng.one_in(2);
-        if loses_runner { self.with_loss(Loss::draw(&mut rng)) } else { self }
-    }
-
-    /// Only the lost store has the decisions and corrections of operators, and the runbook demands the same manifests.
-    /// Whether the events of erased aggregates leave the stream. A runner that is rebuilt without them lacks instances.
-    #[must_use]
-    pub fn deletes_events(&self) -> bool {
-        self.shape.has(Feature::Erasures) && self.club.loss.is_none() && self.disaster.is_none()
-    }
-
-    fn with_loss(mut self, loss: Loss) -> Self {
-        self.club.loss = Some(loss);
-        self.club.name_all_members();
-        self.operators = false;
-        self.deploys = false;
-        self.halves = false;
-        self.duplicate = None;
-        self.placement = false;
-        self.departure = None;
-        self.first_sagas_at_ms = None;
-        self.retention_ms = RETENTION_MS_LONG;
         self
+    }
+
+    /// The time of the last outage, loss or deployment, in milliseconds. The faults must not end before it.
+    pub fn last_planned_ms(&self) -> u64 {
+        let deployments = self.deployments.iter().map(|deployment| deployment.at_ms + deployment.gap_ms);
+        let replica = self.replica_fault.map(|fault| fault.at_ms + fault.away_ms + 1);
+        let outages = self.outages.iter().map(|outage| outage.at_ms + outage.length_ms);
+        let loss = self.loss.map(|loss| loss.at_ms + 1);
+        deployments.chain(replica).chain(outages).chain(loss).max().unwrap_or(0)
+    }
+
+    /// Whether the events of erased aggregates leave the stream. A runner that is rebuilt without them lacks instances.
+    pub fn deletes_events(&self) -> bool {
+        self.shape.has(Feature::Erasures) && self.loss.is_none()
     }
 
     fn draw_shop(seed: u64, scenario: Scenario, injected: InjectedFaults) -> Self {
@@ -332,8 +279,6 @@ impl Plan {
             seed,
             scenario,
             application: Application::Shop,
-            club: Club::default(),
-            guests: Vec::new(),
             shape: Shape::default(),
             faults,
             tenants: rng.within(2, 3),
@@ -388,6 +333,11 @@ impl Plan {
                 Some(_) => RETENTION_MS_LONG,
             },
             deploys: disaster.is_none() && (scenario == Scenario::Operators || rng.fork("deploys").one_in(2)),
+            deployments: Vec::new(),
+            outages: Vec::new(),
+            loss: None,
+            troubles: Troubles::default(),
+            replica_fault: None,
             placement: disaster.is_none() && rng.fork("placement").one_in(3),
             departure: None,
             first_sagas_at_ms: None,

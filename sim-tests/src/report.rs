@@ -1,12 +1,13 @@
 //! The text output of the command line and the tests.
 
+use crate::findings::Kind;
 use crate::grid::Grid;
 use crate::mutants::{self, MUTANTS, Mutant, MutantResult};
 use crate::run::{self, Job, Verdict};
 use crate::shrink::Shrunk;
 use crate::trace::Keep;
-use crate::world::Stats;
 use crate::world::runbook::Reaction;
+use crate::world::{Stats, World};
 use cloudlysis_core::registry::{self, invariants};
 use cloudlysis_core::{Invariant, Mark, MarkCounts};
 use std::collections::BTreeMap;
@@ -29,6 +30,8 @@ pub struct Summary {
     pub grid: Grid,
     /// The simulated time of all worlds, in nanoseconds.
     pub simulated_ns: u128,
+    /// By kind of finding: the number of worlds that have it, and the one with the lowest seed.
+    pub kinds: BTreeMap<Kind, (u64, Job)>,
     /// The failed runs, and the invariants that did not hold.
     pub failed: Vec<(Job, Option<Invariant>)>,
 }
@@ -40,6 +43,13 @@ impl Summary {
         self.marks.add(&verdict.marks);
         verdict.aftermath.iter().for_each(|aftermath| self.grid.add(aftermath));
         self.simulated_ns += u128::from(verdict.simulated_ns);
+        for kind in &verdict.kinds {
+            let (worlds, first) = self.kinds.entry(*kind).or_insert((0, verdict.job));
+            *worlds += 1;
+            if verdict.job.seed < first.seed {
+                *first = verdict.job;
+            }
+        }
         if let Some(failure) = &verdict.failure {
             self.failed.push((verdict.job, failure.invariant()));
         }
@@ -60,7 +70,6 @@ impl Summary {
     }
 
     /// Coverage marks that no run hit.
-    #[must_use]
     pub fn missed_marks(&self) -> Vec<Mark> {
         registry::marks::all().filter(|mark| self.marks.count(*mark) == 0).collect()
     }
@@ -100,7 +109,7 @@ pub fn run(out: &mut (impl Write + Send), jobs: &[Job]) -> io::Result<Summary> {
 }
 
 fn print_summary(out: &mut impl Write, summary: &Summary, duration: Duration) -> io::Result<()> {
-    let Summary { runs, stats, marks, simulated_ns, failed, grid: _ } = summary;
+    let Summary { runs, stats, marks, simulated_ns, failed, kinds, grid: _ } = summary;
     let per_s = |count: u64| u128::from(count) * 1_000 / duration.as_millis().max(1);
     writeln!(out, "{runs} runs in {:.1} s: {} runs/s", duration.as_secs_f32(), per_s(*runs))?;
     writeln!(
@@ -119,6 +128,10 @@ fn print_summary(out: &mut impl Write, summary: &Summary, duration: Duration) ->
         writeln!(out, "  {hits:>10}  {:<28} {}", mark.id(), mark.sentence())?;
     }
     stats.meetings.print(out)?;
+    for (kind, (worlds, first)) in kinds {
+        let status = if kind.is_expected() { "expected" } else { "NEW" };
+        writeln!(out, "{worlds:>6} worlds  {status:<8}  {} --finds {kind}", first.arguments())?;
+    }
     writeln!(out, "{} violations", failed.len())
 }
 
@@ -157,8 +170,11 @@ pub fn replay(out: &mut impl Write, job: Job, lines: &Lines) -> io::Result<bool>
         stats.crashes,
         simulated_ns / 1_000_000
     )?;
+    for finding in world.iter().flat_map(World::findings).filter(|finding| finding.kind.is_expected()) {
+        writeln!(out, "\nexpected: {finding}\n")?;
+    }
     match &failure {
-        None => writeln!(out, "everything holds")?,
+        None => writeln!(out, "nothing unexpected has happened")?,
         Some(_) => writeln!(out, "{}", run::story(job, CAUSES_MAX))?,
     }
     Ok(failure.is_none())
@@ -176,7 +192,9 @@ pub fn run_to_end(out: &mut (impl Write + Send), jobs: &[Job]) -> io::Result<Sum
     run::run_all(jobs, Keep::Nothing, |verdict| {
         summary.add(&verdict);
         if let Some(failure) = &verdict.failure {
-            written = writeln!(out, "{}: {failure}", verdict.job.arguments());
+            let failure = failure.to_string();
+            written =
+                writeln!(out, "{}: {}", verdict.job.arguments(), failure.lines().next().unwrap_or_default());
         }
         written.is_ok()
     });
@@ -225,7 +243,11 @@ pub fn meta(out: &mut impl Write, jobs: &[Job]) -> io::Result<Vec<Job>> {
 /// If `out` cannot be written.
 pub fn shrunk(out: &mut impl Write, shrunk: &Shrunk) -> io::Result<()> {
     let Shrunk { failure, faults: (before, after), runs, is_complete, .. } = shrunk;
-    writeln!(out, "{failure}\nof {before} faults {after} are left, after {runs} runs")?;
+    // The script has the story of a finding.
+    if failure.kind().is_none() {
+        writeln!(out, "{failure}")?;
+    }
+    writeln!(out, "of {before} faults {after} are left, after {runs} runs")?;
     if *is_complete {
         writeln!(out, "nothing smaller fails: no single fault or step can be removed")
     } else {
@@ -287,7 +309,7 @@ fn print_result(
     let Mutant { fault, scenario, seeds_max, .. } = mutant;
     let others: Vec<String> = noticed_by.into_iter().collect();
     let others = others.join(", ");
-    writeln!(out, "| {fault:?} | {} | {by} | {seeds} | {seeds_max} | {others} |", scenario.name())?;
+    writeln!(out, "| {fault:?} | {scenario} | {by} | {seeds} | {seeds_max} | {others} |")?;
     out.flush()
 }
 
@@ -310,7 +332,7 @@ pub fn disasters(out: &mut (impl Write + Send), jobs: &[Job]) -> io::Result<(Sum
         summary.runs
     )?;
     for (disaster, stream, kind) in summary.grid.unexplained() {
-        writeln!(out, "no {kind:?} ever noticed {} of {stream}", disaster.name())?;
+        writeln!(out, "no {kind:?} ever noticed {} of {stream}", disaster.as_str())?;
     }
     let grid = summary.grid.clone();
     Ok((summary, grid))

@@ -1,6 +1,7 @@
 //! Runs one seed, or many seeds on all cores, and explains a failure.
 
 use crate::app::Application;
+use crate::findings::{Finding, Kind};
 use crate::generated::manifests::text_of_sagas;
 use crate::oracles::Violation;
 use crate::plan::{Plan, Scenario};
@@ -33,6 +34,8 @@ pub struct Verdict {
     pub job: Job,
     /// The invariant that did not hold, or the panic.
     pub failure: Option<Failure>,
+    /// The kinds of all findings, also the expected ones.
+    pub kinds: Vec<Kind>,
     /// Counts of what happened.
     pub stats: Stats,
     /// The coverage marks that were hit.
@@ -50,6 +53,8 @@ pub struct Verdict {
 pub enum Failure {
     /// An invariant did not hold.
     Violation(Violation),
+    /// A wrong result that did not end the world.
+    Found(Finding),
     /// A machine or an oracle panicked.
     Panicked(String),
 }
@@ -58,30 +63,34 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Violation(violation) => write!(f, "{violation}"),
+            Self::Found(finding) => write!(f, "{finding}"),
             Self::Panicked(message) => write!(f, "panicked: {message}"),
         }
     }
 }
 
 impl Failure {
-    #[must_use]
     pub const fn invariant(&self) -> Option<Invariant> {
         match self {
             Self::Violation(violation) => Some(violation.invariant),
+            Self::Found(finding) => Some(finding.kind.invariant()),
             Self::Panicked(_) => None,
         }
+    }
+
+    /// The kind, if it is a finding.
+    pub const fn kind(&self) -> Option<Kind> {
+        if let Self::Found(finding) = self { Some(finding.kind) } else { None }
     }
 }
 
 impl Job {
     /// The command that repeats this run.
-    #[must_use]
     pub fn replay_command(&self) -> String {
         format!("cargo run -p sim-tests --bin sim -- replay {}", self.arguments())
     }
 
     /// The command that reduces this run to a small script with the same failure.
-    #[must_use]
     pub fn shrink_command(&self) -> String {
         format!("cargo run --profile sim -p sim-tests --bin sim -- shrink {}", self.arguments())
     }
@@ -90,7 +99,7 @@ impl Job {
     pub(crate) fn arguments(&self) -> String {
         let Self { application, seed, scenario, fault } = self;
         let fault = fault.map(|fault| format!(" --fault {fault:?}")).unwrap_or_default();
-        format!("--app {} --scenario {} --seed {seed}{fault}", application.name(), scenario.name())
+        format!("--app {application} --scenario {scenario} --seed {seed}{fault}")
     }
 
     fn plan(self) -> Plan {
@@ -99,7 +108,6 @@ impl Job {
     }
 
     /// Runs the job. Returns the final world too, unless it could not be created.
-    #[must_use]
     pub fn run(self, keep: Keep) -> (Verdict, Option<World>) {
         let mut plan = self.plan();
         if keep == Keep::Lines {
@@ -111,6 +119,7 @@ impl Job {
         let verdict = Verdict {
             job: self,
             failure,
+            kinds: world.iter().flat_map(World::findings).map(|finding| finding.kind).collect(),
             stats: world.as_ref().map(World::stats).unwrap_or_default(),
             marks: world.as_ref().map(World::marks).unwrap_or_default(),
             aftermath: world.as_ref().and_then(World::aftermath).cloned(),
@@ -129,7 +138,9 @@ pub(crate) fn run_plan(plan: Plan, keep: Keep) -> (Option<Failure>, Option<World
         Ok(result) => result.err().map(Failure::Violation),
         Err(panic) => Some(Failure::Panicked(message(panic.as_ref()))),
     };
-    (failure, world)
+
+    let unexpected = world.iter().flat_map(World::findings).find(|finding| !finding.kind.is_expected());
+    (failure.or_else(|| unexpected.cloned().map(Failure::Found)), world)
 }
 
 fn message(panic: &(dyn Any + Send)) -> String {
@@ -173,7 +184,6 @@ pub fn on_all_cores<I: Sync, O: Send>(
 }
 
 /// One job for each of the consecutive seeds. The scenarios are used in turn.
-#[must_use]
 pub fn jobs(
     application: Application,
     first_seed: u64,
@@ -190,7 +200,6 @@ pub fn jobs(
 }
 
 /// Describes a failure: the last events, the causes of the failure, and the commands that shrink and replay the run.
-#[must_use]
 pub fn story(job: Job, causes_max: usize) -> String {
     let (verdict, world) = job.run(Keep::Lines);
     let Some(failure) = verdict.failure else { return "it does not fail any more".to_owned() };
@@ -201,7 +210,7 @@ pub fn story(job: Job, causes_max: usize) -> String {
         out.push('\n');
     };
     if let (Failure::Violation(violation), Some(world)) = (&failure, &world) {
-        line(&format!("seed {} in scenario {}: the last that happened", job.seed, job.scenario.name()));
+        line(&format!("seed {} in scenario {}: the last that happened", job.seed, job.scenario.as_str()));
         for event in world.trace().tail(TAIL_MAX) {
             line(&event);
         }

@@ -2,13 +2,15 @@
 //!
 //! ```text
 //! # why this script exists
-//! app club                           the application; the default is `shop`
+//! app generated                      the application; the default is `shop`
 //! scenario calm                      which random faults are possible; `calm`: none
 //! seed 7                             determines everything that is drawn at random
 //! orders 3                           a setting, used instead of the drawn value; one line for each
 //! strikes request_lost/runner/17     of the drawn faults only these happen; one line for each; or `none`, or `all`
 //! at 900ms runner dies C3-landed     its first turn after this time ends like this
 //! at 2s runner drains 3s
+//! without halves operators           the settings with the value 0
+//! finds effect-payload               the world has a finding of this kind
 //! shows OutboxDeleteOnUnknown by INV-OUT-2      with this injected fault, this invariant fails
 //! ```
 //!
@@ -28,9 +30,9 @@
 //! | `NODE clock -600s` | its wall clock jumps |
 //! | `broker dies` | the broker crashes, and restarts from its disk |
 //!
-//! Possible settings are `tenants`, `orders`, `transfers`, `members`, `outages` and `owners`, and with the values 0 or 1 `halves`, `duplicate`,
-//! `operators`, `deploys`, `placement` and `departure`. A generated application also has `sagas`, `steps`, `entities`, and a switch for each
-//! [`Feature`]. A comment needs its own line. The defaults are `scenario calm`, `seed 1` and
+//! Possible settings are `tenants`, `orders`, `transfers`, `outages` and `owners`, and with the values 0 or 1 `halves`, `duplicate`,
+//! `operators`, `deploys`, `placement` and `departure`. A generated application also has `sagas`, `steps`, `entities`, `bills`, and the switches
+//! `replica-fault`, `deployment1` to `deployment4`, and one for each [`Feature`]. A comment needs its own line. The defaults are `scenario calm`, `seed 1` and
 //! `strikes all`. The disaster of `scenario disaster` always happens; `strikes` does not apply to it.
 //!
 //! Nodes are `aggregate0`, `aggregate1`, `projection`, `runner`, `effects` and `duplicate`. `sim script FILE` runs a script,
@@ -39,8 +41,11 @@
 use crate::action::{Action, DiesAt};
 use crate::app::Application;
 use crate::chance::{FaultId, RandomFaults};
+use crate::deployment::DEPLOYMENTS_MAX;
+use crate::findings::Kind;
 use crate::generated::Feature;
 use crate::node_id::NodeId;
+use crate::one_of;
 use crate::plan::{Plan, Scenario};
 use crate::run::{self, Failure};
 use crate::trace::Keep;
@@ -49,15 +54,15 @@ use cloudlysis_core::faults::{InjectedFault, InjectedFaults};
 use cloudlysis_core::{Invariant, registry};
 use std::fmt;
 
+const DEPLOYMENTS: [&str; DEPLOYMENTS_MAX] = ["deployment1", "deployment2", "deployment3", "deployment4"];
+
 /// A value of the plan that a script can set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Setting {
     Tenants,
     Orders,
     Transfers,
-    /// At most this many members of the club.
-    Members,
-    /// At most this many outages of the club.
+    /// At most this many outages.
     Outages,
     /// The number of aggregate nodes.
     Owners,
@@ -73,10 +78,15 @@ pub enum Setting {
     Placement,
     /// Whether tenants leave, if the seed has drawn that.
     Departure,
+    /// Whether the deployment with this number happens, if the seed has drawn it.
+    Deployment(usize),
+    /// Whether the projection node is away, if the seed has drawn that.
+    ReplicaFault,
     /// The size of a generated application.
     Sagas,
     Steps,
     Entities,
+    Bills,
     /// Whether a generated application has a feature.
     Feature(Feature),
 }
@@ -88,28 +98,27 @@ impl Setting {
             Self::DuplicateRunner,
             Self::Departure,
             Self::Placement,
+            Self::ReplicaFault,
             Self::Deploys,
             Self::Operators,
             Self::Halves,
             Self::Transfers,
             Self::Outages,
-            Self::Members,
             Self::Owners,
             Self::Tenants,
             Self::Orders,
         ];
-        let sizes = [Self::Sagas, Self::Entities, Self::Steps];
-        of_world.into_iter().chain(Feature::ALL.map(Self::Feature)).chain(sizes)
+        let sizes = [Self::Sagas, Self::Entities, Self::Steps, Self::Bills];
+        let deployments = (1..=DEPLOYMENTS_MAX).map(Self::Deployment);
+        of_world.into_iter().chain(deployments).chain(Feature::ALL.map(Self::Feature)).chain(sizes)
     }
 
     /// The keyword in scripts.
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::Tenants => "tenants",
             Self::Orders => "orders",
             Self::Transfers => "transfers",
-            Self::Members => "members",
             Self::Outages => "outages",
             Self::Owners => "owners",
             Self::Halves => "halves",
@@ -121,18 +130,20 @@ impl Setting {
             Self::Sagas => "sagas",
             Self::Steps => "steps",
             Self::Entities => "entities",
-            Self::Feature(feature) => feature.name(),
+            Self::Bills => "bills",
+            Self::ReplicaFault => "replica-fault",
+            Self::Deployment(number) => DEPLOYMENTS[number - 1],
+            Self::Feature(feature) => feature.as_str(),
         }
     }
 
     /// The smallest and the largest value. For a switch they are zero and one.
-    #[must_use]
     pub const fn range(self) -> (u64, u64) {
         match self {
             Self::Tenants => (2, 3),
-            Self::Orders | Self::Entities => (1, 64),
+            Self::Orders | Self::Entities | Self::Bills => (1, 64),
             Self::Steps => (1, 8),
-            Self::Transfers | Self::Members | Self::Outages => (0, 64),
+            Self::Transfers | Self::Outages => (0, 64),
             Self::Owners | Self::Sagas => (1, 2),
             Self::Halves
             | Self::DuplicateRunner
@@ -140,19 +151,19 @@ impl Setting {
             | Self::Deploys
             | Self::Placement
             | Self::Departure
+            | Self::Deployment(_)
+            | Self::ReplicaFault
             | Self::Feature(_) => (0, 1),
         }
     }
 
     /// The value in a plan.
-    #[must_use]
     pub fn of(self, plan: &Plan) -> u64 {
         match self {
             Self::Tenants => plan.tenants,
             Self::Orders => plan.orders,
             Self::Transfers => plan.transfers,
-            Self::Members => plan.club.members.len() as u64,
-            Self::Outages => plan.club.outages.len() as u64,
+            Self::Outages => plan.outages.len() as u64,
             Self::Owners => plan.owners as u64,
             Self::Halves => plan.halves as u64,
             Self::DuplicateRunner => plan.duplicate.is_some() as u64,
@@ -163,6 +174,9 @@ impl Setting {
             Self::Sagas => plan.shape.sagas,
             Self::Steps => plan.shape.steps,
             Self::Entities => plan.shape.entities,
+            Self::Bills => plan.shape.bills,
+            Self::ReplicaFault => plan.replica_fault.is_some() as u64,
+            Self::Deployment(number) => plan.deployments.iter().any(|other| other.number == number) as u64,
             Self::Feature(feature) => plan.shape.has(feature) as u64,
         }
     }
@@ -172,8 +186,7 @@ impl Setting {
             Self::Tenants => plan.tenants = value,
             Self::Orders => plan.orders = value,
             Self::Transfers => plan.transfers = value,
-            Self::Members => plan.club.members.truncate(value.try_into().unwrap_or(usize::MAX)),
-            Self::Outages => plan.club.outages.truncate(value.try_into().unwrap_or(usize::MAX)),
+            Self::Outages => plan.outages.truncate(value.try_into().unwrap_or(usize::MAX)),
             Self::Owners => plan.owners = u8::try_from(value).unwrap_or(1),
             Self::Halves => plan.halves = value > 0,
             Self::DuplicateRunner => plan.duplicate = (value > 0).then(|| plan.duplicate.unwrap_or(0)),
@@ -184,6 +197,9 @@ impl Setting {
             Self::Sagas => plan.shape.sagas = value,
             Self::Steps => plan.shape.steps = value,
             Self::Entities => plan.shape.entities = value,
+            Self::Bills => plan.shape.bills = value,
+            Self::ReplicaFault => plan.replica_fault = plan.replica_fault.filter(|_| value > 0),
+            Self::Deployment(number) => plan.deployments.retain(|other| other.number != number || value > 0),
             Self::Feature(feature) if value > 0 => drop(plan.shape.features.insert(feature)),
             Self::Feature(feature) => drop(plan.shape.features.remove(&feature)),
         }
@@ -207,6 +223,8 @@ pub struct Script {
     pub actions: Vec<(u64, Action)>,
     /// An injected fault that the script demonstrates, and the invariant that fails then.
     pub shows: Option<(InjectedFault, Invariant)>,
+    /// The kind of finding that the script demonstrates without an injected fault.
+    pub finds: Option<Kind>,
 }
 
 /// A syntax error in a script.
@@ -251,7 +269,7 @@ fn action(words: &[&str]) -> Result<Action, String> {
     Ok(match *words {
         ["broker", "dies"] => Action::BrokerDies,
         [name, "dies"] => Action::Dies(node(name)?),
-        [name, "dies", at] => Action::DiesAt(node(name)?, DiesAt::parse(at)?),
+        [name, "dies", at] => Action::DiesAt(node(name)?, one_of(&DiesAt::ALL, at)?),
         [name, "drains", deadline] => Action::Drains(node(name)?, parse_time(deadline)?),
         [name, "loses-connection"] => Action::LosesConnection(node(name)?),
         [name, "clock", by] => Action::Clock(node(name)?, parse_ms(by)?),
@@ -281,7 +299,6 @@ fn shows(fault: &str, invariant: &str) -> Result<(InjectedFault, Invariant), Str
 
 impl Script {
     /// A script that runs the world of a seed without changes.
-    #[must_use]
     pub const fn of_seed(scenario: Scenario, seed: u64) -> Self {
         Self {
             comments: Vec::new(),
@@ -292,6 +309,7 @@ impl Script {
             random_faults: RandomFaults::All,
             actions: Vec::new(),
             shows: None,
+            finds: None,
         }
     }
 
@@ -318,33 +336,34 @@ impl Script {
     fn read(&mut self, words: &[&str]) -> Result<(), String> {
         match *words {
             [] => {}
-            ["app", name] => self.application = Application::parse(name)?,
-            ["scenario", name] => {
-                let names = || Scenario::ALL.map(Scenario::name).join(", ");
-                self.scenario = Scenario::parse(name).ok_or_else(|| format!("there are: {}", names()))?;
-            }
+            ["app", name] => self.application = one_of(&Application::ALL, name)?,
+            ["scenario", name] => self.scenario = one_of(&Scenario::ALL, name)?,
             ["seed", seed] => self.seed = seed.parse().map_err(|_| format!("`{seed}` is no seed"))?,
             ["strikes", word] => self.random_faults = random_faults(&self.random_faults, word)?,
             ["at", time, ref step @ ..] => self.actions.push((parse_time(time)?, action(step)?)),
             ["shows", fault, "by", invariant] => self.shows = Some(shows(fault, invariant)?),
-            [name, value] => {
-                let setting = Setting::all().find(|setting| setting.name() == name);
-                let setting = setting.ok_or_else(|| {
-                    let names = Vec::from_iter(Setting::all().map(Setting::name)).join(", ");
-                    format!("`{name}` is nothing that can be set; there are {names}")
-                })?;
-                let (min, max) = setting.range();
-                let value = value.parse().ok().filter(|value| (min..=max).contains(value));
-                let value = value.ok_or_else(|| format!("`{name}` is a number from {min} to {max}"))?;
-                self.settings.push((setting, value));
-            }
+            ["finds", kind] => self.finds = Some(one_of(&Kind::ALL, kind)?),
+            ["without", ref names @ ..] => names.iter().try_for_each(|name| self.read_setting(name, "0"))?,
+            [name, value] => self.read_setting(name, value)?,
             _ => return Err(format!("`{}` says nothing", words.join(" "))),
         }
         Ok(())
     }
 
+    fn read_setting(&mut self, name: &str, value: &str) -> Result<(), String> {
+        let setting = Setting::all().find(|setting| setting.name() == name).ok_or_else(|| {
+            let names = Vec::from_iter(Setting::all().map(Setting::name)).join(", ");
+            format!("`{name}` is nothing that can be set; there are {names}")
+        })?;
+
+        let (min, max) = setting.range();
+        let value = value.parse().ok().filter(|value| (min..=max).contains(value));
+        let value = value.ok_or_else(|| format!("`{name}` is a number from {min} to {max}"))?;
+        self.settings.push((setting, value));
+        Ok(())
+    }
+
     /// The plan of the script, with this injected fault.
-    #[must_use]
     pub fn plan(&self, fault: Option<InjectedFault>) -> Plan {
         let mut plan = Plan::draw(
             self.application,
@@ -360,10 +379,11 @@ impl Script {
         plan
     }
 
-    /// Runs the script, and returns the final world.
-    #[must_use]
+    /// Runs the script, and returns the final world. The finding that it names counts as its failure.
     pub fn run(&self, fault: Option<InjectedFault>, keep: Keep) -> (Option<Failure>, Option<World>) {
-        run::run_plan(self.plan(fault), keep)
+        let (failure, world) = run::run_plan(self.plan(fault), keep);
+        let named = world.iter().flat_map(World::findings).find(|finding| Some(finding.kind) == self.finds);
+        (named.cloned().map(Failure::Found).or(failure), world)
     }
 
     /// Runs the script, and checks that it holds and that it demonstrates its injected fault.
@@ -371,9 +391,14 @@ impl Script {
     /// # Errors
     /// A description of what happened instead.
     pub fn check(&self) -> Result<(), String> {
-        if let (Some(failure), _) = self.run(None, Keep::Nothing) {
-            return Err(format!("does not hold: {failure}"));
+        match (self.run(None, Keep::Nothing).0, self.finds) {
+            (Some(failure), kind) if kind.is_none() || failure.kind() != kind => {
+                return Err(format!("does not hold: {failure}"));
+            }
+            (None, Some(kind)) => return Err(format!("does not find `{kind}`")),
+            (Some(_) | None, _) => {}
         }
+
         let Some((fault, invariant)) = self.shows else { return Ok(()) };
         match self.run(Some(fault), Keep::Nothing).0 {
             Some(failure) if failure.invariant() == Some(invariant) => Ok(()),
@@ -389,10 +414,19 @@ impl fmt::Display for Script {
             writeln!(f, "# {comment}")?;
         }
         if self.application != Application::Shop {
-            writeln!(f, "app {}", self.application.name())?;
+            writeln!(f, "app {}", self.application.as_str())?;
         }
-        writeln!(f, "scenario {}\nseed {}", self.scenario.name(), self.seed)?;
-        for (setting, value) in &self.settings {
+        writeln!(f, "scenario {}\nseed {}", self.scenario.as_str(), self.seed)?;
+        let (without, others): (Vec<&(Setting, u64)>, Vec<_>) =
+            self.settings.iter().partition(|(_, value)| *value == 0);
+        if !without.is_empty() {
+            writeln!(
+                f,
+                "without {}",
+                Vec::from_iter(without.iter().map(|(setting, _)| setting.name())).join(" ")
+            )?;
+        }
+        for (setting, value) in others {
             writeln!(f, "{} {value}", setting.name())?;
         }
         match &self.random_faults {
@@ -402,6 +436,9 @@ impl fmt::Display for Script {
         }
         for (at_ms, action) in &self.actions {
             writeln!(f, "at {at_ms}ms {action}")?;
+        }
+        if let Some(kind) = self.finds {
+            writeln!(f, "finds {kind}")?;
         }
         self.shows.map_or(Ok(()), |(fault, invariant)| writeln!(f, "shows {fault:?} by {}", invariant.id()))
     }

@@ -1,4 +1,4 @@
-//! Reduces a failing world to a small script, as long as the same invariant fails.
+//! Reduces a failing world to a small script, as long as the same invariant fails, or the same kind is found.
 //!
 //! ```text
 //! a failing seed ─► fewer nodes, operators and orders ─► fewer random faults ─► a script
@@ -17,7 +17,6 @@ use crate::run::Failure;
 use crate::script::{Script, Setting};
 use crate::trace::Keep;
 use crate::world::World;
-use cloudlysis_core::Invariant;
 use cloudlysis_core::faults::InjectedFault;
 use std::time::{Duration, Instant};
 
@@ -36,7 +35,6 @@ pub struct Shrunk {
 
 struct Shrink {
     fault: Option<InjectedFault>,
-    invariant: Option<Invariant>,
     until: Instant,
     runs: u64,
     best: Script,
@@ -58,7 +56,9 @@ impl Shrink {
 
         self.runs += 1;
         let (failure, world) = script.run(self.fault, Keep::Nothing);
-        let Some(failure) = failure.filter(|new| new.invariant() == self.invariant) else { return false };
+        let is_same =
+            |new: &Failure| (new.invariant(), new.kind()) == (self.failure.invariant(), self.failure.kind());
+        let Some(failure) = failure.filter(is_same) else { return false };
 
         self.happened = happened(world.as_ref());
         self.best = script;
@@ -122,7 +122,6 @@ fn happened(world: Option<&World>) -> Vec<FaultId> {
 }
 
 /// Makes a failing script smaller; `None` if it does not fail.
-#[must_use]
 pub fn shrink(script: Script, fault: Option<InjectedFault>, budget: Duration) -> Option<Shrunk> {
     let (failure, world) = script.run(fault, Keep::Nothing);
     let failure = failure?;
@@ -130,7 +129,8 @@ pub fn shrink(script: Script, fault: Option<InjectedFault>, budget: Duration) ->
     let faults_before = happened.len() as u64;
     let invariant = failure.invariant();
     let until = Instant::now() + budget;
-    let mut shrink = Shrink { fault, invariant, until, runs: 1, best: script, failure, happened };
+    let mut shrink =
+        Shrink { fault, until, runs: 1, best: Script { finds: failure.kind(), ..script }, failure, happened };
 
     // With fewer faults, fewer orders may be enough, and the other way round.
     loop {
@@ -146,6 +146,11 @@ pub fn shrink(script: Script, fault: Option<InjectedFault>, budget: Duration) ->
     let is_complete = !shrink.is_out_of_time();
     let Shrink { runs, mut best, failure, happened, .. } = shrink;
     best.shows = fault.zip(invariant);
-    best.comments.extend(text_of_sagas(&best.plan(None).shape).lines().map(str::to_owned));
+    best.finds = best.finds.filter(|_| fault.is_none());
+    best.settings.sort_by_key(|(_, value)| *value > 0);
+
+    let story =
+        if failure.kind().is_some() { failure.to_string() } else { text_of_sagas(&best.plan(None).shape) };
+    best.comments.extend(story.lines().map(|line| line.trim().to_owned()));
     Some(Shrunk { script: best, failure, faults: (faults_before, happened.len() as u64), runs, is_complete })
 }

@@ -45,13 +45,11 @@ fn cut(text: &str) -> String {
 }
 
 impl Trace {
-    #[must_use]
     pub const fn new(keep: Keep) -> Self {
         Self { keep, hash: 0xcbf2_9ce4_8422_2325, lines: BTreeMap::new() }
     }
 
     /// Whether anything is recorded. If not, callers need not create texts.
-    #[must_use]
     pub fn is_kept(&self) -> bool {
         self.keep != Keep::Nothing
     }
@@ -89,13 +87,11 @@ impl Trace {
     }
 
     /// The hash of everything that was recorded.
-    #[must_use]
     pub const fn hash(&self) -> u64 {
         self.hash
     }
 
     /// The chain of causes of an event, first cause first, with at most `max` events.
-    #[must_use]
     pub fn chain(&self, id: EventId, max: usize) -> Vec<String> {
         let mut out = Vec::new();
         let mut next = id;
@@ -111,7 +107,6 @@ impl Trace {
     }
 
     /// The last `max` events in order.
-    #[must_use]
     pub fn tail(&self, max: usize) -> Vec<String> {
         let skip = self.lines.len().saturating_sub(max);
         self.lines.values().skip(skip).map(|line| line.text.clone()).collect()

@@ -79,7 +79,6 @@ pub struct Bank {
 
 impl Bank {
     /// Draws this number of transfers among the accounts of this number of tenants.
-    #[must_use]
     pub fn draw(seed: u64, tenant_count: u64, transfer_count: u64) -> Self {
         let mut rng = Rng::new(seed).fork("bank");
         let tenants = (0..tenant_count).map(tenant);

@@ -1,25 +1,23 @@
 //! `sim`: the command line of the simulator.
 //!
 //! ```text
-//! sim run [--app shop|club|hotel|generated] [--profile contract|disaster|both] [--scenario NAME] [--seeds N] [--seed S] [--fault FAULT]
+//! sim run [--app shop|generated] [--profile contract|disaster|both] [--scenario NAME] [--seeds N] [--seed S] [--fault FAULT]
 //!                                       many runs; a failure is explained
 //! sim replay [--app NAME] --scenario NAME --seed S [--fault FAULT] [--last N] [--grep TEXT]
 //!                                       one run with all its events
 //! sim grid [--seeds N]                  each disaster and kind of node: detected, halted, quarantined; fails if silent
 //! sim meta [--seeds N]                  runs every seed twice; fails if the hashes of the events differ
 //! sim crashes [--seeds N]               the results of process crashes: machine × crash point × outcome
-//! sim script FILE...                    scenarios from text files; each must hold, and catch the fault that it names
-//! sim shrink [--app NAME] --scenario NAME --seed S [--fault FAULT] [--emit FILE]
+//! sim script [--trace] FILE...          scenarios from text files; each must hold, and catch the fault that it names
+//! sim shrink [--app NAME] --scenario NAME --seed S [--fault FAULT] [--finds KIND] [--emit FILE] [--manifests FOLDER]
 //!                                       reduces a failing run to a small script
 //! sim failover [--seeds N] [--seed S] [--fault FAULT]
 //!                                       worlds with the replicas of a journal in a stream
-//! sim deployments [--seeds N] [--seed S] [--fault FAULT]
-//!                                       pairs of generated applications; fails if a clean plan is followed by a failure
 //! sim mutants [--only FAULT]            every injected fault; fails if its oracle does not catch it within its budget
 //! ```
 
 use clap::{Args, Parser, Subcommand};
-use cloudlysis_core::faults::{InjectedFault, InjectedFaults};
+use cloudlysis_core::faults::InjectedFault;
 use cloudlysis_core::registry::faults;
 use sim_tests::app::Application;
 use sim_tests::plan::Scenario;
@@ -27,9 +25,12 @@ use sim_tests::report::{self, Lines};
 use sim_tests::run::{Job, jobs};
 use sim_tests::script::Script;
 use sim_tests::shrink::shrink;
+use sim_tests::trace::Keep;
+use sim_tests::world::World;
+use sim_tests::{findings, one_of};
 use std::fs;
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -89,6 +90,9 @@ enum Command {
         /// The script files.
         #[arg(required = true)]
         files: Vec<PathBuf>,
+        /// Prints the events of each script.
+        #[arg(long)]
+        trace: bool,
     },
     /// Reduces a failing run to a small script.
     Shrink {
@@ -97,6 +101,12 @@ enum Command {
         seed: u64,
         #[command(flatten)]
         kind: Kind,
+        /// The kind of finding to keep. An expected one is no failure without this.
+        #[arg(long, value_parser = |name: &str| one_of(&findings::Kind::ALL, name))]
+        finds: Option<findings::Kind>,
+        /// A folder for the manifests of the reduced run. Each version gets a folder in it.
+        #[arg(long)]
+        manifests: Option<PathBuf>,
         /// How long to search for a smaller run, in seconds.
         #[arg(long, default_value_t = 60)]
         budget_s: u64,
@@ -106,14 +116,6 @@ enum Command {
     },
     /// Runs worlds in which the replicas of a partition take over from each other.
     Failover {
-        #[command(flatten)]
-        seeds: Seeds,
-        /// A fault to inject.
-        #[arg(long, value_parser = fault)]
-        fault: Option<InjectedFault>,
-    },
-    /// Runs worlds that deploy a generated change, and compares them with their plans.
-    Deployments {
         #[command(flatten)]
         seeds: Seeds,
         /// A fault to inject.
@@ -143,14 +145,14 @@ struct Seeds {
 
 #[derive(Args)]
 struct Kind {
-    /// The application: `shop`, `club` with its deadlines, signals and renewals, `hotel` with its erasures, or `generated`.
-    #[arg(long = "app", value_parser = Application::parse, default_value = "shop")]
+    /// The application: `shop` or `generated`.
+    #[arg(long = "app", value_parser = |name: &str| one_of(&Application::ALL, name), default_value = "shop")]
     application: Application,
     /// Whether the broker keeps its contract, loses acknowledged messages, or both in turn.
     #[arg(long, value_enum, default_value = "both")]
     profile: Profile,
     /// The scenario, which decides what faults are possible; by default all scenarios of the profile in turn.
-    #[arg(long, value_parser = scenario)]
+    #[arg(long, value_parser = |name: &str| one_of(&Scenario::ALL, name))]
     scenario: Option<Scenario>,
     /// A fault to inject.
     #[arg(long, alias = "quirk", value_parser = fault)]
@@ -179,27 +181,40 @@ impl Kind {
     }
 }
 
-fn scenario(name: &str) -> Result<Scenario, String> {
-    let names = || Scenario::ALL.map(Scenario::name).join(", ");
-    Scenario::parse(name).ok_or_else(|| format!("there are: {}", names()))
-}
-
 fn fault(name: &str) -> Result<InjectedFault, String> {
     let found = faults::all().find(|fault| fault.id() == name);
     found.ok_or_else(|| "`sim mutants` lists them".to_owned())
 }
 
-fn scripts(out: &mut impl Write, files: &[PathBuf]) -> io::Result<bool> {
+fn scripts(out: &mut impl Write, files: &[PathBuf], prints_trace: bool) -> io::Result<bool> {
     let mut holds = true;
     for file in files {
-        let checked = match Script::parse(&fs::read_to_string(file)?) {
-            Ok(script) => script.check(),
-            Err(error) => Err(error.to_string()),
-        };
+        let script = Script::parse(&fs::read_to_string(file)?).map_err(|error| error.to_string());
+        if let (Ok(script), true) = (&script, prints_trace) {
+            let (_, world) = script.run(None, Keep::Lines);
+            world
+                .iter()
+                .flat_map(|world| world.trace().tail(usize::MAX))
+                .try_for_each(|line| writeln!(out, "{line}"))?;
+        }
+
+        let checked = script.and_then(|script| script.check());
         holds &= checked.is_ok();
         writeln!(out, "{}: {}", file.display(), checked.err().as_deref().unwrap_or("holds"))?;
     }
     Ok(holds)
+}
+
+fn write_manifests(folder: &Path, script: &Script, fault: Option<InjectedFault>) -> io::Result<()> {
+    let (_, world) = script.run(fault, Keep::Nothing);
+    for (number, deployed) in (1..).zip(world.iter().flat_map(World::versions)) {
+        for file in deployed.version.files() {
+            let path = folder.join(format!("v{number}")).join(file.path);
+            fs::create_dir_all(path.parent().unwrap_or(folder))?;
+            fs::write(path, file.text)?;
+        }
+    }
+    Ok(())
 }
 
 fn main() -> io::Result<ExitCode> {
@@ -216,7 +231,7 @@ fn main() -> io::Result<ExitCode> {
         }
         Command::Crashes { seeds: Seeds { seed, seeds } } => {
             let summary =
-                report::run(&mut out, &jobs(Application::Shop, seed, seeds, &Scenario::CONTRACT, None))?;
+                report::run(&mut out, &jobs(Application::Shop, seed, seeds, Scenario::CONTRACT, None))?;
             summary.print_crashes(&mut out)? && summary.failed.is_empty()
         }
         Command::Replay { seed, kind: Kind { application, scenario, fault, .. }, last, grep } => {
@@ -227,28 +242,33 @@ fn main() -> io::Result<ExitCode> {
             let jobs = jobs(kind.application, seed, seeds, &kind.scenarios(), kind.fault);
             report::meta(&mut out, &jobs)?.is_empty()
         }
-        Command::Script { files } => scripts(&mut out, &files)?,
-        Command::Shrink { seed, kind: Kind { application, scenario, fault, .. }, budget_s, emit } => {
-            let script =
-                Script { application, ..Script::of_seed(scenario.unwrap_or(Scenario::Everything), seed) };
+        Command::Script { files, trace } => scripts(&mut out, &files, trace)?,
+        Command::Shrink {
+            seed,
+            kind: Kind { application, scenario, fault, .. },
+            finds,
+            manifests,
+            budget_s,
+            emit,
+        } => {
+            let script = Script {
+                application,
+                finds,
+                ..Script::of_seed(scenario.unwrap_or(Scenario::Everything), seed)
+            };
             let Some(shrunk) = shrink(script, fault, Duration::from_secs(budget_s)) else {
                 writeln!(out, "it does not fail")?;
                 return Ok(ExitCode::FAILURE);
             };
             report::shrunk(&mut io::stderr(), &shrunk)?;
+            if let Some(folder) = manifests {
+                write_manifests(&folder, &shrunk.script, fault)?;
+            }
             match emit {
                 Some(file) => fs::write(file, shrunk.script.to_string())?,
                 None => write!(out, "{}", shrunk.script)?,
             }
             true
-        }
-        Command::Deployments { seeds, fault } => {
-            let faults = fault.map_or(InjectedFaults::NONE, InjectedFaults::planted);
-            sim_tests::deployments::report(
-                &mut out,
-                seeds.seed..seeds.seed.saturating_add(seeds.seeds),
-                faults,
-            )?
         }
         Command::Failover { seeds: Seeds { seed, seeds }, fault } => {
             sim_tests::failover::report(&mut out, seed, seeds, fault)?.is_some()

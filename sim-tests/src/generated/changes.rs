@@ -1,158 +1,316 @@
-//! Random changes of a generated application, careful and careless ones. Many give invalid manifests, which the caller skips.
+//! The versions of a generated application, and the random changes that lead from one to the next.
+//!
+//! Each version is right by itself, and keeps the commands and signals of its clients. A change of the amount gives one form to
+//! a range of its [carriers](Carrier). So one program writes the new form, and a program at any distance converts it back.
+//!
+//! A *careful* change concerns only work that begins after it. Its plan must have no error, and it must block nothing.
 
-use super::saga::{Saga, sagas};
+use super::amounts::{Carrier, Unit};
+use super::payments::{Payments, Route};
+use super::saga::choose;
 use super::{Feature, Shape, manifests};
 use cloudlysis_core::manifest::SourceFile;
 use cloudlysis_io_sim::rng::Rng;
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 
-/// The names of fields, events, commands, effects, views, sagas, steps, timers and signals.
-const NAMES: [&str; 26] = [
-    "path",
-    "luck",
-    "email",
-    "by",
-    "fails",
-    "count",
-    "at",
-    "edition",
-    "opened",
-    "touched",
-    "recorded",
-    "record",
-    "touch",
-    "tally",
-    "call",
-    "single_call",
-    "job",
-    "totals",
-    "sums",
-    "root1",
-    "child1",
-    "child2",
-    "step0",
-    "step1",
-    "deadline",
-    "go",
+/// The names of fields, effects, sagas, steps and timers that no client uses, each with the feature that brings it.
+const PRIVATE_NAMES: [(&str, Option<Feature>); 7] = [
+    ("at", None),
+    ("step1", None),
+    ("call", Some(Feature::Effects)),
+    ("single_call", Some(Feature::SingleCalls)),
+    ("child1", Some(Feature::Children)),
+    ("child2", Some(Feature::Children)),
+    ("deadline", Some(Feature::Deadlines)),
 ];
-const EVENTS: [&str; 3] = ["opened", "touched", "recorded"];
 
-/// Without it, the payloads that start sagas have no type.
-const SCHEMAS: &str = "\
-schemas:
-  commands:
-    open:
-      type: object
-      required: [id, path, luck, email]
-      properties: { id: { type: string }, path: { type: string }, luck: { type: integer }, email: { type: string } }
-";
+/// The features that change only the steps of sagas.
+const FEATURES_OF_STEPS: [Feature; 9] = [
+    Feature::Branches,
+    Feature::Children,
+    Feature::ChildIds,
+    Feature::Lists,
+    Feature::SideWork,
+    Feature::Timers,
+    Feature::Deadlines,
+    Feature::Compensations,
+    Feature::Results,
+];
 
-/// The file that describes the clients.
-pub const SIMULATION: &str = "simulation/items.yaml";
+const STATES: [Carrier; 2] = [Carrier::State, Carrier::ChildState];
 
 #[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Version {
+    shape: Shape,
+    /// What the random sagas and a view write into their states and rows.
+    pub edition: u8,
+    pub payments: Payments,
+    /// The changes that edit the texts of the random sagas and their effects.
+    edits: Vec<Change>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Change {
-    /// The sagas get other steps.
+    /// The carriers from `first` to `last` get another form. With `converts`, upcasts and `migrate` convert the stored amounts.
+    Amount {
+        first: Carrier,
+        last: Carrier,
+        how: Conversion,
+        converts: bool,
+    },
+    /// New bills cost more.
+    Surcharge,
+    /// The sagas of the bills set a field that nobody reads.
+    Note,
+    /// With `renamed_from`.
+    RenameBilled,
+    RenameBilling,
+
+    /// The random sagas and a view write another number.
+    Edition,
+    /// The random sagas get other steps.
     Redraw {
         seed: u64,
     },
     Steps(u64),
     Toggle(Feature),
+    /// With `except`, one of the files that have the name keeps it.
     Rename {
         name: &'static str,
-        files: Files,
+        except: Option<usize>,
     },
-    /// With `renamed_from`.
-    RenameEvent(&'static str),
     /// With `migrate`.
     RenameInState(&'static str),
-    AutoMigrate(Files),
+    AutoMigrate,
 }
 
-/// Which of the files that a change could concern get it. The number chooses one of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Files {
-    All,
-    Only(usize),
-    AllBut(usize),
-}
-
-impl Files {
-    fn draw(rng: &mut Rng) -> Self {
-        let number = rng.below(1_000) as usize;
-        *rng.pick(&[Self::All, Self::All, Self::Only(number), Self::AllBut(number)])
-    }
-
-    fn of(
-        self,
-        files: &mut [SourceFile],
-        is_concerned: impl Fn(&SourceFile) -> bool,
-    ) -> Vec<&mut SourceFile> {
-        let concerned = Vec::from_iter(files.iter_mut().filter(|file| is_concerned(file)));
-        let count = concerned.len();
-        let is_chosen = |nth| match self {
-            Self::All => true,
-            Self::Only(number) => nth == number % count,
-            Self::AllBut(number) => nth != number % count,
-        };
-        concerned.into_iter().enumerate().filter(|(nth, _)| is_chosen(*nth)).map(|(_, file)| file).collect()
-    }
+pub enum Conversion {
+    Scale,
+    Rename,
+    MoveFee,
 }
 
 impl Change {
-    /// One to three changes.
-    pub fn draw_some(rng: &mut Rng) -> Vec<Self> {
-        (0..rng.within(1, 3)).map(|_| Self::draw(rng)).collect()
-    }
+    pub fn draw(shape: &Shape, rng: &mut Rng) -> Self {
+        if rng.one_in(8) || !shape.has(Feature::Payments) {
+            return Self::draw_for_steps(shape, rng);
+        }
 
-    fn draw(rng: &mut Rng) -> Self {
+        let route = Route::of(shape);
+        let mut carrier =
+            || choose(rng, Carrier::ALL.into_iter().map(|carrier| (carrier, route.has(carrier))));
+        let (one, other) = (carrier(), carrier());
         match rng.below(12) {
-            0 => Self::Redraw { seed: rng.next_u64() },
-            1 => Self::Steps(rng.within(1, 5)),
-            2 => Self::Toggle(*rng.pick(&Feature::ALL)),
-            3 => Self::RenameEvent(rng.pick::<&str>(&EVENTS)),
+            0 => Self::Surcharge,
+            1 | 2 => Self::Note,
+            3 => Self::RenameBilled,
+            4 => Self::RenameBilling,
+            _ => Self::Amount {
+                first: one.min(other),
+                last: one.max(other),
+                how: *rng.pick(&[
+                    Conversion::Scale,
+                    Conversion::Scale,
+                    Conversion::Rename,
+                    Conversion::MoveFee,
+                ]),
+                converts: rng.one_in(2),
+            },
+        }
+    }
+
+    fn draw_for_steps(shape: &Shape, rng: &mut Rng) -> Self {
+        let names =
+            PRIVATE_NAMES.map(|(name, feature)| (name, feature.is_none_or(|feature| shape.has(feature))));
+        match rng.below(10) {
+            0 => Self::Edition,
+            1 => Self::Redraw { seed: rng.next_u64() },
+            2 => Self::Steps(rng.within(1, 5)),
+            3 => Self::Toggle(*rng.pick(&FEATURES_OF_STEPS)),
             4 => Self::RenameInState(rng.pick::<&str>(&["path", "luck", "at"])),
-            5 | 6 => Self::AutoMigrate(Files::draw(rng)),
-            _ => Self::Rename { name: rng.pick::<&str>(&NAMES), files: Files::draw(rng) },
+            5 | 6 => Self::AutoMigrate,
+            _ => Self::Rename {
+                name: choose(rng, names.into_iter()),
+                except: rng.one_in(3).then(|| rng.below(1_000) as usize),
+            },
         }
     }
 
-    fn reshape(&self, shape: &mut Shape) {
+    /// Whether it is careful, unless a saga migrates its instances.
+    pub fn is_careful(self) -> bool {
         match self {
-            Self::Redraw { seed } => shape.seed = *seed,
-            Self::Steps(steps) => shape.steps = *steps,
-            Self::Toggle(feature) => shape.features = &shape.features ^ &[*feature].into(),
-            Self::Rename { .. } | Self::RenameEvent(_) | Self::RenameInState(_) | Self::AutoMigrate(_) => {}
+            // Workers are no part of the application, so the result of a job is shared with them.
+            Self::Amount { first, last, how, .. } => {
+                first != Carrier::Event
+                    && (how != Conversion::Rename || !(first..=last).contains(&Carrier::JobResult))
+            }
+            Self::Surcharge | Self::Note | Self::Edition => true,
+            Self::RenameBilled
+            | Self::RenameBilling
+            | Self::Redraw { .. }
+            | Self::Steps(_)
+            | Self::Toggle(_)
+            | Self::Rename { .. }
+            | Self::RenameInState(_)
+            | Self::AutoMigrate => false,
         }
     }
+}
 
-    fn edit(&self, all: &mut [SourceFile]) {
-        let is_saga =
-            |file: &SourceFile| file.path.starts_with("sagas/") && !file.text.contains("auto_migrate");
-        match self {
-            Self::Redraw { .. } | Self::Steps(_) | Self::Toggle(_) => {}
-            Self::Rename { name, files } => {
-                for file in files.of(all, |file| renamed(&file.text, name) != file.text) {
-                    file.text = renamed(&file.text, name);
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Amount { first, last, how, converts } => {
+                let verb = match how {
+                    Conversion::Scale => "changes the unit of the amount",
+                    Conversion::Rename => "renames the amount",
+                    Conversion::MoveFee => "moves the fee",
+                };
+                if first == last {
+                    write!(f, "{verb} in {}", first.as_str())?;
+                } else {
+                    write!(f, "{verb} from {} to {}", first.as_str(), last.as_str())?;
+                }
+                f.write_str(if converts { ", and converts stored amounts" } else { "" })
+            }
+            Self::Surcharge => f.write_str("raises the surcharge for new bills"),
+            Self::Note => f.write_str("sets a field that nobody reads"),
+            Self::RenameBilled => f.write_str("renames the start event, with `renamed_from`"),
+            Self::RenameBilling => f.write_str("renames the saga of the bills"),
+            Self::Edition => f.write_str("writes another edition into states and rows"),
+            Self::Redraw { .. } => f.write_str("gives the random sagas other steps"),
+            Self::Steps(steps) => write!(f, "gives the random sagas {steps} steps"),
+            Self::Toggle(feature) => write!(f, "turns `{}` on or off in the random sagas", feature.as_str()),
+            Self::Rename { name, except: None } => write!(f, "renames `{name}`"),
+            Self::Rename { name, except: Some(_) } => write!(f, "renames `{name}` in all files but one"),
+            Self::RenameInState(name) => write!(f, "renames `state.{name}`, with `migrate`"),
+            Self::AutoMigrate => f.write_str("gives the random sagas `auto_migrate`"),
+        }
+    }
+}
+
+impl Version {
+    pub fn first(shape: &Shape, edition: u8) -> Self {
+        let payments = Payments { auto_migrated: draw_auto_migrated(shape, 0), ..Payments::default() };
+        Self { shape: shape.clone(), edition, payments, edits: Vec::new() }
+    }
+
+    /// The version after the change of the deployment with this number.
+    pub fn changed(&self, change: Change, deployment: usize) -> Self {
+        let mut next = self.clone();
+        next.payments.auto_migrated = draw_auto_migrated(&self.shape, deployment);
+
+        match change {
+            Change::Amount { first, last, how, converts } => {
+                let route = Route::of(&self.shape);
+                let carriers = Carrier::ALL.into_iter().filter(|carrier| (first..=last).contains(carrier));
+                for carrier in carriers.filter(|carrier| route.has(*carrier)) {
+                    next.change_form(carrier, how, converts, deployment);
                 }
             }
-            Self::RenameEvent(name) => {
-                let declared = format!("\n  {name}_2: {{");
-                for file in all {
-                    file.text = renamed(&file.text, name)
-                        .replace(&declared, &format!("{declared} renamed_from: {name},"));
-                }
-            }
-            Self::RenameInState(name) => {
-                Files::All.of(all, is_saga).into_iter().for_each(|file| rename_in_state(file, name))
-            }
-            Self::AutoMigrate(files) => {
-                files
-                    .of(all, is_saga)
-                    .into_iter()
-                    .for_each(|file| file.text.push_str("auto_migrate: true\n"));
+            Change::Surcharge => next.payments.surcharge_cents += 100,
+            Change::Note => next.payments.note = deployment,
+            Change::RenameBilled => next.payments.event_renamed_by.push(deployment),
+            Change::RenameBilling => next.payments.saga_renamed_by = deployment,
+            Change::Edition => next.edition += 1,
+            Change::Redraw { .. }
+            | Change::Steps(_)
+            | Change::Toggle(_)
+            | Change::Rename { .. }
+            | Change::RenameInState(_)
+            | Change::AutoMigrate => next.edits.push(change),
+        }
+        next
+    }
+
+    fn change_form(&mut self, carrier: Carrier, how: Conversion, converts: bool, deployment: usize) {
+        let is_first_change = !self.payments.forms.contains_key(&carrier);
+        let earlier = self.payments.form(carrier);
+        let euros = if self.shape.has(Feature::Decimals) { Unit::Decimal } else { Unit::Euros };
+
+        let mut form = earlier;
+        match how {
+            Conversion::Rename => form.named_by = deployment,
+            // A worker cannot know that a field has another meaning.
+            Conversion::Scale | Conversion::MoveFee if carrier == Carrier::JobResult => return,
+            Conversion::Scale => form.unit = if form.unit == Unit::Cents { euros } else { Unit::Cents },
+            Conversion::MoveFee => form.omits_fee = !form.omits_fee,
+        }
+
+        // An upcast recognises a stored event by the name of its field.
+        if converts && carrier == Carrier::Event {
+            form.named_by = deployment;
+            self.payments.upcasts.push(earlier);
+        }
+
+        // A `migrate` must be right for the instances of all earlier versions. It stays in the file until the state changes again.
+        self.payments.migrations.remove(&carrier);
+        if converts && is_first_change && STATES.contains(&carrier) {
+            self.payments.migrations.insert(carrier, earlier);
+        }
+        self.payments.forms.insert(carrier, form);
+    }
+
+    /// Whether a saga of the bills migrates its open instances.
+    pub fn has_auto_migrate(&self) -> bool {
+        !self.payments.auto_migrated.is_empty()
+    }
+
+    /// Whether it has an edit that can make its manifests invalid.
+    pub fn may_be_invalid(&self) -> bool {
+        !self.edits.is_empty()
+    }
+
+    /// All manifests.
+    pub fn files(&self) -> Vec<SourceFile> {
+        let mut shape = self.shape.clone();
+        for edit in &self.edits {
+            if let Change::Redraw { seed } = *edit {
+                shape.seed = seed;
+            } else if let Change::Steps(steps) = *edit {
+                shape.steps = steps;
+            } else if let Change::Toggle(feature) = *edit {
+                shape.features = &shape.features ^ &[feature].into();
             }
         }
+
+        let mut files = manifests::files(&shape, self.edition);
+        for edit in &self.edits {
+            if let Change::Rename { name, except } = *edit {
+                rename(&mut files, name, except);
+            } else if let Change::RenameInState(name) = *edit {
+                sagas_without_migration(&mut files).for_each(|saga| rename_in_state(saga, name));
+            } else if *edit == Change::AutoMigrate {
+                sagas_without_migration(&mut files)
+                    .for_each(|saga| saga.text.push_str("auto_migrate: true\n"));
+            }
+        }
+
+        if self.shape.has(Feature::Payments) {
+            files.extend(self.payments.files(&self.shape));
+        }
+        files
+    }
+}
+
+/// The sagas of the bills that have `auto_migrate` after this deployment.
+fn draw_auto_migrated(shape: &Shape, deployment: usize) -> Vec<Carrier> {
+    let rng = &mut shape.rng_of(&format!("auto_migrate {deployment}"));
+    let is_used = shape.has(Feature::Payments) && shape.has(Feature::AutoMigrations);
+    STATES.into_iter().filter(|_| !rng.one_in(3) && is_used).collect()
+}
+
+fn sagas_without_migration(files: &mut [SourceFile]) -> impl Iterator<Item = &mut SourceFile> {
+    let is_random = |file: &SourceFile| file.path.starts_with("sagas/") && file.text.contains("edition");
+    files.iter_mut().filter(move |file| is_random(file) && !file.text.contains("auto_migrate"))
+}
+
+fn rename(files: &mut [SourceFile], name: &str, except: Option<usize>) {
+    let concerned = Vec::from_iter(files.iter_mut().filter(|file| renamed(&file.text, name) != file.text));
+    let kept = except.and_then(|number| number.checked_rem(concerned.len()));
+    for (_, file) in concerned.into_iter().enumerate().filter(|(nth, _)| Some(*nth) != kept) {
+        file.text = renamed(&file.text, name);
     }
 }
 
@@ -178,55 +336,4 @@ fn rename_in_state(saga: &mut SourceFile, name: &str) {
 
     let migrate = format!("migrate: [{{ when: has(state.{name}), set: {{ own_{name}: = state.{name} }} }}]");
     writeln!(saga.text, "auto_migrate: true\n{migrate}").expect("a string has room");
-}
-
-/// Clients that open items, and may touch them and signal their sagas. Generated sagas need not undo all that they do.
-fn simulation(manifests: &[SourceFile]) -> SourceFile {
-    let names_in = |folder: &str| {
-        let names = manifests.iter().filter_map(|file| file.path.strip_prefix(folder)?.strip_suffix(".yaml"));
-        Vec::from_iter(names).join(", ")
-    };
-    let has_signal =
-        manifests.iter().any(|file| file.path == "sagas/root1.yaml" && file.text.contains("signal.go"));
-    let signal = if has_signal { ", { signal: root1.go, within: 3s }" } else { "" };
-
-    let (effects, sagas) = (names_in("effects/"), names_in("sagas/"));
-    let text = format!(
-        "\
-simulation: items
-tenants: [t1]
-clients:
-  - command: item.open
-    times: 3
-    within: 5s
-    choose: {{ dice: {{ min: 0, max: 4 }} }}
-    payload: {{ id: = id, path: \"= 'p' + string(n)\", luck: = dice, email: \"= id + '@example.com'\" }}
-    then: [{{ command: item.touch, chance: 0.5, within: 3s }}{signal}]
-allow: {{ not_undone: [{effects}], ignored_starts: [{sagas}] }}
-"
-    );
-    SourceFile { path: SIMULATION.to_owned(), text }
-}
-
-/// The manifests of an application after these changes, and its [`SIMULATION`].
-#[must_use]
-pub fn files(first: &Shape, changes: &[Change]) -> Vec<SourceFile> {
-    let mut shape = first.clone();
-    changes.iter().for_each(|change| change.reshape(&mut shape));
-
-    // These fail on purpose, and only an operator helps.
-    shape.features.remove(&Feature::ViewErrors);
-    if sagas(&shape).iter().any(Saga::compensates_with_child) {
-        shape.features.remove(&Feature::Compensations);
-    }
-
-    let mut files = manifests::files(&shape, 1);
-    if !first.rng_of("schemas").one_in(4) {
-        let item = files.iter_mut().find(|file| file.path == "aggregates/item.yaml").expect("the item");
-        item.text.push_str(SCHEMAS);
-    }
-    files.push(simulation(&files));
-
-    changes.iter().for_each(|change| change.edit(&mut files));
-    files
 }

@@ -2,17 +2,18 @@
 //!
 //! ```text
 //! seed ─► shape ─┬─► manifests: sagas with random steps, and what those use
+//!                ├─► payments: bills, and the route of their amounts
 //!                ├─► requests of clients
 //!                └─► changes of these manifests
 //! ```
 //!
 //! Each step and each entity has its own random numbers. So a smaller shape leaves the rest as it is, and `sim shrink` can
 //! reduce the manifests.
-//!
-//! Limit: in a world that loses its runner, the events of an erased aggregate stay in the stream.
 
+pub mod amounts;
 pub mod changes;
 pub mod manifests;
+pub mod payments;
 pub mod requests;
 mod saga;
 
@@ -21,116 +22,80 @@ pub use saga::{STEP_KINDS, kinds_of_steps};
 use cloudlysis_io_sim::rng::Rng;
 use std::collections::BTreeSet;
 
-/// What a generated application can use. Every one has commands and views.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Feature {
-    /// The next step depends on a reply, or on a value that was read.
-    Branches,
-    Effects,
-    /// Effects with `at_most_once`.
-    SingleCalls,
-    Jobs,
-    StateReads,
-    RowReads,
-    /// Child sagas, to a depth of three.
-    Children,
-    /// Children with an id that other steps can give too.
-    ChildIds,
-    /// Steps with `for`.
-    Lists,
-    /// Work for which its saga does not wait.
-    SideWork,
-    /// Steps that only wait.
-    Timers,
-    /// A timer that compensates the whole instance.
-    Deadlines,
-    Signals,
-    /// Steps that wait for an event.
-    Events,
-    /// `runs: many`.
-    ManyRuns,
-    Compensations,
-    Results,
-    UniqueValues,
-    Webhooks,
-    Schedules,
-    /// A view fails on some events, until an operator discards them.
-    ViewErrors,
-    /// Some of the aggregates whose events start sagas are erased. Fixed sagas fetch their addresses in all other ways.
-    Erasures,
-    /// A fixed saga, whose only child is in a case that it seldom takes.
-    SpareChild,
-    /// Two callers send commands with the same ids.
-    Callers,
-    /// Another producer publishes start events without a version, also after an erasure, and with a version that is taken.
-    OtherProducer,
-    /// With `RowReads`: a fixed saga that sends a command for each row of a view.
-    ForRows,
-}
-
-impl Feature {
-    pub const ALL: [Self; 26] = [
-        Self::Branches,
-        Self::Effects,
-        Self::SingleCalls,
-        Self::Jobs,
-        Self::StateReads,
-        Self::RowReads,
-        Self::Children,
-        Self::ChildIds,
-        Self::Lists,
-        Self::SideWork,
-        Self::Timers,
-        Self::Deadlines,
-        Self::Signals,
-        Self::Events,
-        Self::ManyRuns,
-        Self::Compensations,
-        Self::Results,
-        Self::UniqueValues,
-        Self::Webhooks,
-        Self::Schedules,
-        Self::ViewErrors,
-        Self::Erasures,
-        Self::SpareChild,
-        Self::Callers,
-        Self::OtherProducer,
-        Self::ForRows,
-    ];
-
-    /// The keyword in scripts.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Branches => "branches",
-            Self::Effects => "effects",
-            Self::SingleCalls => "single-calls",
-            Self::Jobs => "jobs",
-            Self::StateReads => "state-reads",
-            Self::RowReads => "row-reads",
-            Self::Children => "children",
-            Self::ChildIds => "child-ids",
-            Self::Lists => "lists",
-            Self::SideWork => "side-work",
-            Self::Timers => "timers",
-            Self::Deadlines => "deadlines",
-            Self::Signals => "signals",
-            Self::Events => "events",
-            Self::ManyRuns => "many-runs",
-            Self::Compensations => "compensations",
-            Self::Results => "results",
-            Self::UniqueValues => "unique-values",
-            Self::Webhooks => "webhooks",
-            Self::Schedules => "schedules",
-            Self::ViewErrors => "view-errors",
-            Self::Erasures => "erasures",
-            Self::SpareChild => "spare-child",
-            Self::Callers => "callers",
-            Self::OtherProducer => "other-producer",
-            Self::ForRows => "for-rows",
-        }
+cloudlysis_machine::named_enum! {
+    /// What a generated application can use. Every one has commands and views.
+    pub enum Feature {
+        /// The next step depends on a reply, or on a value that was read.
+        Branches = "branches",
+        Effects = "effects",
+        /// Effects with `at_most_once`.
+        SingleCalls = "single-calls",
+        Jobs = "jobs",
+        StateReads = "state-reads",
+        RowReads = "row-reads",
+        /// Child sagas, to a depth of three.
+        Children = "children",
+        /// Children with an id that other steps can give too.
+        ChildIds = "child-ids",
+        /// Steps with `for`.
+        Lists = "lists",
+        /// Work for which its saga does not wait.
+        SideWork = "side-work",
+        /// Steps that only wait.
+        Timers = "timers",
+        /// A timer that compensates the whole instance.
+        Deadlines = "deadlines",
+        Signals = "signals",
+        /// Steps that wait for an event.
+        Events = "events",
+        /// `runs: many`.
+        ManyRuns = "many-runs",
+        Compensations = "compensations",
+        Results = "results",
+        UniqueValues = "unique-values",
+        Webhooks = "webhooks",
+        Schedules = "schedules",
+        /// A view fails on some events, until an operator discards them.
+        ViewErrors = "view-errors",
+        /// Some of the aggregates whose events start sagas are erased. Fixed sagas fetch their addresses in all other ways.
+        Erasures = "erasures",
+        /// A fixed saga, whose only child is in a case that it seldom takes.
+        SpareChild = "spare-child",
+        /// Two callers send commands with the same ids.
+        Callers = "callers",
+        /// Another producer publishes start events without a version, also after an erasure, and with a version that is taken.
+        OtherProducer = "other-producer",
+        /// With `RowReads`: a fixed saga that sends a command for each row of a view.
+        ForRows = "for-rows",
+        /// Some events name no item, and some commands make their program fail. Operators correct them.
+        Mistakes = "mistakes",
+        /// With `Effects`: four fixed sagas, whose timers race with events and signals.
+        Races = "races",
+        /// Calls go to the inboxes of two hosts, which have troubles.
+        Receivers = "receivers",
+        /// Bills, whose amounts must reach the service.
+        Payments = "payments",
+        /// Some programs copy a whole payload or state.
+        WholePayloads = "whole-payloads",
+        /// Some programs read the amount with `.?`.
+        OptionalReads = "optional-reads",
+        /// Euros are decimals.
+        Decimals = "decimals",
+        /// The URL of the payment has the id of its bill.
+        ComputedUrls = "computed-urls",
+        /// The sagas of the bills have `auto_migrate` in most versions.
+        AutoMigrations = "auto-migrations",
+        /// With `Events`: a saga ignores an event with an empty case.
+        EmptyCases = "empty-cases",
+        /// With `Erasures`: views that have programs for `erased`.
+        ErasedPrograms = "erased-programs",
+        /// While the runner is down, signals are stored without a check.
+        UncheckedSignals = "unchecked-signals",
     }
 }
+
+/// With these, the streams do not show in which order the racing sagas have got their messages.
+pub const HIDE_RACES: [Feature; 3] = [Feature::Erasures, Feature::OtherProducer, Feature::Mistakes];
 
 /// The features and the size of a generated application. It is empty in other worlds.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -143,10 +108,10 @@ pub struct Shape {
     pub steps: u64,
     /// The number of aggregates to which clients send requests.
     pub entities: u64,
+    pub bills: u64,
 }
 
 impl Shape {
-    #[must_use]
     pub fn draw(seed: u64) -> Self {
         let mut rng = Rng::new(seed).fork("shape");
         let on_in_four = rng.within(1, 3);
@@ -156,15 +121,21 @@ impl Shape {
         features.extend(first.iter().filter(|_| rng.below(4) < on_in_four));
 
         // These have numbers of their own, so that the seed of a script keeps its sagas.
-        features.extend(later.iter().filter(|feature| Rng::new(seed).fork(feature.name()).one_in(4)));
+        let one_in = |feature: Feature| if feature < Feature::Payments { 4 } else { 2 };
+        features.extend(
+            later.iter().filter(|feature| Rng::new(seed).fork(feature.as_str()).one_in(one_in(**feature))),
+        );
         if features.contains(&Feature::ViewErrors) {
             features.insert(Feature::RowReads);
         }
+        if features.contains(&Feature::Races) || features.contains(&Feature::Receivers) {
+            features.insert(Feature::Effects);
+        }
 
-        Self { seed, features, sagas: rng.within(1, 2), steps: rng.within(2, 4), entities: rng.within(2, 6) }
+        let (sagas, steps, entities) = (rng.within(1, 2), rng.within(2, 4), rng.within(2, 6));
+        Self { seed, features, sagas, steps, entities, bills: rng.within(4, 12) }
     }
 
-    #[must_use]
     pub fn has(&self, feature: Feature) -> bool {
         self.features.contains(&feature)
     }

@@ -1,5 +1,6 @@
-//! What the clients of a generated application send, and when. No request waits for another one.
+//! What the clients of a generated application send, and when. Only a shipment waits for another request.
 
+use super::payments::SETTLEMENT;
 use super::saga::SIGNAL;
 use super::{Feature, Shape};
 use crate::workload::tenant;
@@ -10,6 +11,8 @@ use serde_json::{Value, json};
 /// So few that entities compete for them.
 const LABELS: [&str; 2] = ["red", "blue"];
 const LABEL_PERIOD_MS: u64 = 1_500;
+/// The time of the last bill.
+const BILLS_MS: u64 = 10_000;
 
 /// The command that erases an entity.
 pub(crate) const FORGET: &str = "forget";
@@ -50,10 +53,14 @@ pub enum Message {
     EventWithTakenVersion(Value),
     /// The command `ask` for the tally with the id of the entity.
     Ask,
+    /// A bill for the customer with the id of the entity. The key is its id. Its shipment follows when it is accepted.
+    Bill {
+        cents: i64,
+        shipped_after_ms: u64,
+    },
 }
 
 /// All requests of a world with this many tenants.
-#[must_use]
 pub fn draw(shape: &Shape, tenants: u64) -> Vec<Request> {
     let mut requests = Vec::new();
     for number in 0..shape.entities {
@@ -98,7 +105,38 @@ pub fn draw(shape: &Shape, tenants: u64) -> Vec<Request> {
             requests.push(Request { at_ms, tenant: tenant.clone(), entity: entity.clone(), key, message });
         }
     }
+
+    if shape.has(Feature::Payments) {
+        requests.extend((0..shape.bills).flat_map(|number| draw_bill(shape, number, tenants)));
+    }
     requests
+}
+
+/// A bill with an amount of its own, and a signal for its child saga. Some bills come in bursts.
+fn draw_bill(shape: &Shape, number: u64, tenants: u64) -> [Request; 2] {
+    let rng = &mut shape.rng_of(&format!("bill {number}"));
+    let burst_ms = shape.rng_of(&format!("burst {}", rng.below(2))).within(0, BILLS_MS);
+    let at_ms = if rng.one_in(2) { burst_ms } else { rng.within(0, BILLS_MS) };
+
+    let tenant = tenant(rng.below(tenants));
+    let id = format!("bill-{number:02}");
+    let cents = 1_200 + 1_100 * number.cast_signed();
+    let bill = Request {
+        at_ms,
+        tenant: tenant.clone(),
+        entity: EntityId::parse(&format!("c{}", rng.below(2))).expect("an id"),
+        key: id.clone(),
+        message: Message::Bill { cents, shipped_after_ms: *rng.pick(&[0, 500, 4_000, 12_000]) },
+    };
+
+    let signal = Request {
+        at_ms: at_ms + rng.within(0, 3_000),
+        tenant,
+        entity: EntityId::parse(&id).expect("an id"),
+        key: "signal".to_owned(),
+        message: Message::Signal { saga: SETTLEMENT.to_owned(), name: SIGNAL },
+    };
+    [bill, signal]
 }
 
 /// The command ids of a row: in a file of rejected rows, in such a file of an earlier release, and in its own file.
@@ -148,23 +186,39 @@ fn draw_round(
     round: u64,
     at_ms: u64,
 ) -> Vec<(u64, &'static str, Message)> {
-    let start = start_of((tenant, id), &round.to_string(), rng);
+    let mut start = start_of((tenant, id), &round.to_string(), rng);
+    if shape.has(Feature::Races) && start["luck"] == 4 {
+        start["again"] = json!(format!("{id}.{round}.again"));
+    }
+
     let signal = |saga: &str| Message::Signal { saga: saga.to_owned(), name: SIGNAL };
+    let mut touch = json!({ "path": start["path"], "email": start["email"] });
+    if !(shape.has(Feature::Mistakes) && shape.rng_of(&touch.to_string()).one_in(4)) {
+        touch["id"] = json!(id);
+    }
     let mut messages = vec![(at_ms, "open", Message::Command { name: "open", payload: start })];
 
     let followers = [
-        (Feature::Events, "touch", Message::Command { name: "touch", payload: Value::Null }, 3_000),
+        (Feature::Events, "touch", Message::Command { name: "touch", payload: touch }, 4_000),
         (Feature::Signals, "signal", signal("root1"), 3_000),
         (Feature::Signals, "signal", signal("root2"), 3_000),
         // The sender repeats each delivery.
         (Feature::Webhooks, "delivery", Message::Delivery, 1_000),
         (Feature::Webhooks, "delivery", Message::Delivery, 6_000),
+        (Feature::Races, "waive", signal("dues"), 4_000),
+        (Feature::Erasures, "complain", Message::Command { name: "complain", payload: Value::Null }, 3_000),
     ];
     for (feature, kind, message, delay_ms_max) in followers {
         let after_ms = rng.within(0, delay_ms_max);
-        if shape.has(feature) {
+        if shape.has(feature) || (feature == Feature::Events && shape.has(Feature::Races)) {
             messages.push((at_ms + after_ms, kind, message));
         }
+    }
+
+    // The event comes soon after the signal, so that a timer falls between them.
+    if let Some((touched_ms, ..)) = messages.get(1).filter(|_| shape.has(Feature::Races)) {
+        let approved_ms = touched_ms.saturating_sub(rng.within(0, 1_000));
+        messages.push((approved_ms, "approve", signal("trial")));
     }
 
     // All entities ask at the same time, so that their claims are open together.

@@ -9,6 +9,7 @@
 //! An instance starts with the `id` and the `email` of its entity, a `path` and its `luck`. The path is different for each start, and each
 //! payload has it. The luck decides which steps fail.
 
+use super::manifests::{BROKEN_HOST, FAILING_INBOX, MOVING_INBOX};
 use super::{Feature, Shape};
 use cloudlysis_io_sim::rng::Rng;
 use serde_json::{Map, Value, json};
@@ -93,7 +94,7 @@ const OTHER_KINDS: [(Kind, Feature); 5] = [
 ];
 
 /// One of the choices that are allowed. Forbidding another one does not change the result.
-fn choose<T: Copy>(rng: &mut Rng, choices: impl Iterator<Item = (T, bool)>) -> T {
+pub(super) fn choose<T: Copy>(rng: &mut Rng, choices: impl Iterator<Item = (T, bool)>) -> T {
     let ranked = choices.map(|(choice, is_allowed)| (rng.next_u64(), choice, is_allowed));
     let first = ranked.filter(|(.., is_allowed)| *is_allowed).min_by_key(|(rank, ..)| *rank);
     first.expect("a command is always allowed").1
@@ -118,7 +119,6 @@ pub const STEP_KINDS: [&str; 14] = [
 ];
 
 /// The kinds of each work item and timer, by the name of its saga and its own.
-#[must_use]
 pub fn kinds_of_steps(shape: &Shape) -> BTreeMap<(String, String), Vec<&'static str>> {
     let mut kinds = BTreeMap::new();
     for saga in sagas(shape) {
@@ -249,10 +249,6 @@ impl<'s> Saga<'s> {
         })
     }
 
-    pub(super) fn compensates_with_child(&self) -> bool {
-        self.steps.iter().any(|step| step.compensation == Some(Work::Child))
-    }
-
     pub(super) fn manifest(&self, edition: u8) -> Value {
         let mut on_event = Map::new();
         let mut add = |trigger: String, case: Value| {
@@ -270,15 +266,23 @@ impl<'s> Saga<'s> {
             add(trigger, case);
         }
 
+        if self.shape.has(Feature::EmptyCases)
+            && let Some(cases) = on_event.get_mut("item.touched")
+        {
+            push(cases, json!({}));
+        }
+
         let mut correlate = Map::new();
         for trigger in on_event.keys().filter(|trigger| trigger.starts_with("item.")) {
-            correlate.insert(trigger.clone(), json!("event.aggregate_id"));
+            let id = if trigger == "item.touched" { "event.payload.id" } else { "event.aggregate_id" };
+            correlate.insert(trigger.clone(), json!(id));
         }
         json!({
             "saga": self.name,
             "runs": if self.has_many_runs { "many" } else { "one" },
             "starts_on": self.starts_on(),
             "correlate": correlate,
+            "searchable": Vec::from_iter(self.shape.has(Feature::Erasures).then_some("email")),
             "on_event": on_event,
             "compensation": self.compensations(),
         })
@@ -393,9 +397,19 @@ impl<'s> Saga<'s> {
 
         let own_id = format!("= {start}.id");
         let tally = if step.is_shared { "shared" } else { &own_id };
-        let payload = json!({ "by": path, "fails": fails });
+        let mut payload = json!({ "by": path, "fails": fails });
+        if self.shape.has(Feature::Mistakes) && may_fail {
+            payload["contact"] = json!(format!("= ({luck}) % 5 == 1 ? {{}} : {{'level': 1}}"));
+        }
+
         let email = format!("= {start}.email");
-        let personal = json!({ "by": path, "fails": fails, "email": email });
+        let mut personal = json!({ "by": path, "fails": fails, "email": email });
+        if self.shape.has(Feature::Receivers) && work != Work::Job {
+            let inboxes =
+                format!("['a', 'b', '{FAILING_INBOX}', 'c', '{FAILING_INBOX}', 'd', '{MOVING_INBOX}']");
+            personal["inbox"] = json!(format!("= {inboxes}[({luck}) % {}]", if may_fail { 7 } else { 6 }));
+            personal["host"] = json!(format!("= ({luck}) % 4 == 3 ? '{BROKEN_HOST}' : 'healthy.example'"));
+        }
         let effect =
             |effect: &str| json!({ "name": name, "effect": { "name": effect, "payload": personal } });
 

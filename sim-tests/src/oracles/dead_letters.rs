@@ -2,12 +2,11 @@
 
 use super::logs::Logs;
 use super::{Turn, Violation};
-use crate::generated::manifests::TOTALS;
-use crate::{club, hotel};
+use crate::generated::manifests::{ITEM, PLACES, TOTALS};
+use crate::generated::payments::REVENUE;
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters, KeyFilter, Subject};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::{Instance, Work, keys};
-use cloudlysis_core::store::scan_prefix;
 use cloudlysis_core::wire::envelope::EventMessage;
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_core::wire::stream::PlatformStream;
@@ -15,7 +14,6 @@ use cloudlysis_core::{Halt, Invariant, ReadTxn, Table};
 use cloudlysis_io_sim::store::Change;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 
 /// The fields of a selection that count removed messages.
 const REMOVED: [&str; 3] = ["applied", "superseded", "discarded"];
@@ -203,12 +201,7 @@ fn overtaken(turn: &Turn<'_>, stream_seq: u64, applied: &BTreeSet<&[u8]>) -> Opt
 fn check_no_dead_letters(turn: &Turn<'_>, key: &[u8]) -> Result<(), Violation> {
     let mut prefix = key.to_vec();
     prefix.push(b':');
-    let mut rows = 0;
-    let scanned = scan_prefix(&turn.rows, Table::DeadLetter, &prefix, &mut |_, _| {
-        rows += 1;
-        ControlFlow::Continue(())
-    });
-    scanned.map_err(|error| Violation::of_halt(turn.node, &Halt::Store(error)))?;
+    let rows = turn.rows.with_prefix(Table::DeadLetter, &prefix).count();
     if rows == 0 {
         Ok(())
     } else {
@@ -266,23 +259,30 @@ pub(super) fn check_blocked(turn: &Turn<'_>, change: &Change, logs: &Logs) -> Re
     }
 
     let key = String::from_utf8_lossy(&change.key).into_owned();
+    let cause = read(change.after.as_ref())["cause"]["kind"].clone();
     match DeadLetterKey::parse(&key).and_then(|key| key.subject()) {
         // The outbox itself gave up this lane.
         Some(Subject::Lane { .. }) => return Ok(()),
-        // A payment of the club may name no member.
-        Some(Subject::Events { saga, .. }) if club::SAGAS.contains(&saga.as_str()) => return Ok(()),
+        // An event may name no item.
+        Some(Subject::Events { subject, .. }) if subject.contains(ITEM) => return Ok(()),
         Some(Subject::Source { subject, .. }) if logs.is_poisoned(&subject) => return Ok(()),
-        // The saga of a guest may fail to start.
-        Some(Subject::Instance { saga, .. }) if saga.as_str() == hotel::VISIT => return Ok(()),
         // A generated view may fail. The oracle of views knows on which events.
         Some(Subject::Source { consumer, .. })
-            if consumer.contains(TOTALS) && read(change.after.as_ref())["cause"]["kind"] != "version_gap" =>
+            if [TOTALS, PLACES, REVENUE].iter().any(|view| consumer.contains(view))
+                && cause != "version_gap" =>
+        {
+            return Ok(());
+        }
+        // Nobody has checked that the instance of this signal exists.
+        Some(Subject::Source { .. }) if cause == "instance_not_found" => return Ok(()),
+        // The oracle of deployments judges what they block.
+        Some(Subject::Instance { .. })
+            if turn.editions.deployed.len() > 1 && cause != "compensation_refused" =>
         {
             return Ok(());
         }
         Some(Subject::Instance { tenant, saga, correlation })
-            if read(change.after.as_ref())["cause"]["kind"] == "compensation_refused"
-                && may_be_refused(turn, &tenant, &saga, &correlation) =>
+            if cause == "compensation_refused" && may_be_refused(turn, &tenant, &saga, &correlation) =>
         {
             return Ok(());
         }

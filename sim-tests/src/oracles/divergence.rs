@@ -11,7 +11,6 @@ use super::responses::Responses;
 use super::views::Views;
 use super::{Turn, Violation};
 use crate::app::Editions;
-use crate::club;
 use crate::node_id::NodeId;
 use crate::workload::OrderPlan;
 use cloudlysis_core::aggregate::{self, AggregateKey, CommandRow, Record};
@@ -31,7 +30,6 @@ use cloudlysis_io_sim::store::{Change, Committed};
 use cloudlysis_nats_core::jetstream::StoredMessage;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 
 /// No run is long enough for a timer that is due this much after another one.
 const MUCH_LATER_MS: u64 = 3_600_000;
@@ -103,7 +101,6 @@ pub struct CurrentLogs {
 
 impl CurrentLogs {
     /// Reads the logs. A deleted stream has no messages.
-    #[must_use]
     pub fn read(broker: &SimulatedServer) -> Self {
         let mut logs = Self {
             timelines: BTreeMap::new(),
@@ -151,7 +148,6 @@ impl CurrentLogs {
     }
 
     /// The last relevant sequence for a reader of the stream.
-    #[must_use]
     pub fn last_seq(&self, stream: PlatformStream, kind: &str) -> u64 {
         self.last.get(&(stream, kind.to_owned())).copied().unwrap_or(0)
     }
@@ -172,7 +168,6 @@ impl CurrentLogs {
         })
     }
 
-    #[must_use]
     pub fn status_of(&self, order: &OrderPlan) -> Option<String> {
         let (_, timeline) = self.timelines.get(&order_subject(order))?;
         let (_, state) = timeline.points.values().next_back()?;
@@ -180,7 +175,6 @@ impl CurrentLogs {
     }
 
     /// The first difference between the rows of an aggregate node and the log.
-    #[must_use]
     pub fn difference_of_aggregate(&self, rows: &Committed<'_>) -> Option<String> {
         let record = first_problem(rows, Table::Aggregate, |key, row| {
             let record = Record::decode(row).ok()?;
@@ -203,7 +197,6 @@ impl CurrentLogs {
     }
 
     /// The first difference between the rows of a runner and the logs.
-    #[must_use]
     pub fn difference_of_runner(
         &self,
         rows: &Committed<'_>,
@@ -257,12 +250,9 @@ impl CurrentLogs {
         let dispatched_in_commit = dispatched_in_commit(rows);
         first_problem(rows, Table::Effect, |key, row| {
             let (_, command) = keys::parse_effect(key)?;
-            // Effects that a schedule dispatches in its own commit are in no log. For the club, the run that could tell may have
-            // been replaced.
-            let effect = LedgerRow::decode(row).ok()?.effect;
-            let may_be_in_no_log =
-                effect.as_str() == COUNT_EFFECT || club::EFFECTS.contains(&effect.as_str());
-            if may_be_in_no_log || dispatched_in_commit.contains(&command) {
+            // Effects that a schedule dispatches in its own commit are in no log.
+            let is_in_no_log = LedgerRow::decode(row).ok()?.effect.as_str() == COUNT_EFFECT;
+            if is_in_no_log || dispatched_in_commit.contains(&command) {
                 return None;
             }
 
@@ -278,7 +268,6 @@ impl CurrentLogs {
     }
 
     /// The first difference between the views of a projection node and the log.
-    #[must_use]
     pub fn difference_of_projection(
         &self,
         rows: Committed<'_>,
@@ -292,21 +281,19 @@ impl CurrentLogs {
             broker,
             editions: Editions::of_shop(),
             rows,
-            aggregates: None,
             faults: cloudlysis_core::InjectedFaults::NONE,
         };
         Views::new().compare_all(&turn).err()
     }
 
     /// A saga that waits for something that will never happen, although the disaster does not explain it.
-    #[must_use]
     pub fn stuck_saga(&self, rows: &Committed<'_>) -> Option<String> {
         let mut ledger = BTreeMap::new();
-        for_each_row(rows, Table::Effect, |key, row| {
+        for (key, row) in rows.table(Table::Effect) {
             if let (Some((_, command)), Ok(row)) = (keys::parse_effect(key), LedgerRow::decode(row)) {
                 ledger.insert(command, row);
             }
-        });
+        }
 
         first_problem(rows, Table::Saga, |key, row| {
             let instance = Instance::decode(row).ok()?;
@@ -433,11 +420,11 @@ fn order_subject(order: &OrderPlan) -> String {
 /// have waited in the outbox, and were not published either.
 fn dispatched_in_commit(rows: &Committed<'_>) -> BTreeSet<CommandId> {
     let mut out = BTreeSet::new();
-    for_each_row(rows, Table::Saga, |_, row| {
+    for (_, row) in rows.table(Table::Saga) {
         if let Ok(instance) = Instance::decode(row) {
             out.extend(instance.works.into_iter().skip_while(|work| !work.handed_over).map(|work| work.id));
         }
-    });
+    }
     out
 }
 
@@ -480,28 +467,12 @@ fn any_row(rows: &Committed<'_>, table: Table, matches: impl Fn(&[u8]) -> bool) 
     first_problem(rows, table, |_, row| matches(row).then(String::new)).is_some()
 }
 
-/// Visits all rows of a table.
-fn for_each_row(rows: &Committed<'_>, table: Table, mut visit: impl FnMut(&[u8], &[u8])) {
-    // The scan of a simulated store never fails.
-    let _ = rows.scan(table, b"", &mut |key, row| {
-        visit(key, row);
-        ControlFlow::Continue(())
-    });
-}
-
 /// The first problem that `check` finds in the rows of a table.
 fn first_problem(
     rows: &Committed<'_>,
     table: Table,
     mut check: impl FnMut(&[u8], &[u8]) -> Option<String>,
 ) -> Option<String> {
-    let mut problem = None;
-    let scanned = rows.scan(table, b"", &mut |key, row| match check(key, row) {
-        Some(detail) => {
-            problem = Some(format!("{table} {}: {detail}", String::from_utf8_lossy(key)));
-            ControlFlow::Break(())
-        }
-        None => ControlFlow::Continue(()),
-    });
-    problem.or_else(|| scanned.err().map(|error| error.to_string()))
+    let (key, detail) = rows.table(table).find_map(|(key, row)| Some((key, check(key, row)?)))?;
+    Some(format!("{table} {}: {detail}", String::from_utf8_lossy(key)))
 }

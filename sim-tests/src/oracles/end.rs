@@ -5,25 +5,26 @@ use super::logs::{Logs, subject_of};
 use super::removed_rows::Forgotten;
 use super::requested::Requested;
 use super::responses::Responses;
+use super::rows::unreadable;
 use super::{Violation, bank};
 use crate::app::Editions;
 use crate::plan::Plan;
 use crate::workload::{Bank, GoodsIn, OrderPlan, SKUS};
+use cloudlysis_core::Table;
 use cloudlysis_core::aggregate::AggregateKey;
 use cloudlysis_core::effect::{LedgerRow, Phase, keys};
-use cloudlysis_core::manifest::Delivery;
+use cloudlysis_core::manifest::{Delivery, ProjectionDef};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::{self, Instance, Status, Work, WorkState};
 use cloudlysis_core::schedules::{Counts, Row, RowKey};
 use cloudlysis_core::wire::envelope::{EffectOutcome, JobCancellation};
 use cloudlysis_core::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_core::wire::subject::Route;
-use cloudlysis_core::{Invariant, ReadTxn, Table};
 use cloudlysis_io_sim::server::SimulatedServer;
 use cloudlysis_io_sim::services::{Execution, Keys, Service};
 use cloudlysis_io_sim::store::Committed;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
+use std::sync::Arc;
 
 /// The state of a run after everything has finished.
 #[derive(Debug)]
@@ -44,6 +45,8 @@ pub struct End<'w> {
     /// The rows of the runner that executes the effects.
     pub effects: Committed<'w>,
     pub projection: Committed<'w>,
+    /// The definitions that the projection node runs.
+    pub views: &'w BTreeMap<Name, Arc<ProjectionDef>>,
 }
 
 /// The schedule that requests an effect directly, and that effect.
@@ -61,10 +64,6 @@ enum SagaOutcome {
     Compensated,
     /// An operator killed it, without compensation.
     Killed,
-}
-
-fn violation(invariant: Invariant, detail: String) -> Violation {
-    Violation::new(invariant, detail)
 }
 
 fn name(raw: &str) -> Name {
@@ -98,20 +97,10 @@ fn sagas(end: &End<'_>, forgotten: &Forgotten) -> Result<BTreeMap<Vec<u8>, Insta
     let mut out: BTreeMap<Vec<u8>, Instance> =
         removed.filter_map(|(key, row)| Some((key.to_vec(), Instance::decode(row).ok()?))).collect();
 
-    let mut broken = None;
-    let scanned = end.runner.scan(Table::Saga, b"", &mut |key, row| {
-        match Instance::decode(row) {
-            Ok(instance) => drop(out.insert(key.to_vec(), instance)),
-            Err(halt) => broken = Some(halt.to_string()),
-        }
-        ControlFlow::Continue(())
-    });
-
-    match (scanned, broken) {
-        (Ok(()), None) => Ok(out),
-        (Err(error), _) => Err(violation(invariants::DRV_2, error.to_string())),
-        (_, Some(detail)) => Err(violation(invariants::DRV_2, detail)),
+    for (key, row) in end.runner.table(Table::Saga) {
+        out.insert(key.to_vec(), Instance::decode(row).map_err(|halt| unreadable(&halt))?);
     }
+    Ok(out)
 }
 
 type Ledger = BTreeMap<(TenantId, CommandId), LedgerRow>;
@@ -122,20 +111,14 @@ fn ledger(rows: &Committed<'_>, forgotten: &Forgotten) -> Result<Ledger, Violati
     let mut out: Ledger =
         removed.filter_map(|(key, row)| keys::parse_effect(key).zip(LedgerRow::decode(row).ok())).collect();
 
-    let mut broken = None;
-    let scanned = rows.scan(Table::Effect, b"", &mut |key, row| {
-        match (keys::parse_effect(key), LedgerRow::decode(row)) {
-            (Some(key), Ok(row)) => drop(out.insert(key, row)),
-            (_, row) => broken = Some(format!("{key:?}: {row:?}")),
-        }
-        ControlFlow::Continue(())
-    });
-
-    match (scanned, broken) {
-        (Ok(()), None) => Ok(out),
-        (Err(error), _) => Err(violation(invariants::DRV_2, error.to_string())),
-        (_, Some(detail)) => Err(violation(invariants::DRV_2, detail)),
+    for (key, row) in rows.table(Table::Effect) {
+        let invalid = || Violation::new(invariants::DRV_2, format!("{} names no effect", key.escape_ascii()));
+        out.insert(
+            keys::parse_effect(key).ok_or_else(invalid)?,
+            LedgerRow::decode(row).map_err(|halt| unreadable(&halt))?,
+        );
     }
+    Ok(out)
 }
 
 /// Checks INV-EFF-4: a saga learns the outcome of its effects, unless the instance was removed or killed. Killing an
@@ -156,10 +139,10 @@ fn check_outcomes(
             let Some(row) = ledger.get(&(tenant.clone(), id.clone())) else { continue };
             let detail = || format!("to {saga} {correlation} {name} is {state:?}, its row says {row:?}");
             if *state == WorkState::InFlight && matches!(row.phase, Phase::Settled { .. }) {
-                return Err(violation(invariants::EFF_4, detail()));
+                return Err(Violation::new(invariants::EFF_4, detail()));
             }
             if row.in_doubt && *state != WorkState::InDoubt {
-                return Err(violation(invariants::EFF_9, detail()));
+                return Err(Violation::new(invariants::EFF_9, detail()));
             }
         }
     }
@@ -182,7 +165,7 @@ fn check_effects(
             && !ledger.contains_key(&(tenant, command))
         {
             let detail = format!("{subject} was stored, and has no row in the ledger");
-            return Err(violation(invariants::ONCE_1, detail));
+            return Err(Violation::new(invariants::ONCE_1, detail));
         }
     }
 
@@ -194,7 +177,7 @@ fn check_effects(
     }
     // By tenant: the effects of the schedule in the ledger, minus those that were due.
     let mut surplus: BTreeMap<_, _> =
-        due_ticks(end)?.into_iter().map(|(tenant, due)| (tenant, -due)).collect();
+        due_ticks(end).into_iter().map(|(tenant, due)| (tenant, -due)).collect();
 
     for ((tenant, command), row) in ledger {
         // An operator may discard an unreadable command. Then the ledger records that the effect is never executed.
@@ -205,7 +188,7 @@ fn check_effects(
         } else if !requested.has(&command) && !is_discarded {
             let detail =
                 format!("{} of {tenant:?} is in the ledger, and no saga asked for it", command.as_str());
-            return Err(violation(invariants::ONCE_1, detail));
+            return Err(Violation::new(invariants::ONCE_1, detail));
         }
 
         let times = executed.remove(format!("{}:{}", tenant.token(), command.token()).as_str()).unwrap_or(0);
@@ -216,13 +199,13 @@ fn check_effects(
         let detail = format!(
             "what a schedule of {tenant:?} asked for directly is in the ledger {difference:+} times too often"
         );
-        return Err(violation(invariants::ONCE_1, detail));
+        return Err(Violation::new(invariants::ONCE_1, detail));
     }
 
     // The loop above has removed the executions of all effects in the ledger.
     if let Some((key, times)) = executed.first_key_value() {
         let detail = format!("{key} was executed {times} times, and nobody asked for it");
-        return Err(violation(invariants::ONCE_1, detail));
+        return Err(Violation::new(invariants::ONCE_1, detail));
     }
     Ok(())
 }
@@ -237,10 +220,10 @@ fn check_executions(
     effect_requests: &EffectRequests,
 ) -> Result<(), Violation> {
     let subject = format!("{} of {tenant:?}", command.as_str());
-    let definition = end.editions.first.effects.get(&row.effect);
+    let definition = end.editions.effect(&row.effect);
     let at_most_once = definition.is_some_and(|definition| definition.delivery == Delivery::AtMostOnce);
     if at_most_once && times > 1 && !effect_requests.may_repeat(&keys::effect(tenant, command)) {
-        return Err(violation(invariants::EFF_5, format!("{subject} happened {times} times")));
+        return Err(Violation::new(invariants::EFF_5, format!("{subject} happened {times} times")));
     }
 
     // A service that ignores or forgets keys may do the work once more for each attempt without a response.
@@ -256,24 +239,23 @@ fn check_executions(
         matches!(row.phase, Phase::Settled { .. }) && !row.is_settled_by_hand() && !may_be_cancelled;
     if times > most || (must_have_happened && times == 0) {
         let detail = format!("{subject} happened {times} times, its row says {row:?}");
-        return Err(violation(invariants::ONCE_1, detail));
+        return Err(Violation::new(invariants::ONCE_1, detail));
     }
     Ok(())
 }
 
 /// For each tenant: how often the schedule has fired that requests an effect directly.
-fn due_ticks(end: &End<'_>) -> Result<BTreeMap<TenantId, i64>, Violation> {
+fn due_ticks(end: &End<'_>) -> BTreeMap<TenantId, i64> {
     let mut out = BTreeMap::new();
-    let scanned = end.runner.scan(Table::Recurring, b"", &mut |key, row| {
+    for (key, row) in end.runner.table(Table::Recurring) {
         if let Some((key, row)) = RowKey::parse(key).zip(Row::decode(row))
             && key.schedule.as_str() == COUNT_SCHEDULE
         {
             let Counts { fired, triggered, backfilled, .. } = row.counts;
             out.insert(key.tenant, i64::try_from(fired + triggered + backfilled).unwrap_or(i64::MAX));
         }
-        ControlFlow::Continue(())
-    });
-    scanned.map(|()| out).map_err(|error| violation(invariants::DRV_2, error.to_string()))
+    }
+    out
 }
 
 /// Checks INV-CONS-1 for one order: its status and its payments match the outcome of its saga.
@@ -291,7 +273,7 @@ fn check_order(
         Some(Status::Compensated) => SagaOutcome::Compensated,
         Some(Status::Killed) => SagaOutcome::Killed,
         Some(status @ (Status::Running | Status::Compensating { .. })) => {
-            return Err(violation(invariants::LIVE_1, format!("{tenant:?} {id:?} is still {status:?}")));
+            return Err(Violation::new(invariants::LIVE_1, format!("{tenant:?} {id:?} is still {status:?}")));
         }
     };
 
@@ -310,7 +292,7 @@ fn check_order(
     // The order of a victim may be unreadable, so it may have missed the commands of its saga.
     if !agrees && !victim && is_informed {
         let detail = format!("order {tenant:?} {id:?} is {status}, its saga ended as {outcome:?}");
-        return Err(violation(invariants::CONS_1, detail));
+        return Err(Violation::new(invariants::CONS_1, detail));
     }
 
     check_payments(end, order, outcome)
@@ -333,7 +315,7 @@ fn check_payments(end: &End<'_>, order: &OrderPlan, outcome: SagaOutcome) -> Res
         // Each order has its own price, so another amount comes from the order with this id of another tenant.
         if execution.cents != *cents && execution.service != Service::Parcel {
             let detail = format!("{execution:?} for an order of {cents}");
-            return Err(violation(invariants::TEN_1, detail));
+            return Err(Violation::new(invariants::TEN_1, detail));
         }
         match execution.service {
             Service::Charge if execution.done => drop(paid.insert(&execution.key)),
@@ -355,7 +337,7 @@ fn check_payments(end: &End<'_>, order: &OrderPlan, outcome: SagaOutcome) -> Res
             paid.len(),
             returned.len()
         );
-        return Err(violation(invariants::CONS_1, detail));
+        return Err(Violation::new(invariants::CONS_1, detail));
     }
     Ok(())
 }
@@ -410,7 +392,7 @@ fn check_article(
     let reserved = state["reserved"].as_array().map_or(0, Vec::len);
     if number("on_hand") + number("sold") != added || number("sold") != sold || reserved > 0 {
         let detail = format!("{tenant:?} {sku}: {added} added, {sold} shipped, but the state is {state}");
-        return Err(violation(invariants::CONS_1, detail));
+        return Err(Violation::new(invariants::CONS_1, detail));
     }
     Ok(())
 }

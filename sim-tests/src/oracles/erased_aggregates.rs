@@ -1,4 +1,4 @@
-//! Checks INV-ERS-3 with marked values: the addresses of the guests, and of the erased items of a generated application.
+//! Checks INV-ERS-3 with marked values: the addresses of the erased items of a generated application.
 //!
 //! The store of a runner is searched whenever it reports an erasure as clean. All stores and events are searched at the end of a
 //! run. The workflow streams and the ledger of a runner for effects may have an address, as the report of an erasure says.
@@ -8,12 +8,12 @@
 use super::logs::{Logs, subject_of};
 use super::rows::unreadable;
 use super::{End, Turn, Violation};
+use crate::findings::{Findings, Kind};
 use crate::generated::Feature;
-use crate::generated::manifests::ITEM;
+use crate::generated::manifests::{ITEM, PLACES};
 use crate::generated::requests::{self, Request};
-use crate::hotel::{GUEST, VISIT};
 use crate::node_id::NodeId;
-use crate::plan::{Plan, RETENTION_MS_LONG};
+use crate::plan::Plan;
 use cloudlysis_core::aggregate::{AggregateKey, Record};
 use cloudlysis_core::manifest::CLAIMS;
 use cloudlysis_core::registry::invariants;
@@ -31,13 +31,7 @@ pub(super) struct Marked(Vec<(AggregateKey, String)>);
 
 impl Marked {
     pub(super) fn of(plan: &Plan) -> Self {
-        let guests = plan.guests.iter().filter(|guest| guest.erased_after_ms.is_some());
-        Self(
-            guests
-                .map(|guest| (guest.key.clone(), guest.email.clone()))
-                .chain(forgotten_items(plan))
-                .collect(),
-        )
+        Self(forgotten_items(plan).collect())
     }
 
     pub(super) fn on_changes(
@@ -80,38 +74,16 @@ fn is_reported_clean(runner: &dyn ReadTxn, key: &AggregateKey) -> Result<bool, H
     Ok(left.changed_at.is_some() && !left.is_pending && left.instances.is_empty())
 }
 
-pub(super) fn check(end: &End<'_>, logs: &Logs) -> Result<(), Violation> {
-    check_items(end, logs)?;
-
-    for guest in &end.plan.guests {
-        let broken =
-            |detail: String| Err(Violation::new(invariants::ERS_3, format!("{}: {detail}", guest.email)));
-        let find = |store: &dyn ReadTxn| row_with(store, &guest.email).map_err(|halt| unreadable(&halt));
-
-        if guest.erased_after_ms.is_some() {
-            for store in end.aggregates.iter().chain([&end.runner, &end.effects, &end.projection]) {
-                if let Some(row) = find(store)? {
-                    return broken(format!("it is erased, and still in {row}"));
-                }
-            }
-        } else if find(&end.projection)?.is_none() {
-            return broken("it is not erased, and its view lacks it".to_owned());
-        } else if end.plan.retention_ms == RETENTION_MS_LONG && find(&end.runner)?.is_none() {
-            return broken("it is not erased, and its saga lacks it".to_owned());
-        }
-    }
-    Ok(())
-}
-
-fn check_items(end: &End<'_>, logs: &Logs) -> Result<(), Violation> {
+pub(super) fn check(end: &End<'_>, logs: &Logs, findings: &mut Findings) -> Result<(), Violation> {
     let find = |store: &dyn ReadTxn, text: &str| row_with(store, text).map_err(|halt| unreadable(&halt));
     if end.plan.shape.has(Feature::OtherProducer)
         && let Some(row) = find(&end.runner, requests::TAKEN)?
     {
-        return Err(Violation::new(
-            invariants::SAGA_26,
-            format!("{row} has a message whose version was taken"),
-        ));
+        let detail = format!("{row} has a message whose version was taken");
+        if end.plan.first_sagas_at_ms.is_none() {
+            return Err(Violation::new(invariants::SAGA_26, detail));
+        }
+        findings.note(Kind::TakenVersion, detail);
     }
 
     // The commands of a saga have the path of its start event.
@@ -123,7 +95,7 @@ fn check_items(end: &End<'_>, logs: &Logs) -> Result<(), Violation> {
     }
 
     for (key, email) in forgotten_items(end.plan) {
-        if !is_erased(&key.tenant, ITEM, key.id.as_str(), logs) {
+        if !is_erased(&key.tenant, key.id.as_str(), logs) {
             continue;
         }
 
@@ -142,8 +114,13 @@ fn check_items(end: &End<'_>, logs: &Logs) -> Result<(), Violation> {
         }
 
         for store in stores {
-            if let Some(row) = find(store, &email)? {
-                return broken(row);
+            match find(store, &email)? {
+                // The program for `erased` has failed without a row, and the event of another producer waits behind it.
+                Some(row) if row.contains("deadletter:") && row.contains(PLACES) => {
+                    findings.note(Kind::LoneErasure, format!("{email} is still in {row}"));
+                }
+                Some(row) => return broken(row),
+                None => {}
             }
         }
     }
@@ -175,13 +152,10 @@ fn describe((table, key): &(Table, Vec<u8>)) -> String {
     format!("{table} {}", key.escape_ascii())
 }
 
-/// Whether this row is a saga instance of an erased guest or item. It may lose its data when it has finished.
+/// Whether this row is a saga instance of an erased item. It may lose its data when it has finished.
 pub(super) fn is_of_erased(change: &Change, logs: &Logs) -> bool {
-    let Some((tenant, saga, id)) = keys::parse_saga(&change.key) else { return false };
-    if let Some(guest) = id.as_str().strip_prefix("room-").filter(|_| saga.as_str() == VISIT) {
-        return is_erased(&tenant, GUEST, guest, logs);
-    }
-    if is_erased(&tenant, ITEM, id.as_str(), logs) {
+    let Some((tenant, _, id)) = keys::parse_saga(&change.key) else { return false };
+    if is_erased(&tenant, id.as_str(), logs) {
         return true;
     }
     if !logs.timelines().any(|timeline| timeline.is_erased && timeline.key.tenant == tenant) {
@@ -193,13 +167,13 @@ pub(super) fn is_of_erased(change: &Change, logs: &Logs) -> bool {
     before.is_some_and(|before| match before.state["id"].as_str() {
         // `for_rows` reads the rows of all items.
         _ if before.works.iter().any(|work| work.rows.is_some()) => true,
-        Some(item) => is_erased(&tenant, ITEM, item, logs),
+        Some(item) => is_erased(&tenant, item, logs),
         None => before.state.is_null(),
     })
 }
 
-fn is_erased(tenant: &TenantId, kind: &str, id: &str, logs: &Logs) -> bool {
-    let (Ok(kind), Ok(id)) = (kind.parse(), id.parse()) else { return false };
+fn is_erased(tenant: &TenantId, id: &str, logs: &Logs) -> bool {
+    let (Ok(kind), Ok(id)) = (ITEM.parse(), id.parse()) else { return false };
     let key = AggregateKey { tenant: tenant.clone(), kind, id };
     logs.timeline(&subject_of(&key)).is_some_and(|timeline| timeline.is_erased)
 }

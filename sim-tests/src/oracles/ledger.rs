@@ -5,7 +5,7 @@ use super::removed_rows::Forgotten;
 use super::rows::{broken, unreadable};
 use super::{Context, Turn, Violation};
 use cloudlysis_core::effect::operate::Verb;
-use cloudlysis_core::effect::{Call, LedgerRow, Phase};
+use cloudlysis_core::effect::{Call, LedgerRow, Phase, keys};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::envelope::EffectOutcome;
 use cloudlysis_core::{ReadTxn, Table};
@@ -99,15 +99,17 @@ pub(super) fn check_ledger(turn: &Turn<'_>, change: &Change, context: &Context<'
         return Err(broken(invariants::EFF_5, turn, change, &detail));
     }
 
-    // INV-EFF-9: after an attempt without a response, an effect fails only "in doubt", and only if it can be undone or is a
-    // job. A job is cancelled when its saga compensates.
+    // INV-EFF-9: after an attempt without a response, an effect fails only "in doubt", and only if it can be undone, or is a
+    // job whose instance has given it up.
+    let is_cancelled_job = before.job.is_some()
+        && keys::parse_effect(&change.key).is_some_and(|(_, id)| context.requested.is_given_up(&id));
     if let Some(after) = &after
         && after.phase == (Phase::Settled { outcome: EffectOutcome::Failed })
         && before.phase != after.phase
         && !after.is_settled_by_hand()
         && after.ambiguous > 0
         && !(after.in_doubt
-            && before.call.as_ref().is_some_and(|call| call.can_be_undone || before.job.is_some()))
+            && before.call.as_ref().is_some_and(|call| call.can_be_undone || is_cancelled_job))
     {
         let detail = format!("has failed for good, though an attempt had no answer: {after:?}");
         return Err(broken(invariants::EFF_9, turn, change, &detail));

@@ -3,7 +3,6 @@
 use super::Violation;
 use super::upcast::converted;
 use crate::app::Editions;
-use crate::club::{MEMBER, Member};
 use cloudlysis_core::aggregate::{AggregateKey, keys};
 use cloudlysis_core::manifest::CLAIMS;
 use cloudlysis_core::placement::Tenants;
@@ -31,7 +30,6 @@ pub enum Injected {
 
 impl Injected {
     /// A header that marks the message for the oracles. Nodes ignore it.
-    #[must_use]
     pub const fn header(self) -> &'static str {
         match self {
             Self::Again => "sim-again",
@@ -245,7 +243,10 @@ impl Logs {
                 continue;
             }
             let input = json!({ "type": event.kind, "payload": converted(event), "version": point.version });
-            let program = definition.events.get(&event.kind).ok_or_else(|| {
+            let mut definitions =
+                self.editions.all().filter_map(|app| app.aggregates.get(&decoded.aggregate));
+            let earlier = || definitions.find_map(|earlier| earlier.events.get(&event.kind));
+            let program = definition.events.get(&event.kind).or_else(earlier).ok_or_else(|| {
                 broken(invariants::AGG_1, format!("{subject}: event {} is not declared", event.kind))
             })?;
             point.state = contract::evolve(program, &point.state, &input, &mut Gas::new(GAS_MAX_DEFAULT))
@@ -338,10 +339,10 @@ impl Logs {
         self.event_times.get(&seq).copied()
     }
 
-    /// When the first event of this message was first stored.
-    pub(super) fn time_of_event(&self, event: &EventMessage) -> Option<Wall> {
+    /// The sequence of the first message with this event.
+    pub(super) fn sequence_of(&self, event: &EventMessage) -> Option<u64> {
         let timeline = self.timeline(event.route().subject().as_str())?;
-        self.time_of_sequence(timeline.points.iter().find(|point| point.version >= event.version)?.seq)
+        timeline.points.iter().find(|point| point.version >= event.version).map(|point| point.seq)
     }
 
     /// When the signal or the result with this id was stored.
@@ -349,16 +350,7 @@ impl Logs {
         *self.workflow_times.get(id)?
     }
 
-    /// What the sagas of the club have noted about a member, in order.
-    pub(super) fn notes_of(&self, member: &Member) -> Vec<&Value> {
-        let kind = Name::parse(MEMBER).expect("a name");
-        let key = AggregateKey { tenant: member.tenant.clone(), kind, id: member.id.clone() };
-        let events = self.timeline(&subject_of(&key)).into_iter().flat_map(|timeline| &timeline.events);
-        events.filter(|(kind, _)| kind.as_str() == "noted").map(|(_, event)| &event["payload"]).collect()
-    }
-
     /// The timeline of an aggregate by subject.
-    #[must_use]
     pub fn timeline(&self, subject: &str) -> Option<&Timeline> {
         self.timelines.get(subject)
     }
@@ -368,19 +360,16 @@ impl Logs {
     }
 
     /// The timeline of an aggregate by row key.
-    #[must_use]
     pub fn timeline_of_row(&self, key: &[u8]) -> Option<&Timeline> {
         self.timelines.get(self.aggregate_rows.get(key)?)
     }
 
     /// The sequence of a command's events and the version after them, by row key.
-    #[must_use]
     pub fn command_of_row(&self, key: &[u8]) -> Option<(u64, u64)> {
         self.command_rows.get(key).copied()
     }
 
     /// Whether a workflow stream has a message on this subject.
-    #[must_use]
     pub fn has_message(&self, stream: PlatformStream, subject: &str) -> bool {
         self.workflow.contains_key(&(stream, subject.to_owned()))
     }
@@ -394,19 +383,16 @@ impl Logs {
     }
 
     /// The message of an operator at a sequence, with its subject.
-    #[must_use]
     pub fn injected(&self, stream: PlatformStream, seq: u64) -> Option<&(Injected, String)> {
         self.injected.get(&(stream, seq))
     }
 
     /// Whether an operator published an unreadable message on a subject.
-    #[must_use]
     pub fn is_poisoned(&self, subject: &str) -> bool {
         self.injected.values().any(|(what, other)| *what == Injected::Poison && other == subject)
     }
 
     /// The last sequence of a stream, or of the events of one aggregate type.
-    #[must_use]
     pub fn last_seq(&self, stream: PlatformStream, kind: Option<&str>) -> u64 {
         match kind {
             None => self.last.get(&stream).copied().unwrap_or(0),
@@ -425,7 +411,6 @@ impl Logs {
     }
 
     /// As [`Self::last_seq`], for a consumer of these tenants.
-    #[must_use]
     pub fn last_seq_for(&self, tenants: &Tenants, stream: PlatformStream, kind: Option<&str>) -> u64 {
         let is_delivered = |subject: &str| {
             let is_of_kind = |wanted| matches!(Route::parse(subject), Some(Route::Aggregate { kind, .. }) if kind.as_str() == wanted);
@@ -465,7 +450,6 @@ fn last_point(timeline: &Timeline) -> &Point {
     timeline.points.last().expect("a timeline begins with a point")
 }
 
-#[must_use]
 pub fn subject_of(key: &AggregateKey) -> String {
     let AggregateKey { tenant, kind, id } = key.clone();
     Route::Aggregate { tenant, kind, id }.subject().to_string()

@@ -27,8 +27,12 @@
 //! | `operations` | everything that operators do to the instances of a generated application | INV-BATCH-1 to 4 |
 //! | `results` | the result of every finished run | INV-SAGA-21 |
 //! | `jobs` | every response to a worker, and every row of a job | INV-EFF-18, INV-EFF-19 |
-//! | `club` | the histories, runs, calls and recoveries of the club | see its table |
+//! | `receivers` | every call, and how long it has waited | INV-EFF-12 to 17 |
+//! | `recovery` | every command and call after the store of the runner was lost | INV-SAGA-17, 18, 20, 24, 25, INV-EFF-11 |
 //! | `erased_aggregates` | the rows after each erasure, and all rows and events at the end | INV-ERS-3, INV-SAGA-26 |
+//! | `runs` | every history against the times of the broker, and the start of every run | see its table |
+//! | `money` | every bill of a generated application, at the service and in a view | INV-CONS-1 |
+//! | `deployments` | every plan, and the work that is blocked after it | INV-DEP-7 |
 //! | `for_rows` | the commands for the rows of a view | INV-SAGA-27 |
 //! | `departed` | all rows of a runner that tenants have left | INV-ERS-1, INV-SPLIT-1 |
 //! | [`end`] | everything at the end | INV-CONS-1, INV-ONCE-1, INV-EFF-5, INV-SAGA-3, INV-AGG-2 |
@@ -42,11 +46,11 @@
 
 pub mod bank;
 pub mod calls;
-mod club;
 mod compact_rows;
 mod compensation;
 pub mod dead_letters;
 pub(crate) mod departed;
+mod deployments;
 pub mod divergence;
 pub(crate) mod drain;
 pub mod end;
@@ -56,6 +60,7 @@ mod histories;
 mod jobs;
 pub mod ledger;
 pub mod logs;
+mod money;
 mod open_instances;
 pub(crate) mod operations;
 mod order;
@@ -63,12 +68,15 @@ pub mod outbox;
 mod postponed;
 mod progress;
 mod publishes;
+mod receivers;
+pub(crate) mod recovery;
 pub mod recurring;
 pub mod removed_rows;
 mod requested;
 pub mod responses;
 mod results;
 pub mod rows;
+mod runs;
 mod sagas;
 pub mod timers;
 mod upcast;
@@ -80,18 +88,23 @@ pub use logs::Injected;
 pub use responses::{Definite, of_definite};
 
 use crate::app::{Application, Editions};
+use crate::deployment::Deployment;
+use crate::findings::{Findings, Kind};
+use crate::generated::changes::Version;
+use crate::generated::payments::REVENUE;
 use crate::node_id::NodeId;
-use crate::plan::{Plan, RETENTION_MS_LONG};
+use crate::plan::Plan;
 use crate::trace::EventId;
 use calls::Calls;
 use cloudlysis_core::aggregate::{self, Reply};
 use cloudlysis_core::effect::job::{JobRequest, JobResponse};
 use cloudlysis_core::effect::operate::Verb;
 use cloudlysis_core::effect::{self, LedgerRow, NotSent, Responded};
-use cloudlysis_core::manifest::AggregateDef;
 use cloudlysis_core::placement::Tenants;
+use cloudlysis_core::plan;
 use cloudlysis_core::program::contract::Target;
 use cloudlysis_core::registry::invariants;
+use cloudlysis_core::saga::queries::WaitCause;
 use cloudlysis_core::wire::envelope::{Command, WorkflowEvent};
 use cloudlysis_core::wire::id::{Name, TenantId};
 use cloudlysis_core::wire::stream::PlatformStream;
@@ -99,9 +112,6 @@ use cloudlysis_core::{Halt, Invariant, Outcome, ReadTxn, Table, Token};
 use cloudlysis_io_sim::server::SimulatedServer;
 use cloudlysis_io_sim::store::{Change, Committed};
 use cloudlysis_nats_core::jetstream::registry as jetstream_registry;
-use club::receivers::Receivers;
-use club::recovery::Recovery;
-use club::runs::Runs;
 use erased_aggregates::Marked;
 use histories::Histories;
 use jobs::Leases;
@@ -110,14 +120,15 @@ use logs::Logs;
 use operations::Operations;
 use order::Order;
 use publishes::Publishes;
+use receivers::Receivers;
+use recovery::Recovery;
 use removed_rows::Forgotten;
 use requested::Requested;
 use responses::Responses;
 use results::Results;
 use rows::Rows;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::Arc;
 use timers::Timers;
 use views::Views;
 
@@ -133,13 +144,11 @@ pub struct Violation {
 
 impl Violation {
     /// A violation. The world adds the time and the event.
-    #[must_use]
     pub const fn new(invariant: Invariant, detail: String) -> Self {
         Self { invariant, detail, at_ns: 0, event: 0 }
     }
 
     /// The violation for a machine that stopped.
-    #[must_use]
     pub fn of_halt(node: NodeId, halt: &Halt) -> Self {
         let invariant = match halt {
             Halt::Broken(broken) => broken.invariant,
@@ -150,7 +159,6 @@ impl Violation {
     }
 
     /// The violation for a broker that stopped.
-    #[must_use]
     pub fn of_broker(halt: &Halt, at_ns: u64) -> Self {
         let invariant = match halt {
             Halt::Broken(broken) => broken.invariant,
@@ -160,7 +168,6 @@ impl Violation {
     }
 
     /// Adds the time and the event.
-    #[must_use]
     pub fn at(self, at_ns: u64, event: EventId) -> Self {
         Self { at_ns, event, ..self }
     }
@@ -184,8 +191,6 @@ pub struct Turn<'w> {
     pub editions: &'w Editions,
     /// The rows of the node after the turn.
     pub rows: Committed<'w>,
-    /// The definitions that the node runs, if it is an aggregate node.
-    pub aggregates: Option<&'w BTreeMap<Name, Arc<AggregateDef>>>,
     /// For the readers of the core that oracles call.
     pub faults: cloudlysis_core::InjectedFaults,
 }
@@ -198,6 +203,7 @@ struct Context<'o> {
     responses: &'o Responses,
     forgotten: &'o Forgotten,
     effect_requests: &'o EffectRequests,
+    requested: &'o Requested,
     /// How long the outbox retries an entry, in milliseconds.
     retry_ms_max: u64,
 }
@@ -217,7 +223,10 @@ pub struct Oracles {
     pub(crate) views: Views,
     acknowledged: Acknowledged,
     requested: Requested,
-    runs: Runs,
+    runs: runs::Runs,
+    money: money::Money,
+    deployments: deployments::Deployments,
+    pub(crate) findings: Findings,
     receivers: Receivers,
     /// Only in generated worlds. In the others, operators edit commands, and schedules request effects.
     histories: Option<Histories>,
@@ -237,7 +246,6 @@ pub struct Oracles {
 }
 
 impl Oracles {
-    #[must_use]
     pub fn of(plan: &Plan, editions: &Editions) -> Self {
         Self {
             logs: Logs::new(editions),
@@ -252,7 +260,10 @@ impl Oracles {
             views: Views::new(),
             acknowledged: Acknowledged::default(),
             requested: Requested::default(),
-            runs: Runs::default(),
+            runs: runs::Runs::of(plan),
+            money: money::Money::of(plan),
+            deployments: deployments::Deployments::default(),
+            findings: Findings::default(),
             receivers: Receivers::of(plan),
             histories: (plan.application == Application::Generated).then(Histories::default),
             for_rows: for_rows::ForRows::default(),
@@ -268,9 +279,6 @@ impl Oracles {
     }
 
     /// Called after a node committed a turn.
-    ///
-    /// # Errors
-    /// The invariant that does not hold.
     pub fn on_changes(&mut self, turn: &Turn<'_>, changes: &[Change]) -> Result<(), Violation> {
         // The second runner is checked elsewhere: it must not do anything visible.
         if turn.node == NodeId::DuplicateRunner {
@@ -289,18 +297,26 @@ impl Oracles {
             if let Some(histories) = &mut self.histories {
                 histories.on_changes(changes, &self.logs)?;
                 self.for_rows.on_changes(changes)?;
+                self.deployments.on_changes(turn, changes, &mut self.findings);
+                self.money.on_changes(turn, changes)?;
             }
             self.operations.on_changes(turn, changes)?;
             if let Some(recovery) = &mut self.recovery {
                 recovery.note_calls_after_reads(changes, &self.requested);
-                return recovery.on_changes(turn, changes, &self.requested);
+                return recovery.on_changes(turn, changes, &self.requested, &mut self.findings);
             }
             self.requested.on_changes(changes);
             sagas::check_starts(turn, changes, self.sagas_begin_after)?;
             self.results.on_changes(turn, changes, &self.logs)?;
             self.marked.on_changes(turn, changes, &self.logs)?;
             jobs::on_changes(turn, changes)?;
-            self.check_club(turn, changes)?;
+            self.receivers.on_changes(turn.now_ns, changes)?;
+            self.runs.on_changes(
+                (turn, changes),
+                &self.logs,
+                self.order.has_true_times(),
+                &mut self.findings,
+            )?;
             self.calls.on_changes(turn.now_ns, changes);
             self.forgotten.on_changes(turn, changes)?;
         }
@@ -311,6 +327,7 @@ impl Oracles {
             responses: &self.responses,
             forgotten: &self.forgotten,
             effect_requests: &self.effect_requests,
+            requested: &self.requested,
             retry_ms_max: self.retry_ms_max,
         };
         self.rows.on_changes(turn, changes, &context)?;
@@ -325,34 +342,110 @@ impl Oracles {
         if turn.node == NodeId::Projection { self.views.on_changes(turn, changes) } else { Ok(()) }
     }
 
-    fn check_club(&mut self, turn: &Turn<'_>, changes: &[Change]) -> Result<(), Violation> {
-        for (change, instance) in club::written(changes) {
-            self.runs.on_written(turn, change, &instance)?;
-            club::histories::check(turn, change, &instance, &self.logs, self.order.has_true_times())?;
-        }
-        self.receivers.on_changes(turn.now_ns, changes)
-    }
-
     /// Called before the store of the runner is replaced.
-    pub fn on_runner_lost(&mut self, lost: &Committed<'_>, has_backup: bool) {
+    pub fn on_runner_lost(&mut self, now_ns: u64, plan: &Plan, lost: &Committed<'_>) {
+        let has_backup = plan.loss.is_some_and(|loss| loss.backup_at_ms.is_some());
+        let next = if has_backup { "a backup" } else { "an empty one" };
+        self.findings.background.add(now_ns, format!("the runner loses its store, and gets {next}"));
+        self.money.on_runner_lost();
+        self.deployments.on_runner_lost();
         self.operations.meet_all(if has_backup { "restore" } else { "lost store" }, lost);
-        self.recovery = Some(Recovery::of(lost, has_backup));
+        self.recovery = Some(Recovery::of(plan, lost));
         self.histories.iter_mut().for_each(Histories::on_runner_lost);
         self.effect_requests = EffectRequests::default();
         self.leases = Leases::default();
     }
 
+    /// Called after [`Self::on_runner_lost`], if the streams are restored too. `lost` has the rows at the time of the loss,
+    /// and the services had got this many calls.
+    pub fn on_streams_restored(
+        &mut self,
+        now_ns: u64,
+        backup: &Committed<'_>,
+        lost: &Committed<'_>,
+        calls: usize,
+    ) {
+        self.findings.background.add(now_ns, "the streams come from the same backup".to_owned());
+        self.recovery.iter_mut().for_each(|recovery| recovery.add_lost_calls(backup, lost));
+        self.money.on_streams_restored(calls);
+    }
+
     /// Called before an operator decides about the instance with this key.
     pub fn on_decided(&mut self, instance: Vec<u8>) {
+        self.money.on_decided(&instance);
         if let Some(recovery) = &mut self.recovery {
             recovery.decided.insert(instance);
         }
     }
 
+    /// Called before an operator cancels or kills the instance with this key.
+    pub fn on_ended(&mut self, instance: Vec<u8>) {
+        self.money.ended.insert(instance.clone());
+        self.on_decided(instance);
+    }
+
+    /// Called before an operator gives up an effect of this instance: its request cannot be built, or its result is refused.
+    pub fn on_given_up(&mut self, instance: Vec<u8>, rows: &dyn ReadTxn) {
+        if self.histories.is_some() {
+            let detail = format!("a call of {} is parked", instance.escape_ascii());
+            self.deployments.on_blocked(instance, detail, rows, &mut self.findings);
+        }
+    }
+
+    /// Called when a client is told that its aggregate cannot be read. Its bills are visibly blocked.
+    pub fn on_unknown_event(&mut self, command: &Command, detail: String) {
+        self.findings.note(Kind::UnknownEvent, detail);
+        self.money.unreadable.insert((command.tenant.clone(), command.id.clone()));
+    }
+
+    pub const fn on_migration_requested(&mut self) {
+        self.deployments.has_migration_by_hand = true;
+    }
+
+    /// Called for an instance that is open when nothing else is left to do. Returns whether an operator must end it.
+    pub fn on_left_open(
+        &mut self,
+        now_ns: u64,
+        instance: &[u8],
+        cause: Option<WaitCause>,
+        rows: &dyn ReadTxn,
+    ) -> bool {
+        if cause == Some(WaitCause::Message) && self.money.on_abandoned(now_ns, instance) {
+            return true;
+        }
+
+        // A migration can also give a random saga a step whose timer was never set.
+        if matches!(cause, Some(WaitCause::Stuck | WaitCause::Message))
+            && self.logs.editions.deployed.len() > 1
+        {
+            let detail = format!("{} is stuck", instance.escape_ascii());
+            self.deployments.on_blocked(instance.to_vec(), detail, rows, &mut self.findings);
+        }
+        self.deployments.blocked.contains(instance)
+    }
+
+    /// Called after a plan, with its first error.
+    pub fn on_planned(
+        &mut self,
+        now_ns: u64,
+        deployment: (Deployment, &Version),
+        error: Option<&plan::Finding>,
+        runner: &dyn ReadTxn,
+    ) {
+        self.deployments.on_planned(now_ns, deployment, error, runner, &mut self.findings);
+    }
+
+    /// Called when the nodes switch to the last version of these editions.
+    pub fn on_switched(&mut self, now_ns: u64, editions: &Editions, runner: &dyn ReadTxn) {
+        self.logs.editions = editions.clone();
+        self.findings
+            .background
+            .add(now_ns, format!("the nodes switch to version {}", editions.deployed.len()));
+        self.deployments.on_switched(runner);
+        self.money.on_switched(now_ns, runner);
+    }
+
     /// Checks INV-SAGA-24 before an operator decides about an effect of the instance with this key.
-    ///
-    /// # Errors
-    /// If the invariant does not hold.
     pub fn check_decision(&self, instance: &[u8]) -> Result<(), Violation> {
         self.recovery.as_ref().map_or(Ok(()), |recovery| recovery.check_decision(instance))
     }
@@ -362,7 +455,6 @@ impl Oracles {
         self.logs.departed = tenants;
     }
 
-    #[must_use]
     pub const fn departed(&self) -> &BTreeSet<TenantId> {
         &self.logs.departed
     }
@@ -374,17 +466,16 @@ impl Oracles {
     }
 
     /// Called after the broker handled a publish.
-    ///
-    /// # Errors
-    /// The invariant that does not hold.
-    pub fn on_published(&mut self, broker: &SimulatedServer) -> Result<(), Violation> {
-        if self.suspended { Ok(()) } else { self.logs.on_published(broker) }
+    pub fn on_published(&mut self, now_ns: u64, broker: &SimulatedServer) -> Result<(), Violation> {
+        if self.suspended {
+            return Ok(());
+        }
+        self.logs.on_published(broker)?;
+        self.money.on_published(now_ns, &self.logs);
+        Ok(())
     }
 
     /// Called before an output of an aggregate node is carried out.
-    ///
-    /// # Errors
-    /// The invariant that does not hold.
     pub fn on_aggregate_output(&mut self, node: NodeId, output: &aggregate::Output) -> Result<(), Violation> {
         if self.suspended { Ok(()) } else { self.publishes.on_aggregate_output(node, output) }
     }
@@ -392,12 +483,10 @@ impl Oracles {
     /// Called when a command is sent, also when it is repeated.
     pub fn on_submitted(&mut self, command: &Command) {
         self.responses.on_submitted(command, &self.logs);
+        self.money.on_submitted(command.command_id.as_str(), &self.logs.editions);
     }
 
     /// Called when the runner sends a command or a read, also when it repeats one.
-    ///
-    /// # Errors
-    /// The invariant that does not hold.
     pub fn on_sent_by_runner(&mut self, command: &Command) -> Result<(), Violation> {
         let Some(histories) = &mut self.histories else { return Ok(()) };
         if self.for_rows.on_sent(command)? {
@@ -407,9 +496,6 @@ impl Oracles {
     }
 
     /// Called when a view with these rows answers a read.
-    ///
-    /// # Errors
-    /// The invariant that does not hold.
     pub fn on_row_read(&mut self, read: &Command, rows: &dyn ReadTxn) -> Result<(), Violation> {
         self.responses.on_row_read(read);
         self.for_rows.on_read(read, rows);
@@ -418,9 +504,6 @@ impl Oracles {
     }
 
     /// Checks INV-SAGA-14 before a signal is published. Each is sent once, so no message may have its subject.
-    ///
-    /// # Errors
-    /// If the invariant does not hold.
     pub fn on_signal(&self, signal: &WorkflowEvent) -> Result<(), Violation> {
         let subject = signal.route().subject();
         if !self.logs.has_message(PlatformStream::WorkflowEvents, subject.as_str()) {
@@ -432,9 +515,6 @@ impl Oracles {
     }
 
     /// Called when the runner accepts the request of a worker.
-    ///
-    /// # Errors
-    /// The invariant that does not hold.
     pub fn on_job_responded(
         &mut self,
         request: &JobRequest,
@@ -450,26 +530,17 @@ impl Oracles {
     }
 
     /// Called when an aggregate node answers a command.
-    ///
-    /// # Errors
-    /// The invariant that does not hold.
     pub fn on_responded(&mut self, command: &Command, reply: &Reply) -> Result<(), Violation> {
         self.responses.on_replied(command, reply);
         if self.suspended { Ok(()) } else { self.responses.on_responded(command, reply, &self.logs) }
     }
 
     /// Called when a client receives the response to its command.
-    ///
-    /// # Errors
-    /// The invariant that does not hold.
     pub fn on_heard(&mut self, command: &Command, response: Option<Definite>) -> Result<(), Violation> {
         if self.suspended { Ok(()) } else { self.responses.on_heard(command, response) }
     }
 
     /// Called before a call is sent to a service.
-    ///
-    /// # Errors
-    /// The invariant that does not hold.
     pub fn on_execute(
         &mut self,
         now_ns: u64,
@@ -485,11 +556,14 @@ impl Oracles {
         let key = calls::row_of_call(output).unwrap_or_default();
         self.check_requested(rows, &key)?;
         if let Some(recovery) = &self.recovery {
-            return recovery.on_execute(&key, output, &self.effect_requests);
+            return recovery.on_execute(&key, output, &self.effect_requests, &mut self.findings);
         }
         self.receivers.on_execute(now_ns, rows, &key, output)?;
         self.calls.on_execute(now_ns, output)?;
-        self.rows.on_execute(rows, sagas, output, &self.effect_requests)
+        if let Some((_, id)) = effect::keys::parse_effect(&key) {
+            self.runs.on_execute(now_ns, &id, sagas, &mut self.findings);
+        }
+        self.rows.on_execute(rows, sagas, output, &self.effect_requests, &self.logs.editions)
     }
 
     /// Checks that a reaction has requested the effect in this row of the ledger.
@@ -513,9 +587,6 @@ impl Oracles {
     }
 
     /// Called when the result of a call reaches its process. `is_current` says whether the machine that made it still runs.
-    ///
-    /// # Errors
-    /// The invariant that does not hold.
     pub fn on_returned(
         &mut self,
         now_ns: u64,
@@ -541,9 +612,6 @@ impl Oracles {
     }
 
     /// Called before a delivery is acknowledged.
-    ///
-    /// # Errors
-    /// The invariant that does not hold.
     pub fn on_ack(&self, node: NodeId, rows: &Committed<'_>, ack: &str) -> Result<(), Violation> {
         if self.suspended { Ok(()) } else { self.rows.on_ack(node, rows, ack) }
     }
@@ -559,68 +627,66 @@ impl Oracles {
     }
 
     /// The messages and calls that left the runner so far.
-    #[must_use]
     pub const fn acknowledged(&self) -> &Acknowledged {
         &self.acknowledged
     }
 
     /// Called when everything has finished.
-    ///
-    /// # Errors
-    /// The invariant that does not hold.
-    pub fn on_end(&self, end: &End<'_>) -> Result<(), Violation> {
+    pub fn on_end(&mut self, end: &End<'_>) -> Result<(), Violation> {
         self.publishes.check_ids()?;
-        erased_aggregates::check(end, &self.logs)?;
-        for member in &end.plan.club.members {
-            club::runs::check_months(member, &self.logs)?;
+        erased_aggregates::check(end, &self.logs, &mut self.findings)?;
+        if self.histories.is_some() {
+            self.check_money_and_views(end)?;
         }
         if let Some(recovery) = &self.recovery {
-            recovery.check_survivors(&end.runner)?;
+            recovery.check_survivors(end, &self.deployments.blocked, &mut self.findings)?;
             return self.responses.check_end(&self.logs);
         }
 
         if let Some(histories) = &self.histories {
             histories.check_end(end, &self.logs)?;
         }
-
-        // After the retention, a bill starts the trial again.
-        if end.plan.retention_ms == RETENTION_MS_LONG {
-            end.plan.club.members.iter().try_for_each(|member| club::runs::check_ignored(member, end))?;
-        }
+        runs::check_ignored_starts(end, &self.logs)?;
         end::check(end, &self.logs, &self.responses, &self.forgotten, &self.effect_requests, &self.requested)
     }
 
+    fn check_money_and_views(&mut self, end: &End<'_>) -> Result<(), Violation> {
+        let is_excused =
+            |tenant: &TenantId, seq| self.logs.departed.contains(tenant) || seq <= self.sagas_begin_after;
+        self.money.check_end(end, &self.deployments.blocked, is_excused, &mut self.findings);
+
+        let whole_views = self.views.check_end(end, &mut self.findings)?;
+        if whole_views.iter().any(|view| view.as_str() == REVENUE) {
+            self.money.check_sums(end, &mut self.findings);
+        }
+        Ok(())
+    }
+
     /// Whether a message was published by an operator, not by a node.
-    #[must_use]
     pub fn is_injected(&self, stream: PlatformStream, seq: u64) -> bool {
         self.logs.injected(stream, seq).is_some()
     }
 
-    #[must_use]
     pub fn has_events(&self, subject: &str) -> bool {
         self.logs.timeline(subject).is_some_and(|timeline| timeline.points.len() > 1)
     }
 
     /// The last sequence of a stream, or of the events of one aggregate type.
-    #[must_use]
     pub fn last_seq(&self, stream: PlatformStream, kind: Option<&str>) -> u64 {
         self.logs.last_seq(stream, kind)
     }
 
     /// Whether the aggregate with this subject is erased.
-    #[must_use]
     pub fn is_erased(&self, subject: &str) -> bool {
         self.logs.timeline(subject).is_some_and(|timeline| timeline.is_erased)
     }
 
     /// The sequence of the last event up to `seq` that is of one of these aggregate types, or 0.
-    #[must_use]
     pub fn last_event_up_to(&self, seq: u64, kinds: &[&Name]) -> u64 {
         self.logs.last_event_up_to(seq, kinds)
     }
 
     /// As [`Self::last_seq`], for a consumer of these tenants.
-    #[must_use]
     pub fn last_seq_for(&self, tenants: &Tenants, stream: PlatformStream, kind: Option<&str>) -> u64 {
         self.logs.last_seq_for(tenants, stream, kind)
     }

@@ -4,11 +4,10 @@
 
 use super::rows::{broken, unreadable};
 use super::{Turn, Violation};
+use cloudlysis_core::Table;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::{Instance, keys};
-use cloudlysis_core::{Halt, ReadTxn, Table};
 use cloudlysis_io_sim::store::Change;
-use std::ops::ControlFlow;
 
 /// Checks INV-SAGA-16 for each instance that a turn has written: it has rows of causes exactly while it is open.
 pub(super) fn on_changes(turn: &Turn<'_>, changes: &[Change]) -> Result<(), Violation> {
@@ -19,13 +18,7 @@ pub(super) fn on_changes(turn: &Turn<'_>, changes: &[Change]) -> Result<(), Viol
         let Instance { status, .. } = Instance::decode(row).map_err(|halt| unreadable(&halt))?;
 
         let prefix = keys::saga_cause_prefix(&tenant, &saga, &id);
-        let mut has_causes = false;
-        let scanned = turn.rows.scan(Table::SagaCause, &prefix, &mut |key, _| {
-            has_causes = key.starts_with(&prefix);
-            ControlFlow::Break(())
-        });
-        scanned.map_err(|error| Violation::of_halt(turn.node, &Halt::Store(error)))?;
-
+        let has_causes = turn.rows.with_prefix(Table::SagaCause, &prefix).next().is_some();
         let is_open = !status.is_final();
         if has_causes != is_open {
             let detail = format!("is {}, and has causes: {has_causes}", status.as_str());

@@ -96,6 +96,11 @@ pub(super) fn parent_of(rows: &dyn ReadTxn, key: &[u8]) -> Option<Vec<u8>> {
     Some(keys::saga(&tenant, &parent.saga, &parent.id))
 }
 
+fn has_auto_migrate(turn: &Turn<'_>, instance: &[u8]) -> bool {
+    let saga = keys::parse_saga(instance).and_then(|(_, saga, _)| turn.editions.active().sagas.get(&saga));
+    saga.is_some_and(|saga| saga.auto_migrate)
+}
+
 impl Operations {
     pub(super) fn of(plan: &Plan) -> Self {
         if plan.application != Application::Generated {
@@ -103,7 +108,7 @@ impl Operations {
         }
         Self {
             kinds: kinds_of_steps(&plan.shape),
-            has_only_batches: plan.operators && plan.batches && plan.club.loss.is_none(),
+            has_only_batches: plan.operators && plan.batches && plan.loss.is_none(),
             ..Self::default()
         }
     }
@@ -150,8 +155,10 @@ impl Operations {
             let mut family = iter::successors(Some(key.to_vec()), |key| parent_of(&turn.rows, key));
             // The replay of a dead letter can migrate its instance.
             let is_replay = verb == "migrate" && changes.iter().any(|change| change.table == Table::Redrive);
+            let is_automatic = verb == "migrate" && has_auto_migrate(turn, key);
             if self.has_only_batches
                 && !is_replay
+                && !is_automatic
                 && !family
                     .any(|key| self.cancelled.contains(&key) || done.iter().any(|item| item.instance == key))
             {

@@ -14,7 +14,6 @@ use cloudlysis_core::wire::subject::Route;
 use cloudlysis_core::{ReadTxn, Table, consumer};
 use cloudlysis_io_sim::store::Change;
 use cloudlysis_nats_core::jetstream::StoredMessage;
-use std::ops::ControlFlow;
 
 /// How long after the time of a timer a message may be stored and still come first, in milliseconds.
 const GRACE_MS: u64 = 1_000;
@@ -28,7 +27,7 @@ const STREAMS: [(PlatformStream, ConsumerRole); 2] = [
 pub(super) struct Order {
     clock_has_jumped: bool,
     /// Single timers may wait for dead letters or for commands. The checkpoints then pass them, and only the history of an
-    /// instance shows the order (`club::histories`).
+    /// instance shows the order (`runs`).
     timers_may_wait: bool,
 }
 
@@ -137,10 +136,5 @@ fn check_no_timer_is_overtaken(turn: &Turn<'_>, changes: &[Change]) -> Result<()
 }
 
 fn first_timer(turn: &Turn<'_>) -> Option<Timer> {
-    let mut first = None;
-    let scanned = turn.rows.scan(Table::TimerDue, b"", &mut |_, row| {
-        first = timer(row);
-        ControlFlow::Break(())
-    });
-    scanned.ok().and(first)
+    turn.rows.table(Table::TimerDue).next().and_then(|(_, row)| timer(row))
 }

@@ -2,6 +2,7 @@
 
 use super::sagas::is_next_run;
 use super::{Turn, Violation};
+use crate::plan::RETENTION_MS_LONG;
 use cloudlysis_core::effect::{LedgerRow, Phase};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::Instance;
@@ -87,6 +88,11 @@ impl Forgotten {
 
         self.removed.insert(key, row.to_vec());
         Ok(())
+    }
+
+    /// Whether the retention is shorter than the run.
+    pub(super) const fn may_expire(&self) -> bool {
+        self.retention_ms < RETENTION_MS_LONG
     }
 
     /// Whether this change removed a row after its retention.

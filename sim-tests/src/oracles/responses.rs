@@ -9,7 +9,7 @@ use cloudlysis_core::manifest::taken_code;
 use cloudlysis_core::program::contract::{self, Decision, Refusal};
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
 use cloudlysis_core::registry::invariants;
-use cloudlysis_core::wire::envelope::{AGGREGATE_ERASED, Command, NOT_FOUND};
+use cloudlysis_core::wire::envelope::{AGGREGATE_ERASED, Command, Event, NOT_FOUND};
 use cloudlysis_core::wire::id::CommandId;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +28,6 @@ pub enum Definite {
 }
 
 /// The final answer in a reply; `None` if the reply is not final.
-#[must_use]
 pub fn of_definite(reply: &Reply) -> Option<Definite> {
     match reply {
         Reply::Accepted { seq, version, .. } => Some(Definite::Accepted { seq: *seq, version: *version }),
@@ -74,17 +73,23 @@ fn name_of(command: &Command) -> String {
     format!("{}#{}", subject_of(&aggregate_of(command)), id_of(command))
 }
 
-/// Whether the refusal names a unique field that another aggregate has had.
-///
-/// Limit: it does not check that the command wanted the same value.
-fn is_taken(command: &Command, refusal: &Refusal, logs: &Logs) -> bool {
+/// Whether this decision gives the aggregate a unique value that another one has had, and the refusal names that field.
+fn is_taken(command: &Command, state: &Value, events: &[Event], refusal: &Refusal, logs: &Logs) -> bool {
     let Some(definition) = logs.editions.aggregate(&command.aggregate) else { return false };
-    let key = aggregate_of(command);
+    let evolve = |state: Value, event: &Event| {
+        let input = json!({ "type": event.kind, "payload": event.payload });
+        contract::evolve(definition.events.get(&event.kind)?, &state, &input, &mut Gas::new(GAS_MAX_DEFAULT))
+            .ok()
+    };
+    let Some(state) = events.iter().try_fold(state.clone(), evolve) else { return false };
 
-    let states = logs.siblings_of(&key).flat_map(|other| &other.points).map(|point| &point.state);
-    let mut values =
-        states.flat_map(|state| definition.unique_values(state, GAS_MAX_DEFAULT).unwrap_or_default());
-    values.any(|value| taken_code(&value.name) == refusal.code)
+    let key = aggregate_of(command);
+    let mut wanted = definition.unique_values(&state, GAS_MAX_DEFAULT).unwrap_or_default().into_iter();
+    wanted.any(|value| {
+        let mut others = logs.siblings_of(&key).flat_map(|other| &other.points);
+        taken_code(&value.name) == refusal.code
+            && others.any(|point| definition.has_unique_value(&point.state, &value, GAS_MAX_DEFAULT))
+    })
 }
 
 fn broken(invariant: Invariant, command: &Command, detail: &str) -> Violation {
@@ -280,13 +285,12 @@ impl Responses {
             "command_id": command.command_id,
             "tenant_id": command.tenant,
         });
-        let is_refused_in = |state: &Value| {
-            let decision = contract::decide(program, state, &input, &mut Gas::new(GAS_MAX_DEFAULT));
-            matches!(decision, Ok(Decision::Refused(other)) if other == *refusal)
-        };
-        if is_taken(command, refusal, logs) {
-            return Ok(());
-        }
+        let is_refused_in =
+            |state: &Value| match contract::decide(program, state, &input, &mut Gas::new(GAS_MAX_DEFAULT)) {
+                Ok(Decision::Refused(other)) => other == *refusal,
+                Ok(Decision::Accepted { events, .. }) => is_taken(command, state, &events, refusal, logs),
+                Err(_) => false,
+            };
 
         let initial = [&definition.initial_state];
 

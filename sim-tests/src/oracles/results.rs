@@ -79,8 +79,8 @@ fn progress_of(turn: &Turn<'_>, key: &[u8], seq: u64) -> Option<Progress> {
     let message =
         EventMessage::decode(&stored.subject, &stored.headers.to_headers(), &stored.payload, "").ok()?;
 
-    let app = &turn.editions.first;
+    let app = turn.editions.active();
     let (_, progress) =
-        result::of_command(&turn.rows, &app.sagas[&saga], &app.natives, &message, seq).ok()?;
+        result::of_command(&turn.rows, app.sagas.get(&saga)?, &app.natives, &message, seq).ok()?;
     Some(progress)
 }

@@ -1,6 +1,5 @@
 //! Checks the rows that a node commits, against the logs and against its earlier rows.
 
-use super::club::members;
 use super::dead_letters::check_blocked;
 use super::ledger::{EffectRequests, check_ledger};
 use super::logs::Logs;
@@ -14,7 +13,7 @@ use crate::app::Editions;
 use crate::node_id::NodeId;
 use cloudlysis_core::aggregate::{CommandRow, Record};
 use cloudlysis_core::effect::{self, LedgerRow, Phase};
-use cloudlysis_core::manifest::{App, Delivery};
+use cloudlysis_core::manifest::Delivery;
 use cloudlysis_core::outbox::{Origin, Row};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::{Instance, WorkState, keys};
@@ -26,12 +25,9 @@ use cloudlysis_core::{Halt, Invariant, ReadTxn, Table, consumer};
 use cloudlysis_io_sim::store::{Change, Committed};
 use cloudlysis_nats_core::jetstream::{AckSubject, StoredMessage};
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
-use std::sync::Arc;
 
 #[derive(Clone, Debug)]
 pub struct Rows {
-    app: Arc<App>,
     /// By checkpoint row: its stream and its consumer.
     checkpoints: BTreeMap<Vec<u8>, (PlatformStream, ConsumerName)>,
 }
@@ -52,7 +48,7 @@ impl Rows {
             .into_iter()
             .map(|(stream, consumer)| (consumer::keys::checkpoint(&consumer), (stream, consumer)))
             .collect();
-        Self { app: Arc::clone(&editions.first), checkpoints }
+        Self { checkpoints }
     }
 
     pub(super) fn on_changes(
@@ -177,6 +173,7 @@ impl Rows {
         sagas: &Committed<'_>,
         output: &effect::Output,
         effect_requests: &EffectRequests,
+        editions: &Editions,
     ) -> Result<(), Violation> {
         let effect::Output::Execute { tenant, idempotency_key, request, .. } = output;
         let broken = |invariant, detail: String| Err(Violation::new(invariant, detail));
@@ -199,7 +196,7 @@ impl Rows {
             check_earlier_work(sagas, tenant, saga, &command)?;
         }
 
-        let definition = self.app.effects.get(&row.effect);
+        let definition = editions.effect(&row.effect);
         let at_most_once = definition.is_some_and(|definition| definition.delivery == Delivery::AtMostOnce);
         if at_most_once && row.ambiguous > 0 && !effect_requests.may_repeat(&key) {
             let detail = format!("{idempotency_key} is called, and may have happened: its row says {row:?}");
@@ -266,7 +263,7 @@ fn check_earlier_work(
     let Some(row) = rows.get(Table::Saga, &key).ok().flatten() else { return Ok(()) };
     let instance = Instance::decode(row).map_err(|halt| unreadable(&halt))?;
 
-    // The effect is of an earlier run.
+    // The effect is of an earlier run. The oracle `runs` compares it with the work of other runs.
     if instance.works.iter().all(|work| work.id != *command) {
         return Ok(());
     }
@@ -277,8 +274,7 @@ fn check_earlier_work(
         matches!(rows.get(Table::Effect, &cloudlysis_core::effect::keys::effect(tenant, id)), Ok(Some(_)))
     };
 
-    let mut late = None;
-    let scanned = rows.scan(Table::Outbox, b"", &mut |_, row| {
+    let late = rows.table(Table::Outbox).find_map(|(_, row)| {
         let entry = Row::decode(row).ok().map(|row| row.entry);
         let waiting = match entry.map(|entry| entry.origin) {
             // It has arrived. Only the acknowledgement of its publish is missing.
@@ -295,15 +291,8 @@ fn check_earlier_work(
             )
             | None => None,
         };
-        match waiting.filter(|id| earlier.contains(&id)) {
-            Some(id) => {
-                late = Some(id);
-                ControlFlow::Break(())
-            }
-            None => ControlFlow::Continue(()),
-        }
+        waiting.filter(|id| earlier.contains(&id))
     });
-    scanned.map_err(|halt| unreadable(&Halt::Store(halt)))?;
 
     let Some(late) = late else { return Ok(()) };
     let detail = format!("{command} of {key:?} is called while {late}, asked for before it, has not left");
@@ -347,7 +336,12 @@ fn missing_reminder(
     };
     let key = keys::saga(&event.tenant, &event.saga, &event.correlation);
     let Some(row) = forgotten.get(&turn.rows, Table::Saga, &key) else {
-        return Ok(Some("a reminder for a saga that is not there"));
+        // INV-SIGNAL-1: without its instance, a signal that nobody has checked is a dead letter, unless it is deferred.
+        let mut letters = [Table::DeadLetter, Table::Deferred]
+            .into_iter()
+            .flat_map(|table| table.rows(&turn.rows, b"").flatten());
+        let is_kept = letters.any(|(_, row)| String::from_utf8_lossy(&row).contains(event.id.as_str()));
+        return Ok((!is_kept).then_some("a reminder or a signal for a saga that is not there"));
     };
 
     let instance = Instance::decode(&row).map_err(|halt| unreadable(&halt))?;
@@ -358,10 +352,6 @@ fn missing_reminder(
 
 /// Checks INV-AGG-6: the state and the version match the log at the sequence in the row, for the definition in the row.
 fn check_aggregate(turn: &Turn<'_>, change: &Change, logs: &Logs) -> Result<(), Violation> {
-    if members::check(turn, change, logs)? {
-        return Ok(());
-    }
-
     let Some(row) = &change.after else { return Ok(()) };
     let record = Record::decode(row).map_err(|halt| unreadable(&halt))?;
     upcast::check(turn, change, &record.state)?;

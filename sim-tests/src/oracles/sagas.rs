@@ -3,21 +3,29 @@
 use super::erased_aggregates::is_of_erased;
 use super::rows::{broken, unreadable};
 use super::{Context, Turn, Violation};
+use crate::generated::payments::is_of_bills;
+use cloudlysis_core::Table;
 use cloudlysis_core::registry::invariants;
+use cloudlysis_core::saga::history::{self, Received};
 use cloudlysis_core::saga::{Instance, Status, Work, WorkState, keys};
 use cloudlysis_core::timers::Timer;
 use cloudlysis_core::wire::id::CommandId;
-use cloudlysis_core::{Halt, ReadTxn, Table};
 use cloudlysis_io_sim::store::Change;
 use serde_json::Value;
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 
 /// Checks INV-SAGA-1, INV-SAGA-2, INV-SAGA-3, INV-SAGA-6 and INV-SAGA-7 in the rows of instances.
 pub(super) fn check_saga(turn: &Turn<'_>, change: &Change, context: &Context<'_>) -> Result<(), Violation> {
     let decode = |row: &Option<Vec<u8>>| row.as_deref().map(Instance::decode).transpose();
     let before = decode(&change.before).map_err(|halt| unreadable(&halt))?;
     let after = decode(&change.after).map_err(|halt| unreadable(&halt))?;
+    if let (Some(before), Some(after)) = (&before, &after)
+        && is_next_run(before, after)
+        && !may_run_again(turn, before, after, context)
+    {
+        return Err(broken(invariants::SAGA_2, turn, change, "starts again, and has only one run"));
+    }
+
     // A restarted instance and a new run are checked like a new instance.
     let is_restarted = matches!((&before, &after), (Some(before), Some(after)) if is_restart(before, after) || is_next_run(before, after));
     let before = if is_restarted { None } else { before };
@@ -46,12 +54,24 @@ pub(super) fn check_saga(turn: &Turn<'_>, change: &Change, context: &Context<'_>
 
 /// Whether a later start event or another step of a parent has started the instance again. The earlier run may have finished in
 /// the same commit, or its retention may have ended in it.
-///
-/// Limit: it does not check that the definition allows another run.
 pub(super) fn is_next_run(before: &Instance, after: &Instance) -> bool {
     after.earlier_runs() > before.earlier_runs()
         || start_of(after) > start_of(before)
         || after.parent != before.parent
+}
+
+/// Whether a definition allows several runs, the same parent starts its child again, or the retention of the earlier run has ended
+/// in this commit.
+fn may_run_again(turn: &Turn<'_>, before: &Instance, after: &Instance, context: &Context<'_>) -> bool {
+    let has_many_runs =
+        |run: &Instance| turn.editions.saga(&run.definition).is_some_and(|saga| saga.has_many_runs);
+    let parent_of =
+        |run: &Instance| run.parent.as_ref().map(|parent| (parent.saga.clone(), parent.id.clone()));
+    let has_same_parent = after.parent.is_some() && parent_of(before) == parent_of(after);
+    has_many_runs(before)
+        || has_many_runs(after)
+        || has_same_parent
+        || (before.status.is_final() && context.forgotten.may_expire())
 }
 
 /// The sequence of the event with which an instance has started.
@@ -89,7 +109,7 @@ fn check_finished(
     Err(broken(invariants::SAGA_2, turn, change, &detail))
 }
 
-/// Checks INV-SAGA-6: an instance does not change while it is paused.
+/// Checks INV-SAGA-6: an instance does not change while it is paused. Only a migration may convert its state.
 fn check_paused(
     turn: &Turn<'_>,
     change: &Change,
@@ -100,7 +120,7 @@ fn check_paused(
     let without_rows = |work: &Work| Work { rows: None, ..work.clone() };
     let stays_paused = before.paused.is_some() && after.paused.is_some();
     let is_unchanged = before.status == after.status
-        && before.state == after.state
+        && (before.state == after.state || before.definition != after.definition)
         && before.works.iter().map(without_rows).eq(after.works.iter().map(without_rows))
         && before.timers == after.timers;
     if !stays_paused || is_unchanged {
@@ -118,6 +138,12 @@ fn check_repeats(turn: &Turn<'_>, change: &Change, after: &Instance) -> Result<(
     let identity = |work: &Work| {
         (work.name.clone(), work.item.as_ref().map(Value::to_string), work.undoes.map(|undoes| undoes.nth))
     };
+
+    // After a deployment, a start event can join an open run. The oracle of money judges that.
+    let is_bill = keys::parse_saga(&change.key).is_some_and(|(_, saga, _)| is_of_bills(saga.as_str()));
+    if is_bill && turn.editions.deployed.len() > 1 {
+        return Ok(());
+    }
 
     // An erasure removes the state, and the items by which the work of a list differs.
     let mut seen = BTreeSet::new();
@@ -194,9 +220,20 @@ fn check_compensations(
         must_be_undone && !undone.contains(&work.nth)
     };
     match after.works.iter().find(is_left).filter(|_| after.status == Status::Compensated) {
-        Some(work) => violated(format!("{} is {:?}, and was not undone", work.name, work.state)),
-        None => Ok(()),
+        Some(work) if !has_discarded_program(turn, change, after) => {
+            violated(format!("{} is {:?}, and was not undone", work.name, work.state))
+        }
+        Some(_) | None => Ok(()),
     }
+}
+
+/// After a deployment, the program of a compensation can fail. An operator who discards it does its work by hand.
+fn has_discarded_program(turn: &Turn<'_>, change: &Change, instance: &Instance) -> bool {
+    let Some((tenant, saga, id)) = keys::parse_saga(&change.key) else { return false };
+    let history = history::read(&turn.rows, (&tenant, &saga, &id), instance);
+    turn.editions.deployed.len() > 1
+        && history
+            .is_ok_and(|history| history.entries.iter().any(|entry| entry.received == Received::Discard))
 }
 
 /// Checks INV-SAGA-13: the id of new work is derived from its step.
@@ -239,10 +276,8 @@ fn check_edition(
         return Ok(());
     }
 
-    let editions = [(&turn.editions.first, 1), (&turn.editions.next, 2)];
-    let used = editions.iter().find(|(app, _)| app.sagas.values().any(|saga| saga.hash == after.definition));
-    match used {
-        Some((_, expected)) if edition.is_null() || edition == expected => Ok(()),
+    match turn.editions.edition_of(&after.definition) {
+        Some(expected) if edition.is_null() || *edition == expected => Ok(()),
         Some(_) | None => {
             let detail = format!("reacts by {}, and notes edition {edition}", after.definition);
             Err(broken(invariants::SAGA_8, turn, change, &detail))
@@ -252,27 +287,18 @@ fn check_edition(
 
 /// Checks INV-SAGA-7: a finished instance has no timers and no stored messages.
 fn check_leftovers(turn: &Turn<'_>, change: &Change) -> Result<(), Violation> {
-    let mut leftover = None;
-    let timers = turn.rows.scan(Table::TimerDue, b"", &mut |_, row| {
+    let left =
+        |what: &str| Err(broken(invariants::SAGA_7, turn, change, &format!("finished, and {what} is left")));
+    for (_, row) in turn.rows.table(Table::TimerDue) {
         if let Ok(Timer { tenant, saga, correlation, name, .. }) = serde_json::from_slice(row)
             && keys::saga(&tenant, &saga, &correlation) == change.key
         {
-            leftover = Some(format!("timer {name}"));
+            return left(&format!("timer {name}"));
         }
-        ControlFlow::Continue(())
-    });
+    }
 
     let Some((tenant, saga, correlation)) = keys::parse_saga(&change.key) else { return Ok(()) };
     let prefix = keys::saga_waiting_input_prefix(&tenant, &saga, &correlation);
-    let messages = turn.rows.scan(Table::SagaHeld, &prefix, &mut |key, _| {
-        if key.starts_with(&prefix) {
-            leftover = Some("something held".to_owned());
-        }
-        ControlFlow::Break(())
-    });
-
-    timers.and(messages).map_err(|error| unreadable(&Halt::Store(error)))?;
-    leftover.map_or(Ok(()), |leftover| {
-        Err(broken(invariants::SAGA_7, turn, change, &format!("finished, and {leftover} is left")))
-    })
+    let has_held = turn.rows.with_prefix(Table::SagaHeld, &prefix).next().is_some();
+    if has_held { left("something held") } else { Ok(()) }
 }

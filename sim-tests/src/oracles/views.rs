@@ -6,6 +6,7 @@
 //! are checked (INV-PRJ-4).
 
 mod commits;
+mod new_build;
 mod queries;
 mod reports;
 
@@ -15,15 +16,14 @@ use super::postponed::deferred_for;
 use super::progress::Progress;
 use super::{Turn, Violation};
 use crate::generated::manifests::PEOPLE;
-use crate::hotel::GUEST;
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters};
-use cloudlysis_core::manifest::ProjectionDef;
+use cloudlysis_core::manifest::{EventNames, ProjectionDef};
 use cloudlysis_core::program::contract::{self, RowChange};
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
 use cloudlysis_core::projection::{self, ViewRow, ViewState, keys};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::envelope::{EventMessage, GapsAccepted};
-use cloudlysis_core::wire::id::{EntityId, Name};
+use cloudlysis_core::wire::id::{EntityId, Name, derive_hex};
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
 use cloudlysis_core::wire::subject::Route;
 use cloudlysis_core::{Halt, Invariant, ReadTxn, Table};
@@ -31,7 +31,6 @@ use cloudlysis_io_sim::store::{Change, Committed};
 use cloudlysis_nats_core::jetstream::StoredMessage;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 /// The sequence of the last message that changed a row, and its value.
@@ -43,6 +42,8 @@ struct Fold {
     name: Name,
     /// The definition that makes its rows; `None` while they are being removed.
     definition: Option<Arc<ProjectionDef>>,
+    /// The names of events that the active version of the view knows. An earlier version follows its renamings.
+    names: EventNames,
     consumer: ConsumerName,
     /// The messages that are applied so far.
     reach: Progress,
@@ -57,6 +58,8 @@ struct Fold {
     accepted: BTreeSet<String>,
     /// Sources whose aggregates are erased.
     erased: BTreeSet<String>,
+    /// Whether it has got `erased` without the earlier events of the aggregate, and has a program for it.
+    has_lone_erasure: bool,
     /// Rows that cannot be checked, because it is unknown which messages operators discarded.
     unknown: BTreeSet<Vec<u8>>,
 }
@@ -92,6 +95,11 @@ fn accepted_by(message: &StoredMessage) -> Option<String> {
     GapsAccepted::of(&decoded).map(|_| subject)
 }
 
+/// A version gets another hash when a deployment keeps its manifest, and changes the names or the upcasts of its events.
+fn is_named_by(definition: &ProjectionDef, hash: &str) -> bool {
+    definition.hash == hash || derive_hex(&["other events", &definition.hash]) == hash
+}
+
 fn decode(message: &StoredMessage) -> Option<EventMessage> {
     EventMessage::decode(&message.subject, &message.headers.to_headers(), &message.payload, "oracle").ok()
 }
@@ -115,6 +123,7 @@ impl Fold {
         Self {
             consumer: ConsumerName::new(ConsumerRole::Projection, Some(&name), 0),
             name,
+            names: definition.as_ref().map(|definition| definition.names.clone()).unwrap_or_default(),
             definition,
             reach: Progress::default(),
             rows: BTreeMap::new(),
@@ -123,6 +132,7 @@ impl Fold {
             deferred: BTreeMap::new(),
             accepted: BTreeSet::new(),
             erased: BTreeSet::new(),
+            has_lone_erasure: false,
             unknown: BTreeSet::new(),
         }
     }
@@ -137,15 +147,19 @@ impl Fold {
                 return Ok(true);
             }
         };
-        if self.definition.as_ref().is_some_and(|definition| definition.hash == hash) {
+        if let Some(definition) = self.definition.as_ref().filter(|definition| is_named_by(definition, &hash))
+        {
+            if let Some(active) = turn.editions.active().projections.get(&definition.name) {
+                self.names.clone_from(&active.names);
+            }
             return Ok(false);
         }
 
-        let editions = [&turn.editions.first, &turn.editions.next_views];
-        let definition = editions
-            .iter()
+        let definition = turn
+            .editions
+            .all()
             .flat_map(|app| app.projections.values())
-            .find(|definition| definition.hash == hash);
+            .find(|definition| is_named_by(definition, &hash));
         let Some(definition) = definition else {
             return Err(broken(invariants::PRJ_4, self, &format!("no edition has its definition {hash}")));
         };
@@ -185,13 +199,7 @@ impl Fold {
             return Err(broken(invariants::PRJ_4, self, &detail));
         }
 
-        let mut keys = BTreeSet::new();
-        let scanned = turn.rows.scan(Table::View, b"", &mut |key, _| {
-            keys.insert(key.to_vec());
-            ControlFlow::Continue(())
-        });
-        scanned.map_err(|error| broken(invariants::PRJ_4, self, &error.to_string()))?;
-        keys.iter().try_for_each(|key| self.compare(key, &turn.rows))
+        turn.rows.table(Table::View).try_for_each(|(key, _)| self.compare(key, &turn.rows))
     }
 
     /// Whether the view uses events on this subject.
@@ -246,6 +254,10 @@ impl Fold {
         let subject = message.subject.to_string();
         if !self.reads(&subject) {
             return Ok(());
+        }
+        // An erasure removes the dead letters of its aggregate.
+        if decode(message).is_some_and(|event| event.is_erasure()) && !self.erased.contains(&subject) {
+            self.blocked.remove(&subject);
         }
         if self.blocked.contains_key(&subject) || !self.project(message, touched)? {
             self.blocked.entry(subject).or_default().push(message.clone());
@@ -357,6 +369,9 @@ impl Fold {
         }
         if decoded.is_erasure() {
             self.erased.insert(subject.clone());
+            let has_program =
+                definition.on.contains_key(&(decoded.aggregate.clone(), decoded.events[0].kind.clone()));
+            self.has_lone_erasure |= has_program && state.version == 0 && decoded.version > 1;
         }
 
         // Events from other programs have no version.
@@ -370,9 +385,8 @@ impl Fold {
                 Source { version: decoded.last_version(), dropped: state.dropped + skipped, open: false };
         }
 
-        // These views have a row for each aggregate of one type.
-        let loses_row = decoded.is_erasure()
-            && (decoded.aggregate.as_str() == GUEST || definition.name.as_str() == PEOPLE);
+        // This view has a row for each aggregate of one type.
+        let loses_row = decoded.is_erasure() && definition.name.as_str() == PEOPLE;
         if let Some(key) = self.row_of(&subject).filter(|_| loses_row) {
             self.rows.remove(&key);
             touched.insert(key);
@@ -381,10 +395,15 @@ impl Fold {
 
         let mut rows_before = Vec::new();
         for (at, event) in decoded.events.iter().enumerate() {
-            let trigger = (decoded.aggregate.clone(), event.kind.clone());
+            let has_program =
+                |kind: &Name| definition.on.contains_key(&(decoded.aggregate.clone(), kind.clone()));
+            let known =
+                |names: &EventNames| names.known(&decoded.aggregate, &event.kind, has_program).cloned();
+            let Some(kind) = known(&self.names).or_else(|| known(&definition.names)) else { continue };
+            let trigger = (decoded.aggregate.clone(), kind.clone());
             let Some(source) = definition.on.get(&trigger) else { continue };
             let event = json!({
-                "type": event.kind,
+                "type": kind,
                 "payload": event.payload,
                 "version": decoded.version + at as u64,
                 "aggregate_type": decoded.aggregate,

@@ -8,13 +8,9 @@ use crate::oracles::Violation;
 use crate::plan::Plan;
 use cloudlysis_core::aggregate::{Aggregate, Config, Input, Output};
 use cloudlysis_core::erasure::Erased;
-use cloudlysis_core::manifest::AggregateDef;
 use cloudlysis_core::program::GAS_MAX_DEFAULT;
-use cloudlysis_core::wire::id::Name;
 use cloudlysis_io_sim::node::SimNode;
 use cloudlysis_io_sim::rng::Rng;
-use std::collections::BTreeMap;
-use std::sync::Arc;
 
 pub(super) fn node(plan: &Plan, editions: &Editions, number: u8) -> SimNode<Aggregate> {
     let config = Config {
@@ -46,10 +42,6 @@ impl Shell for Aggregate {
         let next =
             if config.definitions == editions.first.aggregates { &editions.next } else { &editions.first };
         config.definitions.clone_from(&next.aggregates);
-    }
-
-    fn aggregates(config: &Config) -> Option<&BTreeMap<Name, Arc<AggregateDef>>> {
-        Some(&config.definitions)
     }
 
     fn in_flight(&self) -> usize {

@@ -106,8 +106,8 @@ impl World {
             self.faults_ended_at.is_none() && self.random.operators.one_in(if is_generated { 3 } else { 8 });
         if dry_run && is_generated {
             self.operators.selected = Some((tenant.clone(), action.clone(), targets.clone()));
-        } else if matches!(action, Action::Resume | Action::Cancel | Action::Kill) {
-            self.note_decisions(&tenant, &targets);
+        } else {
+            self.note_decisions(&tenant, &action, &targets);
         }
 
         let new = NewBatch {
@@ -133,10 +133,16 @@ impl World {
         self.push::<Runner>(NodeId::Runner, Input::OperatorRequest { ticket, operation });
     }
 
-    fn note_decisions(&mut self, tenant: &TenantId, targets: &[Target]) {
+    fn note_decisions(&mut self, tenant: &TenantId, action: &Action, targets: &[Target]) {
         for target in targets {
-            if let Target::Instance { saga, correlation, .. } = target {
-                self.oracles.on_decided(keys::saga(tenant, saga, correlation));
+            let Target::Instance { saga, correlation, .. } = target else { continue };
+            let key = keys::saga(tenant, saga, correlation);
+            if matches!(action, Action::Cancel | Action::Kill) {
+                self.oracles.on_ended(key);
+            } else if *action == Action::Resume {
+                self.oracles.on_decided(key);
+            } else if *action == Action::Migrate {
+                self.oracles.on_migration_requested();
             }
         }
     }

@@ -3,14 +3,12 @@
 
 use super::event::Event;
 use super::{MS, World};
-use crate::app::Application;
 use crate::chance::Place;
 use crate::fault_kinds::FaultKind;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use crate::trace::EventId;
 use cloudlysis_core::wire::jetstream::{ApiError, StreamConfig, err_code};
-use cloudlysis_core::wire::restores;
 use cloudlysis_core::wire::stream::{INCARNATION_METADATA, PlatformStream, StreamCapacity};
 use cloudlysis_io_sim::client::{Next, Outgoing, SimClient};
 use cloudlysis_io_sim::rng::Rng;
@@ -85,11 +83,6 @@ impl World {
         let room = StreamCapacity { replicas: self.plan.replicas, ..StreamCapacity::DEVELOPMENT };
         let mut config: StreamConfig = stream.policy(room);
         config.metadata.insert(INCARNATION_METADATA.to_owned(), format!("{id}-{stream}"));
-
-        // The streams of the club were restored from an empty backup, so all earlier positions are lost.
-        if self.plan.application == Application::Club {
-            config.metadata.insert(restores::RESTORES_METADATA.to_owned(), restores::record("", 0, "club"));
-        }
 
         let request = Request::StreamCreate { config: Box::new(config), pedantic: false };
         self.broker_turn(Input::Requested { reply: "nobody".to_owned(), request })
@@ -202,7 +195,7 @@ impl World {
             .handle(self.now_ns, input)
             .map_err(|halt| Violation::of_broker(&halt, self.now_ns))?;
         if published {
-            self.oracles.on_published(&self.broker)?;
+            self.oracles.on_published(self.now_ns, &self.broker)?;
         }
 
         for output in outputs {

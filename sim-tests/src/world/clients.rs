@@ -4,11 +4,9 @@
 //! A client repeats a command with the same id until it gets a definite response. It ignores answers to earlier attempts. Some
 //! clients repeat a command even after its response.
 
-use super::club::{self, Signal};
 use super::event::{Caller, Event};
-use super::{MS, World, hotel};
+use super::{MS, World};
 use crate::app::Application;
-use crate::generated::requests::FORGET;
 use crate::generated::requests::{self, Request};
 use crate::oracles::{Violation, of_definite};
 use crate::plan::Plan;
@@ -48,24 +46,14 @@ pub enum Step {
     Transfer {
         transfer: usize,
     },
-    /// Bills this month of a member, and those that belong to the same bill.
-    Bill {
-        member: usize,
-        month: usize,
-    },
-    Pay {
-        member: usize,
-        month: usize,
-    },
-    Signal(Signal),
-    Guest {
-        guest: usize,
-        request: hotel::Request,
-    },
     DeleteErased,
     AnnounceErasures,
     /// A request of a generated application.
     Generated {
+        request: usize,
+    },
+    /// The shipment of the bill in this request.
+    Ship {
         request: usize,
     },
     /// Repeats a command that was already answered.
@@ -101,7 +89,6 @@ pub struct Clients {
 
 impl Clients {
     /// Draws the deliveries and the orders of a plan. Some orders are meant to fail: see [`OrderPlan`].
-    #[must_use]
     pub fn of(plan: &Plan) -> Self {
         let mut rng = Rng::new(plan.seed).fork("orders");
         let mut goods = Vec::new();
@@ -143,7 +130,6 @@ impl Clients {
     }
 
     /// A description of something that has not finished.
-    #[must_use]
     pub fn unfinished(&self) -> Option<String> {
         if self.scheduled_steps > 0 {
             return Some(format!("{} client steps are still to come", self.scheduled_steps));
@@ -193,7 +179,7 @@ impl World {
 
         let longest_ms = if self.plan.scenario == crate::plan::Scenario::Calm { 2_000 } else { 40_000 };
         let end_ns = at_ns + self.random.clients.within(1_000, longest_ms) * MS;
-        let end_ns = end_ns.max(self.plan.club.last_planned_ms() * MS);
+        let end_ns = end_ns.max(self.plan.last_planned_ms() * MS);
 
         // A disaster ends the faults by itself.
         if self.plan.disaster.is_some() {
@@ -236,12 +222,6 @@ impl World {
                 let payload = json!({ "from": from, "to": to, "cents": cents });
                 command(tenant, "transfer", id.as_str(), "ask", &format!("ask-{id}"), payload)
             }
-            Step::Bill { member, month } => club::bill(&self.plan.club.members[member], month),
-            Step::Pay { member, month } => club::payment(&self.plan.club.members[member], month),
-            Step::Signal(signal) => {
-                return self.send_signal(step, club::signal(&self.plan.club.members, signal));
-            }
-            Step::Guest { guest, request } => request.of(&self.plan.guests[guest]),
             Step::DeleteErased => return self.delete_erased(),
             Step::AnnounceErasures => {
                 self.announce_erasures();
@@ -251,6 +231,7 @@ impl World {
                 Some(command) => command,
                 None => return Ok(()),
             },
+            Step::Ship { request } => self.command_of_bill(request, "ship"),
             Step::Repeat { call } => match self.clients.calls.get(&call) {
                 Some(call) => call.command.clone(),
                 None => return Ok(()),
@@ -305,8 +286,10 @@ impl World {
                 return Ok(());
             }
             Some(Reply::Unreadable { detail }) => {
-                if !self.may_be_unreadable(step) {
-                    let detail = format!("the history of {} cannot be read: {detail}", command.id);
+                let detail = format!("the history of {} cannot be read: {detail}", command.id);
+                if detail.contains("is not declared") && self.editions.deployed.len() > 1 {
+                    self.oracles.on_unknown_event(&command, detail);
+                } else if !self.may_be_unreadable(step) {
                     return Err(Violation::new(invariants::AGG_5, detail));
                 }
                 false
@@ -328,13 +311,10 @@ impl World {
             Step::Add { .. }
             | Step::Deposit { .. }
             | Step::Transfer { .. }
-            | Step::Bill { .. }
-            | Step::Pay { .. }
-            | Step::Guest { .. }
             | Step::DeleteErased
             | Step::AnnounceErasures
             | Step::Generated { .. }
-            | Step::Signal(_) => false,
+            | Step::Ship { .. } => false,
             // The step does not say which order it repeats.
             Step::Repeat { .. } => true,
         };
@@ -347,15 +327,8 @@ impl World {
         pending.done = true;
 
         let step = pending.step;
-        if let Step::Bill { member, month } = step {
-            return self.on_billed(member, month);
-        }
-        if let Step::Guest { guest, request } = step {
-            return self.on_guest_responded(guest, request);
-        }
-
-        if matches!(step, Step::Generated { request } if self.clients.requests[request].key == FORGET) {
-            return self.delete_erased_later();
+        if let Step::Generated { request } = step {
+            return self.on_request_responded(request);
         }
 
         let Step::Place { order } = step else { return };

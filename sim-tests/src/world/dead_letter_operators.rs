@@ -16,20 +16,22 @@
 //!
 //! If a generated view fails, they discard its dead letters at the end, but only when nothing else is left to do (INV-OUT-10).
 //!
-//! They never discard a message of the club. They correct its failed commands and its payments without a member, and replay them.
-//! They do not correct a payment while a timer of a younger instance is overdue, because that must not wait for it.
+//! They correct the commands that have failed and the events that name no item, and replay them.
+//! They do not correct an event while a timer of a younger instance is overdue, because that must not wait for it.
 
 use super::event::Event;
+use super::operators::reason;
 use super::operators::{IRREVERSIBLE, PendingRequest};
 use super::{MS, World};
 use crate::app::Application;
+use crate::generated::manifests::CORRECTED_LEVEL;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use crate::plan::RETRY_MS_LONG;
 use cloudlysis_core::dead_letters::operate::{DeadLetterResult, Operation as DeadLetterOperation, Verb};
 use cloudlysis_core::dead_letters::selection::{SelectionId, SelectionState};
 use cloudlysis_core::dead_letters::{BlockedKey, DeadLetterKey, DeadLetters, KeyFilter, Subject};
-use cloudlysis_core::operator::{Reason, Refusal};
+use cloudlysis_core::operator::Refusal;
 use cloudlysis_core::outbox::{COMMAND_FAILED, Entry, Origin};
 use cloudlysis_core::projection::{self, Projection};
 use cloudlysis_core::registry::invariants;
@@ -88,7 +90,7 @@ fn instance_of_lane(blocked: &BlockedKey) -> Option<Vec<u8>> {
     Some(keys::saga(&tenant, &saga, &correlation))
 }
 
-/// Whether the key has events that one saga could not correlate. Only the club has those.
+/// Whether the key has events that one saga could not correlate.
 pub(super) fn is_uncorrelated(blocked: &BlockedKey) -> bool {
     matches!(DeadLetterKey::parse(&blocked.key).and_then(|key| key.subject()), Some(Subject::Events { .. }))
 }
@@ -100,16 +102,16 @@ fn must_be_replayed(blocked: &BlockedKey) -> bool {
         || (is_instance(blocked) && &*blocked.cause.kind == "not_tried")
 }
 
-/// The request that adds the missing field to the first message of a key: the level of a command, or the member of a payment.
+/// The request that adds the missing field to the first message of a key: the level of a command, or the item of an event.
 fn correction(blocked: &BlockedKey, rows: &dyn ReadTxn) -> Option<Verb> {
     let key = DeadLetterKey::parse(&blocked.key)?;
     let first = DeadLetters::messages(rows, &key, 0, 1).ok()?.pop()?;
     let mut message = first.payload;
 
     let (object, field, value) = if first.cause.is_some_and(|cause| cause.kind == COMMAND_FAILED) {
-        ("/body/command/payload/contact", "level", json!(1))
-    } else if is_uncorrelated(blocked) && message["event_type"] == "dues_paid" {
-        ("/payload", "member", message["aggregate_id"].clone())
+        ("/body/command/payload/contact", "level", json!(CORRECTED_LEVEL))
+    } else if is_uncorrelated(blocked) && message["event_type"] == "touched" {
+        ("/payload", "id", message["aggregate_id"].clone())
     } else {
         return None;
     };
@@ -189,8 +191,7 @@ impl World {
     pub(super) fn begin_dead_letter_operators(&mut self) {
         // An outbox that gives up lanes needs these operators in every world: otherwise the sagas could not finish.
         let may_give_up_lanes = self.plan.outbox.retry_ms_max < RETRY_MS_LONG;
-        let has_mistakes = matches!(self.plan.application, Application::Club | Application::Generated)
-            && self.plan.disaster.is_none();
+        let has_mistakes = self.plan.application == Application::Generated;
         if self.plan.operators || may_give_up_lanes || has_mistakes {
             self.wake_dead_letter_operator_later();
         }
@@ -331,6 +332,10 @@ impl World {
             }
         }
 
+        if matches!(verb, Verb::Replay { migrate: true, .. }) {
+            self.oracles.on_migration_requested();
+        }
+
         // A key can also have the outcome of a later run, which is stuck after the discard.
         if self.plan.application == Application::Generated && matches!(verb, Verb::Discard { .. }) {
             let selected = overview.keys.iter().filter(|blocked| blocked.selection.is_some());
@@ -386,7 +391,7 @@ impl World {
         };
 
         // A restored backup can have the discard without the cancellation. Then operators cancel the instance again.
-        let may_run_again = self.plan.club.loss.is_some();
+        let may_run_again = self.plan.loss.is_some();
 
         // Instances that no longer run are forgotten. One of the others is cancelled, if its command is surely discarded.
         let mut next = None;
@@ -450,8 +455,4 @@ impl World {
             format!("{operation:?} is answered {selection_id} {selection:?}, the row says {stored:?}");
         Err(Violation::new(invariants::DEAD_4, detail))
     }
-}
-
-fn reason() -> Reason {
-    Reason::parse("somebody mended it").expect("a reason")
 }

@@ -60,7 +60,7 @@ impl World {
         self.disaster_state.is_some_and(|disaster| disaster.stage != Stage::Pending)
     }
 
-    fn last_of(&self, stream: PlatformStream) -> u64 {
+    pub(super) fn last_of(&self, stream: PlatformStream) -> u64 {
         let engine = self.broker.engine();
         engine.and_then(|engine| engine.stream(stream.name())).map_or(0, |info| info.state.last_seq)
     }

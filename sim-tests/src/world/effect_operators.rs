@@ -15,13 +15,14 @@
 
 use super::event::Event;
 use super::operators::PendingRequest;
+use super::operators::reason;
 use super::{MS, World};
-use crate::club::MOVING_INBOX;
+use crate::generated::manifests::MOVING_INBOX;
 use crate::oracles::Violation;
 use crate::oracles::end::COUNT_EFFECT;
 use cloudlysis_core::effect::operate::{Operation as EffectOperation, Verb};
 use cloudlysis_core::effect::{LedgerRow, Phase, Responded, keys};
-use cloudlysis_core::operator::{Reason, Refusal};
+use cloudlysis_core::operator::Refusal;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::operate::{Operation, OperationResult};
 use cloudlysis_core::runner::{Input, Runner};
@@ -29,10 +30,13 @@ use cloudlysis_core::wire::envelope::EffectOutcome;
 use cloudlysis_core::{ReadTxn, Table};
 use cloudlysis_io_sim::services::Known;
 use serde_json::json;
-use std::ops::ControlFlow;
+use std::collections::BTreeMap;
 
 /// The shortest and the longest time between two requests.
 const PAUSE_NS: (u64, u64) = (100 * MS, 2_000 * MS);
+/// After this many retries without an attempt, the new version cannot build the request. Operators then let the effect fail.
+const RETRIES_MAX: u32 = 3;
+const NOT_BUILT: &str = "the request cannot be built";
 /// Effects whose outcome may be set without asking the service.
 const HARMLESS: [&str; 2] = [RECEIPT, COUNT_EFFECT];
 /// No saga waits for a receipt, and operators do not ask about it.
@@ -44,6 +48,8 @@ pub struct EffectOperators {
     waiting: Option<PendingRequest>,
     /// The last request.
     last: Option<EffectOperation>,
+    /// By the row of an effect and its attempts: the retries that the runner has accepted.
+    retries: BTreeMap<(Vec<u8>, u32), u32>,
 }
 
 impl World {
@@ -64,7 +70,7 @@ impl World {
         let mut needs_attention = Vec::new();
         let mut open = Vec::new();
         let rows = self.nodes.of_effects().store.committed();
-        let scanned = rows.scan(Table::Effect, b"", &mut |key, row| {
+        for (key, row) in rows.table(Table::Effect) {
             if let Ok(LedgerRow { phase, effect, .. }) = LedgerRow::decode(row)
                 && HARMLESS.contains(&effect.as_str())
             {
@@ -74,21 +80,16 @@ impl World {
                     Phase::Settled { .. } => {}
                 }
             }
-            ControlFlow::Continue(())
-        });
-        if scanned.is_ok() { [needs_attention, open] } else { [Vec::new(), Vec::new()] }
+        }
+        [needs_attention, open]
     }
 
     /// The first effect that needs attention and about which its service has a response, and the operation that follows from
     /// it.
     fn ask_services(&self) -> Option<(Vec<u8>, EffectOperation)> {
         let rows = self.nodes.of_effects().store.committed();
-        let mut found = None;
-        let scanned = rows.scan(Table::EffectNeedsAttention, b"", &mut |key, _| {
-            found = self.ask_service_about(&rows, key).map(|operation| (key.to_vec(), operation));
-            if found.is_none() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        });
-        scanned.ok().and(found)
+        let mut parked = rows.table(Table::EffectNeedsAttention);
+        parked.find_map(|(key, _)| Some((key.to_vec(), self.ask_service_about(&rows, key)?)))
     }
 
     /// The operation that follows from what the service knows of an effect; `None` for a receipt, or while it is busy.
@@ -102,13 +103,18 @@ impl World {
         let idempotency_key = format!("{}:{}", tenant.token(), command_id.token());
         let settle = |outcome, payload| Verb::Settle { outcome, payload, reason: reason() };
         let may_repeat = self.is_retry_refused(&row);
-        let has_no_address = row.call.is_some_and(|call| call.payload["inbox"] == MOVING_INBOX);
+        let has_no_address = row.call.as_ref().is_some_and(|call| call.payload["inbox"] == MOVING_INBOX);
+        let retries = self.effect_operators.retries.get(&(key.to_vec(), row.attempts));
+        let is_removed = !self.editions.active().effects.contains_key(&row.effect);
+        let has_failed_often = retries.is_some_and(|count| *count >= RETRIES_MAX);
+        let is_hopeless = self.editions.deployed.len() > 1 && (is_removed || has_failed_often);
         let verb = match self.services.known(self.now_ns, &idempotency_key) {
             Known::Nothing if has_no_address => settle(EffectOutcome::Failed, json!({})),
+            Known::Nothing if is_hopeless => settle(EffectOutcome::Failed, json!({ "cause": NOT_BUILT })),
             Known::Busy => return None,
             Known::Nothing => Verb::Retry { may_repeat, reason: reason() },
             Known::Responded(Responded { status, body, .. }) if status < 300 => {
-                settle(EffectOutcome::Succeeded, body)
+                settle(EffectOutcome::Succeeded, self.quote_for(key).unwrap_or(body))
             }
             Known::Responded(Responded { status, body, .. }) => {
                 settle(EffectOutcome::Failed, json!({ "status": status, "body": body }))
@@ -119,7 +125,7 @@ impl World {
 
     /// Whether `effect ls` says that a retry needs `may_repeat`.
     fn is_retry_refused(&self, row: &LedgerRow) -> bool {
-        let definition = self.editions.first.effects.get(&row.effect);
+        let definition = self.editions.effect(&row.effect);
         definition.is_none_or(|definition| row.risk_of_retry(definition).is_some())
     }
 
@@ -176,6 +182,11 @@ impl World {
             if self.nodes.runner.running().is_some_and(|runner| runner.not_ready().is_empty()) {
                 self.oracles.check_decision(&instance)?;
             }
+            if let Verb::Settle { outcome: EffectOutcome::Failed, payload, .. } = &operation.verb
+                && payload["cause"] == NOT_BUILT
+            {
+                self.oracles.on_given_up(instance.clone(), &self.nodes.runner.store.committed());
+            }
             self.oracles.on_decided(instance);
         }
         self.oracles.on_effect_requested(key, &operation.verb);
@@ -203,11 +214,22 @@ impl World {
         if self.effect_operators.waiting.take_if(|pending| pending.ticket == ticket).is_none() {
             return Ok(());
         }
-        let Ok(OperationResult::Effect(done)) = response else { return Ok(()) };
 
         let rows = self.nodes.of_effects().store.committed();
         let key = keys::effect(&operation.tenant, &operation.command_id);
         let row = rows.get(Table::Effect, &key).ok().flatten().and_then(|row| LedgerRow::decode(row).ok());
+        // After a deployment, an instance may be unable to read the result.
+        let is_refused =
+            matches!((&operation.verb, response), (Verb::Settle { .. }, Err(Refusal::Invalid { .. })));
+        if let Some(instance) = self.instance_of_effect(&key).filter(|_| is_refused) {
+            self.oracles.on_given_up(instance, &self.nodes.runner.store.committed());
+        }
+
+        let Ok(OperationResult::Effect(done)) = response else { return Ok(()) };
+        if let (Verb::Retry { .. }, Some(row), true) = (&operation.verb, &row, done.changed) {
+            *self.effect_operators.retries.entry((key, row.attempts)).or_default() += 1;
+        }
+
         // An open effect may have finished in the same turn.
         let agrees = row.as_ref().is_some_and(|row| match done.outcome {
             Some(outcome) => row.phase == Phase::Settled { outcome },
@@ -222,8 +244,4 @@ impl World {
         let detail = format!("{operation:?} is answered {done:?}, the row says {row:?}");
         Err(Violation::new(invariants::EFF_4, detail))
     }
-}
-
-fn reason() -> Reason {
-    Reason::parse("somebody asked the outside").expect("a reason")
 }

@@ -20,14 +20,13 @@ use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
 use cloudlysis_core::wire::subject::Route;
 use cloudlysis_core::{Invariant, ReadTxn, Table};
 use cloudlysis_io_sim::node::{NodeMachine, SimNode};
-use std::ops::ControlFlow;
 
 /// How often this is checked.
 const CHECK_NS: u64 = 500 * MS;
 /// The time after the faults within which everything must finish: several times the longest possible chain of timeouts.
 const LIVENESS_NS: u64 = 1_800_000 * MS;
-/// A schedule whose sagas take as long as its interval leaves no idle moment. So it is paused then, and its last saga gets this time.
-const LAST_OCCURRENCE_NS: u64 = 10_000 * MS;
+/// A schedule whose sagas take as long as its interval leaves no idle moment. So it is paused this long after the faults.
+const SCHEDULES_NS: u64 = 200_000 * MS;
 
 const ROWS_SHOWN: usize = 4;
 
@@ -39,18 +38,20 @@ impl World {
         }
 
         let faults_ended_at = self.faults_ended_at.unwrap_or(self.now_ns);
-        let limit_ns = faults_ended_at + LIVENESS_NS;
-        if self.now_ns > limit_ns && self.plan.application == Application::Generated {
+        if self.now_ns > faults_ended_at + SCHEDULES_NS && self.plan.application == Application::Generated {
             self.stop_schedules();
         }
 
-        let is_overdue = self.now_ns > limit_ns + LAST_OCCURRENCE_NS;
+        let is_overdue = self.now_ns > faults_ended_at + LIVENESS_NS;
         let unfinished = match self.unfinished() {
             Some(what) if is_overdue && self.has_view_errors() && !self.is_only_waiting_for_views() => {
                 Some((invariants::OUT_10, what))
             }
             Some(what) => Some((invariants::LIVE_1, what)),
-            None => self.nodes.runners().find_map(|node| unfinished_saga(node, is_overdue)),
+            None => {
+                self.end_abandoned_instances()?;
+                self.nodes.runners().find_map(|node| unfinished_saga(node, is_overdue))
+            }
         };
         let Some((invariant, what)) = unfinished else { return self.end() };
 
@@ -102,6 +103,7 @@ impl World {
             runner: self.nodes.runner.store.committed(),
             effects: self.nodes.of_effects().store.committed(),
             projection: self.nodes.projection.store.committed(),
+            views: &self.nodes.projection.config.definitions,
             broker: &self.broker,
         };
         self.oracles.on_end(&end)
@@ -119,6 +121,9 @@ impl World {
         if !matches!(self.departure, Stage::Over) {
             return Some("tenants are leaving".to_owned());
         }
+        if !self.deployments.are_over() {
+            return Some("a deployment is still to come".to_owned());
+        }
         if self.nodes.runner.config.sagas.is_empty() {
             return Some("the sagas are not deployed".to_owned());
         }
@@ -128,7 +133,7 @@ impl World {
             return Some(format!("{id} is down"));
         }
 
-        if self.plan.club.loss.is_some() && !self.held_instances().is_ok_and(|held| held.is_empty()) {
+        if self.plan.loss.is_some() && !self.held_instances().is_ok_and(|held| held.is_empty()) {
             return Some("the recovery holds an instance".to_owned());
         }
 
@@ -157,9 +162,6 @@ impl World {
         }
         if runner.effects().open() > 0 {
             return Some(format!("{} effects are open", runner.effects().open()));
-        }
-        if count_prefix(&node.store.committed(), Table::Erasure, b"", 1) != Ok(0) {
-            return Some(format!("{id} has not finished an erasure"));
         }
 
         let tenants = &self.nodes.runner_of(id).config.tenants;
@@ -247,12 +249,13 @@ fn unfinished_saga(node: &SimNode<Runner>, is_overdue: bool) -> Option<(Invarian
         return None;
     }
 
-    let mut open: Option<(Invariant, String)> = None;
     let rows = node.store.committed();
-    let scanned = rows.scan(Table::Saga, b"", &mut |key, row| {
+    let has_erasure = count_prefix(&rows, Table::Erasure, b"", 1) != Ok(0);
+    let mut open = has_erasure.then(|| (invariants::LIVE_1, "an erasure has not finished".to_owned()));
+    for (key, row) in rows.table(Table::Saga) {
         let problem = match Instance::decode(row) {
-            Ok(instance) if instance.status.is_final() => return ControlFlow::Continue(()),
-            Ok(_) if waits_for_unreadable_event(&rows, key) => return ControlFlow::Continue(()),
+            Ok(instance) if instance.status.is_final() => continue,
+            Ok(_) if waits_for_unreadable_event(&rows, key) => continue,
             Ok(instance) => {
                 let compensates = matches!(instance.status, Status::Compensating { .. });
                 let invariant = if compensates { invariants::SAGA_11 } else { invariants::LIVE_1 };
@@ -263,13 +266,11 @@ fn unfinished_saga(node: &SimNode<Runner>, is_overdue: bool) -> Option<(Invarian
 
         let (invariant, _) = problem;
         if invariant != invariants::LIVE_1 || !is_overdue {
-            open = Some(problem);
-            return ControlFlow::Break(());
+            return Some(problem);
         }
         open.get_or_insert(problem);
-        ControlFlow::Continue(())
-    });
-    open.or_else(|| scanned.err().map(|error| (invariants::DRV_2, error.to_string())))
+    }
+    open
 }
 
 /// Whether this is an alarm whose order has an unreadable event. Its timers wait until an operator discards that.

@@ -3,6 +3,7 @@
 
 use super::clients::Step;
 use super::{MS, World};
+use crate::findings::Kind;
 use crate::node_id::NodeId;
 use crate::oracles::{Injected, Violation};
 use cloudlysis_core::aggregate::{Aggregate, AggregateKey, Input, erasures_applied};
@@ -10,13 +11,14 @@ use cloudlysis_core::erasure::losses::{Extent, Purge};
 use cloudlysis_core::manifest::CLAIMS;
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::EventMessage;
-use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
 use cloudlysis_nats_core::jetstream::{self, JetStream, Publish, Request};
 use std::collections::BTreeMap;
 
 const EVENTS: PlatformStream = PlatformStream::AggregateEvents;
 /// The interval at which aggregate nodes look for work, and read the announcements.
 const ANNOUNCE_NS: u64 = 1_000 * MS;
+const ORPHANED_NS: u64 = 120_000 * MS;
 
 /// Whether a message is one of the erased aggregate, or one of its claims.
 fn is_deleted_by(erasure: &EventMessage, message: &EventMessage) -> bool {
@@ -75,6 +77,8 @@ impl World {
                 must_wait = true;
             } else if self.broker.engine().is_some_and(|engine| have_all_read(engine, *erased_seq)) {
                 seqs.into_iter().try_for_each(|seq| self.delete_event(seq))?;
+                let line = format!("the events of the erased {} {} are deleted", key.kind, key.id);
+                self.oracles.findings.erasures.add(self.now_ns, line);
                 self.announce_later(key);
             } else {
                 must_wait = true;
@@ -82,7 +86,23 @@ impl World {
         }
 
         if must_wait {
+            self.delete_orphaned_consumers()?;
             self.step_later(ANNOUNCE_NS, Step::DeleteErased);
+        }
+        Ok(())
+    }
+
+    /// Long after the faults, an operator deletes the consumers of views that the projection node neither reads nor deletes.
+    fn delete_orphaned_consumers(&mut self) -> Result<(), Violation> {
+        let is_late = self.faults_ended_at.is_some_and(|at_ns| self.now_ns > at_ns + ORPHANED_NS);
+        let Some(projection) = self.nodes.projection.running().filter(|_| is_late) else { return Ok(()) };
+
+        let name_of =
+            |(version, _)| ConsumerName::new(ConsumerRole::Projection, Some(version), 0).to_string();
+        let own = Vec::from_iter(projection.consumers().map(name_of));
+        for consumer in self.consumers_of_views().into_iter().filter(|consumer| !own.contains(consumer)) {
+            self.oracles.findings.note(Kind::OrphanedConsumer, format!("nobody reads or deletes {consumer}"));
+            self.delete_consumer(EVENTS, consumer)?;
         }
         Ok(())
     }
@@ -119,7 +139,7 @@ impl World {
         Extent { first_seq: state.first_seq, last_seq: state.last_seq, messages: state.messages }
     }
 
-    pub(super) fn announce_later(&mut self, erased: AggregateKey) {
+    fn announce_later(&mut self, erased: AggregateKey) {
         self.clients.erased.push(erased);
         self.step_later(ANNOUNCE_NS, Step::AnnounceErasures);
     }

@@ -2,8 +2,8 @@
 
 use crate::action::Action;
 use crate::chance::Place;
-use crate::club::Outage;
 use crate::node_id::NodeId;
+use crate::outages::{Outage, ReplicaFault};
 use crate::world::clients::Step;
 use crate::world::placement::Placing;
 use crate::world::reads::RowRead;
@@ -94,6 +94,13 @@ pub enum Event {
     DepartureContinued,
     /// The application gets its first sagas.
     SagasDeployed,
+    /// The plan of the next deployment is made.
+    DeploymentPlanned,
+    /// The nodes switch to the version of the deployment with this number, unless they have done so.
+    Switched {
+        deployment: usize,
+    },
+    ReplicaFailed(ReplicaFault),
     /// The replicas of a consumer have stored its waiting deliveries.
     Replicated,
     /// A node is connected to the broker again.

@@ -3,6 +3,7 @@
 use super::event::Event;
 use super::{MS, World};
 use crate::generated::manifests::ITEM;
+use crate::generated::payments::CUSTOMER;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use cloudlysis_core::runner::{Runner, Source};
@@ -20,7 +21,8 @@ impl World {
 
     /// Restarts the runner with its sagas, as soon as it has no unread events.
     pub(super) fn on_sagas_deployed(&mut self) -> Result<(), Violation> {
-        let last = self.oracles.last_seq(PlatformStream::AggregateEvents, Some(ITEM));
+        let last_of = |kind| self.oracles.last_seq(PlatformStream::AggregateEvents, Some(kind));
+        let last = last_of(ITEM).max(last_of(CUSTOMER));
         let has_read_all = |runner: &Runner| {
             runner
                 .consumers()
@@ -32,8 +34,8 @@ impl World {
         }
 
         self.oracles.sagas_begin_after = last;
-        self.nodes.runner.config.sagas = self.plan.application.sagas(&self.editions.first);
-        self.nodes.runner.config.schedules = self.plan.application.schedules(&self.editions.first);
+        self.nodes.runner.config.sagas.clone_from(&self.editions.first.sagas);
+        self.nodes.runner.config.schedules.clone_from(&self.editions.first.schedules);
         self.kill_between_turns(NodeId::Runner)
     }
 }

@@ -3,6 +3,7 @@
 use super::clients::{Step, command};
 use super::{MS, World};
 use crate::generated::manifests::{ITEM, TALLY, WEBHOOK};
+use crate::generated::payments::CUSTOMER;
 use crate::generated::requests::{FORGET, LATE, Message, Request};
 use crate::oracles::{Injected, Violation};
 use cloudlysis_core::manifest::WebhookDelivery;
@@ -41,7 +42,8 @@ impl World {
                 Ok(Some(command(tenant, ITEM, entity.as_str(), name, key, payload.clone())))
             }
             Message::FromCaller(caller) => {
-                let mut command = command(tenant, ITEM, entity.as_str(), "touch", key, Value::Null);
+                let payload = json!({ "id": entity, "path": null });
+                let mut command = command(tenant, ITEM, entity.as_str(), "touch", key, payload);
                 command.caller = Some((*caller).to_owned());
                 Ok(Some(command))
             }
@@ -56,15 +58,18 @@ impl World {
                 Ok(None)
             }
             Message::Ask => Ok(Some(command(tenant, TALLY, entity.as_str(), "ask", key, Value::Null))),
+            Message::Bill { .. } => Ok(Some(self.command_of_bill(number, "bill"))),
             Message::Delivery => Ok(Some(self.command_of_delivery(&request))),
             Message::Signal { saga, name: signal } => {
                 let chosen = CommandId::parse(key).expect("an id");
+                let id = WorkflowEvent::signal_id(entity, &chosen, self.plan.injected);
                 let event = WorkflowEvent {
                     tenant: tenant.clone(),
                     saga: name(saga),
                     correlation: entity.clone(),
-                    id: WorkflowEvent::signal_id(entity, &chosen, self.plan.injected),
-                    what: Occurrence::Signal { signal: name(signal), payload: Value::Null },
+                    // The signal names its own id, so that oracles find it in a history.
+                    what: Occurrence::Signal { signal: name(signal), payload: json!({ "id": id }) },
+                    id,
                     timestamp: None,
                     context: Context::generate(key),
                 };
@@ -72,6 +77,24 @@ impl World {
                 Ok(None)
             }
         }
+    }
+
+    /// Schedules what follows a command with a definite response.
+    pub(super) fn on_request_responded(&mut self, number: usize) {
+        let request = &self.clients.requests[number];
+        if let Message::Bill { shipped_after_ms, .. } = request.message {
+            self.step_later(shipped_after_ms * MS, Step::Ship { request: number });
+        } else if request.key == FORGET {
+            self.delete_erased_later();
+        }
+    }
+
+    /// The command `bill` or `ship` for the bill in this request. The id of `bill` is that of the bill.
+    pub(super) fn command_of_bill(&self, number: usize, name: &str) -> Box<Command> {
+        let Request { tenant, entity, key, message, .. } = &self.clients.requests[number];
+        let Message::Bill { cents, .. } = message else { panic!("{message:?} is no bill") };
+        let id = key.replace("bill", name);
+        command(tenant, CUSTOMER, entity.as_str(), name, &id, json!({ "order": key, "cents": cents }))
     }
 
     /// The event has only the required fields. It is lost if the broker is down.
@@ -99,10 +122,8 @@ impl World {
             .subject()
             .to_string();
 
-        // Sagas that are deployed later have not seen the version.
         let log = self.broker.log(PlatformStream::AggregateEvents.name(), 1).unwrap_or_default();
-        let own =
-            log.iter().filter(|stored| *stored.subject == *subject && self.plan.first_sagas_at_ms.is_none());
+        let own = log.iter().filter(|stored| *stored.subject == *subject);
         let mut decoded =
             own.filter_map(|stored| EventMessage::decode_without_context(&subject, &stored.payload).ok());
         let Some(last) = decoded.rfind(|message| message.version > 0).filter(|last| !last.is_erasure())

@@ -17,10 +17,10 @@ pub mod broker;
 pub mod calls;
 mod causes;
 pub mod clients;
-pub mod club;
 pub mod cluster;
 pub mod dead_letter_operators;
 mod departure;
+mod deployments;
 pub mod disaster;
 pub mod duplicate;
 pub mod effect_operators;
@@ -29,10 +29,10 @@ mod erasure;
 pub mod event;
 mod first_sagas;
 mod generated;
-mod hotel;
 mod loss;
 pub mod node;
 pub mod operators;
+mod outages;
 mod placement;
 pub mod projection;
 pub mod random_faults;
@@ -49,10 +49,11 @@ pub mod submit;
 mod takeover;
 mod workers;
 
-use crate::app::{Application, Editions};
+use crate::app::{Application, Deployed, Editions};
 use crate::chance::Chance;
 use crate::crashes::Crashes;
 use crate::fault_kinds::Faults;
+use crate::findings::Finding;
 use crate::meetings::Meetings;
 use crate::node_id::NodeId;
 use crate::oracles::{Oracles, Violation};
@@ -122,7 +123,6 @@ impl Nodes {
     }
 
     /// The runner that executes effects.
-    #[must_use]
     pub fn of_effects(&self) -> &SimNode<Runner> {
         self.effects.as_ref().unwrap_or(&self.runner)
     }
@@ -131,7 +131,6 @@ impl Nodes {
     ///
     /// # Panics
     /// If there is no runner with this id.
-    #[must_use]
     pub fn runner_of(&self, id: NodeId) -> &SimNode<Runner> {
         let node = match id {
             NodeId::Runner => Some(&self.runner),
@@ -288,6 +287,7 @@ pub struct World {
     /// The runner has not got the store that replaces its first one.
     is_before_loss: bool,
     departure: departure::Stage,
+    deployments: deployments::Deployments,
     replicating: Option<replication::Replicating>,
     /// An outage keeps the broker down until then.
     broker_starts_after_ns: u64,
@@ -316,7 +316,7 @@ impl World {
         let checks = if plan.application == Application::Generated { plan.checks } else { Checks::EveryTurn };
         let broker =
             SimulatedServer::start_with(0, 0, checks).map_err(|halt| Violation::of_broker(&halt, 0))?;
-        let editions = Editions::of(plan.application, &plan.shape, plan.deploys);
+        let editions = Editions::of(&plan);
         let mut world = Self {
             faults: plan.faults,
             now_ns: 0,
@@ -351,9 +351,10 @@ impl World {
             oracles: Oracles::of(&plan, &editions),
             backup: None,
             runner_backup: None,
-            journal: plan.club.loss.is_none().then(|| takeover::Journal::of(&plan)).flatten(),
-            is_before_loss: plan.club.loss.is_some(),
+            journal: plan.loss.is_none().then(|| takeover::Journal::of(&plan)).flatten(),
+            is_before_loss: plan.loss.is_some(),
             departure: departure::Stage::Over,
+            deployments: deployments::Deployments::default(),
             replicating: None,
             broker_starts_after_ns: 0,
             disaster_state: plan.disaster.map(|(disaster, stream)| DisasterState {
@@ -386,8 +387,8 @@ impl World {
 
         self.begin_workload();
         self.begin_bank();
-        self.begin_club();
-        self.begin_hotel();
+        self.begin_outages();
+        self.begin_loss();
         self.begin_generated();
         self.begin_workers();
         self.begin_operators();
@@ -398,10 +399,11 @@ impl World {
         self.begin_placement();
         self.begin_departure();
         self.begin_without_sagas();
+        self.begin_deployments();
+        self.begin_replica_fault();
         self.begin_script();
     }
 
-    #[must_use]
     pub fn node_ids(&self) -> Vec<NodeId> {
         let aggregates = (0..self.plan.owners).map(NodeId::Aggregate);
         let duplicate = self.nodes.duplicate.is_some().then_some(NodeId::DuplicateRunner);
@@ -409,18 +411,12 @@ impl World {
     }
 
     /// Runs until everything has finished.
-    ///
-    /// # Errors
-    /// The first violation.
     pub fn run(&mut self) -> Result<(), Violation> {
         while self.step()? {}
         Ok(())
     }
 
     /// Handles the next event; `false` if the run is finished.
-    ///
-    /// # Errors
-    /// If an invariant does not hold.
     pub fn step(&mut self) -> Result<bool, Violation> {
         if self.ended {
             return Ok(false);
@@ -440,7 +436,6 @@ impl World {
         Ok(!self.ended)
     }
 
-    #[must_use]
     pub const fn nodes(&self) -> &Nodes {
         &self.nodes
     }
@@ -489,7 +484,7 @@ impl World {
 
             Event::Scripted(action) => self.on_scripted(action)?,
             Event::OutageStarted(outage) => self.on_outage_started(outage)?,
-            Event::RunnerBackedUp => self.on_runner_backed_up(),
+            Event::RunnerBackedUp => self.on_runner_backed_up()?,
             Event::RunnerReplaced => self.on_runner_replaced()?,
             Event::RecoveryOperatorActed => self.on_recovery_operator_acted()?,
             Event::RunnerLost => self.on_runner_lost()?,
@@ -499,6 +494,9 @@ impl World {
             Event::Placing(placing) => self.on_placing(placing),
             Event::DepartureContinued => self.on_departure_continued()?,
             Event::SagasDeployed => self.on_sagas_deployed()?,
+            Event::DeploymentPlanned => self.on_deployment_planned()?,
+            Event::Switched { deployment } => self.on_switched(deployment)?,
+            Event::ReplicaFailed(fault) => self.on_replica_failed(fault)?,
             Event::Replicated => self.on_replicated(),
             Event::DuplicateStarted => self.on_duplicate_started()?,
             Event::DisasterStarted => self.on_disaster_started()?,
@@ -526,18 +524,24 @@ impl World {
         self.trace.add(self.current, text);
     }
 
-    #[must_use]
     pub const fn trace(&self) -> &Trace {
         &self.trace
     }
 
-    #[must_use]
     pub const fn chance(&self) -> &Chance {
         &self.chance
     }
 
+    pub fn findings(&self) -> &[Finding] {
+        &self.oracles.findings.all
+    }
+
+    /// The first version of a generated application, and those that were deployed.
+    pub fn versions(&self) -> &[Deployed] {
+        &self.editions.deployed
+    }
+
     /// The statistics so far.
-    #[must_use]
     pub fn stats(&self) -> Stats {
         let aggregates = self.nodes.aggregates.iter().map(|node| node.store.commits()).sum::<u64>();
         let runners = self.nodes.runners().map(|node| node.store.commits()).sum::<u64>();
@@ -547,13 +551,11 @@ impl World {
     }
 
     /// The current time, in nanoseconds since the start of the world.
-    #[must_use]
     pub const fn now_ns(&self) -> u64 {
         self.now_ns
     }
 
     /// The coverage marks that were hit so far.
-    #[must_use]
     pub fn marks(&self) -> MarkCounts {
         let mut out = self.nodes.projection.marks();
         for node in self.nodes.runners().chain(&self.nodes.duplicate) {

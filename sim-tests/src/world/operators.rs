@@ -25,7 +25,6 @@ use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
 use cloudlysis_core::{ReadTxn, Table, Wall};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 
 /// The shortest and the longest time between two requests.
 const PAUSE_NS: (u64, u64) = (20 * MS, 2_500 * MS);
@@ -107,7 +106,7 @@ impl World {
 
         let mut open = Vec::new();
         let rows = self.nodes.runner.store.committed();
-        let scanned = rows.scan(Table::Saga, b"", &mut |key, row| {
+        for (key, row) in rows.table(Table::Saga) {
             // Only finished instances are compressed.
             if row.first() != Some(&COMPRESSED)
                 && let Ok(instance) = Instance::decode(row)
@@ -121,9 +120,8 @@ impl World {
                     InstanceState { paused: instance.paused.is_some(), is_irreversible, is_old },
                 ));
             }
-            ControlFlow::Continue(())
-        });
-        if scanned.is_ok() { open } else { Vec::new() }
+        }
+        open
     }
 
     /// Only paused instances are cancelled or killed. While an instance runs, it could start an irreversible step at the
@@ -142,11 +140,6 @@ impl World {
     }
 
     pub(super) fn on_operator_acted(&mut self) {
-        // No stream has the decisions that a lost store had, so the oracles cannot tell what a recovery may repeat.
-        if self.is_before_loss {
-            return self.wake_operator_later();
-        }
-
         if self.plan.batches {
             self.on_batch_operator_acted();
         } else {
@@ -185,7 +178,7 @@ impl World {
     fn draw_restart(&mut self) -> Option<(Vec<u8>, Restart)> {
         let mut finished = Vec::new();
         let rows = self.nodes.runner.store.committed();
-        rows.scan(Table::Saga, b"", &mut |key, row| {
+        for (key, row) in rows.table(Table::Saga) {
             if let (Some((tenant, saga, correlation)), Ok(instance)) =
                 (keys::parse_saga(key), Instance::decode(row))
                 && saga.as_str() == ALARM
@@ -198,9 +191,7 @@ impl World {
                     saga::Restart { tenant, saga, correlation, reason: reason(), restarts, dry_run: false };
                 finished.push((key.to_vec(), instance, first_event.stream_seq));
             }
-            ControlFlow::Continue(())
-        })
-        .ok()?;
+        }
         if finished.is_empty() {
             return None;
         }
@@ -235,10 +226,18 @@ impl World {
 
     /// Requests an operation on the instance with this row key.
     pub(super) fn ask_runner(&mut self, key: Vec<u8>, verb: Verb) {
-        let Some((tenant, saga, correlation)) = keys::parse_saga(&key) else { return };
-        if matches!(verb, Verb::Resume | Verb::Cancel { .. } | Verb::Kill { .. }) {
-            self.oracles.on_decided(key.clone());
+        match verb {
+            Verb::Resume => self.oracles.on_decided(key.clone()),
+            Verb::Cancel { .. } | Verb::Kill { .. } => self.oracles.on_ended(key.clone()),
+            Verb::Migrate { .. } | Verb::Retry { .. } => self.oracles.on_migration_requested(),
+            Verb::Pause { .. } => {}
         }
+        self.send_verb(key, verb);
+    }
+
+    /// The same, and the oracles excuse nothing for it.
+    pub(super) fn send_verb(&mut self, key: Vec<u8>, verb: Verb) {
+        let Some((tenant, saga, correlation)) = keys::parse_saga(&key) else { return };
         self.ask_runner_for(key, Operation::Saga(saga::Operation { tenant, saga, correlation, verb }));
     }
 
@@ -330,8 +329,7 @@ impl World {
         let row = rows.get(Table::Saga, &key).ok().flatten().and_then(|row| Instance::decode(row).ok());
         let paused = row.as_ref().map(|instance| instance.paused.is_some());
         // A recovery can finish the instance in the same commit, which ends its pause.
-        let is_concluded =
-            self.plan.club.loss.is_some() && row.as_ref().is_some_and(|row| row.status.is_final());
+        let is_concluded = self.plan.loss.is_some() && row.as_ref().is_some_and(|row| row.status.is_final());
         if paused == Some(done.paused) || is_concluded {
             return Ok(());
         }

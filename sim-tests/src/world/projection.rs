@@ -1,19 +1,21 @@
 //! The projection node in the simulated world: its configuration, and what the oracles see of its outputs.
 
+use super::event::Event;
 use super::shell::Shell;
-use super::{Nodes, World};
-use crate::app::{Application, Editions};
-use crate::hotel::GUESTS;
+use super::{MS, Nodes, World};
+use crate::app::Editions;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
+use crate::outages::ReplicaFault;
 use crate::plan::{DEAD_LETTERS_MAX, Plan};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::program::GAS_MAX_DEFAULT;
 use cloudlysis_core::projection::{Config, Input, Output, Projection};
-use cloudlysis_core::wire::id::Name;
+use cloudlysis_core::wire::stream::{ConsumerRole, PlatformStream};
 use cloudlysis_io_sim::node::{SimNode, Views};
 use cloudlysis_io_sim::rng::Rng;
+use cloudlysis_io_sim::store::SimStore;
 use std::collections::BTreeSet;
 
 /// Number of rows that one commit removes from a changed view. It is small, so that crashes between two such commits are
@@ -21,18 +23,14 @@ use std::collections::BTreeSet;
 const REMOVED_AT_ONCE_MAX: usize = 3;
 
 /// The views of both editions, so that the number of a consumer does not depend on the deployed edition.
-fn views(application: Application, editions: &Editions) -> Views {
-    let names: BTreeSet<Name> = application
-        .views(&editions.first)
-        .into_keys()
-        .chain(application.views(&editions.next_views).into_keys())
-        .collect();
-    names.into_iter().collect()
+fn views(editions: &Editions) -> Views {
+    let names = editions.first.projections.keys().chain(editions.next_views.projections.keys());
+    BTreeSet::from_iter(names.cloned()).into_iter().collect()
 }
 
 pub(super) fn node(plan: &Plan, editions: &Editions) -> SimNode<Projection> {
     let config = Config {
-        definitions: plan.application.views(&editions.first),
+        definitions: editions.first.projections.clone(),
         partition: 0,
         replica: None,
         always_promotes: false,
@@ -53,7 +51,49 @@ pub(super) fn node(plan: &Plan, editions: &Editions) -> SimNode<Projection> {
         seed: plan.seed,
         faults: plan.injected,
     };
-    super::node::new(NodeId::Projection, config, plan).with_views(views(plan.application, editions))
+    super::node::new(NodeId::Projection, config, plan).with_views(views(editions))
+}
+
+impl World {
+    pub(super) fn begin_replica_fault(&mut self) {
+        if let Some(fault) = self.plan.replica_fault {
+            self.after(fault.at_ms * MS, Event::ReplicaFailed(fault));
+        }
+    }
+
+    /// The names that the broker has.
+    pub(super) fn consumers_of_views(&self) -> Vec<String> {
+        let stream = PlatformStream::AggregateEvents.name();
+        let names = self.broker.engine().into_iter().flat_map(|engine| engine.consumer_names(stream));
+        names.filter(|name| ConsumerRole::Projection.is_of(name)).map(str::to_owned).collect()
+    }
+
+    /// The consumers of the node expire at once, so that no erasure waits for it.
+    pub(super) fn on_replica_failed(&mut self, fault: ReplicaFault) -> Result<(), Violation> {
+        if !self.broker.is_up() {
+            self.after(100 * MS, Event::ReplicaFailed(fault));
+            return Ok(());
+        }
+        self.keep_down(NodeId::Projection, self.now_ns + fault.away_ms * MS)?;
+
+        for consumer in self.consumers_of_views() {
+            self.delete_consumer(PlatformStream::AggregateEvents, consumer)?;
+        }
+
+        let mut line = format!("the projection node is away for {} ms", fault.away_ms);
+        if fault.loses_store {
+            let node = &mut self.nodes.projection;
+            node.end_process();
+            node.store = SimStore::default();
+            node.config.store_id.push_str("-new");
+            node.config.adopt = true;
+            self.backup = None;
+            self.oracles.on_restored();
+            line.push_str(", and loses its store");
+        }
+        self.oracles.findings.background.add(self.now_ns, line);
+        Ok(())
+    }
 }
 
 impl Shell for Projection {
@@ -71,8 +111,7 @@ impl Shell for Projection {
 
     fn apply_deployment(config: &mut Config, editions: &Editions, random: &mut Rng) {
         let app = if random.one_in(2) { &editions.first } else { &editions.next_views };
-        let has_guests = config.definitions.keys().any(|view| view.as_str() == GUESTS);
-        config.definitions = if has_guests { Application::Hotel } else { Application::Shop }.views(app);
+        config.definitions.clone_from(&app.projections);
     }
 
     fn set_tenants(config: &mut Config, tenants: &Tenants) {

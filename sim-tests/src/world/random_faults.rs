@@ -20,7 +20,6 @@ use cloudlysis_core::wire::subject::Route;
 use cloudlysis_core::{ReadTxn, Table};
 use cloudlysis_io_sim::rng::Rng;
 use cloudlysis_nats_core::jetstream::{Fault, Input, PullStatus, Request, StoredMessage};
-use std::ops::ControlFlow;
 
 impl World {
     /// If a fault of this kind happens now, the source of its details. None happens after [`Event::FaultsEnded`].
@@ -160,8 +159,8 @@ impl World {
         let stream = *rng.pick(&PlatformStream::ALL);
         let Some(message) = self.draw_stored(stream.name(), rng) else { return };
 
-        // Only what a node has published is repeated. For sagas that were deployed later, the copy would be a new event.
-        if self.oracles.is_injected(stream, message.seq) || self.plan.first_sagas_at_ms.is_some() {
+        // Only what a node has published is repeated.
+        if self.oracles.is_injected(stream, message.seq) {
             return;
         }
 
@@ -245,16 +244,14 @@ impl World {
     fn charges_about_to_leave(&self) -> Vec<String> {
         let mut subjects = Vec::new();
         let rows = self.nodes.runner.store.committed();
-        // The oracles report rows that cannot be read.
-        let _ = rows.scan(Table::Outbox, b"", &mut |_, row| {
+        for (_, row) in rows.table(Table::Outbox) {
             if let Ok(Row { entry, .. }) = Row::decode(row)
                 && let Body::Message { stream: Destination::Commands, subject, .. } = &entry.body
                 && subject.contains(".effect.charge_card.")
             {
                 subjects.push(subject.to_string());
             }
-            ControlFlow::Continue(())
-        });
+        }
         subjects
     }
 
@@ -288,6 +285,7 @@ impl World {
         }
         self.note(|| "the views are restored from a backup".to_owned());
         self.nodes.projection.store = backup;
+        self.oracles.findings.background.add(self.now_ns, "the views are restored from a backup".to_owned());
         self.oracles.on_restored();
     }
 

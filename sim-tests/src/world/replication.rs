@@ -28,6 +28,8 @@ pub(super) struct Replicating {
     outputs: Vec<Output>,
     /// The first delivery, if the runner asks an outdated leader meanwhile.
     unknown_to_leader: Option<AckSubject>,
+    /// The outdated leader has described its stream. Before that, the audit has got the true end, and so it gets true counts.
+    has_described_stream: bool,
 }
 
 /// Makes the description of a stream end before this delivery.
@@ -73,14 +75,15 @@ impl World {
         None
     }
 
-    fn describe_replicas(&self, node: NodeId, response: &mut Response) {
-        let waiting = self.replicating.as_ref().filter(|_| node == NodeId::Runner);
-        let unknown = waiting.and_then(|waiting| waiting.unknown_to_leader.as_ref());
-
+    fn describe_replicas(&mut self, node: NodeId, response: &mut Response) {
         if let Response::StreamDescribed { info, .. } = response {
             info.cluster = Some(cluster());
-            if let Some(delivery) = unknown.filter(|delivery| *delivery.stream == *info.config.name) {
+            if let Some(waiting) = self.replicating.as_mut().filter(|_| node == NodeId::Runner)
+                && let Some(delivery) = &waiting.unknown_to_leader
+                && *delivery.stream == *info.config.name
+            {
                 forget_from(delivery, info);
+                waiting.has_described_stream = true;
             }
         }
         if let Response::Consumer(info) = response {
@@ -88,7 +91,7 @@ impl World {
             if let Some(waiting) = self.replicating.as_ref().filter(|waiting| *waiting.consumer == *info.name)
             {
                 info.delivered.consumer_seq = info.delivered.consumer_seq.min(waiting.first_seq - 1);
-                if unknown.is_some() {
+                if waiting.has_described_stream && node == NodeId::Runner {
                     info.num_pending = 0;
                     info.num_ack_pending = 0;
                 }
@@ -129,6 +132,7 @@ impl World {
                     last_seq: seq,
                     outputs: Vec::new(),
                     unknown_to_leader,
+                    has_described_stream: false,
                 });
                 self.after(rng.within(WAIT_NS.0, WAIT_NS.1), Event::Replicated);
                 true

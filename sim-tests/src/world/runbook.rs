@@ -10,6 +10,7 @@ use crate::fault_kinds::Faults;
 use crate::node_id::NodeId;
 use crate::oracles::{CurrentLogs, Violation};
 use crate::workload::{GoodsIn, OrderPlan, SKUS};
+use cloudlysis_core::Table;
 use cloudlysis_core::aggregate::{Aggregate, Input, Reply, RequestId};
 use cloudlysis_core::consumer::ConsumerStatus;
 use cloudlysis_core::operator::Reason;
@@ -19,7 +20,6 @@ use cloudlysis_core::wire::envelope::Command;
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::id::{CommandId, EntityId};
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_core::{ReadTxn, Table};
 use cloudlysis_io_sim::store::{Committed, SimStore};
 use std::collections::BTreeMap;
 
@@ -105,13 +105,7 @@ impl World {
         }
         let Some(contradiction) = self.difference_of(id, logs) else { return Ok(Reaction::NotAffected) };
 
-        let mut has_dead_letters = false;
-        let rows = self.rows_of(id);
-        let scanned = rows.scan(Table::DeadLetterKey, b"", &mut |_, _| {
-            has_dead_letters = true;
-            std::ops::ControlFlow::Break(())
-        });
-        if scanned.is_ok() && has_dead_letters {
+        if self.rows_of(id).table(Table::DeadLetterKey).next().is_some() {
             return Ok(Reaction::Quarantined);
         }
         let invariant = match id {
@@ -336,7 +330,6 @@ impl World {
     }
 
     /// The reactions of the nodes to the disaster of this run.
-    #[must_use]
     pub const fn aftermath(&self) -> Option<&Aftermath> {
         self.aftermath.as_ref()
     }

@@ -3,12 +3,12 @@
 use super::shell::Shell;
 use super::{Nodes, World};
 use crate::app::Editions;
-use crate::club::PERMIT;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use crate::plan::{DEAD_LETTERS_MAX, Plan};
 use cloudlysis_core::consumer::{ConsumerStatus, Output as ConsumerOutput};
 use cloudlysis_core::erasure::Erased;
+use cloudlysis_core::manifest::App;
 use cloudlysis_core::outbox;
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::program::GAS_MAX_DEFAULT;
@@ -36,23 +36,26 @@ pub(super) fn duplicate(plan: &Plan, editions: &Editions, partition: u32) -> Sim
     node
 }
 
+/// Gives a runner the definitions that its mode needs.
+pub(super) fn set_application(config: &mut Config, app: &App) {
+    if config.mode != Mode::Effects {
+        config.sagas.clone_from(&app.sagas);
+        config.schedules.clone_from(&app.schedules);
+    }
+    if config.mode != Mode::Sagas {
+        config.effects = app.effects.clone();
+    }
+    config.view_sources = app.view_sources();
+    config.is_deployed = app.version() > 0;
+}
+
 fn runner_node(plan: &Plan, editions: &Editions, id: NodeId, mode: Mode) -> SimNode<Runner> {
     let app = &editions.first;
-    let mut sagas = plan.application.sagas(app);
-    sagas.retain(|name, _| plan.club.loss.is_some() || name.as_str() != PERMIT);
-
-    let schedules = plan.application.schedules(app);
-    let (sagas, schedules, effects) = match mode {
-        Mode::Combined(_) => (sagas, schedules, app.effects.clone()),
-        Mode::Sagas => (sagas, schedules, BTreeMap::new()),
-        Mode::Effects => (BTreeMap::new(), BTreeMap::new(), app.effects.clone()),
-    };
-
-    let config = Config {
-        sagas,
+    let mut config = Config {
+        sagas: BTreeMap::new(),
         natives: app.natives.clone(),
-        effects,
-        schedules,
+        effects: BTreeMap::new(),
+        schedules: BTreeMap::new(),
         mode,
         partition: 0,
         tenants: Tenants::All,
@@ -77,12 +80,13 @@ fn runner_node(plan: &Plan, editions: &Editions, id: NodeId, mode: Mode) -> SimN
         seed: plan.seed,
         faults: plan.injected,
     };
+    set_application(&mut config, app);
     super::node::new(id, config, plan)
 }
 
 /// No inbox of a world reaches the usual limit. A rebuild looks ahead in the row, so with a short one it needs more decisions.
 fn waiting_max(plan: &Plan) -> usize {
-    let is_rebuilt = plan.club.loss.is_some() || plan.disaster.is_some();
+    let is_rebuilt = plan.loss.is_some() || plan.disaster.is_some();
     if plan.seed.is_multiple_of(2) && !is_rebuilt { 1 } else { cloudlysis_core::saga::WAITING_MAX }
 }
 

@@ -9,10 +9,11 @@
 
 use super::event::Event;
 use super::operators::PendingRequest;
+use super::operators::reason;
 use super::{MS, World};
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
-use cloudlysis_core::operator::{Reason, Refusal};
+use cloudlysis_core::operator::Refusal;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::operate::{Operation, OperationResult};
 use cloudlysis_core::runner::{Input, Runner};
@@ -20,7 +21,6 @@ use cloudlysis_core::schedules::{self, Row, RowKey, Verb};
 use cloudlysis_core::wire::id::CommandId;
 use cloudlysis_core::{Invariant, ReadTxn, Table, Wall};
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
 /// The shortest and the longest time between two requests.
 const PAUSE_NS: (u64, u64) = (100 * MS, 3_500 * MS);
@@ -57,13 +57,8 @@ impl World {
 
     /// The schedules of all tenants, in the order of keys.
     fn schedules(&self) -> Vec<(RowKey, Row)> {
-        let mut all = Vec::new();
-        let rows = self.nodes.runner.store.committed();
-        let scanned = rows.scan(Table::Recurring, b"", &mut |key, row| {
-            all.extend(RowKey::parse(key).zip(Row::decode(row)));
-            ControlFlow::Continue(())
-        });
-        if scanned.is_ok() { all } else { Vec::new() }
+        let rows = self.nodes.runner.store.committed().table(Table::Recurring);
+        rows.filter_map(|(key, row)| RowKey::parse(key).zip(Row::decode(row))).collect()
     }
 
     /// A random request that fits the row: pause or resume, the last trigger or backfill again, or a new one.
@@ -191,8 +186,4 @@ impl World {
             | Verb::Resume => Ok(()),
         }
     }
-}
-
-fn reason() -> Reason {
-    Reason::parse("somebody wants to look").expect("a reason")
 }

@@ -10,19 +10,15 @@ use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use cloudlysis_core::aggregate::Aggregate;
 use cloudlysis_core::drain::Report;
-use cloudlysis_core::manifest::AggregateDef;
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::projection::Projection;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::Runner;
-use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::{Halt, Table};
 use cloudlysis_io_sim::client::Fact;
 use cloudlysis_io_sim::node::{NodeMachine, SimNode};
 use cloudlysis_io_sim::rng::Rng;
-use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::sync::Arc;
 
 /// The shortest and the longest time until a crashed process starts again.
 const RESTART_NS: (u64, u64) = (MS, 3_000 * MS);
@@ -46,10 +42,6 @@ pub(super) trait Shell: NodeMachine<Input: Debug, Output: Debug> {
     fn before_turn(_world: &mut World, _id: NodeId, _inputs: &[Self::Input]) {}
     /// Called after a commit: may take the outputs, to release them later.
     fn delay_commit(_world: &mut World, _id: NodeId, _outputs: &mut Vec<Self::Output>) {}
-    /// The definitions of aggregates that the node runs, if it is an aggregate node.
-    fn aggregates(_config: &Self::Config) -> Option<&BTreeMap<Name, Arc<AggregateDef>>> {
-        None
-    }
     /// Shows a released output to the oracles, before it is performed.
     fn observe(world: &mut World, id: NodeId, output: &Self::Output) -> Result<(), Violation>;
     /// Whether the world drops this output instead of performing it.

@@ -8,7 +8,7 @@ use crate::oracles::Violation;
 use cloudlysis_core::runner::{Output, Runner};
 use cloudlysis_io_sim::node::Fate;
 
-/// The shortest and the longest duration of a slow commit, in milliseconds. The calls of the club have a timeout of a second.
+/// The shortest and the longest duration of a slow commit, in milliseconds. The calls of generated applications have a timeout of a second.
 const SLOW_MS: (u64, u64) = (200, 3_000);
 
 impl World {

@@ -10,14 +10,18 @@
 
 use super::event::Event;
 use super::{MS, World};
+use crate::app::Deployed;
 use crate::chance::Place;
 use crate::fault_kinds::FaultKind;
+use crate::generated::amounts::Carrier;
+use crate::generated::payments::QUOTE;
 use crate::oracles::Violation;
-use cloudlysis_core::effect::Responded;
 use cloudlysis_core::effect::job::{JobRefusal, JobRequest, JobResponse, Report, TakenJob};
+use cloudlysis_core::effect::{Call, LedgerRow, Responded, keys};
 use cloudlysis_core::manifest::{EffectRequest, HttpRequest};
 use cloudlysis_core::runner::{Input, JobResponded, Runner};
 use cloudlysis_core::wire::id::Name;
+use cloudlysis_core::{ReadTxn, Table};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -45,6 +49,8 @@ struct Worker {
 struct Task {
     job: Box<TakenJob>,
     lease: String,
+    /// Its result, if it is a quote.
+    quote: Option<Value>,
     /// How the work has ended.
     end: Option<Report>,
 }
@@ -85,21 +91,23 @@ impl World {
                 0 => return self.note(|| "the worker dies".to_owned()),
                 1 => task.end = Some(failure(&task.job, true)),
                 _ => {
-                    self.carry_out(&task.job);
+                    self.carry_out(&task);
                     return self.note(|| "the worker dies after its work".to_owned());
                 }
             }
         } else if self.chance.at(Place::Services).turns.one_in(2) {
-            task.end = Some(self.carry_out(&task.job));
+            task.end = Some(self.carry_out(&task));
         }
         self.workers.all[worker].task = Some(task);
     }
 
-    fn carry_out(&mut self, job: &TakenJob) -> Report {
+    fn carry_out(&mut self, task: &Task) -> Report {
+        let job = &task.job;
+        let path = if task.quote.is_some() { "counter/ticks" } else { "payments/charges" };
         let card = if job.payload["fails"] == true { "declined" } else { "valid" };
         let request = EffectRequest::Http(HttpRequest {
             method: "POST",
-            url: "http://127.0.0.1:7070/payments/charges".to_owned(),
+            url: format!("http://127.0.0.1:7070/{path}"),
             headers: vec![("x-tenant-id".to_owned(), job.tenant.to_string())],
             secret_headers: [].into(),
             body: Some(json!({ "order": job.payload["by"], "card": card })),
@@ -108,7 +116,24 @@ impl World {
 
         let Responded { status, body, .. } =
             self.services.call(self.now_ns, 0, &request, &job.idempotency_key);
-        if status < 300 { Report::Complete { result: body } } else { failure(job, false) }
+        if status < 300 {
+            Report::Complete { result: task.quote.clone().unwrap_or(body) }
+        } else {
+            failure(job, false)
+        }
+    }
+
+    /// If the job in this row of the ledger is a quote: its result, in the schema that the job has.
+    pub(super) fn quote_for(&self, key: &[u8]) -> Option<Value> {
+        let row = LedgerRow::decode(self.nodes.of_effects().store.committed().get(Table::Effect, key).ok()??)
+            .ok()?;
+        let Call { payload, definition, .. } = row.call.filter(|_| row.effect.as_str() == QUOTE)?;
+
+        let has_job =
+            |deployed: &&Deployed| deployed.app.jobs().any(|job| Some(&job.hash) == definition.as_ref());
+        let deployed = self.editions.deployed.iter().find(has_job).or(self.editions.deployed.last())?;
+        let field = deployed.version.payments.form(Carrier::JobResult).field();
+        Some(json!({ "order": payload["order"], field: payload["cents"].as_i64().unwrap_or(0) }))
     }
 
     /// An idle worker asks for a job. A busy one reports the end of its work, or else sends a heartbeat.
@@ -128,7 +153,7 @@ impl World {
                 lease: ticket.to_string(),
                 worker: worker.to_string(),
             },
-            Some(Task { job, lease, end }) => {
+            Some(Task { job, lease, end, .. }) => {
                 let report = end.unwrap_or(Report::Heartbeat { progress: None });
                 JobRequest::Report { effect, tenant: job.tenant, id: job.id, lease, report }
             }
@@ -146,10 +171,12 @@ impl World {
         }
 
         let (JobRequest::Take { lease, .. } | JobRequest::Report { lease, .. }) = request;
+        let taken = if let Ok(JobResponse::Taken(job)) = &response { Some(job) } else { None };
+        let quote = taken.and_then(|job| self.quote_for(&keys::effect(&job.tenant, &job.id)));
         let task = &mut self.workers.all[worker].task;
         match response {
             // A worker that has asked twice drops the second job, as if the response was lost.
-            Ok(JobResponse::Taken(job)) => drop(task.get_or_insert(Task { job, lease, end: None })),
+            Ok(JobResponse::Taken(job)) => drop(task.get_or_insert(Task { job, lease, quote, end: None })),
             Ok(JobResponse::NoJob | JobResponse::Extended { .. }) | Err(JobRefusal::Unavailable) => {}
             Ok(JobResponse::Ended { .. } | JobResponse::Duplicate) | Err(JobRefusal::LeaseLost) => {
                 task.take_if(|task| task.lease == lease);

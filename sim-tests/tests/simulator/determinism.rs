@@ -20,19 +20,8 @@ fn one_seed_always_gives_the_same_run() {
 }
 
 #[test]
-#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
-fn one_seed_always_gives_the_same_club() {
-    let differing = report::meta(
-        &mut io::stdout(),
-        &jobs(Application::Club, 1, quick_or_full(2, 10), &Scenario::ALL, None),
-    )
-    .expect("standard output");
-    assert_eq!(differing, []);
-}
-
-#[test]
 fn one_seed_always_gives_the_same_generated_world() {
-    let worlds = jobs(Application::Generated, 1, quick_or_full(2, 20), &Scenario::CONTRACT, None);
+    let worlds = jobs(Application::Generated, 1, quick_or_full(2, 20), &Scenario::ALL, None);
     assert_eq!(report::meta(&mut io::stdout(), &worlds).expect("standard output"), []);
 }
 

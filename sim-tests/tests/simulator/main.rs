@@ -3,9 +3,9 @@
 //! Without optimisation, only a few worlds run. `cargo test -p sim-tests --profile sim` runs all tests.
 
 mod chance;
-mod deployments;
 mod determinism;
 mod failover;
+mod findings;
 mod isolation;
 mod marks;
 mod mutants;

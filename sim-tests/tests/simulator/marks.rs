@@ -35,10 +35,6 @@ const FIRST: &[(Application, u64, Scenario)] = &[
     (Application::Shop, 162, Scenario::Operators),
     (Application::Shop, 14, Scenario::Network),
     (Application::Shop, 5, Scenario::Network),
-    (Application::Club, 72, Scenario::Operators),
-    (Application::Club, 1, Scenario::Everything),
-    (Application::Club, 13, Scenario::SimulatedServer),
-    (Application::Club, 16, Scenario::Owners),
     (Application::Generated, 17, Scenario::Owners),
     (Application::Generated, 21, Scenario::Everything),
     (Application::Generated, 16, Scenario::Services),
@@ -63,10 +59,9 @@ fn unreached(summary: &Summary) -> usize {
 fn search(out: &mut impl Write, summary: &mut Summary) -> io::Result<()> {
     // Some marks are reached only in few disasters.
     let disasters = jobs(Application::Shop, 1, 300, &[Scenario::Disaster], None);
-    let club = jobs(Application::Club, 1, 100, &Scenario::CONTRACT, None);
     let generated = jobs(Application::Generated, 1, 300, &Scenario::ALL, None);
     let mut worlds =
-        [club, generated, jobs(Application::Shop, 1, 700, &Scenario::CONTRACT, None), disasters].concat();
+        [generated, jobs(Application::Shop, 1, 700, Scenario::CONTRACT, None), disasters].concat();
     worlds.sort_by_key(|job| job.seed);
 
     for job in worlds {

@@ -1,6 +1,6 @@
 //! Tests that each injected fault is caught by its oracle, within its budget of seeds.
 
-use sim_tests::exemptions::{EXEMPT_FAULTS, EXEMPT_INVARIANTS, Exemption};
+use sim_tests::exemptions::{EXEMPT_FAULTS, EXEMPT_INVARIANTS, Exemption, NARROWINGS};
 use sim_tests::mutants::MUTANTS;
 use sim_tests::{failover, report};
 use std::path::Path;
@@ -40,5 +40,13 @@ fn every_exemption_has_a_reason_and_a_test_that_exists() {
             fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file)).expect(file);
         assert!(text.contains(&format!("fn {test}(")), "{file} has no test {test}");
         assert!(!reason.is_empty(), "{}", invariant.id());
+    }
+}
+
+#[test]
+fn every_narrowing_has_a_reason_and_a_file_that_exists() {
+    for (file, what, reason) in NARROWINGS {
+        assert!(Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(file).exists(), "{file}");
+        assert!(!reason.is_empty(), "{what}");
     }
 }

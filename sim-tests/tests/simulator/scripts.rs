@@ -67,7 +67,7 @@ fn a_syntax_error_has_its_line_number() {
         ("at 3 runner dies", "`3` is not a time"),
         ("at -3s runner dies", "`-3s` is in the past"),
         ("at 3s gateway dies", "there is no `gateway`"),
-        ("at 3s runner dies C7", "`C7` is none of C1"),
+        ("at 3s runner dies C7", "there are: C1"),
         ("at 3s runner naps", "`runner naps` is no step"),
         ("shows Nothing by INV-DRN-5", "there is no injected fault `Nothing`"),
         ("shows DrainSendsOn by INV-NONE", "there is no invariant `INV-NONE`"),

@@ -8,10 +8,9 @@ use sim_tests::app::Application;
 use sim_tests::plan::Scenario;
 use sim_tests::report;
 use sim_tests::run::{Job, jobs};
-use sim_tests::trace::Keep;
 use std::{env, io};
 
-fn number_in(variable: &str) -> Option<u64> {
+pub(super) fn number_in(variable: &str) -> Option<u64> {
     let text = env::var(variable).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{variable} must be a number, not {text:?}")))
 }
@@ -34,7 +33,7 @@ fn two_worlds_of_each_application_hold() {
 #[test]
 #[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn all_invariants_hold_in_every_scenario() {
-    hold(&jobs(Application::Shop, first_seed(), seeds(), &Scenario::CONTRACT, None));
+    hold(&jobs(Application::Shop, first_seed(), seeds(), Scenario::CONTRACT, None));
 }
 
 #[test]
@@ -45,33 +44,14 @@ fn nodes_notice_disasters() {
 
 #[test]
 #[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
-fn all_invariants_hold_in_the_club() {
-    hold(&jobs(Application::Club, first_seed(), seeds() / 2, &Scenario::ALL, None));
-}
-
-#[test]
-#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
-fn all_invariants_hold_in_the_hotel() {
-    hold(&jobs(Application::Hotel, first_seed(), seeds() / 5, &Scenario::CONTRACT, None));
-}
-
-#[test]
-#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn all_invariants_hold_in_generated_applications() {
-    hold(&jobs(Application::Generated, first_seed(), seeds(), &Scenario::CONTRACT, None));
+    hold(&jobs(Application::Generated, first_seed(), seeds(), Scenario::CONTRACT, None));
 }
 
 #[test]
 #[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn generated_applications_survive_a_lost_store() {
-    hold(&jobs(Application::Generated, first_seed(), seeds() / 7, &[Scenario::Disaster], None));
-}
-
-#[test]
-#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
-fn operators_replay_a_lane_before_events_that_they_do_not_correct_yet() {
-    let job = Job { application: Application::Club, seed: 104, scenario: Scenario::Network, fault: None };
-    assert_eq!(job.run(Keep::Nothing).0.failure, None);
+    hold(&jobs(Application::Generated, first_seed(), seeds() / 3, &[Scenario::Disaster], None));
 }
 
 fn hold(jobs: &[Job]) {

@@ -1,15 +1,18 @@
 //! Follows all versions of all views from commit to commit.
 
 use super::{Fold, is_of, queries, text};
+use crate::findings::Findings;
 use crate::oracles::progress::Progress;
-use crate::oracles::{Turn, Violation};
+use crate::oracles::{End, Turn, Violation};
+use cloudlysis_core::Table;
+use cloudlysis_core::manifest::ProjectionDef;
 use cloudlysis_core::projection::keys::ViewMeta;
 use cloudlysis_core::projection::stored_names;
 use cloudlysis_core::registry::invariants;
-use cloudlysis_core::{ReadTxn, Table};
+use cloudlysis_core::wire::id::Name;
 use cloudlysis_io_sim::store::Change;
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
+use std::sync::Arc;
 
 #[derive(Clone, Debug)]
 pub struct Views {
@@ -56,12 +59,28 @@ impl Views {
             fold.check_blocked_sources(turn, true, 0, &mut keys)?;
         }
 
-        let scanned = turn.rows.scan(Table::View, b"", &mut |key, _| {
-            keys.insert(key.to_vec());
-            ControlFlow::Continue(())
-        });
-        scanned.map_err(|error| Violation::new(invariants::PRJ_2, error.to_string()))?;
+        keys.extend(turn.rows.table(Table::View).map(|(key, _)| key.to_vec()));
         self.folds.iter().try_for_each(|fold| keys.iter().try_for_each(|key| fold.compare(key, &turn.rows)))
+    }
+
+    /// Compares each view with a new build. Returns the views that have applied all events.
+    pub(crate) fn check_end(
+        &self,
+        end: &End<'_>,
+        findings: &mut Findings,
+    ) -> Result<BTreeSet<Name>, Violation> {
+        let mut whole = BTreeSet::new();
+        for fold in &self.folds {
+            let is_active = |view: &&Arc<ProjectionDef>| {
+                fold.definition.as_ref().is_some_and(|own| own.hash == view.hash)
+            };
+            if let Some(view) = end.views.values().find(is_active)
+                && fold.compare_with_new_build(end, findings)?
+            {
+                whole.insert(view.name.clone());
+            }
+        }
+        Ok(whole)
     }
 
     /// Lets each fold follow a commit, and compares the rows that it or the commit has touched.

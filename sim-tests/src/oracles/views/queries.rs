@@ -12,10 +12,9 @@ use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::restores;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::wire::subject::Route;
-use cloudlysis_core::{Halt, ReadTxn, Table, invariant};
+use cloudlysis_core::{Halt, Table, invariant};
 use cloudlysis_io_sim::store::Change;
 use cloudlysis_nats_core::jetstream::StoredMessage;
-use std::ops::ControlFlow;
 
 const STREAM: &str = PlatformStream::AggregateEvents.name();
 /// Reports read all rows, so they run only after some messages.
@@ -89,11 +88,7 @@ fn has_applied(fold: &Fold, message: &StoredMessage) -> bool {
 
 /// Checks INV-PRJ-4: a removed version leaves no rows.
 fn check_removed(fold: &Fold, turn: &Turn<'_>) -> Result<(), Halt> {
-    let mut rows = 0;
-    turn.rows.scan(Table::View, b"", &mut |key, _| {
-        rows += usize::from(is_of(&fold.name, key));
-        ControlFlow::Continue(())
-    })?;
+    let rows = turn.rows.table(Table::View).filter(|(key, _)| is_of(&fold.name, key)).count();
     invariant!(
         rows == 0,
         invariants::PRJ_4,
@@ -152,11 +147,11 @@ fn check_mark(fold: &Fold, view: &View, turn: &Turn<'_>) -> Result<(), Halt> {
     Ok(())
 }
 
-/// Checks INV-PRJ-7 in a stream that was restored from an empty backup: the same sequence from before that is another message.
+/// Checks INV-PRJ-7 in a restored stream: behind the end of its backup, the same sequence from before the restore is another message.
 fn check_lost_position(view: &View, position: &Position, turn: &Turn<'_>) -> Result<(), Halt> {
     let checkpoint = view.version.checkpoint(&turn.rows)?;
     let incarnation = checkpoint.incarnation.clone().unwrap_or_default();
-    if restores::periods(&incarnation).count() == 1 {
+    if restores::periods(&incarnation).next().is_none_or(|first| position.seq <= first.last_seq) {
         return Ok(());
     }
 

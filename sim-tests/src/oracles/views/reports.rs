@@ -1,11 +1,13 @@
-//! Runs pages, counts, totals and word searches under a row rule, and compares them with reads by id (INV-PRJ-10).
+//! Runs pages, counts, totals, word searches and includes under a row rule, and compares them with reads by id (INV-PRJ-10).
 
 use cloudlysis_core::access::{RowRule, RowRules};
 use cloudlysis_core::calendar::Zones;
 use cloudlysis_core::manifest::ProjectionDef;
-use cloudlysis_core::query::{LIMIT_MAX, Query, QueryError, Row, Search, Totals, View};
+use cloudlysis_core::query::{
+    Include, IncludedView, LIMIT_MAX, Query, QueryError, Row, Search, Totals, View,
+};
 use cloudlysis_core::registry::invariants;
-use cloudlysis_core::{Halt, ReadTxn, Wall, invariant};
+use cloudlysis_core::{Halt, ReadTxn, Wall, invariant, json};
 use serde_json::{Value, json};
 use std::sync::{Arc, LazyLock};
 
@@ -37,8 +39,32 @@ pub(super) fn check(
     let of_all = Search { txn, view, query: &all, rules: None, now: Wall::default(), is_late: &|| false };
     let search = Search { query: &filtered, rules: nth.is_multiple_of(2).then_some(&rules), ..of_all };
     let result = difference(&search, &of_all);
+    let result = if result == Ok(None) { difference_of_included(&search, definition) } else { result };
     invariant!(result == Ok(None), invariants::PRJ_10, "{}: {result:?}", view.name);
     Ok(())
+}
+
+/// Each included row must be the one that its id gives, under the same rule.
+fn difference_of_included(
+    search: &Search<'_>,
+    definition: &ProjectionDef,
+) -> Result<Option<String>, QueryError> {
+    let Some(field) = definition.references.keys().next() else { return Ok(None) };
+    let include = &Include::parse_all(field, definition)?[0];
+    let Some(view) = View::open(search.txn, &search.view.tenant, &include.view)? else { return Ok(None) };
+    let others = [IncludedView { include, view, rules: search.rules.cloned() }];
+
+    let rows = search.page("", LIMIT_MAX)?.rows;
+    for (row, included) in rows.iter().zip(search.included(&rows, &others)?) {
+        // The rows refer to their own ids.
+        let by_id = Search { view: &others[0].view, ..*search }.get(&row.id)?;
+        let expected = by_id.map_or(Value::Null, |row| json::decode(&row.json).unwrap_or_default());
+        let found = json::decode::<Value>(&included).unwrap_or_default();
+        if found[field]["row"] != expected {
+            return Ok(Some(format!("row {} includes {found} instead of {expected}", row.id)));
+        }
+    }
+    Ok(None)
 }
 
 fn difference(search: &Search<'_>, of_all: &Search<'_>) -> Result<Option<String>, QueryError> {

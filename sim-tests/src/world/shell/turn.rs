@@ -62,6 +62,7 @@ impl World {
         self.append_to_journal(id, &report.changes);
         self.check_progress::<M>(id, count, &report)?;
         self.check_changes::<M>(id, was_draining, &report.changes)?;
+        self.switch_after(id, &report.changes);
         self.end_turn::<M>(id, report, fate)
     }
 
@@ -143,7 +144,6 @@ impl World {
             broker: &self.broker,
             editions: &self.editions,
             rows: node.store.committed(),
-            aggregates: M::aggregates(&node.config),
             faults: self.plan.injected,
         };
         self.oracles.on_changes(&turn, changes)

@@ -1,0 +1,3 @@
+saga: spare
+starts_on: [parent.started]
+on_event: { parent.started: { complete: true } }

@@ -1,0 +1,142 @@
+//! Checks plans, and records which work is visibly blocked.
+//!
+//! | check | kinds of findings |
+//! |---|---|
+//! | a plan accepts a [careful](crate::generated::changes) change, if all earlier changes were careful too | `careful-refused`, `careful-amount-refused` |
+//! | these changes block no work, unless an operator migrates it | `careful-blocks`, `careful-amount-blocks` |
+//! | no instance of a random saga is blocked, if it was open during the plan (INV-DEP-7) | `clean-plan-blocks` |
+
+use super::Turn;
+use crate::deployment::Deployment;
+use crate::findings::{Findings, Kind};
+use crate::generated::changes::{Change, Version};
+use crate::generated::payments::is_of_bills;
+use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters, Subject};
+use cloudlysis_core::saga::{Instance, keys};
+use cloudlysis_core::{ReadTxn, Table, plan};
+use cloudlysis_io_sim::store;
+use std::collections::BTreeSet;
+
+/// The causes of dead letters that worlds have without any deployment.
+const USUAL_CAUSES: [&str; 2] = ["compensation_refused", "not_tried"];
+
+/// How risky the deployments of a world have been so far.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+enum Risk {
+    #[default]
+    Careful,
+    /// The same, and one has changed the amount.
+    CarefulAmount,
+    Careless,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Deployments {
+    risk: Risk,
+    /// The open instances that each plan since their start has seen, with the times of their starts.
+    checked: BTreeSet<(Vec<u8>, String)>,
+    unchecked: BTreeSet<(Vec<u8>, String)>,
+    /// Whether an operator has asked for a migration.
+    pub(super) has_migration_by_hand: bool,
+    /// The rows of the instances that have had a dead letter for an unusual cause, or have been stuck.
+    pub(super) blocked: BTreeSet<Vec<u8>>,
+}
+
+fn open_runs(runner: &dyn ReadTxn) -> BTreeSet<(Vec<u8>, String)> {
+    let instances = Table::Saga.rows(runner, b"").flatten();
+    let instances = instances.filter_map(|(key, row)| Some((key, Instance::decode(&row).ok()?)));
+    instances
+        .filter(|(_, instance)| !instance.status.is_final())
+        .map(|(key, run)| (key, run_of(&run)))
+        .collect()
+}
+
+/// Tells the runs of one instance apart.
+fn run_of(instance: &Instance) -> String {
+    format!("{:?} {:?}", instance.began_with, instance.parent)
+}
+
+impl Deployments {
+    pub(super) fn on_planned(
+        &mut self,
+        now_ns: u64,
+        (deployment, version): (Deployment, &Version),
+        error: Option<&plan::Finding>,
+        runner: &dyn ReadTxn,
+        findings: &mut Findings,
+    ) {
+        let own_risk = match deployment.change {
+            Some(change) if !change.is_careful() => Risk::Careless,
+            _ if version.has_auto_migrate() => Risk::Careless,
+            Some(Change::Amount { .. }) => Risk::CarefulAmount,
+            Some(_) | None => Risk::Careful,
+        };
+        let risk = self.risk.max(own_risk);
+
+        let what = deployment.change.map_or_else(|| "rolls back".to_owned(), |change| change.to_string());
+        let migrates = if version.has_auto_migrate() { "; with `auto_migrate`" } else { "" };
+        let verdict = if error.is_some() { "is refused" } else { "has no error" };
+        findings.background.add(now_ns, format!("a plan {verdict}: it {what}{migrates}"));
+
+        match (error, risk) {
+            (Some(error), Risk::Careful) => findings.note(Kind::CarefulRefused, error.message.clone()),
+            (Some(error), Risk::CarefulAmount) => {
+                findings.note(Kind::CarefulAmountRefused, error.message.clone())
+            }
+            (Some(_), Risk::Careless) => {}
+            (None, _) => {
+                self.risk = risk;
+                self.checked = open_runs(runner);
+            }
+        }
+    }
+
+    /// No plan has checked the instances that have started since the last one.
+    pub(super) fn on_switched(&mut self, runner: &dyn ReadTxn) {
+        self.unchecked.extend(open_runs(runner).difference(&self.checked).cloned());
+    }
+
+    /// The new store has none of the instances that the plans have checked.
+    pub(super) fn on_runner_lost(&mut self) {
+        self.checked.clear();
+    }
+
+    pub(super) fn on_changes(&mut self, turn: &Turn<'_>, changes: &[store::Change], findings: &mut Findings) {
+        let added =
+            changes.iter().filter(|change| change.table == Table::DeadLetterKey && change.after.is_some());
+        for key in added.filter_map(|change| DeadLetterKey::parse(str::from_utf8(&change.key).ok()?)) {
+            let Some(Subject::Instance { tenant, saga, correlation }) = key.subject() else { continue };
+            let Ok(Some(blocked)) = DeadLetters::find(&turn.rows, &key) else { continue };
+            if USUAL_CAUSES.contains(&blocked.cause.kind.as_str()) {
+                continue;
+            }
+
+            let row = keys::saga(&tenant, &saga, &correlation);
+            let detail = format!("{saga} {correlation} has a dead letter: {}", blocked.cause.detail);
+            self.on_blocked(row, detail, &turn.rows, findings);
+        }
+    }
+
+    /// Called when an operator can see that the instance in this row does not go on.
+    pub(super) fn on_blocked(
+        &mut self,
+        instance: Vec<u8>,
+        detail: String,
+        rows: &dyn ReadTxn,
+        findings: &mut Findings,
+    ) {
+        let run = Instance::read(rows, &instance).ok().flatten().map(|run| (instance.clone(), run_of(&run)));
+        let was_checked =
+            run.is_some_and(|run| self.checked.contains(&run) && !self.unchecked.contains(&run));
+        let is_random = keys::parse_saga(&instance).is_some_and(|(_, saga, _)| !is_of_bills(saga.as_str()));
+
+        self.blocked.insert(instance);
+        match self.risk {
+            _ if self.has_migration_by_hand => {}
+            Risk::Careful => findings.note(Kind::CarefulBlocks, detail),
+            Risk::CarefulAmount => findings.note(Kind::CarefulAmountBlocks, detail),
+            Risk::Careless if was_checked && is_random => findings.note(Kind::CleanPlanBlocks, detail),
+            Risk::Careless => {}
+        }
+    }
+}

@@ -1,0 +1,448 @@
+//! Checks that money arrives. Each bill reaches the service with its own amount and under exactly one key, or its work is visibly
+//! blocked, or an operator has ended it. The view of the revenue has the sum of all bills.
+//!
+//! Only the service and the view decide whether a bill is wrong. To name the cause, the oracle also follows the amount through the
+//! histories: it compares each carrier with the form that the version of its reader expects. Two misreadings can cancel each other,
+//! so the cause is the first one after the last right reading.
+
+use super::histories::entries;
+use super::logs::Logs;
+use super::{End, Turn, Violation};
+use crate::app::Editions;
+use crate::findings::{Findings, Kind, Story};
+use crate::generated::amounts::Carrier;
+use crate::generated::payments::{PAY, QUOTE, REVENUE, Route, SETTLEMENT, SHIPPED, is_of_bills};
+use crate::generated::requests::{self, Message};
+use crate::plan::Plan;
+use cloudlysis_core::manifest::{Trigger, WorkOutcome};
+use cloudlysis_core::projection::{self, ViewRow};
+use cloudlysis_core::query::View;
+use cloudlysis_core::registry::invariants;
+use cloudlysis_core::saga::history::{Entry, Received};
+use cloudlysis_core::saga::{Instance, Status, keys};
+use cloudlysis_core::wire::id::{EntityId, TenantId};
+use cloudlysis_core::{ReadTxn, Table};
+use cloudlysis_io_sim::services::{Execution, Service};
+use cloudlysis_io_sim::store::Change;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Clone, Debug)]
+struct Bill {
+    tenant: TenantId,
+    customer: EntityId,
+    cents: i64,
+    /// The sequence of its event, and the version that was active when its client first sent it.
+    seq: Option<u64>,
+    sent_to: Option<usize>,
+    /// The version that has written its event.
+    stored_by: usize,
+    /// The version that has first added its surcharge.
+    priced_by: Option<usize>,
+    /// By carrier: how its reader has misread it, or `None` if it was right.
+    readings: BTreeMap<Carrier, Option<Kind>>,
+    /// The table in which its start event has waited during a switch.
+    waited_in: Option<Table>,
+    has_started: bool,
+    has_requested_call: bool,
+    /// It has started after the loss of the store, with another version than the one to which it was sent.
+    is_rebuilt_with_other_version: bool,
+    /// An operator had ended it before its call, and has not decided about it since the loss of the store.
+    is_killed: bool,
+    /// Its event was lost with the streams, and its client has sent it again. The calls before this number do not count.
+    first_call: usize,
+    /// The rows of its instances.
+    instances: BTreeSet<Vec<u8>>,
+    story: Story,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Money {
+    route: Route,
+    /// By id.
+    bills: BTreeMap<String, Bill>,
+    /// By row of an instance: the bill of its run, and the version with which it has started or to which it was migrated.
+    runs: BTreeMap<Vec<u8>, (String, usize)>,
+    /// The rows of the instances that an operator has asked to end, or whose step an operator has failed.
+    pub(super) ended: BTreeSet<Vec<u8>>,
+    /// The customers whose commands get an error.
+    pub(super) unreadable: BTreeSet<(TenantId, EntityId)>,
+    has_lost_store: bool,
+}
+
+impl Money {
+    pub(super) fn of(plan: &Plan) -> Self {
+        let mut bills = BTreeMap::new();
+        for request in requests::draw(&plan.shape, plan.tenants) {
+            let Message::Bill { cents, .. } = request.message else { continue };
+            let bill = Bill {
+                tenant: request.tenant,
+                customer: request.entity,
+                cents,
+                seq: None,
+                sent_to: None,
+                stored_by: 0,
+                priced_by: None,
+                readings: BTreeMap::new(),
+                waited_in: None,
+                has_started: false,
+                has_requested_call: false,
+                is_rebuilt_with_other_version: false,
+                is_killed: false,
+                first_call: 0,
+                instances: BTreeSet::new(),
+                story: Story::default(),
+            };
+            bills.insert(request.key, bill);
+        }
+        Self {
+            route: Route::of(&plan.shape),
+            bills,
+            runs: BTreeMap::new(),
+            ended: BTreeSet::new(),
+            unreadable: BTreeSet::new(),
+            has_lost_store: false,
+        }
+    }
+
+    /// Called when a client sends a command with this id.
+    pub(super) fn on_submitted(&mut self, id: &str, editions: &Editions) {
+        if let Some(bill) = self.bills.get_mut(id) {
+            bill.sent_to.get_or_insert(editions.deployed.len() - 1);
+        }
+    }
+
+    /// Finds the bills whose events have been stored.
+    pub(super) fn on_published(&mut self, now_ns: u64, logs: &Logs) {
+        let is_pending = |bill: &Bill| bill.sent_to.is_some() && bill.seq.is_none();
+        for (id, bill) in self.bills.iter_mut().filter(|(_, bill)| is_pending(bill)) {
+            let mut commands = logs.timelines().flat_map(|timeline| &timeline.commands);
+            if let Some((_, (seq, _))) = commands.find(|(command, _)| command.as_str() == id) {
+                bill.seq = Some(*seq);
+                bill.stored_by = logs.editions.deployed.len() - 1;
+                bill.story.add(now_ns, format!("{id} over {} cents is stored", bill.cents));
+            }
+        }
+    }
+
+    pub(super) fn on_switched(&mut self, now_ns: u64, runner: &dyn ReadTxn) {
+        self.note_waiting(now_ns, runner, &[Table::Deferred, Table::Saga, Table::SagaHeld]);
+    }
+
+    /// Records the bills whose start events wait in one of these tables.
+    fn note_waiting(&mut self, now_ns: u64, runner: &dyn ReadTxn, tables: &[Table]) {
+        for (id, bill) in self.bills.iter_mut().filter(|(_, bill)| bill.seq.is_some() && !bill.has_started) {
+            let has_bill = |table: &&Table| {
+                table
+                    .rows(runner, b"")
+                    .flatten()
+                    .any(|(_, row)| String::from_utf8_lossy(&row).contains(id.as_str()))
+            };
+            if let Some(&table) = tables.iter().find(has_bill).filter(|table| bill.waited_in != Some(**table))
+            {
+                bill.waited_in = Some(table);
+                let place = if table == Table::Deferred {
+                    "is deferred"
+                } else {
+                    "waits for the end of an earlier run"
+                };
+                bill.story.add(now_ns, format!("the bill {place}"));
+            }
+        }
+    }
+
+    pub(super) fn on_runner_lost(&mut self) {
+        self.has_lost_store = true;
+    }
+
+    pub(super) fn on_streams_restored(&mut self, calls: usize) {
+        self.bills.values_mut().filter(|bill| bill.seq.is_none()).for_each(|bill| bill.first_call = calls);
+    }
+
+    /// Called when an operator decides about the instance in this row.
+    pub(super) fn on_decided(&mut self, instance: &[u8]) {
+        for bill in
+            self.bills.values_mut().filter(|bill| self.has_lost_store && bill.instances.contains(instance))
+        {
+            bill.is_killed = false;
+        }
+    }
+
+    pub(super) fn on_changes(&mut self, turn: &Turn<'_>, changes: &[Change]) -> Result<(), Violation> {
+        if self.bills.is_empty() {
+            return Ok(());
+        }
+        for entry in entries(changes) {
+            let (key, entry) = entry?;
+            if keys::parse_saga(key).is_some_and(|(_, saga, _)| is_of_bills(saga.as_str())) {
+                self.on_entry(turn, changes, key, &entry)?;
+            }
+        }
+
+        // A start event can also begin to wait after a switch, for a run of an earlier version.
+        let is_of_instance = |change: &Change| [Table::Saga, Table::SagaHeld].contains(&change.table);
+        if turn.editions.deployed.len() > 1 && changes.iter().any(is_of_instance) {
+            self.note_waiting(turn.now_ns, &turn.rows, &[Table::Saga, Table::SagaHeld]);
+        }
+        Ok(())
+    }
+
+    fn on_entry(
+        &mut self,
+        turn: &Turn<'_>,
+        changes: &[Change],
+        key: &[u8],
+        entry: &Entry<'_>,
+    ) -> Result<(), Violation> {
+        match &entry.received {
+            // A finished instance records the start events that it ignores.
+            Received::Message { trigger, .. }
+                if entry.decided.status != Status::Running.as_str()
+                    && matches!(**trigger, Trigger::Event { .. }) => {}
+            Received::Message { trigger, event } => self.on_message(turn, key, trigger, &event["payload"])?,
+            Received::Operator { verb, .. } if verb == "migrate" => self.on_migrated(turn, changes, key),
+            Received::Operator { .. } | Received::NextCompensation | Received::Discard => {}
+        }
+
+        let Some(bill) = self.runs.get(key).and_then(|(id, _)| self.bills.get_mut(id)) else { return Ok(()) };
+        if entry.decided.work.iter().any(|requested| requested.work.name.as_str() == PAY) {
+            bill.has_requested_call = true;
+            bill.story.add(turn.now_ns, "the call is requested".to_owned());
+        }
+        let is_killed = entry.decided.status == Status::Killed.as_str() && !self.has_lost_store;
+        if is_killed && !bill.has_requested_call && !bill.is_killed {
+            bill.is_killed = true;
+            bill.story.add(turn.now_ns, "an operator kills the instance".to_owned());
+        }
+        Ok(())
+    }
+
+    fn on_message(
+        &mut self,
+        turn: &Turn<'_>,
+        key: &[u8],
+        trigger: &Trigger,
+        payload: &Value,
+    ) -> Result<(), Violation> {
+        let Some(id) = payload["order"].as_str() else { return Ok(()) };
+        let Some(bill) = self.bills.get_mut(id) else { return Ok(()) };
+        let active = turn.editions.deployed.len() - 1;
+
+        let is_shipment = matches!(trigger, Trigger::Event { event, .. } if event.as_str() == SHIPPED);
+        let (carrier, kind) = match trigger {
+            Trigger::Event { .. } if is_shipment => (Carrier::Event, Kind::NewEvent),
+            Trigger::Event { .. } if matches!(bill.waited_in, Some(Table::Saga | Table::SagaHeld)) => {
+                (Carrier::Event, Kind::WaitingStart)
+            }
+            Trigger::Event { .. } => (Carrier::Event, Kind::OldEvent),
+            Trigger::Parent { .. } => (Carrier::ChildPayload, Kind::ChildPayload),
+            Trigger::Work { work, outcome: WorkOutcome::Succeeded } if work.as_str() == QUOTE => {
+                (Carrier::JobResult, Kind::JobResult)
+            }
+            Trigger::Work { .. } => (Carrier::ChildResult, Kind::ChildResult),
+            Trigger::Timer { .. } | Trigger::Signal { .. } | Trigger::Schedule { .. } => return Ok(()),
+        };
+
+        let is_start = carrier == Carrier::ChildPayload || (carrier == Carrier::Event && !is_shipment);
+        // A commit can write the entries of a history again.
+        let is_repeated = self.runs.get(key).is_some_and(|(run, _)| run == id) && !self.has_lost_store;
+        if is_start && !is_repeated {
+            self.runs.insert(key.to_vec(), (id.to_owned(), active));
+            bill.instances.insert(key.to_vec());
+            bill.has_started = true;
+            bill.is_rebuilt_with_other_version |= self.has_lost_store && bill.sent_to != Some(active);
+        }
+
+        let Some((run, version)) = self.runs.get(key) else { return Ok(()) };
+        if run != id {
+            let is_later = !self.bills[id].has_started && self.bills[id].seq > self.bills[run].seq;
+            let is_waiting = is_shipment && is_later && turn.editions.deployed.len() == 1;
+            let detail = format!("the run of {run} takes the shipment of {id}, which waits behind it");
+            return if is_waiting { Err(Violation::new(invariants::RENEW_4, detail)) } else { Ok(()) };
+        }
+
+        let reader = if carrier == Carrier::ChildPayload { "the child" } else { "an instance" };
+        let what = if is_shipment { "the shipment" } else { carrier.as_str() };
+        bill.story.add(turn.now_ns, format!("{reader} of version {} gets {what}: {payload}", version + 1));
+        if carrier == Carrier::Event && is_shipment != self.route.is_late {
+            return Ok(());
+        }
+        if carrier == Carrier::Event {
+            bill.priced_by.get_or_insert(active);
+        }
+        let kind = if kind == Kind::NewEvent && *version == active { Kind::OldEvent } else { kind };
+        bill.read(carrier, payload, (turn.editions, *version), kind);
+        Ok(())
+    }
+
+    fn on_migrated(&mut self, turn: &Turn<'_>, changes: &[Change], key: &[u8]) {
+        let Some((id, version)) = self.runs.get_mut(key) else { return };
+        let Some(bill) = self.bills.get_mut(id) else { return };
+        *version = turn.editions.deployed.len() - 1;
+
+        let change = changes.iter().find(|change| change.table == Table::Saga && change.key == key);
+        let decode = |row: &Option<Vec<u8>>| Instance::decode(row.as_ref()?).ok();
+        let Some((before, after)) =
+            change.and_then(|change| decode(&change.before).zip(decode(&change.after)))
+        else {
+            return;
+        };
+        bill.story.add(
+            turn.now_ns,
+            format!("its instance is migrated to version {}: {}", *version + 1, after.state),
+        );
+
+        let is_child = keys::parse_saga(key).is_some_and(|(_, saga, _)| saga.as_str() == SETTLEMENT);
+        let carrier = if is_child { Carrier::ChildState } else { Carrier::State };
+        let will_be_read = self.route.has(carrier) && before.works.is_empty() && bill.priced_by.is_some();
+        let is_misread_already = bill.readings.values().next_back().is_some_and(Option::is_some);
+        if !will_be_read || (is_misread_already && !bill.readings.contains_key(&carrier)) {
+            return;
+        }
+
+        let deployed = &turn.editions.deployed[*version];
+        let field = deployed.version.payments.form(carrier).field();
+        let kind = if deployed.is_rollback {
+            Kind::MigratedBack
+        } else if after.state != before.state
+            && bill.has_right(carrier, &before.state, (turn.editions, *version))
+        {
+            Kind::MigratedTwice
+        } else if after.state.get(field).is_none() {
+            Kind::MigratedName
+        } else {
+            Kind::MigratedMeaning
+        };
+        bill.read(carrier, &after.state, (turn.editions, *version), kind);
+    }
+
+    /// Whether the instance in this row runs a bill.
+    pub(super) fn on_abandoned(&mut self, now_ns: u64, instance: &[u8]) -> bool {
+        let bill = self.runs.get(instance).and_then(|(id, _)| self.bills.get_mut(id));
+        bill.map(|bill| bill.story.add(now_ns, "its instance waits for an event that has passed".to_owned()))
+            .is_some()
+    }
+
+    /// `is_excused` tells whether the runner may do nothing for a tenant's event with this sequence.
+    pub(super) fn check_end(
+        &self,
+        end: &End<'_>,
+        blocked: &BTreeSet<Vec<u8>>,
+        is_excused: impl Fn(&TenantId, u64) -> bool,
+        findings: &mut Findings,
+    ) {
+        for (id, bill) in &self.bills {
+            let is_charge = |call: &&Execution| call.service == Service::Charge && call.order == *id;
+            let charges = Vec::from_iter(end.executions[bill.first_call..].iter().filter(is_charge));
+            let is_own = |row: &Vec<u8>| {
+                keys::parse_saga(row).is_some_and(|(tenant, _, other)| {
+                    tenant == bill.tenant && (other == bill.customer || other.as_str() == id)
+                })
+            };
+
+            let may_be_missing = blocked.iter().any(is_own)
+                || !bill.instances.is_disjoint(&self.ended)
+                || self.unreadable.contains(&(bill.tenant.clone(), bill.customer.clone()))
+                || bill.seq.is_none_or(|seq| is_excused(&bill.tenant, seq));
+            if let Some((kind, detail)) = bill.judge(&charges, may_be_missing, end.editions) {
+                let mut story = bill.story.clone();
+                story.0.extend(
+                    charges.iter().map(|call| (call.at_ns, format!("the service charges {}", call.cents))),
+                );
+                findings.add(kind, &story, format!("{id} {detail}"));
+            }
+        }
+    }
+
+    /// Compares the view of the revenue with the bills. The caller knows that the view has applied all events.
+    pub(super) fn check_sums(&self, end: &End<'_>, findings: &mut Findings) {
+        let mut sums = BTreeMap::<_, i64>::new();
+        for bill in self.bills.values().filter(|bill| bill.seq.is_some()) {
+            *sums.entry(&bill.tenant).or_default() += bill.cents;
+        }
+
+        for (tenant, expected) in sums {
+            let found = revenue_of(&end.projection, tenant);
+            if found != Some(expected) {
+                let stored = self.bills.values().filter(|bill| bill.tenant == *tenant);
+                let story = Story(stored.filter_map(|bill| bill.story.0.first().cloned()).collect());
+                findings.add(
+                    Kind::WrongSum,
+                    &story,
+                    format!("the revenue is {found:?} instead of {expected}"),
+                );
+            }
+        }
+    }
+}
+
+fn revenue_of(rows: &dyn ReadTxn, tenant: &TenantId) -> Option<i64> {
+    let view = View::open(rows, tenant, &REVENUE.parse().ok()?).ok()??;
+    let key = projection::keys::view(tenant, &view.version.name, &"all".parse().ok()?);
+    ViewRow::decode(rows.get(Table::View, &key).ok()??).ok()?.value["cents"].as_i64()
+}
+
+impl Bill {
+    /// The amounts that may be charged: with the surcharge of any version from the first request to the first reaction.
+    fn totals(&self, editions: &Editions) -> Vec<i64> {
+        let last = self.priced_by.unwrap_or(editions.deployed.len() - 1);
+        let versions = &editions.deployed[self.sent_to.unwrap_or(0)..=last];
+        versions.iter().map(|deployed| self.cents + deployed.version.payments.surcharge_cents).collect()
+    }
+
+    /// Whether an object has the amount in the form that this version expects of the carrier.
+    fn has_right(&self, carrier: Carrier, object: &Value, (editions, version): (&Editions, usize)) -> bool {
+        let form = editions.deployed[version].version.payments.form(carrier);
+        let amounts = if carrier == Carrier::Event { vec![self.cents] } else { self.totals(editions) };
+        amounts.into_iter().any(|cents| object[form.field()] == form.value_of(cents))
+    }
+
+    /// Records a reading. A value that stays wrong keeps its first cause.
+    fn read(&mut self, carrier: Carrier, object: &Value, reader: (&Editions, usize), kind: Kind) {
+        let earlier = self.readings.get(&carrier).copied().flatten();
+        let misreading = (!self.has_right(carrier, object, reader)).then(|| earlier.unwrap_or(kind));
+        self.readings.insert(carrier, misreading);
+    }
+
+    fn is_unknown_to_later_version(&self, editions: &Editions) -> bool {
+        let mut versions =
+            editions.deployed[self.stored_by..].iter().map(|deployed| &deployed.version.payments);
+        versions.next().is_some_and(|own| versions.any(|later| !later.knows_events_of(own)))
+    }
+
+    /// The kind and the description of what is wrong with these charges.
+    fn judge(
+        &self,
+        charges: &[&Execution],
+        may_be_missing: bool,
+        editions: &Editions,
+    ) -> Option<(Kind, String)> {
+        let unless_rebuilt = |kind| if self.is_rebuilt_with_other_version { Kind::Rebuilt } else { kind };
+        let totals = self.totals(editions);
+        let keys = BTreeSet::from_iter(charges.iter().map(|call| &call.key));
+
+        if let Some(wrong) = charges.iter().find(|call| !totals.contains(&call.cents.cast_signed())) {
+            let misreadings = self.readings.values().rev().map_while(|misreading| *misreading);
+            let kind = unless_rebuilt(misreadings.last().unwrap_or(Kind::EffectPayload));
+            return Some((kind, format!("is charged with {} cents instead of {}", wrong.cents, totals[0])));
+        }
+        if keys.len() > 1 {
+            let sagas =
+                self.instances.iter().filter_map(|row| keys::parse_saga(row)).map(|(_, saga, _)| saga);
+            let has_two_sagas = sagas.filter(|saga| saga.as_str() != SETTLEMENT).count() > 1;
+            let kind = if has_two_sagas { Kind::RenamedStartsAgain } else { Kind::ChargedTwice };
+            return Some((unless_rebuilt(kind), format!("is charged under {} keys", keys.len())));
+        }
+        if self.is_killed && self.has_requested_call && !charges.is_empty() {
+            return Some((Kind::KilledActs, "is charged, although it was killed before its call".to_owned()));
+        }
+
+        let kind = match self.waited_in.filter(|_| !self.has_started) {
+            _ if !self.has_started && self.is_unknown_to_later_version(editions) => Kind::UnknownEvent,
+            Some(Table::Deferred) => Kind::DeferredStart,
+            Some(_) => Kind::WaitingStart,
+            None => Kind::NotCharged,
+        };
+        (charges.is_empty() && !may_be_missing).then(|| (unless_rebuilt(kind), "is never charged".to_owned()))
+    }
+}
