@@ -44,12 +44,12 @@ pub struct SimulateArguments {
     /// Show what the sagas in this folder would decide differently: for the instances in --from, or for simulated ones.
     #[arg(long, value_name = "APP_DIR")]
     pub against: Option<PathBuf>,
-    /// Deploy the application in this folder in the middle of each world.
+    /// Plan and deploy the application in this folder in the middle of each world; can be repeated, for several versions in a row.
     ///
-    /// The rules of each version must hold while it is active. If the folder has no simulations, it gets those of APP_DIR.
+    /// The rules of each version must hold while it is active. A folder without simulations gets those of the folder before it.
     #[arg(long, value_name = "APP_DIR", conflicts_with_all = ["from", "against", "save", "plant"])]
-    pub deploy: Option<PathBuf>,
-    /// With --deploy: also roll the deployment back.
+    pub deploy: Vec<PathBuf>,
+    /// With --deploy: also roll the last deployment back.
     #[arg(long, requires = "deploy")]
     pub rollback: bool,
     /// Also list the cases of programs that no world reached.

@@ -1,5 +1,6 @@
 //! `cloudlysis simulate`: loads an application with its simulations, and runs worlds or compares histories.
 
+mod deployments;
 mod histories;
 mod report;
 mod worlds;
@@ -12,8 +13,8 @@ use cloudlysis_core::manifest::{App, SourceFile};
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_process::application::{self, ApplicationError};
 use cloudlysis_simulator::TestResult;
-use cloudlysis_simulator::simulation::{self, PlantError, Simulation};
-use serde_json::json;
+use cloudlysis_simulator::simulation::{self, DEPLOYMENTS_MAX, PlantError, Simulation};
+use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
@@ -33,6 +34,14 @@ pub enum SimulateError {
         "simulation `{0}` sends nothing: describe `clients` in simulation/*.yaml, or add schemas to the commands"
     )]
     NothingToSend(String),
+    #[error("--deploy is given {0} times, but at most {DEPLOYMENTS_MAX} folders can be deployed in a row")]
+    TooManyDeployments(usize),
+    #[error("--deploy {}:{}", folder.display(), after_colon(source))]
+    Deployed { folder: PathBuf, source: Box<Self> },
+    #[error("it has no simulations, and those of {} do not fit it:{}", folder.display(), after_colon(source))]
+    Inherited { folder: PathBuf, source: Box<Self> },
+    #[error("it has no simulation `{name}`; known: {}", known.join(", "))]
+    Unmatched { name: String, known: Vec<String> },
     #[error("--from {}: {detail}", file.display())]
     History { file: PathBuf, detail: String },
     #[error(
@@ -49,6 +58,12 @@ pub enum SimulateError {
     Changed { changed: usize, of: usize },
 }
 
+/// Errors with excerpts begin on a line of their own.
+fn after_colon(error: &SimulateError) -> String {
+    let has_excerpts = matches!(error, SimulateError::Application(ApplicationError::Diagnostics(_)));
+    format!("{}{error}", if has_excerpts { '\n' } else { ' ' })
+}
+
 impl SimulateError {
     pub(super) const fn exit_code(&self) -> u8 {
         match self {
@@ -58,9 +73,28 @@ impl SimulateError {
             | Self::Misplaced(_)
             | Self::Plant(_)
             | Self::NothingToSend(_)
+            | Self::TooManyDeployments(_)
+            | Self::Deployed { .. }
+            | Self::Inherited { .. }
+            | Self::Unmatched { .. }
             | Self::History { .. }
             | Self::FaultsInComparison
             | Self::Comparison(_) => exit::INVALID,
+        }
+    }
+
+    /// What `--json` prints for files with errors.
+    fn to_json(&self) -> Option<Value> {
+        if let Self::Application(error) = self {
+            Some(json!({ "ok": false, "faults": error.to_json() }))
+        } else if let Self::Deployed { folder, source } = self {
+            let mut json = source.to_json()?;
+            json["deploy"] = json!(folder.to_string_lossy());
+            Some(json)
+        } else if let Self::Inherited { source, .. } = self {
+            source.to_json()
+        } else {
+            None
         }
     }
 }
@@ -124,14 +158,18 @@ fn select(
 pub(super) fn run(arguments: &SimulateArguments) -> Result<(), SimulateError> {
     let result = simulate(arguments);
     if arguments.json
-        && let Err(SimulateError::Application(error)) = &result
+        && let Some(json) = result.as_ref().err().and_then(SimulateError::to_json)
     {
-        print(&json!({ "ok": false, "faults": error.to_json() }).to_string());
+        print(&json.to_string());
     }
     result
 }
 
 fn simulate(arguments: &SimulateArguments) -> Result<(), SimulateError> {
+    if arguments.deploy.len() > DEPLOYMENTS_MAX {
+        return Err(SimulateError::TooManyDeployments(arguments.deploy.len()));
+    }
+
     let folder = &arguments.application.app_dir;
     let mut loaded = Loaded::read(folder, arguments)?;
     let mut simulations = loaded.simulations(folder, arguments)?;
@@ -148,9 +186,7 @@ fn simulate(arguments: &SimulateArguments) -> Result<(), SimulateError> {
         return Err(SimulateError::NothingToSend(idle.name.clone()));
     }
 
-    if let Some(next) = &arguments.deploy {
-        simulations = with_deployment(&simulations, next, arguments)?;
-    }
+    let simulations = deployments::add(simulations, arguments)?;
 
     let against = arguments.against.as_ref().map(|folder| Loaded::read(folder, arguments)).transpose()?;
     match (&arguments.from, &against, arguments.faults) {
@@ -167,26 +203,6 @@ fn simulate(arguments: &SimulateArguments) -> Result<(), SimulateError> {
         }
         (Some(_), Some(_), Some(_)) => Err(SimulateError::FaultsInComparison),
     }
-}
-
-/// Gives each simulation the one with its name in the next version.
-fn with_deployment(
-    simulations: &[Simulation],
-    next: &Path,
-    arguments: &SimulateArguments,
-) -> Result<Vec<Simulation>, SimulateError> {
-    let has_simulations = next.join(simulation::FOLDER).is_dir();
-    let folder = if has_simulations { next } else { &arguments.application.app_dir };
-    let of_next = Loaded::read(next, arguments)?.simulations(folder, arguments)?;
-
-    let deploying = |simulation: &Simulation| {
-        let same = of_next.iter().find(|other| other.name == simulation.name || simulation.file.is_none());
-        let known = || of_next.iter().map(|other| other.name.clone()).collect();
-        let unknown =
-            || SimulateError::Unknown { flag: "--deploy", name: simulation.name.clone(), known: known() };
-        Ok(simulation.deploying(same.ok_or_else(unknown)?, arguments.rollback))
-    };
-    simulations.iter().map(deploying).collect()
 }
 
 fn write_junit(results: &[TestResult], arguments: &SimulateArguments) -> Result<(), SimulateError> {

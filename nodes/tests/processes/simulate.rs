@@ -74,6 +74,25 @@ async fn the_time_limit_ends_a_run_and_wrong_arguments_are_named() {
 }
 
 #[tokio::test]
+async fn the_replay_command_and_errors_name_the_deployed_folders() {
+    let wrong = shop_with("simulation/orders.yaml", "eventually:\n", "eventually:\n  never: false\n");
+    let folder = text(wrong.path());
+    let (out, _) = run(1, &["simulate", SHOP, "--deploy", SHOP, "--deploy", folder, "--seed", "1"]).await;
+    assert!(out.contains(&format!("version 3 ({folder}) is deployed")), "{out}");
+    assert!(out.contains(&format!(" --deploy {SHOP} --deploy {folder} ")), "{out}");
+
+    let invalid = shop_with("sagas/checkout.yaml", "starts_on:", "begins_on:");
+    let folder = text(invalid.path());
+    let (json, log) = run(2, &["simulate", SHOP, "--deploy", SHOP, "--deploy", folder, "--json"]).await;
+    assert!(log.contains(&format!("--deploy {folder}:\n")), "{log}");
+    let json: Value = serde_json::from_str(&json).expect("JSON");
+    assert!(json["deploy"] == folder && json["faults"][0]["file"] == "sagas/checkout.yaml", "{json}");
+
+    let too_many = [&["simulate", SHOP][..], &["--deploy", "missing"].repeat(9)].concat();
+    assert!(run(2, &too_many).await.1.contains("at most 8 folders"));
+}
+
+#[tokio::test]
 async fn the_first_story_of_the_manual_is_what_the_program_prints() {
     let page = include_str!("../../../docs/guides/simulate.md");
     let block = page.split("```console\n$ cloudlysis ").nth(1).and_then(|rest| rest.split("```").next());

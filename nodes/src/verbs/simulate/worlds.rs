@@ -112,13 +112,16 @@ fn replay_command(simulation: &Simulation, seed: u64, arguments: &SimulateArgume
         words.extend(["--var".to_owned(), format!("{name}={value}")]);
     }
 
+    for folder in &arguments.deploy {
+        words.extend(["--deploy".to_owned(), path_text(folder)]);
+    }
+
     let faults = arguments.faults.and_then(|profile| profile.to_possible_value());
     let time_zones = &arguments.application.time_zones.source;
     let options = [
         ("--time-zones", (time_zones != "bundled").then(|| time_zones.clone())),
         ("--simulation", name_to_select(simulation, arguments)),
         ("--from", arguments.from.as_ref().map(path_text)),
-        ("--deploy", arguments.deploy.as_ref().map(path_text)),
         ("--plant", arguments.plant.clone()),
         ("--faults", faults.map(|profile| profile.get_name().to_owned())),
         ("--seed", Some(seed.to_string())),

@@ -38,6 +38,8 @@ impl Simulation {
             file: None,
             mistakes: BTreeMap::new(),
             not_sent: Vec::new(),
+            folder: None,
+            is_rollback: false,
             next: None,
             app: Arc::clone(app),
             sources: Arc::clone(sources),

@@ -171,7 +171,7 @@ impl Simulation {
         let mut world = start.clone();
         let Err(violation) = world.run(scenario, Some(faults)) else { return not_repeatable(seed) };
 
-        let (scenario, is_minimal) = shrink::shrink(start, world.scenario, &violation.title, deadline);
+        let (scenario, is_minimal) = shrink::shrink(start, world, &violation.title, deadline);
         let story = self.tell(&scenario);
         if story.violation.is_none() {
             return not_repeatable(seed);

@@ -26,6 +26,8 @@ pub(super) const DURATIONS_MS: [u64; 5] = [5, 50, 1_000, 5_000, 30_000];
 const FAULTY_ATTEMPTS_MAX: u64 = 8;
 /// About how long a saga of a few steps takes without faults.
 const REACTION_MS: u64 = 40;
+/// The magnitudes of the time between a plan and its switch.
+const GAPS_MS: [u64; 6] = [0, 0, REACTION_MS, 1_000, 60_000, 3_600_000];
 /// A takeover takes this long if a NATS server is lost too.
 const TAKEOVER_MS_MAX: u64 = 15_000;
 
@@ -84,10 +86,7 @@ impl Simulation {
             workload.count = 0;
             workload.add(&self.clients, tenant, Start::Beginning, 0, &BTreeMap::new())?;
         }
-        let switches = self.switches(&workload.requests, profile, &mut rng.fork("deployments"));
-        if let Some((next, switch)) = self.next.as_deref().zip(switches.first()) {
-            workload.add_after_deployment(next, switch.at_ms)?;
-        }
+        let switches = self.switches(&mut workload, profile, &rng)?;
         let requests =
             self.recording.as_ref().map_or(workload.requests, |recording| recording.requests.clone());
 
@@ -97,20 +96,36 @@ impl Simulation {
         Ok((Scenario { requests, faults, switches }, RequestFaults { rng: rng.fork("requests"), rarity }))
     }
 
-    /// The deployment comes shortly after a request, or while instances wait. So does the rollback, after the deployment.
-    fn switches(&self, requests: &[Request], profile: Profile, rng: &mut Rng) -> Vec<Switch> {
-        let times = times_of(requests);
+    /// A switch comes shortly after a request, or while instances wait. The clients of each new version are added to `workload`.
+    fn switches<'s>(
+        &'s self,
+        workload: &mut Workload<'s>,
+        profile: Profile,
+        rng: &Rng,
+    ) -> Result<Vec<Switch>, Violation> {
+        let gap_rng = &mut rng.fork("plans");
+        let rng = &mut rng.fork("deployments");
+
         let mut switches = Vec::<Switch>::new();
-        for _ in self.versions().skip(1) {
+        for next in self.versions().skip(1) {
+            let earliest_ms =
+                switches.last().map_or(0, |before| before.at_ms.saturating_add(before.pause_ms_before(next)));
             let scale = *rng.pick(&[REACTION_MS, REACTION_MS, 1_000, 60_000]);
-            let after_ms = switches.last().map_or(0, |before| before.at_ms + 1);
-            let at_ms = after_ms.max(*rng.pick(&times)).saturating_add(rng.below(scale));
+            let request_ms = *rng.pick(&times_of(&workload.requests));
+            let at_ms = earliest_ms.max(request_ms).saturating_add(rng.below(scale));
+
+            let gap_ms_max = *gap_rng.pick(&GAPS_MS);
+            let gap_ms = gap_rng.within(0, gap_ms_max).min(at_ms - earliest_ms);
 
             let late =
                 |_| if profile != Profile::None && rng.one_in(3) { self.outage_ms(false, rng) } else { 0 };
-            switches.push(Switch { at_ms, late_ms: [(); NodeId::ALL.len()].map(late) });
+            switches.push(Switch { at_ms, gap_ms, late_ms: [(); NodeId::ALL.len()].map(late) });
+
+            if !next.is_rollback {
+                workload.add_after_deployment(next, at_ms)?;
+            }
         }
-        switches
+        Ok(switches)
     }
 
     /// Faults of nodes and of the broker, at times when something happens.

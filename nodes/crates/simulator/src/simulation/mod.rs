@@ -14,6 +14,7 @@
 //! | `format` | reads the files: clients, services, rules, mistakes to plant |
 //! | `defaults`, `payloads` | what the files leave out, derived from the manifests and their schemas |
 //! | `scenario`, `generate`, `saved` | scenarios: what they are, how a seed makes one, and their form in test files |
+//! | `versions` | the versions that are deployed in each world |
 //! | `world` | runs a scenario and checks it |
 //! | `explore`, `shrink`, `story` | runs many seeds; reduces and describes the first failure |
 //! | `recorded` | runs the history of an instance from production |
@@ -30,6 +31,7 @@ mod shrink;
 mod story;
 #[cfg(test)]
 mod tests;
+mod versions;
 mod world;
 
 pub use explore::{Counterexample, Options, Profile, Report, Totals};
@@ -37,12 +39,10 @@ pub use format::{Mistake, PlantError};
 pub use recorded::{RecordedError, describe_difference, describe_history};
 pub(crate) use saved::SavedScenario;
 pub use story::{Story, StoryLine, Violation, duration_text};
+pub use versions::DEPLOYMENTS_MAX;
 
 use crate::sources::{Invalid, Sources};
-use cloudlysis_core::manifest::{App, Deployment, Diagnostic, SourceFile, Trigger};
-use cloudlysis_core::plan::Planner;
-use cloudlysis_core::plan::forms::Forms;
-use cloudlysis_core::saga::queries::open_work::OpenWork;
+use cloudlysis_core::manifest::{App, Diagnostic, SourceFile, Trigger};
 use cloudlysis_core::source::Certainty;
 use cloudlysis_core::wire::id::{Name, TenantId};
 use cloudlysis_core::{InjectedFaults, Wall};
@@ -66,7 +66,11 @@ pub struct Simulation {
     /// Commands and signals that are not sent, because nothing describes their payloads.
     pub not_sent: Vec<String>,
     app: Arc<App>,
-    /// The version that is deployed in the middle of each world.
+    /// The folder of this version, for stories.
+    folder: Option<String>,
+    /// Whether this version is an earlier one that returns.
+    is_rollback: bool,
+    /// The version that is deployed after this one in each world.
     next: Option<Arc<Self>>,
     sources: Arc<Sources>,
     at: Wall,
@@ -131,50 +135,10 @@ impl Simulation {
         all
     }
 
-    /// The same simulation, in whose worlds `next` is deployed, and then perhaps rolled back. The rules and the services
-    /// of each version apply while it is active. The clients of both go on sending.
-    #[must_use]
-    pub fn deploying(&self, next: &Self, rolls_back: bool) -> Self {
-        let first = self.deployed(Deployment { version: 1, ..Deployment::default() });
-        let second = next.deployed_after(&first);
-        let third = rolls_back.then(|| Arc::new(self.deployed_after(&second)));
-
-        let second = Self { tenants: self.tenants.clone(), at: self.at, next: third, ..second };
-        Self { next: Some(Arc::new(second)), ..first }
-    }
-
     /// The same with a fault in the platform, which its checks must catch.
     #[must_use]
     pub fn with_faults(self, injected: InjectedFaults) -> Self {
         Self { injected, ..self }
-    }
-
-    fn deployed(&self, deployment: Deployment) -> Self {
-        Self { app: Arc::new(App::clone(&self.app).deployed(deployment)), ..self.clone() }
-    }
-
-    /// The version is planned before the world begins. So no error is accepted, and the runner guards all instances.
-    ///
-    /// The services and the allowances of the version before it still apply to the work that has begun.
-    fn deployed_after(&self, before: &Self) -> Self {
-        let plan = Planner::new(&before.app, &self.app, &Forms::default()).finish(&OpenWork::default());
-        let Deployment { version, unfit, renamed_fields, .. } =
-            plan.deployment(&before.app, &self.app, before.app.version() + 1);
-
-        let mut services = before.services.clone();
-        services.extend(self.services.clone());
-
-        let allowed = self.allowed.or(&before.allowed);
-        Self {
-            services,
-            allowed,
-            ..self.deployed(Deployment { version, unfit, renamed_fields, ..Deployment::default() })
-        }
-    }
-
-    /// This version, and those that follow it.
-    fn versions(&self) -> impl Iterator<Item = &Self> {
-        std::iter::successors(Some(self), |version| version.next.as_deref())
     }
 
     /// Whether anything happens in its worlds.

@@ -2,6 +2,7 @@
 //!
 //! A fault names its place: a time, or one attempt of one request. So it stays where it is when other items are removed.
 
+use super::Simulation;
 use crate::cluster::{NodeFault, NodeId};
 use crate::named::{Named as _, named_enum};
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
@@ -161,8 +162,20 @@ pub(super) struct Fault {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Switch {
     pub(super) at_ms: u64,
+    /// The time between its plan and `at_ms`. A plan is never made before the previous switch.
+    pub(super) gap_ms: u64,
     /// How long each node needs for it.
     pub(super) late_ms: [u64; NodeId::ALL.len()],
+}
+
+impl Switch {
+    /// The shortest time from this switch to the plan of `next`.
+    ///
+    /// `deploy` waits until all nodes have switched, so no node skips a version. But a rollback may interrupt it.
+    pub(super) fn pause_ms_before(&self, next: &Simulation) -> u64 {
+        let waiting_ms = if next.is_rollback { 0 } else { self.late_ms.into_iter().max().unwrap_or(0) };
+        waiting_ms + 1
+    }
 }
 
 #[derive(Clone, PartialEq, Debug, Default)]

@@ -1,10 +1,13 @@
 //! Makes a failing scenario smaller: removes requests and faults, and shortens faults, as long as the same thing fails.
 //!
+//! A failure that a plan does not foresee matters more than one that it does. So no plan may become stricter, and the time between
+//! a plan and its switch is removed only if the plan says the same without it.
+//!
 //! Limit: [`TURNS_MAX`]. It counts work and not time, so without a deadline the result is the same on every machine.
 
 use super::generate::DURATIONS_MS;
 use super::scenario::Scenario;
-use super::world::World;
+use super::world::{Verdict, World};
 use std::time::Instant;
 
 /// The most turns of all worlds that are tried.
@@ -13,11 +16,12 @@ const TURNS_MAX: u64 = 1_000_000;
 /// Returns the smaller scenario, and whether it passes without any one of its requests and faults.
 pub(super) fn shrink(
     start: &World<'_>,
-    scenario: Scenario,
+    failed: World<'_>,
     title: &str,
     deadline: Option<Instant>,
 ) -> (Scenario, bool) {
-    let mut search = Search { start, title, best: scenario, turns: 0, deadline };
+    let mut search =
+        Search { start, title, best: failed.scenario, verdicts: failed.verdicts, turns: 0, deadline };
     loop {
         let before = search.best.clone();
         search.remove(
@@ -33,6 +37,8 @@ pub(super) fn shrink(
             |best, range| best.without_requests(|at| range.contains(&at)),
         );
         search.shorten_faults();
+        search.plan_earlier();
+        search.shorten_gaps();
 
         if search.best == before {
             return (before, !search.is_exhausted());
@@ -44,6 +50,8 @@ struct Search<'a> {
     start: &'a World<'a>,
     title: &'a str,
     best: Scenario,
+    /// What the plans of the best scenario say.
+    verdicts: Vec<Verdict>,
     turns: u64,
     deadline: Option<Instant>,
 }
@@ -55,6 +63,11 @@ impl Search<'_> {
 
     /// Keeps the candidate if it fails in the same way.
     fn keep(&mut self, candidate: Scenario) {
+        self.keep_if(candidate, |_| true);
+    }
+
+    /// The same, if what its plans say also meets a condition.
+    fn keep_if(&mut self, candidate: Scenario, is_wanted: impl Fn(&[Verdict]) -> bool) {
         if self.is_exhausted() {
             return;
         }
@@ -62,8 +75,11 @@ impl Search<'_> {
         let mut world = self.start.clone();
         let fails = world.run(candidate, None).is_err_and(|violation| violation.title == self.title);
         self.turns += world.turns();
-        if fails {
+
+        let is_stricter = world.verdicts.iter().zip(&self.verdicts).any(|(new, old)| new > old);
+        if fails && !is_stricter && is_wanted(&world.verdicts) {
             self.best = world.scenario;
+            self.verdicts = world.verdicts;
         }
     }
 
@@ -97,5 +113,32 @@ impl Search<'_> {
                 }
             }
         }
+    }
+
+    /// Makes each plan that has findings as early as possible, if it is clean then and the scenario still fails.
+    fn plan_earlier(&mut self) {
+        for at in 0..self.best.switches.len() {
+            if self.verdicts.get(at).is_some_and(|verdict| *verdict != Verdict::Clean) {
+                let earliest = self.with_gap(at, self.best.switches[at].at_ms);
+                self.keep_if(earliest, |verdicts| verdicts.get(at) == Some(&Verdict::Clean));
+            }
+        }
+    }
+
+    /// Moves each plan to its switch, or else as close to it as the usual durations allow.
+    fn shorten_gaps(&mut self) {
+        for at in 0..self.best.switches.len() {
+            for gap_ms in [0].into_iter().chain(DURATIONS_MS) {
+                if gap_ms < self.best.switches[at].gap_ms {
+                    self.keep(self.with_gap(at, gap_ms));
+                }
+            }
+        }
+    }
+
+    fn with_gap(&self, at: usize, gap_ms: u64) -> Scenario {
+        let mut scenario = self.best.clone();
+        scenario.switches[at].gap_ms = gap_ms;
+        scenario
     }
 }

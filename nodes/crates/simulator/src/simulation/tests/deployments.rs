@@ -3,7 +3,8 @@
 //! An application is a template. Each of its names occurs in several places, and a change renames it in some of them.
 
 use super::{Example, explore, passes};
-use crate::simulation::{Profile, Simulation};
+use crate::simulation::world::World;
+use crate::simulation::{Profile, Simulation, Story};
 use cloudlysis_core::manifest::{App, SourceFile};
 use cloudlysis_core::registry::faults;
 use cloudlysis_core::{InjectedFault, InjectedFaults, quick_or_full};
@@ -327,7 +328,14 @@ fn a_plan_stops_changes_whose_names_and_types_all_fit() {
     assert!(errors[0].message.contains("`=` is missing"), "{errors:?}");
 }
 
+fn tell_without_gaps(simulation: &Simulation, seed: u64) -> Story {
+    let (mut scenario, faults) = simulation.scenario(seed, Profile::Contract).expect("a scenario");
+    scenario.switches.iter_mut().for_each(|switch| switch.gap_ms = 0);
+    World::start(simulation).expect("a world").narrate(|world| world.run(scenario, Some(faults)))
+}
+
 /// INV-DEP-7, and more: after a plan without errors and without unchecked parts, the world does not fail at all.
+/// That holds only for the work that the plan has seen, so each plan is made at the time of its switch.
 #[test]
 #[ignore = "slow: it runs many worlds"]
 fn a_clean_plan_is_followed_by_no_failure() {
@@ -355,8 +363,9 @@ fn a_clean_plan_is_followed_by_no_failure() {
         }
         tried += 1;
 
-        let story = first.deploying(&next.simulation(), rng.one_in(2)).tell_seed(seed, Profile::Contract);
-        let is_clean = !story.lines.iter().any(|line| line.text.starts_with("  `plan`"));
+        let story = tell_without_gaps(&first.deploying(&next.simulation(), rng.one_in(2)), seed);
+        let has_foreseen = |text: &str| text.starts_with("  `plan`") && !text.starts_with("  `plan` warns:");
+        let is_clean = !story.lines.iter().any(|line| has_foreseen(&line.text));
         clean += u64::from(is_clean);
         assert!(!is_clean || story.violation.is_none(), "seed {seed}, {changes:?}:\n{story}");
     }

@@ -10,6 +10,7 @@ mod outside;
 mod payloads;
 mod queries;
 mod steps;
+mod versions;
 
 use super::world::World;
 use super::{Counterexample, Options, Profile, Report, Simulation};

@@ -1,93 +1,90 @@
-//! A deployment in the middle of a world, and its rollback.
+//! The switch to another version in the middle of a world: a deployment or a rollback.
 //!
-//! It happens whatever its plan says, so that a story shows the harm. The story also has the errors of that plan.
+//! It happens whatever its plan says, so that a story shows the harm.
 //!
 //! Not simulated: the claims of new unique values for stored aggregates, and the time in which an earlier version of a view responds.
 
 use super::calls::Call;
 use super::observe::Key;
 use super::outages::OutageEvent;
+use super::plan::{Planned, Verdict};
 use super::{CheckResult, Event, World};
 use crate::cluster::NodeId;
 use crate::named::Named as _;
 use crate::simulation::Simulation;
 use crate::simulation::scenario::Switch;
-use crate::simulation::story::Violation;
+use crate::simulation::story::{Violation, duration_text};
 use cloudlysis_core::manifest::{App, EffectDef, SagaDef};
-use cloudlysis_core::plan::forms::Forms;
-use cloudlysis_core::plan::{History, Plan, Planner, Section, Severity, StoredEvent};
-use cloudlysis_core::saga::queries::open_work::OpenWork;
 use cloudlysis_core::saga::queries::result::{self, Progress};
 use cloudlysis_core::wire::id::Name;
-use std::collections::BTreeMap;
 
 impl<'s> World<'s> {
-    pub(super) fn schedule_switches(&mut self) {
-        for switch in self.scenario.switches.clone() {
-            self.after(switch.at_ms, Event::Switch(switch));
-        }
+    /// The version that follows the active one, and the switch to it.
+    pub(super) fn next_switch(&self) -> Option<(&'s Simulation, Switch)> {
+        let next = self.simulation.next.as_deref().filter(|_| !self.has_lost_messages())?;
+        let position = self.simulation.app.version() as usize - 1;
+        Some((next, *self.scenario.switches.get(position)?))
     }
 
-    pub(super) fn on_switch(&mut self, switch: Switch) -> CheckResult {
-        let Some(next) = self.simulation.next.as_deref().filter(|_| !self.has_lost_messages()) else {
-            return Ok(());
-        };
-        // A deployment is stored in the broker, and so are the events that its plan reads.
+    pub(super) fn on_switch(&mut self, planned: Box<Planned>) -> CheckResult {
+        let Some((next, switch)) = self.next_switch() else { return Ok(()) };
+        // A deployment is stored in the broker.
         if !self.cluster.broker.is_up() {
-            self.after(self.broker_away_ms() + 1, Event::Switch(switch));
+            self.after(self.broker_away_ms() + 1, Event::Switch(planned));
             return Ok(());
         }
-        self.tell_of_switch(next)?;
-        self.check_results(&next.app)?;
+        self.tell_of_switch(next, &planned);
+        self.check_results(&planned.app)?;
 
         self.simulation = next;
-        let has_new_views = self.cluster.deploy(&next.app, &next.tenants);
+        let has_new_views = self.cluster.deploy(&planned.app, &next.tenants);
         self.abandon_open_commands();
         self.outages.views_were_hit = true;
         for (node, late_ms) in NodeId::ALL.iter().zip(switch.late_ms) {
             self.after(late_ms, Event::Outage(OutageEvent::NodeRecovers(*node)));
+        }
+        if let Some(following) = &next.next {
+            self.schedule_plan(switch.pause_ms_before(following));
         }
 
         self.data.prepare_for(next, has_new_views);
         self.fold_again()
     }
 
-    /// The time until a switch that has waited for the broker. Clients wait too, because some are those of the new version.
+    /// The time until a switch that is overdue, or until its plan. Clients wait too, because some are those of the new version.
     pub(super) fn postponed_switch_ms(&self) -> Option<u64> {
-        self.simulation.next.as_ref()?;
-        let now_ms = self.now_ms();
-        let began_ms = self.began_ms?;
-        let is_overdue =
-            |event: &Event| matches!(event, Event::Switch(switch) if began_ms + switch.at_ms <= now_ms);
-        self.queue
-            .iter()
-            .find(|(_, event)| is_overdue(event))
-            .map(|((at_ms, _), _)| at_ms.saturating_sub(now_ms))
+        self.next_switch().filter(|(_, switch)| switch.at_ms <= self.elapsed_ms())?;
+        self.ms_until(|event| matches!(event, Event::Plan | Event::Switch(_)))
     }
 
-    fn tell_of_switch(&mut self, next: &Simulation) -> CheckResult {
+    fn tell_of_switch(&mut self, next: &Simulation, planned: &Planned) {
         if self.story.is_none() {
-            return Ok(());
+            return;
         }
 
-        let what = if next.app.version() == 2 { "the new version is deployed" } else { "it is rolled back" };
-        self.tell(None, || format!("DEPLOYMENT: {what}"));
-        for finding in self.plan(&next.app)?.findings {
-            if finding.severity == Severity::Error {
-                self.tell(None, || format!("  `plan` would have stopped it: {}", finding.message));
-            } else if finding.section == Section::Unchecked {
-                self.tell(None, || format!("  `plan` could not check {}", finding.message));
-            } else if finding.section == Section::Clients {
-                self.tell(None, || format!("  `plan` warns that {}", finding.message));
-            }
+        let what = if next.is_rollback {
+            format!("{} is rolled back", self.simulation.version_text())
+        } else {
+            format!("{} is deployed", next.version_text())
+        };
+        let when = match self.elapsed_ms() - planned.at_ms {
+            0 => String::new(),
+            gap_ms => format!(", {} after the plan", duration_text(gap_ms)),
+        };
+        self.tell(None, || format!("DEPLOYMENT: {what}{when}"));
+
+        for (tenant, saga, id) in self.replaced_instances(&planned.app).difference(&planned.instances) {
+            self.tell(Some(tenant), || match planned.verdict {
+                Verdict::Clean => format!("  the plan was clean, but saga {saga}/{id} began after it"),
+                Verdict::Warns | Verdict::Stops => format!("  saga {saga}/{id} began after the plan"),
+            });
         }
-        Ok(())
     }
 
     /// INV-DEP-6: the event that has started a finished instance leads to the same result with the next version.
     fn check_results(&self, next: &App) -> CheckResult {
         let txn = &self.cluster.runner.store.committed();
-        let active = &self.simulation.app;
+        let active = &self.cluster.app;
         let events = self.events_from(1)?;
 
         for (name, before) in &active.sagas {
@@ -110,30 +107,12 @@ impl<'s> World<'s> {
         Ok(())
     }
 
-    fn plan(&self, next: &App) -> CheckResult<Plan> {
-        let mut forms = Forms::default();
-        let mut histories = BTreeMap::<Key, Vec<StoredEvent>>::new();
-        for (seq, message) in self.events_from(1)? {
-            forms.add(seq, &message);
-            let key = (message.tenant.clone(), message.aggregate.clone(), message.id.clone());
-            histories.entry(key).or_default().push(StoredEvent { seq, message });
-        }
-
-        let mut planner = Planner::new(&self.simulation.app, next, &forms).with_faults(self.first.injected);
-        for messages in histories.into_values() {
-            messages.iter().for_each(|message| planner.check_example(message));
-            if !messages.iter().any(|stored| stored.message.is_erasure()) {
-                planner.check_history(&History { messages, is_whole: true });
-            }
-        }
-
-        let work = OpenWork::read(&self.cluster.runner.store.committed(), Some(next), self.cluster.now())?;
-        Ok(planner.finish(&work))
-    }
-
-    /// The active version, and then the others, whose work may still be open.
+    /// The active version, then the earlier ones from the latest, whose work may still be open, and then the later ones.
     fn versions(&self) -> impl Iterator<Item = &'s Simulation> + use<'s> {
-        [self.simulation].into_iter().chain(self.first.versions())
+        let (first, active) = (self.first, self.simulation);
+        let numbered = move |number| first.versions().find(|version| version.app.version() == number);
+        let earlier = (1..active.app.version()).rev().filter_map(numbered);
+        [active].into_iter().chain(earlier).chain(active.versions().skip(1))
     }
 
     fn apps(&self) -> impl Iterator<Item = &'s App> + use<'s> {

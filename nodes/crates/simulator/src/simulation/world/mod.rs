@@ -10,7 +10,7 @@
 //! - `commands`, `calls`, `responses`: the requests of clients and sagas, and the services
 //! - `webhooks`: services that call back
 //! - `outages`: faults of nodes and of the broker
-//! - `deployment`: the switch to another version
+//! - `plan`, `deployment`: the plan for another version, and the switch to it
 //! - `observe`, `data`: what was stored, and the rules over it
 //! - `timers`: how long the world waits for timers and schedules
 //! - `recording`: the messages and answers of a recorded instance
@@ -28,6 +28,7 @@ mod finished;
 mod observe;
 mod order;
 mod outages;
+mod plan;
 mod recording;
 mod responses;
 mod timeline;
@@ -38,7 +39,7 @@ use super::Simulation;
 use super::explore::Totals;
 use super::format::When;
 use super::generate::RequestFaults;
-use super::scenario::{Attempt, Fault, FaultKind, Request, RequestFault, Scenario, Start, Switch};
+use super::scenario::{Attempt, Fault, FaultKind, Request, RequestFault, Scenario, Start};
 use super::story::{Story, StoryLine, Violation};
 use crate::cluster::{Cluster, MS, Observation};
 use crate::panics;
@@ -52,6 +53,8 @@ use data::Data;
 use observe::Observations;
 use order::Order;
 use outages::{OutageEvent, Outages};
+use plan::Planned;
+pub(super) use plan::Verdict;
 use std::collections::BTreeMap;
 
 /// The most turns in a world, without those for its requests.
@@ -74,7 +77,9 @@ enum Event {
     Call(CallEvent),
     Outage(OutageEvent),
     Webhook(Box<webhooks::Delivery>),
-    Switch(Switch),
+    /// The plan for the next version is due.
+    Plan,
+    Switch(Box<Planned>),
 }
 
 #[derive(Clone, Debug)]
@@ -82,7 +87,9 @@ pub(super) struct World<'s> {
     /// It also gets the faults of requests that are chosen while the world runs.
     pub(super) scenario: Scenario,
     pub(super) totals: Totals,
-    /// The active version.
+    /// What each plan has said so far.
+    pub(super) verdicts: Vec<Verdict>,
+    /// The active version. Only the application of the cluster has the guards of its plan.
     simulation: &'s Simulation,
     /// The version with which the world has begun.
     first: &'s Simulation,
@@ -113,6 +120,7 @@ impl<'s> World<'s> {
         let mut world = Self {
             scenario: Scenario::default(),
             totals: Totals::default(),
+            verdicts: Vec::new(),
             simulation,
             first: simulation,
             cluster: Cluster::new(&simulation.app, simulation.at, &simulation.tenants, simulation.injected)?,
@@ -199,7 +207,7 @@ impl<'s> World<'s> {
         self.cluster.turns = 0;
         self.observed.steps_in_a_row = 0;
         self.schedule_outages();
-        self.schedule_switches();
+        self.schedule_plan(0);
         self.schedule_requests();
     }
 
@@ -223,7 +231,8 @@ impl<'s> World<'s> {
                     Event::Call(event) => self.on_call_event(event)?,
                     Event::Outage(event) => self.on_outage_event(event)?,
                     Event::Webhook(delivery) => self.on_webhook(*delivery)?,
-                    Event::Switch(switch) => self.on_switch(switch)?,
+                    Event::Plan => self.on_plan()?,
+                    Event::Switch(planned) => self.on_switch(planned)?,
                 }
             } else if is_done(self) {
                 return Ok(());
@@ -340,6 +349,12 @@ impl<'s> World<'s> {
     fn after(&mut self, delay_ms: u64, event: Event) {
         self.scheduled += 1;
         self.queue.insert((self.now_ms().saturating_add(delay_ms), self.scheduled), event);
+    }
+
+    /// The time until the first queued event of a kind.
+    fn ms_until(&self, is_wanted: fn(&Event) -> bool) -> Option<u64> {
+        let ((at_ms, _), _) = self.queue.iter().find(|(_, event)| is_wanted(event))?;
+        Some(at_ms.saturating_sub(self.now_ms()))
     }
 
     /// Counts an attempt of a request. Returns its fault and the duration of the fault.

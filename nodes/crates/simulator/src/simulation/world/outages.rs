@@ -62,9 +62,7 @@ impl World<'_> {
             return 0;
         }
 
-        let restart =
-            self.queue.iter().find(|(_, event)| matches!(event, Event::Outage(OutageEvent::BrokerRestarts)));
-        restart.map_or(0, |((at_ms, _), _)| at_ms.saturating_sub(self.now_ms()))
+        self.ms_until(|event| matches!(event, Event::Outage(OutageEvent::BrokerRestarts))).unwrap_or(0)
     }
 
     pub(super) fn schedule_outages(&mut self) {
