@@ -41,10 +41,14 @@ pub(crate) fn has_old_responses(tenant: &TenantId, txn: &dyn ReadTxn) -> Result<
     Table::Recovery.has_any(txn, &[PREFIX, &effect_prefix(tenant)].concat())
 }
 
-/// Removes the next of these responses from the ledger, unless an open instance names them. With `may_wait`, it keeps those that an
-/// open instance can still request, and counts that instance as behind until its next change.
+/// Removes the next of these responses from the ledger, unless an open instance names them.
+///
+/// With `may_wait`, it keeps those that an open instance has not requested yet. When only such responses are left, their instances
+/// count as behind until their next changes.
 pub(super) fn release_some(now: Now, may_wait: bool, cx: &mut StoreCx<'_>) -> Result<()> {
-    for row in Table::Recovery.rows(cx.txn(), PREFIX).take(ROWS_MAX) {
+    let mut awaited = Vec::new();
+    let mut released = 0;
+    for row in Table::Recovery.rows(cx.txn(), PREFIX) {
         let (key, owner) = row?;
         let ((tenant, id), (_, saga, correlation)) = parse_effect(&key[PREFIX.len()..])
             .zip(keys::parse_saga(&owner))
@@ -53,14 +57,23 @@ pub(super) fn release_some(now: Now, may_wait: bool, cx: &mut StoreCx<'_>) -> Re
         match Instance::read(cx.txn(), &owner)?.filter(|instance| !instance.status.is_final()) {
             Some(open) if work_ids((&tenant, &saga, &correlation), &open, cx.txn())?.contains(&id) => {}
             Some(_) if may_wait => {
-                cx.put(Table::Recovery, &behind_key(&owner), &owner);
+                awaited.push(owner);
                 continue;
             }
             Some(_) | None => remove_one(&tenant, &id, cx)?,
         }
+
         cx.delete(Table::Recovery, &key);
+        released += 1;
+        if released == ROWS_MAX {
+            break;
+        }
     }
 
-    cx.remove_copies(now);
+    if released > 0 {
+        cx.remove_copies(now);
+    } else {
+        awaited.iter().for_each(|owner| cx.put(Table::Recovery, &behind_key(owner), owner));
+    }
     Ok(())
 }
