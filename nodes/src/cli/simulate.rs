@@ -44,9 +44,9 @@ pub struct SimulateArguments {
     /// Show what the sagas in this folder would decide differently: for the instances in --from, or for simulated ones.
     #[arg(long, value_name = "APP_DIR")]
     pub against: Option<PathBuf>,
-    /// Plan and deploy the application in this folder in the middle of each world; can be repeated, for several versions in a row.
+    /// Plan and deploy the application in this folder in the middle of each world; repeat the flag for each further version.
     ///
-    /// The rules of each version must hold while it is active. A folder without simulations gets those of the folder before it.
+    /// `always` is checked with the rules of the active version, and `eventually` with those of the last one. A folder without simulations gets those of the folder before it.
     #[arg(long, value_name = "APP_DIR", conflicts_with_all = ["from", "against", "save", "plant"])]
     pub deploy: Vec<PathBuf>,
     /// With --deploy: also roll the last deployment back.

@@ -81,6 +81,11 @@ async fn the_replay_command_and_errors_name_the_deployed_folders() {
     assert!(out.contains(&format!("version 3 ({folder}) is deployed")), "{out}");
     assert!(out.contains(&format!(" --deploy {SHOP} --deploy {folder} ")), "{out}");
 
+    std::fs::write(wrong.path().join("simulation/added.yaml"), "simulation: added\n").expect("a file");
+    let (out, log) = run(0, &["simulate", SHOP, "--deploy", folder, "--deploy", SHOP, "--seeds", "1"]).await;
+    assert!(log.contains(&format!("`added` in {folder} does not run")), "{log}");
+    assert!(out.contains(&format!("the versions are {SHOP}, then {folder}, then {SHOP};")), "{out}");
+
     let invalid = shop_with("sagas/checkout.yaml", "starts_on:", "begins_on:");
     let folder = text(invalid.path());
     let (json, log) = run(2, &["simulate", SHOP, "--deploy", SHOP, "--deploy", folder, "--json"]).await;

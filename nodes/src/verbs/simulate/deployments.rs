@@ -2,6 +2,7 @@
 
 use super::{Loaded, SimulateError};
 use crate::cli::SimulateArguments;
+use crate::verbs::output::progress;
 use cloudlysis_simulator::simulation::{self, Simulation};
 use std::path::Path;
 
@@ -20,6 +21,16 @@ pub(super) fn add(
         let in_folder = |error| SimulateError::Deployed { folder: folder.clone(), source: Box::new(error) };
         let of_folder = read(folder, described_in, arguments).map_err(in_folder)?;
 
+        for added in
+            of_folder.iter().filter(|added| described_in == folder && is_new(added, &of_folder, &simulations))
+        {
+            let folder = folder.display();
+            progress(&format!(
+                "warning: `{}` in {folder} does not run, because the first folder lacks it",
+                added.name
+            ));
+        }
+
         let rolls_back = arguments.rollback && at + 1 == arguments.deploy.len();
         for simulation in &mut simulations {
             let next = counterpart(simulation, &of_folder).map_err(in_folder)?;
@@ -28,6 +39,12 @@ pub(super) fn add(
         }
     }
     Ok(simulations)
+}
+
+/// Whether no simulation of the first folder continues with this one. The built-in one is replaced by the first in a folder.
+fn is_new(added: &Simulation, of_folder: &[Simulation], simulations: &[Simulation]) -> bool {
+    let continues = |first| counterpart(first, of_folder).is_ok_and(|next| next.name == added.name);
+    !simulations.iter().any(continues)
 }
 
 /// The simulations in `described_in`, for the application in `folder`.

@@ -72,7 +72,15 @@ fn notes(Outcome { simulation, report, .. }: &Outcome<'_>, arguments: &SimulateA
     if let Some(name) = &arguments.plant {
         notes.push(format!("the planted mistake `{name}` was NOT found"));
     }
-    if simulation.file.is_none() {
+    if !arguments.deploy.is_empty() {
+        let folders = [&arguments.application.app_dir].into_iter().chain(&arguments.deploy);
+        let folders = Vec::from_iter(folders.map(|folder| folder.display().to_string()));
+        notes.push(format!(
+            "the versions are {}; the coverage counts only the first",
+            folders.join(", then ")
+        ));
+    }
+    if !simulation.has_file() {
         notes.push("only the built-in checks ran: write your own rules in simulation/*.yaml".to_owned());
     }
     if manual_actions > 0 {

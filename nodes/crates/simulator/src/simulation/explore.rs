@@ -52,8 +52,10 @@ pub struct Totals {
     pub cut_short: u64,
     /// The steps that sagas have requested.
     pub steps: BTreeSet<(Name, Name)>,
-    /// The positions of the rules that were evaluated.
-    pub(super) rules: BTreeSet<usize>,
+    /// The rules that were evaluated: the number of a version, and a position in its rules.
+    pub(super) rules: BTreeSet<(u32, usize)>,
+    /// By the text for a plan: in how many worlds it had errors, and one of them.
+    pub(super) failed_plans: BTreeMap<String, (u64, String)>,
     pub(super) accepted: BTreeSet<MessageType>,
     /// The codes with which requests were refused.
     pub(super) refused: BTreeMap<MessageType, BTreeSet<String>>,
@@ -71,6 +73,12 @@ impl Totals {
         self.cut_short += other.cut_short;
         self.steps.extend(other.steps);
         self.rules.extend(other.rules);
+        for (plan, (worlds, error)) in other.failed_plans {
+            // The least error, so that it does not depend on the order of the worlds.
+            let (all, example) = self.failed_plans.entry(plan).or_insert((0, error.clone()));
+            *all += worlds;
+            *example = error.min(example.clone());
+        }
         self.accepted.extend(other.accepted);
         for (message, codes) in other.refused {
             self.refused.entry(message).or_default().extend(codes);
@@ -278,6 +286,12 @@ impl Simulation {
     #[must_use]
     pub fn gaps(&self, totals: &Totals) -> Vec<String> {
         let mut gaps = Vec::new();
+        for (plan, (worlds, error)) in &totals.failed_plans {
+            gaps.push(format!(
+                "the plan for {plan} had errors in {worlds} world(s), so `deploy` would stop: {error}"
+            ));
+        }
+
         for message in &self.not_sent {
             gaps.push(format!("{message} is not sent: add it to `clients`, with a `payload`"));
         }
@@ -315,11 +329,7 @@ impl Simulation {
             }
         }
 
-        for (at, rule) in self.rules.iter().enumerate() {
-            if !totals.rules.contains(&at) {
-                gaps.push(format!("{}: there was nothing to check for `{}`", rule.location, rule.title));
-            }
-        }
+        gaps.extend(self.unchecked_rules(totals));
         gaps
     }
 }

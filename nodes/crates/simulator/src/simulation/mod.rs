@@ -136,8 +136,8 @@ impl Simulation {
     }
 
     /// The same with a fault in the platform, which its checks must catch.
-    #[must_use]
-    pub fn with_faults(self, injected: InjectedFaults) -> Self {
+    #[cfg(test)]
+    fn with_faults(self, injected: InjectedFaults) -> Self {
         Self { injected, ..self }
     }
 

@@ -4,9 +4,12 @@
 //!
 //! Limit: [`DEPLOYMENTS_MAX`].
 
-use super::Simulation;
+use super::format::{Rule, When};
+use super::{Simulation, Totals};
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::manifest::{App, Deployment};
 use cloudlysis_core::plan::Plan;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The most folders that are deployed in one world. Each adds the requests of its clients.
@@ -61,6 +64,38 @@ impl Simulation {
     /// This version, and those that follow it.
     pub(super) fn versions(&self) -> impl Iterator<Item = &Self> {
         std::iter::successors(Some(self), |version| version.next.as_deref())
+    }
+
+    /// Whether any version has a file with rules.
+    #[must_use]
+    pub fn has_file(&self) -> bool {
+        self.versions().any(|version| version.file.is_some())
+    }
+
+    /// One line for each rule that no world has evaluated in any version.
+    pub(super) fn unchecked_rules(&self, totals: &Totals) -> Vec<String> {
+        let all = self
+            .versions()
+            .flat_map(|version| version.rules.iter().enumerate().map(move |rule| (version, rule)));
+        let (checked, unchecked): (Vec<_>, Vec<_>) =
+            all.partition(|(version, (at, _))| totals.rules.contains(&(version.app.version(), *at)));
+        let mut titles: BTreeSet<&str> =
+            checked.iter().map(|(_, (_, rule))| rule.title.as_str()).collect_tree();
+
+        let mut lines = Vec::new();
+        for (version, (_, Rule { when, title, location, .. })) in unchecked.into_iter().rev() {
+            if !titles.insert(title) {
+                continue;
+            }
+            lines.push(if *when == When::Eventually && version.next.is_some() {
+                let version = version.version_text();
+                format!("{location} of {version}: `{title}` was not checked, because the last version does not have it")
+            } else {
+                format!("{location}: there was nothing to check for `{title}`")
+            });
+        }
+        lines.reverse();
+        lines
     }
 
     /// `version 2 (./v2)`

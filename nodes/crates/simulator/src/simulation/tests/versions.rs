@@ -182,3 +182,34 @@ fn a_reduced_story_has_the_gap_that_makes_a_plan_clean() {
         assert!(position(&story, "the plan was clean, but saga hold/job-").is_some(), "{story}");
     }
 }
+
+fn gaps_of(simulation: &Simulation) -> Vec<String> {
+    let report = simulation.explore(&Options {
+        seeds: 0..10,
+        profile: Profile::None,
+        deadline: None,
+        progress: &|_| {},
+    });
+    assert_eq!(report.failure, None);
+    simulation.gaps(&report.totals)
+}
+
+#[test]
+fn a_run_that_passes_names_a_rule_that_only_a_middle_version_has() {
+    let second = edition(2).with("simulation/jobs.yaml", "always:", "eventually:\n  never: 'false'\nalways:");
+    let gaps = gaps_of(&in_a_row(&[edition(1), second, edition(3)], false));
+    let is_named = |gap: &String| gap.contains("of version 2 (v2): `eventually: never` was not checked");
+    assert_eq!(gaps.iter().filter(|gap| is_named(gap)).count(), 1, "{gaps:?}");
+}
+
+#[test]
+fn a_run_that_passes_names_a_plan_with_errors() {
+    let never_released = |example: Example| {
+        let release = ", then: [{ command: job.release, within: 10s }] }";
+        example.with("simulation/jobs.yaml", release, " }\nallow: { waiting: [hold] }")
+    };
+    let versions = [edition(1), with_renamed_field(edition(2))].map(never_released);
+
+    let gaps = gaps_of(&in_a_row(&versions, false));
+    assert!(gaps[0].starts_with("the plan for version 2 (v2) had errors in "), "{gaps:?}");
+}

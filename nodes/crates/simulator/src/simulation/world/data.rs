@@ -218,7 +218,7 @@ impl World<'_> {
         };
 
         for item in items {
-            self.totals.rules.insert(position);
+            self.totals.rules.insert((self.simulation.app.version(), position));
             let Some(mut violation) = self.data.violation(rule, tenant, queries.as_ref(), item) else {
                 continue;
             };

@@ -69,6 +69,9 @@ impl World<'_> {
         let verdict = Verdict::of(&plan);
         self.verdicts.push(verdict);
         self.tell_of_plan(next, &plan);
+        if let Some(error) = plan.with_severity(Severity::Error).next() {
+            self.totals.failed_plans.insert(self.plan_text(next), (1, error.message.clone()));
+        }
 
         let deployment = deployment(&plan, [&self.cluster.app, &next.app], work);
         let planned = Box::new(Planned {
@@ -125,16 +128,20 @@ impl World<'_> {
         replaced.map(|(key, _)| key.clone()).collect_tree()
     }
 
+    fn plan_text(&self, next: &Simulation) -> String {
+        if next.is_rollback {
+            format!("the rollback of {}", self.simulation.version_text())
+        } else {
+            next.version_text()
+        }
+    }
+
     fn tell_of_plan(&mut self, next: &Simulation, plan: &Plan) {
         if self.story.is_none() {
             return;
         }
 
-        let what = if next.is_rollback {
-            format!("the rollback of {}", self.simulation.version_text())
-        } else {
-            next.version_text()
-        };
+        let what = self.plan_text(next);
         let result = match Verdict::of(plan) {
             Verdict::Clean => "is clean",
             Verdict::Warns => "has warnings, but no errors",
