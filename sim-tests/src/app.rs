@@ -2,7 +2,7 @@
 //! recurring schedules. A [generated](crate::generated) application replaces all of these.
 
 use crate::generated::changes::Version;
-use crate::plan::Plan;
+use crate::plan::{Application, Plan};
 use cloudlysis_core::manifest::{AggregateDef, App, EffectDef, SagaDef, SourceFile};
 use cloudlysis_core::plan::Planner;
 use cloudlysis_core::plan::forms::Forms;
@@ -40,16 +40,6 @@ const ADDED: [&str; 12] = [
     "effects/charge_card.yaml",
     "effects/ship_parcel.yaml",
 ];
-
-cloudlysis_machine::named_enum! {
-    /// What a world is mostly about.
-    pub enum Application {
-        /// Many orders and transfers.
-        Shop = "shop",
-        /// Manifests that the seed generates.
-        Generated = "generated",
-    }
-}
 
 static SHOP: LazyLock<Editions> = LazyLock::new(|| {
     let load = |edition| Arc::new(load(&shop_folder(), &ADDED, edition));

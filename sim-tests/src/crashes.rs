@@ -120,9 +120,6 @@ impl Crashes {
     }
 
     /// Prints a table.
-    ///
-    /// # Errors
-    /// If `out` cannot be written.
     pub fn print(&self, out: &mut impl Write) -> io::Result<()> {
         writeln!(out, "| machine | crash point | what it left | times |")?;
         writeln!(out, "|---|---|---|--:|")?;

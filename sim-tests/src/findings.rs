@@ -1,10 +1,9 @@
 //! Findings: wrong results that do not end their world, sorted into kinds by their causes.
 //!
-//! A violation ends a world, because its oracles can no longer follow the machines. After a wrong amount they still can. So a known
-//! fault hides no other one. [`EXPECTED`](crate::exemptions::EXPECTED) lists the kinds that the product still has, and any other
+//! A violation ends a world, because its oracles can no longer follow the machines. After a wrong amount they still can.
+//! [`EXPECTED`](crate::exemptions::EXPECTED) lists the kinds that the product still has, and any other
 //! kind is a failure.
 
-use crate::exemptions::EXPECTED;
 use cloudlysis_core::Invariant;
 use cloudlysis_core::registry::invariants;
 use std::fmt;
@@ -46,11 +45,12 @@ kinds! {
     RenamedStartsAgain = "renamed-starts-again", CONS_1, "one event starts a saga under its old name and under its new one";
     Rebuilt = "rebuilt", CONS_1, "an instance is rebuilt with another version, and charges another amount, twice or never";
     KilledActs = "killed-acts", SAGA_18, "an instance that an operator has ended acts after a rebuild, without a decision";
-    OldSignal = "old-signal", SAGA_24, "a rebuild gives the signal of one run to a later one";
+    RebuiltGetsMore = "rebuilt-gets-more", SAGA_24, "a rebuild gives a finished run a message that it had not got";
     RestoredCallsAgain = "restored-calls-again", EFF_11, "after the restore of the streams, an open instance repeats a lost call without a decision";
+    WrongAmount = "wrong-amount", CONS_1, "a charge or a sum is wrong, and no change of the amount explains that";
     ChargedTwice = "charged-twice", CONS_1, "a bill is charged under two keys";
     NotCharged = "not-charged", CONS_1, "a bill is not charged, and nothing shows that";
-    WrongSum = "wrong-sum", CONS_1, "a view has a wrong sum of the bills";
+    WrongSum = "wrong-sum", CONS_1, "a view misreads the bills that another version has stored";
 
     CarefulRefused = "careful-refused", DEP_7, "a plan refuses a change that leaves all open work alone";
     CarefulAmountRefused = "careful-amount-refused", DEP_7, "a plan refuses a change of the amount within a saga, its children and its effects";
@@ -60,18 +60,14 @@ kinds! {
 
     RunOvertakes = "run-overtakes", SAGA_5, "a call of the next run overtakes a command of the last one";
     IgnoredMessage = "ignored-message", RENEW_4, "a message matches an empty case of the open run, and goes to the next run";
+    ResultChanges = "result-changes", SAGA_21, "a message starts two runs, and its final result changes when the second one begins";
     CopiedEvent = "copied-event", SAGA_26, "an instance gets a copy of an event from before its start";
     TakenVersion = "taken-version", SAGA_26, "a saga that was deployed later starts with a message whose version was taken";
 
     ViewKeepsErased = "view-keeps-erased", PRJ_2, "a view keeps the effect of erased events, which a new build lacks";
+    ErasedInLane = "erased-in-lane", ERS_3, "an erasure is reported as clean, although a dead letter of the outbox has its data";
     OrphanedConsumer = "orphaned-consumer", LIVE_1, "an erasure waits for the consumer of a version that a restored view does not have";
     LoneErasure = "lone-erasure", PRJ_2, "a view runs its program for `erased` without the earlier events";
-}
-
-impl Kind {
-    pub fn is_expected(self) -> bool {
-        EXPECTED.iter().any(|(kind, ..)| *kind == self)
-    }
 }
 
 /// What has happened, each line with its time in nanoseconds.

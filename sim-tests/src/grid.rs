@@ -47,9 +47,6 @@ impl Grid {
     }
 
     /// Prints a table.
-    ///
-    /// # Errors
-    /// If `out` cannot be written.
     pub fn print(&self, out: &mut impl Write) -> io::Result<()> {
         writeln!(out, "| fault | of | machine | detected | halted | quarantined | agrees |")?;
         writeln!(out, "|---|---|---|--:|--:|--:|--:|")?;

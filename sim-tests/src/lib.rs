@@ -66,6 +66,7 @@ pub mod workload;
 pub mod world;
 
 use cloudlysis_allocator as _;
+use serde as _; // For `named_enum!`.
 use std::fmt::Display;
 
 /// The variant with this name.

@@ -39,9 +39,6 @@ impl Meetings {
     }
 
     /// Prints a table, unless nothing has met.
-    ///
-    /// # Errors
-    /// If `out` cannot be written.
     pub fn print(&self, out: &mut impl Write) -> io::Result<()> {
         if self.0.is_empty() {
             return Ok(());

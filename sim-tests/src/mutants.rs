@@ -4,8 +4,7 @@
 //! scenario that triggers it. One of the listed invariants must fail. If another oracle fails first, this is reported but
 //! does not count.
 
-use crate::app::Application;
-use crate::plan::Scenario;
+use crate::plan::{Application, Scenario};
 use crate::run::Job;
 use crate::trace::Keep;
 use cloudlysis_core::Invariant;
@@ -66,7 +65,8 @@ pub fn run_mutant(mutant: &Mutant, first_seed: u64) -> MutantResult {
 /// change, worlds change too: then the search goes on, and `sim mutants` prints the new seed.
 const CAUGHT_BY_SEED: &[(InjectedFault, u64)] = &[
     (faults::CONSUMER_TRUST_STREAM_END, 184_455_985_533_052),
-    (faults::SAGA_TIMER_KEEPS_GRACE, 19_462),
+    (faults::SAGA_TIMER_KEEPS_GRACE, 271),
+    (faults::PLAN_IGNORES_INSTANCES, 285),
     (faults::JOB_ACCEPT_LOST_LEASE, 49),
     (faults::JOB_IGNORE_CANCEL, 32),
     (faults::SAGA_SIGNAL_ID_SHARED, 18),
@@ -152,7 +152,7 @@ const CAUGHT_BY_SEED: &[(InjectedFault, u64)] = &[
     (faults::SAGA_RUN_TAKES_ALL, 6),
     (faults::EFFECT_COUNTS_COMMIT, 13),
     (faults::EFFECT_SHARE_CIRCUIT, 32),
-    (faults::EFFECT_PROBE_WITH_RETRIES, 168),
+    (faults::EFFECT_PROBE_WITH_RETRIES, 496),
     (faults::EFFECT_SHARE_CREDENTIALS, 49),
     (faults::DEFERRED_TIMER_OVERTAKES, 197),
     (faults::EFFECT_FORGETS_WAIT, 27),
@@ -190,7 +190,7 @@ const CAUGHT_BY_SEED: &[(InjectedFault, u64)] = &[
     (faults::SAGA_ERASURE_KEEPS_RESPONSES, 21),
     (faults::SAGA_ERASURE_SKIPS_CALLS, 158),
     (faults::SAGA_CHILD_GETS_TYPES, 27),
-    (faults::RUNNER_ERASURE_SKIPS_OUTBOX, 20_819_000_079),
+    (faults::RUNNER_ERASURE_SKIPS_OUTBOX, 107),
     (faults::RUNNER_ERASURE_SKIPS_RECEIVERS, 60),
 ];
 

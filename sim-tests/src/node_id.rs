@@ -68,11 +68,8 @@ impl fmt::Display for NodeId {
 /// A kind of node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Kind {
-    /// Aggregate nodes.
     Aggregate,
-    /// The projection node.
     Projection,
-    /// The runner.
     Runner,
 }
 

@@ -5,7 +5,6 @@
 //! long outage.
 
 use crate::action::Action;
-use crate::app::Application;
 use crate::chance::RandomFaults;
 use crate::departure::Departure;
 use crate::deployment::Deployment;
@@ -22,6 +21,16 @@ use cloudlysis_io_sim::network::Delays;
 use cloudlysis_io_sim::rng::Rng;
 use cloudlysis_io_sim::services::Keys;
 use std::num::NonZeroU64;
+
+cloudlysis_machine::named_enum! {
+    /// What a world is mostly about.
+    pub enum Application {
+        /// Many orders and transfers.
+        Shop = "shop",
+        /// Manifests that the seed generates.
+        Generated = "generated",
+    }
+}
 
 cloudlysis_machine::named_enum! {
     /// The group of faults that are possible in a run.
@@ -87,11 +96,9 @@ pub struct Plan {
     pub scenario: Scenario,
     pub application: Application,
     pub shape: Shape,
-    /// The fault rates.
     pub faults: Faults,
     /// Number of tenants, at least two.
     pub tenants: u64,
-    /// Number of orders.
     pub orders: u64,
     /// Number of transfers between accounts.
     pub transfers: u64,
@@ -108,19 +115,14 @@ pub struct Plan {
     pub delays: Delays,
     /// How long an adapter waits for a response, in milliseconds.
     pub request_timeout_ms: u64,
-    /// Limits of the consumers.
     pub consumer: consumer::Limits,
     /// Limits of the time slices of tenants.
     pub fairness: fairness::Limits,
-    /// Limits of the aggregate nodes.
     pub aggregate: aggregate::Limits,
-    /// Limits of the outbox.
     pub outbox: outbox::Limits,
-    /// Limits of the effects.
     pub effect: effect::Limits,
     /// Limits of the timers.
     pub schedule: timers::Limits,
-    /// How effects are dispatched.
     pub dispatch: Dispatch,
     /// Whether sagas and effects run in two processes.
     pub halves: bool,

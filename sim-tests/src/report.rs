@@ -56,9 +56,6 @@ impl Summary {
     }
 
     /// Prints a table of the crashes. Returns whether every cell was reached or has a listed reason.
-    ///
-    /// # Errors
-    /// If `out` cannot be written.
     pub fn print_crashes(&self, out: &mut impl Write) -> io::Result<bool> {
         writeln!(out)?;
         self.stats.crashed.print(out)?;
@@ -76,10 +73,20 @@ impl Summary {
 }
 
 /// Runs jobs, stops at the first failure, and explains it.
-///
-/// # Errors
-/// If `out` cannot be written.
 pub fn run(out: &mut (impl Write + Send), jobs: &[Job]) -> io::Result<Summary> {
+    let summary = run_until(out, jobs, |summary| !summary.failed.is_empty())?;
+    for (job, _) in &summary.failed {
+        writeln!(out, "\n{}", run::story(*job, CAUSES_MAX))?;
+    }
+    Ok(summary)
+}
+
+/// Runs jobs until the summary is enough, and prints one line for each failure.
+pub fn run_until(
+    out: &mut (impl Write + Send),
+    jobs: &[Job],
+    is_enough: fn(&Summary) -> bool,
+) -> io::Result<Summary> {
     let started = Instant::now();
     let mut last_progress = started;
     let mut summary = Summary::default();
@@ -87,7 +94,10 @@ pub fn run(out: &mut (impl Write + Send), jobs: &[Job]) -> io::Result<Summary> {
 
     run::run_all(jobs, Keep::Nothing, |verdict| {
         summary.add(&verdict);
-        if last_progress.elapsed() > PROGRESS_EVERY {
+        if let Some(failure) = verdict.failure.as_ref().map(ToString::to_string) {
+            written =
+                writeln!(out, "{}: {}", verdict.job.arguments(), failure.lines().next().unwrap_or_default());
+        } else if last_progress.elapsed() > PROGRESS_EVERY {
             last_progress = Instant::now();
             written = writeln!(
                 out,
@@ -97,14 +107,11 @@ pub fn run(out: &mut (impl Write + Send), jobs: &[Job]) -> io::Result<Summary> {
                 started.elapsed().as_secs()
             );
         }
-        summary.failed.is_empty() && written.is_ok()
+        !is_enough(&summary) && written.is_ok()
     });
     written?;
 
     print_summary(out, &summary, started.elapsed())?;
-    for (job, _) in &summary.failed {
-        writeln!(out, "\n{}", run::story(*job, CAUSES_MAX))?;
-    }
     Ok(summary)
 }
 
@@ -145,9 +152,6 @@ pub struct Lines {
 }
 
 /// Runs one job again and prints its events. Returns whether all invariants hold.
-///
-/// # Errors
-/// If `out` cannot be written.
 pub fn replay(out: &mut impl Write, job: Job, lines: &Lines) -> io::Result<bool> {
     let (verdict, world) = job.run(Keep::Lines);
     if let Some(world) = &world {
@@ -180,34 +184,7 @@ pub fn replay(out: &mut impl Write, job: Job, lines: &Lines) -> io::Result<bool>
     Ok(failure.is_none())
 }
 
-/// Runs all jobs, also after a failure, and prints one line for each failure.
-///
-/// # Errors
-/// If `out` cannot be written.
-pub fn run_to_end(out: &mut (impl Write + Send), jobs: &[Job]) -> io::Result<Summary> {
-    let started = Instant::now();
-    let mut summary = Summary::default();
-    let mut written = Ok(());
-
-    run::run_all(jobs, Keep::Nothing, |verdict| {
-        summary.add(&verdict);
-        if let Some(failure) = &verdict.failure {
-            let failure = failure.to_string();
-            written =
-                writeln!(out, "{}: {}", verdict.job.arguments(), failure.lines().next().unwrap_or_default());
-        }
-        written.is_ok()
-    });
-    written?;
-
-    print_summary(out, &summary, started.elapsed())?;
-    Ok(summary)
-}
-
 /// Runs every job twice, and returns the jobs whose runs differ.
-///
-/// # Errors
-/// If `out` cannot be written.
 pub fn meta(out: &mut impl Write, jobs: &[Job]) -> io::Result<Vec<Job>> {
     let mut first = BTreeMap::new();
     let mut differing = Vec::new();
@@ -238,9 +215,6 @@ pub fn meta(out: &mut impl Write, jobs: &[Job]) -> io::Result<Vec<Job>> {
 }
 
 /// Prints how far a failing world was reduced.
-///
-/// # Errors
-/// If `out` cannot be written.
 pub fn shrunk(out: &mut impl Write, shrunk: &Shrunk) -> io::Result<()> {
     let Shrunk { failure, faults: (before, after), runs, is_complete, .. } = shrunk;
     // The script has the story of a finding.
@@ -256,9 +230,6 @@ pub fn shrunk(out: &mut impl Write, shrunk: &Shrunk) -> io::Result<()> {
 }
 
 /// Injects every fault, and returns those that none of their listed invariants caught.
-///
-/// # Errors
-/// If `out` cannot be written.
 pub fn mutants(
     out: &mut (impl Write + Send),
     first_seed: u64,
@@ -314,9 +285,6 @@ fn print_result(
 }
 
 /// Runs disasters and prints the grid. Returns the summary and the grid.
-///
-/// # Errors
-/// If `out` cannot be written.
 pub fn disasters(out: &mut (impl Write + Send), jobs: &[Job]) -> io::Result<(Summary, Grid)> {
     let summary = run(out, jobs)?;
     writeln!(out)?;

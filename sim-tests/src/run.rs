@@ -1,10 +1,9 @@
 //! Runs one seed, or many seeds on all cores, and explains a failure.
 
-use crate::app::Application;
 use crate::findings::{Finding, Kind};
 use crate::generated::manifests::text_of_sagas;
 use crate::oracles::Violation;
-use crate::plan::{Plan, Scenario};
+use crate::plan::{Application, Plan, Scenario};
 use crate::trace::Keep;
 use crate::world::runbook::Aftermath;
 use crate::world::{Stats, World};
@@ -36,7 +35,6 @@ pub struct Verdict {
     pub failure: Option<Failure>,
     /// The kinds of all findings, also the expected ones.
     pub kinds: Vec<Kind>,
-    /// Counts of what happened.
     pub stats: Stats,
     /// The coverage marks that were hit.
     pub marks: MarkCounts,

@@ -39,14 +39,13 @@
 //! and `sim shrink` writes one.
 
 use crate::action::{Action, DiesAt};
-use crate::app::Application;
 use crate::chance::{FaultId, RandomFaults};
 use crate::deployment::DEPLOYMENTS_MAX;
 use crate::findings::Kind;
 use crate::generated::Feature;
 use crate::node_id::NodeId;
 use crate::one_of;
-use crate::plan::{Plan, Scenario};
+use crate::plan::{Application, Plan, Scenario};
 use crate::run::{self, Failure};
 use crate::trace::Keep;
 use crate::world::World;
@@ -208,7 +207,6 @@ impl Setting {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Script {
-    /// The comments.
     pub comments: Vec<String>,
     pub application: Application,
     /// Which random faults are possible.

@@ -2,7 +2,7 @@
 //!
 //! The world sends these as commands, and the oracles compare the results with them.
 
-use cloudlysis_core::wire::id::{EntityId, TenantId};
+use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_io_sim::rng::Rng;
 
 /// The articles that all shops sell.
@@ -101,4 +101,8 @@ impl Bank {
             .collect();
         Self { deposits, transfers }
     }
+}
+
+pub(crate) fn name(text: &str) -> Name {
+    Name::parse(text).expect("a name")
 }

@@ -19,8 +19,7 @@
 use clap::{Args, Parser, Subcommand};
 use cloudlysis_core::faults::InjectedFault;
 use cloudlysis_core::registry::faults;
-use sim_tests::app::Application;
-use sim_tests::plan::Scenario;
+use sim_tests::plan::{Application, Scenario};
 use sim_tests::report::{self, Lines};
 use sim_tests::run::{Job, jobs};
 use sim_tests::script::Script;
@@ -222,8 +221,12 @@ fn main() -> io::Result<ExitCode> {
     let holds = match Arguments::parse().command {
         Command::Run { seeds: Seeds { seed, seeds }, kind, keep_going } => {
             let jobs = jobs(kind.application, seed, seeds, &kind.scenarios(), kind.fault);
-            let run = if keep_going { report::run_to_end } else { report::run };
-            run(&mut out, &jobs)?.failed.is_empty()
+            let summary = if keep_going {
+                report::run_until(&mut out, &jobs, |_| false)
+            } else {
+                report::run(&mut out, &jobs)
+            };
+            summary?.failed.is_empty()
         }
         Command::Grid { seeds: Seeds { seed, seeds } } => {
             let jobs = jobs(Application::Shop, seed, seeds, &[Scenario::Disaster], None);

@@ -320,9 +320,6 @@ pub fn run(seed: u64, fault: Option<InjectedFault>, counts: &mut Counts) -> Resu
 }
 
 /// Runs consecutive seeds until one fails, and prints the result. Returns what has happened, if all hold.
-///
-/// # Errors
-/// If `out` cannot be written.
 pub fn report(
     out: &mut impl Write,
     first: u64,

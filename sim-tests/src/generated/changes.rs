@@ -51,7 +51,8 @@ pub struct Version {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Change {
-    /// The carriers from `first` to `last` get another form. With `converts`, upcasts and `migrate` convert the stored amounts.
+    /// The carriers from `first` to `last` get another form. With `converts`, upcasts and `migrate` convert those that
+    /// are events or states.
     Amount {
         first: Carrier,
         last: Carrier,
@@ -162,6 +163,10 @@ impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Self::Amount { first, last, how, converts } => {
+                let converts = converts
+                    && [Carrier::Event, STATES[0], STATES[1]]
+                        .iter()
+                        .any(|stored| (first..=last).contains(stored));
                 let verb = match how {
                     Conversion::Scale => "changes the unit of the amount",
                     Conversion::Rename => "renames the amount",

@@ -45,7 +45,7 @@ pub struct Route {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Child {
-    /// A signal can end the pause.
+    /// A signal can change its state during the pause.
     pause_ms: Option<u64>,
     /// It makes the call. Otherwise it returns the amount to its parent.
     pays: bool,
@@ -122,6 +122,11 @@ impl Payments {
 
     pub fn start_event(&self) -> String {
         renamed("billed", self.event_renamed_by.last().copied().unwrap_or(0))
+    }
+
+    /// All that can change a charge.
+    pub fn without_notes(&self) -> Self {
+        Self { note: 0, auto_migrated: Vec::new(), ..self.clone() }
     }
 
     /// Whether it has the start event of another version, under that name or as `renamed_from`.

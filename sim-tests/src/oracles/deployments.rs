@@ -101,7 +101,14 @@ impl Deployments {
         self.checked.clear();
     }
 
-    pub(super) fn on_changes(&mut self, turn: &Turn<'_>, changes: &[store::Change], findings: &mut Findings) {
+    /// Returns the rows of the instances that have got dead letters.
+    pub(super) fn on_changes(
+        &mut self,
+        turn: &Turn<'_>,
+        changes: &[store::Change],
+        findings: &mut Findings,
+    ) -> Vec<Vec<u8>> {
+        let mut instances = Vec::new();
         let added =
             changes.iter().filter(|change| change.table == Table::DeadLetterKey && change.after.is_some());
         for key in added.filter_map(|change| DeadLetterKey::parse(str::from_utf8(&change.key).ok()?)) {
@@ -113,8 +120,10 @@ impl Deployments {
 
             let row = keys::saga(&tenant, &saga, &correlation);
             let detail = format!("{saga} {correlation} has a dead letter: {}", blocked.cause.detail);
-            self.on_blocked(row, detail, &turn.rows, findings);
+            self.on_blocked(row.clone(), detail, &turn.rows, findings);
+            instances.push(row);
         }
+        instances
     }
 
     /// Called when an operator can see that the instance in this row does not go on.

@@ -9,7 +9,7 @@ use super::rows::unreadable;
 use super::{Violation, bank};
 use crate::app::Editions;
 use crate::plan::Plan;
-use crate::workload::{Bank, GoodsIn, OrderPlan, SKUS};
+use crate::workload::{Bank, GoodsIn, OrderPlan, SKUS, name};
 use cloudlysis_core::Table;
 use cloudlysis_core::aggregate::AggregateKey;
 use cloudlysis_core::effect::{LedgerRow, Phase, keys};
@@ -64,10 +64,6 @@ enum SagaOutcome {
     Compensated,
     /// An operator killed it, without compensation.
     Killed,
-}
-
-fn name(raw: &str) -> Name {
-    Name::parse(raw).expect("a name")
 }
 
 pub(super) fn check(

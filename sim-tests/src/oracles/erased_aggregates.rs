@@ -39,6 +39,7 @@ impl Marked {
         turn: &Turn<'_>,
         changes: &[Change],
         logs: &Logs,
+        findings: &mut Findings,
     ) -> Result<(), Violation> {
         let has_progressed =
             changes.iter().any(|change| change.table == Table::Erasure && change.after.is_none());
@@ -51,10 +52,11 @@ impl Marked {
             if is_reported_clean(&turn.rows, key).map_err(|halt| unreadable(&halt))?
                 && let Some(row) = row_with(&turn.rows, email).map_err(|halt| unreadable(&halt))?
             {
-                return Err(Violation::new(
-                    invariants::ERS_3,
-                    format!("{email} is reported as gone, and still in {row}"),
-                ));
+                let detail = format!("{email} is reported as gone, and still in {row}");
+                if !row.contains("deadletter:outbox:") {
+                    return Err(Violation::new(invariants::ERS_3, detail));
+                }
+                findings.note(Kind::ErasedInLane, detail);
             }
         }
         Ok(())
@@ -88,10 +90,8 @@ pub(super) fn check(end: &End<'_>, logs: &Logs, findings: &mut Findings) -> Resu
 
     // The commands of a saga have the path of its start event.
     if let Some(seq) = event_with(end, &format!("{}/", requests::LATE))? {
-        return Err(Violation::new(
-            invariants::ERS_3,
-            format!("an event that follows an erasure has caused the event {seq}"),
-        ));
+        let detail = format!("an event that follows an erasure has caused the event {seq}");
+        return Err(Violation::new(invariants::ERS_3, detail));
     }
 
     for (key, email) in forgotten_items(end.plan) {
@@ -175,5 +175,5 @@ pub(super) fn is_of_erased(change: &Change, logs: &Logs) -> bool {
 fn is_erased(tenant: &TenantId, id: &str, logs: &Logs) -> bool {
     let (Ok(kind), Ok(id)) = (ITEM.parse(), id.parse()) else { return false };
     let key = AggregateKey { tenant: tenant.clone(), kind, id };
-    logs.timeline(&subject_of(&key)).is_some_and(|timeline| timeline.is_erased)
+    logs.is_erased(&subject_of(&key))
 }

@@ -1,4 +1,4 @@
-//! Compares what a runner does with the histories of its instances. It knows nothing about the application.
+//! Compares what a runner does with the histories of its instances.
 //!
 //! | check | invariant |
 //! |---|---|

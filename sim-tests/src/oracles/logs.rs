@@ -74,7 +74,7 @@ pub struct Timeline {
 pub struct Logs {
     pub(super) editions: Editions,
     /// The tenants that have left the runner.
-    pub(super) departed: BTreeSet<TenantId>,
+    pub(crate) departed: BTreeSet<TenantId>,
     timelines: BTreeMap<String, Timeline>,
     /// By row key of an aggregate: its subject.
     aggregate_rows: BTreeMap<Vec<u8>, String>,
@@ -355,6 +355,10 @@ impl Logs {
         self.timelines.get(subject)
     }
 
+    pub fn is_erased(&self, subject: &str) -> bool {
+        self.timeline(subject).is_some_and(|timeline| timeline.is_erased)
+    }
+
     pub fn timelines(&self) -> impl Iterator<Item = &Timeline> {
         self.timelines.values()
     }
@@ -401,7 +405,7 @@ impl Logs {
     }
 
     /// The sequence of the last event up to `seq` that is of one of these aggregate types, or 0.
-    pub(super) fn last_event_up_to(&self, seq: u64, kinds: &[&Name]) -> u64 {
+    pub fn last_event_up_to(&self, seq: u64, kinds: &[&Name]) -> u64 {
         let is_wanted = |subject: &str| matches!(Route::parse(subject), Some(Route::Aggregate { kind, .. }) if kinds.contains(&&kind));
         self.event_subjects
             .range(..=seq)

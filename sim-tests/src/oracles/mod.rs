@@ -87,26 +87,25 @@ pub use end::End;
 pub use logs::Injected;
 pub use responses::{Definite, of_definite};
 
-use crate::app::{Application, Editions};
+use crate::app::Editions;
 use crate::deployment::Deployment;
 use crate::findings::{Findings, Kind};
 use crate::generated::changes::Version;
 use crate::generated::payments::REVENUE;
 use crate::node_id::NodeId;
-use crate::plan::Plan;
+use crate::plan::{Application, Plan};
 use crate::trace::EventId;
 use calls::Calls;
 use cloudlysis_core::aggregate::{self, Reply};
 use cloudlysis_core::effect::job::{JobRequest, JobResponse};
 use cloudlysis_core::effect::operate::Verb;
 use cloudlysis_core::effect::{self, LedgerRow, NotSent, Responded};
-use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::plan;
 use cloudlysis_core::program::contract::Target;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::queries::WaitCause;
 use cloudlysis_core::wire::envelope::{Command, WorkflowEvent};
-use cloudlysis_core::wire::id::{Name, TenantId};
+use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::{Halt, Invariant, Outcome, ReadTxn, Table, Token};
 use cloudlysis_io_sim::server::SimulatedServer;
@@ -127,7 +126,6 @@ use requested::Requested;
 use responses::Responses;
 use results::Results;
 use rows::Rows;
-use std::collections::BTreeSet;
 use std::fmt;
 use timers::Timers;
 use views::Views;
@@ -211,7 +209,7 @@ struct Context<'o> {
 /// The oracles, with everything that they have recorded.
 #[derive(Clone, Debug)]
 pub struct Oracles {
-    logs: Logs,
+    pub(crate) logs: Logs,
     pub(crate) publishes: Publishes,
     responses: Responses,
     rows: Rows,
@@ -297,8 +295,10 @@ impl Oracles {
             if let Some(histories) = &mut self.histories {
                 histories.on_changes(changes, &self.logs)?;
                 self.for_rows.on_changes(changes)?;
-                self.deployments.on_changes(turn, changes, &mut self.findings);
                 self.money.on_changes(turn, changes)?;
+                for instance in self.deployments.on_changes(turn, changes, &mut self.findings) {
+                    self.money.on_blocked(&instance);
+                }
             }
             self.operations.on_changes(turn, changes)?;
             if let Some(recovery) = &mut self.recovery {
@@ -307,8 +307,8 @@ impl Oracles {
             }
             self.requested.on_changes(changes);
             sagas::check_starts(turn, changes, self.sagas_begin_after)?;
-            self.results.on_changes(turn, changes, &self.logs)?;
-            self.marked.on_changes(turn, changes, &self.logs)?;
+            self.results.on_changes(turn, changes, &self.logs, &mut self.findings)?;
+            self.marked.on_changes(turn, changes, &self.logs, &mut self.findings)?;
             jobs::on_changes(turn, changes)?;
             self.receivers.on_changes(turn.now_ns, changes)?;
             self.runs.on_changes(
@@ -350,7 +350,8 @@ impl Oracles {
         self.money.on_runner_lost();
         self.deployments.on_runner_lost();
         self.operations.meet_all(if has_backup { "restore" } else { "lost store" }, lost);
-        self.recovery = Some(Recovery::of(plan, lost));
+        self.recovery =
+            Some(Recovery::of(plan, lost, self.logs.last_seq(PlatformStream::AggregateEvents, None)));
         self.histories.iter_mut().for_each(Histories::on_runner_lost);
         self.effect_requests = EffectRequests::default();
         self.leases = Leases::default();
@@ -378,9 +379,9 @@ impl Oracles {
         }
     }
 
-    /// Called before an operator cancels or kills the instance with this key.
+    /// Called before an operator cancels or kills this instance. Its next run can replace the history that would show that.
     pub fn on_ended(&mut self, instance: Vec<u8>) {
-        self.money.ended.insert(instance.clone());
+        self.money.on_blocked(&instance);
         self.on_decided(instance);
     }
 
@@ -388,6 +389,7 @@ impl Oracles {
     pub fn on_given_up(&mut self, instance: Vec<u8>, rows: &dyn ReadTxn) {
         if self.histories.is_some() {
             let detail = format!("a call of {} is parked", instance.escape_ascii());
+            self.money.on_blocked(&instance);
             self.deployments.on_blocked(instance, detail, rows, &mut self.findings);
         }
     }
@@ -395,15 +397,15 @@ impl Oracles {
     /// Called when a client is told that its aggregate cannot be read. Its bills are visibly blocked.
     pub fn on_unknown_event(&mut self, command: &Command, detail: String) {
         self.findings.note(Kind::UnknownEvent, detail);
-        self.money.unreadable.insert((command.tenant.clone(), command.id.clone()));
+        self.money.on_failed(&command.payload);
     }
 
     pub const fn on_migration_requested(&mut self) {
         self.deployments.has_migration_by_hand = true;
     }
 
-    /// Called for an instance that is open when nothing else is left to do. Returns whether an operator must end it.
-    pub fn on_left_open(
+    /// Whether an operator must end an instance that is open when nothing else is left to do. Records that it is blocked.
+    pub fn must_be_killed(
         &mut self,
         now_ns: u64,
         instance: &[u8],
@@ -448,15 +450,6 @@ impl Oracles {
     /// Checks INV-SAGA-24 before an operator decides about an effect of the instance with this key.
     pub fn check_decision(&self, instance: &[u8]) -> Result<(), Violation> {
         self.recovery.as_ref().map_or(Ok(()), |recovery| recovery.check_decision(instance))
-    }
-
-    /// Called when tenants leave the runner. It does nothing for them from now on.
-    pub fn on_departure(&mut self, tenants: BTreeSet<TenantId>) {
-        self.logs.departed = tenants;
-    }
-
-    pub const fn departed(&self) -> &BTreeSet<TenantId> {
-        &self.logs.departed
     }
 
     /// Called when a commit of a runner begins that takes this long.
@@ -616,11 +609,6 @@ impl Oracles {
         if self.suspended { Ok(()) } else { self.rows.on_ack(node, rows, ack) }
     }
 
-    /// Called after the store of the views was replaced by an older one.
-    pub fn on_restored(&mut self) {
-        self.views.on_restored();
-    }
-
     /// Called when a disaster changes the logs: most oracles stop.
     pub const fn suspend(&mut self) {
         self.suspended = true;
@@ -653,41 +641,12 @@ impl Oracles {
     fn check_money_and_views(&mut self, end: &End<'_>) -> Result<(), Violation> {
         let is_excused =
             |tenant: &TenantId, seq| self.logs.departed.contains(tenant) || seq <= self.sagas_begin_after;
-        self.money.check_end(end, &self.deployments.blocked, is_excused, &mut self.findings);
+        self.money.check_end(end, is_excused, &mut self.findings);
 
         let whole_views = self.views.check_end(end, &mut self.findings)?;
         if whole_views.iter().any(|view| view.as_str() == REVENUE) {
             self.money.check_sums(end, &mut self.findings);
         }
         Ok(())
-    }
-
-    /// Whether a message was published by an operator, not by a node.
-    pub fn is_injected(&self, stream: PlatformStream, seq: u64) -> bool {
-        self.logs.injected(stream, seq).is_some()
-    }
-
-    pub fn has_events(&self, subject: &str) -> bool {
-        self.logs.timeline(subject).is_some_and(|timeline| timeline.points.len() > 1)
-    }
-
-    /// The last sequence of a stream, or of the events of one aggregate type.
-    pub fn last_seq(&self, stream: PlatformStream, kind: Option<&str>) -> u64 {
-        self.logs.last_seq(stream, kind)
-    }
-
-    /// Whether the aggregate with this subject is erased.
-    pub fn is_erased(&self, subject: &str) -> bool {
-        self.logs.timeline(subject).is_some_and(|timeline| timeline.is_erased)
-    }
-
-    /// The sequence of the last event up to `seq` that is of one of these aggregate types, or 0.
-    pub fn last_event_up_to(&self, seq: u64, kinds: &[&Name]) -> u64 {
-        self.logs.last_event_up_to(seq, kinds)
-    }
-
-    /// As [`Self::last_seq`], for a consumer of these tenants.
-    pub fn last_seq_for(&self, tenants: &Tenants, stream: PlatformStream, kind: Option<&str>) -> u64 {
-        self.logs.last_seq_for(tenants, stream, kind)
     }
 }

@@ -7,11 +7,12 @@
 
 use super::histories::entries;
 use super::logs::Logs;
+use super::sagas::start_of;
 use super::{End, Turn, Violation};
 use crate::app::Editions;
 use crate::findings::{Findings, Kind, Story};
 use crate::generated::amounts::Carrier;
-use crate::generated::payments::{PAY, QUOTE, REVENUE, Route, SETTLEMENT, SHIPPED, is_of_bills};
+use crate::generated::payments::{PAY, Payments, QUOTE, REVENUE, Route, SETTLEMENT, SHIPPED, is_of_bills};
 use crate::generated::requests::{self, Message};
 use crate::plan::Plan;
 use cloudlysis_core::manifest::{Trigger, WorkOutcome};
@@ -45,7 +46,9 @@ struct Bill {
     waited_in: Option<Table>,
     has_started: bool,
     has_requested_call: bool,
-    /// It has started after the loss of the store, with another version than the one to which it was sent.
+    /// An operator has ended its work, or could see that it was blocked.
+    may_be_missing: bool,
+    /// It was stored before the loss of the store, and has started afterwards with other manifests for the bills.
     is_rebuilt_with_other_version: bool,
     /// An operator had ended it before its call, and has not decided about it since the loss of the store.
     is_killed: bool,
@@ -63,11 +66,12 @@ pub(super) struct Money {
     bills: BTreeMap<String, Bill>,
     /// By row of an instance: the bill of its run, and the version with which it has started or to which it was migrated.
     runs: BTreeMap<Vec<u8>, (String, usize)>,
-    /// The rows of the instances that an operator has asked to end, or whose step an operator has failed.
-    pub(super) ended: BTreeSet<Vec<u8>>,
-    /// The customers whose commands get an error.
-    pub(super) unreadable: BTreeSet<(TenantId, EntityId)>,
-    has_lost_store: bool,
+    /// The rows of the instances that are killed only so that their world ends. That is no excuse.
+    abandoned: BTreeSet<Vec<u8>>,
+    /// The bills in a run that a waiting start event has joined, instead of beginning its own.
+    mixed: BTreeSet<String>,
+    /// The last event of a bill before the store of the runner was lost.
+    lost_after: Option<u64>,
 }
 
 impl Money {
@@ -89,19 +93,21 @@ impl Money {
                 has_requested_call: false,
                 is_rebuilt_with_other_version: false,
                 is_killed: false,
+                may_be_missing: false,
                 first_call: 0,
                 instances: BTreeSet::new(),
                 story: Story::default(),
             };
             bills.insert(request.key, bill);
         }
+
         Self {
             route: Route::of(&plan.shape),
             bills,
             runs: BTreeMap::new(),
-            ended: BTreeSet::new(),
-            unreadable: BTreeSet::new(),
-            has_lost_store: false,
+            abandoned: BTreeSet::new(),
+            mixed: BTreeSet::new(),
+            lost_after: None,
         }
     }
 
@@ -152,7 +158,7 @@ impl Money {
     }
 
     pub(super) fn on_runner_lost(&mut self) {
-        self.has_lost_store = true;
+        self.lost_after = Some(self.bills.values().filter_map(|bill| bill.seq).max().unwrap_or(0));
     }
 
     pub(super) fn on_streams_restored(&mut self, calls: usize) {
@@ -161,10 +167,27 @@ impl Money {
 
     /// Called when an operator decides about the instance in this row.
     pub(super) fn on_decided(&mut self, instance: &[u8]) {
-        for bill in
-            self.bills.values_mut().filter(|bill| self.has_lost_store && bill.instances.contains(instance))
+        for bill in self
+            .bills
+            .values_mut()
+            .filter(|bill| self.lost_after.is_some() && bill.instances.contains(instance))
         {
             bill.is_killed = false;
+        }
+    }
+
+    /// Called when an operator can see that the instance in this row does not go on. Later bills have no excuse.
+    pub(super) fn on_blocked(&mut self, instance: &[u8]) {
+        let Some((tenant, _, id)) = keys::parse_saga(instance) else { return };
+        for (own_id, bill) in self.bills.iter_mut().filter(|(_, bill)| bill.tenant == tenant) {
+            bill.may_be_missing |= bill.seq.is_some() && (id == bill.customer || id.as_str() == own_id);
+        }
+    }
+
+    /// Called when a client gets an error for this command: a bill, or its shipment.
+    pub(super) fn on_failed(&mut self, payload: &Value) {
+        if let Some(bill) = payload["order"].as_str().and_then(|id| self.bills.get_mut(id)) {
+            bill.may_be_missing = true;
         }
     }
 
@@ -204,13 +227,19 @@ impl Money {
             Received::Operator { .. } | Received::NextCompensation | Received::Discard => {}
         }
 
+        // A kill also drops the messages that wait.
+        let is_killed = entry.decided.status == Status::Killed.as_str() && !self.abandoned.remove(key);
+        if is_killed || entry.received == Received::Discard {
+            self.on_blocked(key);
+        }
+
         let Some(bill) = self.runs.get(key).and_then(|(id, _)| self.bills.get_mut(id)) else { return Ok(()) };
         if entry.decided.work.iter().any(|requested| requested.work.name.as_str() == PAY) {
             bill.has_requested_call = true;
             bill.story.add(turn.now_ns, "the call is requested".to_owned());
         }
-        let is_killed = entry.decided.status == Status::Killed.as_str() && !self.has_lost_store;
-        if is_killed && !bill.has_requested_call && !bill.is_killed {
+        bill.may_be_missing |= matches!(&entry.received, Received::Operator { verb, .. } if verb == "cancel");
+        if is_killed && self.lost_after.is_none() && !bill.has_requested_call && !bill.is_killed {
             bill.is_killed = true;
             bill.story.add(turn.now_ns, "an operator kills the instance".to_owned());
         }
@@ -245,12 +274,18 @@ impl Money {
 
         let is_start = carrier == Carrier::ChildPayload || (carrier == Carrier::Event && !is_shipment);
         // A commit can write the entries of a history again.
-        let is_repeated = self.runs.get(key).is_some_and(|(run, _)| run == id) && !self.has_lost_store;
+        let is_repeated = self.runs.get(key).is_some_and(|(run, _)| run == id) && self.lost_after.is_none();
         if is_start && !is_repeated {
-            self.runs.insert(key.to_vec(), (id.to_owned(), active));
+            let earlier = self.runs.insert(key.to_vec(), (id.to_owned(), active));
+            let run_start = Instance::read(&turn.rows, key).ok().flatten().and_then(|run| start_of(&run));
+            if kind == Kind::WaitingStart && run_start < bill.seq {
+                self.mixed.extend(earlier.map(|(other, _)| other).into_iter().chain([id.to_owned()]));
+            }
+
             bill.instances.insert(key.to_vec());
             bill.has_started = true;
-            bill.is_rebuilt_with_other_version |= self.has_lost_store && bill.sent_to != Some(active);
+            let is_old = bill.seq.is_some_and(|seq| Some(seq) <= self.lost_after);
+            bill.is_rebuilt_with_other_version |= is_old && differs(turn.editions, Payments::without_notes);
         }
 
         let Some((run, version)) = self.runs.get(key) else { return Ok(()) };
@@ -318,37 +353,32 @@ impl Money {
 
     /// Whether the instance in this row runs a bill.
     pub(super) fn on_abandoned(&mut self, now_ns: u64, instance: &[u8]) -> bool {
-        let bill = self.runs.get(instance).and_then(|(id, _)| self.bills.get_mut(id));
-        bill.map(|bill| bill.story.add(now_ns, "its instance waits for an event that has passed".to_owned()))
-            .is_some()
+        let Some(bill) = self.runs.get(instance).and_then(|(id, _)| self.bills.get_mut(id)) else {
+            return false;
+        };
+        bill.story.add(now_ns, "its instance waits for an event that has passed".to_owned());
+        self.abandoned.insert(instance.to_vec());
+        true
     }
 
     /// `is_excused` tells whether the runner may do nothing for a tenant's event with this sequence.
     pub(super) fn check_end(
         &self,
         end: &End<'_>,
-        blocked: &BTreeSet<Vec<u8>>,
         is_excused: impl Fn(&TenantId, u64) -> bool,
         findings: &mut Findings,
     ) {
         for (id, bill) in &self.bills {
             let is_charge = |call: &&Execution| call.service == Service::Charge && call.order == *id;
             let charges = Vec::from_iter(end.executions[bill.first_call..].iter().filter(is_charge));
-            let is_own = |row: &Vec<u8>| {
-                keys::parse_saga(row).is_some_and(|(tenant, _, other)| {
-                    tenant == bill.tenant && (other == bill.customer || other.as_str() == id)
-                })
-            };
-
-            let may_be_missing = blocked.iter().any(is_own)
-                || !bill.instances.is_disjoint(&self.ended)
-                || self.unreadable.contains(&(bill.tenant.clone(), bill.customer.clone()))
-                || bill.seq.is_none_or(|seq| is_excused(&bill.tenant, seq));
-            if let Some((kind, detail)) = bill.judge(&charges, may_be_missing, end.editions) {
+            let may_be_missing =
+                bill.may_be_missing || bill.seq.is_none_or(|seq| is_excused(&bill.tenant, seq));
+            for (kind, detail) in bill.judge(&charges, may_be_missing, end.editions) {
                 let mut story = bill.story.clone();
                 story.0.extend(
                     charges.iter().map(|call| (call.at_ns, format!("the service charges {}", call.cents))),
                 );
+                let kind = if self.mixed.contains(id) { Kind::WaitingStart } else { kind };
                 findings.add(kind, &story, format!("{id} {detail}"));
             }
         }
@@ -366,14 +396,19 @@ impl Money {
             if found != Some(expected) {
                 let stored = self.bills.values().filter(|bill| bill.tenant == *tenant);
                 let story = Story(stored.filter_map(|bill| bill.story.0.first().cloned()).collect());
-                findings.add(
-                    Kind::WrongSum,
-                    &story,
-                    format!("the revenue is {found:?} instead of {expected}"),
-                );
+                let has_cause =
+                    differs(end.editions, |payments| (payments.form(Carrier::Event), payments.start_event()));
+                let kind = if has_cause { Kind::WrongSum } else { Kind::WrongAmount };
+                findings.add(kind, &story, format!("the revenue is {found:?} instead of {expected}"));
             }
         }
     }
+}
+
+/// Whether two of the deployed versions differ in this part.
+fn differs<T: PartialEq>(editions: &Editions, part: impl Fn(&Payments) -> T) -> bool {
+    let mut parts = editions.deployed.iter().map(|deployed| part(&deployed.version.payments));
+    parts.next().is_some_and(|first| parts.any(|other| other != first))
 }
 
 fn revenue_of(rows: &dyn ReadTxn, tenant: &TenantId) -> Option<i64> {
@@ -410,39 +445,56 @@ impl Bill {
         versions.next().is_some_and(|own| versions.any(|later| !later.knows_events_of(own)))
     }
 
-    /// The kind and the description of what is wrong with these charges.
+    /// The first misreading after the last right reading. It explains nothing if all versions have one form for its carrier.
+    fn cause_of_wrong_amount(&self, editions: &Editions) -> Kind {
+        let misreadings = self.readings.iter().rev().map_while(|(carrier, kind)| Some((*carrier, (*kind)?)));
+        let (carrier, kind) = misreadings.last().unwrap_or((Carrier::Call, Kind::EffectPayload));
+        if differs(editions, |payments| payments.form(carrier)) { kind } else { Kind::WrongAmount }
+    }
+
+    fn cause_of_missing_charge(&self, editions: &Editions) -> Kind {
+        match self.waited_in {
+            _ if self.has_started => Kind::NotCharged,
+            _ if self.is_unknown_to_later_version(editions) => Kind::UnknownEvent,
+            Some(Table::Deferred) => Kind::DeferredStart,
+            Some(_) => Kind::WaitingStart,
+            None => Kind::NotCharged,
+        }
+    }
+
+    /// The kinds and the descriptions of all that is wrong with these charges.
     fn judge(
         &self,
         charges: &[&Execution],
         may_be_missing: bool,
         editions: &Editions,
-    ) -> Option<(Kind, String)> {
-        let unless_rebuilt = |kind| if self.is_rebuilt_with_other_version { Kind::Rebuilt } else { kind };
+    ) -> Vec<(Kind, String)> {
+        let mut wrong = Vec::new();
         let totals = self.totals(editions);
-        let keys = BTreeSet::from_iter(charges.iter().map(|call| &call.key));
-
-        if let Some(wrong) = charges.iter().find(|call| !totals.contains(&call.cents.cast_signed())) {
-            let misreadings = self.readings.values().rev().map_while(|misreading| *misreading);
-            let kind = unless_rebuilt(misreadings.last().unwrap_or(Kind::EffectPayload));
-            return Some((kind, format!("is charged with {} cents instead of {}", wrong.cents, totals[0])));
+        if let Some(Execution { cents, .. }) =
+            charges.iter().find(|call| !totals.contains(&call.cents.cast_signed()))
+        {
+            let detail = format!("is charged with {cents} cents instead of {}", totals[0]);
+            wrong.push((self.cause_of_wrong_amount(editions), detail));
         }
+
+        let keys = BTreeSet::from_iter(charges.iter().map(|call| &call.key));
         if keys.len() > 1 {
-            let sagas =
-                self.instances.iter().filter_map(|row| keys::parse_saga(row)).map(|(_, saga, _)| saga);
-            let has_two_sagas = sagas.filter(|saga| saga.as_str() != SETTLEMENT).count() > 1;
+            let sagas = self.instances.iter().filter_map(|row| keys::parse_saga(row));
+            let has_two_sagas = sagas.filter(|(_, saga, _)| saga.as_str() != SETTLEMENT).count() > 1;
             let kind = if has_two_sagas { Kind::RenamedStartsAgain } else { Kind::ChargedTwice };
-            return Some((unless_rebuilt(kind), format!("is charged under {} keys", keys.len())));
+            wrong.push((kind, format!("is charged under {} keys", keys.len())));
+        }
+        if charges.is_empty() && !may_be_missing {
+            wrong.push((self.cause_of_missing_charge(editions), "is never charged".to_owned()));
+        }
+
+        if self.is_rebuilt_with_other_version {
+            wrong.iter_mut().for_each(|(kind, _)| *kind = Kind::Rebuilt);
         }
         if self.is_killed && self.has_requested_call && !charges.is_empty() {
-            return Some((Kind::KilledActs, "is charged, although it was killed before its call".to_owned()));
+            wrong.push((Kind::KilledActs, "is charged, although it was killed before its call".to_owned()));
         }
-
-        let kind = match self.waited_in.filter(|_| !self.has_started) {
-            _ if !self.has_started && self.is_unknown_to_later_version(editions) => Kind::UnknownEvent,
-            Some(Table::Deferred) => Kind::DeferredStart,
-            Some(_) => Kind::WaitingStart,
-            None => Kind::NotCharged,
-        };
-        (charges.is_empty() && !may_be_missing).then(|| (unless_rebuilt(kind), "is never charged".to_owned()))
+        wrong
     }
 }

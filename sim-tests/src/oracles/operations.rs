@@ -10,10 +10,9 @@
 use super::histories::entries;
 use super::rows::unreadable;
 use super::{Turn, Violation};
-use crate::app::Application;
 use crate::generated::kinds_of_steps;
 use crate::meetings::Meetings;
-use crate::plan::Plan;
+use crate::plan::{Application, Plan};
 use cloudlysis_core::batch::operate::NewBatch;
 use cloudlysis_core::batch::{self, Action, BatchKey, Item, ItemOutcome, Target};
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters};

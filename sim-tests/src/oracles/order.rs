@@ -4,9 +4,8 @@
 
 use super::progress::checkpoint_seq;
 use super::{Turn, Violation};
-use crate::app::Application;
 use crate::node_id::NodeId;
-use crate::plan::Plan;
+use crate::plan::{Application, Plan};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::timers::Timer;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
@@ -16,7 +15,7 @@ use cloudlysis_io_sim::store::Change;
 use cloudlysis_nats_core::jetstream::StoredMessage;
 
 /// How long after the time of a timer a message may be stored and still come first, in milliseconds.
-const GRACE_MS: u64 = 1_000;
+pub(super) const GRACE_MS: u64 = 1_000;
 
 const STREAMS: [(PlatformStream, ConsumerRole); 2] = [
     (PlatformStream::AggregateEvents, ConsumerRole::SagaEvents),

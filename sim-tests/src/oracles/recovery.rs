@@ -36,6 +36,8 @@ pub(super) struct Recovery {
     called: BTreeSet<Vec<u8>>,
     /// The same for the calls between an exact backup and the loss, if the backup has their runs.
     lost_calls: BTreeSet<Vec<u8>>,
+    /// The sequence of the last event before the loss.
+    last_event: u64,
     has_backup: bool,
     /// No operator, deployment, erasure or other producer hides the ends of the racing sagas.
     shows_races: bool,
@@ -52,7 +54,7 @@ pub(super) struct Recovery {
 }
 
 impl Recovery {
-    pub(super) fn of(plan: &Plan, lost: &Committed<'_>) -> Self {
+    pub(super) fn of(plan: &Plan, lost: &Committed<'_>, last_event: u64) -> Self {
         let has_backup = plan.loss.is_some_and(|loss| loss.backup_at_ms.is_some());
         let shows_races = !plan.operators
             && plan.deployments.is_empty()
@@ -88,6 +90,7 @@ impl Recovery {
             finished,
             called,
             lost_calls: BTreeSet::new(),
+            last_event,
             has_backup,
             shows_races,
             open,
@@ -164,8 +167,11 @@ impl Recovery {
             let key = keys::saga(&work.tenant, &work.saga.saga, &work.saga.correlation);
             let invariant = match (self.is_decided(turn, &key), self.shows_races && is_racing(&key)) {
                 (false, _) => invariants::SAGA_18,
-                (true, true) if is_waiver_of_dues(work) => {
-                    findings.note(Kind::OldSignal, format!("{} is waived after its end", key.escape_ascii()));
+                (true, true) if self.has_known_cause(turn, &key, work) => {
+                    findings.note(
+                        Kind::RebuiltGetsMore,
+                        format!("{} requests {} after its end", key.escape_ascii(), work.saga.work),
+                    );
                     continue;
                 }
                 (true, true) => invariants::SAGA_24,
@@ -174,6 +180,13 @@ impl Recovery {
             return Err(Violation::new(invariant, format!("a finished run requests {entry:?}")));
         }
         Ok(())
+    }
+
+    /// A rebuild can give a run the signal of another one, or an event that was stored just after its last timer and the loss.
+    fn has_known_cause(&self, turn: &Turn<'_>, key: &[u8], work: &WorkRef) -> bool {
+        let last_event =
+            Instance::read(&turn.rows, key).ok().flatten().and_then(|instance| instance.reacted_to);
+        work.saga.work.as_str() == "waived" || last_event > Some(self.last_event)
     }
 
     fn is_new_for_finished_run(&self, turn: &Turn<'_>, entry: &Entry, before_loss: &Requested) -> bool {
@@ -260,11 +273,6 @@ impl Recovery {
 
 pub(crate) fn is_racing(instance: &[u8]) -> bool {
     keys::parse_saga(instance).is_some_and(|(_, saga, _)| RACING_SAGAS.contains(&saga.as_str()))
-}
-
-/// Its signal does not name its run.
-fn is_waiver_of_dues(work: &WorkRef) -> bool {
-    work.saga.work.as_str() == "waived"
 }
 
 fn was_called(rows: &Committed<'_>, effect: &[u8]) -> bool {

@@ -2,11 +2,10 @@
 
 use super::erased_aggregates::is_of_erased;
 use super::logs::Logs;
-use super::rows::unreadable;
 use super::sagas::start_of;
 use super::{Turn, Violation};
-use crate::app::Application;
-use crate::plan::{Plan, RETENTION_MS_LONG};
+use crate::findings::{Findings, Kind};
+use crate::plan::{Application, Plan, RETENTION_MS_LONG};
 use cloudlysis_core::Table;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::queries::result::{self, Progress};
@@ -40,6 +39,7 @@ impl Results {
         turn: &Turn<'_>,
         changes: &[Change],
         logs: &Logs,
+        findings: &mut Findings,
     ) -> Result<(), Violation> {
         for change in changes.iter().filter(|change| self.is_checked && change.table == Table::Saga) {
             if is_of_erased(change, logs) {
@@ -51,16 +51,15 @@ impl Results {
                     && !(self.may_expire && matches!(progress, Progress::Expired | Progress::Pending))
                 {
                     let detail = format!("the result of event {seq} was {known:?}, and is {progress:?}");
-                    return Err(Violation::new(invariants::SAGA_21, detail));
+                    if message_at(turn, *seq).is_none_or(|message| message.events.len() == 1) {
+                        return Err(Violation::new(invariants::SAGA_21, detail));
+                    }
+                    findings.note(Kind::ResultChanges, detail);
                 }
             }
 
-            let instance = change
-                .after
-                .as_deref()
-                .map(Instance::decode)
-                .transpose()
-                .map_err(|halt| unreadable(&halt))?;
+            // Other oracles report a row that cannot be read.
+            let instance = change.after.as_deref().and_then(|row| Instance::decode(row).ok());
             if let Some(instance) = instance.filter(|instance| instance.status.is_final())
                 && let Some(seq) = start_of(&instance)
             {
@@ -75,12 +74,14 @@ impl Results {
 /// What a caller gets who asks for the result of the event with this sequence.
 fn progress_of(turn: &Turn<'_>, key: &[u8], seq: u64) -> Option<Progress> {
     let (_, saga, _) = keys::parse_saga(key)?;
-    let stored = turn.broker.log(PlatformStream::AggregateEvents.name(), seq).ok()?.into_iter().next()?;
-    let message =
-        EventMessage::decode(&stored.subject, &stored.headers.to_headers(), &stored.payload, "").ok()?;
-
+    let message = message_at(turn, seq)?;
     let app = turn.editions.active();
     let (_, progress) =
         result::of_command(&turn.rows, app.sagas.get(&saga)?, &app.natives, &message, seq).ok()?;
     Some(progress)
+}
+
+fn message_at(turn: &Turn<'_>, seq: u64) -> Option<EventMessage> {
+    let stored = turn.broker.log(PlatformStream::AggregateEvents.name(), seq).ok()?.into_iter().next()?;
+    EventMessage::decode(&stored.subject, &stored.headers.to_headers(), &stored.payload, "").ok()
 }

@@ -15,6 +15,7 @@
 
 use super::histories::entries;
 use super::logs::Logs;
+use super::order::GRACE_MS;
 use super::rows::{broken, unreadable};
 use super::sagas::start_of;
 use super::{End, Turn, Violation};
@@ -31,9 +32,6 @@ use cloudlysis_core::wire::id::{CommandId, TenantId};
 use cloudlysis_core::{ReadTxn, Table, Wall};
 use cloudlysis_io_sim::store::Change;
 use std::collections::BTreeMap;
-
-/// How long after the time of a timer a message may be stored and still come first, in milliseconds.
-const GRACE_MS: u64 = 1_000;
 
 /// An entry of a history, with its time.
 enum Seen {
@@ -226,11 +224,11 @@ pub(super) fn check_ignored_starts(end: &End<'_>, logs: &Logs) -> Result<(), Vio
         let history = history::read(&end.runner, key, &instance).map_err(|halt| unreadable(&halt))?;
         let events = history.entries.iter().filter_map(|entry| entry.received.event_message(key.0));
         let seen = Vec::from_iter(events.map(|event| event.version));
+        let earlier = item.points.iter().rfind(|point| Some(point.seq) <= start_of(&instance));
+        let first = earlier.map_or(0, |point| point.version);
         let starts = item.events.iter().filter(|(kind, _)| kind.as_str() == "opened");
         let mut versions = starts.filter_map(|(_, event)| event["version"].as_u64());
-        if let Some(version) =
-            versions.find(|version| Some(version) > seen.first() && !seen.contains(version))
-        {
+        if let Some(version) = versions.find(|version| *version > first && !seen.contains(version)) {
             let detail = format!("the history of {key:?} lacks the start event with the version {version}");
             return Err(Violation::new(invariants::RENEW_1, detail));
         }
@@ -245,6 +243,7 @@ fn check_order(
 ) -> Result<(), Violation> {
     let mut last_fired: Option<Wall> = None;
     let mut first_pending: Option<Wall> = None;
+
     for (Entry { received, decided, .. }, seen) in seen {
         match *seen {
             Some(Seen::Timer { due }) => last_fired = last_fired.max(Some(due)),
@@ -265,6 +264,7 @@ fn check_order(
             }
             Some(Seen::Message { .. } | Seen::Response { .. } | Seen::Earlier) | None => {}
         }
+
         // The later entries are start events that the instance ignores.
         if ![Status::Running.as_str(), "compensating"].contains(&&*decided.status) {
             break;

@@ -42,8 +42,8 @@ struct Fold {
     name: Name,
     /// The definition that makes its rows; `None` while they are being removed.
     definition: Option<Arc<ProjectionDef>>,
-    /// The names of events that the active version of the view knows. An earlier version follows its renamings.
-    names: EventNames,
+    /// Its own names of events, and those of each later version of the view. It follows their renamings.
+    names: Vec<EventNames>,
     consumer: ConsumerName,
     /// The messages that are applied so far.
     reach: Progress,
@@ -123,7 +123,7 @@ impl Fold {
         Self {
             consumer: ConsumerName::new(ConsumerRole::Projection, Some(&name), 0),
             name,
-            names: definition.as_ref().map(|definition| definition.names.clone()).unwrap_or_default(),
+            names: definition.iter().map(|definition| definition.names.clone()).collect(),
             definition,
             reach: Progress::default(),
             rows: BTreeMap::new(),
@@ -149,9 +149,8 @@ impl Fold {
         };
         if let Some(definition) = self.definition.as_ref().filter(|definition| is_named_by(definition, &hash))
         {
-            if let Some(active) = turn.editions.active().projections.get(&definition.name) {
-                self.names.clone_from(&active.names);
-            }
+            let active = turn.editions.active().projections.get(&definition.name).map(|view| &view.names);
+            self.names.extend(active.filter(|names| !self.names.contains(names)).cloned());
             return Ok(false);
         }
 
@@ -397,9 +396,9 @@ impl Fold {
         for (at, event) in decoded.events.iter().enumerate() {
             let has_program =
                 |kind: &Name| definition.on.contains_key(&(decoded.aggregate.clone(), kind.clone()));
-            let known =
-                |names: &EventNames| names.known(&decoded.aggregate, &event.kind, has_program).cloned();
-            let Some(kind) = known(&self.names).or_else(|| known(&definition.names)) else { continue };
+            let mut all_names = self.names.iter().rev();
+            let known = all_names.find_map(|names| names.known(&decoded.aggregate, &event.kind, has_program));
+            let Some(kind) = known else { continue };
             let trigger = (decoded.aggregate.clone(), kind.clone());
             let Some(source) = definition.on.get(&trigger) else { continue };
             let event = json!({

@@ -5,8 +5,8 @@
 
 use super::World;
 use super::operators::{IRREVERSIBLE, reason};
-use crate::app::Application;
 use crate::node_id::NodeId;
+use crate::plan::Application;
 use cloudlysis_core::batch::operate::{self, NewBatch, Verb};
 use cloudlysis_core::batch::select::Selection;
 use cloudlysis_core::batch::{Action, BatchId, BatchKey, ItemKind, Target};

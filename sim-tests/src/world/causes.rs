@@ -2,9 +2,9 @@
 
 use super::World;
 use super::departure::Stage;
-use crate::app::Application;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
+use crate::plan::Application;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::queries::{self, InstanceFilter, ListedInstance, Moment, WaitCause};
 use std::collections::BTreeMap;

@@ -6,10 +6,9 @@
 
 use super::event::{Caller, Event};
 use super::{MS, World};
-use crate::app::Application;
 use crate::generated::requests::{self, Request};
 use crate::oracles::{Violation, of_definite};
-use crate::plan::Plan;
+use crate::plan::{Application, Plan};
 use crate::workload::{Bank, DEPOSIT_CENTS, Deposit, GoodsIn, OrderPlan, SKUS, Transfer, tenant};
 use cloudlysis_core::aggregate::{AggregateKey, Reply};
 use cloudlysis_core::erasure::losses::Losses;

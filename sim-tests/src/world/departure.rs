@@ -134,7 +134,7 @@ impl World {
 
         let all = (0..self.plan.tenants).map(tenant);
         let gone = all.filter(|tenant| config.erased.has(tenant) || !config.tenants.has(tenant));
-        self.oracles.on_departure(BTreeSet::from_iter(gone));
+        self.oracles.logs.departed = BTreeSet::from_iter(gone);
         self.departure = Stage::Sweeping(None);
         Ok(())
     }
@@ -164,7 +164,7 @@ impl World {
         }
 
         let staying =
-            (0..self.plan.tenants).map(tenant).filter(|tenant| !self.oracles.departed().contains(tenant));
+            (0..self.plan.tenants).map(tenant).filter(|tenant| !self.oracles.logs.departed.contains(tenant));
         self.as_violation(departed::lost_row(&batch, &BTreeSet::from_iter(staying)))?;
         self.commit_beside_turns(&batch)?;
         Ok(has_more)
@@ -183,7 +183,7 @@ impl World {
 
     /// Checks INV-ERS-1 or INV-SPLIT-1: the runner has no row of a tenant that has left.
     pub(super) fn check_departed(&self) -> Result<(), Violation> {
-        self.as_violation(departed::remaining_row(&self.rows_of(NodeId::Runner), self.oracles.departed()))
+        self.as_violation(departed::remaining_row(&self.rows_of(NodeId::Runner), &self.oracles.logs.departed))
     }
 
     fn as_violation(&self, detail: Option<String>) -> Result<(), Violation> {

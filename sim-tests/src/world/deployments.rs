@@ -11,11 +11,12 @@
 use super::event::Event;
 use super::operators::reason;
 use super::{MS, World, runner};
-use crate::app::{Application, Deployed, load_generated};
+use crate::app::{Deployed, load_generated};
 use crate::deployment::Deployment;
 use crate::generated::changes::Version;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
+use crate::plan::Application;
 use cloudlysis_core::Halt;
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::plan::forms::Forms;
@@ -188,7 +189,7 @@ impl World {
         }
         for listed in self.list_instances(InstanceFilter { open: true, ..InstanceFilter::default() })? {
             let key = keys::saga(&listed.tenant_id, &listed.saga, &listed.correlation);
-            if self.oracles.on_left_open(
+            if self.oracles.must_be_killed(
                 self.now_ns,
                 &key,
                 listed.cause,

@@ -4,9 +4,9 @@ use super::dead_letter_operators::is_uncorrelated;
 use super::departure::Stage;
 use super::event::Event;
 use super::{MS, World};
-use crate::app::Application;
 use crate::node_id::NodeId;
 use crate::oracles::{End, Violation};
+use crate::plan::Application;
 use cloudlysis_core::consumer::ConsumerStatus;
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters, KeyFilter};
 use cloudlysis_core::placement::Tenants;
@@ -170,7 +170,7 @@ impl World {
                 // The sagas read only these events, so their checkpoint need not pass any others.
                 Source::Events => self.last_event_of(tenants, self.editions.sources_of_sagas()),
                 Source::Results | Source::Commands => {
-                    self.oracles.last_seq_for(tenants, source.stream(), None)
+                    self.oracles.logs.last_seq_for(tenants, source.stream(), None)
                 }
             };
             if let Some(late) = consumer.catch_up() {
@@ -197,7 +197,7 @@ impl World {
     /// The sequence of the last event of these aggregate types.
     fn last_event_of<'k>(&self, tenants: &Tenants, kinds: impl Iterator<Item = &'k Name>) -> u64 {
         let last_of = |kind: &Name| {
-            self.oracles.last_seq_for(tenants, PlatformStream::AggregateEvents, Some(kind.as_str()))
+            self.oracles.logs.last_seq_for(tenants, PlatformStream::AggregateEvents, Some(kind.as_str()))
         };
         kinds.map(last_of).max().unwrap_or(0)
     }

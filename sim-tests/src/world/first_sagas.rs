@@ -21,7 +21,7 @@ impl World {
 
     /// Restarts the runner with its sagas, as soon as it has no unread events.
     pub(super) fn on_sagas_deployed(&mut self) -> Result<(), Violation> {
-        let last_of = |kind| self.oracles.last_seq(PlatformStream::AggregateEvents, Some(kind));
+        let last_of = |kind| self.oracles.logs.last_seq(PlatformStream::AggregateEvents, Some(kind));
         let last = last_of(ITEM).max(last_of(CUSTOMER));
         let has_read_all = |runner: &Runner| {
             runner

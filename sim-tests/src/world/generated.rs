@@ -6,20 +6,17 @@ use crate::generated::manifests::{ITEM, TALLY, WEBHOOK};
 use crate::generated::payments::CUSTOMER;
 use crate::generated::requests::{FORGET, LATE, Message, Request};
 use crate::oracles::{Injected, Violation};
+use crate::workload::name;
 use cloudlysis_core::manifest::WebhookDelivery;
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
 use cloudlysis_core::saga::keys;
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::{Command, Event, EventMessage, Occurrence, WorkflowEvent};
-use cloudlysis_core::wire::id::{CommandId, EntityId, Name, TenantId};
+use cloudlysis_core::wire::id::{CommandId, EntityId, TenantId};
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::wire::subject::Route;
 use cloudlysis_nats_core::jetstream::{Input, Publish};
 use serde_json::{Value, json};
-
-fn name(text: &str) -> Name {
-    Name::parse(text).expect("a name")
-}
 
 impl World {
     pub(super) fn begin_generated(&mut self) {
@@ -103,7 +100,7 @@ impl World {
         let route = Route::Aggregate { tenant: tenant.clone(), kind: name(ITEM), id: entity.clone() };
         let subject = route.subject().to_string();
         let mut payload = payload.clone();
-        if self.oracles.is_erased(&subject) {
+        if self.oracles.logs.is_erased(&subject) {
             payload["path"] = json!(LATE);
         }
 

@@ -49,7 +49,7 @@ pub mod submit;
 mod takeover;
 mod workers;
 
-use crate::app::{Application, Deployed, Editions};
+use crate::app::{Deployed, Editions};
 use crate::chance::Chance;
 use crate::crashes::Crashes;
 use crate::fault_kinds::Faults;
@@ -57,7 +57,7 @@ use crate::findings::Finding;
 use crate::meetings::Meetings;
 use crate::node_id::NodeId;
 use crate::oracles::{Oracles, Violation};
-use crate::plan::Plan;
+use crate::plan::{Application, Plan};
 use crate::trace::{EventId, Keep, Trace};
 use clients::Clients;
 use cloudlysis_core::aggregate::{Aggregate, RequestId};
@@ -96,7 +96,6 @@ struct Scheduled {
 pub struct Nodes {
     /// One node, or two that do not know of each other.
     pub aggregates: Vec<SimNode<Aggregate>>,
-    /// The projection node.
     pub projection: SimNode<Projection>,
     /// The runner, or only its part for sagas.
     pub runner: SimNode<Runner>,
@@ -128,9 +127,6 @@ impl Nodes {
     }
 
     /// The runner with this id.
-    ///
-    /// # Panics
-    /// If there is no runner with this id.
     pub fn runner_of(&self, id: NodeId) -> &SimNode<Runner> {
         let node = match id {
             NodeId::Runner => Some(&self.runner),
@@ -142,9 +138,6 @@ impl Nodes {
     }
 
     /// Like [`Nodes::runner_of`], but mutable.
-    ///
-    /// # Panics
-    /// If there is no runner with this id.
     pub fn runner_of_mut(&mut self, id: NodeId) -> &mut SimNode<Runner> {
         let node = match id {
             NodeId::Runner => Some(&mut self.runner),
@@ -169,23 +162,17 @@ impl Nodes {
 /// Random numbers, with a separate sequence for each purpose: more draws for one purpose do not change the others.
 #[derive(Clone, Debug)]
 pub struct RandomSources {
-    /// The details of the disaster.
     pub disaster: Rng,
-    /// The requests of clients.
     pub clients: Rng,
     /// The times of transfers.
     pub bank: Rng,
-    /// The actions of operators.
     pub operators: Rng,
-    /// The actions of operators on dead letters.
     pub dead_letter_operators: Rng,
     /// The manifests with which the runner starts.
     pub deployments: Rng,
     /// When tenants join, and when nodes notice it.
     pub placement: Rng,
-    /// The actions of operators on schedules.
     pub schedule_operators: Rng,
-    /// The actions of operators on effects.
     pub effect_operators: Rng,
     /// What a cluster writes to disk, and when.
     pub cluster: Rng,
@@ -541,7 +528,6 @@ impl World {
         &self.editions.deployed
     }
 
-    /// The statistics so far.
     pub fn stats(&self) -> Stats {
         let aggregates = self.nodes.aggregates.iter().map(|node| node.store.commits()).sum::<u64>();
         let runners = self.nodes.runners().map(|node| node.store.commits()).sum::<u64>();

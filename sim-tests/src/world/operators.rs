@@ -9,9 +9,9 @@
 
 use super::event::Event;
 use super::{MS, World};
-use crate::app::Application;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
+use crate::plan::Application;
 use cloudlysis_core::batch::{Action, Target};
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_core::operator::{Reason, Refusal};
@@ -208,7 +208,7 @@ impl World {
     /// An event of an order, for one of the sagas that it starts.
     fn draw_replay(&mut self) -> Option<Replay> {
         let stream = PlatformStream::AggregateEvents;
-        let last = self.oracles.last_seq(stream, Some("order"));
+        let last = self.oracles.logs.last_seq(stream, Some("order"));
         let random = &mut self.random.operators;
         let from = random.within(1, last.max(1));
         let saga = (*random.pick(&["checkout", ALARM])).parse().ok()?;

@@ -88,7 +88,7 @@ impl World {
             node.config.store_id.push_str("-new");
             node.config.adopt = true;
             self.backup = None;
-            self.oracles.on_restored();
+            self.oracles.views.on_restored();
             line.push_str(", and loses its store");
         }
         self.oracles.findings.background.add(self.now_ns, line);

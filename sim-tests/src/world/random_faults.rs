@@ -160,12 +160,12 @@ impl World {
         let Some(message) = self.draw_stored(stream.name(), rng) else { return };
 
         // Only what a node has published is repeated.
-        if self.oracles.is_injected(stream, message.seq) {
+        if self.oracles.logs.injected(stream, message.seq).is_some() {
             return;
         }
 
         // A real stream no longer has the events of an erased aggregate.
-        if self.oracles.is_erased(message.subject.as_ref()) {
+        if self.oracles.logs.is_erased(message.subject.as_ref()) {
             return;
         }
 
@@ -213,7 +213,12 @@ impl World {
         for order in self.clients.orders.iter().filter(|order| order.victim) {
             let kind = cloudlysis_core::wire::id::Name::parse("order").expect("a name");
             let route = Route::Aggregate { tenant: order.tenant.clone(), kind, id: order.id.clone() };
-            if !self.oracles.has_events(route.subject().as_str()) {
+            if self
+                .oracles
+                .logs
+                .timeline(route.subject().as_str())
+                .is_none_or(|timeline| timeline.points.len() <= 1)
+            {
                 continue;
             }
 
@@ -286,7 +291,7 @@ impl World {
         self.note(|| "the views are restored from a backup".to_owned());
         self.nodes.projection.store = backup;
         self.oracles.findings.background.add(self.now_ns, "the views are restored from a backup".to_owned());
-        self.oracles.on_restored();
+        self.oracles.views.on_restored();
     }
 
     /// Ends all faults. Everything that is down starts again.

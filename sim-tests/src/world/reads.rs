@@ -33,7 +33,7 @@ impl World {
         // A projection node asks the broker whether its view lacks any event up to that one.
         let kinds = Vec::from_iter(self.editions.sources_of(&command.aggregate));
         let known = known.map(|(seq, stream)| Position {
-            seq: self.oracles.last_event_up_to(seq, &kinds),
+            seq: self.oracles.logs.last_event_up_to(seq, &kinds),
             stream,
             aggregate: None,
         });

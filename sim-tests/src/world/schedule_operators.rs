@@ -93,7 +93,7 @@ impl World {
     /// Pauses all schedules for good, unless one has not been resumed yet.
     pub(super) fn stop_schedules(&mut self) {
         let schedules = self.schedules();
-        if schedules.iter().all(|(_, row)| row.paused.is_none()) {
+        if schedules.iter().all(|(_, row)| row.paused.is_none() && row.backfill.is_none()) {
             self.schedule_operators.are_stopping = true;
             for (key, _) in schedules {
                 self.ask_schedule(key, Verb::Pause { reason: reason() });

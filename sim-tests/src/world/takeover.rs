@@ -8,10 +8,9 @@
 //! in [`failover`](crate::failover) have its faults.
 
 use super::World;
-use crate::app::Application;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
-use crate::plan::Plan;
+use crate::plan::{Application, Plan};
 use cloudlysis_core::journal::follower::{self, Follower};
 use cloudlysis_core::journal::message::{FORMAT, ProcessId};
 use cloudlysis_core::journal::owner::{self, Owner};

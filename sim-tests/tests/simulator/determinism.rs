@@ -1,8 +1,7 @@
 //! Tests that a run is deterministic: two runs of one seed have the same trace, byte by byte.
 
 use cloudlysis_core::quick_or_full;
-use sim_tests::app::Application;
-use sim_tests::plan::Scenario;
+use sim_tests::plan::{Application, Scenario};
 use sim_tests::report;
 use sim_tests::run::{Job, jobs};
 use sim_tests::trace::Keep;

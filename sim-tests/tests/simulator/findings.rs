@@ -1,9 +1,8 @@
 //! Tests the list of expected findings. A kind that is not listed fails the random worlds of `seeds`.
 
-use sim_tests::app::Application;
 use sim_tests::exemptions::{EXPECTED, Expected};
 use sim_tests::findings::Kind;
-use sim_tests::plan::Scenario;
+use sim_tests::plan::{Application, Scenario};
 use sim_tests::run::{self, Job, jobs};
 use sim_tests::script::Script;
 use sim_tests::shrink::shrink;
@@ -33,7 +32,9 @@ fn search(mut kinds: Vec<Kind>) -> Vec<String> {
     });
 
     let gone = |kind| {
-        format!("`{kind}` is in none of {SEARCHED_WORLDS} worlds: if its fault is corrected, remove it")
+        format!(
+            "`{kind}` is in none of {SEARCHED_WORLDS} worlds: remove it if its fault is corrected; or else search with `sim run --app generated`"
+        )
     };
     advice.extend(kinds.iter().map(gone));
     advice

@@ -19,8 +19,7 @@ use cloudlysis_core::{
     Checks, Driver, InjectedFaults, Mono, Now, ReadTxn, StoreError, Table, Wall, effect, query, schedules,
 };
 use cloudlysis_io_sim::store::SimStore;
-use sim_tests::app::Application;
-use sim_tests::plan::{Plan, Scenario};
+use sim_tests::plan::{Application, Plan, Scenario};
 use sim_tests::trace::Keep;
 use sim_tests::world::{Nodes, World};
 use std::cell::Cell;

@@ -3,8 +3,7 @@
 
 use cloudlysis_core::marks::Mark;
 use cloudlysis_core::registry::marks;
-use sim_tests::app::Application;
-use sim_tests::plan::Scenario;
+use sim_tests::plan::{Application, Scenario};
 use sim_tests::report::{self, Summary};
 use sim_tests::run::{Job, jobs};
 use sim_tests::trace::Keep;

@@ -1,4 +1,4 @@
-//! Tests that each injected fault is caught by its oracle, within its budget of seeds.
+//! Tests that each injected fault is caught by its oracle, within its budget of seeds, and that each exemption is complete.
 
 use sim_tests::exemptions::{EXEMPT_FAULTS, EXEMPT_INVARIANTS, Exemption, NARROWINGS};
 use sim_tests::mutants::MUTANTS;

@@ -4,8 +4,7 @@
 //! sim seeds::` tests more worlds.
 
 use cloudlysis_core::quick_or_full;
-use sim_tests::app::Application;
-use sim_tests::plan::Scenario;
+use sim_tests::plan::{Application, Scenario};
 use sim_tests::report;
 use sim_tests::run::{Job, jobs};
 use std::{env, io};

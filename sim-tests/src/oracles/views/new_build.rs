@@ -1,10 +1,11 @@
-//! Checks that a view equals a new build: when a world is quiet, its rows are those that today's stream gives.
+//! Checks that a view equals a new build: when a world is quiet, its rows are those that the stored events give.
 //!
 //! A new build has none of the events of an erased aggregate, so it does not run the program for `erased` either.
 
 use super::{Fold, decode, text};
 use crate::findings::{Findings, Kind};
 use crate::oracles::{End, Violation};
+use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::stream::PlatformStream;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -34,23 +35,27 @@ impl Fold {
             return Ok(false);
         }
 
-        let story = findings.erasures.clone();
-        let kind = if self.has_lone_erasure { Kind::LoneErasure } else { Kind::ViewKeepsErased };
-        if let Some(subject) = self.blocked.keys().next() {
-            findings.add(kind, &story, format!("view {} has a dead letter for {subject}", self.name));
-        }
-
         let row_in = |fold: &Self, key| fold.rows.get(key).map_or(Value::Null, |(_, row)| row.clone());
-        for key in self.rows.keys().chain(new.rows.keys()) {
-            let (found, expected) = (row_in(self, key), row_in(&new, key));
-            if found != expected {
-                findings.add(
-                    kind,
-                    &story,
-                    format!("{} is {found}, and a new build has {expected}", text(key)),
-                );
-            }
-        }
+        let difference = self.rows.keys().chain(new.rows.keys()).find_map(|key| {
+            let found = row_in(self, key);
+            let expected = row_in(&new, key);
+            (found != expected).then(|| format!("{} is {found}, and a new build has {expected}", text(key)))
+        });
+        let dead_letter = self
+            .blocked
+            .keys()
+            .next()
+            .map(|subject| format!("view {} has a dead letter for {subject}", self.name));
+        let Some(detail) = dead_letter.or(difference) else { return Ok(true) };
+
+        let kind = match self.erased.len() + new.erased.len() {
+            _ if self.has_lone_erasure => Kind::LoneErasure,
+            1.. => Kind::ViewKeepsErased,
+            // It has followed a renaming that was rolled back.
+            0 if self.names.len() > 1 => Kind::WrongSum,
+            0 => return Err(Violation::new(invariants::PRJ_2, detail)),
+        };
+        findings.add(kind, &findings.erasures.clone(), detail);
         Ok(true)
     }
 }
