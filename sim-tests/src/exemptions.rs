@@ -24,7 +24,7 @@ pub const EXPECTED: &[Expected] = &[
     (Kind::NewEvent, Scenario::Everything, 4_511),
     (Kind::UnknownEvent, Scenario::Crashes, 403),
     (Kind::WaitingStart, Scenario::Cluster, 8),
-    (Kind::DeferredStart, Scenario::Services, 63_886),
+    (Kind::DeferredStart, Scenario::Cluster, 10_908),
     (Kind::RenamedStartsAgain, Scenario::Services, 61_426),
     (Kind::Rebuilt, Scenario::Disaster, 8),
     (Kind::KilledActs, Scenario::Disaster, 80),
@@ -105,11 +105,13 @@ pub struct Exemption {
 /// The injected faults that no world of [`MUTANTS`](crate::mutants::MUTANTS) catches.
 pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     // The tests of the exemptions below catch these.
+    faults::DEAD_LETTER_DECIDES_UNSEEN,
     faults::EFFECT_FOLLOWS_MANIFEST,
     faults::MIGRATION_FORGETS_TIMERS,
     faults::RESULT_FOLLOWS_MANIFEST,
     faults::UNFIT_PROGRAM_RUNS,
     // Only the mutation tests of the outbox and of the runner catch these.
+    faults::DEFERRED_TIMER_OVERTAKES,
     faults::OUTBOX_LOOKS_AT_LAST,
     faults::SAGA_IGNORES_NEXT_RUN,
     faults::SAGA_RUN_TAKES_COPY,
@@ -160,6 +162,12 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
         reason: "Worlds store unchecked signals, but they have no gateway that tells the sender about a missing instance.",
         file: "core/crates/runner/src/runner/tests/signals.rs",
         test: "an_unchecked_signal_is_a_dead_letter_until_its_instance_exists",
+    },
+    Exemption {
+        invariant: invariants::DEAD_5,
+        reason: "Worlds check it, but too few of them replay a compensation that is refused again.",
+        file: "core/crates/runner/src/runner/tests/children.rs",
+        test: "one_replay_requests_a_refused_compensation_once",
     },
     Exemption {
         invariant: invariants::DEP_1,

@@ -39,7 +39,7 @@ kinds! {
     EffectPayload = "effect-payload", CONS_1, "an effect misreads the payload of a saga of another version";
     OldEvent = "old-event", CONS_1, "a saga misreads an event that an earlier version has stored";
     NewEvent = "new-event", CONS_1, "an open instance misreads an event of a later version";
-    UnknownEvent = "unknown-event", AGG_5, "after a rollback, an aggregate has an event that its version does not know";
+    UnknownEvent = "unknown-event", AGG_5, "after the rollback of a renaming, an aggregate or an instance does not know an event";
     WaitingStart = "waiting-start", CONS_1, "a start event waits for its run during a deployment, and is misread or dropped";
     DeferredStart = "deferred-start", CONS_1, "a start event is deferred during a deployment, and is dropped";
     RenamedStartsAgain = "renamed-starts-again", CONS_1, "one event starts a saga under its old name and under its new one";

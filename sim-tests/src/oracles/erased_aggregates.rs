@@ -154,8 +154,8 @@ fn describe((table, key): &(Table, Vec<u8>)) -> String {
 
 /// Whether this row is a saga instance of an erased item. It may lose its data when it has finished.
 pub(super) fn is_of_erased(change: &Change, logs: &Logs) -> bool {
-    let Some((tenant, _, id)) = keys::parse_saga(&change.key) else { return false };
-    if is_erased(&tenant, id.as_str(), logs) {
+    let Some((tenant, ..)) = keys::parse_saga(&change.key) else { return false };
+    if is_of_erased_item(&change.key, logs) {
         return true;
     }
     if !logs.timelines().any(|timeline| timeline.is_erased && timeline.key.tenant == tenant) {
@@ -170,6 +170,10 @@ pub(super) fn is_of_erased(change: &Change, logs: &Logs) -> bool {
         Some(item) => is_erased(&tenant, item, logs),
         None => before.state.is_null(),
     })
+}
+
+pub(super) fn is_of_erased_item(instance: &[u8], logs: &Logs) -> bool {
+    keys::parse_saga(instance).is_some_and(|(tenant, _, id)| is_erased(&tenant, id.as_str(), logs))
 }
 
 fn is_erased(tenant: &TenantId, id: &str, logs: &Logs) -> bool {

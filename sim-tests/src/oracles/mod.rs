@@ -90,6 +90,7 @@ pub use responses::{Definite, of_definite};
 use crate::app::Editions;
 use crate::deployment::Deployment;
 use crate::findings::{Findings, Kind};
+use crate::generated::Feature;
 use crate::generated::changes::Version;
 use crate::generated::payments::REVENUE;
 use crate::node_id::NodeId;
@@ -111,7 +112,7 @@ use cloudlysis_core::{Halt, Invariant, Outcome, ReadTxn, Table, Token};
 use cloudlysis_io_sim::server::SimulatedServer;
 use cloudlysis_io_sim::store::{Change, Committed};
 use cloudlysis_nats_core::jetstream::registry as jetstream_registry;
-use erased_aggregates::Marked;
+use erased_aggregates::{Marked, is_of_erased_item};
 use histories::Histories;
 use jobs::Leases;
 use ledger::EffectRequests;
@@ -219,7 +220,7 @@ pub struct Oracles {
     forgotten: Forgotten,
     effect_requests: EffectRequests,
     pub(crate) views: Views,
-    acknowledged: Acknowledged,
+    pub(crate) acknowledged: Acknowledged,
     requested: Requested,
     runs: runs::Runs,
     money: money::Money,
@@ -240,7 +241,7 @@ pub struct Oracles {
     /// How long the outbox retries an entry, in milliseconds.
     retry_ms_max: u64,
     /// After a disaster the recorded logs are no longer valid, so only divergence can be checked.
-    suspended: bool,
+    pub(crate) suspended: bool,
 }
 
 impl Oracles {
@@ -609,16 +610,6 @@ impl Oracles {
         if self.suspended { Ok(()) } else { self.rows.on_ack(node, rows, ack) }
     }
 
-    /// Called when a disaster changes the logs: most oracles stop.
-    pub const fn suspend(&mut self) {
-        self.suspended = true;
-    }
-
-    /// The messages and calls that left the runner so far.
-    pub const fn acknowledged(&self) -> &Acknowledged {
-        &self.acknowledged
-    }
-
     /// Called when everything has finished.
     pub fn on_end(&mut self, end: &End<'_>) -> Result<(), Violation> {
         self.publishes.check_ids()?;
@@ -627,7 +618,12 @@ impl Oracles {
             self.check_money_and_views(end)?;
         }
         if let Some(recovery) = &self.recovery {
-            recovery.check_survivors(end, &self.deployments.blocked, &mut self.findings)?;
+            // An erasure removes the start events that wait behind a dead letter.
+            let may_wait = end.plan.shape.has(Feature::Mistakes);
+            let is_excused = |key: &[u8]| {
+                self.deployments.blocked.contains(key) || (may_wait && is_of_erased_item(key, &self.logs))
+            };
+            recovery.check_survivors(end, is_excused, &mut self.findings)?;
             return self.responses.check_end(&self.logs);
         }
 

@@ -9,7 +9,7 @@ use super::histories::entries;
 use super::logs::Logs;
 use super::sagas::start_of;
 use super::{End, Turn, Violation};
-use crate::app::Editions;
+use crate::app::{Deployed, Editions};
 use crate::findings::{Findings, Kind, Story};
 use crate::generated::amounts::Carrier;
 use crate::generated::payments::{PAY, Payments, QUOTE, REVENUE, Route, SETTLEMENT, SHIPPED, is_of_bills};
@@ -36,8 +36,6 @@ struct Bill {
     /// The sequence of its event, and the version that was active when its client first sent it.
     seq: Option<u64>,
     sent_to: Option<usize>,
-    /// The version that has written its event.
-    stored_by: usize,
     /// The version that has first added its surcharge.
     priced_by: Option<usize>,
     /// By carrier: how its reader has misread it, or `None` if it was right.
@@ -85,7 +83,6 @@ impl Money {
                 cents,
                 seq: None,
                 sent_to: None,
-                stored_by: 0,
                 priced_by: None,
                 readings: BTreeMap::new(),
                 waited_in: None,
@@ -125,7 +122,6 @@ impl Money {
             let mut commands = logs.timelines().flat_map(|timeline| &timeline.commands);
             if let Some((_, (seq, _))) = commands.find(|(command, _)| command.as_str() == id) {
                 bill.seq = Some(*seq);
-                bill.stored_by = logs.editions.deployed.len() - 1;
                 bill.story.add(now_ns, format!("{id} over {} cents is stored", bill.cents));
             }
         }
@@ -439,12 +435,6 @@ impl Bill {
         self.readings.insert(carrier, misreading);
     }
 
-    fn is_unknown_to_later_version(&self, editions: &Editions) -> bool {
-        let mut versions =
-            editions.deployed[self.stored_by..].iter().map(|deployed| &deployed.version.payments);
-        versions.next().is_some_and(|own| versions.any(|later| !later.knows_events_of(own)))
-    }
-
     /// The first misreading after the last right reading. It explains nothing if all versions have one form for its carrier.
     fn cause_of_wrong_amount(&self, editions: &Editions) -> Kind {
         let misreadings = self.readings.iter().rev().map_while(|(carrier, kind)| Some((*carrier, (*kind)?)));
@@ -453,9 +443,11 @@ impl Bill {
     }
 
     fn cause_of_missing_charge(&self, editions: &Editions) -> Kind {
+        let loses_name =
+            |pair: &[Deployed]| !pair[1].version.payments.knows_events_of(&pair[0].version.payments);
         match self.waited_in {
             _ if self.has_started => Kind::NotCharged,
-            _ if self.is_unknown_to_later_version(editions) => Kind::UnknownEvent,
+            _ if editions.deployed.windows(2).any(loses_name) => Kind::UnknownEvent,
             Some(Table::Deferred) => Kind::DeferredStart,
             Some(_) => Kind::WaitingStart,
             None => Kind::NotCharged,

@@ -229,13 +229,13 @@ impl Recovery {
     pub(super) fn check_survivors(
         &self,
         end: &End<'_>,
-        blocked: &BTreeSet<Vec<u8>>,
+        is_excused: impl Fn(&[u8]) -> bool,
         findings: &mut Findings,
     ) -> Result<(), Violation> {
         let rows = &end.runner;
         let exists = |key: &[u8]| matches!(Instance::read(rows, key), Ok(Some(_)));
         let is_listed = |key: &[u8]| stand_in_for(key).is_some_and(|key| exists(&key));
-        for key in self.open.iter().filter(|key| !exists(key) && !is_listed(key) && !blocked.contains(*key)) {
+        for key in self.open.iter().filter(|key| !exists(key) && !is_listed(key) && !is_excused(key)) {
             let detail = format!("{} has vanished", key.escape_ascii());
             let is_in_all_versions = |saga: Name| {
                 end.editions.deployed.iter().all(|deployed| deployed.app.sagas.contains_key(&saga))

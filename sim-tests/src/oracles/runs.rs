@@ -23,12 +23,15 @@ use crate::findings::{Findings, Kind, Story};
 use crate::generated::Feature;
 use crate::generated::manifests::ITEM;
 use crate::plan::{Plan, RETENTION_MS_LONG};
+use crate::workload::name;
+use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_core::manifest::Trigger;
 use cloudlysis_core::outbox::{Origin, Row};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::history::{self, Entry, Received};
 use cloudlysis_core::saga::{BeganWith, Instance, Status, keys, queries};
 use cloudlysis_core::wire::id::{CommandId, TenantId};
+use cloudlysis_core::wire::subject::Route;
 use cloudlysis_core::{ReadTxn, Table, Wall};
 use cloudlysis_io_sim::store::Change;
 use std::collections::BTreeMap;
@@ -113,6 +116,9 @@ impl Runs {
                         .note(Kind::CopiedEvent, format!("{saga} {id} gets the earlier {}", entry.received));
                 }
                 check_order(turn, change, &seen)?;
+                if let Some((_, Some(Seen::Timer { due }))) = seen.last() {
+                    check_uncorrelated(turn, change, &instance, *due, logs)?;
+                }
                 self.check_ignored(turn, change, &instance, &seen, findings);
             }
         }
@@ -213,7 +219,7 @@ pub(super) fn check_ignored_starts(end: &End<'_>, logs: &Logs) -> Result<(), Vio
     let items = logs.timelines().filter(|timeline| timeline.key.kind.as_str() == ITEM && !timeline.is_erased);
 
     for item in items.filter(|_| is_checked && end.editions.deployed.len() == 1) {
-        let key = (&item.key.tenant, &"root1".parse().expect("a name"), &item.key.id);
+        let key = (&item.key.tenant, &name("root1"), &item.key.id);
         let instance = queries::show(&end.runner, key.0, key.1, key.2).map_err(|halt| unreadable(&halt))?;
         // An operator who kills an instance also drops the messages that were held for it.
         let Some(instance) = instance.filter(|instance| instance.status != Status::Killed) else { continue };
@@ -234,6 +240,29 @@ pub(super) fn check_ignored_starts(end: &End<'_>, logs: &Logs) -> Result<(), Vio
         }
     }
     Ok(())
+}
+
+/// Checks INV-TIME-1 when a timer has fired: no earlier event of its item is a dead letter that the saga could not correlate.
+fn check_uncorrelated(
+    turn: &Turn<'_>,
+    change: &Change,
+    instance: &Instance,
+    due: Wall,
+    logs: &Logs,
+) -> Result<(), Violation> {
+    let Some((tenant, saga, id)) = keys::parse_saga(&change.key) else { return Ok(()) };
+    let subject = Route::Aggregate { tenant, kind: name(ITEM), id }.subject();
+    let Some(key) = DeadLetterKey::events(&saga, subject.as_str()) else { return Ok(()) };
+
+    let letters = DeadLetters::messages(&turn.rows, &key, 0, usize::MAX).map_err(|halt| unreadable(&halt))?;
+    let mut later =
+        letters.iter().map(|letter| letter.stream_seq).filter(|seq| Some(*seq) > start_of(instance));
+    match later.find(|seq| logs.time_of_sequence(*seq).is_some_and(|stored_at| stored_at < due)) {
+        Some(seq) => {
+            Err(broken(invariants::TIME_1, turn, change, &format!("a timer passes the dead letter {seq}")))
+        }
+        None => Ok(()),
+    }
 }
 
 fn check_order(

@@ -81,7 +81,7 @@ impl World {
         }
         disaster_state.stage = Stage::Struck;
         self.disaster_state = Some(disaster_state);
-        self.oracles.suspend();
+        self.oracles.suspended = true;
 
         let window = self.random.disaster.within(WINDOW_NS.0, WINDOW_NS.1);
         let until = self.now_ns + window;

@@ -40,6 +40,7 @@ impl World {
         let faults_ended_at = self.faults_ended_at.unwrap_or(self.now_ns);
         if self.now_ns > faults_ended_at + SCHEDULES_NS && self.plan.application == Application::Generated {
             self.stop_schedules();
+            self.end_abandoned_instances()?;
         }
 
         let is_overdue = self.now_ns > faults_ended_at + LIVENESS_NS;

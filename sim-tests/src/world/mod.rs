@@ -164,7 +164,6 @@ impl Nodes {
 pub struct RandomSources {
     pub disaster: Rng,
     pub clients: Rng,
-    /// The times of transfers.
     pub bank: Rng,
     pub operators: Rng,
     pub dead_letter_operators: Rng,

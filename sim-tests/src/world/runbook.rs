@@ -90,7 +90,7 @@ impl World {
                 .difference_of_projection(rows, &self.broker, self.now_ns)
                 .map(|violation| violation.detail),
             NodeId::Runner | NodeId::Effects | NodeId::DuplicateRunner => {
-                logs.difference_of_runner(&rows, self.oracles.acknowledged(), &self.clients.orders)
+                logs.difference_of_runner(&rows, &self.oracles.acknowledged, &self.clients.orders)
             }
         }
     }
