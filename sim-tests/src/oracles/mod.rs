@@ -312,12 +312,11 @@ impl Oracles {
             self.marked.on_changes(turn, changes, &self.logs, &mut self.findings)?;
             jobs::on_changes(turn, changes)?;
             self.receivers.on_changes(turn.now_ns, changes)?;
-            self.runs.on_changes(
-                (turn, changes),
-                &self.logs,
-                self.order.has_true_times(),
-                &mut self.findings,
-            )?;
+            // In the shop, operators replay old events.
+            if self.histories.is_some() {
+                let has_true_times = self.order.has_true_times();
+                self.runs.on_changes((turn, changes), &self.logs, has_true_times, &mut self.findings)?;
+            }
             self.calls.on_changes(turn.now_ns, changes);
             self.forgotten.on_changes(turn, changes)?;
         }

@@ -34,6 +34,8 @@ const FIRST: &[(Application, u64, Scenario)] = &[
     (Application::Shop, 162, Scenario::Operators),
     (Application::Shop, 14, Scenario::Network),
     (Application::Shop, 5, Scenario::Network),
+    (Application::Shop, 116, Scenario::Cluster),
+    (Application::Generated, 10, Scenario::Disaster),
     (Application::Generated, 17, Scenario::Owners),
     (Application::Generated, 21, Scenario::Everything),
     (Application::Generated, 16, Scenario::Services),
