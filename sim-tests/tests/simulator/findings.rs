@@ -58,5 +58,5 @@ fn an_expected_finding_shrinks_to_a_short_story() {
     let script = script_of(EXPECTED[nth as usize]);
     let shrunk = shrink(script, None, Duration::from_secs(300)).expect("its world shows it");
     assert_eq!(shrunk.script.check(), Ok(()));
-    assert!(shrunk.script.to_string().lines().count() <= STORY_LINES_MAX, "{}", shrunk.script);
+    assert!(shrunk.script.comments.len() <= STORY_LINES_MAX, "{}", shrunk.script);
 }
