@@ -12,11 +12,12 @@ fn the_longest_keys_fit_into_the_limit() {
     let name = Name::parse(&"n".repeat(64)).expect("name");
     let id = EntityId::parse(&"𠮷".repeat(128)).expect("escapes to 1,536 bytes");
     let command_id = CommandId::parse(&".".repeat(32)).expect("escapes to 96 bytes");
+    let instance = saga::keys::saga(&tenant, &name, &id);
     for key in [
         aggregate::keys::command(&tenant, &name, &id, &command_id),
-        saga::keys::saga_cause(&tenant, &name, &id, "x"),
-        saga::keys::saga_waiting_input(&tenant, &name, &id, u64::MAX),
-        [saga::keys::saga_done(&tenant, &name, &id, u32::MAX), position(u64::MAX).to_vec()].concat(),
+        saga::Owned::Causes.key_for(&instance, "x"),
+        saga::Owned::AppliedCauses.key_for(&instance, "x"),
+        saga::Owned::Inbox.key(&instance, [position(u64::MAX); 3].as_flattened()),
         projection::keys::view(&tenant, &name, &id),
         projection::keys::view_source(&tenant, &name, &name, &id),
         effect::keys::effect(&tenant, &command_id),

@@ -241,8 +241,8 @@ async fn inspect_for_consumer(
 
     let requested = leaders.now();
     let mut outcome = inspect_by(stream, wanted, |request| cluster::send(client, request)).await;
-    if let Outcome::Done(StreamFacts { replicas: Some(replicas), has_lease, .. }) = &mut outcome {
-        *has_lease = leaders.confirm(stream, replicas, requested);
+    if let Outcome::Done(StreamFacts { replicas: Some(replicas), has_leader_lease, .. }) = &mut outcome {
+        *has_leader_lease = leaders.confirm(stream, replicas, requested);
     }
     outcome
 }

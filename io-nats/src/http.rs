@@ -44,8 +44,8 @@ use clients::{Clients, Profile};
 use cloudlysis_core::Outcome;
 use cloudlysis_core::effect::{NotSent, Obstacle, Responded};
 use cloudlysis_core::manifest::{
-    Allowed, Auth, Delivery, EffectDef, Egress, HttpRequest, Meaning, NOT_NOW_STATUSES, OAuth2,
-    SIGNATURE_HEADERS,
+    Allowed, Auth, Delivery, EffectDef, Egress, HttpRequest, NOT_NOW_STATUSES, OAuth2, SIGNATURE_HEADERS,
+    StatusClass,
 };
 use cloudlysis_core::wire::id::TenantId;
 use exchange::{Client, NoResponse, Request, Response};
@@ -138,7 +138,8 @@ pub struct Attempt<'a> {
 
 impl Attempt<'_> {
     fn is_success(self, status: u16) -> bool {
-        self.definition.map_or(status < 300, |definition| definition.meaning(status) == Meaning::Succeeded)
+        self.definition
+            .map_or(status < 300, |definition| definition.meaning(status) == StatusClass::Succeeded)
     }
 }
 

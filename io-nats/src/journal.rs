@@ -9,7 +9,7 @@ use crate::client::{ApiResponse, JetStreamClient, MessageSelector};
 use async_nats::{StatusCode, Subscriber};
 use bytes::Bytes;
 use cloudlysis_core::journal::members::Member;
-use cloudlysis_core::journal::peers::Presence;
+use cloudlysis_core::journal::presence::Presence;
 use cloudlysis_core::journal::request::{
     READ_BYTES_MAX, READ_MESSAGES_MAX, Request, Response, Stored, TIMEOUT_MS,
 };

@@ -140,8 +140,8 @@ async fn has_owned_consumer(broker: &JetStreamClient, runner: EmptyRunner<'_>) -
     Ok(consumers.iter().filter(|consumer| role.is_of(&consumer.name)).any(|consumer| {
         let metadata = &consumer.config.metadata;
         let tenants = metadata.get(TENANTS_METADATA).and_then(|text| Tenants::decode(text));
-        let is_rival = tenants.is_some_and(|tenants| tenants.shared_with(runner.tenants).is_some());
-        metadata.contains_key(OWNER_METADATA) && (consumer.name == name.as_str() || is_rival)
+        let overlaps = tenants.is_some_and(|tenants| tenants.shared_with(runner.tenants).is_some());
+        metadata.contains_key(OWNER_METADATA) && (consumer.name == name.as_str() || overlaps)
     }))
 }
 

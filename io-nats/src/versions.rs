@@ -15,7 +15,7 @@ use crate::bucket::make_bucket;
 use crate::client::{ApiResponse, JetStreamClient, MessageSelector};
 use crate::erasure;
 use cloudlysis_core::manifest::StoredApp;
-use cloudlysis_core::plan::forms::Forms;
+use cloudlysis_core::plan::shapes::Shapes;
 use cloudlysis_core::wire::headers::{Headers, NATS_EXPECTED_LAST_SUBJECT_SEQUENCE};
 use cloudlysis_core::wire::jetstream::{StreamInfo, err_code};
 use cloudlysis_core::wire::response::{PublishRefused, publish_outcome};
@@ -148,13 +148,13 @@ impl Bucket {
         self.write(&key, &headers, claims).await.map(drop)
     }
 
-    pub async fn forms(&self) -> Result<Option<Forms>, VersionsError> {
+    pub async fn shapes(&self) -> Result<Option<Shapes>, VersionsError> {
         self.read("forms").await
     }
 
-    pub async fn set_forms(&self, forms: &Forms) -> Result<(), VersionsError> {
+    pub async fn set_shapes(&self, shapes: &Shapes) -> Result<(), VersionsError> {
         self.create_if_missing().await?;
-        self.write("forms", &Headers::default(), forms).await.map(drop)
+        self.write("forms", &Headers::default(), shapes).await.map(drop)
     }
 
     async fn read<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, VersionsError> {

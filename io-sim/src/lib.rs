@@ -23,6 +23,7 @@ pub mod node;
 pub mod reads;
 pub mod replicas;
 pub mod rng;
+pub mod search;
 pub mod server;
 pub mod services;
 pub mod store;

@@ -184,8 +184,8 @@ mod tests {
         let first = publish("a", &[(NATS_MSG_ID, "1"), (NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, "0")]);
         replicas.propose(S, 10, first.clone());
         assert_eq!(replicas.conflict_code(S, &first), Some(err_code::DUPLICATE_IN_PROCESS));
-        let rival = publish("a", &[(NATS_MSG_ID, "2"), (NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, "0")]);
-        assert_eq!(replicas.conflict_code(S, &rival), Some(err_code::WRONG_LAST_SEQUENCE_IN_FLIGHT));
+        let second = publish("a", &[(NATS_MSG_ID, "2"), (NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, "0")]);
+        assert_eq!(replicas.conflict_code(S, &second), Some(err_code::WRONG_LAST_SEQUENCE_IN_FLIGHT));
         assert_eq!(replicas.conflict_code(S, &publish("a", &[])), None, "nothing expected");
         assert_eq!(replicas.conflict_code(S, &publish("b", &[(NATS_MSG_ID, "2")])), None);
         assert_eq!(replicas.decided(S, 9), []);

@@ -525,7 +525,7 @@ pub enum Saga {
         #[command(flatten)]
         because: ReasonArgument,
     },
-    /// Resume a paused instance.
+    /// Resume a paused instance, or one that a recovery holds.
     ///
     /// Messages that were stored during the pause are applied in order.
     Resume {

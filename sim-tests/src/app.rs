@@ -2,10 +2,10 @@
 //! recurring schedules. A [generated](crate::generated) application replaces all of these.
 
 use crate::generated::changes::Version;
-use crate::plan::{Application, Plan};
+use crate::plan::{Application, WorldPlan};
 use cloudlysis_core::manifest::{AggregateDef, App, EffectDef, SagaDef, SourceFile};
 use cloudlysis_core::plan::Planner;
-use cloudlysis_core::plan::forms::Forms;
+use cloudlysis_core::plan::shapes::Shapes;
 use cloudlysis_core::runner::Source;
 use cloudlysis_core::saga::queries::open_work::OpenWork;
 use cloudlysis_core::wire::id::Name;
@@ -76,7 +76,7 @@ impl Editions {
 
     /// # Panics
     /// If a generated manifest is invalid.
-    pub fn of(plan: &Plan) -> Self {
+    pub fn of(plan: &WorldPlan) -> Self {
         if plan.application != Application::Generated {
             return SHOP.clone();
         }
@@ -85,7 +85,7 @@ impl Editions {
         let version = Arc::new(Version::first(&plan.shape, 1));
         let mut first = load(&version);
         if !plan.deployments.is_empty() {
-            let empty = Planner::new(&first, &first, &Forms::default()).finish(&OpenWork::default());
+            let empty = Planner::new(&first, &first, &Shapes::default()).finish(&OpenWork::default());
             let deployment = empty.deployment(&first, &first, 1);
             first = first.deployed(deployment);
         }

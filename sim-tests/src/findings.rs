@@ -45,7 +45,6 @@ kinds! {
     RenamedStartsAgain = "renamed-starts-again", CONS_1, "one event starts a saga under its old name and under its new one";
     Rebuilt = "rebuilt", CONS_1, "an instance is rebuilt with another version, and charges another amount, twice or never";
     KilledActs = "killed-acts", SAGA_18, "an instance that an operator has ended acts after a rebuild, without a decision";
-    RebuiltGetsMore = "rebuilt-gets-more", SAGA_24, "a rebuild gives a finished run a message that it had not got";
     RestoredCallsAgain = "restored-calls-again", EFF_11, "after the restore of the streams, an open instance repeats a lost call without a decision";
     WrongAmount = "wrong-amount", CONS_1, "a charge or a sum is wrong, and no change of the amount explains that";
     ChargedTwice = "charged-twice", CONS_1, "a bill is charged under two keys";

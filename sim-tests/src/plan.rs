@@ -91,7 +91,7 @@ pub const CONFIRM_MS: u64 = 12_000;
 
 /// The plan of a run.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct WorldPlan {
     pub seed: u64,
     pub scenario: Scenario,
     pub application: Application,
@@ -161,7 +161,7 @@ pub struct Plan {
     pub injected: InjectedFaults,
 }
 
-impl Plan {
+impl WorldPlan {
     /// The plan of a seed. The order of the draws is part of each seed; a value from a `fork` does not move the others.
     pub fn draw(application: Application, seed: u64, scenario: Scenario, injected: InjectedFaults) -> Self {
         let shop = Self::draw_shop(seed, scenario, injected);

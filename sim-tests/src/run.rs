@@ -3,7 +3,7 @@
 use crate::findings::{Finding, Kind};
 use crate::generated::manifests::text_of_sagas;
 use crate::oracles::Violation;
-use crate::plan::{Application, Plan, Scenario};
+use crate::plan::{Application, Scenario, WorldPlan};
 use crate::trace::Keep;
 use crate::world::runbook::Aftermath;
 use crate::world::{Stats, World};
@@ -100,9 +100,9 @@ impl Job {
         format!("--app {application} --scenario {scenario} --seed {seed}{fault}")
     }
 
-    fn plan(self) -> Plan {
+    fn plan(self) -> WorldPlan {
         let injected = self.fault.map_or(InjectedFaults::NONE, InjectedFaults::planted);
-        Plan::draw(self.application, self.seed, self.scenario, injected)
+        WorldPlan::draw(self.application, self.seed, self.scenario, injected)
     }
 
     /// Runs the job. Returns the final world too, unless it could not be created.
@@ -129,7 +129,7 @@ impl Job {
 }
 
 /// Runs a plan. Returns the final world too, unless it could not be created.
-pub(crate) fn run_plan(plan: Plan, keep: Keep) -> (Option<Failure>, Option<World>) {
+pub(crate) fn run_plan(plan: WorldPlan, keep: Keep) -> (Option<Failure>, Option<World>) {
     // The world outlives a panic, because shrinking needs the faults that happened.
     let mut world = None;
     let failure = match catch_unwind(AssertUnwindSafe(|| world.insert(World::new(plan, keep)?).run())) {

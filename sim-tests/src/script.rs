@@ -45,7 +45,7 @@ use crate::findings::Kind;
 use crate::generated::Feature;
 use crate::node_id::NodeId;
 use crate::one_of;
-use crate::plan::{Application, Plan, Scenario};
+use crate::plan::{Application, Scenario, WorldPlan};
 use crate::run::{self, Failure};
 use crate::trace::Keep;
 use crate::world::World;
@@ -157,7 +157,7 @@ impl Setting {
     }
 
     /// The value in a plan.
-    pub fn of(self, plan: &Plan) -> u64 {
+    pub fn of(self, plan: &WorldPlan) -> u64 {
         match self {
             Self::Tenants => plan.tenants,
             Self::Orders => plan.orders,
@@ -180,7 +180,7 @@ impl Setting {
         }
     }
 
-    fn set(self, plan: &mut Plan, value: u64) {
+    fn set(self, plan: &mut WorldPlan, value: u64) {
         match self {
             Self::Tenants => plan.tenants = value,
             Self::Orders => plan.orders = value,
@@ -362,8 +362,8 @@ impl Script {
     }
 
     /// The plan of the script, with this injected fault.
-    pub fn plan(&self, fault: Option<InjectedFault>) -> Plan {
-        let mut plan = Plan::draw(
+    pub fn plan(&self, fault: Option<InjectedFault>) -> WorldPlan {
+        let mut plan = WorldPlan::draw(
             self.application,
             self.seed,
             self.scenario,

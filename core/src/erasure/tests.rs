@@ -1,5 +1,6 @@
 //! Tests of erasures: all rows of the tenant are deleted, and no rows of other tenants.
 
+use crate::saga::Owned;
 use cloudlysis_aggregate::aggregate;
 use cloudlysis_consumer::erasure::losses::{Extent, Losses, Purge};
 use cloudlysis_consumer::erasure::registry::faults;
@@ -79,19 +80,15 @@ fn fill(store: &mut MemoryStore, tenant_name: &str) {
         b"x",
     );
     put(Table::ViewSource, projection::keys::view_source(&tenant_id, &name, &name, &id), b"x");
-    put(Table::SagaCause, keys::saga_cause(&tenant_id, &name, &id, "why"), b"");
-    put(
-        Table::SagaDone,
-        [keys::saga_done(&tenant_id, &name, &id, 0), keys::position(1).to_vec()].concat(),
-        b"x",
-    );
-    put(Table::SagaHistory, keys::saga_history(&keys::saga(&tenant_id, &name, &id), 0), b"x");
-    put(Table::SagaHeld, keys::saga_waiting_input(&tenant_id, &name, &id, 1), b"x");
+    let instance = keys::saga(&tenant_id, &name, &id);
+    put(Table::SagaCause, Owned::Causes.key_for(&instance, "why"), b"");
+    put(Table::SagaDone, Owned::MovedWork.key(&instance, &keys::position(1)), b"x");
+    put(Table::SagaHistory, Owned::History.key(&instance, &keys::position(0)), b"x");
+    put(Table::SagaHeld, Owned::Inbox.key(&instance, &keys::position(1)), b"x");
     put(Table::SagaForgotten, keys::saga_removed_up_to(&tenant_id, &name), &keys::position(7));
     for position in [1, u64::from_be_bytes(*b"::::::::")] {
         put(Table::Outbox, outbox::keys::outbox(&tenant_id, position), b"x");
     }
-    let instance = keys::saga(&tenant_id, &name, &id);
     put(Table::Recovery, [b"signals:", &instance[..]].concat(), b"");
     put(Table::Recovery, format!("behind:{}", tenant_name.to_uppercase()).into_bytes(), &instance);
     put(Table::Deferred, fairness::keys::deferred(&tenant_id, &name, 1), b"x");

@@ -6,10 +6,10 @@
 //! | the upcast works, and its payload has the fields and the types that programs expect | each example |
 //! | states can be computed, stay the same, and have the fields that commands read; rows and unique values can be computed | histories |
 
-use super::forms::{self, Forms};
 use super::histories::{History, StoredEvent, fold, input_of, project};
 use super::parts::with_new_unique_values;
 use super::places::Place;
+use super::shapes::{self, Shapes};
 use super::texts::Texts;
 use super::values::{self, ReplacedStrings};
 use super::{Finding, Section, Severity, meanings};
@@ -35,7 +35,7 @@ struct Found {
 pub(super) struct EventChecks<'a> {
     active: &'a App,
     next: &'a App,
-    forms: &'a Forms,
+    forms: &'a Shapes,
     /// By what has failed. A message can quote a value, so only the first one counts.
     found: BTreeMap<String, Found>,
     /// The event types and forms that were tried.
@@ -50,7 +50,7 @@ pub(super) struct EventChecks<'a> {
 }
 
 impl<'a> EventChecks<'a> {
-    pub(super) fn new(active: &'a App, next: &'a App, forms: &'a Forms) -> Self {
+    pub(super) fn new(active: &'a App, next: &'a App, forms: &'a Shapes) -> Self {
         Self {
             active,
             next,
@@ -107,7 +107,7 @@ impl<'a> EventChecks<'a> {
         let aggregate = &message.aggregate;
         let next = self.next;
         for (nth, event) in message.events.iter().enumerate() {
-            let form = forms::hash_of(&event.payload);
+            let form = shapes::hash_of(&event.payload);
             let count = self.forms.count_of(aggregate, &event.kind, &form);
             self.tried.insert((aggregate.clone(), event.kind.clone(), form.clone()));
 
@@ -365,7 +365,7 @@ impl<'a> EventChecks<'a> {
                 |hash: &&str| self.tried.contains(&(aggregate.clone(), event.clone(), (*hash).to_owned()));
             if self.concerns(aggregate) && !forms.keys().all(is_tried) {
                 let why =
-                    if forms::has_further(&forms) { "they have too many" } else { "no example was read" };
+                    if shapes::has_further(&forms) { "they have too many" } else { "no example was read" };
                 findings.push(Finding::note(
                     Section::Unchecked,
                     format!("some forms of `{aggregate}.{event}`: {why}"),

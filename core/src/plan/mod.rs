@@ -2,7 +2,7 @@
 //!
 //! | module | compares the next application with |
 //! |---|---|
-//! | [`forms`], `events` | examples of each form of the stored events, and the histories of some aggregates |
+//! | [`shapes`], `events` | examples of each form of the stored events, and the histories of some aggregates |
 //! | `instances` | the definitions of open instances |
 //! | `moves`, `meanings`, `requests`, `values` | the active one, for changes that keep all names and types |
 //! | `parts` | the active application: its programs, views, effects, unique values and interfaces |
@@ -13,7 +13,6 @@
 //! - INV-DEP-7: after a plan without errors, no checked program meets a missing name or field. The simulator tests that.
 
 mod events;
-pub mod forms;
 mod histories;
 mod instances;
 mod meanings;
@@ -21,6 +20,7 @@ mod moves;
 mod parts;
 mod places;
 mod requests;
+pub mod shapes;
 #[cfg(test)]
 mod tests;
 mod texts;
@@ -38,9 +38,9 @@ use crate::registry::faults;
 use crate::saga::queries::open_work::OpenWork;
 use crate::wire::id::{Name, derive_hex};
 use events::EventChecks;
-use forms::Forms;
 use places::Place;
 use serde::{Deserialize, Serialize};
+use shapes::Shapes;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A version remembers where this number of definitions came from.
@@ -218,7 +218,7 @@ pub struct Planner<'a> {
 impl<'a> Planner<'a> {
     /// Both applications must have their warnings.
     #[must_use]
-    pub fn new(active: &'a App, next: &'a App, forms: &'a Forms) -> Self {
+    pub fn new(active: &'a App, next: &'a App, forms: &'a Shapes) -> Self {
         Self { active, next, events: EventChecks::new(active, next, forms), faults: InjectedFaults::NONE }
     }
 

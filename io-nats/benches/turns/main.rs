@@ -119,7 +119,7 @@ impl World {
                     found: Vec::new(),
                     subjects: BTreeMap::new(),
                     consumer: None,
-                    has_lease: false,
+                    has_leader_lease: false,
                     siblings: Siblings::default(),
                     losses: Losses::default(),
                 };
@@ -153,6 +153,7 @@ impl World {
             | Output::JobResponded(_)
             | Output::JobsQueued(_)
             | Output::ReadEvents(_)
+            | Output::ReadSubject(_)
             | Output::Drained(_) => None,
         }
     }
@@ -254,7 +255,8 @@ fn config(app: &App) -> Config {
         retention_ms: 3_600_000,
         dead_letters_max: 1_000,
         listed_sources_max: cloudlysis_core::defaults::LISTED_SOURCES_MAX,
-        waiting_max: cloudlysis_core::saga::WAITING_MAX,
+        inbox_steps_max: cloudlysis_core::runner::INBOX_STEPS_MAX,
+        saga_versions: BTreeMap::new(),
         gas_max: cloudlysis_core::program::GAS_MAX_DEFAULT,
         fairness: fairness::Limits::default(),
         seed: 7,

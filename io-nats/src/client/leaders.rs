@@ -1,11 +1,11 @@
 //! What a process knows about the leaders of the streams that sagas read.
 //!
-//! - It keeps a [`Lease`] for each, so a new owner need not wait for a heartbeat.
+//! - It keeps a [`LeaderLease`] for each, so a new owner need not wait for a heartbeat.
 //! - Requests to a stream without a leader get no response. They time out as soon as the events have another leader.
 
 use crate::clock::Clock;
 use cloudlysis_core::Mono;
-use cloudlysis_core::consumer::Lease;
+use cloudlysis_core::consumer::LeaderLease;
 use cloudlysis_core::wire::jetstream::ClusterInfo;
 use cloudlysis_core::wire::stream::PlatformStream;
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ pub(crate) const PROMPTLY: Duration = Duration::from_millis(300);
 #[derive(Debug, Default)]
 pub(crate) struct Leaders {
     clock: Clock,
-    leases: Mutex<BTreeMap<PlatformStream, Lease>>,
+    leases: Mutex<BTreeMap<PlatformStream, LeaderLease>>,
     of_events: Mutex<Option<String>>,
     changed: Notify,
 }

@@ -17,7 +17,7 @@ use tokio::runtime::Handle;
 const DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
-struct Held {
+struct Buffer {
     subjects: Vec<String>,
     /// The number of messages that they acknowledge.
     messages: i64,
@@ -26,7 +26,7 @@ struct Held {
     has_timer: bool,
 }
 
-impl Held {
+impl Buffer {
     /// Returns whether they must be sent now.
     fn add(&mut self, subject: String) -> bool {
         if self.is_cumulative {
@@ -43,30 +43,30 @@ impl Held {
 pub(super) struct Acks {
     broker: JetStreamClient,
     runtime: Handle,
-    held: Mutex<Held>,
+    buffered: Mutex<Buffer>,
 }
 
 impl Acks {
     pub(super) fn new(broker: JetStreamClient, runtime: Handle) -> Arc<Self> {
-        Arc::new(Self { broker, runtime, held: Mutex::default() })
+        Arc::new(Self { broker, runtime, buffered: Mutex::default() })
     }
 
-    fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn buffered(&self) -> MutexGuard<'_, Buffer> {
+        self.buffered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn configure(&self, consumer: &ConsumerConfig) {
-        let mut held = self.held();
-        held.messages_max = consumer.max_ack_pending / 4;
-        held.is_cumulative = consumer.ack_policy == AckPolicy::All;
+        let mut buffered = self.buffered();
+        buffered.messages_max = consumer.max_ack_pending / 4;
+        buffered.is_cumulative = consumer.ack_policy == AckPolicy::All;
     }
 
     pub(super) fn add(self: &Arc<Self>, subject: String) {
-        let mut held = self.held();
-        if held.add(subject) {
-            self.send_all(&mut held);
-        } else if !held.has_timer {
-            held.has_timer = true;
+        let mut buffered = self.buffered();
+        if buffered.add(subject) {
+            self.send_all(&mut buffered);
+        } else if !buffered.has_timer {
+            buffered.has_timer = true;
             self.start_timer();
         }
     }
@@ -76,19 +76,19 @@ impl Acks {
         task::spawn_on(&self.runtime, async move {
             tokio::time::sleep(DELAY).await;
             if let Some(acks) = acks.upgrade() {
-                acks.held().has_timer = false;
+                acks.buffered().has_timer = false;
                 acks.flush();
             }
         });
     }
 
     pub(super) fn flush(&self) {
-        self.send_all(&mut self.held());
+        self.send_all(&mut self.buffered());
     }
 
-    fn send_all(&self, held: &mut Held) {
-        held.messages = 0;
-        for subject in held.subjects.drain(..) {
+    fn send_all(&self, buffered: &mut Buffer) {
+        buffered.messages = 0;
+        for subject in buffered.subjects.drain(..) {
             self.send(subject, Bytes::from_static(b"+ACK"));
         }
     }
@@ -116,9 +116,9 @@ mod tests {
     #[test]
     fn the_limit_counts_messages_although_one_acknowledgement_covers_them() {
         for (is_cumulative, expected) in [(false, "abc"), (true, "c")] {
-            let mut held = Held { messages_max: 3, is_cumulative, ..Held::default() };
-            assert_eq!(["a", "b", "c"].map(|subject| held.add(subject.to_owned())), [false, false, true]);
-            assert_eq!(held.subjects.concat(), expected);
+            let mut buffered = Buffer { messages_max: 3, is_cumulative, ..Buffer::default() };
+            assert_eq!(["a", "b", "c"].map(|subject| buffered.add(subject.to_owned())), [false, false, true]);
+            assert_eq!(buffered.subjects.concat(), expected);
         }
     }
 }

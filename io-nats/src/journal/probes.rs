@@ -4,7 +4,7 @@ use super::Journal;
 use async_nats::{StatusCode, Subscriber};
 use bytes::Bytes;
 use cloudlysis_core::journal::message::ProcessId;
-use cloudlysis_core::journal::peers::SILENCE_MS;
+use cloudlysis_core::journal::presence::SILENCE_MS;
 use futures_util::StreamExt;
 use futures_util::stream::{Select, select};
 use std::time::Duration;

@@ -21,6 +21,7 @@ use cloudlysis_core::consumer::{
 };
 use cloudlysis_core::erasure::losses::Losses;
 use cloudlysis_core::outbox::{Found, SubjectEnd};
+use cloudlysis_core::runner::{ReadSubject, SubjectRead};
 use cloudlysis_core::wire::headers::Headers;
 use cloudlysis_core::wire::response::{PublishRefused, PublishResponse, Published, publish_outcome};
 use cloudlysis_core::wire::stream::PlatformStream;
@@ -59,6 +60,7 @@ pub enum Fact {
     Published(Publisher, Token, Outcome<Published, PublishRefused>),
     /// The read of a single message ended.
     MessageRead(Token, Outcome<Found, Infallible>),
+    SubjectRead(SubjectRead),
     /// A load ended.
     Loaded(Token, Outcome<Tail, Infallible>),
 }
@@ -69,6 +71,7 @@ enum Conversation {
     Inspect { index: ConsumerIndex, token: Token, inspection: Box<Inspection> },
     Create { index: ConsumerIndex, token: Token, creation: Box<Creation> },
     ReadMessage { token: Token },
+    ReadSubject(ReadSubject),
     Load { token: Token, subject: String, reader: TailReader },
 }
 
@@ -253,6 +256,12 @@ impl SimClient {
         self.ask(Conversation::ReadMessage { token }, message_get(stream, by))
     }
 
+    /// Reads the next event of an aggregate.
+    pub(crate) fn read_subject(&mut self, request: ReadSubject) -> Outgoing {
+        let by = MessageBy::NextBySubject { subject: request.subject.clone(), seq: request.from_seq };
+        self.ask(Conversation::ReadSubject(request), message_get(PlatformStream::AggregateEvents, by))
+    }
+
     /// Reads a subject's messages from a sequence on.
     pub(crate) fn load(
         &mut self,
@@ -353,6 +362,9 @@ impl SimClient {
             Conversation::Inspect { index, token, .. } => inspected(index, token, Outcome::Unknown),
             Conversation::Create { index, token, .. } => created(index, token, Outcome::Unknown),
             Conversation::ReadMessage { token } => Fact::MessageRead(token, Outcome::Unknown),
+            Conversation::ReadSubject(request) => {
+                Fact::SubjectRead(SubjectRead { request, outcome: Outcome::Unknown })
+            }
             Conversation::Load { token, reader, .. } => {
                 Fact::Loaded(token, reader.interrupt().map_or(Outcome::Unknown, Outcome::Done))
             }

@@ -7,6 +7,7 @@ use cloudlysis_core::aggregate::{StoredEvents, TailReader};
 use cloudlysis_core::consumer::requests::{self, Reply};
 use cloudlysis_core::consumer::{Delivery, Input as ConsumerInput, MessageFingerprint, PullEnd};
 use cloudlysis_core::outbox::Found;
+use cloudlysis_core::runner::SubjectRead;
 use cloudlysis_core::wire::headers::NATS_MSG_ID;
 use cloudlysis_core::wire::jetstream::err_code;
 use cloudlysis_core::wire::response::{PublishResponse, publish_outcome};
@@ -101,6 +102,16 @@ impl SimClient {
                 requests::Next::Done(outcome) => Next::Done(created(index, token, outcome)),
             },
             Conversation::ReadMessage { token } => Next::Done(Fact::MessageRead(token, found(response))),
+            Conversation::ReadSubject(request) => {
+                let outcome = if let Response::Message(message) = &response {
+                    Outcome::Done(Some((message.seq, message.payload.to_vec())))
+                } else if is_error(&response, err_code::NO_MESSAGE_FOUND) {
+                    Outcome::Done(None)
+                } else {
+                    Outcome::Unknown
+                };
+                Next::Done(Fact::SubjectRead(SubjectRead { request, outcome }))
+            }
             Conversation::Load { token, subject, reader } => self.loaded(token, subject, reader, response),
         }
     }

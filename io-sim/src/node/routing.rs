@@ -65,7 +65,11 @@ impl NodeMachine for Aggregate {
                 Some(aggregate::Input::Appended { token, outcome })
             }
             Fact::Loaded(token, outcome) => Some(aggregate::Input::Loaded { token, outcome }),
-            Fact::Consumer(..) | Fact::Delivered(..) | Fact::Published(..) | Fact::MessageRead(..) => None,
+            Fact::Consumer(..)
+            | Fact::Delivered(..)
+            | Fact::Published(..)
+            | Fact::MessageRead(..)
+            | Fact::SubjectRead(_) => None,
         }
     }
 
@@ -102,7 +106,7 @@ impl NodeMachine for Projection {
             Fact::Delivered(index, delivery) => {
                 Some(projection::Input::Delivered { view: views.name(index)?, delivery })
             }
-            Fact::Published(..) | Fact::MessageRead(..) | Fact::Loaded(..) => None,
+            Fact::Published(..) | Fact::MessageRead(..) | Fact::SubjectRead(_) | Fact::Loaded(..) => None,
         }
     }
 
@@ -142,6 +146,7 @@ impl NodeMachine for Runner {
             Fact::MessageRead(token, outcome) => {
                 Some(runner::Input::Outbox(outbox::Input::MessageRead { token, outcome }))
             }
+            Fact::SubjectRead(read) => Some(runner::Input::SubjectRead(Box::new(read))),
             Fact::Published(..) | Fact::Loaded(..) => None,
         }
     }
@@ -162,6 +167,7 @@ impl NodeMachine for Runner {
             | runner::Output::KeyBlocked(_) => None,
             // Only a batch requests them, and no simulated operator starts one.
             runner::Output::ReadEvents(_) => None,
+            runner::Output::ReadSubject(request) => Some(Action::Send(client.read_subject(request))),
             runner::Output::JobResponded(response) => Some(Action::JobResponded(response)),
             runner::Output::JobsQueued(queued) => Some(Action::JobsQueued(queued)),
         }

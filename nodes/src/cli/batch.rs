@@ -21,7 +21,7 @@ pub enum Batch {
     Restart(InstanceBatch),
     /// Pause instances.
     Pause(InstanceBatch),
-    /// Resume paused instances.
+    /// Resume paused instances, or those that a recovery holds.
     Resume(InstanceBatch),
     /// Send a signal to instances.
     Signal {

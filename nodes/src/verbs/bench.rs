@@ -2,7 +2,7 @@
 
 use super::{VerbError, print};
 use crate::cli::{Bench, BenchBrokerArguments};
-use cloudlysis_bench::broker::{self, Plan};
+use cloudlysis_bench::broker::{self, Options};
 use cloudlysis_bench::gateway::BenchGatewayArguments;
 use cloudlysis_bench::view::BenchViewArguments;
 use cloudlysis_bench::{gateway, http, view};
@@ -32,7 +32,7 @@ async fn measure_view(arguments: &BenchViewArguments) -> Result<(), VerbError> {
 }
 
 async fn measure_broker(arguments: BenchBrokerArguments) -> Result<(), VerbError> {
-    let plan = Plan {
+    let plan = Options {
         nats_server: arguments.nats_server,
         time: Duration::from_millis(arguments.time_ms),
         rounds: arguments.rounds.max(1),

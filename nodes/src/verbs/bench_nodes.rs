@@ -61,7 +61,7 @@ pub(super) fn common(app: Arc<App>, broker: JetStreamClient) -> Result<Common, V
         settings: Settings::load(NodeKind::Aggregate, &SettingSources::default())?,
         secrets: Secrets::new(None),
         read: None,
-        peers: Vec::new(),
+        local_nodes: Vec::new(),
         reloaders: Reloaders::default(),
         hold: OutboxHold::default(),
         placed: PartitionTenants::all(),

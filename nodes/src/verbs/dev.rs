@@ -85,7 +85,7 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), VerbError> {
         settings: settings.aggregate.clone(),
         secrets,
         read: Some(read),
-        peers: Vec::new(),
+        local_nodes: Vec::new(),
         reloaders: Reloaders::default(),
         hold: OutboxHold::default(),
         placed: PartitionTenants::all(),

@@ -131,7 +131,7 @@ async fn operate(
     };
     let released = match released {
         0 => String::new(),
-        count => format!("; {count} held message(s) are applied"),
+        count => format!("; {count} waiting message(s) are applied"),
     };
     // `false`: this response does not say whether the instance is quarantined.
     let state = state(&status, paused, false);

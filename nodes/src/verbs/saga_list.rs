@@ -204,7 +204,7 @@ fn print_cause(CountedCause { group, text }: &CountedCause) {
     let advice = text.advice.as_deref().map(str::to_owned);
     let command =
         repair_command(group).map(|command| format!("`{command}{} --reason WHY`", tenant_option(group)));
-    let details = details(error.as_deref(), *since, *next_attempt_at);
+    let details = details(*cause, error.as_deref(), *since, *next_attempt_at);
     for line in service.into_iter().chain(details).chain(advice).chain(command) {
         print(&format!("  {line}"));
     }

@@ -121,7 +121,7 @@ fn print_json(shown: &NodeResponse<ShownInstance>) {
     print(&Value::from_iter(fields).to_string());
 }
 
-fn print_inbox(InboxSummary { waits_for, total, messages }: &InboxSummary) {
+fn print_inbox(InboxSummary { waits_for, total, messages, starts: _ }: &InboxSummary) {
     print(&format!("  inbox: {total} message(s); the first one waits for {}", waits_for.description()));
     for message in messages.iter().take(MESSAGES_SHOWN_MAX) {
         print(&format!(
@@ -136,7 +136,7 @@ fn waits_for_text(item: &WaitsFor) -> String {
     match item {
         WaitsFor::Resume { reason, since, held } => {
             let since = since.rfc3339();
-            format!("paused since {since}: {reason}; {held} held message(s); waits for `saga resume`")
+            format!("paused since {since}: {reason}; {held} message(s) have arrived; waits for `saga resume`")
         }
         WaitsFor::Operator { position, can, key: _, cause: _ } => {
             let mut lines = format!("waits for an operator's decision about dead letter {position}:");
@@ -217,11 +217,13 @@ fn effect_text(effect: Option<&EffectWaited>, command_id: &CommandId) -> String 
 
 /// The error and the times of a cause, as far as they are known, one on each line.
 pub(super) fn details(
+    cause: WaitCause,
     error: Option<&str>,
     since: Option<Wall>,
     next_attempt_at: Option<Wall>,
 ) -> Vec<String> {
-    let error = error.map(|error| format!("last error: {}", error.replace(['\r', '\n'], " ")));
+    let label = if cause == WaitCause::Recovery { "if resumed" } else { "last error" };
+    let error = error.map(|error| format!("{label}: {}", error.replace(['\r', '\n'], " ")));
     let since = since.map(|at| format!("since: {}", at.rfc3339()));
     let next_attempt = next_attempt_at.map(|at| format!("next attempt: {}", at.rfc3339()));
     [error, since, next_attempt].into_iter().flatten().collect()
@@ -237,7 +239,7 @@ fn print_cause(ShownCause { wait, text }: &ShownCause) {
     let next_attempt_at = wait.next_attempt_at.filter(|_| wait.cause != WaitCause::Timer);
     let remedies = wait.remedies.iter().filter(|_| wait.cause != WaitCause::DeadLetter);
 
-    for line in details(error, wait.since, next_attempt_at) {
+    for line in details(wait.cause, error, wait.since, next_attempt_at) {
         print(&format!("    {line}"));
     }
     if let Some(advice) = &text.advice {

@@ -3,7 +3,7 @@
 use super::output::size;
 use super::{VerbError, print};
 use crate::cli::{Store, StoreArguments};
-use cloudlysis_core::runner::compression::{EXPANDED_TABLES, downgrade_obstacle, expand_row};
+use cloudlysis_core::runner::downgrade::{EXPANDED_TABLES, downgrade_obstacle, expand_row};
 use cloudlysis_io_nats::store::{self, CompactError, HeedStore, MapSize};
 use serde_json::json;
 use std::io;

@@ -3,12 +3,12 @@
 use crate::world::fleet::STREAM_SIZES;
 use crate::world::{Node, World, cloudlysis};
 use cloudlysis_core::erasure::ErasureId;
-use cloudlysis_core::runner::erasure_report::rows_with;
 use cloudlysis_core::wire::headers::Headers;
 use cloudlysis_core::wire::stream::OWNER_METADATA;
 use cloudlysis_io_nats::client::{ApiResponse, MessageSelector};
 use cloudlysis_io_nats::erasure::aggregates::{AggregateErasures, Round};
 use cloudlysis_io_nats::store::{HeedStore, MapSize};
+use cloudlysis_io_sim::search::rows_with;
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::{Command, Shop};
 use serde_json::{Value, json};

@@ -134,13 +134,13 @@ pub(crate) async fn a_paused_saga_stores_its_messages_until_it_is_resumed(world:
         "{instance}"
     );
     let (code, output) = saga(&world, &node, &["why", "alarm", "o-1"]).await;
-    assert!(code == Some(0) && output.contains("do not wake the baby; 2 held"), "{output}");
+    assert!(code == Some(0) && output.contains("do not wake the baby; 2 message(s)"), "{output}");
     node.kill();
     node.restart().await;
     node.ready().await;
     with_two_messages(&node).await.expect("the messages are still stored after a restart");
     let (code, output) = saga(&world, &node, &["resume", "alarm", "o-1"]).await;
-    assert!(code == Some(0) && output.contains("2 held message(s) are applied"), "{output}");
+    assert!(code == Some(0) && output.contains("2 waiting message(s) are applied"), "{output}");
     let completed = alarm(&world, &node).await.expect("an instance");
     assert_eq!(
         (&completed["status"], &completed["paused"]),

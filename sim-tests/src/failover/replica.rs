@@ -8,8 +8,8 @@ use cloudlysis_core::journal::attach::{self, Attach, Beginning, Found};
 use cloudlysis_core::journal::follower::{self, Follower, Saved};
 use cloudlysis_core::journal::message::{FORMAT, Kind, ProcessId};
 use cloudlysis_core::journal::owner::{self, Confirmation, Lost, Owner};
-use cloudlysis_core::journal::peers::{PRESENCE_MS, Peers, Presence, Role};
 use cloudlysis_core::journal::position::{Link, Position, record_erased_tenant};
+use cloudlysis_core::journal::presence::{PRESENCE_MS, Presence, Replicas, Role};
 use cloudlysis_core::journal::request::{Request, Response, TIMEOUT_MS};
 use cloudlysis_core::journal::unconfirmed::Unconfirmed;
 use cloudlysis_core::registry::invariants;
@@ -41,7 +41,7 @@ struct Process {
     /// The partition whose journal it reads.
     source: usize,
     look_at: Mono,
-    peers: Peers,
+    replicas: Replicas,
     state: State,
     /// The ticket of the request in flight, and its response when that has come.
     request: Option<(u64, Option<Response>)>,
@@ -178,16 +178,16 @@ impl Replica {
     pub(super) fn probe(&mut self, now: Mono, journal: &str, subscribers: &[ProcessId]) {
         if let Some(process) = &mut self.process
             && let Some(owner) =
-                process.peers.to_probe(now, journal).filter(|owner| !subscribers.contains(owner))
+                process.replicas.to_probe(now, journal).filter(|owner| !subscribers.contains(owner))
         {
-            process.peers.miss(now, owner);
+            process.replicas.miss(now, owner);
         }
     }
 
     pub(super) fn hear(&mut self, presence: &Presence, environment: &mut Environment<'_>) {
         let is_listening = environment.now >= self.frozen_until.max(self.cut_until).max(self.deaf_until);
         if let Some(process) = self.process.as_mut().filter(|_| is_listening && !environment.is_unlucky(30)) {
-            process.peers.hear(environment.now, presence.clone());
+            process.replicas.hear(environment.now, presence.clone());
         }
     }
 
@@ -273,7 +273,7 @@ impl Process {
             partition,
             source,
             look_at,
-            peers: Peers::new(id),
+            replicas: Replicas::new(id),
             state: State::Following(follower.into()),
             request: None,
         }
@@ -357,7 +357,7 @@ impl Process {
         self.redirect(disk, environment);
         match &mut self.state {
             State::Following(follower) => {
-                step_as_follower(follower, self.source, &self.peers, disk, environment)
+                step_as_follower(follower, self.source, &self.replicas, disk, environment)
             }
             State::Owning(owning) => match owning.owner.next(environment.now) {
                 owner::Step::Send(request) => Ok(Next::Send(request)),
@@ -369,7 +369,7 @@ impl Process {
                     Ok(Next::Continue)
                 }
                 owner::Step::Confirmed(confirmation) => {
-                    owning.go_on(confirmation, self.id, &self.peers, disk, environment)
+                    owning.go_on(confirmation, self.id, &self.replicas, disk, environment)
                 }
             },
         }
@@ -379,11 +379,11 @@ impl Process {
 fn step_as_follower(
     follower: &mut Follower,
     source: usize,
-    peers: &Peers,
+    replicas: &Replicas,
     disk: &mut MemoryStore,
     environment: &mut Environment<'_>,
 ) -> Result<Next, Violation> {
-    match follower.next(environment.now, peers) {
+    match follower.next(environment.now, replicas) {
         follower::Step::Send(request) => return Ok(Next::Send(request)),
         follower::Step::WaitUntil(at) => return Ok(Next::WaitUntil(at)),
         follower::Step::Clear => {
@@ -431,7 +431,7 @@ impl Owning {
         &mut self,
         confirmation: Confirmation,
         id: ProcessId,
-        peers: &Peers,
+        replicas: &Replicas,
         disk: &mut MemoryStore,
         environment: &mut Environment<'_>,
     ) -> Result<Next, Violation> {
@@ -447,13 +447,13 @@ impl Owning {
                 self.save(disk, environment)?;
             }
 
-            self.owner.maintain(now, peers, &self.store).expect("the store works");
+            self.owner.maintain(now, replicas, &self.store).expect("the store works");
             return Ok(Next::WaitUntil(
                 environment.later(300).min(self.owner.deadline()).max(now.plus_ms(1)),
             ));
         }
 
-        if environment.split_if_due(&mut self.owner, peers, &mut self.store) {
+        if environment.split_if_due(&mut self.owner, replicas, &mut self.store) {
             return Ok(Next::Continue);
         }
 
@@ -490,14 +490,14 @@ impl Owning {
 /// A follower with an empty disk must get the whole store.
 pub(super) fn check_empty_disk(partition: usize, environment: &mut Environment<'_>) -> Result<(), Violation> {
     let id = ProcessId(environment.next_number());
-    let peers = Peers::new(id);
+    let replicas = Replicas::new(id);
     let mut disk = MemoryStore::default();
     let mut follower =
         Follower::new(environment.now, environment.config(id, partition, partition), None, None);
 
     let until = environment.now.plus_ms(1_500);
     while environment.now < until {
-        match step_as_follower(&mut follower, partition, &peers, &mut disk, environment)? {
+        match step_as_follower(&mut follower, partition, &replicas, &mut disk, environment)? {
             Next::Send(request) => follower
                 .on_response(environment.now, environment.journals[partition].stream.perform(request, 0)),
             Next::WaitUntil(at) => environment.now = at,

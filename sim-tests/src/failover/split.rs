@@ -6,8 +6,8 @@ use crate::oracles::Violation;
 use cloudlysis_core::journal::Config;
 use cloudlysis_core::journal::message::{Kind, ProcessId};
 use cloudlysis_core::journal::owner::Owner;
-use cloudlysis_core::journal::peers::Peers;
 use cloudlysis_core::journal::position::{Position, needs_parent};
+use cloudlysis_core::journal::presence::Replicas;
 use cloudlysis_core::journal::split::Split;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::store::memory::MemoryStore;
@@ -38,9 +38,14 @@ impl Environment<'_> {
     }
 
     /// Lets the owner of the parent split it, if that is due. Returns whether it does.
-    pub(super) fn split_if_due(&self, owner: &mut Owner, peers: &Peers, store: &mut MemoryStore) -> bool {
+    pub(super) fn split_if_due(
+        &self,
+        owner: &mut Owner,
+        replicas: &Replicas,
+        store: &mut MemoryStore,
+    ) -> bool {
         let was_split = store.rows.contains_key(&(Table::Meta, SIDE_ROW.to_vec()));
-        if was_split || self.split_at.is_none_or(|at| self.now < at) || !owner.can_split(self.now, peers) {
+        if was_split || self.split_at.is_none_or(|at| self.now < at) || !owner.can_split(self.now, replicas) {
             return false;
         }
 

@@ -8,7 +8,7 @@ use super::rows::{broken, unreadable};
 use super::{Turn, Violation};
 use cloudlysis_core::aggregate::AggregateKey;
 use cloudlysis_core::registry::invariants;
-use cloudlysis_core::saga::{Instance, Status, keys};
+use cloudlysis_core::saga::{Instance, Owned, Status, keys};
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::{Halt, ReadTxn, Table};
 use cloudlysis_io_sim::store::Change;
@@ -40,7 +40,7 @@ pub(super) fn on_changes(turn: &Turn<'_>, changes: &[Change], logs: &Logs) -> Re
         let Some(version) = cancelled.map(|point| point.version) else { continue };
 
         let cause = format!("event/order/{}/{version}", order.token());
-        let row = keys::saga_cause(&tenant, &saga, &order, &cause);
+        let row = Owned::Causes.key_for(&keys::saga(&tenant, &saga, &order), &cause);
         let applied = turn.rows.get(Table::SagaCause, &row);
         if applied.map_err(|error| Violation::of_halt(turn.node, &Halt::Store(error)))?.is_some() {
             let detail = format!("applied {cause} while it undid, and its state is {}", instance.state);

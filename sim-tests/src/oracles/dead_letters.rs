@@ -6,7 +6,7 @@ use crate::generated::manifests::{ITEM, PLACES, TOTALS};
 use crate::generated::payments::REVENUE;
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters, KeyFilter, Subject};
 use cloudlysis_core::registry::invariants;
-use cloudlysis_core::saga::{Instance, Work, keys};
+use cloudlysis_core::saga::{Instance, Owned, Work, keys};
 use cloudlysis_core::wire::envelope::EventMessage;
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_core::wire::stream::PlatformStream;
@@ -190,7 +190,7 @@ fn overtaken(turn: &Turn<'_>, stream_seq: u64, applied: &BTreeSet<&[u8]>) -> Opt
             })
         };
         let is_applied = |saga: &Name| {
-            let row = keys::saga_cause(&message.tenant, saga, &message.id, &cause);
+            let row = Owned::Causes.key_for(&keys::saga(&message.tenant, saga, &message.id), &cause);
             applied.contains(&row[..]) && !is_restarted(saga)
         };
         order_sagas.iter().any(is_applied).then_some(cause)

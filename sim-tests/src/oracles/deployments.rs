@@ -134,14 +134,17 @@ impl Deployments {
         rows: &dyn ReadTxn,
         findings: &mut Findings,
     ) {
-        let run = Instance::read(rows, &instance).ok().flatten().map(|run| (instance.clone(), run_of(&run)));
+        let row = Instance::read(rows, &instance).ok().flatten();
+        let run = row.as_ref().map(|row| (instance.clone(), run_of(row)));
         let was_checked =
             run.is_some_and(|run| self.checked.contains(&run) && !self.unchecked.contains(&run));
+        // A rebuild can bring back a definition that no instance had at the plan.
+        let is_rebuilt = row.is_some_and(|row| row.rebuild.is_some());
         let is_random = keys::parse_saga(&instance).is_some_and(|(_, saga, _)| !is_of_bills(saga.as_str()));
 
         self.blocked.insert(instance);
         match self.risk {
-            _ if self.has_migration_by_hand => {}
+            _ if self.has_migration_by_hand || is_rebuilt => {}
             Risk::Careful => findings.note(Kind::CarefulBlocks, detail),
             Risk::CarefulAmount => findings.note(Kind::CarefulAmountBlocks, detail),
             Risk::Careless if was_checked && is_random => findings.note(Kind::CleanPlanBlocks, detail),

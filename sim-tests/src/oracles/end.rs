@@ -8,7 +8,7 @@ use super::responses::Responses;
 use super::rows::unreadable;
 use super::{Violation, bank};
 use crate::app::Editions;
-use crate::plan::Plan;
+use crate::plan::WorldPlan;
 use crate::workload::{Bank, GoodsIn, OrderPlan, SKUS, name};
 use cloudlysis_core::Table;
 use cloudlysis_core::aggregate::AggregateKey;
@@ -29,7 +29,7 @@ use std::sync::Arc;
 /// The state of a run after everything has finished.
 #[derive(Debug)]
 pub struct End<'w> {
-    pub plan: &'w Plan,
+    pub plan: &'w WorldPlan,
     pub editions: &'w Editions,
     /// The deliveries to the stock.
     pub goods: &'w [GoodsIn],

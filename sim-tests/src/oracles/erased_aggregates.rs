@@ -13,16 +13,17 @@ use crate::generated::Feature;
 use crate::generated::manifests::{ITEM, PLACES};
 use crate::generated::requests::{self, Request};
 use crate::node_id::NodeId;
-use crate::plan::Plan;
+use crate::plan::WorldPlan;
 use cloudlysis_core::aggregate::{AggregateKey, Record};
 use cloudlysis_core::manifest::CLAIMS;
 use cloudlysis_core::registry::invariants;
-use cloudlysis_core::runner::erasure_report::{remains, rows_with};
+use cloudlysis_core::runner::erasure_report::remains;
 use cloudlysis_core::saga::{Instance, keys};
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::wire::keys::compose;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::{Halt, ReadTxn, Table};
+use cloudlysis_io_sim::search::rows_with;
 use cloudlysis_io_sim::store::Change;
 
 /// The aggregates that clients erase, with their addresses.
@@ -30,7 +31,7 @@ use cloudlysis_io_sim::store::Change;
 pub(super) struct Marked(Vec<(AggregateKey, String)>);
 
 impl Marked {
-    pub(super) fn of(plan: &Plan) -> Self {
+    pub(super) fn of(plan: &WorldPlan) -> Self {
         Self(forgotten_items(plan).collect())
     }
 
@@ -63,7 +64,7 @@ impl Marked {
     }
 }
 
-fn forgotten_items(plan: &Plan) -> impl Iterator<Item = (AggregateKey, String)> {
+fn forgotten_items(plan: &WorldPlan) -> impl Iterator<Item = (AggregateKey, String)> {
     let all = requests::draw(&plan.shape, plan.tenants).into_iter();
     all.filter(|request| request.key == requests::FORGET).map(|Request { tenant, entity, .. }| {
         let email = requests::email_of(&tenant, &entity);

@@ -16,14 +16,16 @@ use crate::app::Editions;
 use crate::generated::manifests::{CORRECTED_LEVEL, TOTALS};
 use crate::generated::payments::is_of_bills;
 use cloudlysis_core::aggregate::AggregateKey;
+use cloudlysis_core::effect::{self, LedgerRow};
 use cloudlysis_core::manifest::{SagaDef, Trigger, WorkOutcome};
-use cloudlysis_core::outbox::{Origin, Row, RowsPart};
+use cloudlysis_core::outbox::{self, Body, Origin, Row, RowsPart};
 use cloudlysis_core::program::contract::{CommandTarget, ReadSource, ReadTarget, Target};
 use cloudlysis_core::query::{Position, PositionStatus, View};
 use cloudlysis_core::registry::invariants;
+use cloudlysis_core::saga::compare::Difference;
 use cloudlysis_core::saga::history::{self, Entry, Received};
 use cloudlysis_core::saga::{Instance, Status, keys};
-use cloudlysis_core::wire::envelope::{Command, Read};
+use cloudlysis_core::wire::envelope::{Command, Read, SagaRef};
 use cloudlysis_core::wire::id::{CommandId, TenantId};
 use cloudlysis_core::{Halt, ReadTxn, Table};
 use cloudlysis_io_sim::store::Change;
@@ -79,6 +81,30 @@ pub(super) fn entries(
     })
 }
 
+/// The work that a change adds as a hold, or as an effect that may have been called.
+fn undecided_work(change: &Change) -> Option<(TenantId, SagaRef, Target)> {
+    let row = change.after.as_ref().filter(|_| change.before.is_none())?;
+    if change.table == Table::Effect {
+        let row = LedgerRow::decode(row).ok().filter(|row| row.ambiguous > 0)?;
+        let (tenant, _) = effect::keys::parse_effect(&change.key)?;
+        let call = row.call?;
+        return Some((tenant, call.saga?, Target::Effect { name: row.effect, payload: call.payload }));
+    }
+
+    let is_hold = change.table == Table::SagaDone && change.key.starts_with(b"hold:");
+    let hold: Value = is_hold.then(|| serde_json::from_slice(row).ok())??;
+    let entry: outbox::Entry = serde_json::from_value(hold["entry"].clone()).ok()?;
+    let target = match &entry.body {
+        Body::Command(command) => target_of(command),
+        Body::Message { .. } => {
+            let call = entry.body.effect_command()?;
+            Target::Effect { name: call.effect, payload: call.payload }
+        }
+    };
+    let work = entry.origin.work()?;
+    Some((work.tenant.clone(), work.saga.clone(), target))
+}
+
 /// The step that has this command.
 pub(super) fn target_of(command: &Command) -> Target {
     let Command { aggregate, id, name, mut payload, .. } = command.clone();
@@ -114,6 +140,8 @@ impl Histories {
             self.on_entry(instance, &entry, logs)?;
         }
 
+        self.add_requests_of_replaced_runs(changes);
+
         for (_, row) in written(changes, Table::Outbox) {
             let Row { entry, .. } = Row::decode(row).map_err(|halt| unreadable(&halt))?;
             if let Origin::Read(work) | Origin::Rows(work, RowsPart::FirstPage) = entry.origin {
@@ -122,6 +150,24 @@ impl Histories {
             }
         }
         Ok(())
+    }
+
+    /// A rebuild can replace a run in the commit in which that has requested work. Only its holds and parked effects show that.
+    fn add_requests_of_replaced_runs(&mut self, changes: &[Change]) {
+        let run = |row: &Option<Vec<u8>>| {
+            row.as_ref().and_then(|row| Instance::decode(row).ok()).map_or(1, |row| row.run())
+        };
+        let is_replaced = |tenant: &TenantId, step: &SagaRef| {
+            let key = keys::saga(tenant, &step.saga, &step.correlation);
+            let change = changes.iter().find(|change| change.table == Table::Saga && change.key == key);
+            change.is_some_and(|change| run(&change.after) > run(&change.before))
+        };
+
+        for (tenant, step, target) in changes.iter().filter_map(undecided_work) {
+            if is_replaced(&tenant, &step) {
+                self.demand_for(&tenant, &target).requests += 1;
+            }
+        }
     }
 
     fn on_entry(&mut self, instance: &[u8], entry: &Entry<'_>, logs: &Logs) -> Result<(), Violation> {
@@ -229,7 +275,13 @@ impl Histories {
         self.applied.clear();
     }
 
-    pub(super) fn check_end(&self, end: &End<'_>, logs: &Logs) -> Result<(), Violation> {
+    /// `blocked` has the instances in which a deployment has made a program fail.
+    pub(super) fn check_end(
+        &self,
+        end: &End<'_>,
+        logs: &Logs,
+        blocked: &BTreeSet<Vec<u8>>,
+    ) -> Result<(), Violation> {
         let is_unsent = |demand: &Demand| demand.is_command && demand.ids.len() < demand.requests;
         if let Some((target, demand)) = self
             .demands
@@ -241,7 +293,8 @@ impl Histories {
 
         for (key, row) in end.runner.table(Table::Saga) {
             let instance = Instance::decode(row).map_err(|halt| unreadable(&halt))?;
-            let difference = difference_to_replay(&end.runner, key, &instance, end.editions);
+            let difference =
+                difference_to_replay(&end.runner, key, &instance, end.editions, blocked.contains(key));
             if let Some(detail) = difference.map_err(|halt| unreadable(&halt))? {
                 return Err(Violation::new(invariants::SAGA_4, detail));
             }
@@ -256,6 +309,7 @@ fn difference_to_replay(
     key: &[u8],
     instance: &Instance,
     editions: &Editions,
+    was_blocked: bool,
 ) -> Result<Option<String>, Halt> {
     let Some((tenant, saga, id)) = keys::parse_saga(key) else { return Ok(None) };
     let history = history::read(rows, (&tenant, &saga, &id), instance)?;
@@ -282,7 +336,15 @@ fn difference_to_replay(
         return Ok(None);
     }
 
-    let comparison = history::compare(&history, definition, &editions.first.natives)?;
+    let comparison = cloudlysis_core::saga::compare::compare(&history, definition, &editions.first.natives)?;
+    // A history does not say that the compensation after a step has failed, and the replay knows no deployment.
+    let has_failed_compensation = |difference: &Difference| {
+        difference.recorded.status == "compensating" && difference.recorded.work.is_empty()
+    };
+    if was_blocked && comparison.differences.first().is_some_and(has_failed_compensation) {
+        return Ok(None);
+    }
+
     let has_same_state = comparison.state.as_ref().is_none_or(|state| *state == instance.state);
     if comparison.differences.is_empty() && has_same_state {
         return Ok(None);

@@ -94,7 +94,7 @@ use crate::generated::Feature;
 use crate::generated::changes::Version;
 use crate::generated::payments::REVENUE;
 use crate::node_id::NodeId;
-use crate::plan::{Application, Plan};
+use crate::plan::{Application, WorldPlan};
 use crate::trace::EventId;
 use calls::Calls;
 use cloudlysis_core::aggregate::{self, Reply};
@@ -245,7 +245,7 @@ pub struct Oracles {
 }
 
 impl Oracles {
-    pub fn of(plan: &Plan, editions: &Editions) -> Self {
+    pub fn of(plan: &WorldPlan, editions: &Editions) -> Self {
         Self {
             logs: Logs::new(editions),
             publishes: Publishes::default(),
@@ -304,7 +304,7 @@ impl Oracles {
             self.operations.on_changes(turn, changes)?;
             if let Some(recovery) = &mut self.recovery {
                 recovery.note_calls_after_reads(changes, &self.requested);
-                return recovery.on_changes(turn, changes, &self.requested, &mut self.findings);
+                return recovery.on_changes(turn, changes, &self.requested);
             }
             self.requested.on_changes(changes);
             sagas::check_starts(turn, changes, self.sagas_begin_after)?;
@@ -343,15 +343,14 @@ impl Oracles {
     }
 
     /// Called before the store of the runner is replaced.
-    pub fn on_runner_lost(&mut self, now_ns: u64, plan: &Plan, lost: &Committed<'_>) {
+    pub fn on_runner_lost(&mut self, now_ns: u64, plan: &WorldPlan, lost: &Committed<'_>) {
         let has_backup = plan.loss.is_some_and(|loss| loss.backup_at_ms.is_some());
         let next = if has_backup { "a backup" } else { "an empty one" };
         self.findings.background.add(now_ns, format!("the runner loses its store, and gets {next}"));
         self.money.on_runner_lost();
         self.deployments.on_runner_lost();
         self.operations.meet_all(if has_backup { "restore" } else { "lost store" }, lost);
-        self.recovery =
-            Some(Recovery::of(plan, lost, self.logs.last_seq(PlatformStream::AggregateEvents, None)));
+        self.recovery = Some(Recovery::of(plan, lost));
         self.histories.iter_mut().for_each(Histories::on_runner_lost);
         self.effect_requests = EffectRequests::default();
         self.leases = Leases::default();
@@ -627,7 +626,7 @@ impl Oracles {
         }
 
         if let Some(histories) = &self.histories {
-            histories.check_end(end, &self.logs)?;
+            histories.check_end(end, &self.logs, &self.deployments.blocked)?;
         }
         runs::check_ignored_starts(end, &self.logs)?;
         end::check(end, &self.logs, &self.responses, &self.forgotten, &self.effect_requests, &self.requested)

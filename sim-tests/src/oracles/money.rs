@@ -14,8 +14,9 @@ use crate::findings::{Findings, Kind, Story};
 use crate::generated::amounts::Carrier;
 use crate::generated::payments::{PAY, Payments, QUOTE, REVENUE, Route, SETTLEMENT, SHIPPED, is_of_bills};
 use crate::generated::requests::{self, Message};
-use crate::plan::Plan;
+use crate::plan::WorldPlan;
 use cloudlysis_core::manifest::{Trigger, WorkOutcome};
+use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
 use cloudlysis_core::projection::{self, ViewRow};
 use cloudlysis_core::query::View;
 use cloudlysis_core::registry::invariants;
@@ -48,8 +49,10 @@ struct Bill {
     may_be_missing: bool,
     /// It was stored before the loss of the store, and has started afterwards with other manifests for the bills.
     is_rebuilt_with_other_version: bool,
-    /// An operator had ended it before its call, and has not decided about it since the loss of the store.
-    is_killed: bool,
+    has_survived_loss: bool,
+    /// The instance that an operator has killed before the call, unless one has decided about it since the loss of the store.
+    killed: Option<Vec<u8>>,
+    has_acted_after_kill: bool,
     /// Its event was lost with the streams, and its client has sent it again. The calls before this number do not count.
     first_call: usize,
     /// The rows of its instances.
@@ -73,7 +76,7 @@ pub(super) struct Money {
 }
 
 impl Money {
-    pub(super) fn of(plan: &Plan) -> Self {
+    pub(super) fn of(plan: &WorldPlan) -> Self {
         let mut bills = BTreeMap::new();
         for request in requests::draw(&plan.shape, plan.tenants) {
             let Message::Bill { cents, .. } = request.message else { continue };
@@ -88,8 +91,10 @@ impl Money {
                 waited_in: None,
                 has_started: false,
                 has_requested_call: false,
+                has_survived_loss: false,
                 is_rebuilt_with_other_version: false,
-                is_killed: false,
+                killed: None,
+                has_acted_after_kill: false,
                 may_be_missing: false,
                 first_call: 0,
                 instances: BTreeSet::new(),
@@ -168,7 +173,7 @@ impl Money {
             .values_mut()
             .filter(|bill| self.lost_after.is_some() && bill.instances.contains(instance))
         {
-            bill.is_killed = false;
+            bill.killed = None;
         }
     }
 
@@ -218,7 +223,9 @@ impl Money {
             Received::Message { trigger, .. }
                 if entry.decided.status != Status::Running.as_str()
                     && matches!(**trigger, Trigger::Event { .. }) => {}
-            Received::Message { trigger, event } => self.on_message(turn, key, trigger, &event["payload"])?,
+            Received::Message { trigger, event } => {
+                self.on_message(turn, key, trigger, &upcast_payload(turn, trigger, event))?
+            }
             Received::Operator { verb, .. } if verb == "migrate" => self.on_migrated(turn, changes, key),
             Received::Operator { .. } | Received::NextCompensation | Received::Discard => {}
         }
@@ -232,11 +239,12 @@ impl Money {
         let Some(bill) = self.runs.get(key).and_then(|(id, _)| self.bills.get_mut(id)) else { return Ok(()) };
         if entry.decided.work.iter().any(|requested| requested.work.name.as_str() == PAY) {
             bill.has_requested_call = true;
+            bill.has_acted_after_kill |= bill.killed.as_deref() == Some(key);
             bill.story.add(turn.now_ns, "the call is requested".to_owned());
         }
         bill.may_be_missing |= matches!(&entry.received, Received::Operator { verb, .. } if verb == "cancel");
-        if is_killed && self.lost_after.is_none() && !bill.has_requested_call && !bill.is_killed {
-            bill.is_killed = true;
+        if is_killed && self.lost_after.is_none() && !bill.has_requested_call && bill.killed.is_none() {
+            bill.killed = Some(key.to_vec());
             bill.story.add(turn.now_ns, "an operator kills the instance".to_owned());
         }
         Ok(())
@@ -256,9 +264,6 @@ impl Money {
         let is_shipment = matches!(trigger, Trigger::Event { event, .. } if event.as_str() == SHIPPED);
         let (carrier, kind) = match trigger {
             Trigger::Event { .. } if is_shipment => (Carrier::Event, Kind::NewEvent),
-            Trigger::Event { .. } if matches!(bill.waited_in, Some(Table::Saga | Table::SagaHeld)) => {
-                (Carrier::Event, Kind::WaitingStart)
-            }
             Trigger::Event { .. } => (Carrier::Event, Kind::OldEvent),
             Trigger::Parent { .. } => (Carrier::ChildPayload, Kind::ChildPayload),
             Trigger::Work { work, outcome: WorkOutcome::Succeeded } if work.as_str() == QUOTE => {
@@ -272,16 +277,22 @@ impl Money {
         // A commit can write the entries of a history again.
         let is_repeated = self.runs.get(key).is_some_and(|(run, _)| run == id) && self.lost_after.is_none();
         if is_start && !is_repeated {
-            let earlier = self.runs.insert(key.to_vec(), (id.to_owned(), active));
-            let run_start = Instance::read(&turn.rows, key).ok().flatten().and_then(|run| start_of(&run));
-            if kind == Kind::WaitingStart && run_start < bill.seq {
+            let run = Instance::read(&turn.rows, key).ok().flatten();
+            let is_rebuilt =
+                carrier == Carrier::Event && bill.seq.is_some_and(|seq| Some(seq) <= self.lost_after);
+            let own_version =
+                run.as_ref().filter(|_| is_rebuilt).and_then(|run| bill.version_of(run, turn.editions));
+            bill.is_rebuilt_with_other_version |= is_rebuilt && own_version.is_none();
+
+            let earlier = self.runs.insert(key.to_vec(), (id.to_owned(), own_version.unwrap_or(active)));
+            let run_start = run.and_then(|run| start_of(&run));
+            if carrier == Carrier::Event && bill.waited_in == Some(Table::SagaHeld) && run_start < bill.seq {
                 self.mixed.extend(earlier.map(|(other, _)| other).into_iter().chain([id.to_owned()]));
             }
 
             bill.instances.insert(key.to_vec());
             bill.has_started = true;
-            let is_old = bill.seq.is_some_and(|seq| Some(seq) <= self.lost_after);
-            bill.is_rebuilt_with_other_version |= is_old && differs(turn.editions, Payments::without_notes);
+            bill.has_survived_loss |= bill.seq.is_some_and(|seq| Some(seq) <= self.lost_after);
         }
 
         let Some((run, version)) = self.runs.get(key) else { return Ok(()) };
@@ -413,7 +424,24 @@ fn revenue_of(rows: &dyn ReadTxn, tenant: &TenantId) -> Option<i64> {
     ViewRow::decode(rows.get(Table::View, &key).ok()??).ok()?.value["cents"].as_i64()
 }
 
+/// The carriers that can cross from one version to another, each with the finding if its form has changed.
+const CROSSINGS: [(Carrier, Kind); 4] = [
+    (Carrier::ChildPayload, Kind::ChildPayload),
+    (Carrier::JobResult, Kind::JobResult),
+    (Carrier::ChildResult, Kind::ChildResult),
+    (Carrier::Call, Kind::EffectPayload),
+];
+
 impl Bill {
+    /// The version that has the definition of a run, among those from the first request to the first reaction.
+    fn version_of(&self, run: &Instance, editions: &Editions) -> Option<usize> {
+        let has_definition = |version: &usize| {
+            editions.deployed[*version].app.sagas.values().any(|saga| saga.hash == run.definition)
+        };
+        (self.sent_to.unwrap_or(0)..=self.priced_by.unwrap_or(editions.deployed.len() - 1))
+            .find(has_definition)
+    }
+
     /// The amounts that may be charged: with the surcharge of any version from the first request to the first reaction.
     fn totals(&self, editions: &Editions) -> Vec<i64> {
         let last = self.priced_by.unwrap_or(editions.deployed.len() - 1);
@@ -439,7 +467,15 @@ impl Bill {
     fn cause_of_wrong_amount(&self, editions: &Editions) -> Kind {
         let misreadings = self.readings.iter().rev().map_while(|(carrier, kind)| Some((*carrier, (*kind)?)));
         let (carrier, kind) = misreadings.last().unwrap_or((Carrier::Call, Kind::EffectPayload));
-        if differs(editions, |payments| payments.form(carrier)) { kind } else { Kind::WrongAmount }
+        let has_changed = |carrier| differs(editions, |payments| payments.form(carrier));
+        if has_changed(carrier) {
+            return kind;
+        }
+
+        // After a lost store, the readings are those of two runners, so only the changes of the versions tell the cause.
+        let changed =
+            CROSSINGS.into_iter().find(|(carrier, _)| self.has_survived_loss && has_changed(*carrier));
+        changed.map_or(Kind::WrongAmount, |(_, kind)| kind)
     }
 
     fn cause_of_missing_charge(&self, editions: &Editions) -> Kind {
@@ -484,9 +520,21 @@ impl Bill {
         if self.is_rebuilt_with_other_version {
             wrong.iter_mut().for_each(|(kind, _)| *kind = Kind::Rebuilt);
         }
-        if self.is_killed && self.has_requested_call && !charges.is_empty() {
+        if self.killed.is_some() && self.has_acted_after_kill && !charges.is_empty() {
             wrong.push((Kind::KilledActs, "is charged, although it was killed before its call".to_owned()));
         }
         wrong
     }
+}
+
+/// The payload that a program must read for an entry of a history, which has an event as it is stored.
+fn upcast_payload(turn: &Turn<'_>, trigger: &Trigger, event: &Value) -> Value {
+    let saga = turn.editions.deployed.last().and_then(|deployed| deployed.app.sagas.values().next());
+    let upcast = match (trigger, saga) {
+        (Trigger::Event { aggregate, event: name }, Some(saga)) => {
+            saga.names.upcast(aggregate, name, event.clone(), &mut Gas::new(GAS_MAX_DEFAULT)).ok()
+        }
+        _ => None,
+    };
+    upcast.as_ref().unwrap_or(event)["payload"].clone()
 }

@@ -6,7 +6,7 @@ use super::rows::{broken, unreadable};
 use super::{Turn, Violation};
 use cloudlysis_core::Table;
 use cloudlysis_core::registry::invariants;
-use cloudlysis_core::saga::{Instance, keys};
+use cloudlysis_core::saga::{Instance, Owned, keys};
 use cloudlysis_io_sim::store::Change;
 
 /// Checks INV-SAGA-16 for each instance that a turn has written: it has rows of causes exactly while it is open.
@@ -17,7 +17,7 @@ pub(super) fn on_changes(turn: &Turn<'_>, changes: &[Change]) -> Result<(), Viol
         };
         let Instance { status, .. } = Instance::decode(row).map_err(|halt| unreadable(&halt))?;
 
-        let prefix = keys::saga_cause_prefix(&tenant, &saga, &id);
+        let prefix = Owned::Causes.key(&keys::saga(&tenant, &saga, &id), b"");
         let has_causes = turn.rows.with_prefix(Table::SagaCause, &prefix).next().is_some();
         let is_open = !status.is_final();
         if has_causes != is_open {

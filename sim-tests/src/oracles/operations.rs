@@ -12,7 +12,7 @@ use super::rows::unreadable;
 use super::{Turn, Violation};
 use crate::generated::kinds_of_steps;
 use crate::meetings::Meetings;
-use crate::plan::{Application, Plan};
+use crate::plan::{Application, WorldPlan};
 use cloudlysis_core::batch::operate::NewBatch;
 use cloudlysis_core::batch::{self, Action, BatchKey, Item, ItemOutcome, Target};
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters};
@@ -101,7 +101,7 @@ fn has_auto_migrate(turn: &Turn<'_>, instance: &[u8]) -> bool {
 }
 
 impl Operations {
-    pub(super) fn of(plan: &Plan) -> Self {
+    pub(super) fn of(plan: &WorldPlan) -> Self {
         if plan.application != Application::Generated {
             return Self::default();
         }
@@ -242,7 +242,7 @@ impl Operations {
     fn count(&mut self, action: &str, key: &[u8], instance: &Instance) {
         let Some((_, saga, _)) = keys::parse_saga(key) else { return };
         let steps = instance
-            .awaited_work()
+            .in_flight()
             .map(|work| &work.name)
             .chain(instance.timers.iter().map(|timer| &timer.name));
 

@@ -5,7 +5,7 @@
 use super::progress::checkpoint_seq;
 use super::{Turn, Violation};
 use crate::node_id::NodeId;
-use crate::plan::{Application, Plan};
+use crate::plan::{Application, WorldPlan};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::timers::Timer;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
@@ -31,7 +31,7 @@ pub(super) struct Order {
 }
 
 impl Order {
-    pub(super) fn of(plan: &Plan) -> Self {
+    pub(super) fn of(plan: &WorldPlan) -> Self {
         Self { clock_has_jumped: false, timers_may_wait: plan.application != Application::Shop }
     }
 

@@ -4,7 +4,7 @@ use super::rows::unreadable;
 use super::{Turn, Violation};
 use cloudlysis_core::Table;
 use cloudlysis_core::fairness::{self, keys};
-use cloudlysis_core::saga::{self, Instance};
+use cloudlysis_core::saga::{self, Instance, Owned};
 use cloudlysis_core::wire::id::{CommandId, EntityId, Name, TenantId};
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ fn contains_id(turn: &Turn<'_>, table: Table, prefix: &[u8], id: &CommandId) -> 
     turn.rows.with_prefix(table, prefix).any(|(_, row)| String::from_utf8_lossy(row).contains(id.as_str()))
 }
 
-/// Whether the message with this id is stored for a paused instance, is in its inbox, is a dead letter, or is deferred.
+/// Whether the message with this id is in the inbox of its instance, is a dead letter, or is deferred.
 pub(super) fn is_postponed(
     turn: &Turn<'_>,
     tenant: &TenantId,
@@ -22,17 +22,11 @@ pub(super) fn is_postponed(
     instance: &Instance,
     id: &CommandId,
 ) -> Result<bool, Violation> {
-    let prefix = saga::keys::saga_waiting_input_prefix(tenant, saga, correlation);
-    let is_stored = instance.paused.is_some() && contains_id(turn, Table::SagaHeld, &prefix, id);
-    let is_late = instance
-        .inbox
-        .current()
-        .iter()
-        .any(|late| String::from_utf8_lossy(&late.message.encode()).contains(id.as_str()));
+    let inbox = Owned::Inbox.key(&saga::keys::saga(tenant, saga, correlation), b"");
+    let is_in_inbox = !instance.inbox.is_empty() && contains_id(turn, Table::SagaHeld, &inbox, id);
     let dead_letters = [b"deadletter:", &saga::keys::saga(tenant, saga, correlation)[..]].concat();
     let is_dead_letter = contains_id(turn, Table::DeadLetter, &dead_letters, id);
-    Ok(is_stored
-        || is_late
+    Ok(is_in_inbox
         || is_dead_letter
         || contains_id(turn, Table::Deferred, &keys::deferred_prefix(tenant, saga), id))
 }

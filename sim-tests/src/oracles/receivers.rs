@@ -5,7 +5,7 @@
 
 use super::Violation;
 use crate::generated::manifests::{INBOXES, MOVING_INBOX};
-use crate::plan::Plan;
+use crate::plan::WorldPlan;
 use cloudlysis_core::effect::{LedgerRow, NotSent, Output, Phase, Responded};
 use cloudlysis_core::manifest::EffectRequest;
 use cloudlysis_core::registry::invariants;
@@ -61,7 +61,7 @@ fn row_of(rows: &Committed<'_>, key: &[u8]) -> Option<LedgerRow> {
 }
 
 impl Receivers {
-    pub(super) const fn of(plan: &Plan) -> Self {
+    pub(super) const fn of(plan: &WorldPlan) -> Self {
         Self {
             has_room: plan.effect.in_flight_max >= 64 && plan.effect.tracked_max >= 256,
             requested_ns: BTreeMap::new(),

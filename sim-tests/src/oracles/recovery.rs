@@ -1,7 +1,6 @@
-//! Checks what a runner does after its store was lost: it adds no event to an instance that had finished, and it repeats
-//! no call, unless an operator says so. The streams show how the racing sagas have finished, so they add none even then.
+//! Checks what a runner does after its store was lost: it sends no new command and repeats no call, unless an operator says so.
 //!
-//! An instance that was open may decide differently than the lost runner would have. Only that it survives is checked.
+//! After that decision, an instance may act differently than the lost runner would have. Only that it survives is checked.
 
 use super::ledger::EffectRequests;
 use super::operations::parent_of;
@@ -11,9 +10,9 @@ use super::{End, Turn, Violation};
 use crate::findings::{Findings, Kind};
 use crate::generated::HIDE_RACES;
 use crate::generated::manifests::{RACING_SAGAS, WITH_SPARE_CHILD};
-use crate::plan::Plan;
+use crate::plan::WorldPlan;
 use cloudlysis_core::effect::{self, LedgerRow};
-use cloudlysis_core::outbox::{Body, Entry, Origin, Row, RowsPart, WorkRef};
+use cloudlysis_core::outbox::{Body, Entry, Origin, Row, RowsPart};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::{Instance, Parent, WorkState, keys};
 use cloudlysis_core::wire::id::Name;
@@ -36,8 +35,6 @@ pub(super) struct Recovery {
     called: BTreeSet<Vec<u8>>,
     /// The same for the calls between an exact backup and the loss, if the backup has their runs.
     lost_calls: BTreeSet<Vec<u8>>,
-    /// The sequence of the last event before the loss.
-    last_event: u64,
     has_backup: bool,
     /// No operator, deployment, erasure or other producer hides the ends of the racing sagas.
     shows_races: bool,
@@ -45,8 +42,8 @@ pub(super) struct Recovery {
     reads: BTreeSet<String>,
     /// The rows of the doubtful effects that these reactions have requested, and the lost runner had not.
     new_calls: BTreeSet<Vec<u8>>,
-    /// The rows of the open instances that are no children.
-    open: BTreeSet<Vec<u8>>,
+    /// By row of an open instance that is no child: the sequence of its first event.
+    open: BTreeMap<Vec<u8>, Option<u64>>,
     /// The rows of the instances whose end the stream shows, in a way that the recovery must recognise.
     shown: BTreeSet<Vec<u8>>,
     /// The rows of the instances about which an operator has decided, or about their effects.
@@ -54,7 +51,7 @@ pub(super) struct Recovery {
 }
 
 impl Recovery {
-    pub(super) fn of(plan: &Plan, lost: &Committed<'_>, last_event: u64) -> Self {
+    pub(super) fn of(plan: &WorldPlan, lost: &Committed<'_>) -> Self {
         let has_backup = plan.loss.is_some_and(|loss| loss.backup_at_ms.is_some());
         let shows_races = !plan.operators
             && plan.deployments.is_empty()
@@ -63,13 +60,13 @@ impl Recovery {
 
         let mut finished_before = BTreeMap::new();
         let mut finished = BTreeMap::new();
-        let mut open = BTreeSet::new();
+        let mut open = BTreeMap::new();
         let mut shown = BTreeSet::new();
 
         for (key, row) in lost.table(Table::Saga) {
             let Ok(instance) = Instance::decode(row) else { continue };
             if !instance.status.is_final() && instance.parent.is_none() {
-                open.insert(key.to_vec());
+                open.insert(key.to_vec(), start_of(&instance));
             }
             if !has_backup && is_shown_by_last_command(key, &instance) {
                 shown.insert(key.to_vec());
@@ -78,7 +75,7 @@ impl Recovery {
                 let version = instance.state["version"].as_u64().unwrap_or(0);
                 finished_before.insert(key.to_vec(), version + u64::from(instance.status.is_final()));
             }
-            if instance.status.is_final() && instance.awaited_work().next().is_none() {
+            if instance.status.is_final() && !instance.has_work_in_flight() {
                 finished.insert(key.to_vec(), (start_of(&instance), instance.parent));
             }
         }
@@ -90,7 +87,6 @@ impl Recovery {
             finished,
             called,
             lost_calls: BTreeSet::new(),
-            last_event,
             has_backup,
             shows_races,
             open,
@@ -139,13 +135,12 @@ impl Recovery {
         }
     }
 
-    /// Checks INV-SAGA-18: a command enters the outbox for a finished run only if the lost runner had requested it too.
+    /// Checks INV-SAGA-18: a command enters the outbox for a rebuilt run only if the lost runner had requested it too.
     pub(super) fn on_changes(
         &self,
         turn: &Turn<'_>,
         changes: &[Change],
         before_loss: &Requested,
-        findings: &mut Findings,
     ) -> Result<(), Violation> {
         let rows = changes.iter().filter(|change| change.table == Table::Outbox);
         for Row { entry, .. } in rows.filter_map(|change| Row::decode(change.after.as_ref()?).ok()) {
@@ -160,36 +155,19 @@ impl Recovery {
             }
 
             let Origin::Command(work) = &entry.origin else { continue };
-            if !self.is_new_for_finished_run(turn, &entry, before_loss) {
+            if !self.is_new_for_rebuilt_run(turn, &entry, before_loss) {
                 continue;
             }
 
             let key = keys::saga(&work.tenant, &work.saga.saga, &work.saga.correlation);
-            let invariant = match (self.is_decided(turn, &key), self.shows_races && is_racing(&key)) {
-                (false, _) => invariants::SAGA_18,
-                (true, true) if self.has_known_cause(turn, &key, work) => {
-                    findings.note(
-                        Kind::RebuiltGetsMore,
-                        format!("{} requests {} after its end", key.escape_ascii(), work.saga.work),
-                    );
-                    continue;
-                }
-                (true, true) => invariants::SAGA_24,
-                (true, false) => continue,
-            };
-            return Err(Violation::new(invariant, format!("a finished run requests {entry:?}")));
+            if !self.is_decided(turn, &key) {
+                return Err(Violation::new(invariants::SAGA_18, format!("a rebuilt run requests {entry:?}")));
+            }
         }
         Ok(())
     }
 
-    /// A rebuild can give a run the signal of another one, or an event that was stored just after its last timer and the loss.
-    fn has_known_cause(&self, turn: &Turn<'_>, key: &[u8], work: &WorkRef) -> bool {
-        let last_event =
-            Instance::read(&turn.rows, key).ok().flatten().and_then(|instance| instance.reacted_to);
-        work.saga.work.as_str() == "waived" || last_event > Some(self.last_event)
-    }
-
-    fn is_new_for_finished_run(&self, turn: &Turn<'_>, entry: &Entry, before_loss: &Requested) -> bool {
+    fn is_new_for_rebuilt_run(&self, turn: &Turn<'_>, entry: &Entry, before_loss: &Requested) -> bool {
         let (Origin::Command(work), Body::Command(command)) = (&entry.origin, &entry.body) else {
             return false;
         };
@@ -198,7 +176,14 @@ impl Recovery {
 
         let had_finished =
             self.shows_races && self.finished_before.get(&key).is_some_and(|open| version < *open);
-        (had_finished || self.is_finished_run(turn, &key)) && !before_loss.has(&work.work_id)
+        let is_rebuilt = had_finished || self.is_finished_run(turn, &key) || self.is_open_run(turn, &key);
+        is_rebuilt && !before_loss.has(&work.work_id)
+    }
+
+    /// Whether the rebuilt instance in this row is a run that was open. After an exact backup, it continues by itself.
+    fn is_open_run(&self, turn: &Turn<'_>, key: &[u8]) -> bool {
+        let Some(start @ Some(_)) = self.open.get(key).filter(|_| !self.has_backup) else { return false };
+        Instance::read(&turn.rows, key).ok().flatten().is_some_and(|rebuilt| start_of(&rebuilt) == *start)
     }
 
     /// Whether the rebuilt instance in this row is a run that had finished, or one before it.
@@ -234,8 +219,9 @@ impl Recovery {
     ) -> Result<(), Violation> {
         let rows = &end.runner;
         let exists = |key: &[u8]| matches!(Instance::read(rows, key), Ok(Some(_)));
-        let is_listed = |key: &[u8]| stand_in_for(key).is_some_and(|key| exists(&key));
-        for key in self.open.iter().filter(|key| !exists(key) && !is_listed(key) && !is_excused(key)) {
+        let is_listed =
+            |key: &[u8]| placeholders_for(key, end.editions.deployed.len()).iter().any(|key| exists(key));
+        for key in self.open.keys().filter(|key| !exists(key) && !is_listed(key) && !is_excused(key)) {
             let detail = format!("{} has vanished", key.escape_ascii());
             let is_in_all_versions = |saga: Name| {
                 end.editions.deployed.iter().all(|deployed| deployed.app.sagas.contains_key(&saga))
@@ -280,10 +266,12 @@ fn was_called(rows: &Committed<'_>, effect: &[u8]) -> bool {
     row.is_some_and(|row| LedgerRow::decode(row).is_ok_and(|row| row.attempts > 0))
 }
 
-/// The row that stands for an instance that the schedule has started.
-fn stand_in_for(key: &[u8]) -> Option<Vec<u8>> {
-    let (tenant, saga, _) = keys::parse_saga(key).filter(|(_, saga, _)| saga.as_str() == "round")?;
-    Some(keys::saga(&tenant, &saga, &"schedule.rounds".parse().ok()?))
+/// The rows that can stand for an instance: that of its schedule, and those of the versions before a deployment added its saga.
+fn placeholders_for(key: &[u8], versions: usize) -> Vec<Vec<u8>> {
+    let Some((tenant, saga, _)) = keys::parse_saga(key) else { return Vec::new() };
+    let of_schedule = (saga.as_str() == "round").then(|| "schedule.rounds".to_owned());
+    let ids = (1..versions).map(|version| format!("version.{version}")).chain(of_schedule);
+    ids.map(|id| keys::saga(&tenant, &saga, &id.parse().expect("an id"))).collect()
 }
 
 /// Whether this is an instance of the saga with a spare child that has completed by its command. Its call was not in a stream.

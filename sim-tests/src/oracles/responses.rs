@@ -2,7 +2,7 @@
 
 use super::Violation;
 use super::logs::{Logs, id_of_caller, imported_rows, subject_of};
-use crate::plan::Plan;
+use crate::plan::WorldPlan;
 use cloudlysis_core::Invariant;
 use cloudlysis_core::aggregate::{AggregateKey, Reply};
 use cloudlysis_core::manifest::taken_code;
@@ -97,7 +97,7 @@ fn broken(invariant: Invariant, command: &Command, detail: &str) -> Violation {
 }
 
 impl Responses {
-    pub(super) const fn of(plan: &Plan) -> Self {
+    pub(super) const fn of(plan: &WorldPlan) -> Self {
         Self {
             single_owner: plan.owners == 1,
             first_sent: BTreeMap::new(),

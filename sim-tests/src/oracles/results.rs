@@ -5,7 +5,7 @@ use super::logs::Logs;
 use super::sagas::start_of;
 use super::{Turn, Violation};
 use crate::findings::{Findings, Kind};
-use crate::plan::{Application, Plan, RETENTION_MS_LONG};
+use crate::plan::{Application, RETENTION_MS_LONG, WorldPlan};
 use cloudlysis_core::Table;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::queries::result::{self, Progress};
@@ -26,7 +26,7 @@ pub(super) struct Results {
 }
 
 impl Results {
-    pub(super) fn of(plan: &Plan) -> Self {
+    pub(super) fn of(plan: &WorldPlan) -> Self {
         Self {
             is_checked: plan.application == Application::Generated,
             may_expire: plan.retention_ms != RETENTION_MS_LONG,

@@ -22,7 +22,7 @@ use super::{End, Turn, Violation};
 use crate::findings::{Findings, Kind, Story};
 use crate::generated::Feature;
 use crate::generated::manifests::ITEM;
-use crate::plan::{Plan, RETENTION_MS_LONG};
+use crate::plan::{RETENTION_MS_LONG, WorldPlan};
 use crate::workload::name;
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_core::manifest::Trigger;
@@ -74,7 +74,7 @@ pub(super) struct Runs {
 }
 
 impl Runs {
-    pub(super) fn of(plan: &Plan) -> Self {
+    pub(super) fn of(plan: &WorldPlan) -> Self {
         Self { has_empty_cases: plan.shape.has(Feature::EmptyCases), ..Self::default() }
     }
 

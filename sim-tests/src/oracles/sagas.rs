@@ -297,8 +297,10 @@ fn check_leftovers(turn: &Turn<'_>, change: &Change) -> Result<(), Violation> {
         }
     }
 
-    let Some((tenant, saga, correlation)) = keys::parse_saga(&change.key) else { return Ok(()) };
-    let prefix = keys::saga_waiting_input_prefix(&tenant, &saga, &correlation);
-    let has_held = turn.rows.with_prefix(Table::SagaHeld, &prefix).next().is_some();
-    if has_held { left("something held") } else { Ok(()) }
+    let is_paused = change
+        .after
+        .as_ref()
+        .and_then(|row| Instance::decode(row).ok())
+        .is_some_and(|instance| instance.paused.is_some());
+    if is_paused { left("its pause") } else { Ok(()) }
 }

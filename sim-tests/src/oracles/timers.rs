@@ -6,7 +6,7 @@
 
 use super::{Turn, Violation};
 use cloudlysis_core::registry::invariants;
-use cloudlysis_core::saga::{Incoming, Instance, keys};
+use cloudlysis_core::saga::{Instance, keys};
 use cloudlysis_core::timers::{self, Timer};
 use cloudlysis_core::wire::id::{CommandId, TenantId};
 use cloudlysis_core::{Invariant, ReadTxn, Table};
@@ -99,12 +99,7 @@ fn check_removed(turn: &Turn<'_>, changes: &[Change], timer: &Timer) -> Result<(
             changes.iter().filter(|change| !matches!(change.table, Table::Saga | Table::Timer));
         other_changes.filter_map(|change| change.after.as_ref()).any(|row| mentions(row, timer))
     };
-    let is_late = || {
-        let instance = row.as_ref().and_then(|row| Instance::decode(row).ok());
-        let mut late = instance.iter().flat_map(|instance| instance.inbox.current());
-        late.any(|late| matches!(&late.message, Incoming::TimerFired(fired) if fired.id == timer.id))
-    };
-    if awaited_timers(row.as_ref()).contains(&timer.id) && !is_stored() && !is_late() {
+    if awaited_timers(row.as_ref()).contains(&timer.id) && !is_stored() {
         return Err(broken(invariants::SCH_2, timer, "vanishes while its saga waits for it"));
     }
     Ok(())

@@ -5,14 +5,14 @@ use super::{Nodes, World};
 use crate::app::Editions;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
-use crate::plan::Plan;
+use crate::plan::WorldPlan;
 use cloudlysis_core::aggregate::{Aggregate, Config, Input, Output};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::program::GAS_MAX_DEFAULT;
 use cloudlysis_io_sim::node::SimNode;
 use cloudlysis_io_sim::rng::Rng;
 
-pub(super) fn node(plan: &Plan, editions: &Editions, number: u8) -> SimNode<Aggregate> {
+pub(super) fn node(plan: &WorldPlan, editions: &Editions, number: u8) -> SimNode<Aggregate> {
     let config = Config {
         definitions: editions.first.aggregates.clone(),
         erased: Erased::default(),
@@ -46,6 +46,15 @@ impl Shell for Aggregate {
 
     fn in_flight(&self) -> usize {
         self.commands()
+    }
+
+    fn complete(world: &World, output: &mut Output) {
+        let version = world.editions.deployed.last().map_or(0, |deployed| deployed.app.version());
+        if let Output::Append { headers, .. } = output
+            && version > 0
+        {
+            headers.append(cloudlysis_core::wire::headers::APP_VERSION, &version.to_string());
+        }
     }
 
     fn observe(world: &mut World, id: NodeId, output: &Output) -> Result<(), Violation> {

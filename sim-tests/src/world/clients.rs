@@ -8,7 +8,7 @@ use super::event::{Caller, Event};
 use super::{MS, World};
 use crate::generated::requests::{self, Request};
 use crate::oracles::{Violation, of_definite};
-use crate::plan::{Application, Plan};
+use crate::plan::{Application, WorldPlan};
 use crate::workload::{Bank, DEPOSIT_CENTS, Deposit, GoodsIn, OrderPlan, SKUS, Transfer, tenant};
 use cloudlysis_core::aggregate::{AggregateKey, Reply};
 use cloudlysis_core::erasure::losses::Losses;
@@ -88,7 +88,7 @@ pub struct Clients {
 
 impl Clients {
     /// Draws the deliveries and the orders of a plan. Some orders are meant to fail: see [`OrderPlan`].
-    pub fn of(plan: &Plan) -> Self {
+    pub fn of(plan: &WorldPlan) -> Self {
         let mut rng = Rng::new(plan.seed).fork("orders");
         let mut goods = Vec::new();
         let shops = if plan.application == Application::Generated { 0 } else { plan.tenants };

@@ -19,7 +19,7 @@ use crate::oracles::Violation;
 use crate::plan::Application;
 use cloudlysis_core::Halt;
 use cloudlysis_core::manifest::App;
-use cloudlysis_core::plan::forms::Forms;
+use cloudlysis_core::plan::shapes::Shapes;
 use cloudlysis_core::plan::{History, Plan, Planner, Severity, StoredEvent};
 use cloudlysis_core::saga::queries::InstanceFilter;
 use cloudlysis_core::saga::queries::open_work::OpenWork;
@@ -118,16 +118,16 @@ impl World {
 
     /// The plan checks all stored events, where a real one checks samples.
     fn plan_for(&self, next: &App) -> Result<Plan, Halt> {
-        let mut forms = Forms::default();
+        let mut shapes = Shapes::default();
         let mut histories = BTreeMap::<_, Vec<StoredEvent>>::new();
         for stored in self.broker.log(PlatformStream::AggregateEvents.name(), 1)? {
             if let Ok(message) = EventMessage::decode_without_context(&stored.subject, &stored.payload) {
-                forms.add(stored.seq, &message);
+                shapes.add(stored.seq, &message);
                 histories.entry(stored.subject).or_default().push(StoredEvent { seq: stored.seq, message });
             }
         }
 
-        let mut planner = Planner::new(self.editions.active(), next, &forms).with_faults(self.plan.injected);
+        let mut planner = Planner::new(self.editions.active(), next, &shapes).with_faults(self.plan.injected);
         for messages in histories.into_values() {
             messages.iter().for_each(|message| planner.check_example(message));
             if !messages.iter().any(|stored| stored.message.is_erasure()) {

@@ -71,7 +71,7 @@ impl World {
         for input in inputs {
             if let Input::Consumer { source, input: ConsumerInput::Inspected { token, outcome: Outcome::Done(facts) } } =
                 input
-                && (facts.siblings.rival.is_some() || facts.consumer.as_deref().is_some_and(has_other_owner))
+                && (facts.siblings.overlap.is_some() || facts.consumer.as_deref().is_some_and(has_other_owner))
                 // A machine ignores answers to requests of earlier processes.
                 && incarnation == Some(token.incarnation)
             {
@@ -101,6 +101,7 @@ impl World {
             | Output::JobResponded(_)
             | Output::JobsQueued(_)
             | Output::ReadEvents(_)
+            | Output::ReadSubject(_)
             | Output::Drained(_) => false,
         };
         if !is_forbidden {

@@ -57,7 +57,7 @@ use crate::findings::Finding;
 use crate::meetings::Meetings;
 use crate::node_id::NodeId;
 use crate::oracles::{Oracles, Violation};
-use crate::plan::{Application, Plan};
+use crate::plan::{Application, WorldPlan};
 use crate::trace::{EventId, Keep, Trace};
 use clients::Clients;
 use cloudlysis_core::aggregate::{Aggregate, RequestId};
@@ -106,7 +106,7 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    fn new(plan: &Plan, editions: &Editions) -> Self {
+    fn new(plan: &WorldPlan, editions: &Editions) -> Self {
         Self {
             aggregates: (0..plan.owners).map(|number| aggregate::node(plan, editions, number)).collect(),
             projection: projection::node(plan, editions),
@@ -225,7 +225,7 @@ impl Stats {
 /// The state of a run.
 #[derive(Clone, Debug)]
 pub struct World {
-    plan: Plan,
+    plan: WorldPlan,
     editions: Editions,
     /// The fault rates of the plan; all are zero after the faults have ended.
     faults: Faults,
@@ -298,7 +298,7 @@ impl World {
     ///
     /// # Errors
     /// If the broker cannot start.
-    pub fn new(plan: Plan, keep: Keep) -> Result<Self, Violation> {
+    pub fn new(plan: WorldPlan, keep: Keep) -> Result<Self, Violation> {
         let checks = if plan.application == Application::Generated { plan.checks } else { Checks::EveryTurn };
         let broker =
             SimulatedServer::start_with(0, 0, checks).map_err(|halt| Violation::of_broker(&halt, 0))?;

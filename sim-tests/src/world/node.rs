@@ -3,7 +3,7 @@
 use super::MS;
 use crate::node_id::{NODES_MAX, NodeId};
 use crate::oracles::drain::Stops;
-use crate::plan::Plan;
+use crate::plan::WorldPlan;
 use cloudlysis_io_sim::clock::Clock;
 use cloudlysis_io_sim::node::{NodeMachine, SimNode};
 use std::ops::{Index, IndexMut};
@@ -15,7 +15,7 @@ const IDLE_TURNS_MAX: u32 = 150;
 const IDLE_NS: u64 = 300 * MS;
 
 /// A node with an empty disk that was not started yet.
-pub(super) fn new<M: NodeMachine>(id: NodeId, config: M::Config, plan: &Plan) -> SimNode<M> {
+pub(super) fn new<M: NodeMachine>(id: NodeId, config: M::Config, plan: &WorldPlan) -> SimNode<M> {
     SimNode::new(id.number(), config, plan.checks, plan.injected)
 }
 

@@ -7,7 +7,7 @@ use crate::app::Editions;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use crate::outages::ReplicaFault;
-use crate::plan::{DEAD_LETTERS_MAX, Plan};
+use crate::plan::{DEAD_LETTERS_MAX, WorldPlan};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::program::GAS_MAX_DEFAULT;
@@ -28,7 +28,7 @@ fn views(editions: &Editions) -> Views {
     BTreeSet::from_iter(names.cloned()).into_iter().collect()
 }
 
-pub(super) fn node(plan: &Plan, editions: &Editions) -> SimNode<Projection> {
+pub(super) fn node(plan: &WorldPlan, editions: &Editions) -> SimNode<Projection> {
     let config = Config {
         definitions: editions.first.projections.clone(),
         partition: 0,

@@ -240,7 +240,7 @@ impl World {
         let Some(instance) = row.and_then(|row| Instance::decode(row).ok()) else { return false };
 
         // The last command of a killed instance may still be in the outbox.
-        let may_send = instance.status == Status::Killed && instance.awaited_work().next().is_some();
+        let may_send = instance.status == Status::Killed && instance.has_work_in_flight();
         instance.status.is_final() && !may_send
     }
 

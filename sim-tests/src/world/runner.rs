@@ -5,7 +5,7 @@ use super::{Nodes, World};
 use crate::app::Editions;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
-use crate::plan::{DEAD_LETTERS_MAX, Plan};
+use crate::plan::{DEAD_LETTERS_MAX, WorldPlan};
 use cloudlysis_core::consumer::{ConsumerStatus, Output as ConsumerOutput};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::manifest::App;
@@ -19,18 +19,18 @@ use cloudlysis_io_sim::rng::Rng;
 use std::collections::BTreeMap;
 
 /// The complete runner, or only its part for sagas.
-pub(super) fn node(plan: &Plan, editions: &Editions) -> SimNode<Runner> {
+pub(super) fn node(plan: &WorldPlan, editions: &Editions) -> SimNode<Runner> {
     let mode = if plan.halves { Mode::Sagas } else { Mode::Combined(plan.dispatch) };
     runner_node(plan, editions, NodeId::Runner, mode)
 }
 
 /// The part of the runner for effects.
-pub(super) fn effects_node(plan: &Plan, editions: &Editions) -> SimNode<Runner> {
+pub(super) fn effects_node(plan: &WorldPlan, editions: &Editions) -> SimNode<Runner> {
     runner_node(plan, editions, NodeId::Effects, Mode::Effects)
 }
 
 /// A second runner like the first one, but with its own disk, for this partition.
-pub(super) fn duplicate(plan: &Plan, editions: &Editions, partition: u32) -> SimNode<Runner> {
+pub(super) fn duplicate(plan: &WorldPlan, editions: &Editions, partition: u32) -> SimNode<Runner> {
     let mut node = runner_node(plan, editions, NodeId::DuplicateRunner, node(plan, editions).config.mode);
     node.config.partition = partition;
     node
@@ -41,6 +41,7 @@ pub(super) fn set_application(config: &mut Config, app: &App) {
     if config.mode != Mode::Effects {
         config.sagas.clone_from(&app.sagas);
         config.schedules.clone_from(&app.schedules);
+        config.saga_versions.extend((app.version() > 0).then(|| (app.version(), app.sagas.clone())));
     }
     if config.mode != Mode::Sagas {
         config.effects = app.effects.clone();
@@ -49,7 +50,7 @@ pub(super) fn set_application(config: &mut Config, app: &App) {
     config.is_deployed = app.version() > 0;
 }
 
-fn runner_node(plan: &Plan, editions: &Editions, id: NodeId, mode: Mode) -> SimNode<Runner> {
+fn runner_node(plan: &WorldPlan, editions: &Editions, id: NodeId, mode: Mode) -> SimNode<Runner> {
     let app = &editions.first;
     let mut config = Config {
         sagas: BTreeMap::new(),
@@ -75,19 +76,19 @@ fn runner_node(plan: &Plan, editions: &Editions, id: NodeId, mode: Mode) -> SimN
         is_deployed: false,
         // No instance of a world has so many sources that the usual limit would move them to rows.
         listed_sources_max: [0, 1, cloudlysis_core::defaults::LISTED_SOURCES_MAX][(plan.seed % 3) as usize],
-        waiting_max: waiting_max(plan),
+        // No inbox of a world needs more steps than a usual turn has.
+        inbox_steps_max: if plan.seed.is_multiple_of(2) {
+            1
+        } else {
+            cloudlysis_core::runner::INBOX_STEPS_MAX
+        },
+        saga_versions: BTreeMap::new(),
         fairness: plan.fairness,
         seed: plan.seed,
         faults: plan.injected,
     };
     set_application(&mut config, app);
     super::node::new(id, config, plan)
-}
-
-/// No inbox of a world reaches the usual limit. A rebuild looks ahead in the row, so with a short one it needs more decisions.
-fn waiting_max(plan: &Plan) -> usize {
-    let is_rebuilt = plan.loss.is_some() || plan.disaster.is_some();
-    if plan.seed.is_multiple_of(2) && !is_rebuilt { 1 } else { cloudlysis_core::saga::WAITING_MAX }
 }
 
 impl Shell for Runner {
@@ -156,6 +157,7 @@ impl Shell for Runner {
             | Output::JobResponded(_)
             | Output::JobsQueued(_)
             | Output::ReadEvents(_)
+            | Output::ReadSubject(_)
             | Output::Drained(_) => Ok(()),
         }
     }

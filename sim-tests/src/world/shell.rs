@@ -42,6 +42,8 @@ pub(super) trait Shell: NodeMachine<Input: Debug, Output: Debug> {
     fn before_turn(_world: &mut World, _id: NodeId, _inputs: &[Self::Input]) {}
     /// Called after a commit: may take the outputs, to release them later.
     fn delay_commit(_world: &mut World, _id: NodeId, _outputs: &mut Vec<Self::Output>) {}
+    /// Adds what the adapter of a real node adds to an output.
+    fn complete(_world: &World, _output: &mut Self::Output) {}
     /// Shows a released output to the oracles, before it is performed.
     fn observe(world: &mut World, id: NodeId, output: &Self::Output) -> Result<(), Violation>;
     /// Whether the world drops this output instead of performing it.

@@ -10,12 +10,12 @@
 use super::World;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
-use crate::plan::{Application, Plan};
+use crate::plan::{Application, WorldPlan};
 use cloudlysis_core::journal::follower::{self, Follower};
 use cloudlysis_core::journal::message::{FORMAT, ProcessId};
 use cloudlysis_core::journal::owner::{self, Owner};
-use cloudlysis_core::journal::peers::{Peers, Presence, Role};
 use cloudlysis_core::journal::position::{Position, is_local_row};
+use cloudlysis_core::journal::presence::{Presence, Replicas, Role};
 use cloudlysis_core::journal::testkit::MemoryStream;
 use cloudlysis_core::journal::unconfirmed::Unconfirmed;
 use cloudlysis_core::journal::{Config, Limits};
@@ -43,7 +43,7 @@ pub(super) struct Journal {
     store: MemoryStore,
     standby: MemoryStore,
     processes: u64,
-    peers: Peers,
+    replicas: Replicas,
 }
 
 fn apply(store: &mut impl Store, batch: &WriteBatch) -> Result<(), StoreError> {
@@ -54,7 +54,7 @@ fn apply(store: &mut impl Store, batch: &WriteBatch) -> Result<(), StoreError> {
 
 impl Journal {
     /// A world that loses its store begins it only with the new one.
-    pub(super) fn of(plan: &Plan) -> Option<Box<Self>> {
+    pub(super) fn of(plan: &WorldPlan) -> Option<Box<Self>> {
         let mut rng = Rng::new(plan.seed).fork("journal");
         if plan.application != Application::Generated || !rng.one_in(4) {
             return None;
@@ -69,7 +69,7 @@ impl Journal {
             store,
             standby,
             processes: 0,
-            peers: Peers::new(ProcessId(0)),
+            replicas: Replicas::new(ProcessId(0)),
         };
         let config = journal.next_config();
         journal.claim(Follower::begin(journal.now, config, false));
@@ -103,17 +103,17 @@ impl Journal {
             owned: 0,
             takes_probes: true,
         };
-        self.peers.hear(self.now, presence);
+        self.replicas.hear(self.now, presence);
     }
 
     /// Reads the stream into the store, until the follower has claimed it.
     fn claim(&mut self, mut follower: Follower) {
-        self.peers = Peers::new(ProcessId(self.processes));
+        self.replicas = Replicas::new(ProcessId(self.processes));
         let deadline = self.now.plus_ms(CLAIM_MS_MAX);
         loop {
             assert!(self.now < deadline, "no claim: {follower:?}");
             self.hear_itself();
-            match follower.next(self.now, &self.peers) {
+            match follower.next(self.now, &self.replicas) {
                 follower::Step::Send(request) => {
                     follower.on_response(self.now, self.stream.perform(request, 0))
                 }
@@ -160,7 +160,7 @@ impl Journal {
         if owner.stage_position(self.now, &mut position) {
             apply(&mut self.store, &position).expect("the store works");
         }
-        owner.maintain(self.now, &self.peers, &self.store).expect("the store works");
+        owner.maintain(self.now, &self.replicas, &self.store).expect("the store works");
         self.confirm();
     }
 

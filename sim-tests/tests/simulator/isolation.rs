@@ -19,7 +19,7 @@ use cloudlysis_core::{
     Checks, Driver, InjectedFaults, Mono, Now, ReadTxn, StoreError, Table, Wall, effect, query, schedules,
 };
 use cloudlysis_io_sim::store::SimStore;
-use sim_tests::plan::{Application, Plan, Scenario};
+use sim_tests::plan::{Application, Scenario, WorldPlan};
 use sim_tests::trace::Keep;
 use sim_tests::world::{Nodes, World};
 use std::cell::Cell;
@@ -251,7 +251,7 @@ fn responses(nodes: &Nodes, mut runner: SimStore, views: &dyn ReadTxn) -> Vec<St
 fn a_second_tenant_learns_nothing_about_the_others() {
     let mut tried = BTreeSet::new();
     for seed in 0..30 {
-        let plan = Plan::draw(Application::Shop, seed, Scenario::Operators, InjectedFaults::NONE);
+        let plan = WorldPlan::draw(Application::Shop, seed, Scenario::Operators, InjectedFaults::NONE);
         let mut world = World::new(plan, Keep::Nothing).expect("a world");
         while (0..2_000).all(|_| world.step().expect("no violation")) {
             let (nodes, empty) = (world.nodes(), SimStore::default());

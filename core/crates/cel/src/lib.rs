@@ -33,7 +33,7 @@ pub use syntax::ExprError;
 pub use syntax::definitions::Definitions;
 pub use syntax::parser::SOURCE_BYTES_MAX;
 pub use syntax::parser::{Parsed, function_names, parse};
-pub use syntax::{Form, Literal, Node, Operator, Relation};
+pub use syntax::{ExprKind, Literal, Node, Operator, Relation};
 pub use values::decimal::Decimal;
 pub use values::duration::parse as parse_duration;
 pub use values::fault::{Fault, Outcome};

@@ -181,7 +181,7 @@ impl Upstream {
             found: Vec::new(),
             subjects: BTreeMap::new(),
             consumer,
-            has_lease: false,
+            has_leader_lease: false,
             siblings: self.siblings.clone(),
             losses: self.losses.clone(),
         }

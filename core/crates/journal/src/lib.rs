@@ -19,7 +19,7 @@
 //! | [`follower`] | reads the journal into a store, and claims it |
 //! | [`owner`] | appends turns, copies the store into the journal, and purges what precedes a copy |
 //! | [`unconfirmed`] | keeps the result of a turn back until the journal has it |
-//! | [`peers`] | which replicas are present. That only says when to try a claim |
+//! | [`presence`] | which replicas are present. That only says when to try a claim |
 //! | [`split`] | a new partition begins with the rows of another one |
 //! | [`members`] | which runner follows and owns which partitions |
 //!
@@ -33,8 +33,8 @@ pub mod follower;
 pub mod members;
 pub mod message;
 pub mod owner;
-pub mod peers;
 pub mod position;
+pub mod presence;
 pub mod registry;
 pub mod request;
 pub mod split;

@@ -3,6 +3,7 @@
 //! - If fewer than `COPIES` runners have a partition, those with the fewest partitions follow it.
 //! - If a runner owns two more than another one, that one follows a partition of it. When it is a standby, the owner hands over.
 //! - If more than `COPIES` runners are current, the standby with the most partitions removes its store.
+//! - No owner hands over for balance while a runner of an earlier release is present, which could not read all its rows.
 //! - An owner that cannot work hands over at once, if a standby can. It gets no further partitions.
 //!
 //! There is no coordinator. Runners that disagree only lose time: the journal decides who owns a partition.
@@ -10,7 +11,7 @@
 //! Limit: `MEMBERS_MAX` runners. Further ones are ignored.
 
 use crate::message::ProcessId;
-use crate::peers::{PRESENCE_MS, Role, SILENCE_MS};
+use crate::presence::{PRESENCE_MS, Role, SILENCE_MS};
 use cloudlysis_machine::{CollectTree, Mono};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -21,6 +22,8 @@ pub const COPIES: usize = 3;
 /// A runner that is away keeps its place for this time, so that a restart moves no stores.
 pub const AWAY_MS: u64 = 300_000;
 const MEMBERS_MAX: usize = 1_024;
+/// It grows with each release that writes rows which the one before cannot read.
+pub const ROW_FORMAT: u8 = 1;
 
 /// What a runner says about itself.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -31,6 +34,9 @@ pub struct Member {
     /// It has no node for the commands of its sagas.
     #[serde(default)]
     pub cannot_work: bool,
+    /// The [`ROW_FORMAT`] of its release.
+    #[serde(default)]
+    pub row_format: u8,
 }
 
 impl Member {
@@ -50,7 +56,7 @@ impl Member {
 
 /// What one runner does next.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Plan {
+pub struct NextMoves {
     pub follow: BTreeSet<u32>,
     pub remove: BTreeSet<u32>,
     pub hand_over: Option<u32>,
@@ -127,7 +133,13 @@ impl Members {
     /// The plan for this runner, which now has the roles `own`. `None` until it has listened long enough to know the others.
     /// Partitions move only when no runner has come or gone for `stable_ms`.
     #[must_use]
-    pub fn plan(&self, now: Mono, own: &Member, partitions: &BTreeSet<u32>, stable_ms: u64) -> Option<Plan> {
+    pub fn plan(
+        &self,
+        now: Mono,
+        own: &Member,
+        partitions: &BTreeSet<u32>,
+        stable_ms: u64,
+    ) -> Option<NextMoves> {
         let hears_itself = self.present(now).any(|member| member.process == self.own);
         if !hears_itself || now.ms_since(self.listening_since) <= PRESENCE_MS {
             return None;
@@ -136,17 +148,22 @@ impl Members {
         let present = Vec::from_iter(
             self.present(now).map(|member| if member.process == self.own { own } else { member }),
         );
-        let mut plan = Plan { follow: self.missing_copies(now, &present, partitions), ..Plan::default() };
+        let mut plan =
+            NextMoves { follow: self.missing_copies(now, &present, partitions), ..NextMoves::default() };
         if !self.is_stable(now, stable_ms) {
             return Some(plan);
         }
+
+        // Any standby can claim a partition that is handed over.
+        let can_all_read = present.iter().all(|member| member.row_format >= own.row_format);
+        let may_hand_over = can_all_read && all_have_owners(&present);
 
         let moves = moves(&present, partitions);
         for Move { partition, from, to } in &moves {
             if to.process == self.own && !own.roles.contains_key(partition) {
                 plan.follow.insert(*partition);
             }
-            if from.process == self.own && to.is(Role::Standby, *partition) && all_have_owners(&present) {
+            if from.process == self.own && to.is(Role::Standby, *partition) && may_hand_over {
                 plan.hand_over = Some(*partition);
             }
         }
@@ -241,7 +258,10 @@ mod tests {
             self.started += 1;
             let process = ProcessId(self.started.wrapping_mul(0x9e37_79b9_7f4a_7c15));
             let roles = stores.map(|partition| (partition, Role::Loading)).collect();
-            self.all.push((Member { process, roles, cannot_work: false }, Members::new(process)));
+            self.all.push((
+                Member { process, roles, cannot_work: false, row_format: ROW_FORMAT },
+                Members::new(process),
+            ));
         }
 
         /// All announce themselves and act. Loading takes one round, and the standby that owns the fewest claims first.
@@ -298,6 +318,22 @@ mod tests {
     }
 
     #[test]
+    fn a_runner_of_an_earlier_release_gets_no_partition_of_a_later_one() {
+        let mut runners = Runners { partitions: (0..4).collect(), ..Runners::default() };
+        runners.start(0..0);
+        runners.run(10_000);
+
+        runners.start(0..0);
+        runners.all[1].0.row_format = 0;
+        runners.run(30_000);
+        assert_eq!(runners.all[0].0.owned(), 4);
+
+        runners.all[1].0.row_format = ROW_FORMAT;
+        runners.run(30_000);
+        runners.assert_balanced_and_quiet();
+    }
+
+    #[test]
     fn a_restart_moves_no_store() {
         let mut runners = Runners { partitions: (0..5).collect(), ..Runners::default() };
         (0..5).for_each(|_| runners.start(0..0));
@@ -347,6 +383,7 @@ mod tests {
             process: ProcessId(process),
             roles: [(0, role), (1, role)].into(),
             cannot_work,
+            row_format: ROW_FORMAT,
         };
         let decide = |own: &Member, other: &Member| {
             let mut members = Members::new(own.process);

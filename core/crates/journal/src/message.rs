@@ -7,7 +7,8 @@
 //! The hash covers everything behind it. The frame has a piece of the [encoded writes](cloudlysis_machine::store::encoding) of
 //! an entry, and is left out if there are none. The flags say whether the piece is the first and the last one of its entry.
 //!
-//! A new kind, table or form of a row needs a new format, because a follower must not claim what it cannot read.
+//! A new kind or table needs a new format, because a follower must not claim what it cannot read. For a new format of a row, see
+//! [`ROW_FORMAT`](crate::members::ROW_FORMAT).
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -110,17 +110,27 @@ impl ChangedRows {
 pub trait Sink<T> {
     /// Appends one item.
     fn push(&mut self, item: T);
+
+    fn is_empty(&self) -> bool;
 }
 
 impl<T> Sink<T> for Vec<T> {
     fn push(&mut self, item: T) {
         self.push(item);
     }
+
+    fn is_empty(&self) -> bool {
+        self.is_empty()
+    }
 }
 
 impl<T> Sink<T> for VecDeque<T> {
     fn push(&mut self, item: T) {
         self.push_back(item);
+    }
+
+    fn is_empty(&self) -> bool {
+        self.is_empty()
     }
 }
 
@@ -132,6 +142,10 @@ struct WrappingSink<'s, P, F> {
 impl<C, P, F: Fn(C) -> P> Sink<C> for WrappingSink<'_, P, F> {
     fn push(&mut self, item: C) {
         self.parent.push((self.wrap)(item));
+    }
+
+    fn is_empty(&self) -> bool {
+        self.parent.is_empty()
     }
 }
 
@@ -223,6 +237,12 @@ impl<'a, I, O> Cx<'a, I, O> {
     /// step.
     pub fn then(&mut self, input: I) {
         self.follow_ups.push(input);
+    }
+
+    /// Whether other inputs wait for their step in this turn.
+    #[must_use]
+    pub fn has_follow_ups(&self) -> bool {
+        !self.follow_ups.is_empty()
     }
 
     /// Runs a child machine whose outputs the parent handles itself: they are collected in `outputs`. The inputs of the

@@ -2,6 +2,8 @@
 //!
 //! | module | contents |
 //! |---|---|
+//! | `legacy` | converts the rows of earlier releases when they are read |
+//! | `pass` | background work in small steps |
 //! | [`timers`] | timers of saga instances |
 //! | [`saga`] | saga instances: their next steps, and compensation |
 //! | [`schedules`] | occurrences of schedules |
@@ -16,6 +18,8 @@
 #![forbid(unsafe_code)]
 
 pub mod batch;
+mod legacy;
+mod pass;
 pub mod runner;
 pub mod saga;
 pub mod schedules;

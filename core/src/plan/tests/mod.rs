@@ -2,7 +2,7 @@
 
 mod waiting_work;
 
-use super::forms::Forms;
+use super::shapes::Shapes;
 use super::{History, Plan, Planner, Severity, StoredEvent};
 use crate::manifest::{App, ProgramName, SagaDef, SourceFile, Trigger};
 use crate::registry::faults;
@@ -95,7 +95,7 @@ fn plan_with(active: &App, next: &App, work: &OpenWork) -> Plan {
     let message =
         EventMessage::decode_without_context("tenant.acme.aggregate.job.j-1", stored.to_string().as_bytes());
     let event = StoredEvent { seq: 1, message: message.expect("a message") };
-    let mut forms = Forms::default();
+    let mut forms = Shapes::default();
     forms.add(1, &event.message);
 
     let mut planner = Planner::new(active, next, &forms).with_faults(injected_faults());
@@ -197,7 +197,7 @@ fn a_step_can_move_only_in_ways_that_open_instances_survive() {
         (on_same_event, in_child, "would not be requested"),
     ];
     for (nth, (active, next, expected)) in moves.into_iter().enumerate() {
-        let plan = Planner::new(active, next, &Forms::default()).finish(&work_of(active, 1));
+        let plan = Planner::new(active, next, &Shapes::default()).finish(&work_of(active, 1));
         let errors = messages(&plan, Severity::Error);
         assert!(errors.contains(expected) && errors.is_empty() == expected.is_empty(), "{nth}: {errors}");
     }
@@ -208,7 +208,7 @@ fn a_step_can_move_only_in_ways_that_open_instances_survive() {
 
     let holding = OpenWork { holding: [(hold(own).name.clone(), 1)].into(), ..OpenWork::default() };
     for (active, next) in [(own, on_same_event), (on_same_event, own)] {
-        let plan = Planner::new(active, next, &Forms::default()).finish(&holding);
+        let plan = Planner::new(active, next, &Shapes::default()).finish(&holding);
         assert!(messages(&plan, Severity::Error).contains("may not have applied `job.released`"));
     }
 }

@@ -46,7 +46,7 @@ use cloudlysis_process::telemetry::message_spans::UnsettledSpans;
 use cloudlysis_process::telemetry::redeliveries::Redeliveries;
 use cloudlysis_process::telemetry::{self, attention};
 use lag::Lag;
-use leases::{Leases, Missed};
+use leases::{Missed, ReadLeases};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::runtime::Handle;
@@ -70,7 +70,7 @@ pub struct Shared {
     /// Both by the names of the versions.
     statuses: watch::Sender<BTreeMap<Name, VersionStatus>>,
     lags: watch::Sender<BTreeMap<Name, Lag>>,
-    leases: Leases,
+    leases: ReadLeases,
     /// The views that had no serving version after the last turn.
     unserved: watch::Sender<Vec<Name>>,
 }
@@ -85,7 +85,7 @@ impl Shared {
             changes: ChangeLogs::default(),
             statuses: watch::Sender::default(),
             lags: watch::Sender::default(),
-            leases: Leases::new(consumers_expire),
+            leases: ReadLeases::new(consumers_expire),
             unserved: watch::Sender::default(),
         })
     }

@@ -449,6 +449,9 @@ impl Adapter<Runner> for RunnerAdapter {
             Output::ReadEvents(request) => {
                 self.spawn_and_report(first_events::read(self.targets.broker.clone(), request))
             }
+            Output::ReadSubject(request) => {
+                self.spawn_and_report(first_events::read_subject(self.targets.broker.clone(), request))
+            }
             Output::Drained(report) => {
                 self.jobs.drained();
                 self.drained = Some(report);
@@ -506,7 +509,7 @@ impl Adapter<Runner> for RunnerAdapter {
         }
         telemetry::outbox_oldest(outbox.oldest().map(|at| now.wall.as_ms().saturating_sub(at.as_ms())));
         telemetry::held_erasure(
-            machine.erased_data_held_since().map(|at| now.wall.as_ms().saturating_sub(at.as_ms())),
+            machine.oldest_unfinished_erasure().map(|at| now.wall.as_ms().saturating_sub(at.as_ms())),
         );
         telemetry::schedules(machine.schedules());
         telemetry::circuits(effects.waiting_for_upstream(), effects.circuits());

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// The options of the benchmark.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct Options {
     /// The executable of a real `nats-server`. Without it, only the embedded broker is measured.
     pub nats_server: Option<PathBuf>,
     /// The duration of one measurement.
@@ -40,35 +40,36 @@ const MIB: f64 = 1024.0 * 1024.0;
 ///
 /// # Errors
 /// If a server does not start, or answers with an error.
-pub async fn run(plan: &Plan, progress: &dyn Fn(&str)) -> Result<Vec<Row>, BenchError> {
+pub async fn run(options: &Options, progress: &dyn Fn(&str)) -> Result<Vec<Row>, BenchError> {
     let mut results = Vec::new();
     for in_flight in [1, 32, 256] {
         let name = format!("publish, {in_flight} in flight");
         let measure = async |server: &Server, time| publish_rate(server, in_flight, time).await;
-        results.extend(compare(plan, &name, "msg/s", DEFAULT_SYNC, progress, measure).await?);
+        results.extend(compare(options, &name, "msg/s", DEFAULT_SYNC, progress, measure).await?);
     }
 
-    results
-        .extend(compare(plan, "pull consume with ack", "msg/s", DEFAULT_SYNC, progress, consume_rate).await?);
+    results.extend(
+        compare(options, "pull consume with ack", "msg/s", DEFAULT_SYNC, progress, consume_rate).await?,
+    );
 
     for in_flight in [1, 32] {
         let name = format!("request and reply, {in_flight} in flight");
         let measure = async |server: &Server, time| rows::request(server.url(), in_flight, time).await;
-        results.extend(compare(plan, &name, "req/s", DEFAULT_SYNC, progress, measure).await?);
+        results.extend(compare(options, &name, "req/s", DEFAULT_SYNC, progress, measure).await?);
     }
 
     for in_flight in [1, 32, 256] {
         let name = format!("publish, {in_flight} in flight, sync always");
         let measure = async |server: &Server, time| publish_rate(server, in_flight, time).await;
-        results.extend(compare(plan, &name, "msg/s", SyncPolicy::Always, progress, measure).await?);
+        results.extend(compare(options, &name, "msg/s", SyncPolicy::Always, progress, measure).await?);
     }
 
-    let once = &Plan { rounds: 1, ..plan.clone() };
+    let once = &Options { rounds: 1, ..options.clone() };
     let measure = async |server: &Server, _| idle_memory(server).await;
     results.extend(compare(once, "memory, idle", "MiB", DEFAULT_SYNC, progress, measure).await?);
-    if plan.messages > 0 {
-        let name = format!("memory, {} messages, {} subjects", plan.messages, plan.subjects);
-        let measure = async |server: &Server, _| memory_with_messages(server, plan).await;
+    if options.messages > 0 {
+        let name = format!("memory, {} messages, {} subjects", options.messages, options.subjects);
+        let measure = async |server: &Server, _| memory_with_messages(server, options).await;
         results.extend(compare(once, &name, "MiB", DEFAULT_SYNC, progress, measure).await?);
     }
     Ok(results)
@@ -100,10 +101,10 @@ async fn idle_memory(server: &Server) -> Result<f64, BenchError> {
     Ok(memory(server))
 }
 
-async fn memory_with_messages(server: &Server, plan: &Plan) -> Result<f64, BenchError> {
+async fn memory_with_messages(server: &Server, options: &Options) -> Result<f64, BenchError> {
     let client = rows::connect(server.url()).await?;
     rows::stream(&client).await?;
-    rows::publish(&client, 1024, Duration::MAX, plan.messages, plan.subjects).await?;
+    rows::publish(&client, 1024, Duration::MAX, options.messages, options.subjects).await?;
     // Gives the garbage collector of the real server time to release memory.
     tokio::time::sleep(Duration::from_secs(5)).await;
     Ok(memory(server))
@@ -114,32 +115,32 @@ fn memory(server: &Server) -> f64 {
     server.memory_bytes().map_or(f64::NAN, |bytes| bytes as f64 / MIB)
 }
 
-/// Measures one row on both servers, with a new server for each round. `None` if the plan leaves the row out.
+/// Measures one row on both servers, with a new server for each round. `None` if the options leaves the row out.
 async fn compare(
-    plan: &Plan,
+    options: &Options,
     name: &str,
     unit: &'static str,
     sync: SyncPolicy,
     progress: &dyn Fn(&str),
     measure: impl AsyncFn(&Server, Duration) -> Result<f64, BenchError>,
 ) -> Result<Option<Row>, BenchError> {
-    if !name.contains(&plan.only) {
+    if !name.contains(&options.only) {
         return Ok(None);
     }
 
     progress(name);
     let mut ours = Vec::new();
     let mut theirs = Vec::new();
-    for _ in 0..plan.rounds {
+    for _ in 0..options.rounds {
         let server = Server::start(&Program::Ours, sync).await?;
-        ours.push(measure(&server, plan.time).await?);
+        ours.push(measure(&server, options.time).await?);
         drop(server);
-        if let Some(path) = &plan.nats_server {
+        if let Some(path) = &options.nats_server {
             let server = Server::start(&Program::NatsServer(path.clone()), sync).await?;
-            theirs.push(measure(&server, plan.time).await?);
+            theirs.push(measure(&server, options.time).await?);
         }
     }
 
-    let theirs = if plan.nats_server.is_some() { Some(median(theirs)) } else { None };
+    let theirs = if options.nats_server.is_some() { Some(median(theirs)) } else { None };
     Ok(Some(Row::new(name, unit, median(ours), theirs)))
 }

@@ -15,9 +15,9 @@ use std::collections::BTreeMap;
 pub const MAY_BE_SENT: &str = "command_id_reused: this row may have been sent before in another form: corrected in a file of rejected \
 rows, or in another notation, such as 007 for 7; if the events of its aggregate lack it, import it alone with a new --id";
 
-pub struct Rejects(Form);
+pub struct Rejects(Layout);
 
-enum Form {
+enum Layout {
     /// `replaced` are the positions of the reason and the key, if the original is such a file itself.
     Table {
         delimiter: char,
@@ -30,11 +30,11 @@ enum Form {
 impl Rejects {
     pub(crate) fn of_table(Table { header, columns, .. }: &Table) -> Self {
         let replaced = [columns.reason, columns.key];
-        Self(Form::Table { delimiter: header.delimiter.into(), names: columns.names.clone(), replaced })
+        Self(Layout::Table { delimiter: header.delimiter.into(), names: columns.names.clone(), replaced })
     }
 
     pub(crate) const fn of_lines() -> Self {
-        Self(Form::Lines)
+        Self(Layout::Lines)
     }
 
     /// Whether a file with this start is one of rejected rows.
@@ -55,10 +55,10 @@ impl Rejects {
     #[must_use]
     pub fn header(&self) -> String {
         match &self.0 {
-            Form::Table { delimiter, names, replaced } => {
+            Layout::Table { delimiter, names, replaced } => {
                 format!("\u{feff}{}", table_row([REASON_COLUMN, KEY_COLUMN], names, *replaced, *delimiter))
             }
-            Form::Lines => String::new(),
+            Layout::Lines => String::new(),
         }
     }
 
@@ -69,12 +69,12 @@ impl Rejects {
         let key = row.key_in_file.to_string();
 
         match &self.0 {
-            Form::Table { delimiter, replaced, .. } => {
+            Layout::Table { delimiter, replaced, .. } => {
                 let mut cells = Vec::from_iter(row.cells.iter().map(|cell| without_formula(cell)));
                 row.settled.iter().for_each(|(at, cell)| cells[*at].clone_from(cell));
                 table_row([&protected(&reason), &key], &cells, *replaced, *delimiter)
             }
-            Form::Lines => json_line(&reason, &key, &row.cells[0]),
+            Layout::Lines => json_line(&reason, &key, &row.cells[0]),
         }
     }
 }

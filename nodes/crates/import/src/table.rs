@@ -15,7 +15,7 @@ use crate::records::{Record, Records};
 use crate::row::{Command, Fields, Reading, Row};
 use crate::schema::Schema;
 use crate::text::Text;
-use crate::totals::{Doubt, Totals};
+use crate::totals::{Likeness, Totals};
 use crate::values::{CellError, Converter, Notation};
 use jiff::tz::TimeZone;
 use serde_json::{Map, Value, json};
@@ -155,13 +155,13 @@ impl Table {
         Ok(findings)
     }
 
-    fn suspect(&mut self, Totals { suspect_lines, last_doubt, .. }: Totals, survey: &mut Survey) {
+    fn suspect(&mut self, Totals { suspect_lines, last_likeness, .. }: Totals, survey: &mut Survey) {
         self.suspect_lines = suspect_lines;
-        match last_doubt {
-            Some((line, Doubt::Slight)) => {
+        match last_likeness {
+            Some((line, Likeness::Slight)) => {
                 survey.notes.push(format!("line {line} is the sum of two lines above it; it is imported"))
             }
-            Some((line, Doubt::IfLast | Doubt::Strong)) => drop(self.suspect_lines.insert(line)),
+            Some((line, Likeness::IfLast | Likeness::Strong)) => drop(self.suspect_lines.insert(line)),
             None => {}
         }
     }

@@ -1,4 +1,4 @@
-//! Recognises rows of totals. A label such as `Total` only raises a doubt, because it can be an id. So do sums alone, because
+//! Recognises rows of totals. A label such as `Total` only raises a likeness, because it can be an id. So do sums alone, because
 //! 10, 20 and 30 can be three bookings. Both together are the proof.
 
 use crate::columns::Columns;
@@ -13,7 +13,7 @@ const SCALE: usize = 18;
 
 /// What it means that a row without a label has the sums of the rows above it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Doubt {
+pub(crate) enum Likeness {
     /// One value is the sum of two.
     Slight,
     /// The numbers are small, or there are texts too. So only the last row is suspect.
@@ -28,7 +28,7 @@ pub(crate) struct Totals {
     /// The lines of rows that have no label, and are probably totals.
     pub(crate) suspect_lines: BTreeSet<u64>,
     /// The last row that has cells in its columns, if it has sums but no label.
-    pub(crate) last_doubt: Option<(u64, Doubt)>,
+    pub(crate) last_likeness: Option<(u64, Likeness)>,
 }
 
 impl Totals {
@@ -37,7 +37,7 @@ impl Totals {
             all: Sums::new(columns),
             of_section: Sums::new(columns),
             suspect_lines: BTreeSet::new(),
-            last_doubt: None,
+            last_likeness: None,
         }
     }
 
@@ -48,11 +48,14 @@ impl Totals {
 
     /// Adds a row that has a valid id.
     pub(crate) fn add(&mut self, columns: &Columns, Record { line, cells, .. }: &Record) {
-        let doubt =
-            [&self.all, &self.of_section].map(|sums| sums.doubt(columns, cells)).into_iter().max().flatten();
-        self.last_doubt = doubt.map(|doubt| (*line, doubt));
+        let likeness = [&self.all, &self.of_section]
+            .map(|sums| sums.likeness(columns, cells))
+            .into_iter()
+            .max()
+            .flatten();
+        self.last_likeness = likeness.map(|likeness| (*line, likeness));
 
-        if doubt == Some(Doubt::Strong) {
+        if likeness == Some(Likeness::Strong) {
             self.suspect_lines.insert(*line);
             self.end_section(columns);
         } else {
@@ -126,7 +129,7 @@ impl Sums {
     }
 
     /// How unlikely it is that a row has the sums by chance; `None` unless all its numbers are sums.
-    fn doubt(&self, columns: &Columns, cells: &[String]) -> Option<Doubt> {
+    fn likeness(&self, columns: &Columns, cells: &[String]) -> Option<Likeness> {
         let values = self.values(columns, cells, columns.id);
         let (numbers, texts): (Vec<_>, Vec<_>) = values.into_iter().partition(|(_, sum)| sum.is_numeric);
 
@@ -146,13 +149,13 @@ impl Sums {
         let has_many_digits = sums.iter().any(|(cell, _)| cell.matches(char::is_numeric).count() >= 3);
 
         Some(if is_labelled {
-            Doubt::Strong
+            Likeness::Strong
         } else if is_simple {
-            Doubt::Slight
+            Likeness::Slight
         } else if has_many_digits && texts.is_empty() {
-            Doubt::Strong
+            Likeness::Strong
         } else {
-            Doubt::IfLast
+            Likeness::IfLast
         })
     }
 }

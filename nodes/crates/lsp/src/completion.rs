@@ -174,8 +174,8 @@ fn in_yaml(project: &mut Project, cursor: &Cursor) -> Vec<Item> {
         items.extend(schema.choices().into_iter().map(Item::value));
     }
 
-    if let Some(holder) = references::holder(cursor, project.manifests())
-        && let Some((_, of)) = project.app().and_then(|app| holder.value(&app))
+    if let Some(container) = references::container(cursor, project.manifests())
+        && let Some((_, of)) = project.app().and_then(|app| container.value(&app))
     {
         let kind = if cursor.is_key { ItemKind::Key } else { ItemKind::Field };
         items.extend(fields_of(&of).into_iter().map(|field| Item { kind, ..Item::field(field) }));

@@ -85,8 +85,8 @@ fn in_expression(
 
 fn in_yaml(project: &mut Project, cursor: &Cursor, key: &str) -> Option<String> {
     let keys = cursor.keys();
-    if let Some(holder) = references::holder(cursor, project.manifests()) {
-        let (_, of) = holder.value(&*project.app()?)?;
+    if let Some(container) = references::container(cursor, project.manifests()) {
+        let (_, of) = container.value(&*project.app()?)?;
         return Some(verbatim(&with_fields(key, &of.field(key))));
     }
 

@@ -56,7 +56,7 @@ pub(crate) fn definitions(cursor: &Cursor, files: &[SourceFile]) -> Vec<(String,
 }
 
 /// The symbol whose state, row or payload has the word at the cursor as a field.
-pub(crate) fn holder(cursor: &Cursor, files: &[SourceFile]) -> Option<Symbol> {
+pub(crate) fn container(cursor: &Cursor, files: &[SourceFile]) -> Option<Symbol> {
     let find = |wanted: &[Names<'_>], name: &str| {
         spelled(wanted, files).into_iter().find(|(written, _)| written == name)
     };

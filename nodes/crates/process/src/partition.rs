@@ -20,8 +20,8 @@
 
 mod adapter;
 mod backlog;
+mod buffer;
 mod commits;
-mod held;
 mod metered;
 mod orders;
 mod sweeping;
@@ -34,6 +34,7 @@ use crate::status::Status;
 use crate::telemetry::{self, attention};
 pub use adapter::{Adapter, spawn_and_report};
 use backlog::Backlog;
+use buffer::RequestBuffer;
 use cloudlysis_core::drain::{Remaining, Report};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::journal::owner::Lost;
@@ -43,7 +44,6 @@ use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::store::{Commits, HeedStore, Statistics, Writer};
 use cloudlysis_io_nats::worker::Worker;
 use futures_util::FutureExt;
-use held::HeldRequests;
 pub use orders::{Reload, Stop};
 use std::any::Any;
 use std::collections::BTreeSet;
@@ -153,7 +153,7 @@ where
             reloads: reload_receiver,
             reload: None,
             replaced: None,
-            held: HeldRequests::new(),
+            buffer: RequestBuffer::new(),
             store_error: None,
             growth: StoreGrowth::of(store.directory()),
             adapter,
@@ -196,7 +196,7 @@ struct PartitionRunner<M: Machine, E, C> {
     reload: Option<Reload>,
     /// The caller of a reload, who waits for the next machine, and the drain report of the previous one.
     replaced: Option<(oneshot::Sender<Report>, Report)>,
-    held: HeldRequests<M::Input>,
+    buffer: RequestBuffer<M::Input>,
     /// Why a commit failed. Cleared when something has been stored again.
     store_error: Option<String>,
     growth: StoreGrowth,
@@ -338,12 +338,12 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         let replaced = self.replaced.take();
         let has_responded_to_all = replaced.as_ref().is_some_and(|(_, report)| report.clean);
         if !has_responded_to_all {
-            self.held.clear();
+            self.buffer.clear();
         }
         self.adapter.recovered(has_responded_to_all);
 
         if let Some((done, report)) = replaced {
-            self.held.replaced(Instant::now());
+            self.buffer.replaced(Instant::now());
             // An error means that the caller no longer waits.
             let _ = done.send(report);
         }
@@ -352,7 +352,7 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
     /// Whether requests wait for the next machine, or until the current one is ready.
     fn holds_requests(&mut self) -> bool {
         let is_ready = self.status.borrow().not_ready.is_empty();
-        let is_starting = self.held.wait_for_start(is_ready, Instant::now());
+        let is_starting = self.buffer.wait_for_start(is_ready, Instant::now());
 
         // After a stop there is no next machine.
         let is_stopping = self.stop.borrow().is_some();
@@ -437,7 +437,7 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
             self.publish_status(driver, drained);
 
             if !self.holds_requests() {
-                self.held.release(&mut backlog);
+                self.buffer.release(&mut backlog);
             }
             if let Err(ended) = self.receive(driver, store, observed_at, &mut inputs, &mut backlog).await {
                 return ended;
@@ -448,7 +448,7 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
             let stop = *self.stop.borrow_and_update();
             self.accept_reload(stop.is_some());
             if self.holds_requests() {
-                self.held.hold(&mut backlog, E::is_request);
+                self.buffer.hold(&mut backlog, E::is_request);
             }
 
             // A stop and a reload both drain the machine. It is told only once.
@@ -606,7 +606,7 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
 
     /// Updates the status, and wakes its receivers only if it has changed. `drained` is the report of a finished drain.
     fn publish_status(&mut self, driver: &Driver<M>, drained: Option<Report>) {
-        let is_replaced = self.stop.borrow().is_none() && (self.reload.is_some() || self.held.is_waiting());
+        let is_replaced = self.stop.borrow().is_none() && (self.reload.is_some() || self.buffer.is_waiting());
         let new_status = Status {
             not_ready: self.adapter.not_ready(driver.machine()),
             catching_up: self.adapter.catching_up(driver.machine()),

@@ -19,7 +19,7 @@ use cloudlysis_backends::admin::drain::{Drainable, Process};
 use cloudlysis_backends::admin::events::Events;
 use cloudlysis_backends::admin::forwarded::{Forwarded, with_caller};
 use cloudlysis_backends::admin::redrive::Redrive;
-use cloudlysis_backends::admin::reload::{Peer, Read, ReloadContext, Reloader, Reloaders};
+use cloudlysis_backends::admin::reload::{LocalNode, Read, ReloadContext, Reloader, Reloaders};
 use cloudlysis_backends::admin::signal_service::{Quota, UncheckedSignals};
 use cloudlysis_backends::admin::{self, grpc, http};
 use cloudlysis_backends::aggregate::{Commands, unknown};
@@ -72,7 +72,7 @@ pub struct Common {
     /// Reads the application again. `None` if the node cannot be reloaded.
     pub read: Option<Read>,
     /// The other nodes of this process, which are reloaded together with the runner.
-    pub peers: Vec<Peer>,
+    pub local_nodes: Vec<LocalNode>,
     /// The partitions of this runner, which are reloaded one after the other.
     pub reloaders: Reloaders,
     /// The tenants of the node's partition.
@@ -99,7 +99,7 @@ pub struct Node {
     /// The names of all gRPC services, including those for operators.
     pub grpc_services: &'static [&'static str],
     /// Present if a runner in the same process can reload this node.
-    pub peer: Option<Peer>,
+    pub local_node: Option<LocalNode>,
     admin: Admin,
     pub info: Info,
     /// What it adds to `/ready`, beside the status of its partition.
@@ -260,7 +260,7 @@ fn assemble<I: Send + 'static>(
         status: status.clone(),
         services: services.router,
         grpc_services: services.names,
-        peer: None,
+        local_node: None,
         admin,
         info,
         findings: Arc::new(Findings::default),
@@ -362,9 +362,9 @@ pub fn aggregate_and_commands(common: &Common, store: HeedStore) -> Result<(Node
     };
     let deployments = http::deployments(Deployments::new(common.versions.clone(), common.broker.clone()));
     let admin = Admin { http: http::aggregates(aggregates).merge(deployments), runner: None };
-    let peer = Some(Peer { kind: "aggregate", current, partition: partition.reloads.clone() });
+    let local_node = Some(LocalNode { kind: "aggregate", current, partition: partition.reloads.clone() });
     let node = assemble(&common.settings, partition, services, admin, info);
-    Ok((Node { peer, ..node }, commands))
+    Ok((Node { local_node, ..node }, commands))
 }
 
 /// Returns the function that creates the configuration of the machine at every recovery, with the current manifests.
@@ -472,9 +472,9 @@ fn observed_projection(
     let check = http::store_check("projection", snapshots.clone());
     let redrive = http::redrive("projection", Redrive { snapshots, operator });
     let admin = Admin { http: dead_letters.merge(redrive).merge(views).merge(check), runner: None };
-    let peer = Some(Peer { kind: "projection", current, partition: running.reloads.clone() });
+    let local_node = Some(LocalNode { kind: "projection", current, partition: running.reloads.clone() });
     let node = assemble(&common.settings, running, services, admin, info);
-    Ok((Node { peer, ..node }, queries))
+    Ok((Node { local_node, ..node }, queries))
 }
 
 /// Checks that all secrets of the effects exist, before a runner starts.
@@ -560,7 +560,7 @@ pub fn runner_with(
         proxy,
         partition: running.reloads.clone(),
         snapshots,
-        peers: common.peers.clone(),
+        local_nodes: common.local_nodes.clone(),
         deadline: common.settings.time(Key::DrainDeadlineMs),
     });
     let reloads = reloads.map(|context| common.reloaders.add(common.placed.partition(), context));

@@ -4,7 +4,7 @@
 
 use axum::Router;
 use cloudlysis_core::CollectTree;
-use cloudlysis_core::journal::peers::Role;
+use cloudlysis_core::journal::presence::Role;
 use cloudlysis_core::partitions::Layout;
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::wire::id::TenantId;

@@ -186,8 +186,9 @@ impl Nodes {
         let of_projection = common.with_settings(settings.projection.clone());
         let (projection, queries) = node::projection_and_queries(&of_projection, stores.projection)?;
 
-        let peers = [&aggregate, &projection].into_iter().filter_map(|node| node.peer.clone()).collect();
-        let of_runner = Common { peers, ..common.with_settings(settings.runner.clone()) };
+        let local_nodes =
+            [&aggregate, &projection].into_iter().filter_map(|node| node.local_node.clone()).collect();
+        let of_runner = Common { local_nodes, ..common.with_settings(settings.runner.clone()) };
         let local = Local {
             commands: commands.clone(),
             queries: Some(queries.clone()),

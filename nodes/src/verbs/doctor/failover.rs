@@ -5,7 +5,7 @@ use super::facts::{Facts, Node};
 use super::{Finding, Severity};
 use crate::verbs::partition::Listed;
 use crate::verbs::partition::gaps::Gap;
-use cloudlysis_core::journal::peers::Role;
+use cloudlysis_core::journal::presence::Role;
 use cloudlysis_io_nats::journal::partition_of;
 
 const SYNC: &str = "Set `sync_interval: always` in the `jetstream` block of every NATS server.";

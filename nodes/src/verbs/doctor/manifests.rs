@@ -46,7 +46,7 @@ const PARTS: [Part; 10] = [
 
 /// The names of the nodes that have one version of a part.
 #[derive(Default)]
-struct Holders<'f> {
+struct Users<'f> {
     in_use: Vec<&'f str>,
     in_folder: Vec<&'f str>,
 }
@@ -59,12 +59,12 @@ pub(super) fn findings(facts: &Facts) -> impl Iterator<Item = Finding> {
 
 fn compare(part: &Part, nodes: &[Node]) -> Option<Finding> {
     let versions = versions_of(part, nodes);
-    let is_used = versions.values().any(|holders| !holders.in_use.is_empty());
+    let is_used = versions.values().any(|users| !users.in_use.is_empty());
     if versions.len() < 2 || !is_used {
         return None;
     }
 
-    let descriptions = Vec::from_iter(versions.iter().map(|(version, holders)| holders.describe(*version)));
+    let descriptions = Vec::from_iter(versions.iter().map(|(version, users)| users.describe(*version)));
     Some(Finding {
         severity: Severity::Warning,
         check: "manifests",
@@ -76,8 +76,8 @@ fn compare(part: &Part, nodes: &[Node]) -> Option<Finding> {
 }
 
 /// By fingerprint. `None` stands for manifests without this part.
-fn versions_of<'f>(part: &Part, nodes: &'f [Node]) -> BTreeMap<Option<&'f String>, Holders<'f>> {
-    let mut versions: BTreeMap<_, Holders<'_>> = BTreeMap::new();
+fn versions_of<'f>(part: &Part, nodes: &'f [Node]) -> BTreeMap<Option<&'f String>, Users<'f>> {
+    let mut versions: BTreeMap<_, Users<'_>> = BTreeMap::new();
     for node in nodes {
         let is_needed = tasks(node).iter().any(|task| part.needed_for.contains(task));
         if is_needed && let Some(loaded) = loaded(node) {
@@ -123,7 +123,7 @@ fn loaded(node: &Node) -> Option<&PartFingerprints> {
     }
 }
 
-impl Holders<'_> {
+impl Users<'_> {
     fn describe(&self, version: Option<&String>) -> String {
         let version = version.map_or("none", String::as_str);
         let mut only_in_folder = self.in_folder.clone();

@@ -7,7 +7,7 @@ use crate::verbs::clock::now_at;
 use crate::verbs::request::{RequestError, call, on_each_node};
 use crate::verbs::{VerbError, output, print};
 use cloudlysis_backends::admin::messages::erasures::{
-    AFTER_EVENTS, Erasure, ErasureProgress, ErasureRemains, HoldingInstance, Place, VersionRemains,
+    AFTER_EVENTS, Erasure, ErasureProgress, ErasureRemains, InstanceWithData, Place, VersionRemains,
     ViewRemains,
 };
 use cloudlysis_backends::admin::verbs::Operation;
@@ -206,12 +206,12 @@ impl Report {
         let searched_at =
             self.deleted_at().filter(|_| !is_searching).map(|at| changed_at.map_or(at, |at| at.0));
 
-        let holder = |HoldingInstance { saga, correlation }: &HoldingInstance| {
+        let unerased = |InstanceWithData { saga, correlation }: &InstanceWithData| {
             let remedy = "it keeps its data until it, its calls and its dead letters have ended: `cloudlysis saga why` shows what it waits for";
             Place::listed(format!("saga {saga} {correlation}"), None, remedy)
         };
         let name = if instances.is_empty() { "sagas" } else { "other sagas" };
-        let mut places: Vec<Place> = instances.iter().map(holder).collect();
+        let mut places: Vec<Place> = instances.iter().map(unerased).collect();
         let remedy = if *is_searching {
             "the runner has not searched its sagas yet, waits for an earlier read or message, or does not respond"
         } else {

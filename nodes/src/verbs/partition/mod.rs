@@ -7,7 +7,7 @@ mod stopped;
 use super::output::{Table, size};
 use super::{VerbError, installation, print, progress};
 use crate::cli::{Partition, PlacementBroker};
-use cloudlysis_core::journal::peers::{PRESENCE_MS, Presence, Role};
+use cloudlysis_core::journal::presence::{PRESENCE_MS, Presence, Role};
 use cloudlysis_core::journal::stream::JournalName;
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::wire::jetstream::StreamInfo;

@@ -150,7 +150,7 @@ impl<'f> Process<'f> {
             settings: self.settings.clone(),
             secrets: if is_runner { secrets(&self.settings) } else { Secrets::new(None) },
             read: Some(manifest_reader(&self.flags.application)),
-            peers: Vec::new(),
+            local_nodes: Vec::new(),
             reloaders: Reloaders::default(),
             hold: OutboxHold::default(),
             placed,

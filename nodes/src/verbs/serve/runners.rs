@@ -18,9 +18,9 @@ use cloudlysis_backends::admin::reload::Reloaders;
 use cloudlysis_backends::upstream::{Call, Upstream};
 use cloudlysis_core::drain::{Remaining, Report};
 use cloudlysis_core::erasure::Erased;
-use cloudlysis_core::journal::members::{Member, Members, Plan};
+use cloudlysis_core::journal::members::{Member, Members, NextMoves, ROW_FORMAT};
 use cloudlysis_core::journal::message::ProcessId;
-use cloudlysis_core::journal::peers::PRESENCE_MS;
+use cloudlysis_core::journal::presence::PRESENCE_MS;
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::placement::PARTITION_MAX;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole};
@@ -356,6 +356,7 @@ impl<'f> Runner<'f> {
             process: self.id,
             roles: replicas.map(|(number, replica)| (number, replica.progress().0.role)).collect_tree(),
             cannot_work: self.cannot_work.get(),
+            row_format: ROW_FORMAT,
         }
     }
 
@@ -364,12 +365,12 @@ impl<'f> Runner<'f> {
         let own = self.member();
         let numbers = &self.partitions.numbers() | orphans;
         let plan = if numbers.len() == 1 {
-            Some(Plan { follow: numbers, ..Plan::default() })
+            Some(NextMoves { follow: numbers, ..NextMoves::default() })
         } else {
             let stable_ms = self.process.settings.number(Key::BalanceAfterMs);
             self.members.borrow().plan(self.now(), &own, &numbers, stable_ms)
         };
-        let Some(Plan { mut follow, remove, hand_over }) = plan else { return BTreeSet::new() };
+        let Some(NextMoves { mut follow, remove, hand_over }) = plan else { return BTreeSet::new() };
         let hand_over = self.members.borrow().to_give_up(self.now(), &own).or(hand_over);
 
         for (number, replica) in self.partitions.replicas() {

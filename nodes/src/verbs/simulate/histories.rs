@@ -6,7 +6,7 @@ use super::report::{counted, test_result};
 use super::{Loaded, SimulateError, write_junit};
 use crate::cli::SimulateArguments;
 use crate::verbs::output::{cell, print, tenant};
-use cloudlysis_core::saga::history::{self, SagaHistory};
+use cloudlysis_core::saga::history::SagaHistory;
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_simulator::simulation::{Simulation, describe_difference, describe_history};
 use serde_json::{Value, json};
@@ -156,7 +156,7 @@ impl<'a> Summary<'a> {
             .sagas
             .get(saga)
             .ok_or_else(|| SimulateError::Comparison(format!("`{}` has no saga `{saga}`", app.name)))?;
-        let comparison = history::compare(history, def, &app.natives)
+        let comparison = cloudlysis_core::saga::compare::compare(history, def, &app.natives)
             .map_err(|halt| SimulateError::Comparison(halt.to_string()))?;
 
         let differences = &comparison.differences;

@@ -222,7 +222,8 @@ impl World {
             self.stats.crashed.count(id, at, outcome);
         }
 
-        for output in outputs.into_iter().take(performed) {
+        for mut output in outputs.into_iter().take(performed) {
+            M::complete(self, &mut output);
             self.note(|| format!("→ {output:?}"));
             M::observe(self, id, &output)?;
             if !M::is_dropped(id, &output)

@@ -130,7 +130,7 @@ impl Aggregate {
             Some(attempt) => Binding::Inspecting { token, give_up_at, attempt, seen },
             None => Binding::Auditing { token, give_up_at, seen },
         };
-        cx.emit(Output::Inspect { token, look_at, losses: self.doubted_since.is_some() });
+        cx.emit(Output::Inspect { token, look_at, losses: self.contradicted_since.is_some() });
     }
 
     /// Unbinds when the connection to the broker is lost, and binds again at once when it is back.
@@ -139,7 +139,7 @@ impl Aggregate {
             (_, false) => {
                 // A contradiction is confirmed only if the broker answers all the time.
                 self.binding = Binding::Disconnected;
-                self.doubted_since = None;
+                self.contradicted_since = None;
             }
             // The stream may have been replaced.
             (Binding::Disconnected, true) => self.binding = Binding::at_once(),
@@ -183,7 +183,7 @@ impl Aggregate {
         match outcome {
             Outcome::Done(facts) => match self.compare(&seen, &facts) {
                 Ok(()) => {
-                    self.doubted_since = None;
+                    self.contradicted_since = None;
                     self.record_stream(facts, cx);
                     self.binding = Binding::Bound { audit_at: now.mono.plus_ms(limits.audit_ms) };
                 }
@@ -203,7 +203,7 @@ impl Aggregate {
             }
             Outcome::Unknown => {
                 // A contradiction is confirmed only if the broker answers all the time.
-                self.doubted_since = None;
+                self.contradicted_since = None;
                 self.binding = Binding::Waiting { at, attempt };
             }
         }
@@ -225,11 +225,11 @@ impl Aggregate {
     /// Reacts to a stream that contradicts what was seen of it: nothing is appended until the contradiction is resolved
     /// or confirmed.
     fn doubt(&mut self, now: Now, fence: Fence, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
-        let since = *self.doubted_since.get_or_insert(now.mono);
+        let since = *self.contradicted_since.get_or_insert(now.mono);
         if since.plus_ms(self.config.limits.confirm_ms) <= now.mono {
             return Err(fence.into());
         }
-        cx.mark(marks::AGGREGATE_DOUBTED);
+        cx.mark(marks::AGGREGATE_CONTRADICTED);
         Ok(())
     }
 

@@ -470,7 +470,7 @@ pub struct Aggregate {
     checkpoint: Checkpoint,
     binding: Binding,
     /// Since when the stream contradicts what was seen of it. Not persisted.
-    doubted_since: Option<Mono>,
+    contradicted_since: Option<Mono>,
     queues: CommandQueues,
     commands: usize,
     claims: Claims,
@@ -522,7 +522,7 @@ impl Machine for Aggregate {
             attempts: Attempts::new(incarnation),
             checkpoint: bind::read_checkpoint(txn)?,
             binding: Binding::at_once(),
-            doubted_since: None,
+            contradicted_since: None,
             queues: CommandQueues::default(),
             commands: 0,
             claims: Claims::default(),

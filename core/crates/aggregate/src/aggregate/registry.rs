@@ -58,7 +58,7 @@ cloudlysis_machine::register! {
         AGGREGATE_UNREADABLE = "aggregate_unreadable", "an aggregate could not read its history: its commands wait until that is fixed";
         AGGREGATE_GAP_ACCEPTED = "aggregate_gap_accepted", "a history with missing events was read, because an operator had accepted them";
         AGGREGATE_EVICTED = "aggregate_evicted", "a row was removed because the cache was full";
-        AGGREGATE_DOUBTED = "aggregate_doubted", "the stream contradicted what was seen of it: the node checked it again";
+        AGGREGATE_CONTRADICTED = "aggregate_doubted", "the stream contradicted what was seen of it: the node checked it again";
         AGGREGATE_SAME_REFUSAL = "aggregate_same_refusal", "a refused command id got the same refusal again";
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Checker;
 use crate::eval::Evaluator;
-use crate::syntax::{Form, Node};
+use crate::syntax::{ExprKind, Node};
 use crate::values::fault::Fault;
 use crate::values::meter::Meter;
 use crate::values::shape::Shapes;
@@ -39,7 +39,7 @@ fn collect_constants<'n>(node: &'n Node, out: &mut Vec<&'n Node>) -> bool {
         children.iter().copied().filter(|child| collect_constants(child, out)).collect();
 
     let is_constant =
-        constants.len() == children.len() && !matches!(node.form, Form::Variable(_) | Form::Local(_));
+        constants.len() == children.len() && !matches!(node.form, ExprKind::Variable(_) | ExprKind::Local(_));
     if !is_constant {
         out.extend(constants);
     }

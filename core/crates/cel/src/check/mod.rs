@@ -16,7 +16,7 @@ use crate::functions::signature::{ORDERED, Parameter, keys_of};
 use crate::functions::{Function, format};
 use crate::suggest::closest;
 use crate::syntax::definitions::{Body, Definition};
-use crate::syntax::{Binding, Element, Form, Literal, Loop, LoopKind, Node};
+use crate::syntax::{Binding, Element, ExprKind, Literal, Loop, LoopKind, Node};
 use crate::values::types::{Kind, Object, Type, Variables};
 use crate::values::value::Value;
 use cloudlysis_machine::calendar::Zones;
@@ -101,50 +101,50 @@ impl<'c> Checker<'c> {
 
     pub fn check(&mut self, node: &Node) -> Type {
         match &node.form {
-            Form::Literal(Literal::String(text)) => Type::string(text),
-            Form::Literal(literal) => Value::of_literal(literal).kind().into(),
-            Form::Variable(name) => self.variables.get(name).cloned().unwrap_or_else(Type::dynamic),
-            Form::Local(position) => self.locals[*position].clone(),
-            Form::Select { operand, field, is_optional } => {
+            ExprKind::Literal(Literal::String(text)) => Type::string(text),
+            ExprKind::Literal(literal) => Value::of_literal(literal).kind().into(),
+            ExprKind::Variable(name) => self.variables.get(name).cloned().unwrap_or_else(Type::dynamic),
+            ExprKind::Local(position) => self.locals[*position].clone(),
+            ExprKind::Select { operand, field, is_optional } => {
                 let container = self.check(operand);
                 self.select(node, (operand, &container), field, *is_optional)
             }
-            Form::Has(selection) => {
+            ExprKind::Has(selection) => {
                 self.find(selection);
                 self.asked.extend(owned_path(selection));
                 Kind::Bool.into()
             }
-            Form::Index { operand, index, is_optional } => self.index(node, operand, index, *is_optional),
-            Form::List(elements) => {
+            ExprKind::Index { operand, index, is_optional } => self.index(node, operand, index, *is_optional),
+            ExprKind::List(elements) => {
                 Type::list(Type::union(elements.iter().map(|element| self.element(element))))
             }
-            Form::Map(entries) => self.map(entries),
-            Form::Not(operand) => self.condition(operand),
-            Form::Negate(operand) => self.negate(node, operand),
-            Form::And(operands) | Form::Or(operands) => {
+            ExprKind::Map(entries) => self.map(entries),
+            ExprKind::Not(operand) => self.condition(operand),
+            ExprKind::Negate(operand) => self.negate(node, operand),
+            ExprKind::And(operands) | ExprKind::Or(operands) => {
                 Type::union(operands.iter().map(|operand| self.condition(operand)))
             }
-            Form::Conditional(parts) => {
+            ExprKind::Conditional(parts) => {
                 let [condition, then, otherwise] = &**parts;
                 self.condition(condition);
                 self.check(then).or(&self.check(otherwise))
             }
-            Form::Arithmetic(first, terms) => self.chain(first, terms),
-            Form::Compare(relation, operands) => self.compare(node, *relation, operands),
-            Form::Call(function, arguments) => self.call(node, function, arguments),
-            Form::Matches(operand, _) => {
+            ExprKind::Arithmetic(first, terms) => self.chain(first, terms),
+            ExprKind::Compare(relation, operands) => self.compare(node, *relation, operands),
+            ExprKind::Call(function, arguments) => self.call(node, function, arguments),
+            ExprKind::Matches(operand, _) => {
                 self.argument("matches", Parameter::String, operand);
                 Kind::Bool.into()
             }
-            Form::Get(operands) => {
+            ExprKind::Get(operands) => {
                 let [container, index, default] = &**operands;
                 let present = self.index(node, container, index, true).content();
                 self.with_default(&present, default)
             }
-            Form::OrElse { operands, stays_optional } => self.or_else(operands, *stays_optional),
-            Form::Definition(definition, arguments) => self.definition(node, definition, arguments),
-            Form::Bind(binding, operands) => self.bind(*binding, operands),
-            Form::Loop(repetition) => self.repeat(repetition),
+            ExprKind::OrElse { operands, stays_optional } => self.or_else(operands, *stays_optional),
+            ExprKind::Definition(definition, arguments) => self.definition(node, definition, arguments),
+            ExprKind::Bind(binding, operands) => self.bind(*binding, operands),
+            ExprKind::Loop(repetition) => self.repeat(repetition),
         }
     }
 
@@ -265,7 +265,7 @@ impl<'c> Checker<'c> {
 
     /// The type of the selection in `has`.
     fn find(&mut self, node: &Node) -> Type {
-        let Form::Select { operand, field, .. } = &node.form else { return self.check(node) };
+        let ExprKind::Select { operand, field, .. } = &node.form else { return self.check(node) };
         let container = self.find(operand);
         self.select(node, (operand, &container), field, true)
     }
@@ -359,7 +359,7 @@ impl<'c> Checker<'c> {
             return self.report_with(Certainty::Certain, node, message, None);
         }
 
-        if let ("format", [format, Node { form: Form::List(values), .. }]) = (function.name, arguments)
+        if let ("format", [format, Node { form: ExprKind::List(values), .. }]) = (function.name, arguments)
             && let Some(format) = format.as_string_literal()
         {
             self.format(node, format, values);

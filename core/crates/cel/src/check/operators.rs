@@ -5,7 +5,7 @@
 
 use super::{Checker, listed, may_be};
 use crate::suggest::closest;
-use crate::syntax::{Form, Literal, Node, Operator, Relation, Term};
+use crate::syntax::{ExprKind, Literal, Node, Operator, Relation, Term};
 use crate::values::arithmetic::{advice, calculate, negate};
 use crate::values::compare;
 use crate::values::decimal::Decimal;
@@ -200,7 +200,7 @@ impl Checker<'_> {
 
     /// Reports operations that give a value, but hardly the one that was meant.
     fn check_meaning(&mut self, left: &Type, term: &Term, right: &Type) {
-        let is_zero = matches!(term.operand.form, Form::Literal(Literal::Int(0) | Literal::Double(0.0)));
+        let is_zero = matches!(term.operand.form, ExprKind::Literal(Literal::Int(0) | Literal::Double(0.0)));
         if is_zero && matches!(term.operator, Operator::Divide | Operator::Remainder) {
             self.report(&term.operand, "this divides by zero".to_owned(), None);
         }
@@ -372,7 +372,7 @@ impl Checker<'_> {
                 .any(Kind::is_string)
                 .then(|| "`a.contains(b)` searches in a string".to_owned());
             self.report(node, format!("`in` needs a list or an object, but this is {container}"), help);
-        } else if let Form::List(elements) = &source.form
+        } else if let ExprKind::List(elements) = &source.form
             && elements.iter().all(|element| element.node.as_string_literal().is_some())
         {
             for element in elements {

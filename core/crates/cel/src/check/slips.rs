@@ -1,26 +1,26 @@
 //! Finds expressions that have a value, but hardly the one that was meant.
 
 use super::Checker;
-use crate::syntax::{Form, Literal, Node, Operator, Term};
+use crate::syntax::{ExprKind, Literal, Node, Operator, Term};
 use crate::values::types::{Kind, Type};
 
 fn multiplies_by_hundred(term: &Term) -> bool {
     term.operator == Operator::Multiply
-        && matches!(term.operand.form, Form::Literal(Literal::Int(100) | Literal::Double(100.0)))
+        && matches!(term.operand.form, ExprKind::Literal(Literal::Int(100) | Literal::Double(100.0)))
 }
 
 /// Whether it is a variable, or a field of one.
 fn is_only_read(node: &Node) -> bool {
-    if let Form::Select { operand, .. } = &node.form {
+    if let ExprKind::Select { operand, .. } = &node.form {
         return is_only_read(operand);
     }
-    matches!(node.form, Form::Variable(_) | Form::Local(_))
+    matches!(node.form, ExprKind::Variable(_) | ExprKind::Local(_))
 }
 
 impl Checker<'_> {
     /// Reports the argument of `int(x * 100)`, if it is a double.
     pub(super) fn check_cents_of_double(&mut self, argument: &Node, of_argument: &Type) {
-        let Form::Arithmetic(_, terms) = &argument.form else { return };
+        let ExprKind::Arithmetic(_, terms) = &argument.form else { return };
 
         let is_double = of_argument.has(Kind::Double) && !of_argument.is_dynamic();
         if is_double && matches!(&terms[..], [term] if multiplies_by_hundred(term)) {
@@ -49,7 +49,8 @@ impl Checker<'_> {
 
     /// Reports `time.getMonth() == 12`.
     pub(super) fn check_month(&mut self, node: &Node, month: &Node, number: &Node) {
-        if month.arguments_of("getMonth").is_some() && matches!(number.form, Form::Literal(Literal::Int(12)))
+        if month.arguments_of("getMonth").is_some()
+            && matches!(number.form, ExprKind::Literal(Literal::Int(12)))
         {
             let help = "it counts from 0, so December is 11".to_owned();
             self.report(node, "`getMonth` is never 12".to_owned(), Some(help));

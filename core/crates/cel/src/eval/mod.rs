@@ -7,7 +7,7 @@ mod loops;
 
 use crate::functions::Function;
 use crate::syntax::definitions::{Body, Definition};
-use crate::syntax::{Binding, Element, Form, Literal, Node, Operator, Relation, Term};
+use crate::syntax::{Binding, Element, ExprKind, Literal, Node, Operator, Relation, Term};
 use crate::values::arithmetic::{calculate, negate};
 use crate::values::compare;
 use crate::values::fault::{Fault, Outcome, shortened};
@@ -48,31 +48,31 @@ impl<'a> Evaluator<'a> {
         self.meter.charge(1)?;
 
         match &node.form {
-            Form::Literal(literal) => self.literal(literal),
-            Form::Variable(name) => self.variable(name),
-            Form::Local(position) => self.local(*position),
-            Form::Select { operand, field, is_optional } => {
+            ExprKind::Literal(literal) => self.literal(literal),
+            ExprKind::Variable(name) => self.variable(name),
+            ExprKind::Local(position) => self.local(*position),
+            ExprKind::Select { operand, field, is_optional } => {
                 let operand = self.eval(operand)?;
                 self.select(operand, field, *is_optional)
             }
-            Form::Has(selection) => Ok(Value::Bool(self.find(selection)?.is_some())),
-            Form::Index { operand, index, is_optional } => self.index(operand, index, *is_optional),
-            Form::List(elements) => self.list(elements),
-            Form::Map(entries) => self.map(entries),
-            Form::Not(operand) => Ok(Value::Bool(!self.condition(operand)?)),
-            Form::Negate(operand) => negate(&self.eval(operand)?, &mut self.meter),
-            Form::And(operands) => self.until(false, operands),
-            Form::Or(operands) => self.until(true, operands),
-            Form::Conditional(parts) => self.conditional(parts),
-            Form::Arithmetic(first, terms) => self.chain(first, terms),
-            Form::Compare(relation, operands) => self.compare(*relation, operands).map(Value::Bool),
-            Form::Call(function, arguments) => self.call(function, arguments),
-            Form::Matches(operand, pattern) => self.matches(operand, pattern).map(Value::Bool),
-            Form::Get(operands) => self.get(operands),
-            Form::OrElse { operands, stays_optional } => self.or_else(operands, *stays_optional),
-            Form::Definition(definition, arguments) => self.definition(definition, arguments),
-            Form::Bind(binding, operands) => self.bind(*binding, operands),
-            Form::Loop(repetition) => self.repeat(repetition),
+            ExprKind::Has(selection) => Ok(Value::Bool(self.find(selection)?.is_some())),
+            ExprKind::Index { operand, index, is_optional } => self.index(operand, index, *is_optional),
+            ExprKind::List(elements) => self.list(elements),
+            ExprKind::Map(entries) => self.map(entries),
+            ExprKind::Not(operand) => Ok(Value::Bool(!self.condition(operand)?)),
+            ExprKind::Negate(operand) => negate(&self.eval(operand)?, &mut self.meter),
+            ExprKind::And(operands) => self.until(false, operands),
+            ExprKind::Or(operands) => self.until(true, operands),
+            ExprKind::Conditional(parts) => self.conditional(parts),
+            ExprKind::Arithmetic(first, terms) => self.chain(first, terms),
+            ExprKind::Compare(relation, operands) => self.compare(*relation, operands).map(Value::Bool),
+            ExprKind::Call(function, arguments) => self.call(function, arguments),
+            ExprKind::Matches(operand, pattern) => self.matches(operand, pattern).map(Value::Bool),
+            ExprKind::Get(operands) => self.get(operands),
+            ExprKind::OrElse { operands, stays_optional } => self.or_else(operands, *stays_optional),
+            ExprKind::Definition(definition, arguments) => self.definition(definition, arguments),
+            ExprKind::Bind(binding, operands) => self.bind(*binding, operands),
+            ExprKind::Loop(repetition) => self.repeat(repetition),
         }
     }
 
@@ -149,7 +149,7 @@ impl<'a> Evaluator<'a> {
 
     /// The value of a selection; `None` if any field on its way is missing.
     fn find(&mut self, node: &'a Node) -> Outcome<Option<Value<'a>>> {
-        let Form::Select { operand, field, .. } = &node.form else { return self.eval(node).map(Some) };
+        let ExprKind::Select { operand, field, .. } = &node.form else { return self.eval(node).map(Some) };
         self.meter.charge(1)?;
 
         let operand = self.find(operand)?.and_then(Value::content);
@@ -260,8 +260,11 @@ impl<'a> Evaluator<'a> {
     /// Applies the operator of a term. `right` is the value of its operand.
     fn apply(&mut self, left: &Value<'a>, term: &Term, right: &Value<'a>) -> Outcome<Value<'a>> {
         // A division by zero is an error. But `1.0 / 0.0` is how CEL writes infinity, and `0.0 / 0.0` NaN.
-        if let (Operator::Divide, Value::Double(dividend), Form::Literal(Literal::Double(divisor @ 0.0))) =
-            (term.operator, left, &term.operand.form)
+        if let (
+            Operator::Divide,
+            Value::Double(dividend),
+            ExprKind::Literal(Literal::Double(divisor @ 0.0)),
+        ) = (term.operator, left, &term.operand.form)
         {
             return Ok(Value::Double(dividend / divisor));
         }
@@ -273,7 +276,7 @@ impl<'a> Evaluator<'a> {
         let mut values = [self.eval(left)?, self.eval(right)?];
 
         // `x.?note == null` asks whether there is no note.
-        if operands.iter().any(|operand| matches!(operand.form, Form::Literal(Literal::Null))) {
+        if operands.iter().any(|operand| matches!(operand.form, ExprKind::Literal(Literal::Null))) {
             values = values.map(|value| value.content().unwrap_or(Value::Null));
         }
         compare::holds(relation, &values[0], &values[1], &mut self.meter)
@@ -327,10 +330,10 @@ impl<'a> Evaluator<'a> {
 
     /// The shape of the input that a node reads.
     fn shape_of(&self, node: &Node) -> &'a Shape {
-        if let Form::Select { operand, field, .. } = &node.form {
+        if let ExprKind::Select { operand, field, .. } = &node.form {
             return self.shape_of(operand).field(field);
         }
-        if let Form::Index { operand, index, .. } = &node.form {
+        if let ExprKind::Index { operand, index, .. } = &node.form {
             let container = self.shape_of(operand);
             let is_list = matches!(container, Shape::List(_));
             return if is_list {
@@ -339,11 +342,11 @@ impl<'a> Evaluator<'a> {
                 container.field(index.as_string_literal().unwrap_or_default())
             };
         }
-        if let Form::Local(position) = &node.form {
+        if let ExprKind::Local(position) = &node.form {
             return self.locals[self.frame + position].as_ref().map_or(&UNKNOWN, Value::input_shape);
         }
 
-        let Form::Variable(name) = &node.form else { return &UNKNOWN };
+        let ExprKind::Variable(name) = &node.form else { return &UNKNOWN };
         let of_step =
             || self.named.iter().rev().find(|(known, _)| known == name).map(|(_, value)| value.input_shape());
         self.shapes.get(name).or_else(of_step).unwrap_or(&UNKNOWN)

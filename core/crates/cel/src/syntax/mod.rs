@@ -39,7 +39,7 @@ impl ExprError {
 
 #[derive(Clone, Debug)]
 pub struct Node {
-    pub form: Form,
+    pub form: ExprKind,
     /// Its bytes in the source.
     pub span: Range<usize>,
     /// The levels of nodes from here to the deepest leaf, also through definitions.
@@ -47,7 +47,7 @@ pub struct Node {
 }
 
 #[derive(Clone, Debug)]
-pub enum Form {
+pub enum ExprKind {
     Literal(Literal),
     /// An input, a step, or the variable of a `for`.
     Variable(String),
@@ -153,11 +153,11 @@ pub(crate) enum LoopKind {
 }
 
 impl Node {
-    pub(crate) fn new(form: Form, span: Range<usize>) -> Self {
+    pub(crate) fn new(form: ExprKind, span: Range<usize>) -> Self {
         let mut node = Self { form, span, depth: 0 };
         let below = node.children().iter().map(|child| child.depth).max().unwrap_or(0);
         let in_definition =
-            if let Form::Definition(definition, _) = &node.form { definition.depth() } else { 0 };
+            if let ExprKind::Definition(definition, _) = &node.form { definition.depth() } else { 0 };
         node.depth = 1 + below.max(in_definition);
         node
     }
@@ -165,121 +165,129 @@ impl Node {
     /// The nodes directly below this one, in the order of the source.
     pub fn children(&self) -> Vec<&Self> {
         match &self.form {
-            Form::Literal(_) | Form::Variable(_) | Form::Local(_) => Vec::new(),
-            Form::Select { operand, .. }
-            | Form::Has(operand)
-            | Form::Not(operand)
-            | Form::Negate(operand)
-            | Form::Matches(operand, _) => vec![operand],
-            Form::Index { operand, index, .. } => vec![operand, index],
-            Form::List(elements) => elements.iter().map(|element| &element.node).collect(),
-            Form::Map(entries) => entries.iter().flat_map(|(key, value)| [key, &value.node]).collect(),
-            Form::And(nodes) | Form::Or(nodes) | Form::Call(_, nodes) | Form::Definition(_, nodes) => {
-                nodes.iter().collect()
-            }
-            Form::Conditional(nodes) | Form::Get(nodes) => nodes.iter().collect(),
-            Form::Compare(_, nodes) | Form::OrElse { operands: nodes, .. } | Form::Bind(_, nodes) => {
-                nodes.iter().collect()
-            }
-            Form::Arithmetic(first, terms) => {
+            ExprKind::Literal(_) | ExprKind::Variable(_) | ExprKind::Local(_) => Vec::new(),
+            ExprKind::Select { operand, .. }
+            | ExprKind::Has(operand)
+            | ExprKind::Not(operand)
+            | ExprKind::Negate(operand)
+            | ExprKind::Matches(operand, _) => vec![operand],
+            ExprKind::Index { operand, index, .. } => vec![operand, index],
+            ExprKind::List(elements) => elements.iter().map(|element| &element.node).collect(),
+            ExprKind::Map(entries) => entries.iter().flat_map(|(key, value)| [key, &value.node]).collect(),
+            ExprKind::And(nodes)
+            | ExprKind::Or(nodes)
+            | ExprKind::Call(_, nodes)
+            | ExprKind::Definition(_, nodes) => nodes.iter().collect(),
+            ExprKind::Conditional(nodes) | ExprKind::Get(nodes) => nodes.iter().collect(),
+            ExprKind::Compare(_, nodes)
+            | ExprKind::OrElse { operands: nodes, .. }
+            | ExprKind::Bind(_, nodes) => nodes.iter().collect(),
+            ExprKind::Arithmetic(first, terms) => {
                 std::iter::once(&**first).chain(terms.iter().map(|term| &term.operand)).collect()
             }
-            Form::Loop(body) => [&body.range].into_iter().chain(&body.filter).chain([&body.body]).collect(),
+            ExprKind::Loop(body) => {
+                [&body.range].into_iter().chain(&body.filter).chain([&body.body]).collect()
+            }
         }
     }
 
     /// Whether a release without types may have given another value for it, with inputs of unknown type.
     pub fn may_differ_without_types(&self) -> bool {
         let differs = match &self.form {
-            Form::Literal(_)
-            | Form::Variable(_)
-            | Form::Local(_)
-            | Form::Select { .. }
-            | Form::Has(_)
-            | Form::Index { .. }
-            | Form::Not(_)
-            | Form::Negate(_)
-            | Form::And(_)
-            | Form::Or(_)
-            | Form::Conditional(_)
-            | Form::Get(_)
-            | Form::OrElse { .. } => false,
-            Form::Arithmetic(first, terms) => {
+            ExprKind::Literal(_)
+            | ExprKind::Variable(_)
+            | ExprKind::Local(_)
+            | ExprKind::Select { .. }
+            | ExprKind::Has(_)
+            | ExprKind::Index { .. }
+            | ExprKind::Not(_)
+            | ExprKind::Negate(_)
+            | ExprKind::And(_)
+            | ExprKind::Or(_)
+            | ExprKind::Conditional(_)
+            | ExprKind::Get(_)
+            | ExprKind::OrElse { .. } => false,
+            ExprKind::Arithmetic(first, terms) => {
                 !first.is_number_literal() && terms.iter().any(Term::may_join_amounts)
             }
-            Form::Call(function, _) => !["decimal", "size"].contains(&function.name),
-            Form::Definition(definition, _) => matches!(definition.body, Body::Expression(..)),
-            Form::List(_)
-            | Form::Map(_)
-            | Form::Compare(..)
-            | Form::Matches(..)
-            | Form::Bind(..)
-            | Form::Loop(_) => true,
+            ExprKind::Call(function, _) => !["decimal", "size"].contains(&function.name),
+            ExprKind::Definition(definition, _) => matches!(definition.body, Body::Expression(..)),
+            ExprKind::List(_)
+            | ExprKind::Map(_)
+            | ExprKind::Compare(..)
+            | ExprKind::Matches(..)
+            | ExprKind::Bind(..)
+            | ExprKind::Loop(_) => true,
         };
 
         differs || self.children().into_iter().any(Self::may_differ_without_types)
     }
 
     const fn is_number_literal(&self) -> bool {
-        matches!(self.form, Form::Literal(Literal::Int(_) | Literal::UInt(_) | Literal::Double(_)))
+        matches!(self.form, ExprKind::Literal(Literal::Int(_) | Literal::UInt(_) | Literal::Double(_)))
     }
 
     /// The names in `variable.field.?field`, if the node is nothing else.
     pub fn path(&self) -> Option<Vec<&str>> {
-        if let Form::Select { operand, field, .. } = &self.form {
+        if let ExprKind::Select { operand, field, .. } = &self.form {
             let mut path = operand.path()?;
             path.push(field);
             return Some(path);
         }
-        if let Form::Variable(name) = &self.form { Some(vec![name]) } else { None }
+        if let ExprKind::Variable(name) = &self.form { Some(vec![name]) } else { None }
     }
 
     /// Whether it is a path with a `.?` in it.
     pub fn is_optional_path(&self) -> bool {
-        let Form::Select { operand, is_optional, .. } = &self.form else { return false };
+        let ExprKind::Select { operand, is_optional, .. } = &self.form else { return false };
         *is_optional || operand.is_optional_path()
     }
 
     /// The string that it is in the source, or in a constant.
     pub fn as_string_literal(&self) -> Option<&str> {
-        if let Form::Definition(definition, _) = &self.form {
+        if let ExprKind::Definition(definition, _) = &self.form {
             return definition.as_string();
         }
-        if let Form::Literal(Literal::String(text)) = &self.form { Some(text) } else { None }
+        if let ExprKind::Literal(Literal::String(text)) = &self.form { Some(text) } else { None }
     }
 
     /// The arguments, if it calls the built-in function with this name.
     pub fn arguments_of(&self, name: &str) -> Option<&[Self]> {
-        let Form::Call(function, arguments) = &self.form else { return None };
+        let ExprKind::Call(function, arguments) = &self.form else { return None };
         (function.name == name).then_some(arguments)
     }
 
     /// The children whose values can be a part of its own. A condition passes none on.
     pub fn sources(&self) -> Vec<&Self> {
-        if let Form::Conditional(parts) = &self.form {
+        if let ExprKind::Conditional(parts) = &self.form {
             return parts[1..].iter().collect();
         }
         let is_condition = matches!(
             self.form,
-            Form::Has(_) | Form::Compare(..) | Form::Matches(..) | Form::Not(_) | Form::And(_) | Form::Or(_)
+            ExprKind::Has(_)
+                | ExprKind::Compare(..)
+                | ExprKind::Matches(..)
+                | ExprKind::Not(_)
+                | ExprKind::And(_)
+                | ExprKind::Or(_)
         );
         if is_condition { Vec::new() } else { self.children() }
     }
 
     /// The body and the arguments, if it calls a function of the application.
     pub fn as_call_of_definition(&self) -> Option<(&Self, &[Self])> {
-        let Form::Definition(definition, arguments) = &self.form else { return None };
+        let ExprKind::Definition(definition, arguments) = &self.form else { return None };
         Some((&definition.parsed()?.root, arguments))
     }
 
     /// Whether the source shows that it is a string, and not a stored amount or time.
     pub(crate) fn is_written_string(&self) -> bool {
-        if let Form::Call(function, _) = &self.form {
+        if let ExprKind::Call(function, _) = &self.form {
             return function.gives_string();
         }
-        if let Form::Arithmetic(_, terms) = &self.form {
+        if let ExprKind::Arithmetic(_, terms) = &self.form {
             return terms.last().is_some_and(|term| term.joins);
         }
-        matches!(self.form, Form::Literal(Literal::String(_)))
+        matches!(self.form, ExprKind::Literal(Literal::String(_)))
     }
 }

@@ -65,8 +65,8 @@ impl CheckpointedConsumer {
         bound.next_consumer_seq = delivery.consumer_seq + 1;
         self.pending = delivery.pending;
 
-        // On probation, a tick pulls the next message after this one was applied.
-        if self.probation.is_none() {
+        // While deliveries are counted, a tick pulls the next message after this one was applied.
+        if self.delivery_count.is_none() {
             self.fetch(now, cx);
         }
 

@@ -134,7 +134,7 @@ impl CheckpointedConsumer {
             self.foreign_owner = Some(fence.clone());
         }
 
-        let since = *self.doubted_since.get_or_insert(now.mono);
+        let since = *self.contradicted_since.get_or_insert(now.mono);
         // The other partition may be about to release these tenants: it must drain first.
         let factor = if matches!(fence, Fence::TenantsShared { .. }) { TENANT_RELEASE_FACTOR } else { 1 };
         let confirmed = since.plus_ms(self.config.limits.confirm_ms.saturating_mul(factor)) <= now.mono;
@@ -142,7 +142,7 @@ impl CheckpointedConsumer {
             return Err(fence.into());
         }
 
-        cx.mark(marks::CONSUMER_DOUBTED);
+        cx.mark(marks::CONSUMER_CONTRADICTED);
         self.rebind_later(now, attempt);
         Ok(())
     }

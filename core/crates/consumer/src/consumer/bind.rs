@@ -4,7 +4,9 @@
 use super::audit::sequences_of;
 use super::checkpoint::{self, Checkpoint, ObservedMessage};
 use super::registry::{faults, marks};
-use super::{CheckpointedConsumer, EXPIRY_MS, NoStream, Output, Phase, PositionRefused, Rival, StreamFacts};
+use super::{
+    CheckpointedConsumer, EXPIRY_MS, NoStream, Output, Overlap, Phase, PositionRefused, StreamFacts,
+};
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::backoff::full_jitter_ms;
 use cloudlysis_machine::cx::Cx;
@@ -64,7 +66,7 @@ impl CheckpointedConsumer {
                 cx.mark(marks::CONSUMER_BIND_UNKNOWN);
 
                 // A contradiction is confirmed only if the broker answers all the time.
-                self.doubted_since = None;
+                self.contradicted_since = None;
                 self.inspect(now, attempt, cx);
             }
             Unbound::Waiting { .. }
@@ -94,8 +96,8 @@ impl CheckpointedConsumer {
             consumer: self.config.consumer.clone(),
             look_at,
             tenants: Some(self.exclusive_tenants()),
-            losses: self.reads_losses || self.doubted_since.is_some(),
-            may_repeat: self.doubted_since.is_none(),
+            losses: self.reads_losses || self.contradicted_since.is_some(),
+            may_repeat: self.contradicted_since.is_none(),
         });
     }
 
@@ -144,7 +146,7 @@ impl CheckpointedConsumer {
                 self.phase = Phase::Unbound(Unbound::Disconnected);
 
                 // A contradiction is confirmed only if the broker answers all the time.
-                self.doubted_since = None;
+                self.contradicted_since = None;
             }
             (Phase::Unbound(Unbound::Disconnected), true) => self.phase = Phase::Unbound(Unbound::at_once()),
             (Phase::Unbound(_) | Phase::Bound(_), true) | (Phase::Stopped, _) => {}
@@ -187,7 +189,7 @@ impl CheckpointedConsumer {
                 cx.mark(marks::CONSUMER_BIND_UNKNOWN);
 
                 // A contradiction is confirmed only if the broker answers all the time.
-                self.doubted_since = None;
+                self.contradicted_since = None;
                 self.rebind_later(now, attempt);
             }
         }
@@ -220,7 +222,7 @@ impl CheckpointedConsumer {
             self.forget_previous_owner(cx);
             self.clear_catch_up(cx);
         }
-        self.doubted_since = None;
+        self.contradicted_since = None;
 
         // The next two steps read the checkpoint of the last binding, so they come before it is updated.
         self.record_previous_owner(now, facts, cx);
@@ -267,7 +269,7 @@ impl CheckpointedConsumer {
         if let Some(Fence::TenantsShared { consumer, .. }) = &self.foreign_owner
             && facts.siblings.without_our_tenants.contains(consumer)
         {
-            (self.foreign_owner, self.doubted_since) = (None, None);
+            (self.foreign_owner, self.contradicted_since) = (None, None);
         }
     }
 
@@ -275,8 +277,8 @@ impl CheckpointedConsumer {
     /// Fails while an owner that was found earlier is not known to be gone.
     fn check_foreign_owner(&self, facts: &StreamFacts) -> Result<(), Fence> {
         let Some(fence) = &self.foreign_owner else { return Ok(()) };
-        let is_rival = matches!(fence, Fence::TenantsShared { .. });
-        if is_rival || facts.consumer.is_none() { Err(fence.clone()) } else { Ok(()) }
+        let overlaps = matches!(fence, Fence::TenantsShared { .. });
+        if overlaps || facts.consumer.is_none() { Err(fence.clone()) } else { Ok(()) }
     }
 
     /// Checks that the checkpoint is valid for this stream.
@@ -302,8 +304,8 @@ impl CheckpointedConsumer {
             });
         }
 
-        if let Some(Rival { consumer, tenants }) = facts.siblings.rival.as_deref()
-            && !self.config.faults.has(faults::CONSUMER_IGNORE_RIVAL)
+        if let Some(Overlap { consumer, tenants }) = facts.siblings.overlap.as_deref()
+            && !self.config.faults.has(faults::CONSUMER_IGNORE_OVERLAP)
         {
             return Err(Fence::TenantsShared { consumer: consumer.clone(), tenants: tenants.clone() });
         }
@@ -376,7 +378,7 @@ impl CheckpointedConsumer {
             opt_start_seq: Some(resume_at),
             ack_policy: if is_of_view { AckPolicy::All } else { AckPolicy::Explicit },
             ack_wait_ns: limits.ack_wait_ms * NS_PER_MS,
-            // The broker would drop a message silently. The node itself counts deliveries: see `probation`.
+            // The broker would drop a message silently. The node itself counts deliveries: see `delivery_count`.
             max_deliver: -1,
             filter_subjects: filters.iter().map(ToString::to_string).collect(),
             replay_policy: ReplayPolicy::Instant,

@@ -25,8 +25,8 @@ pub struct StreamFacts {
     pub restored_seq: Option<u64>,
     /// Its servers, if it has several.
     pub replicas: Option<Box<ClusterInfo>>,
-    /// A [`Lease`](super::Lease) of the process shows that their leader had all committed messages at the request.
-    pub has_lease: bool,
+    /// A [`LeaderLease`](super::LeaderLease) of the process shows that their leader had all committed messages at the request.
+    pub has_leader_lease: bool,
     /// The messages at the inspected sequences.
     pub found: Vec<ObservedMessage>,
     /// The subjects of these messages.
@@ -88,7 +88,7 @@ pub struct PositionRefused {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Siblings {
     /// One that has a tenant of ours.
-    pub rival: Option<Box<Rival>>,
+    pub overlap: Option<Box<Overlap>>,
     /// The names of those that have none of ours.
     pub without_our_tenants: BTreeSet<String>,
     /// The consumers of our partition and replica for other versions of the view, with their owners.
@@ -110,9 +110,9 @@ impl Siblings {
             self.versions.extend(owner.map(|owner| (ConsumerName::existing(name), owner.clone())));
         }
 
-        match Rival::of(own_name, tenants, name, metadata) {
-            Some(rival) => {
-                self.rival.get_or_insert(Box::new(rival));
+        match Overlap::of(own_name, tenants, name, metadata) {
+            Some(overlap) => {
+                self.overlap.get_or_insert(Box::new(overlap));
             }
             None => {
                 self.without_our_tenants.insert(name.to_owned());
@@ -123,15 +123,15 @@ impl Siblings {
 
 /// A consumer of another partition that has tenants of ours.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Rival {
+pub struct Overlap {
     /// The name of the consumer.
     pub consumer: String,
     /// The tenants that both have, as a text for operators.
     pub tenants: String,
 }
 
-impl Rival {
-    /// The rival, if the consumer `name` belongs to another partition and has one of our `tenants`. A consumer without
+impl Overlap {
+    /// The overlap, if the consumer `name` belongs to another partition and has one of our `tenants`. A consumer without
     /// recorded tenants was created by release 0.1.0 and has all tenants.
     #[must_use]
     pub fn of(
@@ -163,24 +163,24 @@ mod tests {
     use cloudlysis_machine::wire::stream::ConsumerRole;
 
     #[test]
-    fn a_rival_has_the_same_role_in_another_partition_and_one_of_our_tenants() {
+    fn an_overlapping_sibling_has_the_same_role_in_another_partition_and_one_of_our_tenants() {
         let own_name = ConsumerName::new(ConsumerRole::SagaEvents, None, 1);
         let tenants: Tenants = [read_tenant("acme").expect("a tenant")].into_iter().collect();
-        let rival = |name: &str, other_tenants: Option<&str>| {
+        let overlap = |name: &str, other_tenants: Option<&str>| {
             let other_tenants =
                 other_tenants.map(|other_tenants| (TENANTS_METADATA.to_owned(), other_tenants.to_owned()));
             let owner = (OWNER_METADATA.to_owned(), "store".to_owned());
             let metadata = other_tenants.into_iter().chain([owner]).collect();
-            Rival::of(own_name.as_str(), &tenants, name, &metadata).map(|rival| rival.tenants)
+            Overlap::of(own_name.as_str(), &tenants, name, &metadata).map(|overlap| overlap.tenants)
         };
-        assert_eq!(rival("saga_events-p0", Some("acme globex")), Some("acme".into()));
-        assert_eq!(rival("saga_events-p0", Some("*")), Some("acme".into()));
-        assert_eq!(rival("saga_events-p0", None), Some("acme".into()), "of an earlier release");
-        assert_eq!(rival("saga_events-p0", Some("globex")), None);
-        assert_eq!(rival("saga_events-p1", Some("acme")), None, "that is our own");
-        assert_eq!(rival("projection-orders-p0", Some("acme")), None, "another role");
+        assert_eq!(overlap("saga_events-p0", Some("acme globex")), Some("acme".into()));
+        assert_eq!(overlap("saga_events-p0", Some("*")), Some("acme".into()));
+        assert_eq!(overlap("saga_events-p0", None), Some("acme".into()), "of an earlier release");
+        assert_eq!(overlap("saga_events-p0", Some("globex")), None);
+        assert_eq!(overlap("saga_events-p1", Some("acme")), None, "that is our own");
+        assert_eq!(overlap("projection-orders-p0", Some("acme")), None, "another role");
         assert_eq!(
-            Rival::of(own_name.as_str(), &tenants, "saga_events-p0", &BTreeMap::new()),
+            Overlap::of(own_name.as_str(), &tenants, "saga_events-p0", &BTreeMap::new()),
             None,
             "not one of a node"
         );

@@ -34,9 +34,9 @@ struct Series {
 
 /// Shows until when the server that describes a replicated stream was certainly its leader.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct Lease(Option<Series>);
+pub struct LeaderLease(Option<Series>);
 
-impl Lease {
+impl LeaderLease {
     /// Takes in a response. Returns a moment before which the server had all committed messages, if it can show one.
     pub fn confirm(&mut self, cluster: &ClusterInfo, requested: Mono, responded: Mono) -> Option<Mono> {
         let continues = |series: &Series| {
@@ -74,7 +74,7 @@ mod tests {
 
     /// Each audit is the time of its request, its leader, and how long the followers have been silent. The response takes 1 ms.
     fn confirmed(audits: &[(u64, &str, &[u64])]) -> Option<u64> {
-        let mut lease = Lease::default();
+        let mut lease = LeaderLease::default();
         let mut confirm = |&(at, leader, silences): &(u64, &str, &[u64])| {
             let follower = |ms: &u64| PeerInfo { active: ms * 1_000_000, ..PeerInfo::default() };
             let cluster =

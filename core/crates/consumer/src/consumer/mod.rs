@@ -36,7 +36,7 @@
 //!
 //! Module [`requests`]: the requests behind `Inspect` and `Position`. Module `tenants`: whose messages are applied, and how
 //! tenants are added. Module `previous_owner`: what the owner of a lost store had seen. Module `watermark`: up to which
-//! moment nothing is missing. Module `probation`: `max_deliver`.
+//! moment nothing is missing. Module `delivery_count`: `max_deliver`.
 //!
 //! Not here: the meaning of messages, dead letters, the number of partitions.
 
@@ -44,12 +44,12 @@ mod admit;
 pub mod audit;
 mod bind;
 pub mod checkpoint;
+mod delivery_count;
 pub mod erase;
 mod facts;
 pub mod keys;
 mod lease;
 mod previous_owner;
-mod probation;
 mod pull;
 pub mod registry;
 pub mod requests;
@@ -60,8 +60,8 @@ mod watermark;
 
 pub use admit::{Admission, AdmittedDelivery};
 pub use checkpoint::{Checkpoint, MessageFingerprint, ObservedMessage};
-pub use facts::{ConsumerFacts, NoStream, PositionRefused, Rival, Siblings, StreamFacts};
-pub use lease::Lease;
+pub use facts::{ConsumerFacts, NoStream, Overlap, PositionRefused, Siblings, StreamFacts};
+pub use lease::LeaderLease;
 pub use previous_owner::{PreviousOwner, by_cause_of, seen_by};
 pub use tenants::{CatchUp, Members};
 
@@ -81,7 +81,7 @@ use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_machine::wire::jetstream::{ConsumerConfig, PullRequest};
 use cloudlysis_machine::wire::stream::{ConsumerName, PlatformStream};
 use cloudlysis_machine::wire::subject::Filter;
-use probation::Probation;
+use delivery_count::DeliveryCount;
 use pull::Bound;
 pub use pull::PullEnd;
 use registry::{faults, invariants};
@@ -273,8 +273,8 @@ pub enum Timer {
     Silence,
     /// Check that the stream is still the same.
     Audit,
-    /// Pull the next message on probation.
-    Probation,
+    /// Pull the next message, and count its delivery.
+    DeliveryCount,
 }
 
 /// The state of a consumer, for readiness.
@@ -321,14 +321,14 @@ pub struct CheckpointedConsumer {
     /// Not persisted.
     phase: Phase,
     /// Since when the stream contradicts what was seen of it. Not persisted.
-    doubted_since: Option<Mono>,
+    contradicted_since: Option<Mono>,
     /// Read the losses of erasures at every binding, not only when messages are missing. Not persisted.
     reads_losses: bool,
     /// Another store whose consumer was found in the place of ours. Not persisted.
     foreign_owner: Option<Fence>,
     /// Why the broker has not created the consumer. Not persisted.
     refusal: Option<String>,
-    probation: Option<Probation>,
+    delivery_count: Option<DeliveryCount>,
     tokens: Tokens,
     /// Messages that the broker still had for us at the positioning or the last delivery.
     pending: u64,
@@ -338,7 +338,7 @@ pub struct CheckpointedConsumer {
     unstaged: Option<bool>,
     /// `None` until the owner requests one. Not persisted.
     watermark: Option<Watermark>,
-    lease: lease::Lease,
+    lease: lease::LeaderLease,
 }
 
 impl CheckpointedConsumer {
@@ -359,7 +359,7 @@ impl CheckpointedConsumer {
         let (members, members_unsaved) =
             Self::recover_members(&config, checkpoint.incarnation.is_some(), txn)?;
 
-        let probation = Probation::recover(&config, txn)?;
+        let delivery_count = DeliveryCount::recover(&config, txn)?;
 
         Ok(Self {
             config,
@@ -373,17 +373,17 @@ impl CheckpointedConsumer {
             before,
             by_cause,
             phase: Phase::Unbound(Unbound::at_once()),
-            doubted_since: None,
+            contradicted_since: None,
             reads_losses: false,
             foreign_owner: None,
             refusal: None,
-            probation,
+            delivery_count,
             tokens: Tokens::new(incarnation),
             pending: 0,
             end_at_binding: 0,
             unstaged: None,
             watermark: None,
-            lease: lease::Lease::default(),
+            lease: lease::LeaderLease::default(),
         })
     }
 
@@ -417,7 +417,7 @@ impl CheckpointedConsumer {
             Phase::Bound(_) => {
                 self.audit_if_due(now, cx);
                 self.give_up_silent_pulls(now, cx);
-                if self.probation.is_some() {
+                if self.delivery_count.is_some() {
                     self.fetch(now, cx);
                 }
             }
@@ -433,9 +433,9 @@ impl CheckpointedConsumer {
             Phase::Bound(bound) => {
                 let silence = bound.silence_deadline(&self.config.limits).map(|at| (at, Timer::Silence));
                 let audit = (bound.audit.deadline(), Timer::Audit);
-                let is_next_due = self.probation.is_some() && bound.requested() == 0;
-                let probation = is_next_due.then_some((Mono::ZERO, Timer::Probation));
-                silence.into_iter().chain(probation).chain([audit]).min_by_key(|(at, _)| *at)
+                let is_next_due = self.delivery_count.is_some() && bound.requested() == 0;
+                let delivery_count = is_next_due.then_some((Mono::ZERO, Timer::DeliveryCount));
+                silence.into_iter().chain(delivery_count).chain([audit]).min_by_key(|(at, _)| *at)
             }
             Phase::Stopped => None,
         }

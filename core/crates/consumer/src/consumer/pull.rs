@@ -107,14 +107,16 @@ impl CheckpointedConsumer {
     }
 
     /// Pulls more messages when less than half a batch is requested.
-    /// On probation, it pulls one message when none is requested.
+    /// While deliveries are counted, it pulls one message when none is requested.
     pub(super) fn fetch<I>(&mut self, now: Now, cx: &mut Cx<'_, I, Output>) {
-        if self.probation.is_some() && matches!(&self.phase, Phase::Bound(bound) if bound.requested() == 0) {
+        if self.delivery_count.is_some()
+            && matches!(&self.phase, Phase::Bound(bound) if bound.requested() == 0)
+        {
             self.count_next_delivery(cx);
         }
 
         let mut limits = self.config.limits;
-        if self.probation.is_some() {
+        if self.delivery_count.is_some() {
             limits.batch = 1;
         }
         let Phase::Bound(bound) = &mut self.phase else { return };

@@ -23,7 +23,7 @@ cloudlysis_machine::register! {
         CONSUMER_NEVER_AUDIT = "ConsumerNeverAudit", "a bound consumer never checks its stream again";
         CONSUMER_BELIEVE_AT_ONCE = "ConsumerBelieveAtOnce", "a consumer stops at the first contradiction, without checking again";
         CONSUMER_IGNORE_OWNER = "ConsumerIgnoreOwner", "a consumer takes over the durable consumer of another store";
-        CONSUMER_IGNORE_RIVAL = "ConsumerIgnoreRival", "a consumer continues although another partition has one of its tenants";
+        CONSUMER_IGNORE_OVERLAP = "ConsumerIgnoreOverlap", "a consumer continues although another partition has one of its tenants";
         CONSUMER_IGNORE_STOP = "ConsumerIgnoreStop", "a consumer continues after it was stopped";
         CONSUMER_JOIN_FORGETS = "ConsumerJoinForgets", "the messages of a tenant from before it joined are not applied";
         CONSUMER_JOIN_TOO_SOON = "ConsumerJoinTooSoon", "a tenant that joined counts as caught up after one message";
@@ -46,7 +46,7 @@ cloudlysis_machine::register! {
         CONSUMER_BIND_UNKNOWN = "gate_bind_unknown", "a request to inspect or create a consumer had no response and was retried";
         CONSUMER_MOVED = "gate_moved", "the leader of the consumer changed: the consumer was bound again, and its stream was checked";
         CONSUMER_LOST_SIGHT = "gate_lost_sight", "a request to inspect the stream had no response: the consumer was bound again";
-        CONSUMER_DOUBTED = "gate_doubted", "the stream contradicted what was seen of it: the consumer checked it again";
+        CONSUMER_CONTRADICTED = "gate_doubted", "the stream contradicted what was seen of it: the consumer checked it again";
         CONSUMER_TENANT_JOINED = "gate_tenant_joined", "a tenant joined a partition that had already read later messages";
         CONSUMER_CAUGHT_UP = "gate_caught_up", "tenants that had joined caught up with the others";
         CONSUMER_FOREIGN = "gate_foreign", "a message of a tenant of another partition was skipped";

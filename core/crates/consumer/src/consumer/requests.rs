@@ -14,7 +14,7 @@
 //! Not here: what follows from the result (`bind`); how long to wait for a reply.
 
 use super::{
-    ConsumerFacts, MessageFingerprint, NoStream, ObservedMessage, PositionRefused, Rival, Siblings,
+    ConsumerFacts, MessageFingerprint, NoStream, ObservedMessage, Overlap, PositionRefused, Siblings,
     StreamFacts, by_cause_of, seen_by,
 };
 use crate::erasure::losses::Losses;
@@ -212,7 +212,7 @@ impl Inspection {
             found: Vec::new(),
             subjects: BTreeMap::new(),
             consumer: None,
-            has_lease: false,
+            has_leader_lease: false,
             siblings: Siblings::default(),
             losses: Losses::default(),
         };
@@ -401,9 +401,9 @@ impl Creation {
 
             (CreationStep::Siblings { search, pending }, reply) => match search.on_reply(reply) {
                 Some(Next::Send(request)) => Next::Send(request),
-                Some(Next::Done(Siblings { rival: None, .. })) => Next::Done(Outcome::Done(*pending)),
-                Some(Next::Done(Siblings { rival: Some(rival), .. })) => {
-                    let Rival { consumer, tenants } = *rival;
+                Some(Next::Done(Siblings { overlap: None, .. })) => Next::Done(Outcome::Done(*pending)),
+                Some(Next::Done(Siblings { overlap: Some(overlap), .. })) => {
+                    let Overlap { consumer, tenants } = *overlap;
                     let detail = format!("consumer {consumer} of another partition also has {tenants}");
                     self.step = CreationStep::Withdrawing(PositionRefused { detail });
                     Next::Send(Request::DeleteConsumer(self.stream, self.consumer.clone()))

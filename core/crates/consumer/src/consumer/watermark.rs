@@ -138,7 +138,7 @@ impl CheckpointedConsumer {
             facts.replicas.as_ref().filter(|_| !self.config.faults.has(faults::CONSUMER_TRUST_LEADER));
         let by_own_lease =
             replicas.map_or(Some(start.at), |replicas| self.lease.confirm(replicas, start.at, now));
-        let confirmed = if facts.has_lease { Some(start.at) } else { by_own_lease };
+        let confirmed = if facts.has_leader_lease { Some(start.at) } else { by_own_lease };
 
         self.keep_watermark();
         let Some(watermark) = &mut self.watermark else { return };

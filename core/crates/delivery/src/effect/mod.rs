@@ -52,7 +52,7 @@
 //! - INV-EFF-17: no value moves a call to another path or subject: the effect needs attention instead.
 //!
 //! If the store of a runner was lost, the effects that it may have called need attention, unless a stream contains their
-//! result (`doubt`).
+//! result (`maybe_called`).
 //!
 //! Limits: `in_flight_max` calls in flight; `tracked_max` effects in memory. The others wait on disk, in order.
 //!
@@ -66,11 +66,11 @@ mod check;
 mod circuit;
 mod definitions;
 mod delays;
-mod doubt;
 mod evicted;
 pub mod job;
 pub mod keys;
 mod ledger;
+mod maybe_called;
 mod open_effects;
 pub mod operate;
 pub mod queries;
@@ -84,9 +84,9 @@ mod upstreams;
 pub use check::{check_is_open, check_needs_attention};
 pub use circuit::{CircuitLimits, CircuitState};
 pub use delays::{CallDelay, CallDelays, OpenCircuit};
-pub use doubt::LedgerResponse;
-pub use doubt::restore_row;
 pub use ledger::{Call, FailedAttempt, Intervention, LedgerRow, OperatorAction, Phase, Response};
+pub use maybe_called::LedgerResponse;
+pub use maybe_called::restore_row;
 
 use cloudlysis_machine::attempts::Attempts;
 use cloudlysis_machine::cx::Cx;

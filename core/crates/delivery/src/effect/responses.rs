@@ -25,7 +25,7 @@ use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::outcome::{Outcome, Token};
 use cloudlysis_machine::time::{Mono, Now, Wall};
 use cloudlysis_machine::wire::envelope::EffectOutcome;
-use cloudlysis_manifest::manifest::{Delivery, EffectDef, Meaning, UNAUTHORIZED_STATUSES};
+use cloudlysis_manifest::manifest::{Delivery, EffectDef, StatusClass, UNAUTHORIZED_STATUSES};
 use serde_json::{Value, json};
 
 /// The longest pause that a service may ask for, in milliseconds.
@@ -48,7 +48,7 @@ fn describe_failure(
     definition: &EffectDef,
 ) -> Option<String> {
     Some(match outcome {
-        Outcome::Done(Responded { status, .. }) if definition.meaning(*status) == Meaning::Succeeded => {
+        Outcome::Done(Responded { status, .. }) if definition.meaning(*status) == StatusClass::Succeeded => {
             return None;
         }
         Outcome::Done(Responded { status, body: Value::Null, .. }) => format!("status {status}"),
@@ -113,14 +113,16 @@ impl Finding {
     fn of(outcome: &Outcome<Responded, NotSent>, definition: &EffectDef, retry_after_ms: u64) -> Self {
         match outcome {
             Outcome::Done(Responded { status, .. }) => match definition.meaning(*status) {
-                Meaning::Succeeded | Meaning::Failed => Self::Healthy,
-                Meaning::NotNow | Meaning::Unclear if retry_after_ms > 0 && OVERLOADED.contains(status) => {
+                StatusClass::Succeeded | StatusClass::Failed => Self::Healthy,
+                StatusClass::NotNow | StatusClass::Unclear
+                    if retry_after_ms > 0 && OVERLOADED.contains(status) =>
+                {
                     Self::PauseRequested
                 }
-                Meaning::NotNow if UNAUTHORIZED_STATUSES.contains(status) => Self::Unauthorized,
+                StatusClass::NotNow if UNAUTHORIZED_STATUSES.contains(status) => Self::Unauthorized,
                 // The service is busy with this request only.
-                Meaning::NotNow if !OVERLOADED.contains(status) => Self::Healthy,
-                Meaning::NotNow | Meaning::Unclear => Self::Failing,
+                StatusClass::NotNow if !OVERLOADED.contains(status) => Self::Healthy,
+                StatusClass::NotNow | StatusClass::Unclear => Self::Failing,
             },
             Outcome::Refused(NotSent { obstacle, .. }) => match obstacle {
                 Obstacle::Forbidden => Self::Nothing,
@@ -161,14 +163,16 @@ impl Effects {
 
         Ok(match outcome {
             Outcome::Done(Responded { status, body, .. }) => match self.meaning(&definition, status) {
-                Meaning::Succeeded => Some(self.settle(now, entry, EffectOutcome::Succeeded, body, cx)),
-                Meaning::Failed => self.on_refused(now, entry, json!({ "status": status, "body": body }), cx),
-                Meaning::NotNow => {
+                StatusClass::Succeeded => Some(self.settle(now, entry, EffectOutcome::Succeeded, body, cx)),
+                StatusClass::Failed => {
+                    self.on_refused(now, entry, json!({ "status": status, "body": body }), cx)
+                }
+                StatusClass::NotNow => {
                     self.retry_or_give_up(now, position, entry, &definition, retry_after_ms, cx);
                     None
                 }
                 // The service may have done part of the work before this response.
-                Meaning::Unclear => {
+                StatusClass::Unclear => {
                     self.on_unanswered(now, position, entry, &definition, retry_after_ms, cx);
                     None
                 }
@@ -203,11 +207,11 @@ impl Effects {
     }
 
     /// INV-EFF-15: a status means what the definition says.
-    fn meaning(&self, definition: &EffectDef, status: u16) -> Meaning {
+    fn meaning(&self, definition: &EffectDef, status: u16) -> StatusClass {
         // Injected fault: credentials that are not accepted count as a refusal of the request.
         if self.config.faults.has(faults::EFFECT_FAIL_UNAUTHORIZED) && UNAUTHORIZED_STATUSES.contains(&status)
         {
-            return Meaning::Failed;
+            return StatusClass::Failed;
         }
         definition.meaning(status)
     }

@@ -33,7 +33,7 @@ pub struct SendDelay {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SendDelays {
     /// Nothing is sent, because the consumers of the runner are not bound.
-    pub is_on_hold: bool,
+    pub is_suspended: bool,
     by_lane: BTreeMap<Arc<str>, SendDelay>,
     /// For tenants with entries that are only on disk. These wait behind the failing ones.
     by_tenant: BTreeMap<TenantId, SendDelay>,
@@ -54,7 +54,7 @@ impl SendDelays {
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        !self.is_on_hold && self.by_lane.is_empty()
+        !self.is_suspended && self.by_lane.is_empty()
     }
 }
 
@@ -91,7 +91,7 @@ impl Failure {
 impl Outbox {
     #[must_use]
     pub fn delays(&self, now: Now) -> SendDelays {
-        let mut delays = SendDelays { is_on_hold: self.on_hold, ..SendDelays::default() };
+        let mut delays = SendDelays { is_suspended: self.is_suspended, ..SendDelays::default() };
         for tracked in self.tracked.values() {
             let (Some(failure), Some(since)) = (&tracked.last_failure, tracked.failing_since) else {
                 continue;

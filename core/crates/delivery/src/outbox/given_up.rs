@@ -11,7 +11,7 @@
 //!
 //! A command that failed is given up at once, because only a correction helps. Any other entry is given up only after an
 //! attempt without a definite response, and only after [`ATTEMPTS_MIN`] attempts since the last restart: after a long
-//! downtime even an old entry has its attempts. While the relay is on hold, nothing is given up.
+//! downtime even an old entry has its attempts. While the relay is suspended, nothing is given up.
 //!
 //! An entry keeps its position, and so its message id, when it becomes a dead letter and is released. If an earlier
 //! publish did reach the stream, the relay finds that message there.
@@ -215,7 +215,7 @@ impl Outbox {
         let is_early = (retried_for_ms < retry_ms_max || failing_for_ms < retry_ms_max / RETRY_SHARE_MIN)
             && !self.config.faults.has(faults::OUTBOX_GIVES_UP_AT_ONCE);
         let can_succeed = !matches!(failure, Failure::Command(_));
-        if self.on_hold || (can_succeed && (tracked.attempt < ATTEMPTS_MIN || is_early)) {
+        if self.is_suspended || (can_succeed && (tracked.attempt < ATTEMPTS_MIN || is_early)) {
             return false;
         }
         tracked.state = State::GivenUp(Reason::Tried(failure));

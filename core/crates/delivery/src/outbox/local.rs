@@ -27,7 +27,7 @@ pub(super) struct LocalEffects {
 
 impl Outbox {
     pub(super) fn has_local_effect(&self) -> bool {
-        !self.on_hold && !self.local.lane_heads.is_empty()
+        !self.is_suspended && !self.local.lane_heads.is_empty()
     }
 
     /// Returns `true` once for each call of [`take_local_effect`](Self::take_local_effect) that the owner must make. That call

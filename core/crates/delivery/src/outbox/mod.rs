@@ -25,7 +25,7 @@
 //! do not wait for each other. At most `tracked_max` entries are in memory; the others wait on disk, in order. Entries whose
 //! receiver is unavailable do not count (`waiting`).
 //!
-//! The owner puts the relay on hold while it is not sure that the streams are the ones it knows. Then nothing is sent,
+//! The owner suspends the relay while it is not sure that the streams are the ones it knows. Then nothing is sent,
 //! and a response that says that something is stored is ignored: it is evidence of the log in which the message is
 //! stored, and evidence of another log must not replace what is known (docs/internals/decisions/0007).
 //!
@@ -302,7 +302,7 @@ pub struct Outbox {
     /// Derived: lanes that have dead letters.
     blocked_lanes: BTreeSet<Arc<str>>,
     /// Lost on purpose: after a recovery the owner sets it again.
-    on_hold: bool,
+    is_suspended: bool,
     denials: Denials,
 }
 
@@ -354,7 +354,7 @@ impl Outbox {
             given_up: BTreeSet::new(),
             local: local::LocalEffects::default(),
             blocked_lanes: BTreeSet::new(),
-            on_hold: false,
+            is_suspended: false,
             denials: Denials::default(),
         })
     }
@@ -396,7 +396,7 @@ impl Outbox {
     /// When the relay needs the next tick.
     #[must_use]
     pub fn deadline(&self) -> Option<(Mono, Timer)> {
-        let can_send = !self.on_hold && self.in_flight() < self.config.limits.in_flight_max;
+        let can_send = !self.is_suspended && self.in_flight() < self.config.limits.in_flight_max;
         let startable = can_send && self.fair_queue.any_ready();
         if startable || self.has_local_effect() || self.fair_queue.can_load() {
             return Some((Mono::ZERO, Timer::Retry));
@@ -404,10 +404,10 @@ impl Outbox {
         self.attempts.deadline().map(|at| (at, Timer::Retry))
     }
 
-    /// Puts the relay on hold, because the streams may not be the ones it knows, or ends that. It continues at its
+    /// Suspends the relay, because the streams may not be the ones it knows, or ends that. It continues at its
     /// next tick.
-    pub fn hold(&mut self, on_hold: bool) {
-        self.on_hold = on_hold && !self.config.faults.has(faults::OUTBOX_NEVER_HELD);
+    pub fn suspend(&mut self, is_suspended: bool) {
+        self.is_suspended = is_suspended && !self.config.faults.has(faults::OUTBOX_NEVER_HELD);
     }
 
     /// Entries in the outbox, including those in flight.

@@ -111,11 +111,11 @@ impl Outbox {
         };
 
         let end = match response {
-            // On hold, the response may come from another log than the one we know, so it proves nothing.
+            // While it is suspended, the response may come from another log than the one we know, so it proves nothing.
             Response::End(End::Accepted(_) | End::Published { .. })
             | Response::Conflict
             | Response::Looked(Outcome::Done(_))
-                if self.on_hold =>
+                if self.is_suspended =>
             {
                 cx.mark(marks::OUTBOX_HELD);
                 None
@@ -298,7 +298,7 @@ impl Outbox {
 
         // Injected fault: one entry more than the limit is sent.
         let extra = usize::from(self.config.faults.has(faults::OUTBOX_ONE_TOO_MANY));
-        while !self.on_hold && self.attempts.in_flight() < self.config.limits.in_flight_max + extra {
+        while !self.is_suspended && self.attempts.in_flight() < self.config.limits.in_flight_max + extra {
             let Some(position) = self.fair_queue.next_entry() else { break };
             match fresh {
                 Some((fresh, entry)) if fresh == position => self.dispatch(now, position, entry, cx),

@@ -21,8 +21,8 @@ use crate::Config;
 use crate::append::{Append, Decision};
 use crate::message::{Hash, Kind, Message, ProcessId};
 use crate::owner::Owner;
-use crate::peers::{GONE_MS, Peers, Role, SILENCE_MS};
 use crate::position::{Entry, Link, Position};
+use crate::presence::{GONE_MS, Replicas, Role, SILENCE_MS};
 use crate::registry::faults;
 use crate::request::{READ_BYTES_MAX, READ_MESSAGES_MAX, Request, Response, Stored};
 use apply::Applier;
@@ -143,12 +143,12 @@ impl Follower {
         (now.ms_since(since) >= self.config.limits.confirm_ms).then_some(damage)
     }
 
-    pub fn next(&mut self, now: Mono, peers: &Peers) -> Step {
+    pub fn next(&mut self, now: Mono, replicas: &Replicas) -> Step {
         if self.applier.take_need_to_clear() {
             return Step::Clear;
         }
 
-        let may_claim = self.state == State::Reading && self.may_claim(now, peers);
+        let may_claim = self.state == State::Reading && self.may_claim(now, replicas);
         let is_urgent = may_claim || matches!(self.state, State::Claimed(_));
         if self.applier.needs_save(is_urgent || now >= self.save_at, &self.config) {
             self.save_at = now.plus_ms(SAVE_MS);
@@ -184,26 +184,26 @@ impl Follower {
         Ok(saved)
     }
 
-    fn may_claim(&mut self, now: Mono, peers: &Peers) -> bool {
+    fn may_claim(&mut self, now: Mono, replicas: &Replicas) -> bool {
         let Config { process, journal, child, faults, .. } = &self.config;
         let Some(position) = self.applier.position().filter(|_| child.is_none()) else { return false };
 
         // Injected fault: an incomplete store claims too.
         let is_complete = position.is_complete || faults.has(faults::OWNER_CLAIMS_INCOMPLETE);
         // If another replica knows later messages, we have not read them yet, or the journal has lost them.
-        let is_behind = peers.present(now, journal).any(|other| other.seq > position.confirmed.seq);
+        let is_behind = replicas.present(now, journal).any(|other| other.seq > position.confirmed.seq);
         if !is_complete || !self.is_at_end || is_behind {
             return false;
         }
 
         let is_ours = position.writer == *process || Some(position.writer) == self.predecessor;
         let is_silent =
-            now.ms_since(self.news_at) >= SILENCE_MS && peers.misses(now, journal, position.writer);
-        let is_gone = now.ms_since(self.news_at) >= GONE_MS && peers.is_gone(now, position.writer);
-        let is_released = position.is_released && (is_ours || peers.knows_all(now));
+            now.ms_since(self.news_at) >= SILENCE_MS && replicas.misses(now, journal, position.writer);
+        let is_gone = now.ms_since(self.news_at) >= GONE_MS && replicas.is_gone(now, position.writer);
+        let is_released = position.is_released && (is_ours || replicas.knows_all(now));
         self.vacant_since = (is_silent || is_gone || is_released).then(|| self.vacant_since.unwrap_or(now));
 
-        let delay_ms = peers.less_busy(now, journal) * RANK_MS;
+        let delay_ms = replicas.less_busy(now, journal) * RANK_MS;
         // Injected fault: the owner always counts as silent.
         (is_ours && !position.is_released)
             || self.vacant_since.is_some_and(|since| now.ms_since(since) >= delay_ms)

@@ -12,8 +12,8 @@
 
 use super::Owner;
 use crate::message::Kind;
-use crate::peers::{Peers, Role};
 use crate::position::is_local_row;
+use crate::presence::{Replicas, Role};
 use crate::registry::faults;
 use crate::request::{Request, Response};
 use cloudlysis_machine::store::encoding;
@@ -73,13 +73,13 @@ impl Owner {
     ///
     /// # Errors
     /// If the store cannot be read.
-    pub fn maintain(&mut self, now: Mono, peers: &Peers, txn: &dyn ReadTxn) -> Result<(), StoreError> {
+    pub fn maintain(&mut self, now: Mono, replicas: &Replicas, txn: &dyn ReadTxn) -> Result<(), StoreError> {
         if !self.queue.is_empty() || self.is_ahead || self.position.is_released {
             return Ok(());
         }
 
         if now >= self.copier.look_at {
-            let followers = peers.present(now, &self.config.journal);
+            let followers = replicas.present(now, &self.config.journal);
             let followers = followers.filter(|other| matches!(other.role, Role::Standby | Role::Loading));
             self.copier.slowest = followers.map(|follower| follower.seq).min();
             self.copier.request = Some(Request::Get { from: 1 });

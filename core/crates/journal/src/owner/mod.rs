@@ -17,8 +17,8 @@ mod copy;
 use crate::Config;
 use crate::append::{Append, Decision};
 use crate::message::{Kind, Message};
-use crate::peers::Peers;
 use crate::position::{Entry, Link, Position};
+use crate::presence::Replicas;
 use crate::registry::faults;
 use crate::request::{Request, Response};
 use crate::split::{self, Split};
@@ -147,9 +147,9 @@ impl Owner {
 
     /// Whether an empty disk can read this journal up to a split, and all replicas can read past one.
     #[must_use]
-    pub fn can_split(&self, now: Mono, peers: &Peers) -> bool {
+    pub fn can_split(&self, now: Mono, replicas: &Replicas) -> bool {
         let Position { copy, has_unfinished_split, .. } = &self.position;
-        let mut others = peers.present(now, &self.config.journal);
+        let mut others = replicas.present(now, &self.config.journal);
         copy.is_some() && !has_unfinished_split && others.all(|other| other.format >= Kind::Split.format())
     }
 

@@ -6,8 +6,8 @@ mod splits;
 use crate::follower::{self, Follower};
 use crate::message::{FORMAT, ProcessId};
 use crate::owner::{self, Confirmation, Lost, Owner};
-use crate::peers::{PRESENCE_MS, Peers, Presence, Role};
 use crate::position::{Position, is_local_row};
+use crate::presence::{PRESENCE_MS, Presence, Replicas, Role};
 use crate::request::{Request, Response};
 use crate::testkit::MemoryStream;
 use crate::unconfirmed::Unconfirmed;
@@ -30,7 +30,7 @@ struct World {
 struct Standby {
     follower: Follower,
     store: MemoryStore,
-    peers: Peers,
+    replicas: Replicas,
     process: ProcessId,
 }
 
@@ -101,7 +101,7 @@ impl World {
             limits: LIMITS,
             faults: injected_faults(),
         };
-        Standby { follower: follower(self.now, config), store, peers: Peers::new(process), process }
+        Standby { follower: follower(self.now, config), store, replicas: Replicas::new(process), process }
     }
 
     fn standby(&mut self, store: MemoryStore) -> Standby {
@@ -129,9 +129,9 @@ impl World {
         let until = self.now.plus_ms(ms);
         while self.now < until {
             let heard = [presence(standby.process, Role::Standby, 0)].into_iter().chain(self.present.clone());
-            heard.for_each(|presence| standby.peers.hear(self.now, presence));
+            heard.for_each(|presence| standby.replicas.hear(self.now, presence));
 
-            match standby.follower.next(self.now, &standby.peers) {
+            match standby.follower.next(self.now, &standby.replicas) {
                 follower::Step::Send(request) => {
                     standby.follower.on_response(self.now, self.stream.perform(request, 0))
                 }
@@ -184,10 +184,10 @@ impl World {
     /// Lets an owner copy and purge for some time.
     fn maintain(&mut self, active: &mut Active, ms: u64) {
         let until = self.now.plus_ms(ms);
-        let mut peers = Peers::new(active.process);
+        let mut replicas = Replicas::new(active.process);
         while self.now < until {
-            self.present.iter().for_each(|presence| peers.hear(self.now, presence.clone()));
-            active.owner.maintain(self.now, &peers, &active.store).expect("readable");
+            self.present.iter().for_each(|presence| replicas.hear(self.now, presence.clone()));
+            active.owner.maintain(self.now, &replicas, &active.store).expect("readable");
             self.confirm(active).expect("it is the owner");
             self.now = active.owner.deadline().max(self.now.plus_ms(1));
         }

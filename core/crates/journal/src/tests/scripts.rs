@@ -4,8 +4,8 @@ use super::{MemoryStore, Mono, Response, Role, Table, World, WriteBatch, presenc
 use crate::follower::{Damage, Follower};
 use crate::message::ProcessId;
 use crate::owner::{Confirmation, FRESH_MS, Lost};
-use crate::peers::{Presence, SILENCE_MS};
 use crate::position::{Position, record_erased_tenant};
+use crate::presence::{Presence, SILENCE_MS};
 use crate::registry::faults;
 use crate::request::Request;
 use cloudlysis_machine::Wall;
@@ -57,15 +57,15 @@ fn a_standby_takes_over_early_only_if_the_connection_of_the_owner_stays_closed()
     let mut standby = world.standby(MemoryStore::default());
     assert!(world.follow(&mut standby, 500).is_none());
 
-    standby.peers.hear(world.now, Presence { takes_probes: false, ..alive.clone() });
-    assert_eq!(standby.peers.to_probe(world.now, "j"), None);
+    standby.replicas.hear(world.now, Presence { takes_probes: false, ..alive.clone() });
+    assert_eq!(standby.replicas.to_probe(world.now, "j"), None);
 
     for (failed_probes, is_replaced) in [(3, false), (3, false), (6, true)] {
-        standby.peers.hear(world.now, alive.clone());
+        standby.replicas.hear(world.now, alive.clone());
         let has_claimed = (0..failed_probes).any(|_| {
-            let owner = standby.peers.to_probe(world.now, "j").expect("an owner");
-            standby.peers.miss(world.now, owner);
-            world.follow(&mut standby, crate::peers::PROBE_MS).is_some()
+            let owner = standby.replicas.to_probe(world.now, "j").expect("an owner");
+            standby.replicas.miss(world.now, owner);
+            world.follow(&mut standby, crate::presence::PROBE_MS).is_some()
         });
         assert_eq!(has_claimed, is_replaced, "INV-OWN-3");
     }

@@ -3,8 +3,8 @@
 use super::{Active, MemoryStore, Standby, World, WriteBatch, apply, puts, rows};
 use crate::Config;
 use crate::follower::{Follower, Saved, Step};
-use crate::peers::Peers;
 use crate::position::Position;
+use crate::presence::Replicas;
 use crate::split::Split;
 use crate::testkit::MemoryStream;
 use cloudlysis_machine::store::memory::Rows;
@@ -20,14 +20,14 @@ impl World {
             .iter()
             .for_each(|batch| apply(&mut child, batch).expect("applied"));
 
-        assert!(parent.owner.can_split(self.now, &Peers::new(parent.process)));
+        assert!(parent.owner.can_split(self.now, &Replicas::new(parent.process)));
         let split = Split::new(1, CHILD.to_owned(), &puts("given", 20));
         parent.owner.split(puts("kept", 1), &split, &mut parent.store).expect("written");
         self.confirm(&mut parent).expect("it is the owner");
 
         let mut standby = self.standby(MemoryStore::default());
         let mut next = self.follow(&mut standby, 2_000).expect("a split is also a release");
-        assert!(!next.owner.can_split(self.now, &Peers::new(next.process)), "one at a time");
+        assert!(!next.owner.can_split(self.now, &Replicas::new(next.process)), "one at a time");
         self.turn(&mut next, &puts("later", 200));
         self.maintain(&mut next, 60_000);
         (next, rows(&child))
@@ -40,7 +40,7 @@ impl World {
         let mut standby = self.standby_with(MemoryStore::default(), follower);
 
         for _ in 0..200 {
-            match standby.follower.next(self.now, &standby.peers) {
+            match standby.follower.next(self.now, &standby.replicas) {
                 Step::Send(request) => {
                     standby.follower.on_response(self.now, self.stream.perform(request, 0))
                 }

@@ -6,7 +6,7 @@
 //! Limit: [`BRANCHES_MAX`]. A part with more counts as true.
 
 use super::GAS_MAX;
-use crate::cel::{Form, Node, Relation};
+use crate::cel::{ExprKind, Node, Relation};
 use crate::program::Gas;
 use crate::program::dag::Expression;
 use crate::query::Field;
@@ -80,13 +80,13 @@ impl Rule<'_> {
             return Some(Vec::from_iter(is_true.then_some(RuleBranch::EVERYTHING)));
         }
 
-        if let Form::Or(parts) = &node.form {
+        if let ExprKind::Or(parts) = &node.form {
             Some(any(parts.iter().flat_map(|part| self.of_node(part))))
-        } else if let Form::And(parts) = &node.form {
+        } else if let ExprKind::And(parts) = &node.form {
             Some(self.of_all(parts))
-        } else if let Form::Compare(relation @ (Relation::Equal | Relation::In), sides) = &node.form {
+        } else if let ExprKind::Compare(relation @ (Relation::Equal | Relation::In), sides) = &node.form {
             self.of_comparison(*relation, &sides[0], &sides[1])
-        } else if let Form::Not(inner) = &node.form {
+        } else if let ExprKind::Not(inner) = &node.form {
             self.with_values(inner, &[false.into()], false)
         } else {
             self.with_values(node, &[true.into()], false)
@@ -116,7 +116,7 @@ impl Rule<'_> {
             }
 
             // `caller.id in [row.client, row.freelancer]` fails if a row lacks one of the fields.
-            let Form::List(items) = &right.form else { return None };
+            let ExprKind::List(items) = &right.form else { return None };
             let of_items = items.iter().map(|item| self.of_comparison(Relation::Equal, &item.node, left));
             let branches = of_items.collect::<Option<Vec<_>>>()?.into_iter().flatten();
             return Some(any(branches.map(|branch| RuleBranch { is_exact: false, ..branch })));
@@ -136,9 +136,9 @@ impl Rule<'_> {
 
     /// The branch in which a field of the row has one of these values.
     fn with_values(&self, node: &Node, values: &[Value], is_of_caller: bool) -> Option<Vec<RuleBranch>> {
-        if let Form::OrElse { operands, stays_optional: false } = &node.form {
+        if let ExprKind::OrElse { operands, stays_optional: false } = &node.form {
             let [optional, default] = &**operands;
-            let default = Some(default).filter(|default| matches!(default.form, Form::Literal(_)))?;
+            let default = Some(default).filter(|default| matches!(default.form, ExprKind::Literal(_)))?;
             let default = Field::ID.key_of(Some(&self.value_of(default, &[])?));
             let admits_default = values.iter().any(|value| Field::ID.key_of(Some(value)) == default);
             return self.with_values(optional, values, is_of_caller).filter(|_| !admits_default);
@@ -186,6 +186,6 @@ fn reads_row(node: &Node) -> bool {
 }
 
 fn reads(node: &Node, variables: &[&str]) -> bool {
-    matches!(&node.form, Form::Variable(name) if variables.contains(&name.as_str()))
+    matches!(&node.form, ExprKind::Variable(name) if variables.contains(&name.as_str()))
         || node.children().into_iter().any(|child| reads(child, variables))
 }

@@ -97,7 +97,7 @@ pub struct Retry {
 
 /// The meaning of a status.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Meaning {
+pub enum StatusClass {
     /// The effect was carried out.
     Succeeded,
     /// This attempt was refused. An earlier attempt may have been carried out.
@@ -351,7 +351,7 @@ impl EffectDef {
 
     /// The meaning of a status for this effect.
     #[must_use]
-    pub fn meaning(&self, status: u16) -> Meaning {
+    pub fn meaning(&self, status: u16) -> StatusClass {
         // A list in the manifest replaces the default.
         let matches = |list: &Option<Vec<u16>>, default: bool| {
             list.as_ref().map_or(default, |list| list.contains(&status))
@@ -365,13 +365,13 @@ impl EffectDef {
         let is_success = (200..300).contains(&status) || (status == 303 && self.provider.succeeds_with_303());
 
         if matches(&self.succeeded, is_success) {
-            Meaning::Succeeded
+            StatusClass::Succeeded
         } else if matches(&self.failed, is_failure) {
-            Meaning::Failed
+            StatusClass::Failed
         } else if NOT_NOW_STATUSES.contains(&status) {
-            Meaning::NotNow
+            StatusClass::NotNow
         } else {
-            Meaning::Unclear
+            StatusClass::Unclear
         }
     }
 }
@@ -489,14 +489,14 @@ fn read_statuses(node: &Node, succeeded: &[u16], reader: &mut Reader<'_>) -> Vec
 
 #[cfg(test)]
 mod tests {
-    use super::{KEY_RETENTION_MS, Meaning, Name};
+    use super::{KEY_RETENTION_MS, Name, StatusClass};
     use crate::shop::shop_with;
 
-    fn meanings(more: &str, statuses: &[u16]) -> Vec<Meaning> {
+    fn meanings(more: &str, statuses: &[u16]) -> Vec<StatusClass> {
         meanings_of("GET", more, statuses)
     }
 
-    fn meanings_of(method: &str, more: &str, statuses: &[u16]) -> Vec<Meaning> {
+    fn meanings_of(method: &str, more: &str, statuses: &[u16]) -> Vec<StatusClass> {
         let text = format!("effect: ask\nhttp: {{ method: {method}, url: http://127.0.0.1:7070/x }}\n{more}");
         let app = shop_with(&[("effects/ask.yaml", &text)]);
         let definition = &app.effects[&Name::parse("ask").expect("a name")];
@@ -506,7 +506,7 @@ mod tests {
 
     #[test]
     fn the_manifest_or_the_defaults_determine_the_meaning_of_a_status() {
-        use Meaning::{Failed, NotNow, Succeeded, Unclear};
+        use StatusClass::{Failed, NotNow, Succeeded, Unclear};
         assert_eq!(
             meanings("", &[200, 299, 400, 403, 404, 422]),
             [Succeeded, Succeeded, Failed, Failed, Failed, Failed]

@@ -75,7 +75,8 @@ pub use address::Address;
 pub use aggregate::AggregateDef;
 pub use app::{App, DevService, PartFingerprints, fingerprint, part_fingerprints};
 pub use effect::{
-    Delivery, EffectDef, KEY_RETENTION_MS, Meaning, NOT_NOW_STATUSES, Retry, UNAUTHORIZED_STATUSES, UsedUp,
+    Delivery, EffectDef, KEY_RETENTION_MS, NOT_NOW_STATUSES, Retry, StatusClass, UNAUTHORIZED_STATUSES,
+    UsedUp,
 };
 pub use egress::{Allowed, Egress};
 pub use encoding::{BodyFormat, Lists};

@@ -248,12 +248,6 @@ impl DagProgram {
         self.cases.first().is_some_and(|case| case.when.is_none() && case.has_section(section))
     }
 
-    /// Whether a case does nothing on purpose.
-    #[must_use]
-    pub fn has_empty_case(&self) -> bool {
-        self.cases.iter().any(|case| case.sections.is_empty())
-    }
-
     /// The values that the cases give to a field of these sections. `None` stands for a value that is computed.
     pub fn written<'p>(&'p self, sections: &[&str], field: &str) -> Vec<Option<&'p Value>> {
         let mut values = Vec::new();

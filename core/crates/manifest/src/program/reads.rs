@@ -5,7 +5,7 @@
 
 use super::expr::Expr;
 use super::payload::FieldError;
-use crate::cel::{Form, Literal, Node, Operator, Relation, Shape, Shapes, Variables};
+use crate::cel::{ExprKind, Literal, Node, Operator, Relation, Shape, Shapes, Variables};
 use cloudlysis_machine::CollectTree;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -48,7 +48,7 @@ fn path_with_key(container: &Node, key: &Node) -> Option<Path> {
 
 /// The path of `'field' in command.payload`. A container inside the payload could be a list.
 fn field_asked_with_in(node: &Node) -> Option<Path> {
-    let Form::Compare(Relation::In, operands) = &node.form else { return None };
+    let ExprKind::Compare(Relation::In, operands) = &node.form else { return None };
     let [key, container] = &**operands;
     path_with_key(container, key).filter(|path| path.len() == 3 && path[..2] == ["command", "payload"])
 }
@@ -83,14 +83,14 @@ impl Reads {
             self.divided.extend(is_divided.then(|| owned(&path)));
             return;
         }
-        self.calculates |= !matches!(node.form, Form::Literal(_));
+        self.calculates |= !matches!(node.form, ExprKind::Literal(_));
 
         // Whether a value exists does not depend on its type.
         let children = node.children();
-        let has_null = children.iter().any(|child| matches!(child.form, Form::Literal(Literal::Null)));
+        let has_null = children.iter().any(|child| matches!(child.form, ExprKind::Literal(Literal::Null)));
         let asks_only =
-            matches!(node.form, Form::Has(_)) || (matches!(node.form, Form::Compare(..)) && has_null);
-        let divides = matches!(&node.form, Form::Arithmetic(_, terms) if terms.iter().any(|term| term.operator == Operator::Divide));
+            matches!(node.form, ExprKind::Has(_)) || (matches!(node.form, ExprKind::Compare(..)) && has_null);
+        let divides = matches!(&node.form, ExprKind::Arithmetic(_, terms) if terms.iter().any(|term| term.operator == Operator::Divide));
         for child in children.into_iter().filter(|child| !asks_only || child.path().is_none()) {
             self.add_used(child, is_divided || divides);
         }
@@ -101,7 +101,7 @@ impl Reads {
         let mut asked = BTreeSet::new();
         let mut pending = vec![(root, false)];
         while let Some((node, is_in_has)) = pending.pop() {
-            if let Form::Get(operands) = &node.form
+            if let ExprKind::Get(operands) = &node.form
                 && let [container, key, default] = &**operands
                 && let Some(path) = path_with_key(container, key)
             {
@@ -109,7 +109,7 @@ impl Reads {
                 pending.push((default, false));
                 continue;
             }
-            if let Form::Index { operand, index, is_optional } = &node.form
+            if let ExprKind::Index { operand, index, is_optional } = &node.form
                 && let Some(path) = path_with_key(operand, index)
             {
                 let is_asked = *is_optional || operand.is_optional_path();
@@ -126,7 +126,7 @@ impl Reads {
                 Some(path) if is_in_has || node.is_optional_path() => drop(asked.insert(owned(&path))),
                 Some(path) => drop(required.insert(owned(&path))),
                 None => {
-                    let is_has = matches!(node.form, Form::Has(_));
+                    let is_has = matches!(node.form, ExprKind::Has(_));
                     pending.extend(parts_of(node).into_iter().map(|child| (child, is_has)));
                 }
             }

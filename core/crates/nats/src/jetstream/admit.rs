@@ -31,14 +31,14 @@ pub(super) enum Rollup {
 
 /// What has to be done with a message that is admitted.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Plan {
+pub(super) struct StoreActions {
     pub(super) rollup: Option<Rollup>,
     pub(super) ttl: Option<Ttl>,
     pub(super) incr: Option<Count>,
     pub(super) schedule: schedules::ScheduleRequest,
 }
 
-impl Plan {
+impl StoreActions {
     /// A schedule replaces the older messages on its subject, even if its headers do not say so.
     fn rollup_or(&self, requested: Option<Rollup>) -> Option<Rollup> {
         requested.or(self.schedule.is_schedule.then_some(Rollup::Subject))
@@ -48,9 +48,9 @@ impl Plan {
 /// The result for a message that is not refused.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Admission {
-    Store(Plan),
+    Store(StoreActions),
     /// No consumer is interested in the message: it takes a sequence but is not stored.
-    Skip(Plan),
+    Skip(StoreActions),
     Duplicate {
         seq: u64,
     },
@@ -71,7 +71,7 @@ pub(super) fn admit(
         Some(Admission::Duplicate { seq })
     };
 
-    let mut plan = Plan::default();
+    let mut plan = StoreActions::default();
     check_sealed(config)?;
     check_sizes(config, publish, limits)?;
     plan.incr = counter::check(config.allow_msg_counter, directives, &publish.payload)?;
@@ -155,9 +155,9 @@ pub(super) fn admit_staged(
 ) -> Result<Admission, ApiError> {
     let config = &stream.config;
     let conflict = || error(400, 10_164, "wrong last sequence");
-    let mut plan = Plan {
+    let mut plan = StoreActions {
         incr: counter::check(config.allow_msg_counter, directives, &publish.payload)?,
-        ..Plan::default()
+        ..StoreActions::default()
     };
 
     check_expected_stream(config, directives)?;

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 
 /// The address of a new connection, and the nonce that it was sent.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Peer {
+pub(super) struct NewClient {
     /// IP address and port, if they are known.
     pub(super) address: String,
     /// The nonce that the client may sign.
@@ -20,7 +20,7 @@ pub(super) struct Peer {
     pub(super) certificate: Option<Box<Certificate>>,
 }
 
-impl Peer {
+impl NewClient {
     /// The IP address without the port.
     pub(super) fn ip(&self) -> String {
         let address: Result<SocketAddr, _> = self.address.parse();
@@ -32,7 +32,7 @@ impl Peer {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Connection {
     pub(super) parser: Parser,
-    pub(super) peer: Peer,
+    pub(super) client: NewClient,
     /// The merged fields of all `CONNECT`s so far; `None` before the first one.
     connect: Option<Connect>,
     /// `None` until the client is authenticated.
@@ -60,13 +60,13 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(now: Now, limits: &Limits, auth: &Auth, peer: Peer) -> Self {
+    pub(super) fn new(now: Now, limits: &Limits, auth: &Auth, client: NewClient) -> Self {
         // Without anonymous rights, the client must send `CONNECT` first, before the authentication timeout.
         let login = auth.anonymous_login();
         let wait_ms = if login.is_none() { limits.auth_timeout_ms } else { limits.ping_interval_ms };
         Self {
             parser: Parser::new(limits, login.is_none()),
-            peer,
+            client,
             connect: None,
             login,
             allowed_responses: AllowedResponses::default(),
@@ -93,7 +93,7 @@ impl Connection {
     /// connected.
     pub(super) fn authenticate(&mut self, auth: &Auth) -> bool {
         let proof =
-            Proof { nonce: self.peer.nonce.as_deref(), certificate: self.peer.certificate.as_deref() };
+            Proof { nonce: self.client.nonce.as_deref(), certificate: self.client.certificate.as_deref() };
         self.login = match &self.connect {
             Some(connect) => auth.authenticate(connect, proof),
             None => auth.anonymous_login(),
@@ -106,7 +106,7 @@ impl Connection {
         let connect = self.connect.as_ref();
         let mut client = json!({
             "start": self.since.rfc3339(),
-            "host": self.peer.ip(),
+            "host": self.client.ip(),
             "id": id.0,
             "acc": self.account(),
             "user": self.login.as_ref().and_then(|login| login.user.as_ref()),

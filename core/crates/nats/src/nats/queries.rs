@@ -63,7 +63,7 @@ impl Server {
             };
             Client {
                 connection: *id,
-                address: connection.peer.address.clone(),
+                address: connection.client.address.clone(),
                 name: text_of(|connect| &connect.name),
                 lang: text_of(|connect| &connect.lang),
                 version: text_of(|connect| &connect.version),

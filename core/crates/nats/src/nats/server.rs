@@ -29,7 +29,7 @@
 use super::accounts::Accounts;
 use super::auth::Auth;
 use super::certificate::Certificate;
-use super::connection::{Connection, Peer};
+use super::connection::{Connection, NewClient};
 use super::host::{Host, HostResponses, NoHost};
 use super::queries::Traffic;
 use super::replies::Replies;
@@ -194,11 +194,16 @@ impl Server {
         self.now = now;
         match input {
             Input::Connected { connection, address, nonce } => {
-                self.on_connected(now, connection, Peer { address, nonce, certificate: None }, responses);
+                self.on_connected(
+                    now,
+                    connection,
+                    NewClient { address, nonce, certificate: None },
+                    responses,
+                );
             }
             Input::Certified { connection, certificate } => {
                 if let Some(connection) = self.connections.get_mut(&connection) {
-                    connection.peer.certificate = Some(certificate);
+                    connection.client.certificate = Some(certificate);
                 }
             }
             Input::Received { connection, bytes } => {
@@ -273,14 +278,14 @@ impl Server {
         self.routes.values_mut().for_each(Routes::undo_unsent);
     }
 
-    fn on_connected(&mut self, now: Now, id: ConnectionId, peer: Peer, responses: &mut HostResponses) {
+    fn on_connected(&mut self, now: Now, id: ConnectionId, client: NewClient, responses: &mut HostResponses) {
         let auth = &self.config.auth;
         responses.to(id).info(&Info {
             client_id: id.0,
-            client_ip: peer.ip(),
+            client_ip: client.ip(),
             // Authentication is required only if the client has no rights without it.
             auth_required: auth.anonymous_login().is_none(),
-            nonce: if auth.has_keys() { peer.nonce.clone() } else { None },
+            nonce: if auth.has_keys() { client.nonce.clone() } else { None },
             ..self.config.info.clone()
         });
         if self.connections.len() >= self.config.limits.connections_max {
@@ -288,7 +293,7 @@ impl Server {
             responses.closed.push(id);
             return;
         }
-        let connection = Connection::new(now, &self.config.limits, &self.config.auth, peer);
+        let connection = Connection::new(now, &self.config.limits, &self.config.auth, client);
         self.alarms.insert((connection.due, id));
         self.connections.insert(id, connection);
     }
@@ -446,7 +451,7 @@ impl Server {
         let Some(connection) = self.connections.get(&id) else { return };
         responses.to(id).info(&Info {
             client_id: id.0,
-            client_ip: connection.peer.ip(),
+            client_ip: connection.client.ip(),
             connect_info,
             remote_account: if connect_info { connection.account().map(str::to_owned) } else { None },
             ..self.config.info.clone()

@@ -10,7 +10,7 @@
 //!
 //! Limit: [`BRANCHES_MAX`]. Further alternatives are tested on the rows.
 
-use super::plan::{Plan, Source, fixed_value, reads_backwards};
+use super::plan::{QueryPlan, Source, fixed_value, reads_backwards};
 use super::{Field, Index, QueryError, Search, SortField, Stage};
 use cloudlysis_manifest::access::{BRANCHES_MAX, RuleBranch};
 use cloudlysis_manifest::query::filter::Condition;
@@ -52,14 +52,14 @@ fn expand(parts: &[&Condition], max: usize, is_useful: &dyn Fn(&Condition) -> bo
 }
 
 /// A plan with the rows of all branches. It is as good as the worst of them.
-fn union_of(source: Source, mut branches: Vec<Plan<'_>>, is_backwards: bool) -> Plan<'_> {
+fn union_of(source: Source, mut branches: Vec<QueryPlan<'_>>, is_backwards: bool) -> QueryPlan<'_> {
     let is_exact = branches.iter().all(|plan| plan.is_exact);
     let score = branches.iter().map(|plan| plan.score).min().unwrap_or_default();
 
     branches.iter_mut().for_each(|plan| plan.is_backwards = is_backwards);
     branches.sort_by(|one, other| one.prefix.cmp(&other.prefix));
     branches.dedup_by(|one, other| matches!(one.source, Source::Ranges) && one.ranges == other.ranges);
-    Plan { source, branches, is_backwards, is_exact, score, ..Plan::default() }
+    QueryPlan { source, branches, is_backwards, is_exact, score, ..QueryPlan::default() }
 }
 
 impl Search<'_> {
@@ -94,7 +94,7 @@ impl Search<'_> {
         &self,
         indexes: &'i [Index],
         sort: &[SortField],
-    ) -> Result<Vec<Plan<'i>>, QueryError> {
+    ) -> Result<Vec<QueryPlan<'i>>, QueryError> {
         let rules = self.rule_branches();
         let is_common = |part: &&Condition| rules.iter().all(|rule| rule.parts.contains(part));
         let common = Vec::from_iter(rules[0].parts.iter().filter(is_common).chain(self.query.filter.parts()));
@@ -104,7 +104,7 @@ impl Search<'_> {
             .retain(|field| rules[0].parts.iter().filter(is_common).any(|part| part.fields() == [field]));
 
         let usable = indexes.iter().filter(|index| self.may_use(index, &common));
-        let (mut plans, error) = match Plan::all(self.view, usable, &common, sort) {
+        let (mut plans, error) = match QueryPlan::all(self.view, usable, &common, sort) {
             Ok(plans) => (plans, None),
             Err(error) => (Vec::new(), Some(error)),
         };
@@ -120,7 +120,7 @@ impl Search<'_> {
 
         match error.filter(|_| plans.is_empty()) {
             Some(QueryError::NotIndexed { line })
-                if Plan::all(self.view, indexes.iter(), &common, sort).is_ok() =>
+                if QueryPlan::all(self.view, indexes.iter(), &common, sort).is_ok() =>
             {
                 // The line is `NAME: FIELDS`.
                 let fields = line.split_once(' ').map_or("", |(_, fields)| fields).to_owned();
@@ -128,7 +128,7 @@ impl Search<'_> {
             }
             Some(QueryError::NotIndexed { .. }) if rules.len() > 1 => {
                 let line_of =
-                    |rule: &RuleBranch| Plan::suggest_index(&Vec::from_iter(&rule.parts), sort.to_vec());
+                    |rule: &RuleBranch| QueryPlan::suggest_index(&Vec::from_iter(&rule.parts), sort.to_vec());
                 Err(QueryError::NotIndexed { line: Vec::from_iter(rules.iter().map(line_of)).join(", ") })
             }
             Some(error) => Err(error),
@@ -148,7 +148,7 @@ impl Search<'_> {
         rules: &[RuleBranch],
         common: &[&Condition],
         sort: &[SortField],
-    ) -> Result<Vec<Plan<'i>>, QueryError> {
+    ) -> Result<Vec<QueryPlan<'i>>, QueryError> {
         let is_plain = |part: &&Condition| {
             !matches!(part, Condition::Any(_) | Condition::OneOf(..) | Condition::Words(_))
         };
@@ -172,7 +172,7 @@ impl Search<'_> {
         let choices = choices.collect::<Result<Vec<_>, _>>()?;
 
         let mut unions = Vec::new();
-        for tail @ (fields, _) in choices[0].iter().filter_map(Plan::tail).filter(|_| !is_alone) {
+        for tail @ (fields, _) in choices[0].iter().filter_map(QueryPlan::tail).filter(|_| !is_alone) {
             let is_visible = fields.iter().all(|one| !self.is_hidden(&one.field));
             let Some(is_backwards) = reads_backwards(fields, sort, common).filter(|_| is_visible) else {
                 continue;
@@ -198,12 +198,12 @@ impl Search<'_> {
         &self,
         indexes: &'i [Index],
         branch: &Branch<'_>,
-    ) -> Result<Vec<Plan<'i>>, QueryError> {
+    ) -> Result<Vec<QueryPlan<'i>>, QueryError> {
         let Branch { parts, rule } = branch;
         let parts = Vec::from_iter(parts);
         let usable =
             indexes.iter().filter(|index| index.stage == Stage::Ready && self.may_use(index, &parts));
-        let mut plans = Plan::all(self.view, usable.clone(), &parts, &[])?;
+        let mut plans = QueryPlan::all(self.view, usable.clone(), &parts, &[])?;
 
         let has_whole_rule = |index: &&Index| {
             let is_fixed = |part: &Condition| {
@@ -213,7 +213,7 @@ impl Search<'_> {
             rule.is_exact && parts[..rule.parts.len()].iter().all(|part| is_fixed(part))
         };
         plans.extend(
-            usable.filter(has_whole_rule).filter_map(|index| Plan::of_words(self.view, index, &parts)),
+            usable.filter(has_whole_rule).filter_map(|index| QueryPlan::of_words(self.view, index, &parts)),
         );
 
         plans.iter_mut().for_each(|plan| plan.prefer(&rule.of_caller));

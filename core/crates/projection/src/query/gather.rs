@@ -6,7 +6,7 @@
 //! Limits: [`ENTRIES_MAX`] entries of the rarest term, and [`EXAMINED_MAX`] of any other branch.
 
 use super::page::COST_MAX;
-use super::plan::{Plan, Source, keys_under};
+use super::plan::{QueryPlan, Source, keys_under};
 use super::{EXAMINED_MAX, Index, PAGE_BYTES_MAX, Page, QueryError, Search};
 use crate::projection::ViewRow;
 use crate::projection::keys::id_in_token;
@@ -40,7 +40,7 @@ fn keep_best_of_each_row(hits: &mut Vec<Hit>) {
 
 impl Search<'_> {
     /// Makes a plan ready to be read. `None` if it would gather too many ids.
-    pub(super) fn gather<'i>(&self, mut plan: Plan<'i>) -> Result<Option<Plan<'i>>, QueryError> {
+    pub(super) fn gather<'i>(&self, mut plan: QueryPlan<'i>) -> Result<Option<QueryPlan<'i>>, QueryError> {
         if !matches!(plan.source, Source::Gathered(None)) {
             return Ok(Some(plan));
         }
@@ -61,11 +61,11 @@ impl Search<'_> {
                 return Ok(None);
             }
         }
-        Ok(Some(Plan { source: Source::Gathered(Some(hits)), ..plan }))
+        Ok(Some(QueryPlan { source: Source::Gathered(Some(hits)), ..plan }))
     }
 
     /// `None` if they are too many.
-    fn hits_of(&self, plan: &Plan<'_>) -> Result<Option<Vec<Hit>>, QueryError> {
+    fn hits_of(&self, plan: &QueryPlan<'_>) -> Result<Option<Vec<Hit>>, QueryError> {
         if let Source::Words(search) = &plan.source {
             return self.hits_of_words(&plan.prefix, search);
         }
@@ -175,7 +175,7 @@ impl Search<'_> {
     /// Reads a page in the order of the ranks. `None` if that needs too many rows.
     pub(super) fn ranked_page(
         &self,
-        plan: &Plan<'_>,
+        plan: &QueryPlan<'_>,
         after: &str,
         limit: usize,
     ) -> Result<Option<Page>, QueryError> {

@@ -5,7 +5,7 @@
 
 use super::branches::Branch;
 use super::page::EXAMINED_MAX;
-use super::plan::Plan;
+use super::plan::QueryPlan;
 use super::{QueryError, Row, Search};
 use crate::projection::keys::id_in_token;
 use crate::projection::{RowChanged, ViewRow, indexes};
@@ -122,7 +122,7 @@ impl Search<'_> {
         let indexes = indexes::stored(self.txn, &self.view.version.name)?;
         let mut ids = Vec::new();
         let plans =
-            Plan::all(self.view, indexes.iter(), &[&from, &to], &[SortField::ascending(field.clone())])?;
+            QueryPlan::all(self.view, indexes.iter(), &[&from, &to], &[SortField::ascending(field.clone())])?;
 
         // Only the number of keys limits this scan, not the time.
         let is_finished = self.untimed().scan_keys(&plans[0], None, &mut |key, value| {

@@ -6,7 +6,7 @@
 //!
 //! Limit: [`COMPARED_MAX`] entries for the filter, and as many for the order. With more, the query is refused.
 
-use super::plan::{Mark, Plan, keys_under};
+use super::plan::{Mark, QueryPlan, keys_under};
 use super::{QueryError, Row, Search, SortField};
 use crate::projection::ViewRow;
 use cloudlysis_machine::time::ns_since_1970;
@@ -44,7 +44,7 @@ impl Mark<'_> {
     }
 
     /// The plan that reads the entries on one side of it, the nearest first.
-    fn side<'p>(&self, plan: &Plan<'p>, is_backwards: bool) -> Plan<'p> {
+    fn side<'p>(&self, plan: &QueryPlan<'p>, is_backwards: bool) -> QueryPlan<'p> {
         let mut own = self.prefix.clone();
         self.field.append(&self.key, &mut own);
 
@@ -56,7 +56,7 @@ impl Mark<'_> {
 
 impl Search<'_> {
     /// Tests the rows that are on the wrong side of a time in the filter. So the query fails as it does without the index.
-    pub(super) fn check_time_bounds(&self, plan: &Plan<'_>) -> Result<(), QueryError> {
+    pub(super) fn check_time_bounds(&self, plan: &QueryPlan<'_>) -> Result<(), QueryError> {
         let mut scan = Scan { argument: "filter", compared: 0 };
         for bound in &plan.time_bounds {
             for is_backwards in [false, true] {
@@ -67,7 +67,7 @@ impl Search<'_> {
     }
 
     /// Refuses a page if a later row belongs before its end.
-    pub(super) fn check_later_rows(&self, plan: &Plan<'_>, page: &[Row]) -> Result<(), QueryError> {
+    pub(super) fn check_later_rows(&self, plan: &QueryPlan<'_>, page: &[Row]) -> Result<(), QueryError> {
         let sort = &self.query.sort;
         let mut scan = Scan { argument: "sort", compared: 0 };
 
@@ -91,7 +91,7 @@ impl Search<'_> {
     /// The last row of a page that has a number or a time as a string in this field.
     fn last_mark<'i>(
         &self,
-        plan: &Plan<'i>,
+        plan: &QueryPlan<'i>,
         sorted: &SortField,
         page: &[Row],
     ) -> Result<Option<Mark<'i>>, QueryError> {
@@ -119,7 +119,7 @@ impl Search<'_> {
 
     fn visit_misplaced(
         &self,
-        side: &Plan<'_>,
+        side: &QueryPlan<'_>,
         mark: &Mark<'_>,
         scan: &mut Scan,
         visit: &mut Visit<'_>,
@@ -150,7 +150,7 @@ impl Search<'_> {
     }
 
     /// Tests the row of one entry. That fails if the result of the filter depends on how the row is read.
-    fn gets_row_of(&self, plan: &Plan<'_>, entry: &[u8]) -> Result<bool, QueryError> {
+    fn gets_row_of(&self, plan: &QueryPlan<'_>, entry: &[u8]) -> Result<bool, QueryError> {
         let only = plan.of_ranges(vec![entry.to_vec()..[entry, &[0]].concat()], false);
         let mut gets_row = false;
         self.scan_rows(&only, None, &mut |_, row| {

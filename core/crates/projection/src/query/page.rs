@@ -4,7 +4,7 @@
 //! continue after a promotion and on another replica. It grants nothing: it can only shorten the ranges of a plan.
 //! Without a filter and a sort order, a cursor is the id of the last row.
 
-use super::plan::{Plan, Source, WORDS_SCORE};
+use super::plan::{QueryPlan, Source, WORDS_SCORE};
 use super::{QueryError, Row, Search, SortField, Stage, sorted};
 use crate::projection::indexes;
 use crate::projection::keys::id_in_token;
@@ -60,7 +60,7 @@ impl Search<'_> {
     pub(super) fn with_plans<T>(
         &self,
         sort: &[SortField],
-        read: impl FnOnce(&[Plan<'_>]) -> Result<T, QueryError>,
+        read: impl FnOnce(&[QueryPlan<'_>]) -> Result<T, QueryError>,
     ) -> Result<T, QueryError> {
         self.with_unchecked_plans(sort, |plans| {
             // Only the best plan is gathered. The rows themselves have its order, so one plan remains.
@@ -80,7 +80,7 @@ impl Search<'_> {
     fn with_unchecked_plans<T>(
         &self,
         sort: &[SortField],
-        read: impl FnOnce(Vec<Plan<'_>>) -> Result<T, QueryError>,
+        read: impl FnOnce(Vec<QueryPlan<'_>>) -> Result<T, QueryError>,
     ) -> Result<T, QueryError> {
         self.check_fields()?;
         let indexes = indexes::stored(self.txn, &self.view.version.name)?;
@@ -88,7 +88,7 @@ impl Search<'_> {
     }
 
     /// Scores know nothing of the data. If the best plan must test many rows, and another one has few, that one comes first.
-    fn narrow_first<'i>(&self, mut plans: Vec<Plan<'i>>) -> Result<Vec<Plan<'i>>, QueryError> {
+    fn narrow_first<'i>(&self, mut plans: Vec<QueryPlan<'i>>) -> Result<Vec<QueryPlan<'i>>, QueryError> {
         let candidates = plans.iter().take_while(|plan| plan.score > 0).count();
         if candidates < 2 || plans[0].is_exact {
             return Ok(plans);
@@ -108,7 +108,7 @@ impl Search<'_> {
     }
 
     /// Checks the rows that a plan would miss, and gathers its ids. `None` if these are too many.
-    fn prepare<'i>(&self, plan: Plan<'i>) -> Result<Option<Plan<'i>>, QueryError> {
+    fn prepare<'i>(&self, plan: QueryPlan<'i>) -> Result<Option<QueryPlan<'i>>, QueryError> {
         for leaf in plan.leaves() {
             self.check_other_spellings(leaf)?;
             self.check_time_bounds(leaf)?;
@@ -118,7 +118,7 @@ impl Search<'_> {
 
     /// An index leaves out the rows that have a number in another form. Some of those are tested, so that the query fails as it
     /// does without the index.
-    fn check_other_spellings(&self, plan: &Plan<'_>) -> Result<(), QueryError> {
+    fn check_other_spellings(&self, plan: &QueryPlan<'_>) -> Result<(), QueryError> {
         if plan.other_spellings.is_empty() {
             return Ok(());
         }
@@ -224,7 +224,7 @@ impl Search<'_> {
     /// Whether a page only copies its own rows, and parses none. Such a page takes little time.
     #[must_use]
     pub fn only_copies_rows(&self, after: &str) -> bool {
-        let is_quick = |plans: Vec<Plan<'_>>| {
+        let is_quick = |plans: Vec<QueryPlan<'_>>| {
             let mut bounds = plans[0].leaves().iter().flat_map(|leaf| &leaf.time_bounds);
             let is_slow = bounds.any(|bound| self.is_untyped(bound.field))
                 || matches!(plans[0].source, Source::Gathered(_));
@@ -314,8 +314,8 @@ impl Search<'_> {
     fn continue_at<'p, 'i>(
         &self,
         after: &str,
-        plans: &'p [Plan<'i>],
-    ) -> Result<(&'p Plan<'i>, Option<Vec<u8>>), QueryError> {
+        plans: &'p [QueryPlan<'i>],
+    ) -> Result<(&'p QueryPlan<'i>, Option<Vec<u8>>), QueryError> {
         let invalid = QueryError::wrong_cursor;
         if after.is_empty() {
             return Ok((&plans[0], None));

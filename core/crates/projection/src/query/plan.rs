@@ -3,7 +3,7 @@
 //! It takes the index whose first fields have the most equalities. Conditions on the next field narrow the range, and that
 //! field and the later ones give the order, forwards or backwards. The rows themselves count as an index by id.
 //!
-//! The ranges contain every row that matches. They can contain others too, unless the plan [`is_exact`](Plan::is_exact).
+//! The ranges contain every row that matches. They can contain others too, unless the plan [`is_exact`](QueryPlan::is_exact).
 
 use super::gather::Hit;
 use super::{QueryError, View};
@@ -38,7 +38,7 @@ pub(super) enum Source {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Plan<'i> {
+pub(super) struct QueryPlan<'i> {
     pub(super) source: Source,
     pub(super) branches: Vec<Self>,
     pub(super) index: Option<&'i Index>,
@@ -106,7 +106,7 @@ pub(super) fn fixed_value<'c>(field: &Field, parts: &[&'c Condition]) -> Option<
     parts.iter().find_map(|part| part.equality().filter(|(other, _)| *other == field)).map(|(_, key)| key)
 }
 
-impl<'i> Plan<'i> {
+impl<'i> QueryPlan<'i> {
     /// All plans that give the order, the best one first. `parts` are the conditions that `&&` joins.
     pub(super) fn all(
         view: &View,

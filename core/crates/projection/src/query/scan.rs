@@ -2,7 +2,7 @@
 
 use super::gather::Hit;
 use super::page::COST_MAX;
-use super::plan::{Plan, Source};
+use super::plan::{QueryPlan, Source};
 use super::{EXAMINED_MAX, Index, LIMIT_MAX, QueryError, Row, Search};
 use crate::projection::keys::{self, id_in_token};
 use cloudlysis_machine::store::Table;
@@ -29,7 +29,7 @@ struct Unread {
     has_ended: bool,
 }
 
-impl Plan<'_> {
+impl QueryPlan<'_> {
     /// The escaped id in one of its keys.
     pub(super) fn id_in<'k>(&self, key: &'k [u8], value: &[u8]) -> &'k [u8] {
         let is_entry = self.index.is_some() || matches!(self.source, Source::Merged);
@@ -42,7 +42,7 @@ impl Search<'_> {
     /// one was.
     pub(super) fn scan_rows(
         &self,
-        plan: &Plan<'_>,
+        plan: &QueryPlan<'_>,
         after: Option<&[u8]>,
         visit: &mut Visit<'_>,
     ) -> Result<bool, QueryError> {
@@ -64,7 +64,7 @@ impl Search<'_> {
     /// That can be missing, because an erasure removes rows before their entries.
     pub(super) fn scan_stored(
         &self,
-        plan: &Plan<'_>,
+        plan: &QueryPlan<'_>,
         after: Option<&[u8]>,
         visit: &mut impl FnMut(&[u8], &[u8], Option<&[u8]>) -> Result<ControlFlow<()>, QueryError>,
     ) -> Result<bool, QueryError> {
@@ -89,7 +89,7 @@ impl Search<'_> {
     /// limit can end the scan earlier.
     pub(super) fn scan_keys(
         &self,
-        plan: &Plan<'_>,
+        plan: &QueryPlan<'_>,
         after: Option<&[u8]>,
         visit: &mut impl VisitKey,
     ) -> Result<bool, QueryError> {
@@ -114,7 +114,7 @@ impl Search<'_> {
     }
 
     /// The number of keys of a plan; `None` if it has more than `max`. Keys are much cheaper to read than rows.
-    pub(super) fn count_keys(&self, plan: &Plan<'_>, max: usize) -> Result<Option<usize>, QueryError> {
+    pub(super) fn count_keys(&self, plan: &QueryPlan<'_>, max: usize) -> Result<Option<usize>, QueryError> {
         let mut count = 0;
         let is_complete = self.untimed().scan_keys(plan, None, &mut |_, _| {
             count += 1;
@@ -125,7 +125,7 @@ impl Search<'_> {
 
     fn scan_ranges(
         &self,
-        plan: &Plan<'_>,
+        plan: &QueryPlan<'_>,
         after: Option<&[u8]>,
         visit: &mut impl VisitKey,
     ) -> Result<bool, QueryError> {
@@ -170,7 +170,7 @@ impl Search<'_> {
     /// A k-way merge. A row has the same key in all its branches, so it is visited once.
     fn merge(
         &self,
-        plan: &Plan<'_>,
+        plan: &QueryPlan<'_>,
         after: Option<&[u8]>,
         visit: &mut impl VisitKey,
     ) -> Result<bool, QueryError> {
@@ -199,7 +199,7 @@ impl Search<'_> {
         }
     }
 
-    fn read_branch(&self, branch: &Plan<'_>, after: Option<&[u8]>) -> Result<Unread, QueryError> {
+    fn read_branch(&self, branch: &QueryPlan<'_>, after: Option<&[u8]>) -> Result<Unread, QueryError> {
         let after = after.map(|after| [&branch.prefix[..], after].concat());
         if after.as_ref().is_some_and(|key| key.len() >= cloudlysis_machine::store::KEY_BYTES_MAX) {
             return Err(QueryError::wrong_cursor());

@@ -7,7 +7,7 @@
 //! also works on a busy node.
 
 use super::page::{EXAMINED_MAX, PAGE_BYTES_MAX, Page};
-use super::plan::Plan;
+use super::plan::QueryPlan;
 use super::{QueryError, Row, Search};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -29,7 +29,7 @@ impl Search<'_> {
     /// Reads at most `limit` rows after a cursor. `None` if the plan has too many rows.
     pub(super) fn sorted_page(
         &self,
-        plan: &Plan<'_>,
+        plan: &QueryPlan<'_>,
         after: &str,
         limit: usize,
     ) -> Result<Option<Page>, QueryError> {
@@ -74,7 +74,7 @@ impl Search<'_> {
     /// The page with the first of the rows after a cursor. Each row has its key.
     pub(super) fn page_in_memory(
         &self,
-        plan: &Plan<'_>,
+        plan: &QueryPlan<'_>,
         rows: Vec<(Vec<u8>, Row)>,
         after: &str,
         limit: usize,

@@ -5,7 +5,7 @@
 //! With an index, a page is checked if it has such a string. [`SAMPLE_ROWS`] rows are compared as in memory. If there are more,
 //! `misplaced` searches the keys of the others.
 
-use super::plan::Plan;
+use super::plan::QueryPlan;
 use super::{LIMIT_MAX, QueryError, Row, Search, SortField};
 use crate::projection::ViewRow;
 use cloudlysis_machine::halt::Halt;
@@ -19,7 +19,7 @@ impl Search<'_> {
     /// Checks a page that an index has sorted. It begins after the key `start`.
     pub(super) fn check_indexed_order(
         &self,
-        plan: &Plan<'_>,
+        plan: &QueryPlan<'_>,
         start: Option<&[u8]>,
         page: &[Row],
     ) -> Result<(), QueryError> {

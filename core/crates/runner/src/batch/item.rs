@@ -65,8 +65,8 @@ pub struct Fingerprint(String);
 
 impl Fingerprint {
     pub(crate) fn of(instance: &Instance) -> Self {
-        // A paused instance counts the messages that it holds, but does not react to them.
-        let mut instance = instance.clone();
+        // A message in the inbox has not changed the instance yet.
+        let mut instance = Instance { inbox: Default::default(), ..instance.clone() };
         let paused_since = instance.paused.take().map(|paused| paused.since);
 
         let mut hash = derive_hex(&[&serde_json::json!([instance, paused_since]).to_string()]);

@@ -8,6 +8,7 @@
 
 use super::keys::{self, Section};
 use super::{KEPT_MAX, RETENTION_MS, Row, TABLE, queries};
+use crate::pass::Pass;
 use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_machine::{Mono, Now, ReadTxn, Result, StoreCx, WriteBatch};
 
@@ -19,23 +20,20 @@ const SEARCH_PAUSE_MS: u64 = 3_600_000;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Retention {
-    due_at: Option<Mono>,
-    /// The key at which the search goes on.
-    from: Vec<u8>,
+    pass: Pass,
 }
 
 impl Retention {
     pub(super) fn recover(txn: &dyn ReadTxn) -> Result<Self> {
-        let has_rows = TABLE.has_any(txn, b"")?;
-        Ok(Self { due_at: has_rows.then_some(Mono::ZERO), from: Vec::new() })
+        Ok(Self { pass: Pass::new(TABLE.has_any(txn, b"")?) })
     }
 
     pub(super) const fn deadline(&self) -> Option<Mono> {
-        self.due_at
+        self.pass.deadline()
     }
 
     pub(super) fn on_ended(&mut self, now: Now) {
-        self.due_at.get_or_insert(now.mono.plus_ms(SEARCH_PAUSE_MS));
+        self.pass.schedule(now.mono.plus_ms(SEARCH_PAUSE_MS));
     }
 
     /// If a tenant has no room for another batch, its oldest dry run expires, or else its oldest batch.
@@ -51,36 +49,35 @@ impl Retention {
 
         if let Some(oldest) = oldest.filter(|_| active + ended.len() >= KEPT_MAX) {
             expire(oldest, cx);
-            self.due_at = Some(now.mono);
+            self.pass.schedule(now.mono);
         }
         Ok(())
     }
 
     pub(super) fn step(&mut self, now: Now, cx: &mut StoreCx<'_>) -> Result<()> {
-        self.due_at = Some(now.mono.plus_ms(STEP_PAUSE_MS));
-        match queries::rows(cx.txn(), &Section::Expired.prefix(), b"", 1)?.first() {
-            Some(expired) => delete_some(expired, cx),
-            None => self.search(now, cx),
+        self.pass.take_step(now);
+        let has_more = match queries::rows(cx.txn(), &Section::Expired.prefix(), b"", 1)?.first() {
+            Some(expired) => delete_some(expired, cx).map(|()| true)?,
+            None => self.search(now, cx)?,
+        };
+
+        if has_more || TABLE.has_any(cx.txn(), &Section::Ended.prefix())? {
+            self.pass.schedule(now.mono.plus_ms(if has_more { STEP_PAUSE_MS } else { SEARCH_PAUSE_MS }));
         }
+        Ok(())
     }
 
-    /// Lets the next batches expire whose retention is over.
-    fn search(&mut self, now: Now, cx: &mut StoreCx<'_>) -> Result<()> {
-        let rows = queries::rows(cx.txn(), &Section::Ended.prefix(), &self.from, READ_MAX)?;
-        let is_over = |row: &&Row| {
-            now.wall.ms_since(row.batch.ended_at.unwrap_or(row.batch.created_at)) >= RETENTION_MS
-        };
-        let over: Vec<&Row> = rows.iter().filter(is_over).collect();
-        over.iter().for_each(|row| expire(row, cx));
-
-        let last_of_full_page = rows.get(READ_MAX - 1);
-        if over.is_empty() && last_of_full_page.is_none() {
-            let has_ended = !rows.is_empty() || !self.from.is_empty();
-            self.due_at = has_ended.then(|| now.mono.plus_ms(SEARCH_PAUSE_MS));
+    /// Lets the next batches expire whose retention is over. Returns whether another step has work.
+    fn search(&mut self, now: Now, cx: &mut StoreCx<'_>) -> Result<bool> {
+        let mut has_expired = false;
+        for (_, row) in self.pass.next_page(cx.txn(), (TABLE, &Section::Ended.prefix()), READ_MAX)? {
+            let row = Row::decode(&row)?;
+            if now.wall.ms_since(row.batch.ended_at.unwrap_or(row.batch.created_at)) >= RETENTION_MS {
+                expire(&row, cx);
+                has_expired = true;
+            }
         }
-        self.from =
-            last_of_full_page.map(|row| keys::batch(Section::Ended, &row.batch.key())).unwrap_or_default();
-        Ok(())
+        Ok(has_expired || self.pass.has_more())
     }
 }
 

@@ -21,26 +21,23 @@
 //! Limits: one step reads about `ENTRIES_MAX` entries, compresses `INSTANCES_MAX` instances or `BYTES_MAX`, and writes
 //! `REWRITTEN_MAX` entries again.
 
+use super::Cx;
 use super::registry::marks;
-use super::retention::{CHECK_MS_MIN, Retention};
-use crate::runner::Cx;
+use super::retention::{CHECK_MS_MIN, COMPRESSION_DELAY_MS, Retention};
+use crate::pass::Pass;
 use crate::saga::instance::long_lists::with_long_lists;
-use crate::saga::recovery::holds;
 use crate::saga::store::Instances;
-use crate::saga::store::compressed::AtRest;
-use crate::saga::{Instance, keys};
+use crate::saga::store::compress::AtRest;
 use cloudlysis_delivery::effect::LedgerRow;
 use cloudlysis_delivery::retention::{self, FinishedKind};
 use cloudlysis_machine::store::COMPRESSED;
 use cloudlysis_machine::wire::keys::{parse_position, position};
-use cloudlysis_machine::{Now, ReadTxn, Result, Table, Wall, WriteBatch, json};
+use cloudlysis_machine::{Now, ReadTxn, Result, Table, Wall};
 
 /// The key of the cursor: all instances that finished before this time are compressed.
-const CURSOR: &[u8] = b"compressed_until";
+pub(super) const CURSOR: &[u8] = b"compressed_until";
 /// The key of the other cursor: the next entry of the index that is written again. It is empty after the last one.
-const REWRITE_CURSOR: &[u8] = b"rewritten_until";
-/// The time between the end of an instance and its compression, in milliseconds. Its last responses usually arrive in it.
-pub(super) const DELAY_MS: u64 = 100;
+pub(super) const REWRITE_CURSOR: &[u8] = b"rewritten_until";
 /// The shortcut waits for this many instances. So it seldom causes a commit in a quiet runner.
 const AT_REST_MIN: usize = 8;
 const INSTANCES_MAX: usize = 256;
@@ -55,7 +52,7 @@ pub(super) fn compress_finished(
     now: Now,
     cx: &mut Cx<'_>,
 ) -> Result<()> {
-    let until = Wall::from_ms(now.wall.as_ms().saturating_sub(DELAY_MS));
+    let until = Wall::from_ms(now.wall.as_ms().saturating_sub(COMPRESSION_DELAY_MS));
     let cursor = cx.txn().get(Table::Meta, CURSOR)?.and_then(parse_position).map(Wall::from_ms);
     let from = cursor.unwrap_or(Wall::from_ms(0));
     let finished = finished_between(cx.txn(), from, until)?;
@@ -139,14 +136,8 @@ fn rewrite_old_rows(cx: &mut Cx<'_>) -> Result<bool> {
         return Ok(false);
     }
 
-    let mut next = Vec::new();
-    for (nth, row) in Table::Ended.rows(cx.txn(), b"").starting_at(cursor.unwrap_or_default()).enumerate() {
-        let (index, _) = &row?;
-        if nth == REWRITTEN_MAX {
-            next.clone_from(index);
-            break;
-        }
-
+    let mut pass = Pass::at(cursor.unwrap_or_default().to_vec());
+    for (index, _) in &pass.next_page(cx.txn(), (Table::Ended, b""), REWRITTEN_MAX)? {
         cx.put(Table::Ended, index, b"");
         if let Some((FinishedKind::Effect, _, key)) = retention::parse_finished(index)
             && let Some(Ok(row)) = cx.txn().get(Table::Effect, key)?.map(LedgerRow::decode)
@@ -155,8 +146,8 @@ fn rewrite_old_rows(cx: &mut Cx<'_>) -> Result<bool> {
         }
     }
 
-    cx.put(Table::Meta, REWRITE_CURSOR, &next);
-    Ok(!next.is_empty())
+    cx.put(Table::Meta, REWRITE_CURSOR, &pass.cursor);
+    Ok(pass.has_more())
 }
 
 /// The instances that finished in this period, each with its end and its key. It ends with the first one that a step leaves.
@@ -176,46 +167,4 @@ fn finished_between(txn: &dyn ReadTxn, from: Wall, until: Wall) -> Result<Vec<(W
         }
     }
     Ok(found)
-}
-
-/// Why an earlier release would lose work of this store, if it would.
-pub fn downgrade_obstacle(txn: &dyn ReadTxn) -> Result<Option<String>> {
-    const EARLIER_HELD_MAX: u64 = 128;
-    let name = |key: &[u8]| keys::instance_of(key).escape_ascii().to_string();
-
-    if Table::SagaDone.has_any(txn, holds::PREFIX)? {
-        return Ok(Some(
-            "instances have the cause `recovery` or `not_rebuilt`: start the runner, and see `saga causes`"
-                .into(),
-        ));
-    }
-    if let Some(key) = Table::SagaHeld.keys(txn, keys::OVERFLOWS, 1)?.first() {
-        return Ok(Some(format!(
-            "too many messages wait for {}: start the runner, and see `saga why`",
-            name(key)
-        )));
-    }
-
-    let held = Table::SagaHeld.keys(txn, b"", usize::MAX)?;
-    let found = held.iter().find(|key| key.ends_with(&position(EARLIER_HELD_MAX)));
-    Ok(found
-        .map(|key| format!("{} holds more messages than an earlier release can: resume it first", name(key))))
-}
-
-/// The tables with rows that [`expand_row`] changes, in the order in which they must be converted.
-pub const EXPANDED_TABLES: [Table; 4] = [Table::Meta, Table::Saga, Table::SagaDone, Table::Effect];
-
-/// Stages the rows that releases without compression can read, in place of one row of a store. Other rows stage nothing.
-pub fn expand_row(txn: &dyn ReadTxn, row: (Table, &[u8], &[u8]), out: &mut WriteBatch) -> Result<()> {
-    let (table, key, value) = row;
-    if table == Table::Saga {
-        Instance::stage_expanded(txn, key, value, out)?;
-    } else if table == Table::SagaDone && key.starts_with(&keys::saga_lists(&keys::instance_of(key))) {
-        out.delete(table, key);
-    } else if table == Table::Effect && !value.starts_with(b"{") {
-        out.put(table, key, &json::encode(&LedgerRow::decode(value)?));
-    } else if table == Table::Meta && [CURSOR, REWRITE_CURSOR].contains(&key) {
-        out.delete(table, key);
-    }
-    Ok(())
 }

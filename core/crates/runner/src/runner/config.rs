@@ -1,6 +1,7 @@
 //! The configuration of a runner.
 
 use super::Mode;
+use crate::saga::SagaDefs;
 use crate::timers;
 use cloudlysis_consumer::erasure::Erased;
 use cloudlysis_consumer::placement::Tenants;
@@ -8,15 +9,20 @@ use cloudlysis_consumer::{consumer, fairness};
 use cloudlysis_delivery::{effect, outbox};
 use cloudlysis_machine::InjectedFaults;
 use cloudlysis_machine::wire::id::Name;
-use cloudlysis_manifest::manifest::{EffectDef, SagaDef, ScheduleDef, StoredApp};
+use cloudlysis_manifest::manifest::{EffectDef, ScheduleDef, StoredApp};
 use cloudlysis_manifest::program::Natives;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// The usual value of [`Config::inbox_steps_max`].
+pub const INBOX_STEPS_MAX: u32 = 512;
+
 /// What a runner needs besides its tables.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Config {
-    pub sagas: BTreeMap<Name, Arc<SagaDef>>,
+    pub sagas: SagaDefs,
+    /// The sagas of the deployed versions up to the current one, by number. Only a [recovery](super::needs_versions) needs earlier ones.
+    pub saga_versions: BTreeMap<u32, SagaDefs>,
     /// Programs that are compiled into the binary.
     pub natives: Natives,
     pub effects: BTreeMap<Name, Arc<EffectDef>>,
@@ -51,8 +57,8 @@ pub struct Config {
     pub gas_max: u64,
     /// The most sources in the row of an instance: at most [`LISTED_SOURCES_MAX`](crate::saga::LISTED_SOURCES_MAX).
     pub listed_sources_max: usize,
-    /// The most messages for its open run in the row of an instance: at most [`WAITING_MAX`](crate::saga::WAITING_MAX).
-    pub waiting_max: usize,
+    /// The most messages that leave the inboxes of instances in one turn.
+    pub inbox_steps_max: u32,
     /// How much one tenant can delay others.
     pub fairness: fairness::Limits,
     /// For the jitter of the pauses.

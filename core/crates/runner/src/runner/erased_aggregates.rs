@@ -1,14 +1,14 @@
 //! Removes the data of erased aggregates from the instances and dead letters that have it.
 //!
 //! ```text
-//! `erased` ─► pending ─► a pass: dead letters ─► instances ─► dead letters ─► no longer pending ─► holders
-//!                                      └────────── those with its data become holders ────────────────┘
+//! `erased` ─► pending ─► a pass: dead letters ─► instances ─► dead letters ─► no longer pending ─► unerased ones
+//!                                      └────────── those with its data are *unerased* ───────────────┘
 //! ```
 //!
 //! One pass searches for all pending aggregates together. The index of sources gives it their instances. It reads the dead
 //! letters twice, because messages can move between them and the instances meanwhile.
 //!
-//! A holder loses its data when it has finished. Until then it is checked again whenever something ends.
+//! An unerased instance loses its data when it has finished. Until then it is checked again whenever something ends.
 //!
 //! Durable: `erasure`, and the sequence of each `erased` in `saga_forgotten`.
 //! Lost on purpose: the progress of a pass. It begins again after a start.
@@ -18,16 +18,18 @@
 //! Limits: `ROWS_MAX` rows in one step, and `AGGREGATES_MAX` aggregates in one pass. The pause after a pass is
 //! `PAUSE_FACTOR` times as long as the pass.
 
-use super::erasure_report::{Holder, Times, holders};
+use super::Cx;
+use super::erasure_report::{Times, UnerasedInstance, unerased};
 use super::registry::faults;
 use super::route::correlate::deliver_stored_to_saga;
-use crate::runner::Cx;
+use crate::pass::Pass;
 use crate::saga::index::lookup::{Found, Lookup};
-use crate::saga::instance::source_rows;
-use crate::saga::instance::sources::{Source, Sources};
+use crate::saga::instance::compressed;
+use crate::saga::keys::{self, Source};
 use crate::saga::recovery::erase_kept_messages;
-use crate::saga::store::{compressed, earlier_runs, erase};
-use crate::saga::{Incoming, Instance, InstanceKey, Sagas, cause_of, keys};
+use crate::saga::sources::rows as source_rows;
+use crate::saga::store::{earlier_runs, erase};
+use crate::saga::{Incoming, Instance, InstanceKey, Sagas, Sources, cause_of};
 use cloudlysis_consumer::dead_letters::release::ReleasedMessage;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters, Subject};
 use cloudlysis_consumer::fairness::Fairness;
@@ -49,34 +51,23 @@ const STEP_PAUSE_MS: u64 = 1;
 /// The time for which a pass waits for further erasures, or for deferred messages, in milliseconds.
 const DELAY_MS: u64 = 250;
 
-/// Whether another producer has published this message after its aggregate was erased. No saga gets it.
-pub(super) fn follows_erasure(message: &EventMessage, stream_seq: u64, txn: &dyn ReadTxn) -> Result<bool> {
-    let source = (message.aggregate.clone(), message.id.clone());
-    Ok(erased_at(&message.tenant, &source, txn)?.is_some_and(|seq| seq < stream_seq))
-}
-
-/// The sequence of the event that has erased an aggregate.
-pub(super) fn erased_at(tenant: &TenantId, source: &Source, txn: &dyn ReadTxn) -> Result<Option<u64>> {
-    Ok(txn.get(Table::SagaForgotten, &keys::erased(tenant, source))?.and_then(keys::parse_position))
-}
-
-/// When the next step is due, and the pass that is running.
+/// When the next step is due, and what the running pass searches for.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Erasures {
-    due_at: Option<Mono>,
-    pass: Option<Pass>,
+    pass: Pass,
+    search: Option<Search>,
     /// No pass begins before this time.
     paused_until: Mono,
     /// Whether the table may have rows.
     has_rows: bool,
     /// Something has happened that needs another pass after the running one.
     needs_pass: bool,
-    /// The time of the oldest erasure that still had a holder in the last pass.
-    held_since: Option<Wall>,
+    /// The time of the oldest erasure that still had an unerased instance in the last pass.
+    unerased_since: Option<Wall>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Pass {
+struct Search {
     began_at: Mono,
     /// The keys of the pending rows at its beginning.
     aggregates: BTreeSet<Vec<u8>>,
@@ -85,8 +76,8 @@ struct Pass {
     stage: Stage,
     /// The last key that this stage has read.
     after: Vec<u8>,
-    /// The time of the oldest erasure whose holder had to stay.
-    held_since: Option<Wall>,
+    /// The time of the oldest erasure whose instance had to stay.
+    unerased_since: Option<Wall>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -94,21 +85,21 @@ enum Stage {
     DeadLetters,
     Instances,
     DeadLettersAgain,
-    Holders,
+    Unerased,
 }
 
 impl Erasures {
     pub(super) fn recover(txn: &dyn ReadTxn) -> Result<Self> {
         let has_rows = Table::Erasure.has_any(txn, b"")?;
-        Ok(Self { due_at: has_rows.then_some(Mono::ZERO), has_rows, ..Self::default() })
+        Ok(Self { pass: Pass::new(has_rows), has_rows, ..Self::default() })
     }
 
     pub(super) const fn deadline(&self) -> Option<Mono> {
-        self.due_at
+        self.pass.deadline()
     }
 
-    pub(super) const fn held_since(&self) -> Option<Wall> {
-        self.held_since
+    pub(super) const fn unerased_since(&self) -> Option<Wall> {
+        self.unerased_since
     }
 
     /// Records an erased aggregate.
@@ -119,42 +110,38 @@ impl Erasures {
         cx.put(Table::SagaForgotten, &key, &keys::position(stream_seq));
 
         // If it is recorded again, the running pass may be past its new instances. So it is left to the next one.
-        if let Some(pass) = &mut self.pass {
-            pass.aggregates.remove(&key);
+        if let Some(search) = &mut self.search {
+            search.aggregates.remove(&key);
         }
 
         self.on_row_added(now);
     }
 
-    /// The table has got a pending aggregate, or a holder.
+    /// The table has got a pending aggregate, or an unerased instance.
     pub(super) fn on_row_added(&mut self, now: Now) {
         self.has_rows = true;
         self.check_again(now);
     }
 
-    /// Something has ended that a holder may have waited for.
+    /// Something has ended that an unerased instance may have waited for.
     pub(super) fn check_again(&mut self, now: Now) {
         if self.has_rows {
             self.needs_pass = true;
-            self.due_at.get_or_insert(self.paused_until.max(now.mono.plus_ms(DELAY_MS)));
+            self.pass.schedule(self.paused_until.max(now.mono.plus_ms(DELAY_MS)));
         }
     }
 
-    /// Whether a step is due. The next one is due after a pause.
+    /// Whether a step is due.
     pub(super) fn take_step(&mut self, now: Now) -> bool {
-        let is_due = self.due_at.is_some_and(|at| at <= now.mono);
-        if is_due {
-            self.due_at = Some(now.mono.plus_ms(STEP_PAUSE_MS));
-        }
-        is_due
+        self.pass.take_step(now)
     }
 
-    fn end_pass(&mut self, now: Now, pass: &Pass, txn: &dyn ReadTxn) -> Result<()> {
-        let took_ms = now.mono.as_ns().saturating_sub(pass.began_at.as_ns()) / 1_000_000;
+    fn end_pass(&mut self, now: Now, search: &Search, txn: &dyn ReadTxn) -> Result<()> {
+        let took_ms = now.mono.as_ns().saturating_sub(search.began_at.as_ns()) / 1_000_000;
         self.paused_until = now.mono.plus_ms(took_ms * PAUSE_FACTOR);
         self.has_rows = Table::Erasure.has_any(txn, b"")?;
-        self.held_since = pass.held_since;
-        self.due_at = None;
+        self.unerased_since = search.unerased_since;
+        self.pass = Pass::default();
         if self.needs_pass {
             self.check_again(now);
         }
@@ -170,29 +157,30 @@ impl Erasures {
         fairness: &Fairness,
         cx: &mut Cx<'_>,
     ) -> Result<()> {
-        let Some(mut pass) = self.pass.take() else { return self.begin_pass(now, sagas, fairness, cx) };
+        self.pass.schedule(now.mono.plus_ms(STEP_PAUSE_MS));
+        let Some(mut search) = self.search.take() else { return self.begin_pass(now, sagas, fairness, cx) };
 
-        let has_more = match pass.stage {
+        let has_more = match search.stage {
             Stage::DeadLetters | Stage::DeadLettersAgain => {
-                pass.search_dead_letters(now, sagas, dead_letters, cx)?
+                search.search_dead_letters(now, sagas, dead_letters, cx)?
             }
-            Stage::Instances => pass.search_instances(now, sagas, cx)?,
-            Stage::Holders => pass.erase_holders(now, sagas, cx)?,
+            Stage::Instances => search.search_instances(now, sagas, cx)?,
+            Stage::Unerased => search.erase_unerased(now, sagas, cx)?,
         };
         if !has_more {
-            pass.after.clear();
-            pass.stage = match pass.stage {
+            search.after.clear();
+            search.stage = match search.stage {
                 Stage::DeadLetters => Stage::Instances,
                 Stage::Instances => Stage::DeadLettersAgain,
-                Stage::DeadLettersAgain => Stage::Holders,
-                Stage::Holders => {
-                    pass.finish(now, sagas.settings.faults, cx)?;
-                    return self.end_pass(now, &pass, cx.txn());
+                Stage::DeadLettersAgain => Stage::Unerased,
+                Stage::Unerased => {
+                    search.finish(now, sagas.settings.faults, cx)?;
+                    return self.end_pass(now, &search, cx.txn());
                 }
             };
         }
 
-        self.pass = Some(pass);
+        self.search = Some(search);
         Ok(())
     }
 
@@ -205,33 +193,33 @@ impl Erasures {
             sagas.instances.index.is_complete() && fairness.deadline(|flow| flow.tenant == *tenant).is_none()
         };
 
-        let mut pass = Pass::begin(now);
+        let mut search = Search::begin(now);
         for (key, _) in &pending {
             if let Some((tenant, kind, id)) =
                 parse_named(keys::ERASED, key).filter(|(tenant, ..)| can_search(tenant))
             {
-                pass.add(&tenant, &(kind, id));
+                search.add(&tenant, &(kind, id));
             }
         }
 
-        erase_kept_messages(now, |tenant, source| pass.is_erased(tenant, source), cx)?;
+        erase_kept_messages(now, |tenant, source| search.is_erased(tenant, source), cx)?;
 
-        self.needs_pass = pending.len() == AGGREGATES_MAX || pass.aggregates.len() < pending.len();
-        self.pass = Some(pass);
+        self.needs_pass = pending.len() == AGGREGATES_MAX || search.aggregates.len() < pending.len();
+        self.search = Some(search);
         Ok(())
     }
 }
 
-impl Pass {
-    /// A pass that only checks the holders.
+impl Search {
+    /// A pass that only checks the unerased instances.
     const fn begin(now: Now) -> Self {
         Self {
             began_at: now.mono,
             aggregates: BTreeSet::new(),
             lookups: BTreeSet::new(),
-            stage: Stage::Holders,
+            stage: Stage::Unerased,
             after: Vec::new(),
-            held_since: None,
+            unerased_since: None,
         }
     }
 
@@ -278,7 +266,7 @@ impl Pass {
         for key in &self.aggregates {
             cx.delete(Table::Erasure, key);
             if let Some((tenant, kind, id)) = parse_named(keys::ERASED, key) {
-                Times::note_change(now, &tenant, &keys::holders(&tenant, &(kind, id)), injected, cx)?;
+                Times::note_change(now, &tenant, &keys::unerased_of(&tenant, &(kind, id)), injected, cx)?;
             }
         }
         Ok(())
@@ -321,7 +309,7 @@ impl Pass {
         Ok(true)
     }
 
-    /// Makes an instance a holder of its erased sources, and removes their earlier results.
+    /// Records the erased sources of an instance, and removes their earlier results.
     fn examine_instance(
         &self,
         now: Now,
@@ -331,19 +319,20 @@ impl Pass {
         cx: &mut StoreCx<'_>,
     ) -> Result<()> {
         let (tenant, saga, correlation) = key;
+        let row_key = keys::saga(tenant, saga, correlation);
         let txn = cx.txn();
 
         let mut sources = erase::sources(key, instance, &sagas.definitions, txn)?;
         if instance.earlier_runs() > 0 {
             let has_erased = |run: &Sources| Ok(!self.among(tenant, run, txn)?.is_empty());
-            sources.add_all(&earlier_runs::erase(now, key, has_erased, cx)?);
+            sources.add_all(&earlier_runs::erase(now, &row_key, has_erased, cx)?);
         }
-        self.among(tenant, &sources, txn)?.iter().for_each(|source| erase::add_holder(key, source, cx));
+        self.among(tenant, &sources, txn)?.iter().for_each(|source| erase::add_unerased(key, source, cx));
 
         if let Some(unlisted) = self.of_types(tenant, &sources.types).first()
             && !instance.status.is_final()
         {
-            sagas.instances.name_erased(&keys::saga(tenant, saga, correlation), unlisted, cx)?;
+            sagas.instances.name_erased(&row_key, unlisted, cx)?;
         }
         Ok(())
     }
@@ -388,7 +377,7 @@ impl Pass {
         Ok(true)
     }
 
-    /// Returns whether the dead letters of a key can be removed. If an instance needs them, it becomes a holder instead.
+    /// Returns whether the dead letters of a key can be removed. If an instance needs them, it is recorded as unerased instead.
     fn examine_dead_letters(&self, key: &DeadLetterKey, cx: &mut Cx<'_>) -> Result<bool> {
         match key.subject() {
             Some(Subject::Source { subject, .. } | Subject::Events { subject, .. }) => {
@@ -413,7 +402,7 @@ impl Pass {
                     cx.txn().get(Table::Saga, &keys::saga(&tenant, &saga, &correlation))?.is_some();
                 if has_started || has_others {
                     for source in self.among(&tenant, &sources, cx.txn())? {
-                        erase::add_holder((&tenant, &saga, &correlation), &source, cx);
+                        erase::add_unerased((&tenant, &saga, &correlation), &source, cx);
                     }
                 }
                 Ok(!has_started && !has_others)
@@ -422,10 +411,10 @@ impl Pass {
         }
     }
 
-    /// Removes the data of the next holders that have finished. Returns whether there were any holders.
-    fn erase_holders(&mut self, now: Now, sagas: &mut Sagas, cx: &mut Cx<'_>) -> Result<bool> {
-        let holders = holders(cx.txn(), None, &self.after, ROWS_MAX)?;
-        for Holder { position, instance: (tenant, saga, correlation), erased_at } in &holders {
+    /// Removes the data of the next unerased instances that have finished. Returns whether there were any.
+    fn erase_unerased(&mut self, now: Now, sagas: &mut Sagas, cx: &mut Cx<'_>) -> Result<bool> {
+        let page = unerased(cx.txn(), None, &self.after, ROWS_MAX)?;
+        for UnerasedInstance { position, instance: (tenant, saga, correlation), erased_at } in &page {
             self.after.clone_from(position);
 
             let key = (tenant, saga, correlation);
@@ -441,9 +430,9 @@ impl Pass {
                 Times::note_change(now, tenant, position, sagas.settings.faults, cx)?;
             }
             let erased_at = erased_at.unwrap_or(now.wall);
-            self.held_since = Some(self.held_since.map_or(erased_at, |oldest| oldest.min(erased_at)));
+            self.unerased_since = Some(self.unerased_since.map_or(erased_at, |oldest| oldest.min(erased_at)));
         }
-        Ok(!holders.is_empty())
+        Ok(!page.is_empty())
     }
 }
 
@@ -459,7 +448,7 @@ fn deliver_blocked_erasure(all: &Sagas, key: &DeadLetterKey, cx: &mut Cx<'_>) ->
         |subject: &str, body: &[u8]| EventMessage::decode_erasure(subject, body).map(|_| body.to_vec());
     let Some(payload) = DeadLetters::search(cx.txn(), key, erasure)? else { return Ok(()) };
 
-    // If the saga cannot correlate it either, its instances remain as holders.
+    // If the saga cannot correlate it either, its instances remain unerased.
     let message = ReleasedMessage { payload, headers: Headers::default(), stored_at: None, ..first };
     sagas.iter().try_for_each(|saga| cause_of(deliver_stored_to_saga(all, saga, &message, cx)).map(drop))
 }

@@ -6,6 +6,7 @@
 //! Not persisted: the place of the scan.
 
 use super::{Cx, Input, Runner};
+use crate::pass::Pass;
 use crate::saga::queries::{self, InstanceFilter, Order};
 use crate::saga::{Incoming, InstanceKey, Operation, Sagas, Verb};
 use cloudlysis_machine::operator::{Reason, response_of};
@@ -20,8 +21,9 @@ const PAGE: usize = 64;
 pub(super) struct Migrations {
     /// The sagas that had instances to migrate at the recovery.
     sagas: BTreeSet<Name>,
-    /// The cursor of each saga whose scan has not ended.
-    scans: BTreeMap<Name, Vec<u8>>,
+    /// Those whose scan has not ended. The pass is at the first of them.
+    to_scan: BTreeSet<Name>,
+    pass: Pass,
     /// By the key of an instance, how many of its messages wait for a later step of this turn.
     waiting: BTreeMap<Vec<u8>, usize>,
 }
@@ -29,16 +31,15 @@ pub(super) struct Migrations {
 impl Migrations {
     pub(super) fn of(sagas: &Sagas) -> Self {
         let sagas: BTreeSet<Name> = sagas.definitions.to_migrate().map(|def| def.name.clone()).collect_tree();
-        let scans = sagas.iter().map(|saga| (saga.clone(), Vec::new())).collect_tree();
-        Self { sagas, scans, waiting: BTreeMap::new() }
+        Self { to_scan: sagas.clone(), pass: Pass::new(!sagas.is_empty()), sagas, waiting: BTreeMap::new() }
     }
 
     pub(super) fn delays_messages(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    pub(super) fn deadline(&self) -> Option<Mono> {
-        (!self.scans.is_empty()).then_some(Mono::ZERO)
+    pub(super) const fn deadline(&self) -> Option<Mono> {
+        self.pass.deadline()
     }
 }
 
@@ -56,8 +57,19 @@ impl Runner {
             return self.on_received(now, &incoming, cx);
         }
 
+        // In a recovery, an instance keeps its definition until the first event that was stored under the current one.
+        let definitions = &self.sagas.definitions;
+        let is_of_current = |version| {
+            definitions.of_version(version).get(saga).is_some_and(|saga| definitions.is_current(saga))
+        };
+        let is_due = !self.streams.reads_past_events()
+            || incoming
+                .happened()
+                .is_some_and(|event| event.stream_seq.is_some() && is_of_current(event.app_version));
+
         let key = incoming.instance_key();
-        if !self.migrations.waiting.contains_key(&key) && !self.auto_migrate(now, incoming.subject(), cx)? {
+        let is_waiting = self.migrations.waiting.contains_key(&key);
+        if !(is_waiting || (is_due && self.auto_migrate(now, incoming.subject(), cx)?)) {
             return self.on_received(now, &incoming, cx);
         }
 
@@ -80,17 +92,25 @@ impl Runner {
     }
 
     /// Requests the migration of the next page of instances.
-    pub(super) fn continue_migrations(&mut self, cx: &mut Cx<'_>) -> Result<()> {
-        let Some((saga, from)) = self.migrations.scans.pop_first() else { return Ok(()) };
+    pub(super) fn continue_migrations(&mut self, now: Now, cx: &mut Cx<'_>) -> Result<()> {
+        let Migrations { to_scan, pass, .. } = &mut self.migrations;
+        let Some(saga) = to_scan.first().filter(|_| pass.take_step(now)) else { return Ok(()) };
         let which = InstanceFilter {
             saga: Some(saga.clone()),
             open: true,
             order: Some(Order::Id),
             ..InstanceFilter::default()
         };
-        let page = queries::list(cx.txn(), &self.config.natives, &which, &from, PAGE)?;
+        let page = queries::list(cx.txn(), &self.config.natives, &which, &pass.cursor, PAGE)?;
 
-        self.migrations.scans.extend(page.next.map(|next| (saga, next)));
+        pass.cursor = page.next.unwrap_or_default();
+        if !pass.has_more() {
+            to_scan.pop_first();
+        }
+        if !to_scan.is_empty() {
+            pass.schedule(now.mono);
+        }
+
         for listed in page.instances {
             cx.then(Input::MigrationDue(Box::new((listed.tenant_id, listed.saga, listed.correlation))));
         }

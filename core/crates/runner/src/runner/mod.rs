@@ -18,12 +18,13 @@
 //!
 //! | part | its job |
 //! |---|---|
-//! | `route` | the way of a message, stage by stage. Begin here |
 //! | `streams` | the consumers. Messages and timers reach the sagas in the order of their times, also after an outage |
+//! | `route` | the way of a message, stage by stage. **Begin here** |
 //! | `blocked` | stores dead letters, and replays or discards them |
 //! | [`operate`] | requests of operators, and batches. The response follows the commit |
 //! | `retention`, [`compression`], `erased_aggregates`, [`erasure_report`] | the rows of finished instances |
 //! | `recovery`, [`restore`] | after the store was lost or restored |
+//! | [`downgrade`] | converts a store for an earlier release |
 //!
 //! A runner can also do only one half of the work: [`Mode`] says which streams it reads.
 //!
@@ -36,6 +37,7 @@ mod blocked;
 mod check;
 pub mod compression;
 mod config;
+pub mod downgrade;
 mod erased_aggregates;
 pub mod erasure_report;
 mod migrations;
@@ -46,6 +48,7 @@ pub mod registry;
 pub mod restore;
 mod retention;
 mod route;
+mod source;
 pub mod stored_app;
 mod streams;
 #[cfg(test)]
@@ -55,17 +58,19 @@ mod tick;
 pub use agenda::Agenda;
 pub use check::store_check;
 pub use cloudlysis_consumer::dead_letters::KeyBlocked;
-pub use config::Config;
+pub use config::{Config, INBOX_STEPS_MAX};
+pub use recovery::needs_versions;
 pub use route::correlate::HAPPENED_MAX;
 pub use route::jobs::JobResponded;
 pub use route::occurrence::OccurrenceEnded;
-pub use streams::source::{Mode, Source};
+pub use route::versions::{ReadSubject, SubjectRead};
+pub use source::{Mode, Source};
 
 use crate::batch::{self, BatchKey, Batches, EventsRead, ReadEvents};
 use crate::saga::earlier_starts::{self, RowChange};
 use crate::saga::queries::Delays;
 use crate::saga::recovery::Recovery;
-use crate::saga::{Finished, IgnoredStart, Incoming, SagaConfig, Sagas, TimerChange, WorkRequest};
+use crate::saga::{Finished, IgnoredStart, Incoming, SagaConfig, Sagas, Settings, TimerChange, WorkRequest};
 use crate::schedules::{self, Schedules};
 use crate::timers::Timers;
 use cloudlysis_consumer::consumer::{self, AdmittedDelivery, Checkpoint, Delivery};
@@ -87,6 +92,7 @@ use operate::{Operation, Responded};
 use registry::faults;
 use retention::Retention;
 use route::occurrence;
+use route::versions::Lookup;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use streams::Streams;
@@ -127,6 +133,8 @@ pub enum Input {
     TenantsListed(BTreeSet<TenantId>),
     /// The response to [`Output::ReadEvents`].
     EventsRead(Box<EventsRead>),
+    /// The response to [`Output::ReadSubject`].
+    SubjectRead(Box<SubjectRead>),
     /// The node stops.
     Stopped {
         /// The longest time for it, in milliseconds.
@@ -148,13 +156,10 @@ pub enum Input {
     SagaReceived(Incoming),
     /// A message for a saga instance that is deferred if its flow must wait.
     DeferOrReceive(Incoming),
-    /// The next message in the inbox of the instance with this row can be applied.
+    /// The instance with this row may be able to apply the next message in its inbox.
     InboxDue(Vec<u8>),
     /// A recovery can go on.
-    RecoveryDue {
-        /// How many of its waiting entries may be released in this turn.
-        remaining: u64,
-    },
+    RecoveryDue,
     /// Finished instances can be compressed.
     CompressionDue,
     /// More data of erased aggregates can be removed.
@@ -162,7 +167,7 @@ pub enum Input {
     /// Deferred messages of this flow can be applied.
     DeferredDue(Flow, Due),
     /// Deliveries that waited for earlier messages or timers can be applied.
-    HeldDue {
+    BufferedDue {
         /// How many may be applied in this turn.
         remaining: u32,
     },
@@ -244,6 +249,8 @@ pub enum Output {
     JobsQueued(JobsQueued),
     /// For a batch that restarts instances.
     ReadEvents(ReadEvents),
+    /// For the last version of an aggregate that no saga has read so far.
+    ReadSubject(ReadSubject),
     /// The drain has ended.
     Drained(Report),
 }
@@ -260,11 +267,11 @@ pub enum Timer {
     DeadLetters,
     /// There are deferred messages.
     Deferred,
-    /// Held deliveries can be applied.
-    Held,
+    /// Buffered deliveries, or the messages in inboxes, can be applied.
+    Buffered,
     /// Finished instances, effects, or the data of erased aggregates may have to be removed. Or the index is being built.
     Retention,
-    /// Work that waited for the recovery can be sent.
+    /// A recovery can go on.
     Recovery,
     /// A batch can go on, or may have to be removed.
     Batch,
@@ -308,7 +315,9 @@ pub struct Runner {
     retention: Retention,
     compression: compression::Shortcut,
     recovery: Recovery,
-    is_recovery_due: bool,
+    lookup: Option<Lookup>,
+    /// How many more messages may leave their inboxes in this turn.
+    inbox_steps: u32,
     erasures: Erasures,
     read_types: ReadTypes,
     migrations: Migrations,
@@ -326,7 +335,7 @@ impl Machine for Runner {
     type Timer = Timer;
     type Durable = Durable;
 
-    /// The events of one message, timers that fire at once, and messages that a pause held are applied in one step
+    /// The events of one message, timers that fire at once, and messages from inboxes are applied in one step
     /// each.
     const CASCADE_STEPS_MAX: usize =
         1_024 + (HAPPENED_MAX + effect::RESULTS_MAX) * (1 + WORK_MAX + 2 * TIMERS_MAX);
@@ -336,12 +345,14 @@ impl Machine for Runner {
 
         let sagas = SagaConfig {
             definitions: config.sagas.clone(),
+            versions: config.saga_versions.clone(),
             natives: config.natives.clone(),
-            dispatch: config.mode.dispatch(),
-            gas_max: config.gas_max,
-            listed_sources_max: config.listed_sources_max,
-            waiting_max: config.waiting_max,
-            faults: config.faults,
+            settings: Settings {
+                dispatch: config.mode.dispatch(),
+                gas_max: config.gas_max,
+                listed_sources_max: config.listed_sources_max,
+                faults: config.faults,
+            },
         };
         let mut sagas = Sagas::recover(&sagas, txn)?;
         sagas.instances.index.recover(incarnation, txn)?;
@@ -349,13 +360,13 @@ impl Machine for Runner {
         let read_types = ReadTypes::recover(&sagas, txn)?;
         let streams = Streams::recover(&config, &sagas, &read_types, incarnation, txn)?;
 
-        // Nothing is sent or called until the consumers are bound: see `hold_outgoing`.
-        let on_hold = !streams.consumers.is_empty();
+        // Nothing is sent or called until the consumers are bound: see `suspend_outgoing`.
+        let is_suspended = !streams.consumers.is_empty();
 
         let outbox =
             outbox::Config { limits: config.outbox_limits, seed: config.seed, faults: config.faults };
         let mut outbox = Outbox::recover(outbox, incarnation, txn)?;
-        outbox.hold(on_hold);
+        outbox.suspend(is_suspended);
         DeadLetters::blocked_lanes(txn)?.iter().for_each(|lane| outbox.block_lane(lane));
 
         let effects = effect::Config {
@@ -366,7 +377,7 @@ impl Machine for Runner {
             faults: config.faults,
         };
         let mut effects = Effects::recover(effects, incarnation, txn)?;
-        if on_hold {
+        if is_suspended {
             effects.pause_calls();
         }
 
@@ -388,7 +399,8 @@ impl Machine for Runner {
             retention: Retention::recover(&config, txn)?,
             compression: compression::Shortcut::default(),
             recovery: Recovery::recover(txn)?,
-            is_recovery_due: false,
+            lookup: None,
+            inbox_steps: config.inbox_steps_max,
             delays_of_batch: None,
             erasures: Erasures::recover(txn)?,
             read_types,
@@ -399,7 +411,7 @@ impl Machine for Runner {
     }
 
     fn handle(&mut self, now: Now, input: Input, cx: &mut Cx<'_>) -> Result<()> {
-        self.update_past(now);
+        self.update_past();
         self.handle_input(now, input, cx)?;
         for ended in self.effects.take_results() {
             self.on_effect_ended(now, ended, cx);
@@ -408,13 +420,14 @@ impl Machine for Runner {
             cx.emit(Output::JobsQueued(queued));
         }
 
-        if self.sagas.instances.take_has_new_holders() {
+        if self.sagas.instances.take_has_new_unerased() {
             self.erasures.on_row_added(now);
         }
 
+        self.update_past();
         self.request_old_signals(now);
-        self.sagas.take_ready().for_each(|row| cx.then(Input::InboxDue(row)));
-        self.hold_outgoing();
+        self.request_ready_inboxes(cx);
+        self.suspend_outgoing();
         if self.outbox.announce_local_effect() {
             cx.then(Input::LocalEffectDue);
         }
@@ -434,6 +447,7 @@ impl Machine for Runner {
 
     fn finish_turn(&mut self, now: Now, cx: &mut Cx<'_>) -> Result<()> {
         self.outbox.finish_turn();
+        self.inbox_steps = self.config.inbox_steps_max;
         self.read_types.write_new(cx);
         for (key, row) in std::mem::take(&mut self.new_rows) {
             match row {
@@ -453,36 +467,7 @@ impl Machine for Runner {
     }
 
     fn deadline(&self) -> Option<(Mono, Timer)> {
-        let consumers =
-            self.streams.consumers.iter().filter(|(source, _)| !self.waits_for_recovery(**source));
-        let consumers = consumers
-            .filter_map(|(_, consumer)| consumer.deadline())
-            .map(|(at, timer)| (at, Timer::Consumer(timer)));
-        let outbox = self.outbox.deadline().map(|(at, timer)| (at, Timer::Outbox(timer)));
-        let effects = self.effects.deadline().map(|(at, timer)| (at, Timer::Effect(timer)));
-        let drain = self.drain.deadline(self.remaining()).map(|at| (at, Timer::Drain));
-
-        // Timers, schedules and batches wait until the streams were read again. A runner that stops begins no new work.
-        let has_read_past = !self.streams.reads_past_events();
-        let new_work = [
-            (self.timers.deadline().filter(|_| has_read_past), Timer::SagaTimers),
-            (self.schedules.deadline().filter(|_| has_read_past), Timer::Schedules),
-            (self.streams.held_deadline(), Timer::Held),
-            (self.sagas.is_refill_due().then_some(Mono::ZERO), Timer::Held),
-            (self.recovery_deadline(), Timer::Recovery),
-            (self.dead_letters.deadline(), Timer::DeadLetters),
-            (self.fairness.deadline(|_| true), Timer::Deferred),
-            (self.retention.deadline(), Timer::Retention),
-            (self.erasures.deadline(), Timer::Retention),
-            (self.sagas.instances.index.rebuild_deadline(), Timer::Retention),
-            (self.can_store_given_up().then_some(Mono::ZERO), Timer::DeadLetters),
-            (self.batches.deadline().filter(|_| has_read_past), Timer::Batch),
-            (self.migrations.deadline().filter(|_| has_read_past), Timer::Batch),
-        ];
-        let new_work = new_work.into_iter().filter_map(|(at, timer)| Some((at?, timer)));
-        let new_work = new_work.filter(|_| !self.drain.is_stopping());
-
-        consumers.chain(outbox).chain(effects).chain(new_work).chain(drain).min_by_key(|(at, _)| *at)
+        self.next_tick()
     }
 
     fn durable(&self) -> Durable {
@@ -547,7 +532,7 @@ impl Runner {
     fn handle_input(&mut self, now: Now, input: Input, cx: &mut Cx<'_>) -> Result<()> {
         match input {
             // These need the reactions to all earlier messages: their failures, timers and requests.
-            Input::DeliveryApplied(_) | Input::HeldDue { .. } | Input::RecoveryDue { .. }
+            Input::DeliveryApplied(_) | Input::BufferedDue { .. } | Input::RecoveryDue
                 if self.migrations.delays_messages() =>
             {
                 cx.then(input);
@@ -556,10 +541,14 @@ impl Runner {
 
             // Messages from the streams.
             Input::Delivered { source, delivery } => self.on_arrived(now, source, delivery, cx),
-            Input::HeldDue { remaining } => self.on_held_due(now, remaining, cx),
+            Input::BufferedDue { remaining } => self.on_buffered_due(now, remaining, cx),
             Input::Consumer { source, input } => {
                 let Some(consumer) = self.streams.consumers.get_mut(&source) else { return Ok(()) };
                 consumer_cx(source, cx, |cx| consumer.handle(now, input, cx))
+            }
+            Input::SubjectRead(read) => {
+                self.on_subject_read(now, &read, cx);
+                Ok(())
             }
             Input::DeliveryApplied(pending_ack) => self.on_delivery_applied(pending_ack, cx),
 
@@ -570,7 +559,7 @@ impl Runner {
             Input::EarlySignalsDue(early) => self.on_early_signals_due(now, *early, cx),
             Input::DeferOrReceive(incoming) => self.defer_or_receive(now, incoming, cx),
             Input::InboxDue(row) => self.on_inbox_due(now, &row, cx),
-            Input::RecoveryDue { remaining } => self.on_recovery_due(now, remaining, cx),
+            Input::RecoveryDue => self.on_recovery_due(now, cx),
             Input::CompressionDue => {
                 compression::compress_finished(&mut self.sagas.instances, &mut self.retention, now, cx)
             }

@@ -63,8 +63,8 @@ impl Runner {
 
     /// The time of the oldest erasure whose data an instance still has.
     #[must_use]
-    pub const fn erased_data_held_since(&self) -> Option<cloudlysis_machine::Wall> {
-        self.erasures.held_since()
+    pub const fn oldest_unfinished_erasure(&self) -> Option<cloudlysis_machine::Wall> {
+        self.erasures.unerased_since()
     }
 
     #[must_use]

@@ -3,7 +3,7 @@
 //! ```text
 //! backup ──────────── the runner went on: calls, occurrences ──────────► restore
 //!    └ open effects ───► need attention; so do those that wait behind a command, when it is their turn
-//!    └ open instances ─► count as being rebuilt: the stream may show that they had finished; their next effects need attention
+//!    └ open instances ─► are rebuilt from there on, and held unless the stream shows that they had finished
 //!    └ schedules ──────► continue with their first time after the restore
 //!    └ active batches ─► are stopped
 //!    └ consumers ──────► record what the streams contain at their next binding
@@ -18,8 +18,8 @@
 //! - INV-EFF-11: after a restore, an effect that may have been called since the backup is called only if an operator says so.
 
 use super::registry::faults;
-use crate::saga::Instance;
-use crate::saga::recovery::{ERASED_AT, QUEUE, RESTORED, holds, restored_entry};
+use crate::saga::recovery::{LISTED_SCHEDULES, RESTORED};
+use crate::saga::{Instance, Owned, holds};
 use crate::{batch, schedules};
 use cloudlysis_consumer::consumer::keys;
 use cloudlysis_delivery::{effect, outbox};
@@ -36,7 +36,7 @@ pub fn convert_row(
     let (table, key, value) = row;
     // No effect stays open, and the consumers record again what the streams contain.
     let is_of_earlier_recovery =
-        keys::is_previous_owner(key) || key == keys::RESTORED || key.starts_with(ERASED_AT);
+        keys::is_previous_owner(key) || key == keys::RESTORED || key == LISTED_SCHEDULES;
     let is_dropped =
         matches!(table, Table::EffectOpen | Table::Job) || (table == Table::Meta && is_of_earlier_recovery);
 
@@ -44,20 +44,17 @@ pub fn convert_row(
     if faults.has(faults::RESTORE_TRUSTS_BACKUP) {
         out.put(table, key, value);
     } else if table == Table::Saga {
-        let instance = Instance::decode(value)?;
-        if !instance.status.is_final() {
+        if !Instance::decode(value)?.status.is_final() {
             out.put(Table::Recovery, &[RESTORED, key].concat(), b"");
         }
-        out.put(table, key, &instance.restored());
+        out.put(table, key, value);
     } else if table == Table::Effect {
         effect::restore_row(key, value, out)?;
     } else if table == Table::Outbox {
         out.put(table, key, &outbox::Row::decode(value)?.restored());
     } else if table == Table::DeadLetter {
         out.put(table, key, &outbox::restored_dead_letter(key, value)?);
-    } else if table == Table::Recovery && key.starts_with(QUEUE) {
-        out.put(table, key, &restored_entry(value)?);
-    } else if table == Table::SagaDone && key.starts_with(holds::PREFIX) {
+    } else if table == Table::SagaDone && key.starts_with(&Owned::Holds.space()) {
         out.put(table, key, &holds::restored(value)?);
     } else if table == Table::Recurring {
         let corrupt = || Halt::Corrupt { table, detail: "the row is not a schedule".to_owned() };

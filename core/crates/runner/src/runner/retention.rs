@@ -28,12 +28,12 @@
 
 use super::registry::{faults, marks};
 use super::streams::Streams;
-use super::{Config, Input, Source, compression};
-use crate::runner::Cx;
+use super::{Config, Cx, Input, Source};
+use crate::pass::Pass;
 use crate::saga::instance::{INSTANCES, long_lists};
-use crate::saga::recovery::holds;
-use crate::saga::store::{Instances, earlier_runs, responses};
-use crate::saga::{Instance, InstanceKey, keys};
+use crate::saga::owned::DeletedBy;
+use crate::saga::store::{Instances, responses};
+use crate::saga::{Instance, InstanceKey, Owned, keys};
 use cloudlysis_consumer::consumer::CheckpointedConsumer;
 use cloudlysis_consumer::dead_letters::DeadLetters;
 use cloudlysis_delivery::retention::{self, FinishedKind};
@@ -57,17 +57,19 @@ const CHECK_MS_MAX: u64 = 60_000;
 /// An instance that an erasure may need is checked this many times in one retention.
 const RECHECKS_PER_RETENTION: u64 = 32;
 
+/// The time between the end of an instance and its compression, in milliseconds. Its last responses usually arrive in it.
+pub(super) const COMPRESSION_DELAY_MS: u64 = 100;
 /// A check is brought forward when this many instances have finished, so that they are compressed.
 const FINISHED_PER_CHECK: usize = 32;
 
 /// When to check for rows to remove, and for instances to compress.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Retention {
     retention_ms: u64,
     check_ms_max: u64,
     partition: u32,
     faults: InjectedFaults,
-    check_at: Option<Mono>,
+    pass: Pass,
     /// The number of instances that have finished since the last check.
     finished: usize,
 }
@@ -100,7 +102,7 @@ impl Retention {
     /// After a start, rows that are in the index are checked at once.
     pub(super) fn recover(config: &Config, txn: &dyn ReadTxn) -> Result<Self> {
         Ok(Self {
-            check_at: Table::Ended.has_any(txn, b"")?.then_some(Mono::ZERO),
+            pass: Pass::new(Table::Ended.has_any(txn, b"")?),
             finished: 0,
             retention_ms: config.retention_ms,
             // It is never shorter than for timers, so that a simulation can skip years.
@@ -110,13 +112,12 @@ impl Retention {
         })
     }
 
-    pub(super) const fn deadline(self) -> Option<Mono> {
-        self.check_at
+    pub(super) const fn deadline(&self) -> Option<Mono> {
+        self.pass.deadline()
     }
 
     pub(super) fn schedule_check(&mut self, now: Now, after_ms: u64) {
-        let at = now.mono.plus_ms(after_ms);
-        self.check_at = Some(self.check_at.map_or(at, |earlier| earlier.min(at)));
+        self.pass.schedule(now.mono.plus_ms(after_ms));
     }
 
     /// Something has finished: schedules a check for the end of its retention, or earlier to read the wall clock.
@@ -128,7 +129,7 @@ impl Retention {
         self.on_finished(now);
         self.finished += 1;
         if self.finished == FINISHED_PER_CHECK {
-            self.schedule_check(now, compression::DELAY_MS + 1);
+            self.schedule_check(now, COMPRESSION_DELAY_MS + 1);
         }
     }
 
@@ -140,7 +141,7 @@ impl Retention {
         streams: &Streams,
         cx: &mut Cx<'_>,
     ) -> Result<()> {
-        if self.check_at.is_none_or(|at| at > now.mono) {
+        if !self.pass.take_step(now) {
             return Ok(());
         }
 
@@ -162,7 +163,9 @@ impl Retention {
         }
 
         self.record_removed_instances(streams, check.forgotten, cx)?;
-        self.check_at = next.map(|ms| now.mono.plus_ms(ms.clamp(CHECK_MS_MIN, self.check_ms_max)));
+        if let Some(ms) = next {
+            self.schedule_check(now, ms.clamp(CHECK_MS_MIN, self.check_ms_max));
+        }
 
         // Compression must see the removals, so it has a step of its own.
         self.finished = 0;
@@ -223,7 +226,7 @@ impl Retention {
 
     /// Removes an instance or effect, unless it is still needed.
     fn remove(
-        self,
+        &self,
         now: Now,
         instances: &mut Instances,
         kind: FinishedKind,
@@ -246,10 +249,7 @@ impl Retention {
                 }
 
                 // The row of the instance is removed last, so that no part of it is left without an owner.
-                let old_work = keys::saga_done_prefix(&tenant, &saga, &correlation);
-                *capacity -= Table::SagaDone.delete_some(&old_work, *capacity, cx)?;
-                *capacity -=
-                    Table::SagaHistory.delete_some(&keys::saga_history_prefix(row), *capacity, cx)?;
+                *capacity -= Owned::delete(row, DeletedBy::Retention, *capacity, cx)?;
                 if *capacity == 0 {
                     long_lists::detach(row, cx)?;
                     return Ok(Removal::Partial);
@@ -277,7 +277,7 @@ impl Retention {
 
     /// How long a finished instance must stay at least, if other rows still refer to it. `instance` is `None` if its row is damaged.
     fn needed_for_ms(
-        self,
+        &self,
         key: InstanceKey<'_>,
         instance: Option<&Instance>,
         instances: &Instances,
@@ -285,21 +285,21 @@ impl Retention {
     ) -> Result<Option<u64>> {
         let (tenant, saga, correlation) = key;
         let row_key = keys::saga(tenant, saga, correlation);
-        if DeadLetters::of_instance(txn, key)?.is_some() || holds::exist(txn, &row_key)? {
+        if DeadLetters::of_instance(txn, key)?.is_some() || Owned::Holds.exist(&row_key, txn)? {
             return Ok(Some(self.retention_ms));
         }
 
-        let mut is_needed = earlier_runs::has_open_steps(&row_key, txn)?;
+        let mut is_needed = Owned::OpenSteps.exist(&row_key, txn)?;
         if let Some(instance) = instance {
             is_needed |= awaits_call(instance)
-                || instance.overflow.is_some()
+                || !instance.inbox.is_empty()
                 || instances.index.may_have_receivers(key, instance, txn)?;
         }
         Ok(is_needed.then_some(self.retention_ms / RECHECKS_PER_RETENTION))
     }
 
     /// Indexes a finished instance again, so that its retention is over after this many milliseconds.
-    fn postpone(self, now: Now, ended: &EndedRow, by_ms: u64, cx: &mut Cx<'_>) -> Result<()> {
+    fn postpone(&self, now: Now, ended: &EndedRow, by_ms: u64, cx: &mut Cx<'_>) -> Result<()> {
         let EndedRow { index, at, row } = ended;
         let ended_at = now.wall.as_ms().saturating_sub(self.retention_ms - by_ms);
         // The new index entry must differ from the removed one, even if the clock was set back.

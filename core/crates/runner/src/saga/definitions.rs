@@ -9,13 +9,19 @@
 //! does not change that. The stored form is the manifest without source positions and comments. It is compiled at every
 //! start. Its types are a row in `meta`, which each new instance brings up to date.
 //!
-//! Limit: [`DEFINITIONS_MAX`] definitions in use besides the current ones. With more, the partition does not start.
+//! A recovery rebuilds an instance with the definition of the version under which its start event was stored.
+//!
+//! Limit: [`DEFINITIONS_MAX`] definitions in use besides the current ones. With more, the partition does not start. A recovery
+//! uses the newest versions that fit.
 
+use super::config::{SagaConfig, SagaDefs};
+use super::correlate::Reading;
 use super::instance::{INSTANCES, Instance};
-use super::keys;
-use super::receive::SagaConfig;
+use super::keys::{self, InstanceKey};
+use super::message::InstanceEvent;
 use super::registry::{faults, marks};
-use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
+use cloudlysis_consumer::dead_letters::Cause;
+use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::{CollectTree, Fence, Halt, InjectedFaults, ReadTxn, Result, StoreCx, Table};
 use cloudlysis_manifest::manifest::SagaDef;
 use cloudlysis_manifest::program::Natives;
@@ -29,7 +35,9 @@ pub const DEFINITIONS_MAX: usize = 256;
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Definitions {
     /// For new instances, by name.
-    current: BTreeMap<Name, Arc<SagaDef>>,
+    current: SagaDefs,
+    /// For rebuilt instances. Each has the names and the upcasts of its own version.
+    versions: BTreeMap<u32, SagaDefs>,
     by_hash: BTreeMap<String, Arc<SagaDef>>,
     pub(crate) faults: InjectedFaults,
 }
@@ -77,27 +85,77 @@ impl Definitions {
     /// Compiles the definitions that running instances use.
     pub(crate) fn recover(config: &SagaConfig, txn: &dyn ReadTxn) -> Result<Self> {
         let current = config.definitions.clone();
-        let mut by_hash: BTreeMap<_, _> = current
-            .values()
-            .map(|definition| (definition.hash.clone(), Arc::clone(definition)))
-            .collect_tree();
+        let by_hash = current.values().map(|saga| (saga.hash.clone(), Arc::clone(saga))).collect_tree();
+        let mut all = Self { current, versions: BTreeMap::new(), by_hash, faults: config.settings.faults };
 
         for row in Table::SagaDefinition.rows(txn, b"") {
             let (key, row) = row?;
             let hash = text(&key)?;
-            if !by_hash.contains_key(hash) {
-                let mut definition = read(hash, &row, &config.natives, txn)?;
-                if let Some(current) = current.values().next() {
-                    definition.continue_beside(current);
-                }
-                by_hash.insert(hash.to_owned(), Arc::new(definition));
-            }
-
-            if by_hash.len() > DEFINITIONS_MAX + current.len() {
+            if !all.by_hash.contains_key(hash) && !all.add_earlier(read(hash, &row, &config.natives, txn)?) {
                 return Err(Fence::TooManyDefinitions { max: DEFINITIONS_MAX }.into());
             }
         }
-        Ok(Self { current, by_hash, faults: config.faults })
+
+        for (number, sagas) in config.versions.iter().rev() {
+            if !sagas
+                .values()
+                .all(|saga| all.by_hash.contains_key(&saga.hash) || all.add_earlier(SagaDef::clone(saga)))
+            {
+                break;
+            }
+            all.versions.insert(*number, sagas.clone());
+        }
+        Ok(all)
+    }
+
+    /// Adds a definition that is not a current one. Returns `false` if there is no room for it.
+    fn add_earlier(&mut self, mut definition: SagaDef) -> bool {
+        if self.by_hash.len() >= DEFINITIONS_MAX + self.current.len() {
+            return false;
+        }
+
+        if let Some(current) = self.current.values().next() {
+            definition.continue_beside(current);
+        }
+        self.by_hash.insert(definition.hash.clone(), Arc::new(definition));
+        true
+    }
+
+    /// The sagas of a version of the application. Without a known version, the current ones.
+    pub(crate) fn of_version(&self, version: Option<u32>) -> &SagaDefs {
+        // Injected fault: a recovery uses the current version.
+        let version = version.filter(|_| !self.faults.has(faults::SAGA_REBUILT_WITH_CURRENT));
+        version.and_then(|version| self.versions.get(&version)).unwrap_or(&self.current)
+    }
+
+    /// The definition of the run that this message would begin.
+    pub(crate) fn for_start(&self, start: &InstanceEvent) -> Option<&Arc<SagaDef>> {
+        self.of_version(start.app_version).get(&start.saga).or_else(|| self.current(&start.saga))
+    }
+
+    /// How an instance with this definition reads a message. In a recovery, the upcasts of later versions do not apply.
+    pub(crate) fn read<'m>(
+        &self,
+        definition: &SagaDef,
+        message: &'m InstanceEvent,
+        gas_max: u64,
+    ) -> Result<Reading<'m>, Cause> {
+        let as_deployed = self
+            .of_version(message.app_version)
+            .get(&definition.name)
+            .filter(|saga| saga.hash == definition.hash);
+        Reading::of(as_deployed.map_or(definition, AsRef::as_ref), message, gas_max)
+    }
+
+    /// Whether a lost runner may have used other names for the steps of this definition, and so other idempotency keys. It may have
+    /// migrated the instance, or have read its start event after the next deployment.
+    pub(crate) fn may_have_had_other_steps(&self, definition: &SagaDef, version: Option<u32>) -> bool {
+        let has_same_steps = |sagas: &SagaDefs| {
+            let steps = sagas.get(&definition.name).map(|saga| saga.steps().map(|(name, _)| name));
+            steps.is_some_and(|steps| steps.eq(definition.steps().map(|(name, _)| name)))
+        };
+        let is_unknown = version.is_some_and(|version| !self.versions.contains_key(&version));
+        is_unknown || !self.versions.range(version.unwrap_or(0)..).all(|(_, sagas)| has_same_steps(sagas))
     }
 
     /// The definition for new instances of a saga.
@@ -145,12 +203,12 @@ impl Definitions {
     }
 
     /// Whether an instance is found by this definition when an event arrives. An open instance is found by its own
-    /// definition, a new or finished one by the current definition.
-    pub fn is_found_by(
+    /// definition, a new or finished one by that which starts instances.
+    pub(crate) fn is_found_by(
         &self,
         definition: &SagaDef,
-        tenant: &TenantId,
-        correlation: &EntityId,
+        starts_instances: bool,
+        (tenant, saga, correlation): InstanceKey<'_>,
         txn: &dyn ReadTxn,
     ) -> Result<bool> {
         let all_are_current = self.by_hash.len() == self.current.len();
@@ -159,10 +217,31 @@ impl Definitions {
             return Ok(true);
         }
 
-        Ok(match INSTANCES.get(txn, &keys::saga(tenant, &definition.name, correlation))? {
+        Ok(match INSTANCES.get(txn, &keys::saga(tenant, saga, correlation))? {
             Some(instance) if !instance.status.is_final() => instance.definition == definition.hash,
-            Some(_) | None => self.is_current(definition),
+            Some(_) | None => starts_instances,
         })
+    }
+
+    /// The definitions by which a saga finds the instances of an event of this version.
+    pub(crate) fn for_event<'d>(
+        &'d self,
+        saga: &'d Name,
+        version: Option<u32>,
+        txn: &dyn ReadTxn,
+    ) -> Result<Vec<&'d Arc<SagaDef>>> {
+        let starting = self.of_version(version).get(saga);
+        let mut found = Vec::new();
+        for definition in self.of_saga(saga) {
+            match starting.filter(|starting| starting.hash == definition.hash) {
+                Some(starting) => found.push(starting),
+                None if txn.get(Table::SagaPinned, definition.hash.as_bytes())?.is_some() => {
+                    found.push(definition)
+                }
+                None => {}
+            }
+        }
+        Ok(found)
     }
 
     /// The definition by which an instance reacts.

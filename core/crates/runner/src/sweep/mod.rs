@@ -18,6 +18,7 @@
 
 pub mod tables;
 
+use crate::pass::Pass;
 use crate::saga::Instance;
 use crate::saga::definitions::types_key;
 use crate::saga::keys::SWEEPING;
@@ -62,8 +63,8 @@ pub enum Stage {
 pub struct Sweep {
     tenants: TenantLookup,
     pub(super) tables: VecDeque<(Table, Search)>,
-    /// The key at which the next step continues in the first of these tables.
-    from: Vec<u8>,
+    /// Its cursor is in the first of these tables.
+    pass: Pass,
     dead_letter_cursor: dead_letters::Cursor,
     removed: Counts,
     /// Nothing is deleted. A row that would be deleted together with another one is counted in its own table.
@@ -179,7 +180,7 @@ impl Sweep {
         Self {
             tenants: TenantLookup { erased, kept: None, known: BTreeMap::new() },
             tables: tables(stage),
-            from: Vec::new(),
+            pass: Pass::default(),
             dead_letter_cursor: dead_letters::Cursor::default(),
             removed: Counts::new(),
             counts_only: false,
@@ -261,7 +262,7 @@ impl Sweep {
         }
         if !is_more {
             self.tables.pop_front();
-            self.from.clear();
+            self.pass.cursor.clear();
         }
         Ok(!self.tables.is_empty())
     }
@@ -293,10 +294,10 @@ impl Sweep {
         let mut removed = 0;
         while checked < CHECKED_MAX && removed < ROWS_MAX {
             checked += 1;
-            let Some(key) = table.first_key(txn, &self.from)? else { return Ok(false) };
+            let Some(key) = table.first_key(txn, &self.pass.cursor)? else { return Ok(false) };
             let Some(tenant) = token(&key, parts) else {
                 // The row belongs to no tenant. A zero byte after a key makes the smallest key that follows it.
-                self.from = [&key[..], &[0]].concat();
+                self.pass.cursor = [&key[..], &[0]].concat();
                 continue;
             };
 
@@ -313,14 +314,14 @@ impl Sweep {
 
                     // The step is full. The next one continues right after the last deleted key.
                     if removed == ROWS_MAX {
-                        self.from = [&key[..], &[0]].concat();
+                        self.pass.cursor = [&key[..], &[0]].concat();
                         return Ok(true);
                     }
                 }
             }
 
             // `;` is the next character after `:`. So this key follows all rows of the tenant.
-            self.from = [&key[..tenant_end], b";"].concat();
+            self.pass.cursor = [&key[..tenant_end], b";"].concat();
         }
         Ok(true)
     }
@@ -334,14 +335,7 @@ impl Sweep {
         txn: &dyn ReadTxn,
         batch: &mut WriteBatch,
     ) -> Result<bool> {
-        let mut removed = 0;
-        for (checked, row) in table.rows(txn, b"").starting_at(&self.from).enumerate() {
-            let (key, row) = row?;
-            if checked == CHECKED_MAX || removed == ROWS_MAX {
-                self.from = key;
-                return Ok(true);
-            }
-
+        for (key, row) in self.pass.next_page(txn, (table, b""), ROWS_MAX)? {
             if let Some((_, related)) =
                 owner_of(&key, &row).filter(|(token, _)| self.tenants.is_erased(token))
             {
@@ -349,10 +343,9 @@ impl Sweep {
                 if let Some((table, key)) = related {
                     batch.delete(table, &key);
                 }
-                removed += 1;
             }
         }
-        Ok(false)
+        Ok(self.pass.has_more())
     }
 
     /// Counts the rows that a step on the table `swept` has deleted.

@@ -2,11 +2,13 @@
 //!
 //! The `match` has no wildcard: for every new table, its author must decide here how the rows of a tenant are deleted.
 
+use crate::legacy;
 use crate::saga::recovery;
 use crate::schedules::keys;
 use cloudlysis_delivery::effect::job::is_due_key;
+use cloudlysis_delivery::outbox::Entry;
 use cloudlysis_delivery::retention::{self, FinishedKind};
-use cloudlysis_machine::Table;
+use cloudlysis_machine::{Table, json};
 
 /// When the rows of a table are deleted. The phases run in this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -119,8 +121,8 @@ fn schedule(key: &[u8], _: &[u8]) -> Option<(String, Option<Row>)> {
 /// The tenant of a row of a recovery. Most keys are a prefix before the key of an instance or an effect.
 #[must_use]
 pub fn of_recovery(key: &[u8], row: &[u8]) -> Option<(String, Option<Row>)> {
-    if key.starts_with(recovery::QUEUE) {
-        return Some((recovery::tenant_of_entry(row)?.token(), None));
+    if key.starts_with(legacy::RECOVERY_QUEUE) {
+        return Some((json::decode::<Entry>(row).ok()?.tenant().token(), None));
     }
     let tenant = if key.starts_with(recovery::BEHIND) { token(row, 1) } else { token(key, 2) };
     Some((tenant?.to_owned(), None))

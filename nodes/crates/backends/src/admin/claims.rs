@@ -8,7 +8,7 @@
 //! With a folder, an operator runs `aggregate claim`. A node only looks at the first aggregates, and warns.
 
 use super::aggregates::Aggregates;
-use crate::versions::LEASE;
+use crate::versions::VERSION_LEASE;
 use crate::versions::stored_events::{decode, extent, next_of, read_after};
 use cloudlysis_core::aggregate::AggregateKey;
 use cloudlysis_core::manifest::{AggregateDef, App, CLAIMS};
@@ -49,7 +49,7 @@ pub async fn follow(aggregates: Aggregates) {
                 warn_of_unclaimed(&aggregates, &app).await;
             }
 
-            let complete_at = Instant::now() + LEASE + MARGIN;
+            let complete_at = Instant::now() + VERSION_LEASE + MARGIN;
             while let Err(error) = claim_all(&aggregates, &app, own, complete_at).await {
                 tracing::warn!(%error, "the claims of new unique values continue soon");
                 sleep(PAUSE).await;

@@ -6,7 +6,7 @@
 //!
 //! The command line makes these requests one after the other. Only the last one changes something.
 //!
-//! Limit: one request extends the index of forms for `INDEX_WITHIN`.
+//! Limit: one request extends the index of shapes for `INDEX_WITHIN`.
 
 use super::messages::versions::{
     Candidate, CandidateBody, DeployBody, ListedVersion, OpenInstances, Planned, VersionsPage,
@@ -19,7 +19,7 @@ use crate::versions::stored_events::{self, NoResponse, Sample};
 use crate::versions::{self, AskNode, Unanswered, Versions};
 use cloudlysis_core::access::DEPLOYER_ROLE;
 use cloudlysis_core::manifest::{App, Overrides, StoredApp};
-use cloudlysis_core::plan::forms::Forms;
+use cloudlysis_core::plan::shapes::Shapes;
 use cloudlysis_core::plan::{Finding, Plan, Planner, Severity, unfit_definitions};
 use cloudlysis_core::saga::queries::open_work::OpenWork;
 use cloudlysis_core::{CollectTree, json};
@@ -48,7 +48,7 @@ pub struct Deployments {
     pub(super) versions: Versions,
     bucket: Bucket,
     /// The index, and its last sequence in the bucket.
-    forms: Arc<Mutex<(Forms, u64)>>,
+    shapes: Arc<Mutex<(Shapes, u64)>>,
 }
 
 fn invalid(error: &ApplicationError) -> AdminError {
@@ -82,7 +82,7 @@ async fn load(stored: StoredApp, versions: &Versions) -> Result<App, AdminError>
 impl Deployments {
     #[must_use]
     pub fn new(versions: Versions, broker: JetStreamClient) -> Self {
-        Self { versions, bucket: Bucket(broker), forms: Arc::default() }
+        Self { versions, bucket: Bucket(broker), shapes: Arc::default() }
     }
 
     /// The active version, or else the folder of this node.
@@ -244,24 +244,24 @@ impl Deployments {
         next: &Arc<App>,
         work: OpenWork,
     ) -> Result<Result<Plan, Planned>, AdminError> {
-        let (forms, end) = self.extend_index().await?;
-        if forms.last_seq < end {
-            return Ok(Err(Planned::Indexing { read: forms.last_seq, of: end }));
+        let (shapes, end) = self.extend_index().await?;
+        if shapes.last_seq < end {
+            return Ok(Err(Planned::Indexing { read: shapes.last_seq, of: end }));
         }
 
         let kinds = {
-            let planner = Planner::new(active, next, &forms);
+            let planner = Planner::new(active, next, &shapes);
             next.aggregates.keys().filter(|kind| planner.concerns(kind)).cloned().collect_tree()
         };
         let mut samples = Vec::new();
-        stored_events::sample(&self.bucket.0, &forms, &kinds, |sample| samples.push(sample))
+        stored_events::sample(&self.bucket.0, &shapes, &kinds, |sample| samples.push(sample))
             .await
             .map_err(of_stream)?;
 
         let active = Arc::clone(active);
         let next = Arc::clone(next);
         let plan = task::blocking(move || {
-            let mut planner = Planner::new(&active, &next, &forms);
+            let mut planner = Planner::new(&active, &next, &shapes);
             for sample in samples {
                 match sample {
                     Sample::Example(example) => planner.check_example(&example),
@@ -275,32 +275,32 @@ impl Deployments {
     }
 
     /// Returns the index, and the sequence that it must reach.
-    async fn extend_index(&self) -> Result<(Forms, u64), AdminError> {
+    async fn extend_index(&self) -> Result<(Shapes, u64), AdminError> {
         let (stream, end) = stored_events::extent(&self.bucket.0).await.map_err(of_stream)?;
-        let (forms, stored_seq) = &mut *self.forms.lock().await;
+        let (shapes, stored_seq) = &mut *self.shapes.lock().await;
 
-        let is_valid = |forms: &Forms| forms.stream == stream && forms.last_seq <= end;
-        if !is_valid(forms) {
-            (*forms, *stored_seq) = (Forms::of_stream(stream.clone()), 0);
+        let is_valid = |shapes: &Shapes| shapes.stream == stream && shapes.last_seq <= end;
+        if !is_valid(shapes) {
+            (*shapes, *stored_seq) = (Shapes::of_stream(stream.clone()), 0);
         }
-        if end - forms.last_seq >= STORE_INDEX_AFTER
-            && let Ok(Some(stored)) = self.bucket.forms().await
+        if end - shapes.last_seq >= STORE_INDEX_AFTER
+            && let Ok(Some(stored)) = self.bucket.shapes().await
             && is_valid(&stored)
-            && stored.last_seq > forms.last_seq
+            && stored.last_seq > shapes.last_seq
         {
-            (*stored_seq, *forms) = (stored.last_seq, stored);
+            (*stored_seq, *shapes) = (stored.last_seq, stored);
         }
 
-        stored_events::index(&self.bucket.0, forms, end, Instant::now() + INDEX_WITHIN)
+        stored_events::index(&self.bucket.0, shapes, end, Instant::now() + INDEX_WITHIN)
             .await
             .map_err(of_stream)?;
-        if forms.last_seq - *stored_seq >= STORE_INDEX_AFTER {
-            *stored_seq = forms.last_seq;
-            if let Err(error) = self.bucket.set_forms(forms).await {
+        if shapes.last_seq - *stored_seq >= STORE_INDEX_AFTER {
+            *stored_seq = shapes.last_seq;
+            if let Err(error) = self.bucket.set_shapes(shapes).await {
                 tracing::warn!(%error, "the index of `plan` is kept only in memory");
             }
         }
-        Ok((forms.clone(), end))
+        Ok((shapes.clone(), end))
     }
 
     /// Adds a version, unless its plan has an error that is not accepted. A repetition adds none.

@@ -6,8 +6,8 @@
 use super::aggregates::{Aggregates, error_of, placeholder_command};
 use super::messages::Rfc3339;
 use super::messages::erasures::{
-    AFTER_EVENTS, Erasure, ErasureProgress, ErasureRemains, ErasuresPage, ErasuresQuery, Holder, HoldersPage,
-    HoldingInstance, Place, VersionRemains, ViewRemains,
+    AFTER_EVENTS, Erasure, ErasureProgress, ErasureRemains, ErasuresPage, ErasuresQuery, InstanceWithData,
+    Place, UnerasedInstance, UnerasedPage, VersionRemains, ViewRemains,
 };
 use super::rows::{self, PAGE, PageRequest};
 use super::sagas::Sagas;
@@ -232,7 +232,7 @@ impl Sagas {
         let is_in_store = is_pending || !instances.is_empty();
         let removed_at = changed_at.unwrap_or(Wall::from_ms(0));
         let instances =
-            instances.into_iter().map(|(saga, correlation)| HoldingInstance { saga, correlation });
+            instances.into_iter().map(|(saga, correlation)| InstanceWithData { saga, correlation });
         Ok(ErasureRemains {
             is_searching: is_pending,
             instances: instances.collect(),
@@ -242,21 +242,21 @@ impl Sagas {
     }
 
     /// A page of the instances that have data of erased aggregates.
-    pub(super) fn holders(
+    pub(super) fn unerased(
         &self,
         tenant: Option<&TenantId>,
         page: &PageRequest,
-    ) -> Result<HoldersPage, AdminError> {
+    ) -> Result<UnerasedPage, AdminError> {
         let limit = page.effective_limit(PAGE);
         let found = rows::read(&self.snapshots, |txn| {
-            erasure_report::holders(txn, tenant, page.after.as_bytes(), limit)
+            erasure_report::unerased(txn, tenant, page.after.as_bytes(), limit)
         })?;
 
         let next = rows::next(found.get(limit - 1).map(|last| last.position.clone()));
-        let instances = found.into_iter().map(|holder| {
-            let (tenant_id, saga, correlation) = holder.instance;
-            Holder { tenant_id, saga, correlation, erased_at: holder.erased_at.map(Rfc3339) }
+        let instances = found.into_iter().map(|unerased| {
+            let (tenant_id, saga, correlation) = unerased.instance;
+            UnerasedInstance { tenant_id, saga, correlation, erased_at: unerased.erased_at.map(Rfc3339) }
         });
-        Ok(HoldersPage { instances: instances.collect(), next })
+        Ok(UnerasedPage { instances: instances.collect(), next })
     }
 }

@@ -3,7 +3,8 @@
 use super::rows;
 use super::sagas::{Key, Sagas};
 use cloudlysis_core::CollectTree;
-use cloudlysis_core::saga::history::{self, Comparison, SagaHistory};
+use cloudlysis_core::saga::compare::{Comparison, compare};
+use cloudlysis_core::saga::history::{self, SagaHistory};
 use cloudlysis_core::saga::queries::{self, open_work::why_not_migrated};
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::task;
@@ -67,7 +68,7 @@ impl Sagas {
         let entries = recorded.entries.len();
         let natives = self.application.borrow().app.natives.clone();
         // The comparison runs up to a thousand programs, so it gets a thread of its own.
-        let comparison = task::blocking(move || history::compare(&recorded, &current, &natives)).await;
+        let comparison = task::blocking(move || compare(&recorded, &current, &natives)).await;
         let not_comparable = |detail: String| AdminError::new(Kind::Refused, "not_comparable", detail);
         let comparison = comparison
             .map_err(|error| not_comparable(error.to_string()))?

@@ -8,13 +8,13 @@
 //! The machine gets its new definitions in the same way as at a start: it is recovered from its store. It is drained first,
 //! so that calls in flight get their responses. Settings are not read again; they only change with a restart.
 //!
-//! In `dev`, the process has other nodes beside the runner (`peers`). They change together.
+//! In `dev`, the process has other nodes beside the runner (`local_nodes`). They change together.
 
+mod local_nodes;
 mod partitions;
-mod peers;
 
+pub use local_nodes::LocalNode;
 pub use partitions::Reloaders;
-pub use peers::Peer;
 
 use super::{fields, rows};
 use crate::runner::Application;
@@ -72,7 +72,7 @@ pub struct ReloadContext {
     pub partition: mpsc::Sender<Reload>,
     pub snapshots: Snapshots,
     /// The other nodes of the process.
-    pub peers: Vec<Peer>,
+    pub local_nodes: Vec<LocalNode>,
     /// The default deadline for requests in flight.
     pub deadline: Duration,
 }
@@ -192,8 +192,8 @@ fn saga_differences(old: &App, new: &App) -> Vec<Change> {
 /// Compares the manifests of one kind.
 type Compare = fn(&App, &App) -> Vec<Change>;
 
-/// The manifests that only peers use.
-const OF_PEERS: [(&str, Compare); 2] = [
+/// The manifests that only local nodes use.
+const OF_LOCAL_NODES: [(&str, Compare); 2] = [
     ("aggregate", |old, new| differences("aggregate", &old.aggregates, &new.aggregates)),
     ("projection", |old, new| differences("projection", &old.projections, &new.projections)),
 ];
@@ -211,18 +211,18 @@ impl ReloadContext {
 
         let mut changed = Vec::new();
         let mut elsewhere = Vec::new();
-        for (kind, compare) in OF_PEERS {
-            match self.peers.iter().find(|peer| peer.kind == kind) {
+        for (kind, compare) in OF_LOCAL_NODES {
+            match self.local_nodes.iter().find(|node| node.kind == kind) {
                 // If its last reload failed, it has older manifests than the runner.
-                Some(peer) => changed.extend(compare(&peer.current.borrow(), new)),
+                Some(node) => changed.extend(compare(&node.current.borrow(), new)),
                 None => elsewhere.extend(compare(old, new)),
             }
         }
 
-        // Only a process with peers has a gateway, which uses the roles and the webhooks.
+        // Only a process with local nodes has a gateway, which uses the roles and the webhooks.
         let mut of_gateway = differences("role", &old.roles, &new.roles);
         of_gateway.extend(differences("webhook", &old.webhooks, &new.webhooks));
-        if self.peers.is_empty() {
+        if self.local_nodes.is_empty() {
             elsewhere.extend(of_gateway);
         } else {
             changed.extend(of_gateway);
@@ -358,7 +358,7 @@ impl Reloader {
 }
 
 /// New manifests that have passed all checks.
-struct Plan {
+struct CheckedReload {
     next: Application,
     changed: Vec<Change>,
     elsewhere: Vec<Change>,
@@ -366,7 +366,7 @@ struct Plan {
 
 impl ReloadContext {
     /// Reads and checks the manifests. It blocks, and changes nothing.
-    fn plan(&self, removable: Removable) -> Result<Plan, ReloadError> {
+    fn plan(&self, removable: Removable) -> Result<CheckedReload, ReloadError> {
         if let Some(deployed) = self.versions.deployed() {
             let detail = format!(
                 "version {} is deployed, so the folder is not used: use `cloudlysis deploy`",
@@ -379,7 +379,7 @@ impl ReloadContext {
         let old = Arc::clone(&self.current.borrow().app);
         let (changed, elsewhere) = self.compare(&old, &new);
 
-        let scope = if self.peers.is_empty() { Scope::Runner } else { Scope::AllRoles };
+        let scope = if self.local_nodes.is_empty() { Scope::Runner } else { Scope::AllRoles };
         let why_not = rows::read(&self.snapshots, |txn| match removable {
             Removable::Finished => why_not_reloadable(txn, &old, &new, scope),
             Removable::All => why_not_restartable(txn, &old, &new),
@@ -396,7 +396,7 @@ impl ReloadContext {
 
         let next = Application::new(Arc::new(new), &self.connection, &self.secrets, self.proxy.clone())
             .map_err(AdminError::unreadable)?;
-        Ok(Plan { next, changed, elsewhere })
+        Ok(CheckedReload { next, changed, elsewhere })
     }
 
     /// Checks the new manifests, and gives them to the nodes of this process if they differ.
@@ -404,7 +404,7 @@ impl ReloadContext {
         let context = self.clone();
         let plan = task::blocking(move || context.plan(removable)).await;
         let plan = plan.map_err(|_| AdminError::unreadable("the manifests could not be compared"))?;
-        let Plan { next, changed, elsewhere } = plan?;
+        let CheckedReload { next, changed, elsewhere } = plan?;
         if changed.is_empty() {
             self.versions.reloaded(next.app);
             self.current.send_modify(|current| current.fingerprint = next.fingerprint);
@@ -419,7 +419,9 @@ impl ReloadContext {
             current.send_replace(next);
         };
         let deadline = Instant::now() + timeout;
-        let report = peers::replace_all(&self.peers, &self.partition, &app, &changed, deadline, swap).await?;
+        let report =
+            local_nodes::replace_all(&self.local_nodes, &self.partition, &app, &changed, deadline, swap)
+                .await?;
 
         let names: Vec<_> = changed.iter().map(|one| format!("{} {}", one.kind, one.name)).collect();
         tracing::info!(changed = names.join(", "), in_flight = report.left.in_flight, "reloaded");

@@ -13,7 +13,7 @@ use crate::versions::stored_events::{self, NoResponse, Sample};
 use cloudlysis_core::aggregate::known_events;
 use cloudlysis_core::consumer::requests::Inspect;
 use cloudlysis_core::manifest::{AggregateDef, App, CLAIMS};
-use cloudlysis_core::plan::forms::Forms;
+use cloudlysis_core::plan::shapes::Shapes;
 use cloudlysis_core::plan::why_unreadable;
 use cloudlysis_core::wire::envelope::{COMMAND_REFUSED, EventMessage};
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
@@ -206,7 +206,7 @@ pub async fn search(
     let end = before + of.min(places_max);
 
     let mut unknown = UnknownEventTypes::default();
-    let mut forms = Forms::default();
+    let mut forms = Shapes::default();
     while forms.last_seq < end {
         let messages = stored_events::read_after(broker, forms.last_seq).await.map_err(no_response)?;
         for message in messages.iter().take_while(|message| message.seq <= end) {

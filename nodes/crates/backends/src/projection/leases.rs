@@ -40,7 +40,7 @@ pub(super) struct Missed {
 }
 
 #[derive(Debug)]
-struct Lease {
+struct ReadLease {
     renewed_at: Now,
     checkpoint: u64,
     missed: Missed,
@@ -50,7 +50,7 @@ struct Lease {
     applied_since: Option<Mono>,
 }
 
-impl Lease {
+impl ReadLease {
     /// The monotonic clock stands still while a machine is suspended, and the wall clock can be set back.
     fn has_expired(&self, now: Now) -> bool {
         now.mono.ms_since(self.renewed_at.mono).max(now.wall.ms_since(self.renewed_at.wall)) > LEASE_MS
@@ -59,12 +59,12 @@ impl Lease {
 
 /// The leases, by the names of the versions.
 #[derive(Debug)]
-pub(super) struct Leases {
+pub(super) struct ReadLeases {
     are_needed: bool,
-    all: Mutex<BTreeMap<Name, Lease>>,
+    all: Mutex<BTreeMap<Name, ReadLease>>,
 }
 
-impl Leases {
+impl ReadLeases {
     pub(super) fn new(are_needed: bool) -> Self {
         Self { are_needed, all: Mutex::default() }
     }
@@ -92,7 +92,7 @@ impl Leases {
 
     /// A version that begins its build has no rows, so it has missed no erasure.
     pub(super) fn grant(&self, version: &Name, now: Now) {
-        let lease = Lease {
+        let lease = ReadLease {
             renewed_at: now,
             checkpoint: 0,
             missed: Missed::default(),
@@ -120,7 +120,7 @@ impl Leases {
 
         all.insert(
             version.clone(),
-            Lease { renewed_at: requested_at, checkpoint, missed, held_since, applied_since },
+            ReadLease { renewed_at: requested_at, checkpoint, missed, held_since, applied_since },
         );
     }
 
@@ -135,7 +135,7 @@ impl Leases {
         self.locked().remove(version);
     }
 
-    fn locked(&self) -> MutexGuard<'_, BTreeMap<Name, Lease>> {
+    fn locked(&self) -> MutexGuard<'_, BTreeMap<Name, ReadLease>> {
         self.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -156,7 +156,7 @@ mod tests {
     #[test]
     fn a_replica_serves_only_while_no_erasure_can_have_passed_it() {
         let view = Name::parse("orders").expect("a name");
-        let leases = Leases::new(true);
+        let leases = ReadLeases::new(true);
         let missed = |stream_end| Some(Missed { up_to: Some(stream_end), ..Missed::default() });
         let held_after = |observed: Observation, stream_end| {
             let now = observed.requested_at;

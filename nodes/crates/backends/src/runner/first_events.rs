@@ -1,10 +1,10 @@
-//! Reads the events with which saga instances have started, for their restart.
+//! Reads single events for a runner: those with which instances have started, and the earlier ones of an aggregate.
 
-use cloudlysis_core::CollectTree;
 use cloudlysis_core::batch::{EventsRead, ReadEvents};
-use cloudlysis_core::runner::Input;
+use cloudlysis_core::runner::{Input, ReadSubject, SubjectRead};
 use cloudlysis_core::wire::envelope::EventMessage;
 use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_core::{CollectTree, Outcome};
 use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient, MessageSelector, StoredMessage};
 use futures_util::future::join_all;
 
@@ -15,6 +15,16 @@ pub(super) async fn read(broker: JetStreamClient, ReadEvents { batch, sequences 
     let reads = sequences.into_iter().map(|stream_seq| read_one(&broker, stream_seq));
     let events = join_all(reads).await.into_iter().flatten().collect_tree();
     Input::EventsRead(Box::new(EventsRead { batch, events }))
+}
+
+/// Reads the next message of a subject. Without a response of the broker, the runner repeats its request.
+pub(super) async fn read_subject(broker: JetStreamClient, request: ReadSubject) -> Input {
+    let next = MessageSelector::NextOn(&request.subject, request.from_seq);
+    let outcome = match broker.message(broker.stream(EVENTS), next).await {
+        ApiResponse::Ok(stored) => Outcome::Done(stored.map(|stored| (stored.seq, stored.payload.to_vec()))),
+        ApiResponse::Error(_) | ApiResponse::NoResponse => Outcome::Unknown,
+    };
+    Input::SubjectRead(Box::new(SubjectRead { request, outcome }))
 }
 
 async fn read_one(broker: &JetStreamClient, stream_seq: u64) -> Option<(u64, Result<EventMessage, String>)> {

@@ -12,10 +12,12 @@
 //! - INV-DEP-3: a version has no effect before it is in the bucket, and then every running node reaches it.
 //! - INV-DEP-10: a node trusts the roles of a version only for a minute after it has last read the bucket.
 
+mod earlier;
 mod fault;
 mod gate;
 pub mod stored_events;
 
+pub use earlier::EarlierSagas;
 pub use fault::Fault;
 pub use gate::{Gate, VERSION_HEADER, admit};
 
@@ -40,7 +42,7 @@ const POLL_IN_VAIN_EVERY: Duration = Duration::from_secs(30);
 /// The shortest pause between two polls.
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(25);
 /// An aggregate node decides nothing if it could not read the bucket for this time.
-pub const LEASE: Duration = Duration::from_secs(10);
+pub const VERSION_LEASE: Duration = Duration::from_secs(10);
 /// After this time it lets no caller in either, if the application has roles. That is longer than a failover of NATS.
 pub const LEASE_OF_ROLES: Duration = Duration::from_secs(60);
 
@@ -192,7 +194,8 @@ impl Versions {
     /// Whether the process may have missed a deployment.
     #[must_use]
     pub fn is_lease_over(&self) -> bool {
-        self.0.latest.borrow().version() > 0 && self.state().polled_at.is_some_and(|at| at.elapsed() > LEASE)
+        self.0.latest.borrow().version() > 0
+            && self.state().polled_at.is_some_and(|at| at.elapsed() > VERSION_LEASE)
     }
 
     fn may_have_outdated_roles(&self) -> bool {
@@ -244,16 +247,24 @@ impl Versions {
     /// # Errors
     /// Why it cannot.
     pub async fn load(&self, stored: StoredApp) -> Result<Arc<App>, String> {
-        let own = self.latest();
+        let app = self.compile(stored).await?;
         let check = Arc::clone(&self.0.check);
-        let load = move || {
+        task::blocking(move || check(&app).map(|()| Arc::new(app)))
+            .await
+            .map_err(|error| error.to_string())?
+    }
+
+    /// Compiles a version of the application that this process runs.
+    async fn compile(&self, stored: StoredApp) -> Result<App, String> {
+        let own = self.latest();
+        let compile = move || {
             let app = application::load_stored(&stored, &own.zones).map_err(|error| error.to_string())?;
             if app.name != own.name {
                 return Err(format!("it is the application `{}`, and not `{}`", app.name, own.name));
             }
-            check(&app).map(|()| Arc::new(app))
+            Ok(app)
         };
-        task::blocking(load).await.map_err(|error| error.to_string())?
+        task::blocking(compile).await.map_err(|error| error.to_string())?
     }
 
     /// Reads the active version, and then follows the bucket. The streams must exist. A second call does nothing.

@@ -6,7 +6,7 @@
 
 use super::gate::version_in;
 use crate::load;
-use cloudlysis_core::plan::forms::Forms;
+use cloudlysis_core::plan::shapes::Shapes;
 use cloudlysis_core::plan::{History, StoredEvent};
 use cloudlysis_core::wire::envelope::EventMessage;
 use cloudlysis_core::wire::id::Name;
@@ -95,7 +95,7 @@ pub(crate) async fn read_after(
 /// Adds the messages up to `end` to the index, until the deadline.
 pub(crate) async fn index(
     broker: &JetStreamClient,
-    forms: &mut Forms,
+    forms: &mut Shapes,
     end: u64,
     deadline: Instant,
 ) -> Result<(), NoResponse> {
@@ -113,7 +113,7 @@ pub(crate) async fn index(
 /// If the broker does not respond.
 pub async fn sample(
     broker: &JetStreamClient,
-    forms: &Forms,
+    forms: &Shapes,
     kinds: &BTreeSet<Name>,
     mut visit: impl FnMut(Sample),
 ) -> Result<(), NoResponse> {

@@ -13,8 +13,8 @@ use crate::telemetry;
 use cloudlysis_core::journal::follower::{Damage, Follower, Saved, Step};
 use cloudlysis_core::journal::message::DecodeError;
 use cloudlysis_core::journal::owner::Owner;
-use cloudlysis_core::journal::peers::Role;
 use cloudlysis_core::journal::position::{Link, Position, needs_parent};
+use cloudlysis_core::journal::presence::Role;
 use cloudlysis_core::journal::stream::JournalName;
 use cloudlysis_core::{Halt, Mono, Store};
 use cloudlysis_io_nats::journal::{id_of, partition_of};
@@ -158,7 +158,7 @@ impl Following {
                 }
             }
 
-            let step = follower.next(self.replica.now(), &self.replica.state().peers);
+            let step = follower.next(self.replica.now(), &self.replica.state().replicas);
             match step {
                 Step::Send(request) => {
                     let response = journal.send(request).await;

@@ -21,7 +21,7 @@ use crate::random::unique_id;
 use crate::stream_usage::StreamUsage;
 use crate::telemetry;
 use cloudlysis_core::journal::message::{FORMAT, ProcessId};
-use cloudlysis_core::journal::peers::{PRESENCE_MS, PROBE_MS, Peers, Presence, Role, SILENCE_MS};
+use cloudlysis_core::journal::presence::{PRESENCE_MS, PROBE_MS, Presence, Replicas, Role, SILENCE_MS};
 use cloudlysis_core::journal::stream::JournalName;
 use cloudlysis_core::journal::{Config, Limits};
 use cloudlysis_core::partitions::Child;
@@ -54,7 +54,7 @@ struct Shared {
 #[derive(Debug)]
 struct State {
     presence: Presence,
-    peers: Peers,
+    replicas: Replicas,
     /// `None` while the role needs no report: the partition starts, or has halted.
     reported_at: Option<Mono>,
     /// When the owner last had a confirmation.
@@ -92,7 +92,7 @@ impl Replica {
         };
         let state = State {
             presence,
-            peers: Peers::new(process),
+            replicas: Replicas::new(process),
             reported_at: None,
             confirmed_at: Mono::ZERO,
             is_full: false,
@@ -235,7 +235,7 @@ impl Replica {
         let state = self.state();
 
         let mut warnings = state.warnings.clone();
-        if now >= Mono::ZERO.plus_ms(SILENCE_MS) && state.peers.listening_since(now).is_none() {
+        if now >= Mono::ZERO.plus_ms(SILENCE_MS) && state.replicas.listening_since(now).is_none() {
             let subject = self.name().presence_subject();
             warnings.push(format!(
                 "no takeover is possible, because this runner does not hear itself on {subject}"
@@ -255,7 +255,7 @@ impl Replica {
             presence.role = Role::Absent;
         }
 
-        let last = state.peers.present(now, &presence.journal).map(|other| other.seq).max();
+        let last = state.replicas.present(now, &presence.journal).map(|other| other.seq).max();
         let lag = last.unwrap_or_default().saturating_sub(presence.seq);
         (presence, lag)
     }
@@ -263,7 +263,7 @@ impl Replica {
     fn to_probe(&self) -> Option<ProcessId> {
         let state = self.state();
         state
-            .peers
+            .replicas
             .to_probe(self.now(), &state.presence.journal)
             .filter(|_| state.presence.role == Role::Standby)
     }
@@ -276,7 +276,7 @@ impl Replica {
             self.name(),
             &presence,
             lag,
-            state.peers.present(self.now(), &presence.journal),
+            state.replicas.present(self.now(), &presence.journal),
         );
         presence
     }
@@ -296,7 +296,7 @@ async fn exchange_presence(journal: Journal, shared: Weak<Shared>) {
 
         let Some(replica) = shared.upgrade().map(Replica) else { return };
         match heard {
-            Some(presence) => replica.state().peers.hear(replica.now(), presence),
+            Some(presence) => replica.state().replicas.hear(replica.now(), presence),
             None => journal.announce(&replica.presence()).await,
         }
     }
@@ -316,7 +316,7 @@ async fn probe_owner(journal: Journal, own: ProcessId, shared: Weak<Shared>) {
 
         let Some(replica) = shared.upgrade().map(Replica) else { return };
         match missed {
-            Some(owner) => replica.state().peers.miss(replica.now(), owner),
+            Some(owner) => replica.state().replicas.miss(replica.now(), owner),
             None => probes.send(replica.to_probe()).await,
         }
     }

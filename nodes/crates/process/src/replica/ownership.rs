@@ -4,8 +4,8 @@
 use super::{Orders, Replica};
 use crate::telemetry;
 use cloudlysis_core::journal::owner::{Confirmation, Lost, Owner, Step};
-use cloudlysis_core::journal::peers::Role;
 use cloudlysis_core::journal::position::{Link, Position};
+use cloudlysis_core::journal::presence::Role;
 use cloudlysis_core::partitions::{Child, divide};
 use cloudlysis_core::{Halt, Store, StoreError, Txn, WriteBatch};
 use cloudlysis_io_nats::store::HeedStore;
@@ -106,7 +106,7 @@ impl Ownership {
     fn report_progress(&self) {
         let mut state = self.replica.state();
         state.is_full = self.owner.is_full();
-        state.can_split = self.owner.can_split(self.replica.now(), &state.peers);
+        state.can_split = self.owner.can_split(self.replica.now(), &state.replicas);
         drop(state);
 
         self.report(if self.owner.has_released() { Role::Absent } else { Role::Owner });
@@ -119,9 +119,9 @@ impl Ownership {
             return Ok(());
         }
 
-        // The copy of the peers keeps the lock free while the store is read.
-        let peers = self.replica.state().peers.clone();
-        self.owner.maintain(now, &peers, &store.begin()?)
+        // The copy of the replicas keeps the lock free while the store is read.
+        let replicas = self.replica.state().replicas.clone();
+        self.owner.maintain(now, &replicas, &store.begin()?)
     }
 
     pub(crate) fn take_end_of_split(&self) -> bool {

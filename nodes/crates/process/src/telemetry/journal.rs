@@ -1,6 +1,6 @@
 //! The metrics of a journal in a stream.
 
-use cloudlysis_core::journal::peers::{Presence, Role};
+use cloudlysis_core::journal::presence::{Presence, Role};
 use cloudlysis_core::journal::stream::JournalName;
 use metrics::{counter, gauge, histogram};
 use std::time::Duration;

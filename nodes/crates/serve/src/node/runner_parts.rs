@@ -14,14 +14,14 @@ use cloudlysis_backends::admin::schedules::Schedules;
 use cloudlysis_backends::admin::signal_service::Signals;
 use cloudlysis_backends::jobs::{JobClient, Jobs};
 use cloudlysis_backends::runner::{Application, RunnerAdapter, gauges};
-use cloudlysis_backends::versions::Gate;
+use cloudlysis_backends::versions::{EarlierSagas, Gate};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::fairness;
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::manifest::StoredApp;
 use cloudlysis_core::manifest::{App, EffectDef, LimitScope};
 use cloudlysis_core::plan::with_guards_after;
-use cloudlysis_core::runner::{Config, Mode, stored_app};
+use cloudlysis_core::runner::{self, Config, Mode, stored_app};
 use cloudlysis_core::saga::queries::open_work::OpenWork;
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole};
@@ -190,6 +190,7 @@ pub(super) fn config(
     let narrows = common.placed.narrows();
     let partitions = common.placed.count();
     let snapshots = store.snapshots();
+    let earlier = EarlierSagas::new(common.versions.clone(), common.broker.clone());
 
     move || {
         let app = Arc::clone(&application.borrow().app);
@@ -207,8 +208,17 @@ pub(super) fn config(
             effects.extend(app.jobs().map(|job| (job.name.clone(), Arc::new(job.clone()))));
         }
 
+        let is_rebuilding =
+            || snapshots.read_last_checkpoint(runner::needs_versions).is_ok_and(|needs| needs == Ok(true));
+        let mut saga_versions = BTreeMap::new();
+        if runs_sagas(mode) && app.version() > 1 && (settings.is_on(Key::Adopt) || is_rebuilding()) {
+            saga_versions = earlier.before(app.version());
+        }
+        saga_versions.extend((app.version() > 0).then(|| (app.version(), sagas.clone())));
+
         Config {
             sagas,
+            saga_versions,
             natives: app.natives.clone(),
             view_sources: app.view_sources(),
             effects,
@@ -230,7 +240,7 @@ pub(super) fn config(
             retention_ms: settings.number(Key::RetentionMs),
             gas_max: settings.number(Key::GasMax),
             listed_sources_max: cloudlysis_core::defaults::LISTED_SOURCES_MAX,
-            waiting_max: cloudlysis_core::saga::WAITING_MAX,
+            inbox_steps_max: runner::INBOX_STEPS_MAX,
             fairness: fairness::Limits::default(),
             seed,
             faults: InjectedFaults::NONE,

@@ -29,7 +29,7 @@ pub fn sink(common: &Common, store: HeedStore) -> Result<Node, ServeError> {
     let source = Source { shared: queries.shared(), erased: queries.erased(), directory };
 
     // Changes that were not written are no loss: writers that start compare each table with its view.
-    let mut app = node.peer.as_ref().expect("a projection node is a peer").current.subscribe();
+    let mut app = node.local_node.as_ref().expect("a projection node is a peer").current.subscribe();
     let writing = Arc::clone(&sink);
     let broker = common.broker.clone();
     let settings = common.settings.clone();

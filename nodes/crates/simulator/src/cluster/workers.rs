@@ -13,7 +13,7 @@
 use super::{Cluster, MS, Observation};
 use cloudlysis_core::effect::job::{JobRefusal, JobRequest, JobResponse, JobsQueued, Report, TakenJob};
 use cloudlysis_core::effect::{self, NotSent, Responded, queries};
-use cloudlysis_core::manifest::{EffectDef, EffectRequest, Meaning};
+use cloudlysis_core::manifest::{EffectDef, EffectRequest, StatusClass};
 use cloudlysis_core::runner::{Input, JobResponded};
 use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_core::{Outcome, Token};
@@ -180,9 +180,9 @@ impl Cluster {
 fn report_of(def: &EffectDef, response: Responded) -> Report {
     let Responded { status, body, .. } = response;
     let retry = match def.meaning(status) {
-        Meaning::Succeeded => return Report::Complete { result: body },
-        Meaning::Failed => false,
-        Meaning::NotNow | Meaning::Unclear => true,
+        StatusClass::Succeeded => return Report::Complete { result: body },
+        StatusClass::Failed => false,
+        StatusClass::NotNow | StatusClass::Unclear => true,
     };
 
     let error = body.as_str().or(body["error"].as_str()).unwrap_or("failed").to_owned();

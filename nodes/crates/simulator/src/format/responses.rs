@@ -9,7 +9,7 @@
 
 use super::{first_byte, names};
 use cloudlysis_core::effect::Responded;
-use cloudlysis_core::manifest::{App, EffectDef, Meaning};
+use cloudlysis_core::manifest::{App, EffectDef, StatusClass};
 use cloudlysis_core::program::reader::{Fields, Reader};
 use cloudlysis_core::source::yaml::{Node, Yaml};
 use cloudlysis_core::wire::id::Name;
@@ -59,8 +59,10 @@ fn respond(node: &Node, def: &EffectDef, reader: &mut Reader<'_>) -> Option<Resp
         return None;
     }
     let (status, body) = match (succeeded, failed, status) {
-        (Some(body), None, None) => (usual_status(def, Meaning::Succeeded, node, reader)?, body.to_json()),
-        (None, Some(body), None) => (usual_status(def, Meaning::Failed, node, reader)?, body.to_json()),
+        (Some(body), None, None) => {
+            (usual_status(def, StatusClass::Succeeded, node, reader)?, body.to_json())
+        }
+        (None, Some(body), None) => (usual_status(def, StatusClass::Failed, node, reader)?, body.to_json()),
         (None, None, Some(status)) => {
             let status = reader.integer(status, 100, 599)?;
             (u16::try_from(status).unwrap_or(u16::MAX), body.map_or(Value::Null, Node::to_json))
@@ -87,17 +89,17 @@ fn respond(node: &Node, def: &EffectDef, reader: &mut Reader<'_>) -> Option<Resp
 
 /// Why the runner would refuse this as the result of a job.
 pub(crate) fn refused_result(def: &EffectDef, status: u16, body: &Value) -> Option<String> {
-    let is_result = def.worker().is_some() && def.meaning(status) == Meaning::Succeeded;
+    let is_result = def.worker().is_some() && def.meaning(status) == StatusClass::Succeeded;
     let schema = def.response.as_ref().filter(|_| is_result)?;
     schema.check("result", body).err().map(|error| error.to_string())
 }
 
 /// A status with this meaning for the effect: 200 or 422 if one of them has it, or else the lowest.
-pub(crate) fn status_with(def: &EffectDef, meaning: Meaning) -> Option<u16> {
+pub(crate) fn status_with(def: &EffectDef, meaning: StatusClass) -> Option<u16> {
     [200, 422].into_iter().chain(100..600).find(|status| def.meaning(*status) == meaning)
 }
 
-fn usual_status(def: &EffectDef, meaning: Meaning, node: &Node, reader: &mut Reader<'_>) -> Option<u16> {
+fn usual_status(def: &EffectDef, meaning: StatusClass, node: &Node, reader: &mut Reader<'_>) -> Option<u16> {
     let status = status_with(def, meaning);
     if status.is_none() {
         let message = format!("no status has this meaning for effect `{}`", def.name);

@@ -12,7 +12,7 @@ use super::{Profile, Simulation, payloads};
 use crate::cluster::{NodeFault, NodeId};
 use crate::named::Named as _;
 use cloudlysis_core::Wall;
-use cloudlysis_core::journal::peers::SILENCE_MS;
+use cloudlysis_core::journal::presence::SILENCE_MS;
 use cloudlysis_core::program::dag::ValueTemplate;
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
 use cloudlysis_core::wire::id::{EntityId, TenantId};

@@ -151,10 +151,10 @@ impl LocalRoles {
             // A sink cannot reload, and its tables must equal the views.
             let reloaded =
                 [&roles.aggregate].into_iter().chain(roles.sink.is_none().then_some(&roles.projection));
-            let peers = reloaded.filter_map(|role| role.node.peer.clone()).collect();
+            let local_nodes = reloaded.filter_map(|role| role.node.local_node.clone()).collect();
             let nodes = roles.for_runner(None);
             let start = |common: &Common, store| {
-                Ok((node::runner(&Common { peers, ..common.clone() }, store, nodes)?, ()))
+                Ok((node::runner(&Common { local_nodes, ..common.clone() }, store, nodes)?, ()))
             };
             roles.runner = Some(starter.start(stored, start)?.0);
         }

@@ -1,9 +1,14 @@
-//! The top-level modules of a crate do not import each other in a cycle. Test code may import anything.
+//! The top-level modules of a crate do not import each other in a cycle, nor do the parts of the [`LARGE_MODULES`]. Test code may
+//! import anything.
 
 use crate::assert_none;
 use crate::packages::{self, module_path};
 use crate::tokens::{item_length, production_tokens, tokens};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The `src` folder of a crate, and one of its top-level modules.
+const LARGE_MODULES: [(&str, &str); 2] =
+    [("core/crates/runner/src/", "saga"), ("core/crates/runner/src/", "runner")];
 
 pub(crate) type Graph<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
@@ -36,8 +41,8 @@ fn first_words<'a>(path: &[&'a str]) -> Vec<&'a str> {
     words
 }
 
-/// The names in the root of the crate that some code refers to. `depth` is the number of `super`s that lead there.
-fn names_in_root<'a>(code: &[&'a str], depth: usize) -> Vec<&'a str> {
+/// The names in the module `root` that some code refers to. `depth` is the number of `super`s that lead there.
+fn names_in_root<'a>(code: &[&'a str], root: &'a str, depth: usize) -> Vec<&'a str> {
     let up_to_root = ["super", "::"].repeat(depth);
     let mut names = Vec::new();
     let mut rest = code;
@@ -45,9 +50,8 @@ fn names_in_root<'a>(code: &[&'a str], depth: usize) -> Vec<&'a str> {
         let mut length = 1;
         if let ["mod", _, "{", ..] = rest {
             length = item_length(rest);
-            names.extend(names_in_root(&rest[3..length], depth + 1));
-        } else if let Some(path) = rest.strip_prefix(&["crate", "::"]).or(rest.strip_prefix(&up_to_root[..]))
-        {
+            names.extend(names_in_root(&rest[3..length], root, depth + 1));
+        } else if let Some(path) = rest.strip_prefix(&[root, "::"]).or(rest.strip_prefix(&up_to_root[..])) {
             names.extend(first_words(path));
         }
         rest = &rest[length..];
@@ -69,15 +73,15 @@ fn origins(root: &str) -> BTreeMap<&str, &str> {
     origins
 }
 
-/// The groups of modules that import each other. Each file is its path inside `src`, and its text.
-fn cycles<'a>(files: &[(&'a str, &'a str)]) -> BTreeSet<Vec<&'a str>> {
-    let root = files.iter().find(|(path, _)| *path == "lib.rs");
-    let origins = root.map(|(_, text)| origins(text)).unwrap_or_default();
+/// The groups of modules in `root` that import each other. Each file is its path inside the folder of `root`, and its text.
+fn cycles<'a>(root: &'a str, files: &[(&'a str, &'a str)]) -> BTreeSet<Vec<&'a str>> {
+    let root_file = files.iter().find(|(path, _)| ["lib.rs", "mod.rs"].contains(path));
+    let origins = root_file.map(|(_, text)| origins(text)).unwrap_or_default();
 
     let mut graph = Graph::new();
-    for (path, text) in files {
+    for (path, text) in files.iter().filter(|(path, _)| *path != "mod.rs") {
         let modules = module_path(path);
-        let names = names_in_root(&production_tokens(&tokens(text)), modules.len());
+        let names = names_in_root(&production_tokens(&tokens(text)), root, modules.len());
         let imported = names.into_iter().map(|name| origins.get(name).copied().unwrap_or(name));
         graph.entry(modules[0]).or_default().extend(imported.filter(|name| *name != modules[0]));
     }
@@ -98,15 +102,35 @@ fn no_crate_has_an_import_cycle() {
     let mut problems = Vec::new();
     for package in packages::all() {
         let src = format!("{}src/", package.folder);
-        let production = package.sources().into_iter().filter(|file| !file.is_test());
-        let files: Vec<_> =
-            production.filter_map(|file| Some((file.path.strip_prefix(&src)?, file.text.as_str()))).collect();
+        let modules = LARGE_MODULES.iter().filter(|(folder, _)| *folder == src);
+        let mut roots = vec![("crate", src.clone())];
+        roots.extend(modules.map(|(_, module)| (*module, format!("{src}{module}/"))));
 
-        for cycle in cycles(&files) {
-            problems.push(format!("{src}: these modules import each other: {}", cycle.join(", ")));
+        for (root, folder) in roots {
+            let production = package.sources().into_iter().filter(|file| !file.is_test());
+            let files: Vec<_> = production
+                .filter_map(|file| Some((file.path.strip_prefix(&folder)?, file.text.as_str())))
+                .collect();
+            assert!(root == "crate" || !files.is_empty(), "{folder} has moved");
+
+            for cycle in cycles(root, &files) {
+                problems.push(format!("{folder}: these modules import each other: {}", cycle.join(", ")));
+            }
         }
     }
     assert_none(&problems);
+}
+
+#[test]
+fn a_planted_cycle_in_a_module_is_found() {
+    let files = [
+        ("mod.rs", "pub use b::B; struct Shared;"),
+        ("a.rs", "use crate::saga::{B, Shared};"),
+        ("b/inner.rs", "use crate::saga; fn f() { saga::c::g() }"),
+        ("c.rs", "use super::a;"),
+        ("d.rs", "use super::{a, Shared};"),
+    ];
+    assert_eq!(cycles("saga", &files), BTreeSet::from([vec!["a", "b", "c"]]));
 }
 
 #[test]
@@ -118,6 +142,6 @@ fn a_planted_cycle_is_found() {
         ("c/mod.rs", "mod inline { use super::super::a; }"),
         ("d.rs", "// crate::a\n mod inline { use super::a; } #[cfg(test)] mod tests { use crate::a; }"),
     ];
-    assert_eq!(cycles(&files), BTreeSet::from([vec!["a", "b", "c"]]));
-    assert_eq!(cycles(&files[1..]), BTreeSet::new());
+    assert_eq!(cycles("crate", &files), BTreeSet::from([vec!["a", "b", "c"]]));
+    assert_eq!(cycles("crate", &files[1..]), BTreeSet::new());
 }

@@ -17,7 +17,7 @@ enum Move {
     /// The first response arrives, and the commit of its turn has no response.
     FailCommit(Committed),
     /// Another writer reserves the stock.
-    Rival,
+    OtherWriter,
     /// Time passes until all pauses and timeouts are over.
     Wait,
     /// The node crashes, and its callers repeat their commands.
@@ -26,7 +26,7 @@ enum Move {
 
 fn possible(world: &World) -> Vec<Move> {
     let mut actions = vec![Move::Wait, Move::Crash];
-    actions.extend((world.rivals == 0).then_some(Move::Rival));
+    actions.extend((world.other_writes == 0).then_some(Move::OtherWriter));
     actions.extend((0..world.requests.len().min(2)).map(Move::Reach));
     actions.extend((0..world.responses.len().min(2)).map(Move::Response));
     if !world.requests.is_empty() {
@@ -68,7 +68,7 @@ fn step(world: &mut World, action: &Move) {
                 submit(world);
             }
         }
-        Move::Rival => world.rival(0, false),
+        Move::OtherWriter => world.other_writer(0, false),
         Move::Wait => world.wait(LIMITS.response_timeout_ms),
         Move::Crash => {
             world.crash();
@@ -83,7 +83,7 @@ fn no_order_of_events_gives_a_command_two_outcomes() {
     for (style, depth) in [(Style::Single, 6), (Style::Cluster, 5)] {
         let mut world = World::new(style);
         // Enough stock for one of the two commands.
-        world.log.rival(&add("tea", "rival", 1), &[("stock_added", serde_json::json!({ "qty": 1 }))]);
+        world.log.other_writer(&add("tea", "other", 1), &[("stock_added", serde_json::json!({ "qty": 1 }))]);
         submit(&mut world);
         let worlds = explore(world, quick_or_full(4, depth), possible, step);
         assert!(worlds > quick_or_full(100, 1_000), "{worlds}");

@@ -16,7 +16,7 @@ const WAITS_MS: u64 = 1_000;
 fn with_many_events() -> (Harness<Aggregate>, EventLog) {
     let mut log = EventLog::new(Style::Single);
     for nth in 0..5 {
-        log.rival(&add("tea", &format!("c-{nth}"), 1), &[("stock_added", json!({ "qty": 1 }))]);
+        log.other_writer(&add("tea", &format!("c-{nth}"), 1), &[("stock_added", json!({ "qty": 1 }))]);
     }
     let limits = Limits { loading_ms_max: WAITS_MS, ..LIMITS };
     let mut harness = Harness::new(Config { limits, ..config() });

@@ -205,7 +205,7 @@ impl EventLog {
             found,
             subjects,
             consumer: None,
-            has_lease: false,
+            has_leader_lease: false,
             siblings: Siblings::default(),
             losses: self.losses.clone(),
         }
@@ -240,7 +240,7 @@ impl EventLog {
     }
 
     /// Stores the events of another writer, decided on the current state.
-    fn rival(&mut self, command: &Command, events: &[(&str, Value)]) -> u64 {
+    fn other_writer(&mut self, command: &Command, events: &[(&str, Value)]) -> u64 {
         let (key, subject) = (key_of(command), subject(command));
         let version = self.read(&subject).last().map_or(1, |last| last.last_version() + 1);
         let event = |(kind, payload): &(&str, Value)| Event {
@@ -255,7 +255,7 @@ impl EventLog {
             events: events.iter().map(event).collect(),
             command_id: Some(command.command_id.clone()),
             timestamp: None,
-            context: Context::generate("rival"),
+            context: Context::generate("other"),
             caller: None,
             reply: None,
         };

@@ -56,13 +56,13 @@ fn a_precondition_is_checked_on_the_state_that_the_append_expects() {
     submit(&mut harness, &mut log, 1, add("tea", "c-1", 1));
     // The precondition holds for the cached row, but not any more when the append arrives.
     let append = only(harness.turn([commanded(2, if_version(1, add("tea", "c-2", 1)))]));
-    log.rival(&add("tea", "r-1", 5), &[("stock_added", json!({ "qty": 5 }))]);
+    log.other_writer(&add("tea", "r-1", 5), &[("stock_added", json!({ "qty": 5 }))]);
     let conflict = response_to(&mut log, &append);
     let load = only(harness.turn([conflict]));
     let tail = response_to(&mut log, &load);
     assert_eq!(words(&harness.turn([tail])), ["2: precondition failed at v2"]);
     // The precondition does not hold for the cached row, but for the current state.
-    log.rival(&add("tea", "r-2", 5), &[("stock_added", json!({ "qty": 5 }))]);
+    log.other_writer(&add("tea", "r-2", 5), &[("stock_added", json!({ "qty": 5 }))]);
     assert_eq!(submit(&mut harness, &mut log, 3, if_version(3, add("tea", "c-3", 1))), ["3: accepted 4 v4"]);
 }
 

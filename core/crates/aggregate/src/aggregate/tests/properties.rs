@@ -26,7 +26,7 @@ enum Op {
         nth: u8,
     },
     /// Another node appends events, if the stream allows it.
-    Rival {
+    OtherWriter {
         article: usize,
         adds: bool,
     },
@@ -79,7 +79,7 @@ fn op() -> impl Strategy<Value = Op> {
     let rarely = || prop::bool::weighted(0.1);
     prop_oneof![
         8 => (article(), 0..6_u8).prop_map(|(article, nth)| Op::Command { article, nth }),
-        2 => (article(), any::<bool>()).prop_map(|(article, adds)| Op::Rival { article, adds }),
+        2 => (article(), any::<bool>()).prop_map(|(article, adds)| Op::OtherWriter { article, adds }),
         14 => (nth(), rarely(), rarely()).prop_map(|(nth, full, again)| Op::Reach { nth, full, again }),
         3 => (nth(), any::<bool>()).prop_map(|(nth, lost)| Op::WithoutResponse { nth, lost }),
         14 => (nth(), rarely()).prop_map(|(nth, again)| Op::Response { nth, again }),
@@ -129,7 +129,7 @@ pub(super) struct World {
     commands: BTreeMap<String, Command>,
     fail_commit: Option<Committed>,
     count: u64,
-    pub(super) rivals: u64,
+    pub(super) other_writes: u64,
 }
 
 impl World {
@@ -147,7 +147,7 @@ impl World {
             commands: BTreeMap::new(),
             fail_commit: None,
             count: 0,
-            rivals: 0,
+            other_writes: 0,
         }
     }
 
@@ -183,13 +183,13 @@ impl World {
         self.turn(vec![commanded(self.count, command)]);
     }
 
-    pub(super) fn rival(&mut self, article: usize, adds: bool) {
-        self.rivals += 1;
-        let id = format!("rival-{}", self.rivals);
+    pub(super) fn other_writer(&mut self, article: usize, adds: bool) {
+        self.other_writes += 1;
+        let id = format!("other-{}", self.other_writes);
         let command = if adds { add(ARTICLES[article], &id, 1) } else { reserve(ARTICLES[article], &id, 1) };
         if Stock::of(&self.log.read(&subject(&command))).refuses(&command).is_none() {
             let kind = if adds { "stock_added" } else { "stock_reserved" };
-            self.log.rival(&command, &[(kind, json!({ "order": id, "qty": 1 }))]);
+            self.log.other_writer(&command, &[(kind, json!({ "order": id, "qty": 1 }))]);
         }
     }
 
@@ -366,7 +366,7 @@ impl World {
     fn apply(&mut self, op: &Op) {
         match op {
             Op::Command { article, nth } => self.submit(nth_command(*article, *nth)),
-            Op::Rival { article, adds } => self.rival(*article, *adds),
+            Op::OtherWriter { article, adds } => self.other_writer(*article, *adds),
             Op::Reach { nth, full, again } => {
                 if !self.requests.is_empty() {
                     self.reach(nth.index(self.requests.len()), *full, *again);

@@ -119,7 +119,7 @@ pub(super) fn a_rewritten_end_of_the_stream_stops_the_node() {
     let rewrite = |log: &mut EventLog| {
         log.messages.clear();
         log.last_seq = 0;
-        log.rival(&add("mug", "c-9", 1), &[("stock_added", json!({ "qty": 1 }))]);
+        log.other_writer(&add("mug", "c-9", 1), &[("stock_added", json!({ "qty": 1 }))]);
     };
     let (mut node, mut log) = restarted();
     rewrite(&mut log);
@@ -174,7 +174,7 @@ fn a_temporary_contradiction_does_not_stop_the_node() {
     // A server that has lost its cluster answers, and has no messages.
     let mut stale = EventLog::new(Style::Single);
     assert_eq!(audit(&mut harness, &mut stale), Ok(()));
-    let reasons = (harness.machine().not_ready(), harness.mark_count(marks::AGGREGATE_DOUBTED));
+    let reasons = (harness.machine().not_ready(), harness.mark_count(marks::AGGREGATE_CONTRADICTED));
     assert_eq!(reasons, (Some("binding"), 1));
     harness.advance_without_waking(LIMITS.backoff_ms_max);
     bind(&mut harness, &mut log);

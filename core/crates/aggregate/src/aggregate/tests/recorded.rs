@@ -57,7 +57,7 @@ fn a_refusal_is_decided_again_after_a_conflict() {
     let tail = response_to(&mut log, &load);
     let append = only(harness.turn([tail]));
     assert_eq!(words(std::slice::from_ref(&append)), ["append after 1"]);
-    log.rival(&add("tea", "r-1", 5), &[("stock_added", serde_json::json!({ "qty": 5 }))]);
+    log.other_writer(&add("tea", "r-1", 5), &[("stock_added", serde_json::json!({ "qty": 5 }))]);
     assert_eq!(run_until_idle(&mut harness, &mut log, vec![append]), ["2: accepted 3 v3"]);
     assert_eq!(event_types(&log), ["stock_added", "stock_added", "stock_reserved"]);
 }

@@ -31,7 +31,7 @@ fn after_a_pause(harness: &mut Harness<Aggregate>) -> Output {
 
 fn stored(log: &EventLog) -> Vec<String> {
     let ids = log.messages.values().map(|(_, stored)| stored.headers.get(headers::X_CAUSATION_ID));
-    ids.map(|id| id.unwrap_or("a rival's").to_owned()).collect()
+    ids.map(|id| id.unwrap_or("another writer's").to_owned()).collect()
 }
 
 #[test]
@@ -92,7 +92,7 @@ pub(super) fn a_refusal_is_decided_on_the_current_stream() {
     let mut log = EventLog::new(Style::Single);
     let mut harness = harness(&mut log);
     submit(&mut harness, &mut log, 1, add("tea", "c-1", 1));
-    log.rival(&add("tea", "r-1", 5), &[("stock_added", json!({ "qty": 5 }))]);
+    log.other_writer(&add("tea", "r-1", 5), &[("stock_added", json!({ "qty": 5 }))]);
     // According to the cached row there is not enough stock.
     let load = only(harness.turn([commanded(2, reserve("tea", "c-2", 4))]));
     assert_eq!(words(std::slice::from_ref(&load)), ["load 2.."], "INV-AGG-7");
@@ -110,7 +110,7 @@ pub(super) fn a_command_is_decided_again_after_a_conflict() {
     let mut log = EventLog::new(Style::Single);
     let mut harness = harness(&mut log);
     submit(&mut harness, &mut log, 1, add("tea", "c-1", 2));
-    log.rival(&reserve("tea", "r-1", 1), &[("stock_reserved", json!({ "order": "r-1", "qty": 1 }))]);
+    log.other_writer(&reserve("tea", "r-1", 1), &[("stock_reserved", json!({ "order": "r-1", "qty": 1 }))]);
     let append = only(harness.turn([commanded(2, reserve("tea", "c-2", 2))]));
     assert_eq!(words(std::slice::from_ref(&append)), ["append after 1"]);
     let conflict = response_to(&mut log, &append);
@@ -120,7 +120,7 @@ pub(super) fn a_command_is_decided_again_after_a_conflict() {
     assert_eq!(words(&harness.turn([tail])), ["2: refused out_of_stock"]);
     assert_eq!(
         (stored(&log), harness.mark_count(marks::AGGREGATE_CONFLICT)),
-        (vec!["c-1".into(), "a rival's".into()], 1)
+        (vec!["c-1".into(), "another writer's".into()], 1)
     );
 }
 
@@ -215,16 +215,16 @@ fn the_number_of_conflicts_is_limited() {
     let mut log = EventLog::new(Style::Single);
     let mut harness = harness(&mut log);
     let mut request = only(harness.turn([commanded(1, add("tea", "c-1", 3))]));
-    for rival in 1..100 {
-        let rival_command = add("tea", &format!("r-{rival}"), 1);
-        log.rival(&rival_command, &[("stock_added", json!({ "qty": 1 }))]);
+    for other in 1..100 {
+        let other_command = add("tea", &format!("r-{other}"), 1);
+        log.other_writer(&other_command, &[("stock_added", json!({ "qty": 1 }))]);
         let conflict = response_to(&mut log, &request);
         let load = only(harness.turn([conflict]));
         let tail = response_to(&mut log, &load);
         request = only(harness.turn([tail]));
         if matches!(request, Output::Reply { .. }) {
             assert_eq!(words(&[request]), ["1: busy too_many_writers"], "INV-AGG-4: nothing was stored");
-            assert_eq!(rival, LIMITS.attempts_max * CONFLICTS_PER_ATTEMPT);
+            assert_eq!(other, LIMITS.attempts_max * CONFLICTS_PER_ATTEMPT);
             return;
         }
     }
@@ -240,7 +240,7 @@ fn an_append_that_cannot_be_stored_any_more_counts_as_not_done() {
         let unanswered = only(harness.turn([commanded(1, add("tea", "c-1", 3))]));
         assert_eq!(harness.turn([unknown(&unanswered)]), []);
         if overtaken {
-            log.rival(&add("tea", "r-1", 1), &[("stock_added", json!({ "qty": 1 }))]);
+            log.other_writer(&add("tea", "r-1", 1), &[("stock_added", json!({ "qty": 1 }))]);
         }
         let load = after_a_pause(&mut harness);
         let tail = response_to(&mut log, &load);
@@ -337,24 +337,24 @@ pub(super) fn queues_are_limited() {
 #[test]
 fn events_that_cannot_be_read_are_not_skipped() {
     let added = |qty: u64| ("stock_added", json!({ "qty": qty }));
-    let rival = |kind: &'static str, payload: Value| {
+    let other = |kind: &'static str, payload: Value| {
         move |log: &mut EventLog| {
-            log.rival(&add("tea", "r-1", 1), &[(kind, payload.clone())]);
+            log.other_writer(&add("tea", "r-1", 1), &[(kind, payload.clone())]);
         }
     };
     let garbage = |log: &mut EventLog| {
         log.store_message(&subject(&add("tea", "x", 1)), Headers::default(), "{");
     };
     let gap = |log: &mut EventLog| {
-        log.rival(&add("tea", "r-1", 1), &[added(1)]);
-        log.rival(&add("tea", "r-2", 1), &[added(1)]);
+        log.other_writer(&add("tea", "r-1", 1), &[added(1)]);
+        log.other_writer(&add("tea", "r-2", 1), &[added(1)]);
         log.messages.remove(&2);
     };
     type Damage<'a> = &'a dyn Fn(&mut EventLog);
     let damages: [(Damage<'_>, &str); 4] = [
         (&garbage, "the message is not a valid"),
-        (&rival("stock_counted", Value::Null), "`stock_counted`"),
-        (&rival("stock_added", json!({})), "stock_added"),
+        (&other("stock_counted", Value::Null), "`stock_counted`"),
+        (&other("stock_added", json!({})), "stock_added"),
         (&gap, "version 3 follows version 1"),
     ];
     for (damage, detail) in damages {
@@ -379,9 +379,9 @@ pub(super) fn the_stored_state_is_the_fold_of_the_stream() {
     let mut log = EventLog::new(Style::Single);
     let mut harness = harness(&mut log);
     submit(&mut harness, &mut log, 1, add("tea", "c-1", 5));
-    for rival in ["r-1", "r-2", "r-3"] {
-        let reserved = json!({ "order": rival, "qty": 1 });
-        log.rival(&tea(rival), &[("stock_added", json!({ "qty": 2 })), ("stock_reserved", reserved)]);
+    for other in ["r-1", "r-2", "r-3"] {
+        let reserved = json!({ "order": other, "qty": 1 });
+        log.other_writer(&tea(other), &[("stock_added", json!({ "qty": 2 })), ("stock_reserved", reserved)]);
     }
     // The tail is longer than one load.
     submit(&mut harness, &mut log, 2, reserve("tea", "c-2", 4));
@@ -389,8 +389,8 @@ pub(super) fn the_stored_state_is_the_fold_of_the_stream() {
     let row = record(&harness, &key_of(&tea("x"))).expect("a row");
     assert_eq!((row.version, row.last_seq, row.state), (fold.version, 5, fold.state()), "INV-AGG-6");
     assert_eq!(fold.version, 8, "INV-AGG-1: versions count events");
-    let rivals = command_row(&harness, &add("tea", "r-2", 2)).expect("read with the tail");
-    assert_eq!((rivals.seq, rivals.version), (3, 5));
+    let other_writes = command_row(&harness, &add("tea", "r-2", 2)).expect("read with the tail");
+    assert_eq!((other_writes.seq, other_writes.version), (3, 5));
 }
 
 fn tea(command_id: &str) -> Command {

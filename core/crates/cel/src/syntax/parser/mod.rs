@@ -9,7 +9,7 @@ pub use names::function_names;
 
 use crate::syntax::definitions::Definitions;
 use crate::syntax::lexer::{self, Spanned, Token};
-use crate::syntax::{Element, ExprError, Form, Literal, Node, Operator, Relation, Term};
+use crate::syntax::{Element, ExprError, ExprKind, Literal, Node, Operator, Relation, Term};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -23,7 +23,7 @@ const NODES_MAX: usize = 20_000;
 
 type Parse<T> = Result<T, ExprError>;
 /// Makes the node of `!` or `-`.
-type Prefix = fn(Box<Node>) -> Form;
+type Prefix = fn(Box<Node>) -> ExprKind;
 
 /// An expression whose names all exist.
 #[derive(Clone, Debug)]
@@ -134,7 +134,7 @@ impl<'s> Parser<'s> {
     }
 
     /// A node that begins at `start`, and ends with the last token.
-    fn node(&mut self, form: Form, start: usize) -> Parse<Node> {
+    fn node(&mut self, form: ExprKind, start: usize) -> Parse<Node> {
         let node = Node::new(form, self.span_from(start));
         self.nodes += 1;
 
@@ -173,7 +173,7 @@ impl<'s> Parser<'s> {
         }
         while let Some((condition, then)) = branches.pop() {
             let start = condition.span.start;
-            last = self.node(Form::Conditional(Box::new([condition, then, last])), start)?;
+            last = self.node(ExprKind::Conditional(Box::new([condition, then, last])), start)?;
         }
 
         self.brackets -= 1;
@@ -181,18 +181,18 @@ impl<'s> Parser<'s> {
     }
 
     fn disjunction(&mut self) -> Parse<Node> {
-        self.logical("||", Self::conjunction, Form::Or)
+        self.logical("||", Self::conjunction, ExprKind::Or)
     }
 
     fn conjunction(&mut self) -> Parse<Node> {
-        self.logical("&&", Self::relation, Form::And)
+        self.logical("&&", Self::relation, ExprKind::And)
     }
 
     fn logical(
         &mut self,
         symbol: &'static str,
         operand: fn(&mut Self) -> Parse<Node>,
-        form: fn(Vec<Node>) -> Form,
+        form: fn(Vec<Node>) -> ExprKind,
     ) -> Parse<Node> {
         let start = self.span().start;
         let first = operand(self)?;
@@ -212,7 +212,7 @@ impl<'s> Parser<'s> {
         let mut left = self.sum()?;
         while let Some(relation) = Relation::ALL.into_iter().find(|relation| self.eat(relation.sign())) {
             let right = self.sum()?;
-            left = self.node(Form::Compare(relation, Box::new([left, right])), start)?;
+            left = self.node(ExprKind::Compare(relation, Box::new([left, right])), start)?;
         }
         Ok(left)
     }
@@ -237,7 +237,11 @@ impl<'s> Parser<'s> {
             terms.push(Term { operator, operand, joins });
         }
 
-        if terms.is_empty() { Ok(first) } else { self.node(Form::Arithmetic(Box::new(first), terms), start) }
+        if terms.is_empty() {
+            Ok(first)
+        } else {
+            self.node(ExprKind::Arithmetic(Box::new(first), terms), start)
+        }
     }
 
     fn unary(&mut self) -> Parse<Node> {
@@ -245,9 +249,9 @@ impl<'s> Parser<'s> {
         while !self.is_at_negative_number() {
             let start = self.span().start;
             if self.eat("!") {
-                prefixes.push((Form::Not, start));
+                prefixes.push((ExprKind::Not, start));
             } else if self.eat("-") {
-                prefixes.push((Form::Negate, start));
+                prefixes.push((ExprKind::Negate, start));
             } else {
                 break;
             }
@@ -277,7 +281,7 @@ impl<'s> Parser<'s> {
                 let is_optional = self.eat("?");
                 let index = self.expression()?;
                 self.expect("]")?;
-                Form::Index { operand: Box::new(node), index: Box::new(index), is_optional }
+                ExprKind::Index { operand: Box::new(node), index: Box::new(index), is_optional }
             } else {
                 return Ok(node);
             };
@@ -285,7 +289,7 @@ impl<'s> Parser<'s> {
         }
     }
 
-    fn after_dot(&mut self, operand: Node) -> Parse<Form> {
+    fn after_dot(&mut self, operand: Node) -> Parse<ExprKind> {
         let is_optional = self.eat("?");
         let span = self.span();
         let (Token::Name(name) | Token::QuotedName(name)) = *self.peek(0) else {
@@ -296,7 +300,7 @@ impl<'s> Parser<'s> {
         if !is_optional && self.eat("(") {
             return self.method(operand, name, span);
         }
-        Ok(Form::Select { operand: Box::new(operand), field: name.to_owned(), is_optional })
+        Ok(ExprKind::Select { operand: Box::new(operand), field: name.to_owned(), is_optional })
     }
 
     fn primary(&mut self) -> Parse<Node> {
@@ -308,9 +312,9 @@ impl<'s> Parser<'s> {
         }
 
         let form = if self.eat("[") {
-            Form::List(self.separated("]", Self::item)?)
+            ExprKind::List(self.separated("]", Self::item)?)
         } else if self.eat("{") {
-            Form::Map(self.separated("}", Self::entry)?)
+            ExprKind::Map(self.separated("}", Self::entry)?)
         } else {
             self.atom()?
         };
@@ -318,7 +322,7 @@ impl<'s> Parser<'s> {
     }
 
     /// A literal, or what begins with a name.
-    fn atom(&mut self) -> Parse<Form> {
+    fn atom(&mut self) -> Parse<ExprKind> {
         let is_negative = self.eat("-");
         let span = self.span();
         let literal = match self.peek(0).clone() {
@@ -337,7 +341,7 @@ impl<'s> Parser<'s> {
         };
 
         self.next += 1;
-        Ok(Form::Literal(literal))
+        Ok(ExprKind::Literal(literal))
     }
 
     fn item(&mut self) -> Parse<Element> {
@@ -353,7 +357,7 @@ impl<'s> Parser<'s> {
 
         // `{'a': x.?a}` means `{?'a': x.?a}`. Only an optional that is created on the spot stays one, as in CEL.
         let creates_optional =
-            matches!(&node.form, Form::Call(function, _) if function.name.starts_with("optional."));
+            matches!(&node.form, ExprKind::Call(function, _) if function.name.starts_with("optional."));
         Ok((key, Element { node, is_unwrapped: is_marked || !creates_optional }))
     }
 

@@ -8,7 +8,7 @@ use crate::functions::{self, FUNCTIONS};
 use crate::suggest::closest;
 use crate::syntax::definitions::Definition;
 use crate::syntax::lexer::Token;
-use crate::syntax::{Binding, ExprError, Form, Literal, Loop, LoopKind, Node};
+use crate::syntax::{Binding, ExprError, ExprKind, Literal, Loop, LoopKind, Node};
 use crate::values::pattern::Pattern;
 use crate::values::types::{Kind, Type};
 use std::ops::Range;
@@ -42,7 +42,7 @@ const LOOPS: [(&str, LoopKind, Arity); 10] = [
 
 impl<'s> Parser<'s> {
     /// What begins with this name, which is consumed already.
-    pub(super) fn named(&mut self, name: &'s str, span: Range<usize>) -> Parse<Form> {
+    pub(super) fn named(&mut self, name: &'s str, span: Range<usize>) -> Parse<ExprKind> {
         if self.eat("(") {
             return self.function(name, span);
         }
@@ -72,20 +72,20 @@ impl<'s> Parser<'s> {
         (exists || (NAMESPACES.contains(&namespace) && !is_variable)).then_some(qualified)
     }
 
-    fn variable(&mut self, name: &str) -> Option<Form> {
+    fn variable(&mut self, name: &str) -> Option<ExprKind> {
         if let Some(position) = self.locals.iter().rposition(|local| *local == name) {
-            return Some(Form::Local(position));
+            return Some(ExprKind::Local(position));
         }
         if self.known.contains(&name) {
             self.variables.insert(name.to_owned());
-            return Some(Form::Variable(name.to_owned()));
+            return Some(ExprKind::Variable(name.to_owned()));
         }
         if let Some(constant) = self.definitions.constant(name) {
             return Some(self.use_definition(constant, Vec::new()));
         }
 
         let kind = self.protobuf_type(name).or_else(|| Kind::named(name))?;
-        Some(Form::Literal(Literal::Type(kind.name())))
+        Some(ExprKind::Literal(Literal::Type(kind.name())))
     }
 
     /// The names that CEL has for the types of timestamps and durations.
@@ -111,15 +111,15 @@ impl<'s> Parser<'s> {
         ExprError::new(span, format!("unknown variable `{name}`")).with_help(help)
     }
 
-    fn use_definition(&mut self, definition: &Arc<Definition>, arguments: Vec<Node>) -> Form {
+    fn use_definition(&mut self, definition: &Arc<Definition>, arguments: Vec<Node>) -> ExprKind {
         self.uses.insert(definition.name.clone());
         self.uses.extend(definition.uses().cloned());
         self.nodes += definition.nodes();
-        Form::Definition(Arc::clone(definition), arguments)
+        ExprKind::Definition(Arc::clone(definition), arguments)
     }
 
     /// A call without a receiver, after its `(`.
-    fn function(&mut self, name: &str, span: Range<usize>) -> Parse<Form> {
+    fn function(&mut self, name: &str, span: Range<usize>) -> Parse<ExprKind> {
         if name == "cel.bind" {
             let variable = self.declaration()?;
             let value = self.expression()?;
@@ -141,7 +141,7 @@ impl<'s> Parser<'s> {
     }
 
     /// A call with a receiver, after its `(`.
-    pub(super) fn method(&mut self, receiver: Node, name: &str, span: Range<usize>) -> Parse<Form> {
+    pub(super) fn method(&mut self, receiver: Node, name: &str, span: Range<usize>) -> Parse<ExprKind> {
         if let Some((_, kind, arity)) = LOOPS.into_iter().find(|(known, ..)| *known == name) {
             return self.repetition(kind, arity, receiver);
         }
@@ -157,22 +157,25 @@ impl<'s> Parser<'s> {
     }
 
     /// A function of the language. A receiver is its first argument.
-    fn builtin(&self, name: &str, mut arguments: Vec<Node>, span: Range<usize>) -> Parse<Form> {
+    fn builtin(&self, name: &str, mut arguments: Vec<Node>, span: Range<usize>) -> Parse<ExprKind> {
         match (name, arguments.as_slice()) {
-            ("has", [Node { form: Form::Select { .. }, .. }]) => Ok(Form::Has(Box::new(arguments.remove(0)))),
-            ("has", _) => Err(ExprError::new(span, "`has` needs a field, as in `has(state.note)`")),
-            ("get", _) => Ok(Form::Get(exactly(name, arguments, span)?)),
-            ("or" | "orValue", _) => {
-                Ok(Form::OrElse { operands: exactly(name, arguments, span)?, stays_optional: name == "or" })
+            ("has", [Node { form: ExprKind::Select { .. }, .. }]) => {
+                Ok(ExprKind::Has(Box::new(arguments.remove(0))))
             }
+            ("has", _) => Err(ExprError::new(span, "`has` needs a field, as in `has(state.note)`")),
+            ("get", _) => Ok(ExprKind::Get(exactly(name, arguments, span)?)),
+            ("or" | "orValue", _) => Ok(ExprKind::OrElse {
+                operands: exactly(name, arguments, span)?,
+                stays_optional: name == "or",
+            }),
             ("matches", [_, pattern]) if pattern.as_string_literal().is_some() => {
                 let compiled = Pattern::compile(pattern.as_string_literal().unwrap_or_default());
                 let compiled = compiled.map_err(|message| ExprError::new(pattern.span.clone(), message))?;
-                Ok(Form::Matches(Box::new(arguments.remove(0)), Arc::new(compiled)))
+                Ok(ExprKind::Matches(Box::new(arguments.remove(0)), Arc::new(compiled)))
             }
             _ => {
                 let function = functions::find(name).ok_or_else(|| self.unknown_function(name, span))?;
-                Ok(Form::Call(function, arguments))
+                Ok(ExprKind::Call(function, arguments))
             }
         }
     }
@@ -202,17 +205,17 @@ impl<'s> Parser<'s> {
     }
 
     /// The body of a binding, and the `)` after it.
-    fn binding(&mut self, binding: Binding, variable: &'s str, value: Node) -> Parse<Form> {
+    fn binding(&mut self, binding: Binding, variable: &'s str, value: Node) -> Parse<ExprKind> {
         self.locals.push(variable);
         let body = self.expression()?;
         self.locals.pop();
 
         self.expect(")")?;
-        Ok(Form::Bind(binding, Box::new([value, body])))
+        Ok(ExprKind::Bind(binding, Box::new([value, body])))
     }
 
     /// The arguments of a loop, and the `)` after them.
-    fn repetition(&mut self, kind: LoopKind, arity: Arity, range: Node) -> Parse<Form> {
+    fn repetition(&mut self, kind: LoopKind, arity: Arity, range: Node) -> Parse<ExprKind> {
         let outer = self.locals.len();
         let first = self.declaration()?;
         self.locals.push(first);
@@ -235,7 +238,7 @@ impl<'s> Parser<'s> {
         self.locals.truncate(outer);
 
         self.expect(")")?;
-        Ok(Form::Loop(Box::new(Loop { kind, range, has_two_variables, filter, body })))
+        Ok(ExprKind::Loop(Box::new(Loop { kind, range, has_two_variables, filter, body })))
     }
 }
 

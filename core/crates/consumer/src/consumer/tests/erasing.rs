@@ -15,7 +15,7 @@ const GONE: &str = "tenant.acme.aggregate.order.o-1";
 const OTHER: &str = "tenant.acme2.aggregate.order.o-1";
 
 /// A configuration in which contradictions must last for a while, as in production.
-fn config_with_doubts() -> Config {
+fn config_with_rechecks() -> Config {
     Config { limits: Limits { confirm_ms: 10_000, ..LIMITS }, ..config() }
 }
 
@@ -62,7 +62,7 @@ fn fence_or_bound(harness: &mut Harness<Consuming>, upstream: &mut Upstream) -> 
 #[test]
 fn messages_removed_by_an_erasure_do_not_stop_a_consumer() {
     for stream in [PlatformStream::AggregateEvents, PlatformStream::WorkflowEvents] {
-        let config = Config { stream, ..config_with_doubts() };
+        let config = Config { stream, ..config_with_rechecks() };
         // The consumer had applied all messages, some, or none.
         for applied in [5, 2, 0] {
             let mut upstream = stream_of(&[GONE, OTHER, GONE, GONE, OTHER][..applied]);
@@ -89,7 +89,7 @@ fn other_losses_around_an_erasure_are_noticed() {
     let lose = |upstream: &mut Upstream| upstream.lose(2);
     for order in 0..3 {
         let mut upstream = stream_of(&[OTHER, OTHER, GONE, OTHER]);
-        let mut harness = Harness::<Consuming>::new(config_with_doubts());
+        let mut harness = Harness::<Consuming>::new(config_with_rechecks());
         bind(&mut harness, &mut upstream);
         consume(&mut harness, &mut upstream);
         harness.crash();

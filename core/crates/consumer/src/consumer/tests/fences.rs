@@ -5,7 +5,7 @@ use super::{
     config, consume, log, standing, stream, words,
 };
 use crate::consumer::registry::marks;
-use crate::consumer::{MessageFingerprint, Output, Rival};
+use crate::consumer::{MessageFingerprint, Output, Overlap};
 use crate::testkit::Sent;
 use cloudlysis_machine::halt::{Fence, Halt};
 use cloudlysis_machine::wire::headers::Headers;
@@ -209,7 +209,7 @@ pub(super) fn a_temporary_contradiction_does_not_stop_the_partition() {
     let mut stale = stream(1);
     assert_eq!(audit(&mut harness, &mut stale), Ok(Vec::new()));
     assert_eq!(
-        (standing(&harness), harness.mark_count(marks::CONSUMER_DOUBTED)),
+        (standing(&harness), harness.mark_count(marks::CONSUMER_CONTRADICTED)),
         (ConsumerStatus::Unbound, 1)
     );
     harness.advance_without_waking(LIMITS.rebind_ms);
@@ -333,7 +333,7 @@ pub(super) fn a_foreign_owner_is_remembered_while_its_consumer_is_missing() {
     let (mut harness, mut upstream) = over(Config { limits, ..config() }, foreign);
     assert_eq!(fence_of(&mut harness, &mut upstream), None, "not yet certain");
     assert_eq!(
-        (standing(&harness), harness.mark_count(marks::CONSUMER_DOUBTED)),
+        (standing(&harness), harness.mark_count(marks::CONSUMER_CONTRADICTED)),
         (ConsumerStatus::Unbound, 1)
     );
     // At this moment its owner deletes it to create it again.
@@ -341,7 +341,7 @@ pub(super) fn a_foreign_owner_is_remembered_while_its_consumer_is_missing() {
     harness.advance_without_waking(LIMITS.rebind_ms_max);
     assert_eq!(fence_of(&mut harness, &mut upstream), None);
     assert_eq!(
-        (standing(&harness), harness.mark_count(marks::CONSUMER_DOUBTED)),
+        (standing(&harness), harness.mark_count(marks::CONSUMER_CONTRADICTED)),
         (ConsumerStatus::Unbound, 2)
     );
     harness.advance_without_waking(10_000);
@@ -352,10 +352,11 @@ pub(super) fn a_foreign_owner_is_remembered_while_its_consumer_is_missing() {
 
 #[test]
 pub(super) fn a_partition_stops_if_another_one_has_its_tenant() {
-    let rival = || Some(Box::new(Rival { consumer: "projection-orders-p1".into(), tenants: "acme".into() }));
+    let overlap =
+        || Some(Box::new(Overlap { consumer: "projection-orders-p1".into(), tenants: "acme".into() }));
     let shared = Fence::TenantsShared { consumer: "projection-orders-p1".into(), tenants: "acme".into() };
     let (mut harness, mut upstream) = (Harness::new(config()), stream(2));
-    upstream.siblings.rival = rival();
+    upstream.siblings.overlap = overlap();
     assert_eq!(fence(&mut harness, &mut upstream), Some(shared.clone()));
     let adopting = Config { adopt: true, accepts_replaced_stream: true, ..config() };
     assert_eq!(fence(&mut Harness::new(adopting), &mut upstream), Some(shared.clone()), "nor by order");
@@ -369,10 +370,10 @@ pub(super) fn a_partition_stops_if_another_one_has_its_tenant() {
     harness.advance_without_waking(2 * 10_000);
     assert_eq!(fence_of(&mut harness, &mut upstream), Some(shared.clone()));
     harness = Harness::new(config);
-    upstream.siblings.rival = rival();
+    upstream.siblings.overlap = overlap();
     assert_eq!(fence_of(&mut harness, &mut upstream), None);
     // The other consumer is missing for a moment, as at every binding.
-    upstream.siblings.rival = None;
+    upstream.siblings.overlap = None;
     harness.advance_without_waking(LIMITS.rebind_ms_max);
     assert_eq!(fence_of(&mut harness, &mut upstream), None);
     assert_eq!(standing(&harness), ConsumerStatus::Unbound, "INV-CONSUMER-7");

@@ -38,7 +38,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::CONSUMER_NEVER_AUDIT, fences::a_bound_consumer_audits_its_stream),
     (faults::CONSUMER_BELIEVE_AT_ONCE, fences::a_temporary_contradiction_does_not_stop_the_partition),
     (faults::CONSUMER_IGNORE_OWNER, fences::a_foreign_owner_is_remembered_while_its_consumer_is_missing),
-    (faults::CONSUMER_IGNORE_RIVAL, fences::a_partition_stops_if_another_one_has_its_tenant),
+    (faults::CONSUMER_IGNORE_OVERLAP, fences::a_partition_stops_if_another_one_has_its_tenant),
     (faults::CONSUMER_IGNORE_STOP, script::a_stopped_consumer_ignores_every_input),
     (faults::CONSUMER_FORGET_PUBLISHED, fences::a_missing_message_of_our_own_is_noticed),
     (faults::CONSUMER_JOIN_FORGETS, tenants::a_joining_tenant_catches_up_and_then_all_continue),

@@ -188,7 +188,7 @@ fn an_inspection_reads_the_stream_our_consumer_its_siblings_and_messages() {
         ]
     );
     assert_eq!(facts.consumer.and_then(|consumer| consumer.owner).as_deref(), Some("store"));
-    assert_eq!(facts.siblings.rival.map(|rival| rival.consumer).as_deref(), Some("saga_events-p2"));
+    assert_eq!(facts.siblings.overlap.map(|overlap| overlap.consumer).as_deref(), Some("saga_events-p2"));
     assert_eq!(
         facts.found.iter().map(|found| found.fingerprint.is_some()).collect::<Vec<_>>(),
         [true, false]

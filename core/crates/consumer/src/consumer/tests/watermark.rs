@@ -88,7 +88,7 @@ pub(super) fn a_leader_that_is_cut_off_does_not_move_the_watermark() {
 
 #[test]
 fn a_new_consumer_uses_the_lease_of_its_process() {
-    let first_audit_counts = |has_lease: bool| {
+    let first_audit_counts = |has_leader_lease: bool| {
         let (mut harness, mut upstream) = current_consumer();
         let replicas = ClusterInfo {
             leader: "a".to_owned(),
@@ -96,7 +96,7 @@ fn a_new_consumer_uses_the_lease_of_its_process() {
         };
         let watermark = audit(&mut harness, &mut upstream, |facts| {
             facts.replicas = Some(Box::new(replicas));
-            facts.has_lease = has_lease;
+            facts.has_leader_lease = has_leader_lease;
         });
         watermark == Some(harness.now.mono)
     };

@@ -6,9 +6,9 @@ mod circuit;
 mod credentials;
 mod definitions;
 mod delays;
-mod doubt;
 mod exhaustive;
 mod jobs;
+mod maybe_called;
 mod operate;
 mod ops;
 mod properties;
@@ -62,7 +62,10 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::EFFECT_SETTLE_UNTOLD, operate::the_result_set_by_an_operator_is_sent_once),
     (faults::EFFECT_ACCEPT_STALE, script::the_response_to_an_earlier_attempt_changes_nothing),
     (faults::EFFECT_PAUSE_IN_DOUBT, script::an_at_most_once_effect_is_retried_if_it_was_not_sent),
-    (faults::EFFECT_TRUST_REFUSAL, doubt::a_refusal_after_an_attempt_without_a_response_is_not_definite),
+    (
+        faults::EFFECT_TRUST_REFUSAL,
+        maybe_called::a_refusal_after_an_attempt_without_a_response_is_not_definite,
+    ),
     (faults::EFFECT_IGNORE_RETRY_AFTER, asked::a_service_that_asks_to_wait_gets_no_calls),
     (faults::EFFECT_FORGET_LEDGER, script::a_duplicate_command_is_not_executed_again),
     (faults::EFFECT_IGNORE_CIRCUIT, circuit::an_upstream_that_fails_repeatedly_gets_no_calls),

@@ -112,7 +112,7 @@ fn after_a_long_downtime_a_few_quick_failures_give_nothing_up() {
 }
 
 #[test]
-fn nothing_is_given_up_while_the_relay_is_on_hold() {
+fn nothing_is_given_up_while_the_relay_is_suspended() {
     let mut harness = harness();
     let mut outputs = harness.turn([enqueued(message("o-1", "w-1"))]);
     for _ in 0..4 {

@@ -36,7 +36,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::OUTBOX_CONFLICT_IS_FOREIGN, script::after_a_conflict_the_message_on_the_subject_is_read),
     (faults::OUTBOX_LOOKS_AT_LAST, script::after_a_conflict_the_message_on_the_subject_is_read),
     (faults::OUTBOX_IGNORE_LANE, script::the_entries_of_a_lane_are_sent_in_order_and_one_at_a_time),
-    (faults::OUTBOX_NEVER_HELD, script::nothing_is_sent_or_settled_while_the_relay_is_on_hold),
+    (faults::OUTBOX_NEVER_HELD, script::nothing_is_sent_or_settled_while_the_relay_is_suspended),
     (faults::OUTBOX_CROWDED_OUT, tenants::many_entries_of_one_tenant_do_not_delay_another_tenant),
     (faults::OUTBOX_KEEPS_ITS_TURN, tenants::tenants_are_served_in_round_robin),
     (faults::OUTBOX_LANE_RUNS_ON, given_up::later_entries_of_a_blocked_lane_become_dead_letters),
@@ -78,7 +78,7 @@ struct Relay(Outbox);
 enum Input {
     Enqueued(Box<Entry>),
     Outbox(super::Input),
-    /// The relay is on hold, or no longer.
+    /// The relay is suspended, or no longer.
     Hold(bool),
     /// An operator releases the dead letters of this lane.
     Release(String),
@@ -117,8 +117,8 @@ impl Machine for Relay {
                 }
                 Ok(())
             }
-            Input::Hold(on_hold) => {
-                self.0.hold(on_hold);
+            Input::Hold(is_suspended) => {
+                self.0.suspend(is_suspended);
                 Ok(())
             }
             Input::Release(lane) => {

@@ -345,7 +345,7 @@ fn everything_is_sent_with_limits_of_one() {
 }
 
 #[test]
-pub(super) fn nothing_is_sent_or_settled_while_the_relay_is_on_hold() {
+pub(super) fn nothing_is_sent_or_settled_while_the_relay_is_suspended() {
     let mut harness = harness();
     let outputs = enqueue(&mut harness, [message("o-1", "w-1"), command("o-2", "w-2")]);
     assert_eq!(summary(&outputs), ["publish w-1", "submit w-2"]);

@@ -11,7 +11,7 @@
 //! The result is that of [`contract::evolve`]. After an error, the state is unchanged.
 
 use super::{Case, DagProgram};
-use crate::cel::{Evaluator, Form, Node, Operator, Value};
+use crate::cel::{Evaluator, ExprKind, Node, Operator, Value};
 use crate::program::contract::{self, STATE_BYTES_MAX};
 use crate::program::expr::{Expr, Run};
 use crate::program::template::Template;
@@ -132,11 +132,11 @@ fn extension<'a>(
     evaluator: &mut Evaluator<'a>,
 ) -> Run<'a, Option<Json>> {
     let operands = match (&expr.root().form, current) {
-        (Form::Arithmetic(first, terms), Json::Array(_)) => match terms.as_slice() {
+        (ExprKind::Arithmetic(first, terms), Json::Array(_)) => match terms.as_slice() {
             [term] if term.operator == Operator::Add => Some((&**first, &term.operand)),
             _ => None,
         },
-        (Form::Call(function, arguments), Json::Object(_)) if function.name == "merge" => {
+        (ExprKind::Call(function, arguments), Json::Object(_)) if function.name == "merge" => {
             arguments.first().zip(arguments.get(1))
         }
         _ => None,

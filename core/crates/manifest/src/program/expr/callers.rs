@@ -1,6 +1,6 @@
 //! Finds comparisons of a caller or a tenant with a name that it never has.
 
-use crate::cel::{Form, Node};
+use crate::cel::{ExprKind, Node};
 use crate::program::reader::{Reader, part_of};
 use crate::source::suggest::proposal;
 use crate::source::yaml::Span;
@@ -48,10 +48,14 @@ fn compared_with(root: &Node, is_wanted: fn(&[&str]) -> bool) -> Vec<&Node> {
     while let Some(node) = pending.pop() {
         pending.extend(node.children());
 
-        let Form::Compare(_, sides) = &node.form else { continue };
+        let ExprKind::Compare(_, sides) = &node.form else { continue };
         let Some(at) = sides.iter().position(has_path) else { continue };
         let other = &sides[1 - at];
-        if matches!(other.form, Form::List(_)) { found.extend(other.children()) } else { found.push(other) }
+        if matches!(other.form, ExprKind::List(_)) {
+            found.extend(other.children())
+        } else {
+            found.push(other)
+        }
     }
     found
 }

@@ -6,7 +6,7 @@
 //! digits than in the real string.
 
 use super::{Expr, Run, plain_path};
-use crate::cel::{Evaluator, Form, Node, Operator, Outcome, Value};
+use crate::cel::{Evaluator, ExprKind, Node, Operator, Outcome, Value};
 use serde_json::Value as Json;
 
 /// The most pieces that one `replace` inserts.
@@ -50,7 +50,7 @@ impl Expr {
 
 /// The operands, if the node is a chain of `+`.
 fn summands(node: &Node) -> Option<Vec<&Node>> {
-    let Form::Arithmetic(_, terms) = &node.form else { return None };
+    let ExprKind::Arithmetic(_, terms) = &node.form else { return None };
     terms.iter().all(|term| term.operator == Operator::Add).then(|| node.children())
 }
 
@@ -68,12 +68,12 @@ fn outline_of(node: &Node, arguments: &[Vec<Piece>]) -> Vec<Piece> {
             &own.iter().map(|argument| outline_of(argument, arguments)).collect::<Vec<_>>(),
         );
     }
-    if let Form::Local(position) = node.form
+    if let ExprKind::Local(position) = node.form
         && let Some(argument) = arguments.get(position)
     {
         return argument.clone();
     }
-    if let Form::Conditional(parts) = &node.form {
+    if let ExprKind::Conditional(parts) = &node.form {
         let [_, then, otherwise] = &**parts;
         let [then, otherwise] = [then, otherwise].map(|branch| outline_of(branch, arguments));
         return std::cmp::max_by_key(otherwise, then, |pieces| count_fields(pieces));
@@ -87,7 +87,7 @@ fn count_fields(outline: &[Piece]) -> usize {
 }
 
 fn outline_of_call(node: &Node, arguments: &[Vec<Piece>]) -> Option<Vec<Piece>> {
-    let Form::Call(function, own) = &node.form else { return None };
+    let ExprKind::Call(function, own) = &node.form else { return None };
     let outline = |node: &Node| outline_of(node, arguments);
 
     match (function.name, &own[..]) {
@@ -167,19 +167,19 @@ impl<'a> Splitter<'a, '_> {
             return Ok(());
         }
 
-        if let Form::Local(position) = node.form
+        if let ExprKind::Local(position) = node.form
             && let Some(arguments) = self.calls.pop()
         {
             self.split(&arguments[position])?;
             self.calls.push(arguments);
             return Ok(());
         }
-        if let Form::Conditional(parts) = &node.form {
+        if let ExprKind::Conditional(parts) = &node.form {
             let [condition, then, otherwise] = &**parts;
             let branch = if self.value(condition)?.as_condition()? { then } else { otherwise };
             return self.split(branch);
         }
-        if let Form::Call(function, arguments) = &node.form
+        if let ExprKind::Call(function, arguments) = &node.form
             && self.split_call(function.name, arguments)?
         {
             return Ok(());
@@ -289,6 +289,6 @@ impl<'a> Splitter<'a, '_> {
 }
 
 fn written_list(node: &Node) -> Option<Vec<&Node>> {
-    let Form::List(elements) = &node.form else { return None };
+    let ExprKind::List(elements) = &node.form else { return None };
     elements.iter().all(|element| !element.is_unwrapped).then(|| node.children())
 }

@@ -17,11 +17,10 @@
 
 use super::given_up::corrupt;
 use super::{Input, Runner, Source};
-use crate::runner::Cx;
 use crate::runner::route::occurrence::OccurrenceEnded;
 use crate::runner::route::outcomes::{ResultFor, end_from_result};
 use crate::runner::route::rows;
-use crate::runner::streams::source::Mode;
+use crate::runner::{Cx, Mode};
 use crate::saga::registry::faults;
 use crate::saga::{Incoming, ReactionOutcome, TimerFired, WorkEnded};
 use cloudlysis_consumer::dead_letters::{Cause, DeadLetter, DeadLetterKey, DeadLetters, Subject};
@@ -114,9 +113,8 @@ impl Runner {
     fn apply_discarded(&mut self, now: Now, dropped: &Incoming, cx: &mut Cx<'_>) -> Result<()> {
         match self.sagas.receive(now, dropped, cx)? {
             ReactionOutcome::Applied(requested) => self.on_requested(now, requested, cx),
-            ReactionOutcome::Held => {}
-            // Not expected: no program runs for a discarded message, and a blocked instance is not paused.
-            ReactionOutcome::Overflowed(_) | ReactionOutcome::Poisoned(_) => {
+            // Not expected: no program runs for a discarded message.
+            ReactionOutcome::Poisoned(_) => {
                 cx.then(Input::SagaReceived(dropped.clone()));
             }
         }

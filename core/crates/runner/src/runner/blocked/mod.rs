@@ -10,8 +10,7 @@ pub(super) mod unchecked;
 
 use super::{Input, Output, Runner, Source};
 use crate::runner::Cx;
-use crate::saga::instance::source_rows;
-use crate::saga::{self, Incoming};
+use crate::saga::{self, Incoming, inbox};
 use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, KeyBlocked, NewDeadLetter};
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::headers::Headers;
@@ -95,7 +94,7 @@ impl Runner {
         let Some(first) = incoming.first() else { return Ok(()) };
         let (tenant, saga, correlation) = first.subject();
         let Some(key) = &DeadLetterKey::instance(tenant, saga, correlation) else { return Ok(()) };
-        incoming.iter().try_for_each(|message| source_rows::note_waiting(message, cx))?;
+        incoming.iter().try_for_each(|message| inbox::note_receiver(message, cx))?;
 
         let definition = self.definition_hash(first, cx.txn())?;
         let headers = Headers::default();

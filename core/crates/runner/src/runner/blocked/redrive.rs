@@ -18,13 +18,12 @@ use super::{Input, Runner, Source};
 use crate::runner::Cx;
 use crate::runner::route::correlate::deliver_stored_to_saga;
 use crate::saga::instance::INSTANCES;
-use crate::saga::registry::invariants;
 use crate::saga::{self, Incoming, Instance, ReactionOutcome, Sources, cause_of};
 use cloudlysis_consumer::dead_letters::operate::{DeadLetterResult, Operation, Verb};
 use cloudlysis_consumer::dead_letters::release::{Due, NextMessage, ReleaseResult, ReleasedMessage};
 use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, DeadLetters, Subject};
 use cloudlysis_machine::operator::{Operated, Reason, Refusal, conflict, response_of};
-use cloudlysis_machine::{Broken, Now, ReadTxn, Result, json};
+use cloudlysis_machine::{Now, ReadTxn, Result, json};
 
 impl Runner {
     /// Carries out a request about dead letters.
@@ -159,7 +158,7 @@ impl Runner {
                 // Only an operator who has seen the refusal of a compensation can request it again.
                 Ok(incoming) => {
                     let incoming = if is_decided { incoming.replayed() } else { incoming };
-                    return self.replay_to_instance(now, key, &incoming, cx);
+                    return self.replay_to_instance(now, &incoming, cx);
                 }
                 Err(cause) => (Err(cause.into()), None),
             },
@@ -172,11 +171,14 @@ impl Runner {
     fn replay_to_instance(
         &mut self,
         now: Now,
-        key: &DeadLetterKey,
         incoming: &Incoming,
         cx: &mut Cx<'_>,
     ) -> Result<ReleaseResult> {
-        let begins_next_run = |finished: &Instance| matches!(incoming, Incoming::Happened(happened) if self.sagas.definitions.of_next_run(finished, happened).is_some());
+        let begins_next_run = |finished: &Instance| {
+            incoming
+                .happened()
+                .is_some_and(|happened| self.sagas.definitions.begins_next_run(finished, happened))
+        };
         let instance = INSTANCES.get(cx.txn(), &incoming.instance_key())?;
         if instance.is_some_and(|instance| instance.status.is_final() && !begins_next_run(&instance)) {
             // The finished instance still records how its last work item ended, and reports a start event.
@@ -190,11 +192,6 @@ impl Runner {
             ReactionOutcome::Applied(requested) => {
                 self.on_requested(now, requested, cx);
                 Ok(ReleaseResult::Applied)
-            }
-            ReactionOutcome::Held => Ok(ReleaseResult::Applied),
-            ReactionOutcome::Overflowed(held) => {
-                let detail = format!("{} is blocked, but holds {} messages", key.display(), held.len());
-                Err(Broken { invariant: invariants::SAGA_6, detail }.into())
             }
             ReactionOutcome::Poisoned(cause) => {
                 let definition = self.definition_hash(incoming, cx.txn())?;

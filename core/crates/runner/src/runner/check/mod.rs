@@ -122,7 +122,11 @@ pub(crate) fn check_instance(key: &[u8], instance: &Instance, txn: &dyn ReadTxn)
 /// Checks INV-SAGA-11: an instance that compensates waits for a work item, or has a dead letter.
 fn check_compensation(key: &[u8], instance: &Instance, txn: &dyn ReadTxn) -> Result<()> {
     let waits = instance.has_work_in_flight();
-    if waits || instance.paused.is_some() || !matches!(instance.status, Status::Compensating { .. }) {
+    if waits
+        || instance.paused.is_some()
+        || instance.inbox.has_current()
+        || !matches!(instance.status, Status::Compensating { .. })
+    {
         return Ok(());
     }
 

@@ -9,10 +9,8 @@
 
 use super::{check_instance, check_is_finished, store_counts};
 use crate::batch::{self, Batches};
-use crate::saga::inbox::held::HELD;
-use crate::saga::instance::moved_work::check_owner_of_stored_work;
-use crate::saga::store::check::check_rows_of;
-use crate::saga::{Instance, history, keys};
+use crate::saga::store::check::{check_owned_row, check_rows_of};
+use crate::saga::{Instance, keys};
 use crate::timers::{Timer, Timers};
 use cloudlysis_consumer::dead_letters::DeadLetters;
 use cloudlysis_delivery::effect::{self, LedgerRow};
@@ -29,9 +27,9 @@ pub type CheckRow = fn(&dyn ReadTxn, &[u8], &[u8]) -> Result<()>;
 /// The tables in the order in which they are checked. A start reads the definitions, schedules and deferred messages.
 const TABLES: [(Table, CheckRow); 13] = [
     (Table::Saga, instance),
-    (Table::SagaDone, |txn, key, _| check_owner_of_stored_work(txn, key)),
-    (Table::SagaHeld, |_, _, row| HELD.decode(row).map(drop)),
-    (Table::SagaHistory, |_, _, row| history::Entry::decode(row).map(drop)),
+    (Table::SagaDone, |txn, key, row| check_owned_row(txn, Table::SagaDone, key, row)),
+    (Table::SagaHeld, |txn, key, row| check_owned_row(txn, Table::SagaHeld, key, row)),
+    (Table::SagaHistory, |txn, key, row| check_owned_row(txn, Table::SagaHistory, key, row)),
     (Table::Ended, |txn, key, _| check_is_finished(txn, key)),
     (Table::Outbox, |_, _, row| outbox::Row::decode(row).map(drop)),
     (Table::Effect, |_, _, row| LedgerRow::decode(row).map(drop)),

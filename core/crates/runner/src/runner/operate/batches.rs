@@ -6,8 +6,8 @@
 //!
 //! A signal goes through the outbox to `WORKFLOW_EVENTS`, like the signal of a client, so that a recovery finds it.
 //!
-//! Batches have ticks of their own. A timer or a deferred message in the same tick could overtake the messages that a resumed
-//! instance releases.
+//! Batches have ticks of their own. A timer or a deferred message in the same tick could overtake the held work that a resumed
+//! instance sends.
 
 use super::{Input, NO_TICKET, Operation, OperationResult, Output, Responded, Restart, Runner};
 use crate::batch::registry::faults;
@@ -26,7 +26,7 @@ use cloudlysis_machine::{Halt, Now, ReadTxn, Result};
 use serde_json::Value;
 use std::sync::Arc;
 
-/// The result of an item, and how many held messages its instance has released.
+/// The result of an item, and how many messages have waited for the end of its pause.
 struct Applied {
     result: ItemResult,
     released: usize,
@@ -270,7 +270,7 @@ impl Runner {
     }
 
     /// The result of a parked effect for which a single retry has a warning. In a batch, a warning would come too late.
-    fn doubt_about_retry(
+    fn objection_to_retry(
         &mut self,
         now: Now,
         operation: &effect::operate::Operation,
@@ -323,7 +323,7 @@ impl Runner {
             effect::operate::Operation { tenant: tenant.clone(), command_id: command_id.clone(), verb };
 
         if let Some(row) = row.filter(|row| matches!(row.phase, Phase::NeedsAttention { .. }))
-            && let Some(result) = self.doubt_about_retry(now, &operation, &row, cx)?
+            && let Some(result) = self.objection_to_retry(now, &operation, &row, cx)?
         {
             return Ok(result);
         }

@@ -5,7 +5,8 @@
 //! ```
 //!
 //! A refusal is a response: nothing has changed. Without a response, the outcome is unknown. Every request can be
-//! repeated; if it was carried out before, it changes nothing. While the node drains, all requests are refused.
+//! repeated; if it was carried out before, it changes nothing. Only a held instance can need two decisions, and takes a repeated
+//! request for the second one (`saga::holds`). While the node drains, all requests are refused.
 //!
 //! Nothing of a tenant can be changed that was erased, or that a split gave away: its rows may be removed at the same time.
 
@@ -137,6 +138,13 @@ impl Runner {
             return conflict("the tenant is in another partition");
         }
 
+        // A decision would overtake the events that are not read yet, and these may show that it is not needed.
+        let is_decision =
+            matches!(operation, Operation::Saga(_) | Operation::Restart(_) | Operation::Effect(_));
+        if self.recovery.has_unmarked || (is_decision && self.streams.reads_past_events()) {
+            return conflict("the runner still reads the past events: try again when it is ready");
+        }
+
         Ok(match operation {
             Operation::Saga(saga) => OperationResult::Saga(self.on_saga_operation(now, saga, false, cx)?),
             Operation::Restart(restart) => OperationResult::Saga(self.on_restart(now, restart, cx)?),
@@ -168,7 +176,7 @@ impl Runner {
     ) -> Operated<saga::InstanceAfterCommand> {
         let saga::Operation { tenant, saga, correlation, verb } = operation;
         let is_refused_while_blocked = match verb {
-            // An instance has one queue of messages: the held ones or the dead letters, never both. And the compensation
+            // A message waits either for a pause or behind dead letters, never for both. And the compensation
             // of a cancelled instance would wait behind the dead letters.
             Verb::Pause { .. } | Verb::Resume | Verb::Cancel { .. } | Verb::Retry { .. } => true,
             // These are the ways out: a kill waits for no message, and a migration brings the repaired program.
@@ -216,11 +224,11 @@ impl Runner {
         Ok(self.pass_on(now, result, cx))
     }
 
-    /// Passes on what an operator's command has caused: the requests of the instance, then the messages that its pause
-    /// held. Returns the response for the operator.
+    /// Passes on what an operator's command has caused: the requests of the instance, then the ends of its dropped work.
+    /// Returns the response for the operator.
     fn pass_on(&mut self, now: Now, result: CommandResult, cx: &mut Cx<'_>) -> saga::InstanceAfterCommand {
         self.on_requested(now, result.asked, cx);
-        result.released.into_iter().for_each(|held| cx.then(Input::SagaReceived(held)));
+        result.dropped.into_iter().for_each(|ended| cx.then(Input::SagaReceived(ended)));
         result.operated
     }
 
@@ -232,11 +240,6 @@ impl Runner {
         dry_run: bool,
         cx: &mut Cx<'_>,
     ) -> Operated<effect::operate::EffectAfterCommand> {
-        // A result would overtake the events that are not read yet, and these may show that the call is not needed.
-        if self.streams.reads_past_events() {
-            return conflict("the runner still reads the past events: try again when it is ready");
-        }
-
         let effect::operate::Operation { tenant, command_id, verb } = operation;
         if let effect::operate::Verb::Settle { outcome, payload, .. } = verb {
             self.refuse_unreadable_result(now, operation, *outcome, payload, cx.txn())?;

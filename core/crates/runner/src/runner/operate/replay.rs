@@ -9,10 +9,10 @@
 //! subject or instance stays blocked. Messages of tenants in other partitions are ignored.
 
 use super::{Input, Replay, Runner};
-use crate::runner::erased_aggregates::follows_erasure;
 use crate::runner::route::correlate::{HAPPENED_MAX, find_instances};
 use crate::runner::{Cx, Source};
 use crate::saga::registry::{faults, marks};
+use crate::saga::store::erase::follows_erasure;
 use crate::saga::{Incoming, NotApplied, ReplayCounts, ReplayResult};
 use cloudlysis_consumer::consumer::ConsumerStatus;
 use cloudlysis_consumer::dead_letters::DeadLetterKey;
@@ -64,9 +64,8 @@ impl Runner {
         }
 
         let mut replayed = ReplayCounts::default();
-        let definitions = Vec::from_iter(self.sagas.definitions.of_saga(saga).cloned());
         let found =
-            match find_instances(&self.sagas, message, *stream_seq, &definitions, HAPPENED_MAX, cx.txn()) {
+            match find_instances(&self.sagas, saga, (message, *stream_seq, None), HAPPENED_MAX, cx.txn()) {
                 Ok(found) => found,
                 Err(NotApplied::Poisoned(_)) => return Ok(Some(ReplayCounts { unreadable: 1, ..replayed })),
                 Err(NotApplied::Halted(halt)) => return Err(halt.into()),

@@ -21,20 +21,20 @@
 use super::delivery::reason;
 use crate::runner::{Cx, Input, Runner};
 use crate::saga::correlate::correlated;
-use crate::saga::{HELD_MAX, Incoming, InstanceEvent, NotApplied, Sagas};
+use crate::saga::{Incoming, InstanceEvent, NotApplied, Sagas};
 use cloudlysis_consumer::dead_letters::release::ReleasedMessage;
 use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, NewDeadLetter};
 use cloudlysis_machine::wire::envelope::EventMessage;
+use cloudlysis_machine::wire::headers::{APP_VERSION, Headers};
 use cloudlysis_machine::wire::id::Name;
-use cloudlysis_machine::{Now, ReadTxn, Result, Wall};
+use cloudlysis_machine::{CollectTree, Now, ReadTxn, Result, Wall};
 use cloudlysis_manifest::manifest::SagaDef;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Most events, timers and held messages that are applied to instances in one step. One message can have many events,
+/// Most events and timers that are applied to instances in one step. One message can have many events,
 /// each for several sagas; messages of our own aggregates have only a few.
 pub const HAPPENED_MAX: usize = 10_000;
-const _: () = assert!(HELD_MAX <= HAPPENED_MAX);
 
 impl Runner {
     /// Delivers the events of a message to their instances, in order. A saga that cannot take them gets its own dead letter.
@@ -47,7 +47,8 @@ impl Runner {
     ) -> Result<(), NotApplied> {
         let mut all = Vec::new();
         let mut blocked = Vec::new();
-        for (saga, definitions) in readers(&self.sagas, message) {
+        let version = old_version(&self.sagas, raw.stream_seq, raw.headers);
+        for saga in readers(&self.sagas, message) {
             if self.defer_event(&message.tenant, &saga, now, raw, cx) {
                 continue;
             }
@@ -61,7 +62,7 @@ impl Runner {
 
             let capacity = HAPPENED_MAX - all.len();
             match (
-                find_instances(&self.sagas, message, raw.stream_seq, &definitions, capacity, cx.txn()),
+                find_instances(&self.sagas, &saga, (message, raw.stream_seq, version), capacity, cx.txn()),
                 key,
             ) {
                 (Ok(found), _) => all.extend(found),
@@ -99,45 +100,64 @@ pub(crate) fn deliver_stored_to_saga(
     let ReleasedMessage { stream, stream_seq, subject, headers, payload, .. } = message;
     let decoded = EventMessage::decode(subject, headers, payload, &format!("{stream}:{stream_seq}"))?;
 
-    let definitions = Vec::from_iter(sagas.definitions.of_saga(saga).cloned());
-    let found = find_instances(sagas, &decoded, *stream_seq, &definitions, HAPPENED_MAX, cx.txn())?;
+    if sagas.definitions.of_saga(saga).next().is_none() {
+        let detail = format!("the event was read for saga `{saga}`, which the application no longer has");
+        return Err(Cause { kind: "unknown_saga".into(), detail }.into());
+    }
+
+    let version = old_version(sagas, *stream_seq, headers);
+    let found = find_instances(sagas, saga, (&decoded, *stream_seq, version), HAPPENED_MAX, cx.txn())?;
     send_to_instances(found, message.stored_at, cx);
     Ok(())
 }
 
-/// Finds the instances for the events of a message, by these definitions of a saga, in order; at most `capacity`
-/// events.
+/// The version of the application under which a message was stored, if a lost runner may have read it.
+pub(crate) fn old_version(sagas: &Sagas, stream_seq: u64, headers: &Headers) -> Option<u32> {
+    sagas.past.is_old(stream_seq).then(|| headers.get(APP_VERSION)?.parse().ok())?
+}
+
+/// Finds the instances of a saga for at most `capacity` events of a message, in order. `app_version` is its [`old_version`].
 pub(crate) fn find_instances(
     sagas: &Sagas,
-    message: &EventMessage,
-    stream_seq: u64,
-    definitions: &[Arc<SagaDef>],
+    saga: &Name,
+    (message, stream_seq, app_version): (&EventMessage, u64, Option<u32>),
     capacity: usize,
     txn: &dyn ReadTxn,
 ) -> Result<Vec<InstanceEvent>, NotApplied> {
-    let mut all = Vec::new();
+    let starting = sagas.definitions.of_version(app_version).get(saga);
+    let starts_instances =
+        |definition: &SagaDef| starting.is_some_and(|starting| starting.hash == definition.hash);
+
+    // With `auto_migrate`, the current definition comes last. It also finds the instances whose own ignores the event.
+    let migrates = |definition: &SagaDef| definition.auto_migrate && starts_instances(definition);
+    let mut definitions = sagas.definitions.for_event(saga, app_version, txn)?;
+    definitions.sort_by_key(|definition| migrates(definition));
+
+    let mut all: Vec<InstanceEvent> = Vec::new();
     for nth in 0..message.events.len() {
         let correlated =
             |definition: &SagaDef| correlated(definition, message, nth, stream_seq, sagas.settings.gas_max);
         let first = all.len();
 
-        // With `auto_migrate`, the current definition comes last. It also finds the instances whose own ignores the event.
-        let migrates = |saga: &&Arc<SagaDef>| saga.auto_migrate && sagas.definitions.is_current(saga);
-        let others = definitions.iter().filter(|saga| !migrates(saga));
-        for saga in others.chain(definitions.iter().filter(migrates)) {
+        for definition in &definitions {
             // If an older definition fails, the current one is tried: its `correlate` may have been repaired.
-            let current = sagas.definitions.current(&saga.name).filter(|current| current.hash != saga.hash);
-            let happened = match (correlated(saga), current) {
+            let current = sagas.definitions.current(saga).filter(|current| !Arc::ptr_eq(current, definition));
+            let happened = match (correlated(definition), current) {
                 (Err(_), Some(current)) => correlated(current),
                 (result, _) => result,
             };
             let Some(happened) = happened? else { continue };
 
             // Several definitions may find the same instance. Only one of them counts, or it would react twice.
-            let is_found = if migrates(&saga) {
-                all[first..].iter().all(|found: &InstanceEvent| found.correlation != happened.correlation)
+            let is_found = if migrates(definition) {
+                all[first..].iter().all(|found| found.correlation != happened.correlation)
             } else {
-                sagas.definitions.is_found_by(saga, &message.tenant, &happened.correlation, txn)?
+                sagas.definitions.is_found_by(
+                    definition,
+                    starts_instances(definition),
+                    happened.subject(),
+                    txn,
+                )?
             };
             if !is_found {
                 continue;
@@ -147,20 +167,17 @@ pub(crate) fn find_instances(
                 let detail = format!("its events would be applied to sagas more than {HAPPENED_MAX} times");
                 return Err(Cause { kind: "too_many_events".into(), detail }.into());
             }
-            let starts = happened.starts && sagas.definitions.is_current(saga);
-            all.push(InstanceEvent { starts, ..happened });
+            let starts = happened.starts && starts_instances(definition);
+            all.push(InstanceEvent { starts, app_version, ..happened });
         }
     }
     Ok(all)
 }
 
-/// The sagas that read an event of this message, each with its definitions in use.
-fn readers(sagas: &Sagas, message: &EventMessage) -> BTreeMap<Name, Vec<Arc<SagaDef>>> {
-    let mut readers = BTreeMap::<Name, Vec<Arc<SagaDef>>>::new();
-    for definition in sagas.definitions.in_use() {
-        if message.events.iter().any(|event| definition.trigger(&message.aggregate, &event.kind).is_some()) {
-            readers.entry(definition.name.clone()).or_default().push(Arc::clone(definition));
-        }
-    }
-    readers
+/// The sagas that read an event of this message.
+fn readers(sagas: &Sagas, message: &EventMessage) -> BTreeSet<Name> {
+    let reads = |saga: &&Arc<SagaDef>| {
+        message.events.iter().any(|event| saga.trigger(&message.aggregate, &event.kind).is_some())
+    };
+    sagas.definitions.in_use().filter(reads).map(|saga| saga.name.clone()).collect_tree()
 }

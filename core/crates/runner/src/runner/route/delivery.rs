@@ -2,12 +2,12 @@
 
 use super::outcomes::result_to_saga;
 use super::versions;
-use crate::runner::erased_aggregates::follows_erasure;
 use crate::runner::registry::faults;
 use crate::runner::streams::filters;
 use crate::runner::streams::order::stored_at;
 use crate::runner::{Cx, Input, PendingAck, Runner, Source, consumer_cx, effect_cx};
 use crate::saga::message::signal_event;
+use crate::saga::store::erase::follows_erasure;
 use crate::saga::{Incoming, InstanceEvent, NotApplied, TimerFired, cause_of};
 use cloudlysis_consumer::consumer::{Admission, Delivery};
 use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, NewDeadLetter};
@@ -15,14 +15,13 @@ use cloudlysis_delivery::effect::Arrival;
 use cloudlysis_machine::wire::envelope::{
     EffectCommand, EffectResult, EventMessage, JobCancellation, Occurrence, WorkflowEvent,
 };
-use cloudlysis_machine::wire::fingerprint::Fingerprint;
 use cloudlysis_machine::wire::headers::{COMMAND_FINGERPRINT, SIGNAL_UNCHECKED};
 use cloudlysis_machine::wire::subject::{Filter, Route};
 use cloudlysis_machine::{Now, Result, Wall};
 use cloudlysis_manifest::manifest::Trigger;
 
 impl Runner {
-    /// Applies a delivery, unless it is held.
+    /// Applies a delivery, unless it is buffered.
     pub(crate) fn on_arrived(
         &mut self,
         now: Now,
@@ -34,13 +33,21 @@ impl Runner {
         delivery.map_or(Ok(()), |delivery| self.on_delivered(now, source, &delivery, cx))
     }
 
-    /// Applies the next held delivery that need not wait any more, and continues with the one after it.
-    pub(crate) fn on_held_due(&mut self, now: Now, remaining: u32, cx: &mut Cx<'_>) -> Result<()> {
-        let Some((source, delivery)) = self.streams.take_held(now, self.next_due()) else { return Ok(()) };
+    /// Applies the next buffered delivery that need not wait any more, and continues with the one after it.
+    pub(crate) fn on_buffered_due(&mut self, now: Now, remaining: u32, cx: &mut Cx<'_>) -> Result<()> {
+        // The next old event may show what the one before it has caused, so all of that must be staged first.
+        if self.sagas.past.is_recovering && cx.has_follow_ups() {
+            cx.then(Input::BufferedDue { remaining });
+            return Ok(());
+        }
+
+        let Some((source, delivery)) = self.streams.take_buffered(now, self.next_due()) else {
+            return Ok(());
+        };
         self.on_delivered(now, source, &delivery, cx)?;
 
         if remaining > 1 {
-            cx.then(Input::HeldDue { remaining: remaining - 1 });
+            cx.then(Input::BufferedDue { remaining: remaining - 1 });
         }
         Ok(())
     }
@@ -54,6 +61,12 @@ impl Runner {
         cx: &mut Cx<'_>,
     ) -> Result<()> {
         self.poison = None;
+        let is_next = self.streams.consumers.get(&source).is_some_and(|consumer| consumer.is_next(delivery));
+        if source == Source::Events && is_next && self.look_up_version(now, delivery, cx)? {
+            self.streams.put_back(now, delivery.clone());
+            return Ok(());
+        }
+
         let Some(consumer) = self.streams.consumers.get_mut(&source) else { return Ok(()) };
         let name = consumer.name().clone();
         let exhausted = consumer.exhausted_deliveries();
@@ -125,18 +138,11 @@ impl Runner {
                     self.erasures.add(now, &message, stream_seq, cx);
                 }
 
-                let fingerprint = headers.get(COMMAND_FINGERPRINT);
-                let is_own = fingerprint.is_some();
+                let is_own = headers.get(COMMAND_FINGERPRINT).is_some();
                 if self.is_dropped(&message, is_own, stream_seq, cx)? {
                     return Ok(());
                 }
-                self.learn_from_event(
-                    now,
-                    &message,
-                    stream_seq,
-                    fingerprint.and_then(Fingerprint::parse),
-                    cx,
-                )?;
+                self.learn_from_event(now, &message, raw, cx)?;
                 self.deliver_to_sagas(now, &message, raw, cx)?;
             }
             Source::Results if matches!(Route::parse(subject), Some(Route::WorkflowEvent { .. })) => {
@@ -184,7 +190,7 @@ impl Runner {
         Ok(is_too_late || is_taken)
     }
 
-    /// Adds a delivered effect command to the ledger; as doubtful, if a lost store may have called the effect.
+    /// Adds a delivered effect command to the ledger; parked, if a lost store may have called the effect.
     fn on_effect_command(
         &mut self,
         now: Now,
@@ -197,12 +203,12 @@ impl Runner {
         }
 
         // If our own ledger was never lost, it knows whether the effect was called, but not whether it was wanted.
-        let is_doubtful = self
+        let may_have_called = self
             .streams
             .previous_owner(Source::Commands)
             .is_some_and(|before| stream_seq <= before.seen || command.maybe_called);
-        if is_doubtful || command.follows_read {
-            return self.on_doubtful_effect(now, command, Arrival::Delivered, cx);
+        if may_have_called || command.follows_read {
+            return self.on_maybe_called(now, command, Arrival::Delivered, false, cx);
         }
 
         effect_cx(cx, |cx| self.effects.on_command(now, command, Arrival::Delivered, cx))

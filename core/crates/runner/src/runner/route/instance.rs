@@ -3,8 +3,9 @@
 use super::deferred::flow_of;
 use super::delivery::reason;
 use crate::runner::{Cx, Input, Runner};
-use crate::saga::{InboxReaction, Incoming, ReactionOutcome, keys};
-use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, DeadLetters};
+use crate::saga::recovery::Recovery;
+use crate::saga::{InboxReaction, Incoming, ReactionOutcome, Requests, holds, keys};
+use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_machine::{Now, Result};
 use std::slice;
 
@@ -17,7 +18,14 @@ impl Runner {
         // The message may wait for a long time before its instance records these sources.
         if let Some(sources) = incoming.passed_sources() {
             let sources = sources.maybe_erased(tenant, cx.txn())?;
-            self.sagas.instances.hold_if_erased(incoming.subject(), &sources, cx)?;
+            self.sagas.instances.note_if_erased(incoming.subject(), &sources, cx)?;
+        }
+
+        // The streams have shown that the lost runner had sent this work.
+        if let Incoming::WorkEnded(ended) = incoming
+            && self.recovery.may_have_holds()
+        {
+            holds::remove(&incoming.instance_key(), &ended.work_id, cx)?;
         }
 
         // Usually no key is blocked. Then the key of the instance need not be built.
@@ -35,26 +43,7 @@ impl Runner {
         }
 
         match self.sagas.receive(now, incoming, cx)? {
-            ReactionOutcome::Applied(requests) => {
-                self.on_requested(now, requests, cx);
-                self.after_reaction(incoming, cx);
-                if let Incoming::Happened(start) = incoming {
-                    self.request_early_signals(start, cx)?;
-                }
-                Ok(())
-            }
-            ReactionOutcome::Held => Ok(()),
-            ReactionOutcome::Overflowed(held) => {
-                // The last message is the one that did not fit.
-                let detail =
-                    format!("more than {} messages arrived while the instance was paused", held.len() - 1);
-                self.dead_letter_internal(
-                    now,
-                    &held,
-                    Some(Cause { kind: "paused_too_long".into(), detail }),
-                    cx,
-                )
-            }
+            ReactionOutcome::Applied(requests) => self.on_applied(now, incoming, requests, cx),
             ReactionOutcome::Poisoned(cause) => {
                 self.poison = Some(reason(&cause));
                 self.dead_letter_internal(now, slice::from_ref(incoming), Some(cause), cx)
@@ -62,15 +51,31 @@ impl Runner {
         }
     }
 
-    /// Continues with an inbox whose next message is in its overflow. The rows of a tenant that has left are about to be removed.
-    pub(crate) fn refill_next_inbox(&mut self, now: Now, cx: &mut Cx<'_>) {
-        let Some(row) = self.sagas.take_refill() else { return };
-        let Some((tenant, ..)) = keys::parse_saga(&row) else { return };
+    fn on_applied(
+        &mut self,
+        now: Now,
+        message: &Incoming,
+        requests: Requests,
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
+        self.on_requested(now, requests, cx);
+        Recovery::after_reaction(&self.sagas, message.subject(), message.happened(), cx);
+        message.happened().map_or(Ok(()), |start| self.request_early_signals(start, cx))
+    }
 
-        if self.config.tenants.has(&tenant) && !self.config.erased.has(&tenant) {
-            // A finished instance may have waited for its last messages, to lose its data.
-            self.erasures.check_again(now);
-            cx.then(Input::InboxDue(row));
+    /// After each step: lets the instances that are ready look at their inboxes, as far as this turn has room for that.
+    pub(crate) fn request_ready_inboxes(&mut self, cx: &mut Cx<'_>) {
+        while self.inbox_steps > 0
+            && !self.recovery.has_unmarked
+            && let Some(row) = self.sagas.take_ready()
+        {
+            // The rows of a tenant that has left are about to be removed.
+            let stays =
+                |(tenant, ..): &(_, _, _)| self.config.tenants.has(tenant) && !self.config.erased.has(tenant);
+            if keys::parse_saga(&row).as_ref().is_some_and(stays) {
+                self.inbox_steps -= 1;
+                cx.then(Input::InboxDue(row));
+            }
         }
     }
 
@@ -78,22 +83,16 @@ impl Runner {
     /// it does not wait for them.
     pub(crate) fn on_inbox_due(&mut self, now: Now, row: &[u8], cx: &mut Cx<'_>) -> Result<()> {
         let Some(reaction) = self.sagas.receive_next(now, row, cx)? else { return Ok(()) };
-        let InboxReaction { message, outcome } = reaction;
-        let (tenant, saga, correlation) = message.subject();
+        // A finished instance may have waited for its last messages, to lose its data.
+        self.erasures.check_again(now);
 
-        match outcome {
-            ReactionOutcome::Applied(requests) => {
-                self.on_requested(now, requests, cx);
-                self.after_reaction(&message, cx);
-                Ok(())
-            }
-            // A paused instance applies nothing from its inbox.
-            ReactionOutcome::Held | ReactionOutcome::Overflowed(_) => Ok(()),
-            ReactionOutcome::Poisoned(cause) => {
-                let Some(key) = DeadLetterKey::instance(tenant, saga, correlation) else { return Ok(()) };
-                let messages = self.sagas.take_inbox(row, cx)?;
+        match reaction {
+            InboxReaction::Applied(message, requests) => self.on_applied(now, &message, *requests, cx),
+            InboxReaction::Failed(messages, cause) => {
                 self.dead_letter_internal(now, &messages, Some(cause), cx)?;
-                DeadLetters::move_behind_added(&key, messages.len() as u64, cx)
+                let key = keys::parse_saga(row)
+                    .and_then(|(tenant, saga, id)| DeadLetterKey::instance(&tenant, &saga, &id));
+                key.map_or(Ok(()), |key| DeadLetters::move_behind_added(&key, messages.len() as u64, cx))
             }
         }
     }

@@ -8,7 +8,7 @@
 //! A cancellation is in the lane of its instance, so it does not overtake the commands of its jobs.
 
 use crate::runner::{Cx, Input, Output, Runner, effect_cx};
-use crate::saga::Unwanted;
+use crate::saga::{Unwanted, WorkRequest};
 use cloudlysis_delivery::effect::job::{JobRefusal, JobRequest, JobResponse};
 use cloudlysis_delivery::outbox::Entry;
 use cloudlysis_machine::wire::envelope::{EffectCommand, JobCancellation};
@@ -37,7 +37,7 @@ impl Runner {
 
     /// Cancels the effects that a saga does not want any more, if they are jobs. A call cannot be taken back.
     pub(crate) fn on_unwanted(&self, now: Now, unwanted: Unwanted, cx: &mut Cx<'_>) {
-        let Unwanted { cancellation, saga, is_handed_over, context } = unwanted;
+        let Unwanted { cancellation, saga, is_handed_over, is_held, context } = unwanted;
         let is_job =
             self.config.effects.get(&cancellation.effect).is_some_and(|effect| effect.worker().is_some());
 
@@ -47,7 +47,7 @@ impl Runner {
         } else if is_job {
             let command =
                 EffectCommand { timestamp: Some(now.wall.rfc3339()), ..cancellation.into_command(context) };
-            cx.then(Input::enqueue(Entry::effect(saga, &command)));
+            cx.then(Input::Work(Box::new(WorkRequest::of_entry(Entry::effect(saga, &command), is_held))));
         }
     }
 

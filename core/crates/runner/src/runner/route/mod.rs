@@ -6,7 +6,7 @@
 //! | 2 | `deferred`: the time slice of its tenant, for each saga that reads it | deferred |
 //! | 3 | `correlate`: from an event to its instances. It calls stage 2 first | behind dead letters of its subject, for one saga |
 //! | 4 | `instance`: into `Sagas::receive` | behind dead letters of its instance; in the inbox |
-//! | 5 | `work`: what the instance requests | for a recovery; in the outbox |
+//! | 5 | `work`: what the instance requests | as a hold of a rebuilt instance; in the outbox |
 //! | 6 | the machine of effects makes the call, or `jobs` gives it to a worker | in the ledger |
 //! | 7 | `outcomes`: the end of that work goes to stage 2 | |
 //!
@@ -21,5 +21,5 @@ pub(crate) mod occurrence;
 pub(crate) mod outcomes;
 pub(crate) mod rows;
 pub(crate) mod timers;
-mod versions;
+pub(crate) mod versions;
 mod work;

@@ -2,11 +2,12 @@
 
 use super::occurrence::{self, OccurrenceEnded};
 use super::rows;
-use crate::runner::erased_aggregates::erased_at;
 use crate::runner::{Cx, Input, Output, Runner, consumer_cx};
-use crate::saga::instance::sources::Source;
+use crate::saga::keys::Source;
 use crate::saga::message::accepted_payload;
+use crate::saga::recovery::Recovery;
 use crate::saga::registry::faults;
+use crate::saga::store::erase::erased_at;
 use crate::saga::{Incoming, Sources, WorkEnded};
 use cloudlysis_delivery::effect::registry::marks;
 use cloudlysis_delivery::effect::{Arrival, Ended};
@@ -70,9 +71,11 @@ impl Runner {
         if !found.is_empty() {
             // The message may be deferred, and an erasure must know of it now.
             let instance = (&ended.tenant, &ended.saga.saga, &ended.saga.correlation);
-            self.sagas.instances.hold_if_erased(instance, &found, cx)?;
+            self.sagas.instances.note_if_erased(instance, &found, cx)?;
             ended.sources = Some(Box::new(Sources::of(found)));
         }
+
+        Recovery::add_old_time(&self.sagas, &mut ended, cx.txn())?;
         self.on_outbox_work_ended(now, ended, stream_seq, cx)
     }
 

@@ -3,10 +3,10 @@
 //! The instance does not record each row as a source, because an erasure waits for the commands in the outbox. It records those
 //! that the erasure would miss: a command that is a dead letter, and the row of an aggregate that is erased already.
 
-use crate::runner::erased_aggregates::erased_at;
 use crate::runner::{Cx, Input, Runner};
-use crate::saga::for_rows::RowsInput;
-use crate::saga::instance::sources::Source;
+use crate::saga::keys::Source;
+use crate::saga::receive::for_rows::RowsInput;
+use crate::saga::store::erase::erased_at;
 use crate::saga::{Incoming, WorkRequest};
 use cloudlysis_delivery::outbox::{Body, End, Entry, Origin, RowsPart, WorkRef};
 use cloudlysis_machine::wire::id::Name;
@@ -72,7 +72,7 @@ impl Runner {
             let types = self.read_types.of_view(view, &self.config.view_sources);
             let mut erased = Vec::new();
             for command in commands {
-                let WorkRequest::Decided(entry) = command else { continue };
+                let WorkRequest::ThroughOutbox(entry) = command else { continue };
                 for source in sources_of(entry, &types) {
                     erased.extend(erased_at(&work.tenant, &source, txn)?.map(|_| source));
                 }

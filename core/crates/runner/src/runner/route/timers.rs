@@ -4,8 +4,7 @@
 //! |---|---|---|
 //! | a command of its instance has no response, or is a dead letter | the outcome may be stored already | with the response |
 //! | events that may be for its instance are dead letters, and are not older than it | their instance is not known yet | when they are gone |
-//! | it was due before the store was lost, and its rebuilt instance waits for work | that work may have cancelled it | when the work has ended |
-//! | it was due before the store was lost, and the stream does not show its command | an old signal may have cancelled it | when the old messages are applied |
+//! | it was due before the store was lost, and its rebuilt instance waits for a call | the lost result may have cancelled it | with the result |
 //!
 //! The first wait delays nothing outside: the work of an instance leaves in order, so it would wait behind that command.
 //! Messages that are stored meanwhile wait for the timer (`saga::inbox`).
@@ -16,7 +15,7 @@
 use crate::runner::registry::faults;
 use crate::runner::{Cx, Input, Runner, Source};
 use crate::saga::recovery::Recovery;
-use crate::saga::{self, Incoming, Instance, Sagas, TimerFired, Work, WorkEnded, WorkState};
+use crate::saga::{self, Incoming, Instance, Owned, Sagas, TimerFired, Work, WorkEnded, WorkState, keys};
 use crate::timers::registry::invariants;
 use crate::timers::{self, Timer, Timers};
 use cloudlysis_consumer::consumer::CheckpointedConsumer;
@@ -38,8 +37,6 @@ struct Obstacles<'r> {
     recovery: &'r Recovery,
     events: Option<&'r CheckpointedConsumer>,
     txn: &'r dyn ReadTxn,
-    /// Messages from before the loss of the store may not have reached their instances yet.
-    has_old_messages: bool,
     /// The newest dead letter for each prefix of keys, so that one step reads them once.
     newest: RefCell<BTreeMap<DeadLetterKey, Option<Newest>>>,
     faults: InjectedFaults,
@@ -50,21 +47,27 @@ impl Obstacles<'_> {
     fn must_wait(&self, timer: &Timer, ended: Option<&CommandId>) -> Result<bool> {
         // Work leaves in order. So the next command of the instance was not sent before this one ended.
         let awaits_command = ended.is_none() && self.awaits_command(timer)?;
-        Ok(awaits_command || self.awaits_dead_letter(timer)? || self.awaits_old_input(timer, ended)?)
+        Ok(awaits_command || self.awaits_dead_letter(timer)? || self.awaits_old_outcome(timer, ended)?)
     }
 
-    /// Whether the timer was due before the store was lost, and something else from that time may still cancel it.
-    fn awaits_old_input(&self, timer: &Timer, ended: Option<&CommandId>) -> Result<bool> {
-        let before = self.events.and_then(CheckpointedConsumer::before);
-        if before.is_none_or(|before| timer.due > before.at) {
+    /// Whether the timer was due before the store was lost, and the outcome of a step from that time may still cancel it.
+    fn awaits_old_outcome(&self, timer: &Timer, ended: Option<&CommandId>) -> Result<bool> {
+        if self.sagas.past.before.is_none_or(|before| timer.due > before.at) {
             return Ok(false);
         }
 
+        // An outcome in the inbox has a time, and may wait for this very timer.
         let instance = saga::queries::row(self.txn, &timer.tenant, &timer.saga, &timer.correlation)?;
-        let Some(instance) = instance.filter(|instance| instance.is_rebuilt) else { return Ok(false) };
+        let Some(instance) =
+            instance.filter(|instance| instance.rebuild.is_some() && instance.inbox.replies == 0)
+        else {
+            return Ok(false);
+        };
 
-        let awaits_signal = self.has_old_messages && instance.is_unconfirmed(&timer.id);
-        Ok(awaits_signal || instance.uncertain_work().any(|work| Some(&work.id) != ended))
+        // A child may never end. But until its parent is resumed, it may only wait for an operator itself.
+        let may_have_ended =
+            |work: &Work| Some(&work.id) != ended && (work.child.is_none() || instance.is_held);
+        Ok(instance.in_flight().any(may_have_ended))
     }
 
     /// Whether a command of the instance of the timer has, or may have, no response yet.
@@ -75,7 +78,9 @@ impl Obstacles<'_> {
         }
 
         let Timer { tenant, saga, correlation, .. } = timer;
-        if self.recovery.holds_work_of((tenant, saga, correlation), self.txn)? {
+        if self.recovery.may_have_holds()
+            && Owned::Holds.exist(&keys::saga(tenant, saga, correlation), self.txn)?
+        {
             return Ok(true);
         }
         if let Some(awaits) = self.outbox.awaits_command(tenant, &lane_of_instance(tenant, saga, correlation))
@@ -141,7 +146,7 @@ impl Obstacles<'_> {
         };
         Ok(match instance.first_seq() {
             Some(first) => newest.stream_seq >= first,
-            None => instance.is_rebuilt || Some(newest.parked_at) >= instance.started_at(),
+            None => instance.rebuild.is_some() || Some(newest.parked_at) >= instance.started_at(),
         })
     }
 
@@ -166,7 +171,7 @@ impl Obstacles<'_> {
 impl Runner {
     /// The time up to which timers may fire. They do not overtake occurrences either.
     pub(crate) fn timers_until(&self, now: Now) -> Wall {
-        self.streams.read_until(now).min(self.schedules.next_due_for_sagas().unwrap_or(Wall::MAX))
+        self.streams.read_until(now).min(self.next_occurrence().unwrap_or(Wall::MAX))
     }
 
     /// The time up to which occurrences for sagas may fire. They do not overtake timers either.
@@ -176,11 +181,17 @@ impl Runner {
 
     /// The time of the next timer or occurrence for a saga.
     pub(crate) fn next_due(&self) -> Option<Wall> {
-        self.timers.next_due().into_iter().chain(self.schedules.next_due_for_sagas()).min()
+        self.timers.next_due().into_iter().chain(self.next_occurrence()).min()
+    }
+
+    /// The time of the next occurrence for a saga. No occurrence fires while the past events are read.
+    fn next_occurrence(&self) -> Option<Wall> {
+        self.schedules.next_due_for_sagas().filter(|_| !self.streams.reads_past_events())
     }
 
     /// After each step: wakes the timers and schedules that need not wait for the streams any more.
     pub(crate) fn keep_order(&mut self, now: Now) {
+        self.streams.is_suspended = self.recovery.has_unmarked || self.lookup.is_some();
         if self.streams.keep_order(now, self.next_due()) {
             self.timers.wake(now, self.timers_until(now));
             self.schedules.wake(now, self.occurrences_until(now));
@@ -188,11 +199,7 @@ impl Runner {
     }
 
     /// The timers, and the other parts of the runner that can make them wait.
-    fn timers_and_obstacles<'r>(
-        &'r mut self,
-        now: Now,
-        txn: &'r dyn ReadTxn,
-    ) -> (&'r mut Timers, Obstacles<'r>) {
+    fn timers_and_obstacles<'r>(&'r mut self, txn: &'r dyn ReadTxn) -> (&'r mut Timers, Obstacles<'r>) {
         let obstacles = Obstacles {
             sagas: &self.sagas,
             outbox: &self.outbox,
@@ -201,7 +208,6 @@ impl Runner {
             newest: RefCell::default(),
             events: self.streams.consumers.get(&Source::Events),
             txn,
-            has_old_messages: self.has_old_messages(now),
             faults: self.config.faults,
         };
         (&mut self.timers, obstacles)
@@ -210,7 +216,7 @@ impl Runner {
     /// Fires the timers that are due and need not wait.
     pub(crate) fn fire_timers(&mut self, now: Now, cx: &mut Cx<'_>) -> Result<()> {
         let until = self.timers_until(now);
-        let (schedule, obstacles) = self.timers_and_obstacles(now, cx.txn());
+        let (schedule, obstacles) = self.timers_and_obstacles(cx.txn());
 
         let fired = schedule.tick(now, until, &|timer| obstacles.must_wait(timer, None), cx)?;
         fired.into_iter().try_for_each(|timer| on_timer_due(now, timer, cx))
@@ -226,7 +232,7 @@ impl Runner {
         let instance = saga::queries::row(cx.txn(), &fired.tenant, &fired.saga, &fired.correlation)?;
         let Some(timer) = instance.and_then(|instance| timer_of(fired, instance)) else { return Ok(false) };
 
-        let (schedule, obstacles) = self.timers_and_obstacles(now, cx.txn());
+        let (schedule, obstacles) = self.timers_and_obstacles(cx.txn());
         let must_wait = obstacles.awaits_dead_letter(&timer)?;
         if must_wait {
             schedule.set(now, &timer, cx)?;
@@ -271,7 +277,7 @@ impl Runner {
             return Ok(Vec::new());
         };
         let until = self.timers_until(now).min(now.wall);
-        let (schedule, obstacles) = self.timers_and_obstacles(now, cx.txn());
+        let (schedule, obstacles) = self.timers_and_obstacles(cx.txn());
 
         let mut timers = Vec::new();
         for pending in instance.timers.iter().filter(|pending| pending.due <= until) {

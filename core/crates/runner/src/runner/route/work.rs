@@ -2,7 +2,7 @@
 
 use crate::runner::registry::faults;
 use crate::runner::{Cx, Input, Output, Runner, effect_cx};
-use crate::saga::{HELD_MAX, Incoming, NextStep, Parent, Requests, TimerChange, WorkRequest};
+use crate::saga::{Incoming, NextStep, Requests, TimerChange, WorkRequest};
 use cloudlysis_delivery::effect::Arrival;
 use cloudlysis_delivery::outbox::Entry;
 use cloudlysis_machine::{Now, Result};
@@ -24,7 +24,7 @@ impl Runner {
             cx.emit(Output::Finished(finished));
         }
         for change in timers {
-            // The next held delivery is looked at before this follow-up, and must not overtake the timer.
+            // The next buffered delivery is looked at before this follow-up, and must not overtake the timer.
             if let TimerChange::Set(timer) = &change {
                 self.timers.expect(now, timer.due);
             }
@@ -38,13 +38,8 @@ impl Runner {
                 cx.then(Input::Work(Box::new(request)));
             }
         }
-        for (nth, message) in to_relatives.into_iter().enumerate() {
-            // What a recovery has kept for a child is older than its deferred messages.
-            if nth < HELD_MAX && matches!(&message, Incoming::Happened(kept) if Parent::of(kept).is_none()) {
-                cx.then(Input::SagaReceived(message));
-            } else {
-                self.send_to_relative(message, cx);
-            }
+        for message in to_relatives {
+            self.send_to_relative(message, cx);
         }
 
         for unwanted in unwanted {
@@ -61,26 +56,25 @@ impl Runner {
         }
     }
 
-    /// Passes a work item on. An entry for the outbox may have to wait for a recovery.
+    /// Passes a work item on. An entry for the outbox may become a hold instead.
     pub(crate) fn on_work(&mut self, now: Now, request: WorkRequest, cx: &mut Cx<'_>) -> Result<()> {
-        let is_doubtful = matches!(request, WorkRequest::DoubtfulCommand(_));
         match request {
-            WorkRequest::ThroughOutbox(entry) | WorkRequest::DoubtfulCommand(entry) => {
-                let is_admitted = self.recovery.admit(now, &self.sagas, &entry, is_doubtful, cx)?;
-                if is_admitted { self.on_admitted(now, &entry, cx) } else { Ok(()) }
-            }
-            WorkRequest::Decided(entry) => self.on_admitted(now, &entry, cx),
+            WorkRequest::ThroughOutbox(entry) => self.send_or_hold(now, &entry, false, cx),
+            WorkRequest::Held(entry) => self.send_or_hold(now, &entry, true, cx),
             WorkRequest::InCommit(command) => {
                 effect_cx(cx, |cx| self.effects.on_command(now, &command, Arrival::HandedOver, cx))
             }
-            WorkRequest::DoubtfulEffect(command) => {
-                self.on_doubtful_effect(now, &command, Arrival::HandedOver, cx)
+            WorkRequest::MaybeCalled { command, is_held } => {
+                self.on_maybe_called(now, &command, Arrival::HandedOver, is_held, cx)
             }
             WorkRequest::ToRelative(message) => self.defer_or_receive(now, message, cx),
         }
     }
 
-    pub(crate) fn on_admitted(&mut self, now: Now, entry: &Entry, cx: &mut Cx<'_>) -> Result<()> {
+    fn send_or_hold(&mut self, now: Now, entry: &Entry, is_held: bool, cx: &mut Cx<'_>) -> Result<()> {
+        if !self.recovery.admit(now, &mut self.sagas, (entry, is_held), cx)? {
+            return Ok(());
+        }
         cx.child(Input::Outbox, Output::Outbox, |cx| self.outbox.enqueue(now, entry, cx))
     }
 
@@ -98,20 +92,20 @@ impl Runner {
     ///
     /// Calls of effects wait only until all consumers were bound once. From then on the effects in the ledger are known
     /// to be ours, and they do not wait for a NATS server that is not reachable.
-    pub(crate) fn hold_outgoing(&mut self) {
+    pub(crate) fn suspend_outgoing(&mut self) {
         if self.drain.is_stopping() {
             // INV-DRN-5: a drain starts no call, and nothing is sent after it has ended.
             if !self.config.faults.has(faults::DRAIN_CALLS_ON) {
                 self.effects.pause_calls();
             }
             if self.drain.report().is_some() && !self.config.faults.has(faults::DRAIN_SENDS_ON) {
-                self.outbox.hold(true);
+                self.outbox.suspend(true);
             }
             return;
         }
 
         let all_bound = self.streams.are_bound();
-        self.outbox.hold(!all_bound);
+        self.outbox.suspend(!all_bound);
         if all_bound {
             self.effects.resume_calls();
         }

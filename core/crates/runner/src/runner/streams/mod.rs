@@ -2,7 +2,6 @@
 
 pub(crate) mod order;
 pub(crate) mod read_types;
-pub(crate) mod source;
 
 use super::{Config, Source};
 use crate::saga::Sagas;
@@ -20,6 +19,8 @@ use std::collections::BTreeMap;
 pub(crate) struct Streams {
     pub(crate) consumers: BTreeMap<Source, CheckpointedConsumer>,
     order: Order,
+    /// No event, signal or result is applied for now.
+    pub(crate) is_suspended: bool,
     /// See [`schedule::Limits::settle_ms`](crate::timers::Limits::settle_ms).
     settle_ms: u64,
     faults: InjectedFaults,
@@ -72,6 +73,7 @@ impl Streams {
         Ok(Self {
             consumers,
             order: Order::default(),
+            is_suspended: false,
             settle_ms: config.schedule_limits.settle_ms,
             faults: config.faults,
         })
@@ -82,7 +84,7 @@ impl Streams {
         self.consumers.get(&source).and_then(CheckpointedConsumer::before)
     }
 
-    /// Whether sagas are being rebuilt. Meanwhile no other stream is read, and no timer fires.
+    /// Whether the events from before the loss of the store are being read. Meanwhile no effect is read, and no schedule fires.
     pub(crate) fn reads_past_events(&self) -> bool {
         self.consumers.get(&Source::Events).is_some_and(CheckpointedConsumer::is_reading_past_events)
     }

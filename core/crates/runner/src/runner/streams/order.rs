@@ -1,39 +1,40 @@
 //! The order in time of what sagas see: the events, the signals and results, and the timers.
 //!
 //! ```text
-//! AGGREGATE_EVENTS ─► held ─┐
-//! WORKFLOW_EVENTS ──► held ─┼─► the earliest first ─► instances
+//! AGGREGATE_EVENTS ─► buffered ─┐
+//! WORKFLOW_EVENTS ──► buffered ─┼─► the earliest first ─► instances
 //! timers, schedules ────────┘
 //! ```
 //!
 //! Each stream has a watermark: no earlier message is missing. It follows the times of the messages, and the audits of the
-//! consumer. A timer fires when both watermarks have reached its time. A delivery is held while an earlier timer has not
+//! consumer. A timer fires when both watermarks have reached its time. A delivery is buffered while an earlier timer has not
 //! fired, or while the other stream may have an earlier message. The earliest of all never waits for the others: at most for an
 //! audit, which is requested here.
 //!
 //! The time of a message is its timestamp on the broker, less a grace period ([`place_of`]).
 //!
-//! On a healthy system nothing is held: a new message does not wait for an audit of a stream that has no backlog.
+//! On a healthy system nothing is buffered: a new message does not wait for an audit of a stream that has no backlog.
 //!
-//! Lost on purpose: everything. A held delivery is not acknowledged, and its consumer has not seen it.
+//! Lost on purpose: everything. A buffered delivery is not acknowledged, and its consumer has not seen it.
 //!
 //! - INV-TIME-1: a timer fires only after its instance has got every message that was stored before the timer was due.
 //! - INV-TIME-2: a message that was stored more than a second after a timer was due does not overtake the timer.
 //!
-//! Limits: the broker sends at most `in_flight_max` deliveries without an ack, so no more are held. A consumer binds again if
-//! a delivery is held for longer than a heartbeat. [`APPLIED_AT_ONCE_MAX`] held deliveries are applied in one turn.
+//! Limits: the broker sends at most `in_flight_max` deliveries without an ack, so no more are buffered. A consumer binds again if
+//! a delivery is buffered for longer than a heartbeat. [`APPLIED_AT_ONCE_MAX`] buffered deliveries are applied in one turn.
 //!
 //! Not here: single timers that wait for a message which has left its stream (`route::timers`), and the messages that wait
 //! for such a timer (`saga::inbox`).
 
-use super::{Source, Streams};
+use super::Streams;
+use crate::runner::Source;
 use crate::runner::registry::faults;
 use crate::saga::{is_long_ago, place_of};
 use cloudlysis_consumer::consumer::{ConsumerStatus, Delivery};
 use cloudlysis_machine::{Mono, Now, Wall};
 use std::collections::VecDeque;
 
-/// Most held deliveries that are applied in one turn.
+/// Most buffered deliveries that are applied in one turn.
 pub(crate) const APPLIED_AT_ONCE_MAX: u32 = 512;
 
 /// A stream with messages for sagas.
@@ -84,7 +85,7 @@ pub(crate) fn stored_at(now: Now, delivery: &Delivery) -> Wall {
 /// What has arrived from one stream.
 #[derive(Clone, PartialEq, Debug, Default)]
 struct Arrivals {
-    held: VecDeque<Timed>,
+    buffered: VecDeque<Timed>,
     /// The time of the last message that was applied.
     applied_at: Wall,
 }
@@ -94,7 +95,7 @@ struct Arrivals {
 pub(crate) struct Order {
     /// By [`Stream`].
     arrivals: [Arrivals; 2],
-    /// A held delivery can be applied.
+    /// A buffered delivery can be applied.
     is_due: bool,
 }
 
@@ -109,7 +110,7 @@ impl Order {
 }
 
 impl Streams {
-    /// Returns a delivery if it can be applied now. Otherwise it is held until everything earlier is done. `next_due` is the time
+    /// Returns a delivery if it can be applied now. Otherwise it is buffered until everything earlier is done. `next_due` is the time
     /// of the next timer or occurrence for a saga.
     pub(crate) fn on_arrived(
         &mut self,
@@ -121,30 +122,36 @@ impl Streams {
         let Some(stream) = Stream::of(source) else { return Some(delivery) };
         let timed = Timed { at: place_of(stored_at(now, &delivery)), delivery };
 
-        if self.order.of(stream).held.is_empty() && !self.must_hold(now, stream, &timed, next_due) {
+        if self.order.of(stream).buffered.is_empty() && !self.must_buffer(now, stream, &timed, next_due) {
             return Some(self.release(stream, timed));
         }
-        self.order.of_mut(stream).held.push_back(timed);
+        self.order.of_mut(stream).buffered.push_back(timed);
         None
     }
 
-    /// The next held delivery that need not wait any more.
-    pub(crate) fn take_held(&mut self, now: Now, next_due: Option<Wall>) -> Option<(Source, Delivery)> {
-        let stream = self.next_held(now, next_due)?;
-        let timed = self.order.of_mut(stream).held.pop_front()?;
+    /// Returns an event that was about to be applied. It is the next one again when the streams are no longer suspended.
+    pub(crate) fn put_back(&mut self, now: Now, delivery: Delivery) {
+        let timed = Timed { at: place_of(stored_at(now, &delivery)), delivery };
+        self.order.of_mut(Stream::Events).buffered.push_front(timed);
+    }
+
+    /// The next buffered delivery that need not wait any more.
+    pub(crate) fn take_buffered(&mut self, now: Now, next_due: Option<Wall>) -> Option<(Source, Delivery)> {
+        let stream = self.next_buffered(now, next_due)?;
+        let timed = self.order.of_mut(stream).buffered.pop_front()?;
         Some((stream.source(), self.release(stream, timed)))
     }
 
-    pub(crate) fn can_apply_held(&self, now: Now, next_due: Option<Wall>) -> bool {
-        self.next_held(now, next_due).is_some()
+    pub(crate) fn can_apply_buffered(&self, now: Now, next_due: Option<Wall>) -> bool {
+        self.next_buffered(now, next_due).is_some()
     }
 
-    /// When the next tick is needed for held deliveries.
-    pub(crate) fn held_deadline(&self) -> Option<Mono> {
+    /// When the next tick is needed for buffered deliveries.
+    pub(crate) fn buffer_deadline(&self) -> Option<Mono> {
         self.order.is_due.then_some(Mono::ZERO)
     }
 
-    /// After each step: requests the audits that held deliveries and overdue timers wait for. Returns whether anything waits.
+    /// After each step: requests the audits that buffered deliveries and overdue timers wait for. Returns whether anything waits.
     pub(crate) fn keep_order(&mut self, now: Now, next_due: Option<Wall>) -> bool {
         for arrivals in &mut self.order.arrivals {
             let clock_was_put_back = arrivals.applied_at > now.wall;
@@ -154,15 +161,15 @@ impl Streams {
         }
 
         let overdue = next_due.filter(|due| *due <= now.wall);
-        if overdue.is_none() && self.order.arrivals.iter().all(|arrivals| arrivals.held.is_empty()) {
+        if overdue.is_none() && self.order.arrivals.iter().all(|arrivals| arrivals.buffered.is_empty()) {
             self.order.is_due = false;
             return false;
         }
 
-        self.order.is_due = self.can_apply_held(now, next_due);
+        self.order.is_due = self.can_apply_buffered(now, next_due);
         for stream in Stream::ALL {
-            let held_of_other = self.first_held_at(now, stream.other());
-            if let Some(needed) = overdue.into_iter().chain(held_of_other).min() {
+            let first_of_other = self.first_buffered_at(now, stream.other());
+            if let Some(needed) = overdue.into_iter().chain(first_of_other).min() {
                 self.request_watermark(now, stream, needed);
             }
         }
@@ -177,19 +184,23 @@ impl Streams {
         timed.delivery
     }
 
-    /// The stream whose first held delivery can be applied. If both can, the one with the earlier message.
-    fn next_held(&self, now: Now, next_due: Option<Wall>) -> Option<Stream> {
-        let firsts =
-            Stream::ALL.into_iter().filter_map(|stream| Some((stream, self.order.of(stream).held.front()?)));
-        let free = firsts.filter(|(stream, timed)| !self.must_hold(now, *stream, timed, next_due));
+    /// The stream whose first buffered delivery can be applied. If both can, the one with the earlier message.
+    fn next_buffered(&self, now: Now, next_due: Option<Wall>) -> Option<Stream> {
+        let firsts = Stream::ALL
+            .into_iter()
+            .filter_map(|stream| Some((stream, self.order.of(stream).buffered.front()?)));
+        let free = firsts.filter(|(stream, timed)| !self.must_buffer(now, *stream, timed, next_due));
         free.min_by_key(|(_, timed)| timed.at).map(|(stream, _)| stream)
     }
 
     /// Whether a delivery must wait: for an earlier timer, or for an earlier message that the other stream may still have.
-    fn must_hold(&self, now: Now, stream: Stream, timed: &Timed, next_due: Option<Wall>) -> bool {
-        // The consumer drops any other delivery. While sagas are rebuilt, there are no timers and no other stream.
-        if !self.is_next(stream, timed) || self.reads_past_events() {
+    fn must_buffer(&self, now: Now, stream: Stream, timed: &Timed, next_due: Option<Wall>) -> bool {
+        // The consumer drops any other delivery.
+        if !self.is_next(stream, timed) {
             return false;
+        }
+        if self.is_suspended {
+            return true;
         }
 
         let at = timed.at.min(now.wall);
@@ -199,8 +210,14 @@ impl Streams {
             return true;
         }
 
+        // A signal follows the event that starts its instance, possibly in the same millisecond.
+        let watermark = self.watermark(now, stream.other());
+        if stream == Stream::Results && self.reads_past_events() {
+            return watermark <= at;
+        }
+
         let is_catching_up = is_long_ago(now, at) || self.has_backlog(stream.other());
-        is_catching_up && self.watermark(now, stream.other()) < at
+        is_catching_up && watermark < at
     }
 
     fn is_next(&self, stream: Stream, timed: &Timed) -> bool {
@@ -211,12 +228,12 @@ impl Streams {
         let Some(consumer) = self.consumers.get(&stream.source()) else { return false };
         consumer.status() != ConsumerStatus::Bound
             || consumer.pending() > 0
-            || !self.order.of(stream).held.is_empty()
+            || !self.order.of(stream).buffered.is_empty()
     }
 
-    /// The time of the first held message, if nothing before it is missing.
-    fn first_held_at(&self, now: Now, stream: Stream) -> Option<Wall> {
-        let first = self.order.of(stream).held.front()?;
+    /// The time of the first buffered message, if nothing before it is missing.
+    fn first_buffered_at(&self, now: Now, stream: Stream) -> Option<Wall> {
+        let first = self.order.of(stream).buffered.front()?;
         self.is_next(stream, first).then(|| first.at.min(now.wall))
     }
 
@@ -234,13 +251,13 @@ impl Streams {
 
         let audited = consumer.watermark().map(|at| now.wall_at(at)).unwrap_or_default();
         let audited = Wall::from_ms(audited.as_ms().saturating_sub(self.settle_ms));
-        let first_held = self.first_held_at(now, stream).unwrap_or_default();
-        audited.max(first_held).max(self.order.of(stream).applied_at)
+        let first_buffered = self.first_buffered_at(now, stream).unwrap_or_default();
+        audited.max(first_buffered).max(self.order.of(stream).applied_at)
     }
 
     /// Asks for the audit that moves the watermark of a stream to `needed`, if nothing else moves it.
     pub(crate) fn request_watermark(&mut self, now: Now, stream: Stream, needed: Wall) {
-        if needed <= self.watermark(now, stream) || !self.order.of(stream).held.is_empty() {
+        if needed <= self.watermark(now, stream) || !self.order.of(stream).buffered.is_empty() {
             return;
         }
 

@@ -4,7 +4,6 @@ use super::rebuilt::replaced;
 use super::recovery::{needs_attention, retry, retry_all};
 use super::{Config, Dispatch, Input, Mode, Operation, Source, Status, World, config, shop_with, tenant};
 use crate::saga::queries::WaitCause;
-use crate::saga::recovery::holds;
 use crate::saga::{Incoming, Instance, Verb};
 use cloudlysis_consumer::dead_letters::operate::Verb as Redrive;
 use cloudlysis_delivery::effect;
@@ -153,7 +152,7 @@ fn a_child_that_is_rebuilt_late_gets_a_result_that_came_after_the_loss() {
 }
 
 #[test]
-fn the_call_of_a_child_needs_a_decision_while_its_parent_is_rebuilt() {
+pub(super) fn the_call_of_a_child_needs_a_decision_while_its_parent_is_rebuilt() {
     let programs = "
   pay.succeeded: { work: [{ name: close, command: { aggregate: order, id: o-1, name: cancel } }] }
   close.accepted: { work: [{ name: ship, saga: { name: child, id: o-1 } }] }
@@ -168,7 +167,10 @@ fn the_call_of_a_child_needs_a_decision_while_its_parent_is_rebuilt() {
     let mut world = replaced(first, family_with(programs, PACKS));
     world.services.aggregates_are_down = false;
     world.live(8_000);
-    assert_eq!(retry_all(&mut world), 2, "INV-SAGA-17");
+    assert_eq!(retry_all(&mut world), 1);
+    world.operate_on("parent", Verb::Resume);
+    world.live(8_000);
+    assert_eq!(retry_all(&mut world), 1, "INV-SAGA-17");
     world.live(8_000);
     assert_eq!(world.member("parent").status, Status::Completed);
 }
@@ -187,7 +189,7 @@ fn a_child_of_a_new_parent_is_not_rebuilt() {
 
     world.store_event("o-1", 1, "order_placed");
     world.live(2_000);
-    assert!(!world.member("child").is_rebuilt);
+    assert!(world.member("child").rebuild.is_none());
 }
 
 #[test]
@@ -289,7 +291,9 @@ fn a_child_whose_id_is_taken_in_a_recovery_is_listed() {
     let mut first = World::with_open_child(&programs);
     first.store_event("o-2", 1, "order_placed");
     first.live(2_000);
-    let holds = |world: &World| count_prefix(&world.harness.store, Table::SagaDone, holds::PREFIX, u64::MAX);
+    let holds = |world: &World| {
+        count_prefix(&world.harness.store, Table::SagaDone, &crate::saga::Owned::Holds.space(), u64::MAX)
+    };
     assert_eq!(holds(&first), Ok(0));
 
     let mut world = replaced(first, family(&programs));
@@ -318,7 +322,7 @@ pub(super) fn a_child_in_another_case_does_not_keep_a_finished_parent_open() {
 }
 
 #[test]
-pub(super) fn a_child_that_is_rebuilt_late_holds_a_command_that_is_not_in_the_stream() {
+fn a_child_that_is_rebuilt_late_holds_a_command_that_is_not_in_the_stream() {
     let child = "
 saga: child
 starts_on: [parent.started]
@@ -337,7 +341,8 @@ on_event:
     world.live(8_000);
     retry_all(&mut world);
     world.live(2_000);
-    assert_eq!(world.with_cause(WaitCause::Recovery), ["o-1"]);
+    assert_eq!(world.with_cause(WaitCause::Recovery), ["o-1", "o-1"], "the parent and the child");
+    assert!(!world.services.log_of("acme/o-1").contains(&"cancel"), "INV-SAGA-18");
 
     world.operate_on("child", Verb::Resume);
     world.live(2_000);

@@ -3,7 +3,7 @@
 use super::order::placed;
 use super::retention::{pass, shipped};
 use super::{Dispatch, Table, World, tenant};
-use crate::runner::compression::expand_row;
+use crate::runner::downgrade::expand_row;
 use crate::saga::history::{self, ENTRIES_MAX, Received, SagaHistory};
 use crate::saga::queries;
 use cloudlysis_machine::store::{COMPRESSED, Store, Txn, WriteBatch};
@@ -31,6 +31,19 @@ fn rows_of(world: &World) -> Vec<(Vec<u8>, Vec<u8>)> {
     rows.map(|(key, row)| (key.to_vec(), row.to_vec())).collect()
 }
 
+impl World {
+    /// Converts the store for an earlier release.
+    pub(super) fn downgrade(&mut self) {
+        let store = &mut self.harness.store;
+        let mut batch = WriteBatch::default();
+        for ((table, key), row) in &store.rows {
+            expand_row(store, (*table, key, row), &mut batch).expect("readable");
+        }
+        let mut txn = store.begin().expect("begins");
+        txn.apply(&batch).and_then(|()| txn.commit()).expect("committed");
+    }
+}
+
 #[test]
 pub(super) fn a_compressed_instance_has_the_same_history_and_can_be_expanded() {
     let mut world = shipped(Dispatch::Commit);
@@ -43,14 +56,11 @@ pub(super) fn a_compressed_instance_has_the_same_history_and_can_be_expanded() {
     assert!(row[0] == COMPRESSED && row.len() * 3 < bytes_before, "{} of {bytes_before} bytes", row.len());
     assert_eq!(history_of(&world), history, "INV-KEEP-2");
 
-    let store = &mut world.harness.store;
-    let mut batch = WriteBatch::default();
-    for ((table, key), row) in &store.rows {
-        expand_row(store, (*table, key, row), &mut batch).expect("readable");
-    }
-    let mut txn = store.begin().expect("begins");
-    txn.apply(&batch).and_then(|()| txn.commit()).expect("committed");
-    assert_eq!(rows_of(&world), uncompressed);
+    world.downgrade();
+    let decoded = |rows: Vec<(Vec<u8>, Vec<u8>)>| -> Vec<(Vec<u8>, serde_json::Value)> {
+        rows.into_iter().map(|(key, row)| (key, serde_json::from_slice(&row).expect("JSON"))).collect()
+    };
+    assert_eq!(decoded(rows_of(&world)), decoded(uncompressed));
     assert!(world.harness.store.table(Table::Effect).all(|(_, row)| row.starts_with(b"{")));
 
     // This is the store of an earlier release now.

@@ -135,3 +135,26 @@ on_event: { order.order_placed: { complete: true } }
     assert!(starts(3, &["order_placed"], "next"));
     assert!(starts(0, &["order_placed"], "uncounted"));
 }
+
+#[test]
+fn a_taken_version_reaches_no_saga_that_is_newer_than_its_aggregate() {
+    let saga = "
+saga: odd
+correlate: { order.order_placed: event.aggregate_id }
+starts_on: [order.order_placed]
+on_event: { order.order_placed: { complete: true } }
+";
+    let of_stock = saga.replace("order.order_placed", "stock.stock_added");
+    let mut world = World::with_odd_saga(&of_stock);
+    for order in ["o-1", "o-2"] {
+        world.publish(&order_events("acme", order, 1, &["order_noted", "order_noted"]));
+    }
+    world.run();
+
+    let mut world = world.restarted_with(saga);
+    world.publish(&order_events("acme", "o-1", 2, &["order_placed"]));
+    world.publish(&order_events("acme", "o-2", 3, &["order_placed"]));
+    world.live(2_000);
+    assert_eq!(world.instance("odd", "acme", "o-1"), None, "INV-SAGA-26");
+    assert!(world.instance("odd", "acme", "o-2").is_some());
+}

@@ -4,7 +4,7 @@ use super::erasing::publish_unreadable_event;
 use super::rebuilt::replaced;
 use super::replay::Options;
 use super::{Config, Dispatch, Mode, Source, Status, World, config, order_events, shop_with, tenant};
-use crate::runner::erasure_report::{remains, rows_with};
+use crate::runner::erasure_report::remains;
 use crate::saga::Verb;
 use crate::saga::queries::WaitCause;
 use cloudlysis_delivery::effect::LedgerRow;
@@ -140,7 +140,15 @@ impl World {
 
     /// Whether any row has this text, also a compressed one.
     pub(super) fn has_text(&self, text: &str) -> bool {
-        !rows_with(&self.harness.store, &|row| row.contains(text)).expect("reads").is_empty()
+        let contains = |bytes: &[u8]| String::from_utf8_lossy(bytes).contains(text);
+        self.harness.store.rows.iter().any(|((_, key), row)| {
+            let (instance, history) =
+                crate::saga::instance::compressed::decompress(row).ok().flatten().unwrap_or_default();
+            contains(key)
+                || contains(row)
+                || contains(&instance)
+                || history.rows().expect("rows").values().any(|entry| contains(entry))
+        })
     }
 
     fn has_failed_call(&self) -> bool {
@@ -148,7 +156,7 @@ impl World {
         rows.any(|(_, row)| LedgerRow::decode(row).expect("a row").last.is_some())
     }
 
-    pub(super) fn holders(&self, order: &str) -> Vec<String> {
+    pub(super) fn unerased(&self, order: &str) -> Vec<String> {
         let source = ("order".parse().expect("a name"), order.parse().expect("an id"));
         let remains = remains(&self.harness.store, &tenant("acme"), &source, 10).expect("reads");
         assert!(!remains.is_pending);
@@ -174,7 +182,7 @@ pub(super) fn nothing_is_left_after_a_crash_at_any_step_and_other_instances_keep
 
             assert!(!world.has_text(SECRET), "{qty} after {steps} steps");
             assert!(world.has_text("ben@example.com"));
-            assert_eq!((world.holders("o-1"), world.blocked_keys()), (Vec::new(), Vec::new()));
+            assert_eq!((world.unerased("o-1"), world.blocked_keys()), (Vec::new(), Vec::new()));
             assert_eq!(world.harness.store.table(Table::Erasure).count(), 0);
         }
     }
@@ -186,13 +194,13 @@ pub(super) fn an_open_instance_is_listed_and_loses_its_data_when_it_has_finished
     world.place_with("o-1", SECRET, LONG);
     world.store_erasure("o-1");
     world.live(5_000);
-    assert_eq!(world.holders("o-1"), ["timed for-o-1"]);
+    assert_eq!(world.unerased("o-1"), ["timed for-o-1"]);
     assert_eq!(world.instance("timed", "acme", "for-o-1").expect("an instance").state["email"], SECRET);
 
     world.restart();
     world.live(LONG * 1_000);
     assert_eq!(world.instance("timed", "acme", "for-o-1").expect("an instance").status, Status::Completed);
-    assert!(!world.has_text(SECRET) && world.holders("o-1").is_empty());
+    assert!(!world.has_text(SECRET) && world.unerased("o-1").is_empty());
 }
 
 #[test]
@@ -202,12 +210,12 @@ pub(super) fn a_finished_instance_is_listed_while_its_call_has_no_result() {
     world.place_with("o-1", SECRET, SHORT);
     world.store_erasure("o-1");
     world.live(5_000);
-    assert_eq!(world.holders("o-1"), ["timed for-o-1"]);
+    assert_eq!(world.unerased("o-1"), ["timed for-o-1"]);
 
     world.services.services_are_down = false;
     super::recovery::retry_all(&mut world);
     world.live(60_000);
-    assert!(!world.has_text(SECRET) && world.holders("o-1").is_empty());
+    assert!(!world.has_text(SECRET) && world.unerased("o-1").is_empty());
 }
 
 #[test]
@@ -223,11 +231,11 @@ fn a_call_is_awaited_after_the_retention_of_its_instance_and_in_a_later_run() {
     world.store_erasure("o-1");
     world.live(5_000);
 
-    // Another erasure makes the runner check its holders again.
+    // Another erasure makes the runner check its unerased instances again.
     world.live(25_000);
     world.store_erasure("o-2");
     world.live(5_000);
-    assert_eq!(world.holders("o-1"), ["odd all"]);
+    assert_eq!(world.unerased("o-1"), ["odd all"]);
 
     world.services.services_are_down = false;
     super::recovery::retry_all(&mut world);
@@ -338,12 +346,12 @@ pub(super) fn an_erasure_waits_for_the_call_of_an_earlier_run_and_spares_the_nex
     world.place_with("o-2", "ben@example.com", SHORT);
     world.store_erasure("o-1");
     world.live(5_000);
-    assert_eq!(world.holders("o-1"), ["odd all"]);
+    assert_eq!(world.unerased("o-1"), ["odd all"]);
 
     world.services.services_are_down = false;
     super::recovery::retry_all(&mut world);
     world.live(60_000);
-    assert!(!world.has_text(SECRET) && world.holders("o-1").is_empty());
+    assert!(!world.has_text(SECRET) && world.unerased("o-1").is_empty());
     assert_eq!(world.instance("odd", "acme", "all").expect("an instance").state["email"], "ben@example.com");
 
     let mut ledger =
@@ -373,7 +381,7 @@ fn with_personal_fields_no_response_of_a_skipped_step_survives_a_recovery() {
 
     assert_eq!(world.discard_all().discarded, 1);
     world.live(30_000);
-    assert_eq!(world.holders("o-1"), [""; 0]);
+    assert_eq!(world.unerased("o-1"), [""; 0]);
 
     let ledger = world.harness.store.table(Table::Effect);
     let responses = ledger.map(|(_, row)| LedgerRow::decode(row).expect("a row").response);

@@ -3,10 +3,11 @@
 use super::rebuilt::{config_with, replaced, status};
 use super::redrive::reason;
 use super::{Input, Operation, Source, Status, Verb, World, order_events, tenant};
-use crate::runner::compression::downgrade_obstacle;
+use crate::runner::downgrade::downgrade_obstacle;
 use crate::saga;
 use crate::saga::queries::{self, InstanceFilter, Moment, WaitCause};
 use cloudlysis_machine::wire::envelope::{Event, EventMessage};
+use cloudlysis_machine::wire::headers::APP_VERSION;
 use cloudlysis_manifest::program::Natives;
 use std::sync::Arc;
 
@@ -146,7 +147,7 @@ fn the_end_of_a_pause_sends_no_held_command() {
 }
 
 #[test]
-fn a_decision_about_an_earlier_run_is_only_about_its_command() {
+fn a_decision_about_an_earlier_run_leaves_the_current_run_alone() {
     let runs = "
   order.order_placed: { set: { start: = event.version } }
   order.order_confirmed: { work: [{ name: ship, command: { aggregate: order, id: o-1, name: ship } }], complete: true }
@@ -171,7 +172,7 @@ runs: many
 
     world.operate_on("timed", Verb::Resume);
     world.live(1_000);
-    assert_eq!((status(&world), world.services.calls), (Status::Running, 1));
+    assert_eq!((status(&world), world.services.calls), (Status::Running, 0));
     assert_eq!(world.with_cause(WaitCause::Recovery), [""; 0]);
 }
 
@@ -227,7 +228,7 @@ fn a_new_signal_sends_no_command_while_a_deadline_may_have_expired() {
   signal.approve: { work: [{ name: ship, command: { aggregate: order, id: o-1, name: ship } }], complete: true }
 ";
 
-    for (lost_after_ms, held) in [(2_000, 0), (40_000, 1)] {
+    for lost_after_ms in [2_000, 40_000] {
         let mut first = World::new(config_with(programs));
         first.run();
         first.store_event("o-1", 1, "order_placed");
@@ -240,8 +241,8 @@ fn a_new_signal_sends_no_command_while_a_deadline_may_have_expired() {
         world.store_approval("timed", "o-1");
         world.live(2_000);
 
-        assert_eq!(world.with_cause(WaitCause::Recovery).len(), held, "INV-SAGA-18");
-        assert_eq!(world.services.log_of("acme/o-1").contains(&"ship"), held == 0);
+        assert_eq!(world.with_cause(WaitCause::Recovery), ["o-1"]);
+        assert!(!world.services.log_of("acme/o-1").contains(&"ship"), "INV-SAGA-18");
     }
 }
 
@@ -287,10 +288,49 @@ fn a_new_signal_makes_no_call_without_permission_if_the_instance_may_have_ended(
         let mut world = replaced(first, config_with(&programs));
         world.live(8_000);
         super::recovery::retry_all(&mut world);
+        let calls = world.services.calls;
         world.store_approval("timed", "o-1");
         world.live(1_000);
+        assert_eq!(world.services.calls, calls, "INV-SAGA-18: {programs}");
 
-        let effect = super::recovery::needs_attention(&world).pop().expect("a parked effect");
-        assert!(super::recovery::retry(&mut world, effect, false).is_err(), "INV-SAGA-25: {programs}");
+        if programs.contains("deadline") {
+            let effect = super::recovery::needs_attention(&world).pop().expect("a parked effect");
+            assert!(super::recovery::retry(&mut world, effect, false).is_err(), "INV-SAGA-25");
+        }
     }
+}
+
+#[test]
+fn an_idle_instance_is_held_until_it_is_resumed() {
+    let mut first = World::new(config_with(SHIPS));
+    first.run();
+    first.store_event("o-1", 1, "order_placed");
+    first.live(2_000);
+
+    let mut world = replaced(first, config_with(SHIPS));
+    world.live(8_000);
+    assert_eq!(world.with_cause(WaitCause::Recovery), ["o-1"]);
+
+    world.operate_on("timed", Verb::Resume);
+    world.store_event("o-1", 2, "order_confirmed");
+    world.live(1_000);
+    assert_eq!((status(&world), world.services.log_of("acme/o-1")), (Status::Completed, vec!["ship"]));
+}
+
+#[test]
+pub(super) fn an_instance_is_rebuilt_with_the_version_of_its_start() {
+    let with_fee = |fee: u32| config_with(&format!("  order.order_placed: {{ set: {{ fee: {fee} }} }}\n"));
+    let mut first = World::new(with_fee(100));
+    first.run();
+
+    let placed = order_events("acme", "o-1", 1, &["order_placed"]);
+    let mut headers = placed.context.headers(&placed.tenant);
+    headers.append(APP_VERSION, "1");
+    first.stream(Source::Events).store(placed.route().subject().as_str(), headers, placed.encode());
+    first.live(2_000);
+
+    let saga_versions = [(1, with_fee(100).sagas), (2, with_fee(250).sagas)].into();
+    let mut world = replaced(first, super::Config { saga_versions, ..with_fee(250) });
+    world.live(8_000);
+    assert_eq!(world.instance("timed", "acme", "o-1").expect("an instance").state["fee"], 100);
 }

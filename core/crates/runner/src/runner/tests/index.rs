@@ -150,7 +150,7 @@ fn the_index_is_built_again_after_an_earlier_release_has_used_the_store() {
     world.store_event_at("acme", "o-1", 1, "order_placed", 0);
 
     // Such a release changes instances, but neither the index nor its stamp.
-    let is_of_index = |table: Table, key: &[u8]| table == Table::ViewIndex || key == b"saga_index_3";
+    let is_of_index = |table: Table, key: &[u8]| table == Table::ViewIndex || key == b"saga_index_4";
     let mut untouched = world.harness.store.rows.clone();
     untouched.retain(|(table, key), _| is_of_index(*table, key));
     world.harness.crash();

@@ -4,8 +4,8 @@ use super::rebuilt::config_with;
 use super::recovery::retry_all;
 use super::restore::restored;
 use super::{Config, Input, Operation, Status, Table, Verb, World, pause, tenant};
-use crate::runner::compression::{EXPANDED_TABLES, downgrade_obstacle, expand_row};
-use crate::saga::instance::sources::Sources;
+use crate::runner::downgrade::{EXPANDED_TABLES, downgrade_obstacle, expand_row};
+use crate::saga::sources::Sources;
 use crate::saga::{self, Instance, WorkState, history};
 use cloudlysis_machine::operator::Reason;
 use cloudlysis_machine::store::{COMPRESSED, Store, Txn, WriteBatch};
@@ -133,7 +133,10 @@ fn a_paused_instance_holds_the_outcomes_of_a_whole_list() {
     world.finish_list();
     assert_eq!((world.items_in_flight(), world.blocked_keys()), (ITEMS, Vec::new()));
     let obstacle = downgrade_obstacle(&world.harness.store).expect("reads");
-    assert!(obstacle.is_some_and(|obstacle| obstacle.starts_with("saga:acme:timed:o-1 holds more messages")));
+    assert!(
+        obstacle
+            .is_some_and(|obstacle| obstacle.starts_with("too many messages wait for saga:acme:timed:o-1"))
+    );
 
     world.operate_list(Verb::Resume);
     assert_eq!(downgrade_obstacle(&world.harness.store), Ok(None));
@@ -228,6 +231,7 @@ fn a_history_whose_items_end_out_of_order_gives_the_same_state_again() {
     history.entries[1..ITEMS].rotate_right(ITEMS / 2);
 
     let config = config_with(&programs);
-    let comparison = history::compare(&history, &config.sagas[&saga], &config.natives).expect("compared");
+    let comparison =
+        crate::saga::compare::compare(&history, &config.sagas[&saga], &config.natives).expect("compared");
     assert_eq!((comparison.differences, comparison.state), (Vec::new(), Some(instance.state)));
 }

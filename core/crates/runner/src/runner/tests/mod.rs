@@ -132,7 +132,8 @@ fn config() -> Config {
         schedule_limits: crate::timers::Limits { fired_max: 3, clock_check_ms_max: 1_000, settle_ms: 0 },
         dead_letters_max: 2_000,
         listed_sources_max: crate::saga::LISTED_SOURCES_MAX,
-        waiting_max: crate::saga::WAITING_MAX,
+        inbox_steps_max: crate::runner::INBOX_STEPS_MAX,
+        saga_versions: Default::default(),
         retention_ms: 3_600_000_000,
         gas_max: 100_000,
         fairness: cloudlysis_consumer::fairness::Limits::default(),
@@ -277,6 +278,14 @@ impl World {
                 None
             }
             Output::JobResponded(_) | Output::JobsQueued(_) => None,
+            Output::ReadSubject(request) => {
+                let mut later = self.stream(Source::Events).messages.range(request.from_seq..);
+                let next = later.find(|(_, stored)| stored.subject == request.subject);
+                let outcome = cloudlysis_machine::Outcome::Done(
+                    next.map(|(seq, stored)| (*seq, stored.payload.to_vec())),
+                );
+                Some(Input::SubjectRead(Box::new(super::SubjectRead { request, outcome })))
+            }
             Output::ReadEvents(request) => Some(self.read_events(request)),
             Output::Responded(responded) => {
                 self.responded.push(*responded);
@@ -315,7 +324,9 @@ impl World {
                 }
             }
             outbox::Output::Publish { token, stream, subject, headers, payload } => {
+                let now = self.harness.now.wall;
                 let stream = self.stream(source_of(*stream));
+                stream.set_clock(now);
                 let is_taken = stream.messages.values().any(|stored| stored.subject == *subject);
                 let outcome = if is_taken {
                     Outcome::Refused(PublishRefused::Conflict)

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::runner::Input;
 use crate::saga::queries::{self, WaitsFor};
-use crate::saga::{Dispatch, HELD_MAX, InstanceAfterCommand, Status, Verb, WorkState};
+use crate::saga::{Dispatch, InstanceAfterCommand, PAUSED_MAX, Status, Verb, WorkState};
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_delivery::effect::operate as effect;
 use cloudlysis_machine::operator::{Reason, Refusal};
@@ -75,13 +75,13 @@ fn a_response_is_sent_after_the_commit_and_a_request_can_be_repeated() {
 #[test]
 fn more_messages_than_a_pause_can_hold_block_the_instance() {
     let mut world = paused();
-    for nth in 0..HELD_MAX as u64 {
+    for nth in 0..PAUSED_MAX as u64 {
         world.publish(&order_events("acme", "o-1", nth + 2, &["order_cancelled"]));
         world.run();
     }
     let blocked_keys = world.blocked_keys();
     assert_eq!(blocked_keys.len(), 1, "{blocked_keys:?}");
-    assert_eq!(blocked_keys[0].messages, HELD_MAX as u64 + 1);
+    assert_eq!(blocked_keys[0].messages, PAUSED_MAX as u64 + 1);
     assert_eq!(blocked_keys[0].cause.kind, "paused_too_long");
     assert_eq!(world.instance("checkout", "acme", "o-1").and_then(|instance| instance.paused), None);
     for verb in [pause(), Verb::Resume] {
@@ -95,13 +95,13 @@ fn more_messages_than_a_pause_can_hold_block_the_instance() {
 
 /// The message whose first event is too much has a second event. Both are stored behind the held messages.
 #[test]
-fn when_a_message_overflows_a_pause_all_its_events_become_dead_letters_in_order() {
+fn when_a_message_exceeds_the_limit_of_a_pause_all_its_events_become_dead_letters_in_order() {
     let mut world = paused();
-    for nth in 0..HELD_MAX as u64 - 1 {
+    for nth in 0..PAUSED_MAX as u64 - 1 {
         world.publish(&order_events("acme", "o-1", nth + 2, &["order_cancelled"]));
         world.run();
     }
-    let last = HELD_MAX as u64 + 1;
+    let last = PAUSED_MAX as u64 + 1;
     world.publish(&order_events("acme", "o-1", last, &["order_cancelled"; 2]));
     world.run();
     let [blocked] = world.blocked_keys().try_into().expect("one key");
@@ -143,7 +143,7 @@ fn a_cancelled_order_is_compensated() {
 #[test]
 fn a_blocked_instance_can_be_killed() {
     let mut world = paused();
-    for nth in 0..HELD_MAX as u64 {
+    for nth in 0..PAUSED_MAX as u64 {
         world.publish(&order_events("acme", "o-1", nth + 2, &["order_cancelled"]));
         world.run();
     }

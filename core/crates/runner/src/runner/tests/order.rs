@@ -3,8 +3,11 @@
 use super::{
     Config, Dispatch, Harness, Input, Mode, Source, World, config, json, order_events, shop_with, tenant,
 };
+use crate::saga::Verb;
 use crate::saga::registry::marks;
-use crate::saga::{Verb, WAITING_MAX};
+
+/// More messages than leave an inbox in one turn.
+const WAITING_MAX: usize = crate::runner::INBOX_STEPS_MAX as usize;
 use cloudlysis_consumer::fairness;
 use cloudlysis_machine::Table;
 use cloudlysis_machine::cx::Tick;
@@ -317,7 +320,7 @@ fn more_late_messages_than_a_row_holds_keep_their_order_among_the_timers() {
 }
 
 #[test]
-fn a_late_message_that_fails_takes_the_overflow_into_the_dead_letters() {
+fn a_late_message_that_fails_takes_the_inbox_into_the_dead_letters() {
     let mut world = placed(&PAYMENT.replace("['approved']", "[state.missing]"), &["o-1"]);
     world.services.commands_fail = true;
     world.store_event("o-1", 2, "order_invoiced");

@@ -138,6 +138,18 @@ fn an_instance_that_had_finished_has_no_open_work() {
 }
 
 #[test]
+fn a_command_of_the_last_reaction_is_held_if_the_stream_lacks_it() {
+    let last = "close.accepted: { work: [{ name: ship, command: { aggregate: order, id: o-1, name: ship } }], complete: true }";
+    let mut world = finished_and_lost(&CLOSED.replace("close.accepted: { complete: true }", last), |_| {});
+
+    let shipped = *world.command_events.values().max().expect("a command");
+    world.stream(Source::Events).lose(shipped);
+    world.live(2_000);
+    retry_all(&mut world);
+    assert_eq!(world.with_cause(WaitCause::Recovery), ["o-1"]);
+}
+
+#[test]
 fn an_old_timer_waits_for_the_decision_about_a_call() {
     let mut world = finished_and_lost(TIMEOUT, |_| {});
     world.live(8_000);
@@ -178,7 +190,8 @@ pub(super) fn an_order_that_was_approved_after_an_outage_does_not_expire() {
 
     let mut world = lost(first, APPROVAL);
     world.live(8_000);
-    assert_eq!((status(&world), world.services.calls), (Status::Completed, 0));
+    assert_eq!(world.with_cause(WaitCause::Recovery), ["o-1"]);
+    assert_eq!(world.services.calls, 0, "INV-SAGA-18");
 }
 
 #[test]
@@ -230,7 +243,7 @@ pub(super) fn a_command_that_the_lost_runner_did_not_request_is_not_sent() {
 }
 
 #[test]
-fn an_old_timer_waits_for_the_call_of_a_message_that_came_before_it() {
+fn an_order_that_was_paid_after_an_outage_does_not_expire() {
     let paid = TIMEOUT
         .replace("  order.order_placed:\n    work", "  order.order_confirmed:\n    work")
         .replace("    timers", "  order.order_placed:\n    timers");
@@ -245,10 +258,8 @@ fn an_old_timer_waits_for_the_call_of_a_message_that_came_before_it() {
 
     let mut world = lost(first, &paid);
     world.live(8_000);
-    assert_eq!(retry_all(&mut world), 1);
-    world.live(2_000);
-    assert_eq!(status(&world), Status::Completed);
-    assert_eq!(world.services.log_of("acme/o-1"), ["send_receipt"]);
+    assert_eq!(world.with_cause(WaitCause::Recovery), ["o-1"]);
+    assert_eq!(world.services.log_of("acme/o-1"), ["send_receipt"], "INV-SAGA-18");
 }
 
 /// The ways in which an instance can end before a payment, without a command that would show it.
@@ -294,9 +305,9 @@ fn shipped_after_recovery(mut world: World) -> usize {
     retry_all(&mut world);
     world.live(8_000);
 
-    assert_eq!(status(&world), Status::Completed);
-    assert_eq!(world.with_cause(WaitCause::Recovery), [""; 0], "INV-SAGA-24");
-    assert_eq!(world.harness.store.table(super::Table::Recovery).count(), 0);
+    let is_held = world.with_cause(WaitCause::Recovery).contains(&"o-1".to_owned());
+    assert_eq!(is_held, status(&world) != Status::Completed, "INV-SAGA-18");
+    assert!(is_held || world.harness.store.table(super::Table::Recovery).count() == 0);
     world.services.log_of("acme/o-1").iter().filter(|name| **name == "ship").count()
 }
 
@@ -337,7 +348,10 @@ pub(super) fn a_payment_just_after_a_replaced_deadline_stays_ignored() {
         first.store_event("o-2", 1, "order_placed");
         first.live(8_000);
 
-        assert_eq!(shipped_after_recovery(lost(first, &programs)), 0, "{approved_after_ms}");
+        let carried_out = first.services.log.clone();
+        let mut world = lost(first, &programs);
+        world.live(16_000);
+        assert_eq!(world.services.log, carried_out, "{approved_after_ms}");
     }
 }
 
@@ -348,14 +362,14 @@ fn a_payment_in_time_is_confirmed_by_its_command() {
             "{end}\n  order.order_confirmed: {SHIP}\n  ship.accepted: {{ set: {{ shipped: true }} }}\n"
         );
         let mut world = paid_and_lost(&programs, 1_700);
-        let calls = world.services.calls;
+        let carried_out = world.services.log_of("acme/o-1").len();
         world.live(8_000);
-        let retried = retry_all(&mut world);
+        retry_all(&mut world);
         world.live(1_000);
 
         let instance = world.instance("timed", "acme", "o-1").expect("an instance");
         assert_eq!(instance.state["shipped"], true, "{end}");
-        assert_eq!(world.services.calls, calls + retried as u64, "the stream answers the command: {end}");
+        assert_eq!(world.services.log_of("acme/o-1").len(), carried_out, "{end}");
     }
 }
 
@@ -427,4 +441,34 @@ fn the_timer_of_an_event_without_a_time_runs_from_when_that_was_stored() {
     let mut world = replaced(first, config_with(programs));
     world.live(8_000);
     assert_eq!((world.services.calls, needs_attention(&world).len()), (1, 1), "INV-SAGA-17");
+}
+
+#[test]
+fn a_signal_cancels_the_deadline_that_the_outcome_of_a_stored_command_has_set() {
+    let rest = "
+  hold.accepted: { timers: [{ name: deadline, after: 60s }] }
+  signal.approve: { cancel: [deadline], set: { is_approved: true } }
+  deadline.fired: { compensate: true }
+";
+    let hold = "{ work: [{ name: hold, command: { aggregate: stock, id: o-1, name: add } }] }";
+    let pay = "{ work: [{ name: pay, effect: { name: send_receipt, payload: { order: o-1, cents: 1 } } }] }";
+    let at_once = format!("  order.order_placed: {hold}{rest}");
+    let after_call = format!("  order.order_placed: {pay}\n  pay.succeeded: {hold}{rest}");
+
+    for programs in [at_once, after_call] {
+        let mut first = World::new(config_with(&programs));
+        first.run();
+        first.store_event("o-1", 1, "order_placed");
+        first.live(3_000);
+        first.store_approval("timed", "o-1");
+        first.live(3_000);
+
+        let mut world = replaced(first, config_with(&programs));
+        world.live(8_000);
+        retry_all(&mut world);
+        world.live(1_000);
+
+        let instance = world.instance("timed", "acme", "o-1").expect("an instance");
+        assert_eq!((&instance.state["is_approved"], instance.timers.len()), (&true.into(), 0), "{programs}");
+    }
 }

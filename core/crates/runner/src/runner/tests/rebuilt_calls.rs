@@ -2,7 +2,7 @@
 
 use super::rebuilt::{config_with, replaced, status};
 use super::recovery::retry_all;
-use super::{Config, Dispatch, Mode, Status, World};
+use super::{Config, Dispatch, Mode, Status, Verb, World};
 use cloudlysis_machine::testkit::quick_or_full;
 
 /// The deadline starts with the result of a call. An order that is not paid then is cancelled.
@@ -15,6 +15,8 @@ const CHARGE: &str = "
     - when: '!state.paid'
       work: [{ name: expire, command: { aggregate: order, id: o-1, name: cancel } }]
 ";
+
+const DEADLINE_MS: u64 = 3_000;
 
 const SHIP: &str = "work: [{ name: ship, command: { aggregate: order, id: o-1, name: ship } }]";
 
@@ -102,14 +104,21 @@ fn decisions(mut world: World) -> (Vec<String>, serde_json::Value) {
 }
 
 #[test]
-pub(super) fn a_recovery_decides_as_a_runner_that_was_only_stopped() {
+pub(super) fn a_recovery_sends_nothing_by_itself_and_accepts_a_payment_in_time() {
     for payment in payments().into_iter().take(quick_or_full(1, usize::MAX)) {
         for story in Story::all() {
             let mut stopped = story.until_outage_ends(&payment);
             stopped.restart();
-            let rebuilt = replaced(story.until_outage_ends(&payment), story.config(&payment));
+            let mut rebuilt = replaced(story.until_outage_ends(&payment), story.config(&payment));
 
-            assert_eq!(decisions(rebuilt), decisions(stopped), "{story:?} with {payment}");
+            let carried_out = rebuilt.services.log.clone();
+            rebuilt.live(16_000);
+            assert_eq!(rebuilt.services.log, carried_out, "INV-SAGA-18: {story:?} with {payment}");
+
+            // No stream has the time of a result, so only the operator can know that a payment was late.
+            if story.paid_after_ms < DEADLINE_MS {
+                assert_eq!(decisions(rebuilt), decisions(stopped), "{story:?} with {payment}");
+            }
         }
     }
 }
@@ -126,6 +135,7 @@ fn a_result_in_the_stream_comes_at_its_time() {
         first.run();
         first.services.services_are_down = is_slow;
         first.store_event("o-1", 1, "order_placed");
+        first.run();
         first.live(paid_after_ms);
         first.store_event("o-1", 2, "order_confirmed");
         first.live(100);
@@ -164,28 +174,6 @@ fn paid_during_call_and_lost(results: &str) -> World {
 }
 
 #[test]
-fn an_event_comes_before_a_result_that_would_prevent_its_stored_command() {
-    let payment = format!(
-        "
-  order.order_confirmed:
-    - {{ when: '!state.charged', {SHIP} }}
-    - work: [{{ name: expire, command: {{ aggregate: order, id: o-1, name: cancel }} }}]
-  ship.accepted: {{ set: {{ shipped: true }} }}
-"
-    );
-
-    for result in ["{ set: { charged: true } }", "{ complete: true }"] {
-        let mut world = paid_during_call_and_lost(&format!("  charge.succeeded: {result}{payment}"));
-        retry_all(&mut world);
-        world.live(2_000);
-
-        let instance = world.instance("timed", "acme", "o-1").expect("an instance");
-        assert_eq!(instance.state["shipped"], true, "{result}");
-        assert!(!world.services.log_of("acme/o-1").contains(&"cancel"), "{result}");
-    }
-}
-
-#[test]
 fn an_event_ends_a_call_that_repeats_itself() {
     let mut world = paid_during_call_and_lost(
         "
@@ -193,23 +181,7 @@ fn an_event_ends_a_call_that_repeats_itself() {
   order.order_confirmed: { complete: true }
 ",
     );
+    world.operate_on("timed", Verb::Resume);
     retry_all(&mut world);
     assert_eq!(status(&world), Status::Completed);
-}
-
-#[test]
-fn an_event_comes_before_a_result_that_would_change_its_stored_command() {
-    let mut world = paid_during_call_and_lost(
-        "
-  charge.succeeded: { set: { charged: true } }
-  order.order_confirmed:
-    set: { sent: = state.charged }
-    work: [{ name: ship, command: { aggregate: order, id: o-1, name: ship, payload: { parcel: = string(state.charged) } } }]
-",
-    );
-    retry_all(&mut world);
-    world.live(2_000);
-
-    let instance = world.instance("timed", "acme", "o-1").expect("an instance");
-    assert_eq!(instance.state, serde_json::json!({ "charged": true, "sent": false }));
 }

@@ -122,7 +122,11 @@ fn an_effect_that_may_have_been_called_waits_for_a_decision_and_keeps_its_key() 
         world.harness.crash();
         world.run();
         assert_eq!(needs_attention(&world), waiting);
-        assert_eq!(retry_all(&mut world), 3, "charge, parcel and receipt");
+        assert_eq!(retry_all(&mut world), 1, "the command after the charge is held");
+        assert_eq!(world.services.log_of("acme/o-1"), ["reserve", "charge_card"], "INV-SAGA-18");
+
+        world.operate_on("checkout", super::Verb::Resume);
+        assert_eq!(retry_all(&mut world), 2, "parcel and receipt");
         assert_eq!(world.services.log_of("acme/o-1"), WHOLE, "INV-SAGA-13: each has the key that it had");
         assert_eq!(world.status("acme", "o-1"), Some(Status::Completed));
     }

@@ -191,8 +191,8 @@ fn deferred_events_of_a_backup_may_have_been_applied_since() {
 
     world.harness = Harness::with(restored(&world.harness.store), config);
     (0..5).for_each(|_| world.run());
-    let decisions = needs_attention(&world).len() + world.with_cause(WaitCause::Recovery).len();
-    assert_eq!((calls_of_services(&world), decisions), (0, 3), "INV-EFF-11");
+    let held = world.with_cause(WaitCause::Recovery).len();
+    assert_eq!((calls_of_services(&world), held), (0, 3), "INV-EFF-11");
 }
 
 #[test]

@@ -2,11 +2,14 @@
 
 use super::order::{operate, placed};
 use super::redrive::reason;
-use super::{Input, Operation, Verb, World, order_events, tenant};
+use super::{Config, Input, Operation, Verb, World, config, order_events, shop_with, tenant};
+use crate::runner::downgrade::downgrade_obstacle;
 use crate::saga::queries::result::{self, Progress};
 use crate::saga::{self, Status};
+use crate::shop::shop_files;
 use cloudlysis_consumer::dead_letters::DeadLetters;
-use cloudlysis_machine::Wall;
+use cloudlysis_machine::testkit::Harness;
+use cloudlysis_machine::{Table, Wall};
 use serde_json::{Value, json};
 
 /// Each run has the number `qty`. A run fails to start without a number, and the first one fails to finish.
@@ -265,4 +268,92 @@ pub(super) fn the_result_of_a_run_stays_when_the_next_one_begins() {
         Progress::Started { status: Status::Completed, result: Some(json!(1)) },
         "INV-SAGA-21"
     );
+}
+
+#[test]
+fn an_empty_case_takes_its_message_from_the_next_run() {
+    let saga = "
+saga: odd
+runs: many
+correlate:
+  { order.order_placed: event.payload.parcel, order.order_confirmed: event.payload.parcel, order.order_shipped: event.payload.parcel }
+starts_on: [order.order_placed]
+on_event:
+  order.order_placed: { state: { is_paid: false } }
+  order.order_confirmed: [{ when: '!state.is_paid', set: { is_paid: true } }, {}]
+  order.order_shipped: { complete: true }
+";
+    let mut world = World::with_odd_saga(saga);
+    for (nth, event) in [START, "order_confirmed", START, "order_confirmed", FINISH].into_iter().enumerate() {
+        world.send_to_run(&format!("o-{nth}"), &[event], &json!(1));
+    }
+
+    let instance = world.instance("odd", "acme", "p").expect("an instance");
+    assert_eq!((instance.run(), instance.state), (2, json!({ "is_paid": false })));
+}
+
+#[test]
+fn a_start_that_waits_through_a_deployment_gets_its_upcast() {
+    let mut world = World::with_odd_saga(RUNS);
+    world.send_to_run("o-1", &[START], &json!(2));
+    world.send_to_run("o-2", &[START], &json!(3));
+
+    let order =
+        shop_files().into_iter().find(|file| file.path == "aggregates/order.yaml").expect("a file").text;
+    let upcast = "\n  order_placed:\n    upcast: [{ when: 'event.payload.qty < 12', payload: { parcel: p, sku: tea, qty: = event.payload.qty * 12 } }]\n";
+    let order = order.replace("\n  order_placed:\n", upcast);
+    let mut sagas = shop_with(&[("sagas/odd.yaml", RUNS), ("aggregates/order.yaml", &order)]).sagas;
+    sagas.retain(|name, _| name.as_str() == "odd");
+    world.harness = Harness::with(world.harness.store.clone(), Config { sagas, ..config() });
+    world.run();
+
+    world.kill_run();
+    assert_eq!(world.instance("odd", "acme", "p").expect("an instance").state["n"], 36);
+}
+
+#[test]
+fn the_call_of_a_run_does_not_overtake_the_command_of_the_run_before() {
+    let programs = "
+  order.order_placed: { work: [{ name: pay, effect: { name: send_receipt, payload: { order: o-1, cents: 1 } } }] }
+  pay.succeeded: { work: [{ name: ship, command: { aggregate: order, id: o-1, name: ship } }], complete: true }
+runs: many
+";
+    let mut world = World::new(super::rebuilt::config_with(programs));
+    world.run();
+    world.services.aggregates_are_down = true;
+    for version in [1, 2] {
+        world.store_event("o-1", version, START);
+        world.live(500);
+    }
+    assert_eq!(world.services.log_of("acme/o-1"), ["send_receipt"]);
+
+    world.services.aggregates_are_down = false;
+    world.live(30_000);
+    assert_eq!(world.services.log_of("acme/o-1"), ["send_receipt", "ship", "send_receipt", "ship"]);
+}
+
+#[test]
+fn waiting_messages_keep_their_order_in_the_format_of_an_earlier_release() {
+    let mut world = World::with_odd_saga(RUNS);
+    world.send_to_run("o-1", &[START], &json!(2));
+    world.send_to_run("o-2", &[START], &json!(3));
+    world.operate_on_id("odd", "p", super::pause());
+    world.send_to_run("end", &[FINISH], &Value::Null);
+    world.send_to_run("o-3", &[START], &json!(4));
+
+    let obstacle = downgrade_obstacle(&world.harness.store).expect("reads");
+    assert!(obstacle.is_some_and(|obstacle| obstacle.contains("upcast")), "the application is not stored");
+
+    world.downgrade();
+    let row =
+        world.harness.store.table(Table::Saga).map(|(_, row)| String::from_utf8_lossy(row).into_owned());
+    assert!(row.collect::<String>().contains(r#""late":["#));
+    world.restart();
+
+    let number = |world: &World| world.instance("odd", "acme", "p").expect("an instance").state["n"].clone();
+    world.operate_on_id("odd", "p", Verb::Resume);
+    assert_eq!(number(&world), 3);
+    world.kill_run();
+    assert_eq!(number(&world), 4);
+    assert_eq!(world.harness.store.table(Table::SagaHeld).count(), 0);
 }

@@ -46,6 +46,7 @@ fn responses(outputs: &[Output]) -> Vec<String> {
         | Output::JobResponded(_)
         | Output::JobsQueued(_)
         | Output::ReadEvents(_)
+        | Output::ReadSubject(_)
         | Output::Drained(_)
         | Output::KeyBlocked(_)
         | Output::EntryEnded(_) => None,

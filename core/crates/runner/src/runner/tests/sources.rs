@@ -154,7 +154,7 @@ fn a_child_that_starts_after_two_erasures_is_listed_for_both() {
 
     world.publish(&placed("o-2", "ben", 60));
     world.live(5_000);
-    assert_eq!([world.holders("o-0"), world.holders("o-1")], [["child o-2", "parent all"]; 2]);
+    assert_eq!([world.unerased("o-0"), world.unerased("o-1")], [["child o-2", "parent all"]; 2]);
 }
 
 #[test]
@@ -168,8 +168,8 @@ fn retention_keeps_a_parent_as_long_as_a_child_refers_to_its_sources() {
         world.publish(&erasure(order));
     }
     world.live(5_000);
-    assert!(world.holders("stranger").is_empty());
-    assert!(world.holders("o-0").contains(&"child o-0".to_owned()));
+    assert!(world.unerased("stranger").is_empty());
+    assert!(world.unerased("o-0").contains(&"child o-0".to_owned()));
 
     world.live(50_000);
     assert!(world.instance("parent", "acme", "all").is_none());
@@ -225,7 +225,7 @@ fn a_read_of_an_erased_aggregate_erases_nothing() {
     world.live(5_000);
 
     assert_eq!(world.member("parent").status, Status::Completed);
-    assert!(world.has_text(SECRET) && world.holders(MISSING).is_empty());
+    assert!(world.has_text(SECRET) && world.unerased(MISSING).is_empty());
 }
 
 #[test]
@@ -252,7 +252,7 @@ fn retention_keeps_a_parent_whose_message_for_a_child_is_a_dead_letter() {
 
     world.publish(&erasure("stranger"));
     world.live(5_000);
-    assert!(world.instance("parent", "acme", "all").is_some() && world.holders("stranger").is_empty());
+    assert!(world.instance("parent", "acme", "all").is_some() && world.unerased("stranger").is_empty());
 }
 
 #[test]
@@ -304,7 +304,7 @@ fn a_row_of_a_removed_view_is_a_source() {
 }
 
 #[test]
-fn a_finished_instance_loses_its_data_when_its_overflow_is_empty() {
+fn a_finished_instance_loses_its_data_when_its_inbox_is_empty() {
     let manifest = "
 saga: parent
 correlate: { order.order_placed: \"'o-1'\", order.order_confirmed: event.payload.missing }
@@ -314,14 +314,14 @@ on_event:
   order.order_confirmed: { complete: true }
   deadline.fired: { complete: true }
 ";
-    let mut world = World::of_family(&[manifest], Config { waiting_max: 1, ..config() });
+    let mut world = World::of_family(&[manifest], Config { inbox_steps_max: 1, ..config() });
     world.publish(&placed("o-1", SECRET, 1));
     world.store_event("unknown", 1, "order_confirmed");
     world.live(3_000);
     (2..14).for_each(|order| world.store_event(&format!("o-{order}"), 1, "order_placed"));
     world.publish(&erasure("o-1"));
     world.live(3_000);
-    assert!(world.member("parent").overflow.is_some());
+    assert!(world.member("parent").inbox.len() > 10);
 
     // Each turn takes time, so the erasure looks at the instance while messages still wait.
     world.operate_on("parent", super::Verb::Kill { reason: super::redrive::reason() });

@@ -1,42 +1,32 @@
 //! The history of a saga instance: what it received, and what it decided.
 //!
 //! An entry is written in the same commit as its transition. No program reads the entries. They are exported, and compared
-//! with what another definition would decide ([`compare()`]). They are removed with their instance. A restart begins a new
+//! with what another definition would decide ([`compare`](super::compare)). They are removed with their instance. A restart begins a new
 //! history. A finished instance has no transitions, so later answers are not recorded. Only the start events that it
 //! ignores are: every entry after the one that finished it is such an event.
 //!
-//! Limits: the first [`ENTRIES_MAX`] entries are kept, up to [`BYTES_MAX`]. Of the later ones, only the newest are kept
-//! (module `newest`), and the history says so.
+//! Limits: the first [`ENTRIES_MAX`] entries are kept, up to [`BYTES_MAX`]. Of the later ones, only the newest are kept,
+//! and the history says so.
 
-mod compare;
-mod newest;
 mod row;
 
-pub use compare::{Comparison, Difference, compare};
+pub use super::instance::extent::{BYTES_MAX, ENTRIES_MAX, RequestedWork};
 
-use super::instance::Instance;
-use super::operate::Verb;
-use super::store::compressed::InlineHistory;
-use super::transition::Transition;
-use crate::saga::{StatusKind, keys};
+use super::instance::compressed::InlineHistory;
+use super::instance::extent::entry_key;
+use super::instance::{Instance, StatusKind};
+use super::keys::{self, InstanceKey};
 use cloudlysis_consumer::dead_letters::DeadLetters;
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::{Event, EventMessage};
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_machine::{CollectTree, Now, ReadTxn, Result, StoreCx, Table, Wall};
 use cloudlysis_manifest::manifest::Trigger;
-use cloudlysis_manifest::program::contract::WorkItem;
-use newest::Newest;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
-
-/// The maximum number of entries of one instance.
-pub const ENTRIES_MAX: u16 = 1_000;
-/// Their maximum size together.
-pub const BYTES_MAX: usize = 1 << 20;
 
 /// The history of one instance. As JSON, it is a line of `saga export`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -68,7 +58,8 @@ pub struct Entry<'a> {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Received<'a> {
-    /// An event, a signal, an occurrence, a timer or the outcome of a step. `event` is what its program reads.
+    /// An event, a signal, an occurrence, a timer or the outcome of a step. An event is as the stream has it,
+    /// before a renaming or an upcast.
     Message { trigger: Cow<'a, Trigger>, event: Cow<'a, Value> },
     /// The compensation continues with its next step.
     NextCompensation,
@@ -89,26 +80,6 @@ pub struct Decided {
     pub status: Cow<'static, str>,
 }
 
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct RequestedWork {
-    #[serde(flatten)]
-    pub work: WorkItem,
-    /// The step that it compensates.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub undoes: Option<Name>,
-}
-
-/// How much of the history of an instance is stored.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Extent {
-    entries: u16,
-    bytes: usize,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    truncated: bool,
-    #[serde(default, skip_serializing_if = "Newest::is_empty")]
-    newest: Newest,
-}
-
 /// The stored entries of one instance.
 struct StoredEntries<'a> {
     txn: &'a dyn ReadTxn,
@@ -126,7 +97,7 @@ impl<'a> StoredEntries<'a> {
 
     /// An entry in a row of its own is newer than an inline one with the same position.
     fn get(&self, position: u16) -> Result<Option<Entry<'static>>> {
-        let row = self.txn.get(Table::SagaHistory, &keys::saga_history(self.key, position))?;
+        let row = self.txn.get(Table::SagaHistory, &entry_key(self.key, position))?;
         row.or_else(|| self.inline.get(&position).copied()).map(Entry::decode).transpose()
     }
 
@@ -139,13 +110,6 @@ impl<'a> StoredEntries<'a> {
 impl<'a> Received<'a> {
     pub(super) const fn message(trigger: &'a Trigger, event: &'a Value) -> Self {
         Self::Message { trigger: Cow::Borrowed(trigger), event: Cow::Borrowed(event) }
-    }
-
-    pub(super) fn operator(verb: &'a Verb) -> Self {
-        Self::Operator {
-            verb: verb.as_str().into(),
-            reason: verb.reason().map(|reason| reason.as_str().into()),
-        }
     }
 
     /// The message of an aggregate that contains this event; `None` if it is something else.
@@ -180,20 +144,6 @@ impl fmt::Display for Received<'_> {
 }
 
 impl Instance {
-    /// When it last requested a work item with this name, if its history is complete. `key` is that of its row.
-    pub(super) fn requested_at(&self, key: &[u8], work: &Name, txn: &dyn ReadTxn) -> Result<Option<Wall>> {
-        let Some(extent) = self.history.filter(|extent| !extent.truncated) else { return Ok(None) };
-
-        let stored = StoredEntries::of(self, key, txn)?;
-        for position in (0..extent.entries).rev() {
-            let Some(entry) = stored.get(position)? else { break };
-            if entry.decided.work.iter().any(|requested| requested.work.name == *work) {
-                return Ok(Some(entry.at));
-            }
-        }
-        Ok(None)
-    }
-
     /// What has started it, if its history has that. `key` is that of its row.
     pub(super) fn first_received(&self, key: &[u8], txn: &dyn ReadTxn) -> Result<Option<Received<'static>>> {
         if self.history.is_none_or(|extent| extent.entries == 0) {
@@ -213,30 +163,13 @@ impl Instance {
 
     /// Whether its result is unknown. A recovery has skipped its last steps, or its data was erased.
     pub(super) fn has_lost_result(&self) -> bool {
-        (self.is_rebuilt || self.state.is_null())
+        (self.rebuild.is_some() || self.state.is_null())
             && self.result.is_none()
             && self.history.is_some_and(|extent| extent.truncated)
     }
 
-    /// Adds a work item to the next entry.
-    pub(super) fn note_request(&mut self, transition: &Transition<'_>, work: &WorkItem) {
-        let undone = transition.undoes.and_then(|id| self.works.iter().find(|work| work.id == *id));
-        self.unrecorded
-            .push(RequestedWork { work: work.clone(), undoes: undone.map(|work| work.name.clone()) });
-    }
-
-    /// Stages the entry for a transition.
-    pub(super) fn record(
-        &mut self,
-        transition: &Transition<'_>,
-        received: Received<'_>,
-        cx: &mut StoreCx<'_>,
-    ) {
-        self.record_at(transition.now, transition.key, received, cx);
-    }
-
     /// Stages an entry. `key` is the key of the instance.
-    pub(super) fn record_at(&mut self, now: Now, key: &[u8], received: Received<'_>, cx: &mut StoreCx<'_>) {
+    pub(super) fn record(&mut self, now: Now, key: &[u8], received: Received<'_>, cx: &mut StoreCx<'_>) {
         let work = std::mem::take(&mut self.unrecorded);
         let Some(extent) = self.history.as_mut() else { return };
 
@@ -244,14 +177,7 @@ impl Instance {
         let decided = Decided { work, timers, status: self.status.as_str().into() };
         let row = Entry { at: now.wall, received, decided }.encode();
 
-        extent.truncated |= extent.entries == ENTRIES_MAX || extent.bytes + row.len() > BYTES_MAX;
-        if extent.truncated {
-            extent.newest.add(key, &row, cx);
-        } else {
-            cx.put(Table::SagaHistory, &keys::saga_history(key, extent.entries), &row);
-            extent.entries += 1;
-            extent.bytes += row.len();
-        }
+        extent.add(key, &row, cx);
     }
 }
 
@@ -264,7 +190,7 @@ pub fn is_final(status: &str) -> bool {
 /// The time of the last transition of an instance, if its history has it.
 pub(super) fn last_transition_at(
     txn: &dyn ReadTxn,
-    (tenant, saga, correlation): (&TenantId, &Name, &EntityId),
+    (tenant, saga, correlation): InstanceKey<'_>,
     instance: &Instance,
 ) -> Result<Option<Wall>> {
     let Some(extent) = instance.history else { return Ok(None) };
@@ -279,7 +205,7 @@ pub(super) fn last_transition_at(
 /// Reads the history of an instance.
 pub fn read(
     txn: &dyn ReadTxn,
-    (tenant, saga, correlation): (&TenantId, &Name, &EntityId),
+    (tenant, saga, correlation): InstanceKey<'_>,
     instance: &Instance,
 ) -> Result<SagaHistory> {
     let key = keys::saga(tenant, saga, correlation);

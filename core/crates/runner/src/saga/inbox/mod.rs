@@ -1,221 +1,296 @@
-//! The inbox of an instance: the messages that it has received, but not applied. It is empty for nearly all instances.
+//! The inbox of an instance: a mailbox with the messages that it has received, but not applied. Nearly all inboxes are empty.
 //!
 //! ```text
-//!   for the next run │ for this run, in the order of their times │ its overflow │ held during a pause
-//!  └──────────────── in the row of the instance ────────────────┘ └──────── rows of their own ────────┘
+//! message ─► is the instance paused, do others wait, or must it wait itself? ─ yes ─► add ─► one row
+//!                                                                                              │
+//! the instance has changed ─► next ─► the first message that need not wait ─► remove ◄─────────┘
 //! ```
 //!
-//! [`why_first_waits`] is the only function that says whether the instance may apply the next one. [`place`] says where a new
-//! message belongs. When a run finishes, the messages for the next run come first. When a pause ends, the held messages are
-//! received again, oldest first.
+//! The rows are sorted by [`Queue`], then by their place among the timers, then by their arrival. `order` computes the place, and
+//! says which message is next. The row of the instance only counts the messages, so one costs the same however many wait.
 //!
-//! Limits: [`WAITING_MAX`] messages and [`WAITING_BYTES_MAX`] for each of the first two parts. Beyond them, a message for the next run
-//! becomes a dead letter, and one for this run moves to the [`overflow`]. For a pause, see [`held`].
+//! Limits: [`PAUSED_MAX`] messages and [`PAUSED_BYTES_MAX`] during a pause, and [`NEXT_RUN_MAX`] messages for the next run. The
+//! others are limited only by the disk.
 
-pub(crate) mod held;
 mod order;
-pub(crate) mod overflow;
 
-use super::instance::{Instance, PendingTimer, Work, WorkState};
-use super::message::{Incoming, InstanceEvent, WorkEnded};
-use super::{Requests, WorkRequest};
-use crate::saga::registry::faults;
-use cloudlysis_delivery::outbox::Origin;
-use cloudlysis_machine::wire::id::CommandId;
-use cloudlysis_machine::{InjectedFaults, Wall};
-use serde::{Deserialize, Serialize};
-
-pub(crate) use order::{GRACE_MS, first_waits_for_timer, place, why_first_waits};
 pub use order::{InboxWait, is_long_ago, place_of};
+pub(crate) use order::{Next, must_wait, next};
 
-/// The most messages in the row of an instance: for its next run, and for the open one.
-pub const WAITING_MAX: usize = 128;
-const WAITING_BYTES_MAX: usize = 256 << 10;
+use super::instance::work::WORKS_MAX;
+use super::instance::{INSTANCES, Inbox, Instance, Paused};
+use super::keys;
+use super::message::Incoming;
+use super::owned::Owned;
+use super::registry::faults;
+use crate::legacy;
+use cloudlysis_consumer::dead_letters::DeadLetters;
+use cloudlysis_machine::typed::TypedTable;
+use cloudlysis_machine::{InjectedFaults, ReadTxn, Result, StoreCx, Table, Wall, json};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::BTreeSet;
 
-#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Inbox(Vec<Waiting>);
+/// The most messages that arrive during one pause. With one more, the pause ends, and all become dead letters.
+pub const PAUSED_MAX: usize = 1_152;
+/// The same for their size in bytes.
+pub const PAUSED_BYTES_MAX: u64 = 4 << 20;
+/// The most messages that wait for the next run. One more becomes a dead letter.
+pub const NEXT_RUN_MAX: u64 = 128;
 
-/// A message in an inbox.
+// A pause has room for a small outcome of every work item.
+const _: () = assert!(PAUSED_MAX > WORKS_MAX);
+
+const TABLE: Table = Owned::Inbox.table();
+pub(crate) const ROWS: TypedTable<Waiting> = TypedTable::json(TABLE);
+
+/// A message in an inbox. `M` is a reference while it is not known whether the message must wait.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Waiting {
-    /// Its place among the timers. It is never earlier than that of the message before it.
-    pub(crate) place: Wall,
-    /// It was part of a backlog when it arrived.
-    is_backlog: bool,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    is_for_next_run: bool,
-    pub message: Incoming,
+pub struct Waiting<M = Incoming> {
+    /// It waits for the timers that are due by this time.
+    pub(crate) after: Option<Wall>,
+    /// It was not applied when it was new, so it also waits for calls (`order`).
+    pub(crate) is_backlog: bool,
+    pub message: M,
 }
 
-impl Waiting {
-    const fn new(place: Wall, is_backlog: bool, message: Incoming) -> Self {
-        Self { place, is_backlog, is_for_next_run: false, message }
-    }
-
-    fn event(&self) -> Option<&InstanceEvent> {
-        match &self.message {
-            Incoming::Happened(happened) => Some(happened),
-            Incoming::WorkEnded(_)
-            | Incoming::TimerFired(_)
-            | Incoming::Undoing(_)
-            | Incoming::NextRows(_) => None,
-        }
-    }
+/// A part of an inbox.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Queue {
+    /// Outcomes and timers. An event may wait for them, so they must be found without reading the events.
+    Replies,
+    /// The events that the open run has left for the next one.
+    NextRun,
+    /// The other events, signals and occurrences.
+    Events,
 }
 
-fn is_too_large(messages: &[Waiting]) -> bool {
-    !messages.is_empty() && cloudlysis_machine::json::encode(&messages).len() > WAITING_BYTES_MAX
+/// A message with its row.
+#[derive(Debug)]
+pub struct Stored {
+    pub(crate) key: Vec<u8>,
+    pub queue: Queue,
+    pub waiting: Waiting,
 }
+
+/// The first part of the key of a reply, and of a new event.
+const REPLIES: u32 = 0;
+const NEW_EVENTS: u32 = u32::MAX;
 
 impl Inbox {
-    #[must_use]
-    pub const fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    /// The first part of the keys for the next run. Each run has a lower one, so what it leaves comes before all other events.
+    const fn next_run_rank(&self) -> u32 {
+        NEW_EVENTS - 1 - self.finished_runs
     }
 
-    /// The position of the first message for this run.
-    fn start(&self) -> usize {
-        self.0.partition_point(|waiting| waiting.is_for_next_run)
-    }
-
-    /// The messages for this run, in order.
-    #[must_use]
-    pub fn current(&self) -> &[Waiting] {
-        &self.0[self.start()..]
-    }
-
-    /// All messages, also those for the next run.
-    pub(crate) fn messages(&self) -> impl Iterator<Item = &Incoming> {
-        self.0.iter().map(|waiting| &waiting.message)
-    }
-
-    pub(crate) fn for_next_run(&self) -> impl Iterator<Item = &InstanceEvent> {
-        self.0[..self.start()].iter().filter_map(Waiting::event)
-    }
-
-    pub(crate) fn awaits_next_run(&self) -> bool {
-        self.start() > 0
-    }
-
-    /// Adds a message for this run, behind `position` others.
-    pub(crate) fn insert(&mut self, position: usize, waiting: Waiting) {
-        self.0.insert(self.start() + position, waiting);
-    }
-
-    /// Removes the first message for this run.
-    pub(crate) fn take_first(&mut self) -> Incoming {
-        self.0.remove(self.start()).message
-    }
-
-    /// Removes all messages for this run.
-    pub(crate) fn take_current(&mut self) -> Vec<Incoming> {
-        self.0.drain(self.start()..).map(|waiting| waiting.message).collect()
-    }
-
-    /// Removes the last event, signal or occurrence for this run, unless it is the only one.
-    fn take_last_event(&mut self) -> Option<Waiting> {
-        let is_event = |waiting: &Waiting| waiting.event().is_some();
-        let first = self.current().iter().position(is_event)?;
-        let last = self.current().iter().rposition(is_event)?;
-        (first < last).then(|| self.0.remove(self.start() + last))
-    }
-
-    fn is_too_full(&self, waiting_max: usize) -> bool {
-        self.current().len() > waiting_max || is_too_large(self.current())
-    }
-
-    pub(crate) fn has_room_for_next_run(&self) -> bool {
-        self.start() < WAITING_MAX && !is_too_large(&self.0[..self.start()])
-    }
-
-    pub(crate) fn keep_for_next_run(&mut self, happened: InstanceEvent) {
-        let place = happened.stored_at.map(place_of).unwrap_or_default();
-        let waiting = Waiting::new(place, false, Incoming::Happened(Box::new(happened)));
-        self.0.insert(self.start(), Waiting { is_for_next_run: true, ..waiting });
-    }
-
-    /// Makes the messages for the next run the first ones for this run.
-    pub(crate) fn release_next_run(&mut self, is_backlog: bool, faults: InjectedFaults) {
-        let start = self.start();
-        // Injected fault: the last one comes first.
-        if faults.has(faults::SAGA_RUNS_OUT_OF_ORDER) {
-            self.0[..start].reverse();
+    /// The run has finished: the messages that have waited for that come first now.
+    pub(crate) const fn release_next_run(&mut self) {
+        if self.next_run > 0 {
+            self.events += self.next_run;
+            self.next_run = 0;
+            self.finished_runs += 1;
         }
+    }
 
-        let mut latest = Wall::default();
-        for waiting in &mut self.0 {
-            waiting.is_backlog |= is_backlog && waiting.is_for_next_run;
-            waiting.is_for_next_run = false;
-            latest = latest.max(waiting.place);
-            waiting.place = latest;
+    /// The first `limit` messages of a queue.
+    fn read(&self, key: &[u8], queue: Queue, limit: usize, txn: &dyn ReadTxn) -> Result<Vec<Stored>> {
+        let (rank, count) = match queue {
+            Queue::Replies => (REPLIES, self.replies),
+            Queue::NextRun => (self.next_run_rank(), self.next_run),
+            Queue::Events => (self.next_run_rank() + 1, self.events),
+        };
+        let prefix = Owned::Inbox.key(key, b"");
+        let from = Owned::Inbox.key(key, &rank.to_be_bytes());
+
+        let rows = ROWS.rows_from(txn, &prefix, &from).take(limit.min(count as usize));
+        rows.map(|row| row.map(|(key, waiting)| Stored { key, queue, waiting })).collect()
+    }
+
+    /// Stages the row of a message.
+    fn put(
+        &mut self,
+        key: &[u8],
+        (rank, place): (u32, Wall),
+        number: u64,
+        waiting: &Waiting,
+        cx: &mut StoreCx<'_>,
+    ) -> Result<()> {
+        let suffix =
+            [&rank.to_be_bytes()[..], &keys::position(place.as_ms()), &keys::position(number)].concat();
+        ROWS.put(&Owned::Inbox.key(key, &suffix), waiting, cx);
+        self.added += 1;
+
+        waiting.message.add_sources_to(&mut self.sources);
+        self.sources = self.sources.by_type();
+        note_receiver(&waiting.message, cx)
+    }
+
+    /// Stages the deletion of a message.
+    pub(crate) fn remove(&mut self, stored: &Stored, cx: &mut StoreCx<'_>) {
+        cx.delete(TABLE, &stored.key);
+        match stored.queue {
+            Queue::Replies => self.replies -= 1,
+            Queue::NextRun => self.next_run -= 1,
+            Queue::Events => self.events -= 1,
+        }
+        if self.is_empty() {
+            *self = Self::default();
         }
     }
 }
 
-impl Instance {
-    /// The events, signals and occurrences in its row that it has not applied.
-    pub(crate) fn unapplied(&self) -> impl Iterator<Item = &InstanceEvent> {
-        self.inbox.0.iter().filter_map(Waiting::event)
+impl Stored {
+    /// Its place and its number. A message that an earlier run has left has neither, and so comes first.
+    fn position(&self) -> &[u8] {
+        let position = &self.key[self.key.len() - 2 * size_of::<u64>()..];
+        let is_left = !self.key[..self.key.len() - position.len()].ends_with(&NEW_EVENTS.to_be_bytes());
+        if self.queue == Queue::Events && is_left { &[] } else { position }
+    }
+}
+
+impl Paused {
+    pub(crate) const fn is_too_long(&self) -> bool {
+        self.messages > PAUSED_MAX as u64 || self.bytes > PAUSED_BYTES_MAX
+    }
+}
+
+/// Adds a message for the open run. `key` is that of the row of the instance, which the caller writes.
+pub(crate) fn add(
+    key: &[u8],
+    instance: &mut Instance,
+    waiting: &Waiting,
+    cx: &mut StoreCx<'_>,
+) -> Result<()> {
+    let place = order::take_place(instance, waiting);
+    let inbox = &mut instance.inbox;
+    let (rank, count) = match waiting.message.happened() {
+        Some(_) => (NEW_EVENTS, &mut inbox.events),
+        None => (REPLIES, &mut inbox.replies),
+    };
+
+    *count += 1;
+    inbox.put(key, (rank, place), inbox.added, waiting, cx)
+}
+
+/// Adds an event that the open run leaves for the next one.
+pub(crate) fn add_for_next_run(
+    key: &[u8],
+    inbox: &mut Inbox,
+    waiting: &Waiting,
+    injected: InjectedFaults,
+    cx: &mut StoreCx<'_>,
+) -> Result<()> {
+    // Injected fault: the last one comes first.
+    let number = if injected.has(faults::SAGA_RUNS_OUT_OF_ORDER) { !inbox.added } else { inbox.added };
+    inbox.next_run += 1;
+    inbox.put(key, (inbox.next_run_rank(), Wall::default()), number, waiting, cx)
+}
+
+/// The messages for the open run in their order, and then those for the next run. It reads at most `limit` of each queue.
+pub fn read(key: &[u8], inbox: &Inbox, limit: usize, txn: &dyn ReadTxn) -> Result<Vec<Stored>> {
+    if let Some(in_row) = &inbox.earlier {
+        return read_earlier(key, in_row, txn);
     }
 
-    /// Adds an old outcome behind all waiting events.
-    pub(crate) fn push_to_inbox(&mut self, message: Incoming) {
-        self.inbox.0.push(Waiting::new(self.last_place(), true, message));
-    }
+    let mut all = inbox.read(key, Queue::Events, limit, txn)?;
+    all.extend(inbox.read(key, Queue::Replies, limit, txn)?);
+    all.sort_by(|one, other| one.position().cmp(other.position()));
+    all.extend(inbox.read(key, Queue::NextRun, limit, txn)?);
+    Ok(all)
+}
 
-    /// The place of a message that comes after all waiting events.
-    fn last_place(&self) -> Wall {
-        let in_row = self.inbox.current().last().map(|last| last.place);
-        let after_overflow = self.overflow.as_ref().and_then(|overflow| overflow.after_last_event());
-        in_row.max(after_overflow).unwrap_or_default()
-    }
+/// All messages of an instance.
+pub fn messages(key: &[u8], instance: &Instance, txn: &dyn ReadTxn) -> Result<Vec<Incoming>> {
+    let all = read(key, &instance.inbox, usize::MAX, txn)?;
+    Ok(all.into_iter().map(|stored| stored.waiting.message).collect())
+}
 
-    /// Whether it has events, signals or occurrences that it has not applied, in its row or in its overflow.
-    pub(crate) fn has_unapplied(&self) -> bool {
-        self.unapplied().next().is_some() || self.overflow.is_some()
-    }
+/// Removes all messages for the open run, and returns them in order.
+pub(crate) fn take_current(key: &[u8], inbox: &mut Inbox, cx: &mut StoreCx<'_>) -> Result<Vec<Stored>> {
+    let mut current = read(key, inbox, usize::MAX, cx.txn())?;
+    current.retain(|stored| stored.queue != Queue::NextRun);
+    current.iter().for_each(|stored| inbox.remove(stored, cx));
+    Ok(current)
+}
 
-    /// The work items whose end has not arrived yet.
-    pub fn awaited_work(&self) -> impl Iterator<Item = &Work> {
-        self.in_flight().filter(|work| !self.has_late_outcome(&work.id))
-    }
+/// The messages that an earlier release has stored. Those in the row of the instance have no key.
+fn read_earlier(key: &[u8], in_row: &[Value], txn: &dyn ReadTxn) -> Result<Vec<Stored>> {
+    let queue_of =
+        |waiting: &Value| if waiting["is_for_next_run"] == true { Queue::NextRun } else { Queue::Events };
+    let in_row =
+        in_row.iter().map(|waiting| (Vec::new(), queue_of(waiting), json::encode(&waiting["message"])));
+    let in_rows = legacy::waiting_rows(key, txn)?.into_iter().map(|(key, row)| (key, Queue::Events, row));
 
-    /// The outcomes of work items in its inbox.
-    pub(crate) fn late_outcomes(&self) -> impl Iterator<Item = &WorkEnded> {
-        self.inbox.current().iter().filter_map(|late| match &late.message {
-            Incoming::WorkEnded(ended) => Some(&**ended),
-            Incoming::Happened(_)
-            | Incoming::TimerFired(_)
-            | Incoming::Undoing(_)
-            | Incoming::NextRows(_) => None,
+    let decode = |(key, queue, row): (_, _, Vec<u8>)| {
+        let message = Incoming::decode(&row).map_err(|error| TABLE.corrupt(error))?;
+        Ok(Stored {
+            key,
+            queue,
+            waiting: Waiting { after: message.place(), is_backlog: queue == Queue::Events, message },
         })
-    }
+    };
+    in_row.chain(in_rows).map(decode).collect()
+}
 
-    pub(crate) fn has_late_outcome(&self, work: &CommandId) -> bool {
-        self.late_outcomes().any(|ended| ended.work_id == *work)
-    }
+/// Gives the messages of an earlier release their rows. Returns whether there were any. The caller writes the instance.
+pub(crate) fn convert(key: &[u8], instance: &mut Instance, cx: &mut StoreCx<'_>) -> Result<bool> {
+    let Some(in_row) = instance.inbox.earlier.take() else { return Ok(false) };
+    let is_same_run = instance.inbox.next_run > 0;
+    instance.inbox = Inbox::default();
 
-    /// Whether this pending timer has fired, and is in its inbox.
-    pub(crate) fn is_late(&self, timer: &PendingTimer) -> bool {
-        self.inbox
-            .current()
-            .iter()
-            .any(|late| matches!(&late.message, Incoming::TimerFired(fired) if fired.id == timer.id))
-    }
-
-    /// Records the commands that a timer has requested, which fired late.
-    pub(crate) fn note_overdue_commands(&mut self, requests: &Requests) {
-        let works = &self.works;
-        self.overdue_commands
-            .retain(|id| works.iter().any(|work| work.id == *id && work.state == WorkState::InFlight));
-
-        for request in &requests.work {
-            if let WorkRequest::ThroughOutbox(entry) | WorkRequest::DoubtfulCommand(entry) = request
-                && let Origin::Command(work) | Origin::Read(work) = &entry.origin
-            {
-                self.overdue_commands.push(work.work_id.clone());
-            }
+    for Stored { key: row_key, queue, waiting } in read_earlier(key, &in_row, cx.txn())? {
+        if !row_key.is_empty() {
+            cx.delete(TABLE, &row_key);
+        }
+        if queue == Queue::NextRun && is_same_run {
+            add_for_next_run(key, &mut instance.inbox, &waiting, InjectedFaults::NONE, cx)?;
+        } else {
+            add(key, instance, &waiting, cx)?;
         }
     }
+    Ok(true)
+}
+
+/// The keys of all instances for which messages have rows.
+pub(crate) fn instances(txn: &dyn ReadTxn) -> Result<BTreeSet<Vec<u8>>> {
+    let mut found = BTreeSet::new();
+    let mut from = Vec::new();
+    while let Some(key) = TABLE.first_key(txn, &from)? {
+        // `;` follows `:`, so the next key is after all rows of this instance.
+        let parts: Vec<&[u8]> = key.split(|byte| *byte == b':').take(4).collect();
+        from = [parts.join(&b':'), vec![b';']].concat();
+        found.insert(keys::instance_of(&key));
+    }
+    Ok(found)
+}
+
+/// Records the receiver of a waiting message at the rows of sources that the message refers to. The retention then keeps these.
+pub(crate) fn note_receiver(message: &Incoming, cx: &mut StoreCx<'_>) -> Result<()> {
+    let (tenant, ..) = message.subject();
+    for reference in message.passed_sources().iter().flat_map(|sources| &sources.references) {
+        let owner = reference.instance(tenant);
+        if cx.txn().get(Table::Saga, &owner)?.is_some() {
+            let receiver = message.instance_key();
+            cx.put(
+                Table::SagaDone,
+                &Owned::WaitingReceivers.key_for(&owner, &String::from_utf8_lossy(&receiver)),
+                &receiver,
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Whether such a message may still wait for the rows of the instance with this key.
+pub(crate) fn may_have_receiver(owner: &[u8], txn: &dyn ReadTxn) -> Result<bool> {
+    for row in Table::SagaDone.rows(txn, &Owned::WaitingReceivers.key(owner, b"")) {
+        let (_, receiver) = row?;
+        let Some((tenant, saga, correlation)) = keys::parse_saga(&receiver) else { continue };
+
+        let has_messages = INSTANCES.get(txn, &receiver)?.is_some_and(|receiver| !receiver.inbox.is_empty());
+        if has_messages || DeadLetters::of_instance(txn, (&tenant, &saga, &correlation))?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

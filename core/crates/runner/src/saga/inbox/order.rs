@@ -1,21 +1,24 @@
 //! The order in an inbox, and why its first message waits ([`InboxWait`]).
 //!
-//! The runner usually hands over messages and timers in the order of their times, and then nothing waits here. Deferred
-//! messages, held messages and dead letters pass this module when they are applied.
+//! The runner usually hands over messages and timers in the order of their times, and then nothing waits here. Messages keep the
+//! order of their arrival, with two exceptions:
 //!
-//! Outside a rebuild, a new message waits only for commands, and not for calls, which can take hours. If a timer or a result
-//! waits behind such a message, the message does not wait for work.
+//! - A timer comes before the messages that were stored after it was due. They wait for it, and the others pass them.
+//! - A reply passes an event that waits, because the event may wait for that very reply.
 //!
-//! A message without a time waits only behind others: an event behind earlier events, and an occurrence behind all.
+//! A new event waits only for commands, and not for calls, which can take hours. Only in a held instance does it wait for parked
+//! calls, whose results it may read. It waits for no work if a timer, or an old result, is known to be later.
 
-use super::Waiting;
-use crate::saga::instance::{Instance, PendingTimer, Work};
+use super::{Queue, Stored, Waiting};
+use crate::saga::instance::Instance;
+use crate::saga::instance::stuck::reacts;
+use crate::saga::instance::work::Work;
 use crate::saga::message::Incoming;
-use crate::saga::recovery::Past;
 use crate::saga::registry::faults;
-use cloudlysis_machine::{Now, Wall};
-use cloudlysis_manifest::manifest::{SagaDef, Trigger, WorkOutcome};
+use cloudlysis_machine::{InjectedFaults, Now, ReadTxn, Result, Wall};
+use cloudlysis_manifest::manifest::{SagaDef, WorkOutcome};
 use serde::{Deserialize, Serialize};
+use std::borrow::Borrow;
 
 /// Why the first message in an inbox waits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -25,9 +28,10 @@ pub enum InboxWait {
     Pause,
     /// A timer was due before the message was stored, and has not fired. A single timer can be delayed (INV-TIME-2).
     Timer,
-    /// The instance is being rebuilt, and older signals, timers or results may still come.
+    /// Only nodes of earlier releases report this.
     Recovery,
-    /// Work in flight comes first: the commands of a timer that fired late, or the work with which the open run may end.
+    /// Work in flight comes first: the commands of a timer that fired late or of a rebuild, the work with which the open run may end, or the
+    /// parked calls of a held instance.
     Work,
     /// The message is for the next run, and the open run has not finished.
     Run,
@@ -49,7 +53,7 @@ impl InboxWait {
 
 /// How long after the time of a timer a message may be stored and still come first, in milliseconds. So the clocks of the
 /// runner and the broker need not agree exactly.
-pub(crate) const GRACE_MS: u64 = 500;
+const GRACE_MS: u64 = 500;
 
 /// The place of a message among the timers: it comes after those that are due by this time.
 #[must_use]
@@ -63,154 +67,115 @@ pub const fn is_long_ago(now: Now, place: Wall) -> bool {
     now.wall.ms_since(place) > 2 * GRACE_MS
 }
 
-impl Waiting {
-    /// Whether it comes before another message, which has this place.
-    fn precedes(&self, other: &Incoming, place: Option<Wall>) -> bool {
-        match (other, place, other.event_seq()) {
-            (Incoming::TimerFired(_), ..) => Some(self.place) < place,
-            // An occurrence has just fired.
-            (Incoming::Happened(_), None, None) => true,
-            (
-                Incoming::Happened(_) | Incoming::WorkEnded(_) | Incoming::Undoing(_) | Incoming::NextRows(_),
-                _,
-                seq,
-            ) => {
-                let is_earlier_event = self.message.event_seq().is_some_and(|own| Some(own) <= seq);
-                is_earlier_event || Some(self.place) <= place
-            }
-        }
-    }
-}
-
 impl Incoming {
-    /// Its place among the timers of this instance, if it has a time.
-    fn place(&self, instance: &Instance) -> Option<Wall> {
+    /// Its place among the timers, if a broker or the ledger has stored it.
+    pub(crate) fn place(&self) -> Option<Wall> {
         match self {
             Self::Happened(happened) => happened.stored_at.map(place_of),
-            // The old timers of a rebuilt instance wait for its work, so the end of that work must not wait for them.
-            Self::WorkEnded(ended) => ended.stored_at.filter(|_| !instance.is_rebuilt).map(place_of),
-            Self::TimerFired(fired) => {
-                instance.timers.iter().find(|timer| timer.id == fired.id).map(|timer| timer.due)
-            }
-            Self::Undoing(_) | Self::NextRows(_) => None,
+            Self::WorkEnded(ended) => ended.stored_at.map(place_of),
+            Self::TimerFired(_) | Self::Undoing(_) | Self::NextRows(_) => None,
         }
     }
 }
 
-/// Why an instance may not apply the first message of its inbox. `None` if it may, or if the inbox is empty.
-pub(crate) fn why_first_waits(
+/// The place of a new message in the keys of an inbox. The inbox records it for the later ones.
+pub(super) fn take_place(Instance { inbox, timers, .. }: &mut Instance, waiting: &Waiting) -> Wall {
+    let just_before = |due: Wall| Wall::from_ms(due.as_ms().saturating_sub(1));
+    let next_timer = timers.iter().map(|timer| timer.due).filter(|due| *due > inbox.fired_until).min();
+    let behind_ready = next_timer.map_or(inbox.last_place, |due| inbox.last_place.min(just_before(due)));
+
+    let fired = match &waiting.message {
+        Incoming::TimerFired(fired) => timers.iter().find(|timer| timer.id == fired.id),
+        Incoming::Happened(_) | Incoming::WorkEnded(_) | Incoming::Undoing(_) | Incoming::NextRows(_) => None,
+    };
+    let mut place = match (fired, waiting.after) {
+        (Some(timer), _) => just_before(timer.due),
+        (None, Some(after)) => after.max(behind_ready),
+        (None, None) if waiting.message.happened().is_some() => inbox.last_place,
+        (None, None) => behind_ready,
+    };
+
+    if let Some(seq) = waiting.message.event_seq()
+        && inbox.last_event.is_none_or(|(last, _)| last <= seq)
+    {
+        place = inbox.last_event.map_or(place, |(_, earlier)| earlier.max(place));
+        inbox.last_event = Some((seq, place));
+    }
+    inbox.fired_until = fired.map_or(inbox.fired_until, |timer| timer.due.max(inbox.fired_until));
+    inbox.last_place = inbox.last_place.max(place);
+    place
+}
+
+/// What an inbox with messages offers.
+pub(crate) enum Next {
+    Ready(Box<Stored>),
+    Waits(InboxWait),
+}
+
+/// The message that an instance applies next, or why it applies none.
+pub(crate) fn next(
+    key: &[u8],
     definition: Option<&SagaDef>,
     instance: &Instance,
-    past: &Past,
-) -> Option<InboxWait> {
+    injected: InjectedFaults,
+    txn: &dyn ReadTxn,
+) -> Result<Next> {
     if instance.paused.is_some() {
-        return Some(InboxWait::Pause);
+        return Ok(Next::Waits(InboxWait::Pause));
     }
-    let Some(first) = instance.inbox.current().first() else {
-        return instance.inbox.awaits_next_run().then_some(InboxWait::Run);
-    };
 
-    let has_outcome = instance.late_outcomes().next().is_some();
-    let delays_others = has_outcome || instance.timers.iter().any(|timer| instance.is_late(timer));
-    if first_waits_for_timer(instance, past) {
-        Some(InboxWait::Timer)
-    } else if past.delays_first(instance, first) {
-        Some(InboxWait::Recovery)
-    } else if !delays_others && waits_for_work(definition, instance, first.is_backlog, &first.message, past) {
-        Some(InboxWait::Work)
-    } else {
-        None
-    }
+    let reply = instance.inbox.read(key, Queue::Replies, 1, txn)?.pop();
+    let event = instance.inbox.read(key, Queue::Events, 1, txn)?.pop();
+    let wait_of = |stored: &Stored| must_wait(definition, instance, &stored.waiting, injected);
+
+    let first = match (event, reply) {
+        (Some(event), Some(reply)) if event.position() < reply.position() => match wait_of(&event) {
+            Some(InboxWait::Work) if is_known_to_be_later(&reply.waiting, &event.waiting, instance) => {
+                return Ok(Next::Ready(Box::new(event)));
+            }
+            Some(_) => reply,
+            None => event,
+        },
+        (_, Some(first)) | (Some(first), None) => first,
+        // An earlier release has stored the messages, and they have no rows yet.
+        (None, None) if instance.inbox.has_current() => return Ok(Next::Waits(InboxWait::Timer)),
+        (None, None) => return Ok(Next::Waits(InboxWait::Run)),
+    };
+    Ok(wait_of(&first).map_or_else(|| Next::Ready(Box::new(first)), Next::Waits))
 }
 
-/// If a new message must wait: the number of messages that come before it, and what the inbox stores.
-pub(crate) fn place(
-    now: Now,
+fn is_known_to_be_later(reply: &Waiting, event: &Waiting, instance: &Instance) -> bool {
+    matches!(reply.message, Incoming::TimerFired(_))
+        || (instance.rebuild.is_some() && reply.after >= event.after)
+}
+
+/// Why a message must wait, even if it is the first one.
+pub(crate) fn must_wait(
     definition: Option<&SagaDef>,
     instance: &Instance,
-    incoming: &Incoming,
-    past: &Past,
-) -> Option<(usize, Waiting)> {
-    let inbox = instance.inbox.current();
-    let earlier = past.messages_before(instance, incoming);
-    if let Some(last) = inbox[..earlier].last() {
-        let place = if earlier == inbox.len() { instance.last_place() } else { last.place };
-        return Some((earlier, Waiting { place, message: incoming.clone(), ..*last }));
+    waiting: &Waiting<impl Borrow<Incoming>>,
+    injected: InjectedFaults,
+) -> Option<InboxWait> {
+    // Injected fault: no message waits for a timer.
+    let after = waiting.after.filter(|_| !injected.has(faults::SAGA_LATE_COMES_FIRST));
+    if instance.timers.iter().any(|timer| Some(timer.due) <= after) {
+        return Some(InboxWait::Timer);
     }
 
-    let place = incoming.place(instance);
-    let is_backlog = place.is_some_and(|place| is_long_ago(now, place));
-    let waits_itself = place.is_some_and(|place| {
-        timers_before(instance, incoming, place, past).next().is_some()
-            || waits_for_work(definition, instance, is_backlog, incoming, past)
-            || past.delays_new(instance, incoming, place)
-            || follows_overflow(instance, incoming, place)
-    });
-    let previous = inbox.iter().rposition(|waiting| {
-        let place = place.map(|place| past.place_against(instance, waiting, incoming, place));
-        waiting.precedes(incoming, place) || past.came_before_timer(instance, waiting, incoming)
-    });
+    // Without an outage, the commands of an overdue timer would have ended long before an event. And if the open run ends with
+    // its work, the event is for the next run.
+    let happened = waiting.message.borrow().happened().filter(|_| waiting.after.is_some())?;
+    let may_be_for_next_run =
+        instance.inbox.next_run > 0 && !happened.starts && !injected.has(faults::SAGA_RUN_TAKES_ALL);
 
-    // Other messages may wait for this very outcome, so it waits only for timers.
-    let is_outcome = matches!(incoming, Incoming::WorkEnded(_));
-    if !waits_itself && (previous.is_none() || is_outcome) {
-        return None;
-    }
-
-    let position = previous.map_or(0, |previous| previous + 1);
-    let place = previous.map(|previous| inbox[previous].place).max(place)?;
-    Some((position, Waiting::new(place, is_backlog, incoming.clone())))
-}
-
-/// Whether a timer or an outcome comes after messages in the overflow. An outcome still passes them while they wait.
-fn follows_overflow(instance: &Instance, incoming: &Incoming, place: Wall) -> bool {
-    let is_later = instance.overflow.as_ref().is_some_and(|overflow| overflow.from < place);
-    is_later && (matches!(incoming, Incoming::TimerFired(_)) || instance.needs_refill())
-}
-
-/// Whether a timer that has not fired yet comes before the first message.
-pub(crate) fn first_waits_for_timer(instance: &Instance, past: &Past) -> bool {
-    let Some(Waiting { place, message, .. }) = instance.inbox.current().first() else { return false };
-    let place = Wall::from_ms(place.as_ms() + past.lost_grace_ms(instance));
-    timers_before(instance, message, place, past)
-        .any(|timer| !instance.is_late(timer) && !instance.was_in_time_for(timer))
-}
-
-/// Whether work in flight comes before an event or a signal. Without an outage, the commands of an overdue timer would have ended
-/// long before it. And if the open run ends with its work, the message is for the next run.
-fn waits_for_work(
-    definition: Option<&SagaDef>,
-    instance: &Instance,
-    is_backlog: bool,
-    message: &Incoming,
-    past: &Past,
-) -> bool {
-    let Incoming::Happened(happened) = message else { return false };
-    let may_be_for_next_run = instance.inbox.awaits_next_run()
-        && !happened.starts
-        && !past.faults().has(faults::SAGA_RUN_TAKES_ALL);
-
-    let is_command = |work: &Work| {
-        let accepted = Trigger::Work { work: work.name.clone(), outcome: WorkOutcome::Accepted };
-        definition.is_some_and(|definition| definition.on_event.contains_key(&accepted))
-    };
+    let reacts_to =
+        |work: &Work, outcome| definition.is_some_and(|definition| reacts(definition, &work.name, outcome));
+    let is_parked =
+        |work: &Work| work.handed_over && work.child.is_none() && reacts_to(work, WorkOutcome::Succeeded);
     let is_awaited = |work: &Work| {
-        instance.overdue_commands.contains(&work.id)
-            || (may_be_for_next_run && (is_backlog || is_command(work)))
+        instance.awaited_commands.contains(&work.id)
+            || (may_be_for_next_run && (waiting.is_backlog || reacts_to(work, WorkOutcome::Accepted)))
+            || (instance.is_held && is_parked(work))
     };
-    !instance.status.is_final() && instance.in_flight().any(is_awaited)
-}
-
-/// The pending timers that come before a message with this place. The schedule orders the timers among themselves.
-fn timers_before<'i>(
-    instance: &'i Instance,
-    message: &Incoming,
-    place: Wall,
-    past: &'i Past,
-) -> impl Iterator<Item = &'i PendingTimer> {
-    // Injected fault: no message waits.
-    let passes_all =
-        matches!(message, Incoming::TimerFired(_)) || past.faults().has(faults::SAGA_LATE_COMES_FIRST);
-    let timers = instance.timers.iter();
-    timers.filter(move |timer| !passes_all && timer.due <= place && !past.passes_old_timer(instance, timer))
+    (!instance.status.is_final() && instance.in_flight().any(is_awaited)).then_some(InboxWait::Work)
 }

@@ -9,8 +9,9 @@
 //! `GROUP` is a letter for the status, a letter for the cause, and the step. `TERM` is a hash of a field and its value, or of a source.
 //! Entries with the same prefix are a *range*. A range is sorted by the start of its instances.
 
-use super::{Group, StatusKind, TABLE};
-use crate::saga::queries::WaitCause;
+use super::{Group, TABLE};
+use crate::saga::StatusKind;
+use crate::saga::cause::WaitCause;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId, derive_hex};
 use cloudlysis_machine::wire::keys::position;
 use cloudlysis_machine::{Halt, Result, Wall};
@@ -22,7 +23,8 @@ const GROUP: &[u8] = b"group";
 const TERM: &[u8] = b"term";
 
 /// The causes that the row of an instance can show, each with its letter.
-const CAUSES: [(WaitCause, u8); 6] = [
+const CAUSES: [(WaitCause, u8); 7] = [
+    (WaitCause::Recovery, b'h'),
     (WaitCause::Paused, b'p'),
     (WaitCause::Stuck, b's'),
     (WaitCause::InProgress, b'w'),

@@ -8,9 +8,8 @@
 
 use super::keys::{InstanceKey, id_in, source_term};
 use super::{Index, TABLE};
-use crate::saga::instance::sources::{Source, Sources};
-use crate::saga::instance::{Instance, source_rows};
-use crate::saga::keys;
+use crate::saga::keys::{self, Source};
+use crate::saga::{Instance, inbox};
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_machine::{ReadTxn, Result, Table};
 
@@ -39,12 +38,8 @@ pub(crate) struct Found {
 
 /// The terms for the sources of an instance, of its earlier runs, and of the messages in its inbox.
 pub(super) fn terms(key: InstanceKey<'_>, instance: &Instance) -> Vec<String> {
-    let mut of_inbox =
-        instance.overflow.as_ref().map_or_else(Sources::default, |overflow| overflow.sources.clone());
-    instance.inbox.messages().for_each(|message| message.add_sources_to(&mut of_inbox));
-
     let mut terms = Vec::new();
-    for sources in [&instance.sources, &instance.starts.sources, &of_inbox] {
+    for sources in [&instance.sources, &instance.starts.sources, &instance.inbox.sources] {
         let others = sources.ids().filter(|(_, id)| !key.has_id(id));
         terms.extend(others.map(|(kind, id)| source_term(kind.as_str(), id.as_str())));
         terms.extend(sources.types.iter().chain(&sources.in_rows).map(|kind| source_term(kind.as_str(), "")));
@@ -134,6 +129,6 @@ impl Index {
         let receivers = Lookup::Receivers(saga.clone(), correlation.clone());
         Ok(!self.is_complete()
             || receivers.next(tenant, b"", txn)?.is_some()
-            || source_rows::may_have_waiting(&keys::saga(tenant, saga, correlation), txn)?)
+            || inbox::may_have_receiver(&keys::saga(tenant, saga, correlation), txn)?)
     }
 }

@@ -23,11 +23,12 @@ pub(crate) mod lookup;
 mod rebuild;
 
 pub(crate) use check::ExpectedRows;
+pub(crate) use rebuild::STAMP;
 pub(super) use rebuild::Stamp;
 
+use super::cause::WaitCause;
 use super::definitions::Definitions;
-use super::instance::{Instance, Status, stuck};
-use super::queries::WaitCause;
+use super::instance::{Instance, StatusKind, stuck};
 use super::registry::faults;
 use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::wire::keys::{parse_position, position};
@@ -45,46 +46,12 @@ const KNOWN_MAX: usize = 4_096;
 /// The paths of the searchable fields, for each saga that has some.
 pub(super) type Searchable = BTreeMap<Name, Vec<String>>;
 
-cloudlysis_machine::named_enum! {
-    /// [`Status`] without its data.
-    pub enum StatusKind {
-        Running = "running",
-        Compensating = "compensating",
-        Completed = "completed",
-        Compensated = "compensated",
-        Killed = "killed",
-    }
-}
-
-impl StatusKind {
-    #[must_use]
-    pub const fn is_final(self) -> bool {
-        match self {
-            Self::Running | Self::Compensating => false,
-            Self::Completed | Self::Compensated | Self::Killed => true,
-        }
-    }
-}
-
-impl Status {
-    #[must_use]
-    pub const fn kind(&self) -> StatusKind {
-        match self {
-            Self::Running => StatusKind::Running,
-            Self::Compensating { .. } => StatusKind::Compensating,
-            Self::Completed => StatusKind::Completed,
-            Self::Compensated => StatusKind::Compensated,
-            Self::Killed => StatusKind::Killed,
-        }
-    }
-}
-
 /// What the instances of one total have in common, besides their tenant and their saga.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Group {
     pub status: StatusKind,
     pub paused: bool,
-    /// A paused instance does not count as stuck.
+    /// A paused or held instance does not count as stuck.
     pub stuck: bool,
     /// The last work item that is in flight, or else the next timer, or else the step at which it is stuck.
     /// `None` if it has finished, or waits only for a message.
@@ -107,6 +74,7 @@ impl Group {
         let cause = match in_flight {
             _ if status.is_final() => WaitCause::Message,
             _ if paused => WaitCause::Paused,
+            _ if instance.is_held => WaitCause::Recovery,
             _ if stuck_at.is_some() => WaitCause::Stuck,
             Some(_) if instance.in_flight().all(|work| work.child.is_some()) => WaitCause::ChildSaga,
             Some(_) => WaitCause::InProgress,

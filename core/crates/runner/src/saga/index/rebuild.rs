@@ -9,20 +9,20 @@
 //!
 //! Only instances that the rebuild has reached have entries. Their changes are indexed as usual.
 //!
-//! Limits: one step deletes [`CLEARED_MAX`] rows, or reads [`FILLED_MAX`] instances or [`FILLED_BYTES_MAX`].
+//! Limits: one step deletes [`CLEARED_MAX`] rows, or reads [`FILLED_MAX`] instances.
 
 use super::keys::InstanceKey;
 use super::{Index, Searchable, TABLE};
+use crate::pass::Pass;
 use crate::saga::instance::Instance;
 use cloudlysis_machine::{CollectTree, Mono, Now, ReadTxn, Result, StoreCx, Table, json};
 use serde::{Deserialize, Serialize};
 
 /// It has the version of the keys. So a release with other keys finds a gap, and builds its own index.
-const STAMP: &[u8] = b"saga_index_3";
+pub(crate) const STAMP: &[u8] = b"saga_index_4";
 
 const CLEARED_MAX: usize = 2_048;
 const FILLED_MAX: usize = 256;
-const FILLED_BYTES_MAX: usize = 1 << 20;
 /// The time between two steps, in milliseconds.
 const PAUSE_MS: u64 = 10;
 
@@ -61,7 +61,7 @@ impl Stamp {
 pub(super) struct Rebuild {
     stamp: Stamp,
     has_unwritten_stamp: bool,
-    next_step_at: Option<Mono>,
+    pass: Pass,
 }
 
 impl Rebuild {
@@ -118,19 +118,19 @@ impl Index {
         let progress = if is_valid { stored.progress } else { first_stage(txn)? };
 
         let stamp = Stamp { incarnation, searchable, progress };
-        let next_step_at = (!stamp.is_complete()).then_some(Mono::ZERO);
-        self.rebuild = Rebuild { stamp, has_unwritten_stamp: true, next_step_at };
+        let pass = Pass::new(!stamp.is_complete());
+        self.rebuild = Rebuild { stamp, has_unwritten_stamp: true, pass };
         Ok(())
     }
 
     /// When the rebuild of the index continues.
     pub(crate) const fn rebuild_deadline(&self) -> Option<Mono> {
-        self.rebuild.next_step_at
+        self.rebuild.pass.deadline()
     }
 
     /// Makes the next step of the rebuild, if one is due. The same step must not change the listing of an instance.
     pub(crate) fn continue_rebuild(&mut self, now: Now, cx: &mut StoreCx<'_>) -> Result<()> {
-        if self.rebuild_deadline().is_none_or(|at| at > now.mono) {
+        if !self.rebuild.pass.take_step(now) {
             return Ok(());
         }
 
@@ -143,26 +143,24 @@ impl Index {
         let rebuild = &mut self.rebuild;
         rebuild.stamp.progress = progress;
         rebuild.has_unwritten_stamp = true;
-        rebuild.next_step_at = (!rebuild.stamp.is_complete()).then(|| now.mono.plus_ms(PAUSE_MS));
+        if !rebuild.stamp.is_complete() {
+            rebuild.pass.schedule(now.mono.plus_ms(PAUSE_MS));
+        }
         Ok(())
     }
 
     /// Adds the entries of the next instances.
     fn fill(&mut self, from: &[u8], cx: &mut StoreCx<'_>) -> Result<Progress> {
-        let mut bytes = 0;
-        for (nth, row) in Table::Saga.rows(cx.txn(), b"").starting_at(from).enumerate() {
-            let (row_key, row) = row?;
-            if nth == FILLED_MAX || bytes > FILLED_BYTES_MAX {
-                return Ok(Progress::Filling(String::from_utf8_lossy(&row_key).into_owned()));
-            }
-            bytes += row.len();
-
+        self.rebuild.pass.cursor = from.to_vec();
+        for (row_key, row) in self.rebuild.pass.next_page(cx.txn(), (Table::Saga, b""), FILLED_MAX)? {
             // A damaged row must not stop the runner here. The check of the store reports it.
             if let (Ok(key), Ok(instance)) = (InstanceKey::parse(&row_key), Instance::decode(&row)) {
                 let listing = self.listing_of(key, &instance);
                 self.add(key, &listing, cx);
             }
         }
-        Ok(Progress::Complete)
+
+        let next = String::from_utf8_lossy(&self.rebuild.pass.cursor).into_owned();
+        Ok(if next.is_empty() { Progress::Complete } else { Progress::Filling(next) })
     }
 }

@@ -25,8 +25,6 @@
 use super::Instance;
 use crate::saga::InstanceKey;
 use crate::saga::message::InstanceEvent;
-use crate::saga::registry::faults;
-use crate::saga::transition::Transition;
 use cloudlysis_machine::wire::id::{CommandId, Name};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -79,16 +77,16 @@ impl Steps {
 }
 
 impl Instance {
-    /// The id of the next request of a step. `at` is its position among the requests of one reaction.
-    pub(crate) fn next_id(&mut self, transition: &Transition<'_>, step: Step<'_>, at: usize) -> CommandId {
-        let Transition { tenant, saga, correlation, cause, undoes, .. } = *transition;
-        let faults = transition.settings.faults;
-        // Injected fault: restarts are not counted, so the ids repeat after one.
-        let restarts = if faults.has(faults::SAGA_RESTART_REPEATS) { 0 } else { self.restarts };
-        let Some(steps) = &mut self.steps else {
-            return self.id_by_cause(transition, step, at, restarts);
-        };
-
+    /// Counts the request of a step, and returns its id. `None` if the instance does not count its steps. `undoes` is the work
+    /// item that the step compensates.
+    pub(crate) fn next_id(
+        &mut self,
+        key: InstanceKey<'_>,
+        step: Step<'_>,
+        undoes: Option<&CommandId>,
+        restarts: u32,
+    ) -> Option<CommandId> {
+        let steps = self.steps.as_mut()?;
         let step = step.key(undoes);
         if let Some(undone) = undoes {
             // Earlier compensations are never requested again. Without their counts, the row stays small.
@@ -100,19 +98,17 @@ impl Instance {
         let nth = *count;
         *count += 1;
 
-        let id = self.step_id((tenant, saga, correlation), restarts, &step, nth);
-        if faults.has(faults::SAGA_NAMES_BY_CAUSE) { CommandId::derive(&[id.as_str(), cause]) } else { id }
+        Some(self.step_id(key, restarts, &step, nth))
     }
 
-    /// The id of a request of an instance that does not count its steps.
-    fn id_by_cause(
+    /// The id of a request of an instance that does not count its steps. `at` is its position in the reaction to `cause`.
+    pub(crate) fn id_by_cause(
         &self,
-        transition: &Transition<'_>,
+        (tenant, saga, correlation): InstanceKey<'_>,
+        (cause, at): (&str, usize),
         step: Step<'_>,
-        at: usize,
         restarts: u32,
     ) -> CommandId {
-        let Transition { tenant, saga, correlation, cause, .. } = *transition;
         let at = at.to_string();
         let mut parts = vec![tenant.as_str(), saga.as_str(), correlation.as_str(), cause];
         match step {
@@ -134,13 +130,6 @@ impl Instance {
         undoes: Option<&CommandId>,
     ) -> CommandId {
         self.step_id(key, self.restarts, &step.key(undoes), 0)
-    }
-
-    /// The id that the next request of a step will get. `None` if the instance does not count its steps.
-    pub(crate) fn coming_id(&self, key: InstanceKey<'_>, step: Step<'_>) -> Option<CommandId> {
-        let step = step.key(None);
-        let nth = self.steps.as_ref()?.asked.get(&step).copied().unwrap_or_default();
-        Some(self.step_id(key, self.restarts, &step, nth))
     }
 
     /// The id of the `nth` request of a step, counted from 0, after this number of restarts.

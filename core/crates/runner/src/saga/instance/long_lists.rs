@@ -14,10 +14,11 @@
 //!
 //! Limit: compensations, and the commands of a timer that fired late, stay in the row.
 
+use super::Instance;
 use super::moved_work::{STORED_WORK, WORKS_KEPT};
-use super::{Instance, Work, WorkState};
-use crate::saga::keys;
-use cloudlysis_machine::wire::id::{CommandId, Name};
+use super::work::{Work, WorkState};
+use crate::saga::{Owned, keys};
+use cloudlysis_machine::wire::id::{CommandId, Name, derive_hex};
 use cloudlysis_machine::{ReadTxn, Result, StoreCx, Table};
 use serde::{Deserialize, Serialize};
 
@@ -43,6 +44,16 @@ pub(crate) struct ListItem {
     is_successor: bool,
 }
 
+/// The prefix of the long list whose first item has this position.
+fn list_prefix(instance: &[u8], restarts: u32, first: u64) -> Vec<u8> {
+    Owned::LongLists.key(instance, &[&restarts.to_be_bytes()[..], &keys::position(first)].concat())
+}
+
+/// An item of the list with this prefix. The id is hashed, because it would make the longest key too long.
+fn item_key(list: &[u8], id: &CommandId) -> Vec<u8> {
+    [list, derive_hex(&[id.as_str()]).as_bytes()].concat()
+}
+
 /// Reads `count` items of the list with this prefix.
 fn read_items(txn: &dyn ReadTxn, prefix: &[u8], count: usize) -> Result<Vec<Work>> {
     let items = STORED_WORK.page(txn, prefix, b"", count)?.into_values();
@@ -54,7 +65,7 @@ fn read_items(txn: &dyn ReadTxn, prefix: &[u8], count: usize) -> Result<Vec<Work
 
 /// The instance with this key, if it has long lists. The rows of nearly all others are not decoded.
 pub(crate) fn with_long_lists(txn: &dyn ReadTxn, key: &[u8]) -> Result<Option<Instance>> {
-    if !Table::SagaDone.has_any(txn, &keys::saga_lists(key))? {
+    if !Owned::LongLists.exist(key, txn)? {
         return Ok(None);
     }
 
@@ -80,7 +91,7 @@ impl Instance {
     /// Moves the items of its long lists into [`works`](Self::works). Their rows stay. `key` is that of its row.
     pub fn with_list_items(mut self, txn: &dyn ReadTxn, key: &[u8]) -> Result<Self> {
         for list in std::mem::take(&mut self.long_lists) {
-            let prefix = keys::saga_list(key, self.restarts, list.first);
+            let prefix = list_prefix(key, self.restarts, list.first);
             self.works.extend(read_items(txn, &prefix, list.stored)?);
             self.works.sort_by_key(|work| work.nth);
         }
@@ -94,7 +105,7 @@ impl Instance {
 
     /// Moves the items of new long lists out of the row, before that is written.
     pub(crate) fn store_long_lists(&mut self, key: &[u8], cx: &mut StoreCx<'_>) -> Result<()> {
-        if self.is_rebuilt || self.works.len() <= WORKS_KEPT {
+        if self.rebuild.is_some() || self.works.len() <= WORKS_KEPT {
             return Ok(());
         }
 
@@ -102,16 +113,16 @@ impl Instance {
         let mut new_lists = Vec::new();
         for items in self.works.chunk_by(|one, next| self.are_of_one_new_list(one, next)) {
             let [first, .., last] = items else { continue };
-            if items.len() <= WORKS_KEPT || items.iter().any(|work| self.overdue_commands.contains(&work.id))
+            if items.len() <= WORKS_KEPT || items.iter().any(|work| self.awaited_commands.contains(&work.id))
             {
                 continue;
             }
 
             // A list that was taken into the row has left its rows behind.
-            let prefix = keys::saga_list(key, self.restarts, first.nth);
+            let prefix = list_prefix(key, self.restarts, first.nth);
             Table::SagaDone.delete_all(&prefix, cx)?;
             for work in &items[1..] {
-                STORED_WORK.put(&keys::saga_list_item(&prefix, &work.id), work, cx);
+                STORED_WORK.put(&item_key(&prefix, &work.id), work, cx);
             }
 
             moved.push(first.nth + 1..=last.nth);
@@ -147,16 +158,16 @@ impl Instance {
         id: &CommandId,
     ) -> Result<Option<ListItem>> {
         for (index, list) in self.long_lists.iter().enumerate() {
-            let prefix = keys::saga_list(key, self.restarts, list.first);
+            let prefix = list_prefix(key, self.restarts, list.first);
             let is_successor = list.in_row == *id;
             let work = if is_successor {
                 read_items(txn, &prefix, 1)?.pop()
             } else {
-                STORED_WORK.get(txn, &keys::saga_list_item(&prefix, id))?
+                STORED_WORK.get(txn, &item_key(&prefix, id))?
             };
 
             if let Some(work) = work {
-                let key = keys::saga_list_item(&prefix, &work.id);
+                let key = item_key(&prefix, &work.id);
                 return Ok(Some(ListItem { list: index, key, work, is_successor }));
             }
         }

@@ -1,42 +1,37 @@
 //! The row of a saga instance: its status, state, work items and timers.
 
-pub(crate) mod child;
+pub(crate) mod compressed;
+pub(crate) mod extent;
 pub(crate) mod ids;
 pub(crate) mod long_lists;
 pub(crate) mod moved_work;
-pub(crate) mod source_rows;
-pub(crate) mod sources;
+pub(crate) mod rows;
 pub(crate) mod starts;
 pub(crate) mod stuck;
+pub(crate) mod work;
 
-use super::for_rows::RowsProgress;
-use super::history;
-use super::inbox::Inbox;
-use super::inbox::held::Paused;
-use super::inbox::overflow::Overflow;
-use super::message::{InstanceEvent, WorkEnded};
-use super::operate::dropped::ByOperator;
-use super::recovery::OldTimer;
-use super::store::compressed::{self, InlineHistory};
-use child::{Child, Parent};
+use super::message::{InstanceEvent, Parent, WorkEnded};
+use super::sources::Sources;
+use crate::legacy;
 use cloudlysis_machine::typed::TypedTable;
 use cloudlysis_machine::wire::context::Context;
-use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
+use cloudlysis_machine::wire::id::{CommandId, Name};
 use cloudlysis_machine::{Result, Table, Wall};
-use cloudlysis_manifest::manifest::{SagaDef, WorkOutcome};
+use cloudlysis_manifest::manifest::SagaDef;
+use compressed::InlineHistory;
+use extent::{Extent, RequestedWork};
 use ids::Steps;
 use long_lists::LongList;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use sources::Sources;
 use starts::Starts;
-use std::collections::BTreeMap;
+use work::{Work, WorkState};
 
 pub(crate) const INSTANCES: TypedTable<Instance> =
     TypedTable::new(Table::Saga, Instance::decode, Instance::encode);
 
-/// Identifies an instance: its tenant, saga and correlation id.
-pub type InstanceKey<'k> = (&'k TenantId, &'k Name, &'k EntityId);
+/// Maximum number of pending timers of one instance.
+pub const TIMERS_MAX: usize = 64;
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Instance {
@@ -56,19 +51,12 @@ pub struct Instance {
     /// that derived the ids from causes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub steps: Option<Steps>,
-    /// It is being rebuilt from its events. It may have requested the same work before the store was lost.
-    #[serde(rename = "remade", default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_rebuilt: bool,
-    /// While it is being rebuilt: an operator has decided that it continues.
+    /// Set while it is rebuilt after a lost store. It may have requested the same work before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rebuild: Option<Rebuild>,
+    /// It was rebuilt, and sends nothing until an operator resumes it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_reviewed: bool,
-    /// While it is being rebuilt: it may decide otherwise than before, so its calls may be new. For example, it or a relative
-    /// has read a value again.
-    #[serde(rename = "has_read_again", default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) may_diverge: bool,
-    /// While it is being rebuilt: how much later than the first time its timers may be due, in milliseconds.
-    #[serde(default, skip_serializing_if = "is_zero")]
-    pub(crate) rebuild_delay_ms: u64,
+    pub is_held: bool,
     /// The last event to which it reacted, as sequence in `AGGREGATE_EVENTS`. Release 0.1.0 did not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reacted_to: Option<u64>,
@@ -105,16 +93,12 @@ pub struct Instance {
     pub(crate) last_moved_out: Option<u64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub timers: Vec<PendingTimer>,
+    /// Earlier releases have a list under this name. So they refuse the row, instead of overlooking its messages.
     #[serde(rename = "late", default, skip_serializing_if = "Inbox::is_empty")]
     pub inbox: Inbox,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) overflow: Option<Box<Overflow>>,
-    /// The commands of timers that fired late. Later messages wait for their responses.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) overdue_commands: Vec<CommandId>,
-    /// While it is being rebuilt: what is known about its timers, by their ids.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) old_timers: BTreeMap<CommandId, OldTimer>,
+    /// Later messages wait for the responses to these commands: those of timers that fired late, and those that a rebuild repeats.
+    #[serde(rename = "overdue_commands", default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) awaited_commands: Vec<CommandId>,
     /// Set if an operator cancelled or killed it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub intervention: Option<Intervention>,
@@ -123,7 +107,7 @@ pub struct Instance {
     pub context: Context,
     /// `None` if it started under a release that recorded no histories.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) history: Option<history::Extent>,
+    pub(crate) history: Option<Extent>,
     /// The aggregates whose data it may have.
     #[serde(default = "Sources::partial")]
     pub(crate) sources: Sources,
@@ -132,7 +116,76 @@ pub struct Instance {
     pub(crate) inline_history: Option<InlineHistory>,
     /// The work that the current transition has requested, until its entry of the history is written.
     #[serde(skip)]
-    pub(crate) unrecorded: Vec<history::RequestedWork>,
+    pub(crate) unrecorded: Vec<RequestedWork>,
+}
+
+/// What an instance knows while it is rebuilt.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Rebuild {
+    /// How much later than the first time its timers may be due, in milliseconds.
+    pub(crate) delay_ms: u64,
+    /// It may decide otherwise than before, so its calls may have new keys. For example, it has read a value again.
+    pub(crate) may_diverge: bool,
+    /// The version of the application under which its last event was stored. Its children start with that version.
+    pub(crate) app_version: Option<u32>,
+}
+
+/// What the row of an instance says about the messages that wait for it. The module `inbox` has the messages.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Inbox {
+    /// The number of outcomes, timers and other messages that follow from its own requests.
+    pub(crate) replies: u64,
+    /// The number of events, signals and occurrences for the open run.
+    pub(crate) events: u64,
+    /// The number of those that the open run has left for the next one.
+    pub(crate) next_run: u64,
+    /// The number of runs that have finished since it was last empty.
+    pub(crate) finished_runs: u32,
+    /// The number of messages that were added since then.
+    pub(crate) added: u64,
+    /// The latest place of these messages.
+    pub(crate) last_place: Wall,
+    /// The sequence and the place of the newest event. Events keep their order, even if the clock of the broker is put back.
+    pub(crate) last_event: Option<(u64, Wall)>,
+    /// The timers that were due by this time have arrived.
+    pub(crate) fired_until: Wall,
+    /// For the index. If they are many, it has only their types.
+    pub(crate) sources: Sources,
+    /// Set while the messages are stored as an earlier release has left them. It has those that were in the row.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) earlier: Option<Vec<Value>>,
+}
+
+impl Inbox {
+    #[must_use]
+    pub const fn len(&self) -> u64 {
+        self.replies + self.events + self.next_run
+    }
+
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Whether messages wait for the open run.
+    #[must_use]
+    pub const fn has_current(&self) -> bool {
+        self.replies + self.events > 0
+    }
+}
+
+/// The pause of an instance.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Paused {
+    pub since: Wall,
+    /// The operator's reason.
+    pub reason: String,
+    /// The number of messages that have arrived since.
+    pub messages: u64,
+    /// Their total size.
+    pub bytes: u64,
 }
 
 /// The event with which an instance started.
@@ -194,7 +247,45 @@ pub enum Status {
     Killed,
 }
 
+cloudlysis_machine::named_enum! {
+    /// [`Status`] without its data.
+    pub enum StatusKind {
+        Running = "running",
+        Compensating = "compensating",
+        Completed = "completed",
+        Compensated = "compensated",
+        Killed = "killed",
+    }
+}
+
+impl StatusKind {
+    #[must_use]
+    pub const fn is_final(self) -> bool {
+        match self {
+            Self::Running | Self::Compensating => false,
+            Self::Completed | Self::Compensated | Self::Killed => true,
+        }
+    }
+}
+
 impl Status {
+    #[must_use]
+    pub const fn kind(&self) -> StatusKind {
+        match self {
+            Self::Running => StatusKind::Running,
+            Self::Compensating { .. } => StatusKind::Compensating,
+            Self::Completed => StatusKind::Completed,
+            Self::Compensated => StatusKind::Compensated,
+            Self::Killed => StatusKind::Killed,
+        }
+    }
+
+    /// The name in responses and logs.
+    #[must_use]
+    pub const fn as_str(&self) -> &'static str {
+        self.kind().as_str()
+    }
+
     /// Whether the instance is finished.
     #[must_use]
     pub const fn is_final(&self) -> bool {
@@ -202,114 +293,11 @@ impl Status {
     }
 }
 
-/// A work item that an instance requested.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Work {
-    /// The id of the command.
-    pub id: CommandId,
-    /// The name in the manifest.
-    pub name: Name,
-    /// Its position among all work items of the instance.
-    #[serde(default)]
-    pub nth: u64,
-    /// Whether it compensates another work item.
-    pub compensates: bool,
-    /// The work item that it compensates. `None` for work items of earlier releases.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub undoes: Option<Undoes>,
-    pub state: WorkState,
-    /// Which of several work items with the same name it is, as the manifest says.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub item: Option<Value>,
-    /// The instance that it starts, if it is a child saga.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub child: Option<Box<Child>>,
-    /// Set if it has `for_rows`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rows: Option<Box<RowsProgress>>,
-    /// It was dispatched inside the commit, not through the outbox.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub handed_over: bool,
-    /// Why an operator discarded its end, or decided that it counts as done by hand.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub by_hand: Option<String>,
-    /// It failed or was refused, and no case of a program applied. Release 0.1.0 did not record this.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub unhandled: bool,
-    /// If it was requested in a rebuild: the earliest time at which the lost runner can have requested it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub requested_after: Option<Wall>,
-    /// It was requested in a rebuild, but the lost runner cannot have known its outcome.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_new: bool,
-    /// In a rebuild: its child has had all old input, and is still open.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_caught_up: bool,
-}
-
-/// The work item that another one compensates.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Undoes {
-    /// The position of the compensated work item.
-    pub nth: u64,
-    /// The position of this work item among those that the compensation program requests.
-    pub item: usize,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum WorkState {
-    /// Requested, and it has not ended.
-    InFlight,
-    /// It was carried out.
-    Done,
-    /// It was not carried out.
-    NotDone,
-    /// It ended, and nobody knows whether it was carried out.
-    InDoubt,
-}
-
-impl Work {
-    /// Applies the end of the work item. If an operator discards the refusal of a compensation, the compensation counts
-    /// as done.
-    pub(crate) fn end(&mut self, ended: &WorkEnded) {
-        self.state = WorkState::ended(ended.outcome, ended.in_doubt);
-        self.rows.iter_mut().for_each(|rows| rows.remove_data());
-        if let Some(ByOperator::Dropped { reason }) = &ended.by_operator {
-            self.by_hand = Some(reason.clone());
-            if self.compensates {
-                self.state = WorkState::Done;
-            }
-        }
-    }
-}
-
-impl WorkState {
-    /// The state of a work item with this outcome.
-    const fn ended(outcome: WorkOutcome, in_doubt: bool) -> Self {
-        match (outcome.is_done(), in_doubt) {
-            (true, _) => Self::Done,
-            (false, true) => Self::InDoubt,
-            (false, false) => Self::NotDone,
-        }
-    }
-
-    /// Whether the work item may have to be compensated.
-    #[must_use]
-    pub const fn may_have_happened(self) -> bool {
-        match self {
-            Self::Done | Self::InDoubt => true,
-            Self::InFlight | Self::NotDone => false,
-        }
-    }
-}
-
 impl Instance {
     /// A new instance.
     pub(crate) fn begin(definition: &SagaDef, happened: &InstanceEvent) -> Self {
         let parent = Parent::of(happened);
-        let requested_at =
-            parent.as_ref().and_then(|_| Wall::of_rfc3339(happened.event["timestamp"].as_str()?));
+        let requested_at = parent.as_ref().and_then(|_| happened.timestamp());
 
         let mut sources = Sources::default();
         happened.add_sources_to(&mut sources);
@@ -323,10 +311,8 @@ impl Instance {
             restarts: 0,
             starts: Starts::default(),
             steps: Some(Steps::of(happened)),
-            is_rebuilt: false,
-            is_reviewed: false,
-            may_diverge: false,
-            rebuild_delay_ms: 0,
+            rebuild: None,
+            is_held: false,
             reacted_to: happened.stream_seq,
             last_caused_event: None,
             ended_at: None,
@@ -341,13 +327,11 @@ impl Instance {
             last_moved_out: None,
             timers: Vec::new(),
             inbox: Inbox::default(),
-            overflow: None,
-            overdue_commands: Vec::new(),
-            old_timers: BTreeMap::new(),
+            awaited_commands: Vec::new(),
             intervention: None,
             paused: None,
             context: happened.context.clone(),
-            history: Some(history::Extent::default()),
+            history: Some(Extent::default()),
             sources,
             inline_history: None,
             unrecorded: Vec::new(),
@@ -393,6 +377,28 @@ impl Instance {
         self.in_flight().next().is_some()
     }
 
+    /// Makes later messages wait for the response to a command in flight.
+    pub(crate) fn await_command(&mut self, id: &CommandId) {
+        let Self { works, awaited_commands, .. } = self;
+        awaited_commands.push(id.clone());
+        awaited_commands
+            .retain(|id| works.iter().any(|work| work.id == *id && work.state == WorkState::InFlight));
+    }
+
+    /// The sequence of the event with which it started.
+    pub(crate) fn first_seq(&self) -> Option<u64> {
+        self.began_with.as_ref().map(|began| began.stream_seq)
+    }
+
+    pub(crate) fn may_diverge(&self) -> bool {
+        self.rebuild.is_some_and(|rebuild| rebuild.may_diverge)
+    }
+
+    /// While it is rebuilt: the earliest time at which the lost runner can have made the reaction of this moment.
+    pub(crate) fn earliest_time_of(&self, moment: Wall) -> Option<Wall> {
+        Some(Wall::from_ms(moment.as_ms().saturating_sub(self.rebuild?.delay_ms)))
+    }
+
     /// The number of work items that were moved out of the row.
     #[must_use]
     pub fn earlier_works(&self) -> u64 {
@@ -409,14 +415,9 @@ impl Instance {
 
     pub fn decode(row: &[u8]) -> Result<Self> {
         let (uncompressed, inline_history) = compressed::decompress(row)?.unzip();
-        let mut instance: Self = cloudlysis_machine::json::decode(uncompressed.as_deref().unwrap_or(row))
+        let mut instance: Self = legacy::decode_instance(uncompressed.as_deref().unwrap_or(row))
             .map_err(|error| Table::Saga.corrupt(error))?;
         instance.inline_history = inline_history;
-
-        // Earlier releases have stored the messages for the next run apart.
-        for happened in std::mem::take(&mut instance.starts.waiting) {
-            instance.inbox.keep_for_next_run(happened);
-        }
 
         if instance.requested == 0 {
             // Rows of earlier releases contain all work items, so the position of each one is its index.

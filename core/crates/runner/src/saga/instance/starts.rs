@@ -15,14 +15,14 @@
 
 use super::Instance;
 use super::ids::Steps;
-use super::source_rows::Run;
-use super::sources::Sources;
 use crate::saga::InstanceKey;
 use crate::saga::message::InstanceEvent;
+use crate::saga::sources::Sources;
+use crate::saga::sources::rows::Run;
 use cloudlysis_machine::CollectTree;
+use cloudlysis_machine::Wall;
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
-use cloudlysis_machine::{InjectedFaults, Wall};
 use cloudlysis_manifest::manifest::Trigger;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -38,11 +38,6 @@ pub(crate) struct Starts {
     received: Vec<String>,
     /// How many of them were ignored.
     ignored: u64,
-    /// Only in rows of earlier releases: the messages for the next run. They are read into the inbox.
-    #[serde(skip_serializing)]
-    pub(crate) waiting: Vec<InstanceEvent>,
-    /// The causes of start events that have waited, and have begun no run yet. A later version may overtake them.
-    released: BTreeSet<String>,
     /// Only in rows of earlier releases: the causes of the last messages that this run has applied, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     applied: Vec<String>,
@@ -95,7 +90,6 @@ impl Starts {
     /// Records that a start event was received. It replaces earlier versions of its aggregate; at the limit, the oldest is
     /// dropped.
     pub(crate) fn remember(&mut self, cause: &str) {
-        self.released.remove(cause);
         if self.received.iter().any(|known| covers(known, cause)) {
             return;
         }
@@ -119,13 +113,6 @@ impl Instance {
         self.starts.ignored
     }
 
-    /// The run has finished: the messages that have waited for that come first now.
-    pub(crate) fn release_next_run(&mut self, faults: InjectedFaults) {
-        let starts = self.inbox.for_next_run().filter(|happened| happened.starts);
-        self.starts.released.extend(starts.map(|happened| happened.cause.clone()));
-        self.inbox.release_next_run(self.is_rebuilt, faults);
-    }
-
     /// Counts a new start event that requests no work, and returns the report about it.
     pub(crate) fn ignore_start(&mut self, happened: &InstanceEvent) -> Box<IgnoredStart> {
         self.starts.ignored += 1;
@@ -147,13 +134,6 @@ impl Instance {
 
     /// Whether it has received this start event before.
     pub(crate) fn has_received_start(&self, cause: &str) -> bool {
-        if self.inbox.for_next_run().any(|waiting| waiting.cause == cause) {
-            return true;
-        }
-        if self.starts.released.contains(cause) {
-            return false;
-        }
-
         let later = self.starts.received.iter().map(String::as_str);
         later.chain(self.first_cause()).any(|known| covers(known, cause))
     }
@@ -219,10 +199,6 @@ impl Instance {
     /// Whether some of its data stays when the next run replaces it: its result, or its steps in flight.
     pub(crate) fn leaves_data(&self) -> bool {
         self.result.is_some() || self.has_work_in_flight()
-    }
-
-    pub(crate) fn first_seq(&self) -> Option<u64> {
-        self.began_with.as_ref().map(|began| began.stream_seq)
     }
 
     /// Whether an event is from the time of an earlier run. Its sequence alone does not tell: the stream may be a new one.

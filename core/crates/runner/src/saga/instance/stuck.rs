@@ -4,11 +4,9 @@
 //! nothing is in flight, and no message will come on its own. Only an event, a signal or an operator who retries or cancels
 //! the instance can change its state. A migration does not: it repeats no decision.
 
-use super::{Instance, Status, Work, WorkState};
-use crate::saga::queries::WaitsFor;
-use cloudlysis_delivery::effect;
-use cloudlysis_machine::wire::id::{Name, TenantId};
-use cloudlysis_machine::{ReadTxn, Result};
+use super::work::{Work, WorkState};
+use super::{Instance, Status};
+use cloudlysis_machine::wire::id::Name;
 use cloudlysis_manifest::manifest::{SagaDef, Trigger, WorkOutcome};
 
 /// Whether an instance runs, and waits neither for a work item nor for a timer. Only such an instance can be stuck.
@@ -17,7 +15,7 @@ pub(crate) fn is_idle(instance: &Instance) -> bool {
 }
 
 /// Whether the definition has a program for this end of a work item.
-fn reacts(definition: &SagaDef, work: &Name, outcome: WorkOutcome) -> bool {
+pub(crate) fn reacts(definition: &SagaDef, work: &Name, outcome: WorkOutcome) -> bool {
     definition.on_event.contains_key(&Trigger::Work { work: work.clone(), outcome })
 }
 
@@ -50,39 +48,4 @@ fn stops_instance(definition: &SagaDef, work: &Work, later: &[Work]) -> bool {
     // A failure stops the instance if this is its last step, or if it would have reacted to a success.
     let is_needed = later.is_empty() || reacts(definition, name, done);
     is_unhandled && is_needed
-}
-
-/// Why an instance is stuck: one entry for each of its [`steps`].
-pub(crate) fn reasons(
-    txn: &dyn ReadTxn,
-    tenant: &TenantId,
-    definition: &SagaDef,
-    instance: &Instance,
-) -> Result<Vec<WaitsFor>> {
-    let reason = |work: &Work| {
-        let why = describe(txn, tenant, definition, work)?;
-        Ok(WaitsFor::Cancel { name: work.name.clone(), command_id: work.id.clone(), why })
-    };
-    steps(definition, instance).map(|at| reason(&instance.works[at])).collect()
-}
-
-fn describe(txn: &dyn ReadTxn, tenant: &TenantId, definition: &SagaDef, work: &Work) -> Result<String> {
-    let Work { id, name, by_hand, .. } = work;
-    if let Some(why) = by_hand {
-        return Ok(format!(
-            "an operator discarded the result of `{name}` ({why}), and the instance did not react to it"
-        ));
-    }
-
-    let last = effect::queries::show(txn, tenant, id)?.and_then(|row| row.last);
-    let last = last.map(|last| format!(" ({last})")).unwrap_or_default();
-
-    let refused = definition.outcomes_of(name).map_or(WorkOutcome::Refused, |(_, refused)| refused);
-    let outcome = refused.as_str();
-    let verb = if refused == WorkOutcome::Failed { "failed" } else { "was refused" };
-    Ok(if reacts(definition, name, refused) {
-        format!("`{name}` {verb}{last}, and no case of `{name}.{outcome}` applied at that time")
-    } else {
-        format!("`{name}` {verb}{last}, and the saga has no program for `{name}.{outcome}`")
-    })
 }

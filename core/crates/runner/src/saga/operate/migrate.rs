@@ -17,14 +17,13 @@
 //!
 //! - INV-DEP-8: a migration changes definition, state and timers together, once.
 
-use crate::saga::correlate::correlated;
-use crate::saga::definitions::Definitions;
+use super::CommandResult;
+use crate::saga::correlate::{correlated, trigger_in};
 use crate::saga::history::{self, Received, SagaHistory};
 use crate::saga::instance::moved_work::{self, STORED_WORK};
-use crate::saga::instance::{Instance, Status, Work, WorkState};
 use crate::saga::registry::{faults, marks};
 use crate::saga::transition::Transition;
-use crate::saga::{CommandResult, InstanceKey, Requests, TimerChange, keys};
+use crate::saga::{Definitions, Instance, InstanceKey, Requests, Status, TimerChange, Work, WorkState, keys};
 use cloudlysis_machine::operator::{Operated, conflict};
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_machine::{ReadTxn, Result, StoreCx};
@@ -138,7 +137,7 @@ impl Transition<'_> {
         let mut received = BTreeSet::new();
         for entry in entries.into_iter().chain(newest) {
             if let Received::Message { trigger, .. } = entry.received {
-                received.insert(trigger.into_owned());
+                received.insert(trigger_in(self.definition, &trigger).into_owned());
             }
         }
         Ok(current.fields_set_after(&received, self.definition).intersection(&missing).next().copied())
@@ -237,7 +236,7 @@ fn keeps_id(
 impl MissingPrograms {
     /// Compares the old and the current definition, for the work items in the row and for those that were moved out.
     fn find(
-        key: InstanceKey<'_>,
+        (tenant, saga, correlation): InstanceKey<'_>,
         instance: &Instance,
         old: &SagaDef,
         current: &SagaDef,
@@ -257,7 +256,9 @@ impl MissingPrograms {
 
         // The work items outside the row are read only if some compensation can be lost at all.
         if instance.last_moved_out.is_some() && old.steps().any(|(name, _)| loses_compensation(name, false)) {
-            for row in STORED_WORK.rows(txn, &moved_work::prefix(key, instance)) {
+            for row in
+                STORED_WORK.rows(txn, &moved_work::prefix(&keys::saga(tenant, saga, correlation), instance))
+            {
                 let (_, work) = row?;
                 missing
                     .compensations

@@ -3,24 +3,22 @@
 //! Every command can be repeated safely. If the instance already is in the wanted state, nothing changes, and the
 //! answer says so.
 
-pub(crate) mod dropped;
 pub(crate) mod migrate;
 pub(crate) mod replay;
 pub(crate) mod restart;
 mod retry;
 
 use super::history::Received;
-use super::inbox::held::Paused;
-use super::instance::{ForcedEnd, Instance, Intervention, Status};
+use super::holds::{self, Decision, Verdict};
+use super::inbox;
+use super::instance::{ForcedEnd, Instance, Intervention, Paused, Status};
+use super::keys;
 use super::message::{Incoming, WorkEnded, event};
 use super::receive::Sagas;
-use super::recovery::Age;
-use super::recovery::holds::Decision;
 use super::registry::{faults, marks};
 use super::store::PriorState;
 use super::transition::Transition;
-use super::{Requests, keys};
-use crate::saga::recovery::holds;
+use super::transition::requests::{Requests, WorkRequest};
 use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_machine::operator::{Operated, Reason, Refusal};
 use cloudlysis_machine::wire::envelope::SagaRef;
@@ -34,9 +32,9 @@ const BY_OPERATOR: &str = "operator/cancel";
 /// The command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Verb {
-    /// React to nothing, and hold all messages.
+    /// React to nothing. Messages wait in the inbox.
     Pause { reason: Reason },
-    /// Apply the held messages, oldest first, and continue.
+    /// End the pause. Or, after a rebuild, send the held work and continue.
     Resume,
     /// Compensate, as if its own program had decided so.
     Cancel { reason: Reason },
@@ -92,7 +90,7 @@ pub struct InstanceAfterCommand {
     pub paused: bool,
     /// Whether the command changed anything. `false` if the instance already was in the wanted state.
     pub changed: bool,
-    /// The number of held messages that are applied now.
+    /// The number of messages that have waited for the end of its pause.
     pub released: usize,
     /// The names of the work items and timers that a restart requests first.
     pub asks: Vec<Name>,
@@ -105,8 +103,8 @@ pub struct CommandResult {
     pub operated: InstanceAfterCommand,
     /// What the rest of the partition must do in the same commit.
     pub asked: Requests,
-    /// Messages that must be applied to the instance now, in this order.
-    pub released: Vec<Incoming>,
+    /// The ends of held work that is dropped. The instance must receive them now.
+    pub dropped: Vec<Incoming>,
 }
 
 impl CommandResult {
@@ -118,14 +116,13 @@ impl CommandResult {
     }
 
     /// Adds the state of the instance, and what becomes of the work that a recovery has held. That work is older than all other.
-    fn with(mut self, instance: &Instance, Decision { is_made, sent, refused, .. }: Decision) -> Self {
+    fn with(mut self, instance: &Instance, Decision { is_made, sent, dropped, .. }: Decision) -> Self {
         self.operated.status = instance.status.as_str();
         self.operated.paused = instance.paused.is_some();
         self.operated.changed |= is_made;
-        self.operated.released = self.released.len();
 
-        self.asked.work.splice(0..0, sent);
-        self.released.extend(refused);
+        self.asked.work.splice(0..0, sent.into_iter().map(WorkRequest::ThroughOutbox));
+        self.dropped = dropped;
         self
     }
 }
@@ -163,14 +160,8 @@ impl Sagas {
         let Some(mut instance) = Instance::read(txn, &key)?.filter(is_waiting) else { return Ok(None) };
         let Some(definition) = self.definitions.get(&instance) else { return Ok(None) };
 
-        let transition = Transition::new(
-            (tenant, saga, correlation),
-            &key,
-            definition,
-            "",
-            (now, Age::New),
-            self.settings,
-        );
+        let transition =
+            Transition::new((tenant, saga, correlation), &key, definition, "", now, self.settings);
         let event = instance.event_of(ended, now.wall);
         Ok(transition.run(&mut instance, &ended.trigger(), &event).err())
     }
@@ -189,7 +180,19 @@ impl Sagas {
         let mut instance =
             self.instances.load(&key, cx.txn())?.ok_or_else(|| Refusal::NotFound { what: what() })?;
 
-        let held = holds::decide(verb, &key, &mut instance, cx)?;
+        let held = match verb {
+            // For a paused instance it only ends the pause, because the operator may not have seen the hold.
+            Verb::Resume if instance.paused.is_none() => {
+                holds::decide(Verdict::Resume, &key, &mut instance, cx)?
+            }
+            Verb::Cancel { reason } => {
+                holds::decide(Verdict::Cancel(reason.as_str()), &key, &mut instance, cx)?
+            }
+            Verb::Kill { reason } => holds::decide(Verdict::Kill(reason.as_str()), &key, &mut instance, cx)?,
+            Verb::Resume | Verb::Pause { .. } | Verb::Migrate { .. } | Verb::Retry { .. } => {
+                Decision::default()
+            }
+        };
         if instance.status.is_final() || held.is_for_earlier_run {
             if !held.is_made && !is_repeated(verb, &instance) {
                 return Err(Refusal::Finished { what: what() }.into());
@@ -198,9 +201,8 @@ impl Sagas {
         }
 
         let definition = self.definitions.of(saga, &instance, cx)?;
-        let time = (now, Age::Decided);
         let transition =
-            Transition::new((tenant, saga, correlation), &key, &definition, BY_OPERATOR, time, self.settings);
+            Transition::new((tenant, saga, correlation), &key, &definition, BY_OPERATOR, now, self.settings);
         let result = match verb {
             Verb::Pause { reason } => pause(now, reason, &mut instance),
             Verb::Resume => transition.resume(&mut instance, cx)?,
@@ -212,7 +214,8 @@ impl Sagas {
 
         let mut result = result.with(&instance, held);
         if result.operated.changed && !dry_run {
-            instance.record(&transition, Received::operator(verb), cx);
+            let reason = verb.reason().map(|reason| reason.as_str().into());
+            transition.record(&mut instance, Received::Operator { verb: verb.as_str().into(), reason }, cx);
             result.asked = self.write(now, &transition, PriorState::Running, instance, result.asked, cx)?;
         }
         Ok(result)
@@ -220,14 +223,20 @@ impl Sagas {
 }
 
 impl Transition<'_> {
-    /// Ends the pause, if there is one. The held messages are returned, not applied.
+    /// Ends the pause, if there is one. Later steps apply the messages in the inbox.
     fn resume(&self, instance: &mut Instance, cx: &mut StoreCx<'_>) -> Result<CommandResult> {
-        let changed = instance.paused.is_some();
-        let released = instance.end_pause(self.subject(), self.settings.faults, cx)?;
-        Ok(CommandResult { released, ..CommandResult::new(changed) })
+        let paused = instance.paused.take();
+        // Injected fault: the messages are lost.
+        if paused.is_some() && self.settings.faults.has(faults::SAGA_PAUSE_LOSES_MESSAGES) {
+            inbox::take_current(self.key, &mut instance.inbox, cx)?;
+        }
+
+        let mut result = CommandResult::new(paused.is_some());
+        result.operated.released = paused.map_or(0, |paused| paused.messages as usize);
+        Ok(result)
     }
 
-    /// Starts the compensation. A paused instance resumes, and its held messages are applied afterwards.
+    /// Starts the compensation. A paused instance resumes, and applies its inbox afterwards.
     fn cancel(
         &self,
         reason: &Reason,
@@ -248,17 +257,13 @@ impl Transition<'_> {
         cx.mark(marks::SAGA_CANCELLED);
         intervene(self.now, ForcedEnd::Cancelled, reason, instance);
 
-        let CommandResult { released, .. } = self.resume(instance, cx)?;
-        let asked = Requests { unwanted, to_relatives, timers, ..compensation };
-        Ok(CommandResult { asked, released, ..CommandResult::new(true) })
+        self.end_with(Requests { unwanted, to_relatives, timers, ..compensation }, instance, cx)
     }
 
     /// Finishes the instance without compensation. Its work items in flight are still carried out, but it ignores their
     /// results.
     fn kill(&self, reason: &Reason, instance: &mut Instance, cx: &mut StoreCx<'_>) -> Result<CommandResult> {
         cx.mark(marks::SAGA_KILLED);
-
-        let released = instance.end_pause_for_good(self, cx)?;
 
         let mut timers = Vec::new();
         // Injected fault: the timers are not cancelled.
@@ -268,8 +273,18 @@ impl Transition<'_> {
 
         instance.status = Status::Killed;
         intervene(self.now, ForcedEnd::Killed, reason, instance);
-        let asked = Requests { timers, ..Requests::default() };
-        Ok(CommandResult { asked, released, ..CommandResult::new(true) })
+        self.end_with(Requests { timers, ..Requests::default() }, instance, cx)
+    }
+
+    /// The result of a cancellation or a kill. Both end a pause.
+    fn end_with(
+        &self,
+        asked: Requests,
+        instance: &mut Instance,
+        cx: &mut StoreCx<'_>,
+    ) -> Result<CommandResult> {
+        let operated = InstanceAfterCommand { changed: true, ..self.resume(instance, cx)?.operated };
+        Ok(CommandResult { operated, asked, dropped: Vec::new() })
     }
 }
 

@@ -18,12 +18,11 @@
 //!
 //! Not here: which events are replayed, and the check that the consumer of the stream has read them.
 
-use super::keys;
-use crate::saga::definitions::Definitions;
-use crate::saga::instance::{INSTANCES, Instance};
-use crate::saga::message::InstanceEvent;
+use crate::saga::correlate::is_start;
+use crate::saga::instance::INSTANCES;
+use crate::saga::receive::runs::was_applied_earlier;
 use crate::saga::registry::faults;
-use crate::saga::runs::was_applied_earlier;
+use crate::saga::{Definitions, Incoming, Instance, InstanceEvent, Owned, inbox, keys};
 use cloudlysis_machine::{ReadTxn, Result, Table};
 use serde::{Deserialize, Serialize};
 
@@ -102,7 +101,8 @@ impl Definitions {
         txn: &dyn ReadTxn,
     ) -> Result<ReplayResult> {
         let InstanceEvent { tenant, saga, correlation, cause, starts, stream_seq, .. } = happened;
-        let Some(instance) = INSTANCES.get(txn, &keys::saga(tenant, saga, correlation))? else {
+        let key = keys::saga(tenant, saga, correlation);
+        let Some(instance) = INSTANCES.get(txn, &key)? else {
             let forgotten = txn.get(Table::SagaForgotten, &keys::saga_removed_up_to(tenant, saga))?;
             let forgotten = forgotten.and_then(keys::parse_position);
             // Injected fault: removed instances are disregarded, as with `may_repeat`.
@@ -118,10 +118,14 @@ impl Definitions {
             });
         };
 
-        if instance.unapplied().any(|waiting| waiting.cause == *cause) {
+        if inbox::messages(&key, &instance, txn)?
+            .iter()
+            .filter_map(Incoming::happened)
+            .any(|waiting| waiting.cause == *cause)
+        {
             return Ok(ReplayResult::Known);
         }
-        if was_applied_earlier(&keys::saga(tenant, saga, correlation), &instance, cause, txn)? {
+        if was_applied_earlier(&key, &instance, cause, txn)? {
             return Ok(if *starts { ReplayResult::Known } else { ReplayResult::Ended });
         }
         if let Some(result) = self.replay_result_of_runs(&instance, happened) {
@@ -130,7 +134,7 @@ impl Definitions {
         if instance.status.is_final() {
             return Ok(ReplayResult::Ended);
         }
-        let known = txn.get(Table::SagaCause, &keys::saga_cause(tenant, saga, correlation, cause))?;
+        let known = txn.get(Table::SagaCause, &Owned::Causes.key_for(&key, cause))?;
         Ok(if known.is_some() { ReplayResult::Known } else { ReplayResult::Reacts })
     }
 
@@ -142,7 +146,7 @@ impl Definitions {
             return None;
         }
 
-        let starts = definition.is_started_by(&happened.trigger);
+        let starts = is_start(definition, &happened.trigger);
         if starts && instance.has_received_start(&happened.cause) {
             return Some(ReplayResult::Known);
         }

@@ -10,16 +10,13 @@
 //!
 //! - INV-SAGA-9: the work items of a restarted instance have other ids than the work items before the restart.
 
-use super::{CommandResult, keys};
+use super::CommandResult;
 use crate::saga::history::Received;
-use crate::saga::instance::Instance;
-use crate::saga::message::InstanceEvent;
-use crate::saga::receive::Sagas;
-use crate::saga::recovery::Age;
-use crate::saga::recovery::holds::{self, Decision};
+use crate::saga::holds::Decision;
 use crate::saga::registry::{faults, marks};
 use crate::saga::store::{PriorState, responses};
-use crate::saga::transition::Transition;
+use crate::saga::transition::{NotApplied, Transition};
+use crate::saga::{Instance, InstanceEvent, Owned, Sagas, keys};
 use cloudlysis_delivery::retention::{self, FinishedKind};
 use cloudlysis_machine::operator::{Operated, Reason, Refusal, conflict};
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
@@ -97,18 +94,19 @@ impl Sagas {
             return Ok(CommandResult::new(false).with(&finished, Decision::default()));
         }
         let ended_at = restart.check(&what, &finished, happened)?;
-        if holds::exist(cx.txn(), &key)? {
+        if Owned::Holds.exist(&key, cx.txn())? {
             return conflict(format!("a recovery holds {what}: resume or kill it first"));
         }
-        if finished.overflow.is_some() {
+        if !finished.inbox.is_empty() {
             return conflict(format!("{what} still applies the messages that have waited: try again"));
         }
         let definition = self.definitions.require_current(saga)?.clone();
 
         // If the store was lost, it may have restarted the instance before. So the instance is still being rebuilt.
-        let mut instance = self.past.begin(&definition, happened);
+        let mut instance = self.past.begin(&self.definitions, &definition, happened);
         instance.restarts = restarts + 1;
-        instance.is_rebuilt = finished.is_rebuilt;
+        instance.rebuild = finished.rebuild;
+        instance.is_held = false;
         instance.inherit(finished.starts.clone(), &happened.cause);
 
         // The stored work items of its earlier life stay.
@@ -116,10 +114,13 @@ impl Sagas {
         happened.add_sources_to(&mut instance.sources);
 
         let InstanceEvent { cause, trigger, event, .. } = happened;
-        let time = (now, Age::Decided);
         let transition =
-            Transition::new((tenant, saga, correlation), &key, &definition, cause, time, self.settings);
-        let requests = match transition.react(&mut instance, trigger, event, cx) {
+            Transition::new((tenant, saga, correlation), &key, &definition, cause, now, self.settings);
+        let reading =
+            self.definitions.read(&definition, happened, self.settings.gas_max).map_err(NotApplied::from);
+        let requests = match reading
+            .and_then(|reading| transition.react(&mut instance, &reading.trigger, &reading.event, cx))
+        {
             Ok(requests) => requests,
             Err(error) => return Err(Refusal::CannotStart { what, error: error.into_cause()?.detail }.into()),
         };
@@ -140,7 +141,7 @@ impl Sagas {
         if !self.settings.faults.has(faults::SAGA_RESTART_OMITS_CAUSE) {
             transition.remember_cause(&instance, cx);
         }
-        instance.record(&transition, Received::message(trigger, event), cx);
+        transition.record(&mut instance, Received::message(trigger, event), cx);
         result.asked = self.write(now, &transition, PriorState::Missing, instance, requests, cx)?;
         Ok(result)
     }

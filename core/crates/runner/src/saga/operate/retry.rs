@@ -7,13 +7,12 @@
 //! The step itself is not requested again, unless the program does that. The failures are read from the history of the instance,
 //! and are applied in one transition. If the current definition does not handle one of them either, the retry is refused and nothing changes.
 
-use super::Requests;
-use crate::saga::CommandResult;
-use crate::saga::definitions::Definitions;
+use super::CommandResult;
 use crate::saga::history::{self, Entry, Received, SagaHistory};
-use crate::saga::instance::{Instance, Status, stuck};
+use crate::saga::instance::stuck;
 use crate::saga::transition::Transition;
 use crate::saga::transition::react::WorkEnd;
+use crate::saga::{Definitions, Instance, Requests, Status};
 use cloudlysis_machine::operator::{Operated, Refusal, conflict};
 use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::{Result, StoreCx};

@@ -2,7 +2,7 @@
 //!
 //! | instance | its effect |
 //! |---|---|
-//! | running or compensating | is needed |
+//! | running or compensating | is needed, unless an operator has cancelled the instance during its rebuild |
 //! | killed, or restarted since | is abandoned |
 //! | finished in another way | is abandoned if the saga could compensate it; a receipt, for example, is still sent |
 //! | has begun a later run | as if it had finished |
@@ -37,7 +37,7 @@ pub fn abandoned(
     };
 
     let is_of_earlier_run = instance.earlier_runs() > 0 && !instance.works.iter().any(|work| work.id == *id);
-    if is_of_earlier_run && !instance.is_rebuilt {
+    if is_of_earlier_run && instance.rebuild.is_none() {
         return Ok(reason_if_finished);
     }
 
@@ -51,7 +51,17 @@ pub fn abandoned(
         {
             Some("its saga instance was restarted and does not wait for it")
         }
+        Status::Compensating { .. } if instance.was_cancelled_in_rebuild(id) => Some(
+            "its rebuilt saga instance was cancelled, and may never have made this call: settle it instead",
+        ),
         Status::Running | Status::Compensating { .. } => None,
         Status::Completed | Status::Compensated => reason_if_finished,
     })
+}
+
+impl Instance {
+    fn was_cancelled_in_rebuild(&self, id: &CommandId) -> bool {
+        let is_compensation = self.works.iter().any(|work| work.id == *id && work.compensates);
+        self.rebuild.is_some() && self.intervention.is_some() && !is_compensation
+    }
 }

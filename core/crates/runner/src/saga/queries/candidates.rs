@@ -7,8 +7,8 @@
 use super::by_start::{Merge, Place};
 use super::census::instances_with;
 use super::filter::{InstanceFilter, Order, StatusFilter};
+use crate::saga::Owned;
 use crate::saga::instance::INSTANCES;
-use crate::saga::keys;
 use cloudlysis_machine::{ReadTxn, Result};
 use std::collections::BTreeSet;
 
@@ -49,8 +49,7 @@ pub(super) fn with_status(txn: &dyn ReadTxn, which: &InstanceFilter) -> Result<O
     let mut prefixes = BTreeSet::new();
     for _ in 0..=CANDIDATES_MAX {
         let Some(place) = merge.next_place()? else { return Ok(Some(prefixes)) };
-        let key = keys::parse_saga(&place.key);
-        prefixes.extend(key.map(|(tenant, saga, id)| keys::saga_cause_prefix(&tenant, &saga, &id)));
+        prefixes.insert(Owned::Causes.key(&place.key, b""));
     }
     Ok(None)
 }

@@ -10,9 +10,8 @@ use super::WaitCause;
 use super::totals::{SomeTenants, for_each_total};
 use super::waits::{self, Delays, Wait};
 use crate::saga::index::{self, Group, Stamp, TABLE};
-use crate::saga::recovery::holds;
 use crate::saga::registry::faults;
-use crate::saga::{Instance, keys};
+use crate::saga::{Instance, Owned, holds, keys};
 use cloudlysis_consumer::dead_letters::{BlockedKey, DeadLetterKey, DeadLetters, KeyFilter, Subject};
 use cloudlysis_delivery::effect::{self, job};
 use cloudlysis_delivery::outbox::{self, WorkRef};
@@ -254,7 +253,7 @@ impl<'a> Finder<'a> {
     }
 
     fn held(&mut self) -> Result<()> {
-        for (rows, row) in holds::HOLDS.rows(self.txn, &self.prefix(holds::PREFIX)).enumerate() {
+        for (rows, row) in holds::HOLDS.rows(self.txn, &self.prefix(&Owned::Holds.space())).enumerate() {
             let (key, hold) = row?;
             if !self.may_read(rows, self.rows_max) {
                 break;
@@ -263,6 +262,23 @@ impl<'a> Finder<'a> {
                 let wait = waits::of_hold((&tenant, &saga, &id), &hold, false);
                 self.add((tenant, saga, id), None, wait);
             }
+        }
+
+        // Only the index has the held instances that have nothing to send yet.
+        let mut ranges = Vec::new();
+        self.is_complete &= Stamp::read(self.txn)?.is_complete();
+        for_each_total(self.txn, self.tenant, |total, _| {
+            if total.group.cause == WaitCause::Recovery {
+                ranges.push((total.scope.range_of_group(&total.group), total.tenant, total.saga));
+            }
+        })?;
+
+        for (range, tenant, saga) in ranges {
+            let entries = TABLE.keys(self.txn, &range, self.rows_max.saturating_sub(self.found.len()))?;
+            for id in entries.iter().filter_map(|entry| index::keys::id_in(&range, entry)) {
+                self.add((tenant.clone(), saga.clone(), id), None, Wait::new(WaitCause::Recovery));
+            }
+            self.may_read(self.found.len(), self.rows_max);
         }
         Ok(())
     }
@@ -330,7 +346,7 @@ impl<'a> Finder<'a> {
         let SagaRef { saga, correlation, work } = saga;
         let is_waiting = |instance: Instance| {
             let may_have_it =
-                !instance.long_lists.is_empty() || instance.awaited_work().any(|work| work.id == work_id);
+                !instance.long_lists.is_empty() || instance.in_flight().any(|work| work.id == work_id);
             !instance.status.is_final() && may_have_it
         };
         if super::row(self.txn, &tenant, &saga, &correlation)?.is_some_and(is_waiting) {

@@ -2,8 +2,7 @@
 
 use super::by_start::Place;
 use super::{Moment, Wait, WaitCause};
-use crate::saga::index::{Group, StatusKind};
-use crate::saga::instance::Instance;
+use crate::saga::{Group, Instance, StatusKind};
 use cloudlysis_machine::Wall;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_manifest::manifest::searchable::{is_found_by, values_at};
@@ -98,7 +97,7 @@ impl StatusFilter {
 
 /// How the instances of a list are found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Plan<'f> {
+pub(super) enum AccessPath<'f> {
     /// One row for each tenant and saga.
     WithId(&'f EntityId),
     /// A range of rows for each tenant and saga.
@@ -116,20 +115,21 @@ impl InstanceFilter {
     /// Whether a list with this filter can continue at this cursor. Where the cursor is a key, any text is a position.
     #[must_use]
     pub fn accepts_cursor(&self, from: &[u8]) -> bool {
-        match self.plan() {
+        match self.access_path() {
             _ if from.is_empty() => true,
-            Plan::ByEnd => parse_cursor_by_end(from).is_some(),
+            AccessPath::ByEnd => parse_cursor_by_end(from).is_some(),
             // The list may have begun while the index was being built.
-            Plan::ByStart => {
+            AccessPath::ByStart => {
                 Place::of_cursor(from).is_some() || from.starts_with(b"saga:") || from.starts_with(b"dedupe:")
             }
-            Plan::WithId(_) | Plan::WithPrefix(_) | Plan::OpenById | Plan::AllById => {
-                Place::of_cursor(from).is_none()
-            }
+            AccessPath::WithId(_)
+            | AccessPath::WithPrefix(_)
+            | AccessPath::OpenById
+            | AccessPath::AllById => Place::of_cursor(from).is_none(),
         }
     }
 
-    pub(super) fn plan(&self) -> Plan<'_> {
+    pub(super) fn access_path(&self) -> AccessPath<'_> {
         let needs_index = self.step.is_some()
             || self.cause.is_some()
             || self.since.is_some()
@@ -137,17 +137,17 @@ impl InstanceFilter {
             || !self.fields.is_empty();
 
         match (&self.id, &self.prefix, self.order) {
-            (Some(id), _, _) => Plan::WithId(id),
-            (None, Some(prefix), _) => Plan::WithPrefix(prefix),
-            (None, None, Some(Order::Newest | Order::Oldest)) => Plan::ByStart,
-            (None, None, None) if needs_index => Plan::ByStart,
-            (None, None, None) if self.status.is_some_and(StatusFilter::is_final) => Plan::ByEnd,
-            (None, None, None | Some(Order::Id)) => self.plan_by_id(),
+            (Some(id), _, _) => AccessPath::WithId(id),
+            (None, Some(prefix), _) => AccessPath::WithPrefix(prefix),
+            (None, None, Some(Order::Newest | Order::Oldest)) => AccessPath::ByStart,
+            (None, None, None) if needs_index => AccessPath::ByStart,
+            (None, None, None) if self.status.is_some_and(StatusFilter::is_final) => AccessPath::ByEnd,
+            (None, None, None | Some(Order::Id)) => self.access_path_by_id(),
         }
     }
 
-    pub(super) fn plan_by_id(&self) -> Plan<'_> {
-        if self.is_only_for_open() { Plan::OpenById } else { Plan::AllById }
+    pub(super) fn access_path_by_id(&self) -> AccessPath<'_> {
+        if self.is_only_for_open() { AccessPath::OpenById } else { AccessPath::AllById }
     }
 
     fn is_only_for_open(&self) -> bool {
@@ -211,7 +211,7 @@ impl InstanceFilter {
     }
 }
 
-/// Reads a cursor of [`Plan::ByEnd`]: the time in milliseconds, and the key of a row.
+/// Reads a cursor of [`AccessPath::ByEnd`]: the time in milliseconds, and the key of a row.
 pub(super) fn parse_cursor_by_end(from: &[u8]) -> Option<(u64, &str)> {
     let (at, row) = std::str::from_utf8(from).ok()?.split_once(':')?;
     Some((at.parse().ok()?, row))

@@ -3,13 +3,9 @@
 //! Limit: the first [`SHOWN_MAX`] messages are shown.
 
 use crate::saga::history::Received;
-use crate::saga::inbox::held::HELD;
-use crate::saga::inbox::{InboxWait, why_first_waits};
-use crate::saga::instance::Instance;
-use crate::saga::message::Incoming;
-use crate::saga::recovery::Past;
-use crate::saga::{InstanceKey, keys};
-use cloudlysis_machine::{ReadTxn, Result};
+use crate::saga::inbox::{self, InboxWait, NEXT_RUN_MAX, Next, Queue, Stored};
+use crate::saga::{Incoming, Instance, InstanceKey, keys};
+use cloudlysis_machine::{InjectedFaults, ReadTxn, Result, Wall};
 use cloudlysis_manifest::manifest::{SagaDef, Trigger};
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +19,9 @@ pub struct InboxSummary {
     pub total: u64,
     /// Those for the open run come first, in order.
     pub messages: Vec<InboxMessage>,
+    /// The start events among those for the next run. Responses have them in a field of their own.
+    #[serde(skip)]
+    pub starts: Vec<WaitingStart>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -32,16 +31,35 @@ pub struct InboxMessage {
     pub for_next_run: bool,
 }
 
+/// A start event or an occurrence that begins its run when the earlier runs have finished.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct WaitingStart {
+    /// As the manifest names it, such as `subscription.renewed`.
+    pub trigger: String,
+    /// The timestamp in its message.
+    pub at: Option<Wall>,
+    /// The sequence of its message in `AGGREGATE_EVENTS`, if it is an event.
+    pub stream_seq: Option<u64>,
+}
+
+impl WaitingStart {
+    fn of(Stored { queue, waiting, .. }: &Stored) -> Option<Self> {
+        let start =
+            waiting.message.happened().filter(|happened| happened.starts && *queue == Queue::NextRun)?;
+        Some(Self { trigger: start.trigger.to_string(), at: start.at, stream_seq: start.stream_seq })
+    }
+}
+
 impl InboxMessage {
-    fn of(message: &Incoming) -> Self {
-        let trigger = match message {
+    fn of(Stored { queue, waiting, .. }: &Stored) -> Self {
+        let trigger = match &waiting.message {
             Incoming::Happened(happened) => happened.trigger.to_string(),
             Incoming::WorkEnded(ended) => ended.trigger().to_string(),
             Incoming::TimerFired(fired) => Trigger::Timer { timer: fired.timer.clone() }.to_string(),
             Incoming::NextRows(next) => format!("the next rows of `{}`", next.work.saga.work),
             Incoming::Undoing(_) => Received::NextCompensation.to_string(),
         };
-        Self { trigger, for_next_run: false }
+        Self { trigger, for_next_run: *queue == Queue::NextRun }
     }
 }
 
@@ -52,22 +70,19 @@ pub fn inbox(
     definition: Option<&SagaDef>,
     instance: &Instance,
 ) -> Result<Option<InboxSummary>> {
-    let held_count = instance.paused.as_ref().map_or(0, |paused| paused.messages);
-    let overflow_count = instance.overflow.as_ref().map_or(0, |overflow| overflow.messages);
-    let total = instance.inbox.messages().count() as u64 + overflow_count + held_count;
-    if total == 0 {
+    if instance.inbox.is_empty() {
         return Ok(None);
     }
 
-    let held = HELD.page(txn, &keys::saga_waiting_input_prefix(tenant, saga, correlation), b"", SHOWN_MAX)?;
-    let current = instance.inbox.current().iter().map(|waiting| &waiting.message);
-    let current = current.chain(held.rows.iter().map(|(_, message)| message)).map(InboxMessage::of);
-    let later = instance
-        .inbox
-        .for_next_run()
-        .map(|happened| InboxMessage { trigger: happened.trigger.to_string(), for_next_run: true });
+    let key = keys::saga(tenant, saga, correlation);
+    let stored = inbox::read(&key, &instance.inbox, NEXT_RUN_MAX as usize, txn)?;
+    let messages = stored.iter().take(SHOWN_MAX).map(InboxMessage::of).collect();
+    let starts = stored.iter().filter_map(WaitingStart::of).collect();
 
-    // Only the machine knows the past. A message that has no other reason waits for that.
-    let waits_for = why_first_waits(definition, instance, &Past::default()).unwrap_or(InboxWait::Recovery);
-    Ok(Some(InboxSummary { waits_for, total, messages: current.chain(later).take(SHOWN_MAX).collect() }))
+    let waits_for = match inbox::next(&key, definition, instance, InjectedFaults::NONE, txn)? {
+        Next::Waits(wait) => wait,
+        // The runner applies it in its next turn.
+        Next::Ready(_) => InboxWait::Work,
+    };
+    Ok(Some(InboxSummary { waits_for, total: instance.inbox.len(), messages, starts }))
 }

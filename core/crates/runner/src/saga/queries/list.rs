@@ -1,11 +1,11 @@
-//! Lists of saga instances. The filter selects the table that is read ([`Plan`]), so that a list does not read all instances.
+//! Lists of saga instances. The filter selects the table that is read ([`AccessPath`]), so that a list does not read all instances.
 //!
 //! While the index is being built, a list that needs it is in the order of the ids instead. It has the same instances.
 //!
 //! A cursor never contains the key of another tenant (INV-TEN-1). Limit: a page reads about [`SCANNED_MAX`] rows.
 
 use super::by_start::{Merge, Place};
-use super::filter::{InstanceFilter, Plan, parse_cursor_by_end};
+use super::filter::{AccessPath, InstanceFilter, parse_cursor_by_end};
 use super::{WaitCause, WaitsFor, candidates, waits_for, waits_of};
 use crate::saga::index::{Group, Stamp};
 use crate::saga::instance::{Instance, stuck};
@@ -97,17 +97,21 @@ pub fn list(
     // A list continues in the order in which it has begun.
     let place = Place::of_cursor(from);
     let is_by_start = if from.is_empty() { reader.stamp.is_complete() } else { place.is_some() };
-    let plan = if which.plan() == Plan::ByStart && !is_by_start { which.plan_by_id() } else { which.plan() };
+    let path = if which.access_path() == AccessPath::ByStart && !is_by_start {
+        which.access_path_by_id()
+    } else {
+        which.access_path()
+    };
 
-    let next = match plan {
-        Plan::WithId(id) => {
+    let next = match path {
+        AccessPath::WithId(id) => {
             reader.by_prefix(Table::Saga, from, |prefix| [prefix, id.token().as_bytes()].concat())
         }
-        Plan::WithPrefix(prefix) => reader.with_id_prefix(prefix, from),
-        Plan::ByStart => reader.by_start(place),
-        Plan::ByEnd => reader.finished(from),
-        Plan::OpenById => reader.open_by_id(from),
-        Plan::AllById => reader.all(from),
+        AccessPath::WithPrefix(prefix) => reader.with_id_prefix(prefix, from),
+        AccessPath::ByStart => reader.by_start(place),
+        AccessPath::ByEnd => reader.finished(from),
+        AccessPath::OpenById => reader.open_by_id(from),
+        AccessPath::AllById => reader.all(from),
     }?;
     Ok(Page { instances: reader.instances, next })
 }
@@ -176,7 +180,8 @@ impl PageReader<'_> {
         if let Some(definition) = definition.filter(|_| group.stuck || self.which.moment.is_some()) {
             items = waits_for(self.txn, (&tenant_id, &correlation), &definition, &instance)?;
             // The index does not know that an instance is blocked. Then it is not stuck.
-            group.stuck = items.iter().any(|item| matches!(item, WaitsFor::Cancel { .. }));
+            group.stuck =
+                !instance.is_held && items.iter().any(|item| matches!(item, WaitsFor::Cancel { .. }));
         }
         let waits = match &self.which.moment {
             Some(moment) => waits_of(self.txn, (&tenant_id, &saga, &correlation), &instance, &items, moment)?,
@@ -250,14 +255,14 @@ impl PageReader<'_> {
         let prefixes =
             if self.stamp.is_complete() { candidates::with_status(self.txn, self.which)? } else { None };
         let Some(mut prefixes) = prefixes else {
-            return self.by_prefix(Table::SagaCause, from, keys::saga_of_cause_prefix);
+            return self.by_prefix(Table::SagaCause, from, keys::instance_of);
         };
 
         for prefix in prefixes.split_off(from) {
             if self.is_full() {
                 return Ok(Some(prefix));
             }
-            self.add(&keys::saga_of_cause_prefix(&prefix))?;
+            self.add(&keys::instance_of(&prefix))?;
         }
         Ok(None)
     }
@@ -395,7 +400,7 @@ mod tests {
                     )]
                 }
                 None => ["a", "b"]
-                    .map(|cause| (Table::SagaCause, keys::saga_cause(&tenant, &saga, &id, cause)))
+                    .map(|cause| (Table::SagaCause, crate::saga::Owned::Causes.key_for(&key, cause)))
                     .into(),
             };
             store.rows.extend(index.into_iter().map(|key| (key, Vec::new())));

@@ -9,9 +9,9 @@
 //! Reads committed rows only, so it also works when the partition has stopped. The size of a page is limited. The next
 //! page starts at the key that the page returns.
 
-use super::keys;
 use super::list::SCANNED_MAX;
-use crate::saga::instance::{INSTANCES, Instance, WorkState};
+use crate::saga::instance::INSTANCES;
+use crate::saga::{Incoming, Instance, WorkState, inbox, keys};
 use cloudlysis_consumer::of_tenant::OfTenant;
 use cloudlysis_delivery::effect;
 use cloudlysis_delivery::effect::audit::Verdict;
@@ -81,9 +81,8 @@ pub fn list(
         }
 
         let is_lost = |seq: u64| seq >= from_seq;
-
-        let has_lost_event = instance.unapplied().any(|happened| happened.stream_seq.is_some_and(is_lost))
-            || instance.overflow.as_ref().is_some_and(|overflow| overflow.may_have_event_from(from_seq));
+        let has_lost_event =
+            inbox::messages(&key, &instance, txn.0)?.iter().filter_map(Incoming::event_seq).any(is_lost);
 
         // Without a recorded sequence, the instance may have reacted to a lost event.
         if has_lost_event

@@ -5,7 +5,6 @@
 pub(crate) mod abandoned;
 mod by_start;
 mod candidates;
-mod cause;
 mod census;
 mod explain;
 mod filter;
@@ -15,23 +14,24 @@ pub mod lost;
 pub mod open_work;
 pub mod result;
 pub(crate) mod signal;
+mod stuck;
 mod totals;
 mod waits;
 
-pub use cause::WaitCause;
+pub use super::cause::WaitCause;
 pub use census::{CENSUS_ROWS_MAX, Census, WaitingGroup, census};
 pub use explain::{explain, mark_held_calls};
 pub use filter::{InstanceFilter, Order, StatusFilter};
-pub use inbox::{InboxMessage, InboxSummary, inbox};
+pub use inbox::{InboxMessage, InboxSummary, WaitingStart, inbox};
 pub use list::{ListedInstance, Page, SCANNED_MAX, is_interrupted, list};
 pub use totals::{SomeTenants, Total, Totals, totals};
 pub use waits::{Delays, Moment, Wait, waits_of};
 
-use super::instance::child::Child;
-use super::instance::{INSTANCES, Instance, Status, Work, stuck};
+use super::instance::work::Work;
+use super::instance::{INSTANCES, Instance, Status};
 use super::keys;
-use super::message::Incoming;
-use super::runs::TOO_MANY_RUNS;
+use super::message::{Child, Incoming};
+use super::receive::runs::TOO_MANY_RUNS;
 use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, DeadLetters};
 use cloudlysis_delivery::effect::queries::Stage;
 use cloudlysis_delivery::effect::{self, LedgerRow, Phase};
@@ -50,7 +50,7 @@ pub enum WaitsFor {
         /// The operator's reason for the pause.
         reason: String,
         since: Wall,
-        /// The number of held messages.
+        /// The number of messages that have arrived since.
         held: u64,
     },
     /// An operator must decide about a dead letter. Until then the instance receives and sends nothing else.
@@ -112,17 +112,6 @@ pub enum WaitsFor {
     },
 }
 
-/// A start event or an occurrence that begins its run when the earlier runs have finished.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct WaitingStart {
-    /// As the manifest names it, such as `subscription.renewed`.
-    pub trigger: String,
-    /// The timestamp in its message.
-    pub at: Option<Wall>,
-    /// The sequence of its message in `AGGREGATE_EVENTS`, if it is an event.
-    pub stream_seq: Option<u64>,
-}
-
 /// Something that an operator can do for an instance that waits.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Remedy {
@@ -178,14 +167,6 @@ pub struct EffectWaited {
     pub job: Option<effect::job::JobStatus>,
 }
 
-impl Status {
-    /// The name in answers and logs.
-    #[must_use]
-    pub const fn as_str(&self) -> &'static str {
-        self.kind().as_str()
-    }
-}
-
 /// Reads an instance; `None` if there is none.
 pub fn show(
     txn: &dyn ReadTxn,
@@ -205,19 +186,6 @@ pub(crate) fn row(
 ) -> Result<Option<Instance>> {
     let key = keys::saga(tenant, saga, correlation);
     INSTANCES.get(txn, &key)?.map(|instance| instance.expanded_if_rebuilt(txn, &key)).transpose()
-}
-
-/// The start events that wait until the open run of an instance has finished, in order.
-#[must_use]
-pub fn waiting_starts(instance: &Instance) -> Vec<WaitingStart> {
-    let starts = instance.inbox.for_next_run().filter(|waiting| waiting.starts);
-    starts
-        .map(|start| WaitingStart {
-            trigger: start.trigger.to_string(),
-            at: start.at,
-            stream_seq: start.stream_seq,
-        })
-        .collect()
 }
 
 /// What an instance waits for: first operators, then its work items, its timers, and the messages to which its

@@ -7,15 +7,14 @@
 use super::totals::for_each_total;
 use super::{InstanceFilter, Order, list, row};
 use crate::saga::definitions::{text, types_key, user_count};
-use crate::saga::recovery::Age;
-use crate::saga::transition::{Settings, Transition};
-use crate::saga::{Dispatch, Instance, InstanceKey, LISTED_SOURCES_MAX, migration_obstacle};
+use crate::saga::transition::Transition;
+use crate::saga::{Instance, InstanceKey, Settings, migration_obstacle};
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters, KeyFilter, Subject};
 use cloudlysis_delivery::effect::{self, LedgerRow, Phase};
 use cloudlysis_delivery::outbox;
 use cloudlysis_machine::wire::envelope::JobCancellation;
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
-use cloudlysis_machine::{InjectedFaults, Now, ReadTxn, Result, Table};
+use cloudlysis_machine::{Now, ReadTxn, Result, Table};
 use cloudlysis_manifest::manifest::{App, EffectDef, SagaDef};
 use cloudlysis_manifest::program::{GAS_MAX_DEFAULT, Gas};
 use serde::{Deserialize, Serialize};
@@ -162,7 +161,7 @@ impl OpenWork {
                     continue;
                 };
 
-                if instance.paused.is_none() && (!instance.inbox.is_empty() || instance.overflow.is_some()) {
+                if instance.paused.is_none() && !instance.inbox.is_empty() {
                     *self.holding.entry(listed.saga.clone()).or_default() += 1;
                 }
 
@@ -240,14 +239,7 @@ pub fn why_not_migrated(
     now: Now,
 ) -> Result<Option<String>> {
     let (tenant, _, correlation) = key;
-    let settings = Settings {
-        dispatch: Dispatch::Commit,
-        gas_max: GAS_MAX_DEFAULT,
-        listed_sources_max: LISTED_SOURCES_MAX,
-        waiting_max: crate::saga::WAITING_MAX,
-        faults: InjectedFaults::NONE,
-    };
-    let transition = Transition::new(key, b"", own, "", (now, Age::New), settings);
+    let transition = Transition::new(key, b"", own, "", now, Settings::default());
 
     let obstacle = migration_obstacle(txn, tenant, correlation, &instance, own, current)?;
     Ok(obstacle.or(transition.prepare_for(current, &mut instance, txn)?.err()))

@@ -8,7 +8,7 @@ use super::keys;
 use crate::saga::correlate::correlated;
 use crate::saga::instance::Status;
 use crate::saga::store::earlier_runs;
-use crate::saga::{earlier_starts, queries};
+use crate::saga::{earlier_starts, inbox, queries};
 use cloudlysis_consumer::consumer::CheckpointedConsumer;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_consumer::fairness::keys::deferred_prefix;
@@ -124,25 +124,25 @@ fn progress_of(
         return unless_on_its_way(otherwise(may_be_removed), txn, saga, message, Some(id), stream_seq);
     };
 
-    let is_in_inbox = instance.paused.is_some()
-        || instance.unapplied().any(|happened| happened.stream_seq == Some(stream_seq))
-        || instance.overflow.as_ref().is_some_and(|overflow| overflow.may_have_event_from(stream_seq));
+    let key = keys::saga(tenant, &saga.name, id);
+    let is_in_inbox = || {
+        inbox::messages(&key, &instance, txn)
+            .map(|all| all.iter().any(|message| message.event_seq() == Some(stream_seq)))
+    };
     match instance.first_seq().unwrap_or_default().cmp(&stream_seq) {
         Ordering::Equal if instance.status.is_final() && instance.has_lost_result() && has_result(saga) => {
             Ok(Progress::Expired)
         }
         Ordering::Equal => Ok(Progress::Started { status: instance.status, result: instance.result }),
         Ordering::Less if !saga.has_many_runs => Ok(Progress::NotStarted),
-        Ordering::Less | Ordering::Greater => {
-            match earlier_runs::find(txn, (tenant, &saga.name, id), &instance, stream_seq)? {
-                Some(run) => Ok(Progress::Started { status: run.status, result: run.result }),
-                None if saga.has_many_runs && is_in_inbox => Ok(Progress::Pending),
-                None => {
-                    let may_be_replaced = instance.first_seq() > Some(stream_seq);
-                    unless_on_its_way(otherwise(may_be_replaced), txn, saga, message, Some(id), stream_seq)
-                }
+        Ordering::Less | Ordering::Greater => match earlier_runs::find(txn, &key, &instance, stream_seq)? {
+            Some(run) => Ok(Progress::Started { status: run.status, result: run.result }),
+            None if saga.has_many_runs && is_in_inbox()? => Ok(Progress::Pending),
+            None => {
+                let may_be_replaced = instance.first_seq() > Some(stream_seq);
+                unless_on_its_way(otherwise(may_be_replaced), txn, saga, message, Some(id), stream_seq)
             }
-        }
+        },
     }
 }
 

@@ -60,7 +60,7 @@ pub fn check_signal(
     }
 
     // Messages that wait come first, and may change the result. They may also begin the next run.
-    let has_waiting_messages = instance.paused.is_some() || instance.has_unapplied();
+    let has_waiting_messages = instance.paused.is_some() || !instance.inbox.is_empty();
     let is_compensating = matches!(instance.status, Status::Compensating { .. }) && !has_waiting_messages;
     if !is_compensating {
         return None;

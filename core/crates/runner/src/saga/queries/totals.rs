@@ -1,6 +1,6 @@
 //! The numbers of instances by saga, status and step. It reads one row for each of these and each tenant, and no instance.
 
-use super::cause::WaitCause;
+use super::WaitCause;
 use crate::saga::index::keys::{TOTAL, TotalKey, corrupt};
 use crate::saga::index::{Group, Stamp, TABLE};
 use cloudlysis_machine::wire::id::{Name, TenantId};

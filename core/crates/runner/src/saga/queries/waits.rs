@@ -6,17 +6,20 @@
 
 use super::explain::OVERDUE_MS;
 use super::{Remedy, RemedyAction, WaitCause, WaitsFor};
+use crate::saga::holds::{self, Hold};
 use crate::saga::instance::Instance;
-use crate::saga::recovery::holds::{self, Hold};
 use crate::saga::{InstanceKey, history, keys};
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_delivery::effect::job::JobStatus;
 use cloudlysis_delivery::effect::{self, CallDelay, CallDelays, LedgerRow, Phase};
-use cloudlysis_delivery::outbox::{Origin, SendDelays, Target, lane_of_instance, lanes_of_rows};
+use cloudlysis_delivery::outbox::{Body, Entry, Origin, SendDelays, Target, lane_of_instance, lanes_of_rows};
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_machine::{InjectedFaults, ReadTxn, Result, Wall};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+
+/// The most holds that are shown for one instance.
+const HOLDS_SHOWN_MAX: usize = 16;
 
 /// Why calls and commands are delayed.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -88,8 +91,14 @@ pub fn waits_of(
     moment: &Moment,
 ) -> Result<Vec<Wait>> {
     let (tenant, saga, correlation) = key;
-    let hold = holds::first(txn, &keys::saga(tenant, saga, correlation))?;
-    let mut waits = Vec::from_iter(hold.map(|hold| of_hold(key, &hold, hold.is_of_earlier_run(instance))));
+    let holds = holds::first(&keys::saga(tenant, saga, correlation), HOLDS_SHOWN_MAX, txn)?;
+    let mut waits: Vec<Wait> =
+        holds.iter().map(|hold| of_hold(key, hold, hold.is_of_earlier_run(instance))).collect();
+    // The first `resume` of a paused instance only ends its pause.
+    if instance.is_held && instance.paused.is_none() && waits.is_empty() {
+        let error = Some("it would send only what follows from the things that it waits for".to_owned());
+        waits.push(Wait { error, remedies: remedies_for_held(key, false), ..Wait::new(WaitCause::Recovery) });
+    }
     for item in waits_for {
         waits.extend(wait_of(txn, key, instance, item, moment)?);
     }
@@ -127,7 +136,7 @@ fn wait_of(
             remedies: vec![remedy(
                 RemedyAction::ResumeSaga,
                 command_for("saga resume", (tenant, saga, correlation)),
-                "it applies the held messages",
+                "it applies the messages in its inbox",
             )],
             ..Wait::new(WaitCause::Paused)
         },
@@ -201,46 +210,62 @@ fn remedies_for_stuck(key: InstanceKey<'_>, was_discarded: bool) -> Vec<Remedy> 
     if was_discarded { vec![cancel] } else { vec![retry, cancel] }
 }
 
-/// Why a recovery holds back an instance.
-pub(super) fn of_hold(
-    key: InstanceKey<'_>,
-    Hold { since, entry, .. }: &Hold,
-    is_of_earlier_run: bool,
-) -> Wait {
-    let kill = |outcome| remedy(RemedyAction::KillSaga, command_for("saga kill --reason WHY", key), outcome);
-    let Some((work, subject)) =
-        entry.as_ref().and_then(|entry| Some((entry.origin.work()?, entry.target_subject())))
-    else {
-        let remedies = vec![kill("removes it from this list")];
-        return Wait { since: Some(*since), remedies, ..Wait::new(WaitCause::NotRebuilt) };
+/// What a held instance would send.
+pub(super) fn of_hold(key: InstanceKey<'_>, Hold { since, entry }: &Hold, is_of_earlier_run: bool) -> Wait {
+    let Some((entry, work)) = entry.as_ref().and_then(|entry| Some((entry, entry.origin.work()?))) else {
+        let kill = remedy(
+            RemedyAction::KillSaga,
+            command_for("saga kill --reason WHY", key),
+            "removes it from this list",
+        );
+        return Wait { since: Some(*since), remedies: vec![kill], ..Wait::new(WaitCause::NotRebuilt) };
     };
 
-    let resume =
-        remedy(RemedyAction::ResumeSaga, command_for("saga resume", key), "sends the commands of this step");
-    let (run, killed) = match is_of_earlier_run {
-        true => (" of an earlier run", "drops them; the current run goes on"),
-        false => ("", "drops them, and compensates nothing"),
-    };
-    let error = if entry.as_ref().is_some_and(|entry| matches!(entry.origin, Origin::Rows(..))) {
-        format!(
-            "the lost runner may have finished this step{run}; it would send commands for the rows of today"
-        )
-    } else {
-        format!("the lost runner has not sent this command{run} to {subject}")
-    };
+    let run = if is_of_earlier_run { "an earlier run" } else { "it" };
     Wait {
         step: Some(work.saga.work.clone()),
         command_id: Some(work.work_id.clone()),
-        error: Some(error),
+        error: Some(format!("{run} would {}", describe(entry))),
         since: Some(*since),
-        remedies: vec![resume, kill(killed)],
+        remedies: remedies_for_held(key, is_of_earlier_run),
         ..Wait::new(WaitCause::Recovery)
     }
 }
 
+/// What an entry does, without its payload.
+fn describe(entry: &Entry) -> String {
+    match (&entry.origin, &entry.body, entry.body.effect_command()) {
+        (Origin::Rows(..), ..) => {
+            "send commands for the rows of today; the lost runner may have finished this step".to_owned()
+        }
+        (Origin::Read(_), Body::Command(read), _) => format!("read {} `{}`", read.aggregate, read.id),
+        (_, Body::Command(command), _) => {
+            format!("send `{}` to {} `{}`", command.name, command.aggregate, command.id)
+        }
+        (_, _, Some(call)) => format!("call the effect `{}`", call.effect),
+        (_, Body::Message { subject, .. }, None) => format!("publish to {subject}"),
+    }
+}
+
+fn remedies_for_held(key: InstanceKey<'_>, is_of_earlier_run: bool) -> Vec<Remedy> {
+    let killed = if is_of_earlier_run {
+        "drops the work of earlier runs; the current run goes on"
+    } else {
+        "ends it, and sends nothing"
+    };
+    vec![
+        remedy(
+            RemedyAction::ResumeSaga,
+            command_for("saga resume", key),
+            "sends its work, and lets it continue",
+        ),
+        remedy(RemedyAction::KillSaga, command_for("saga kill --reason WHY", key), killed),
+    ]
+}
+
 /// Why the entries of a lane are not delivered.
 pub(super) fn of_send(tenant: &TenantId, lane: &str, delays: &SendDelays) -> Wait {
-    if delays.is_on_hold {
+    if delays.is_suspended {
         return Wait::new(WaitCause::BrokerUnavailable);
     }
     let Some(delay) = delays.of(tenant, lane) else { return Wait::new(WaitCause::InProgress) };

@@ -1,60 +1,78 @@
-//! What a command in the event stream shows, while the past events are read.
+//! What an old event shows, while the past events are read.
 //!
-//! Usually an instance has requested it again, and now learns its outcome. Otherwise it can be [`Evidence`] about an instance
-//! that is behind. After each reaction, the ids of such commands are recorded.
+//! Usually it has the outcome of a command that its instance has requested again. Otherwise that instance is behind, for example
+//! at a parked call. Then the command can prove that the instance had finished (`finished`). After each reaction, the ids of such
+//! commands are recorded.
 //!
-//! Durable: one row in [`Table::Recovery`] for each of these ids, until the past events are read.
+//! Durable, in [`Table::Recovery`]: one row for each of these ids, and one for each command in the stream that nobody has awaited.
 
-use super::finished::FinishedBeforeLoss;
-use super::progress::{ROWS_MAX, Recovery};
-use super::{commands, lost};
-use crate::saga::instance::INSTANCES;
-use crate::saga::message::{Incoming, WorkEnded, accepted_payload};
-use crate::saga::receive::Sagas;
-use crate::saga::{Ending, InstanceKey, keys};
+use super::Recovery;
+use super::finished::{self, FinishedBeforeLoss};
+use crate::saga::correlate::is_start;
+use crate::saga::message::accepted_payload;
+use crate::saga::receive::placeholders::placeholder_id;
+use crate::saga::{InstanceEvent, InstanceKey, Sagas, Status, WorkEnded, keys};
 use cloudlysis_delivery::effect;
-use cloudlysis_delivery::outbox::WorkRef;
-use cloudlysis_machine::typed::TypedTable;
-use cloudlysis_machine::wire::envelope::{EventMessage, SagaRef};
-use cloudlysis_machine::wire::fingerprint::Fingerprint;
-use cloudlysis_machine::wire::id::{CommandId, TenantId};
-use cloudlysis_machine::{Now, Result, StoreCx, Table};
-use cloudlysis_manifest::manifest::WorkOutcome;
+use cloudlysis_delivery::outbox::{Body, Entry, WorkRef};
+use cloudlysis_machine::wire::envelope::{Command, ERASED, EventMessage};
+use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId, derive_hex};
+use cloudlysis_machine::{Now, ReadTxn, Result, StoreCx, Table, Wall, json};
+use cloudlysis_manifest::manifest::{Trigger, WorkOutcome};
 use cloudlysis_manifest::program::contract::CommandAccepted;
+use std::sync::Arc;
 
-/// Prefix of the row for [`Evidence`]; the id of its command follows.
-pub(super) const EVIDENCE: &[u8] = b"trace:";
-/// Prefix of the row for an open instance from a backup whose evidence is not recorded yet; its key follows.
-pub(crate) const RESTORED: &[u8] = b"restored:";
+/// The row in `meta` that says that the instances of schedules are listed.
+pub(crate) const LISTED_SCHEDULES: &[u8] = b"erased-at:schedules";
 
-const STEPS: TypedTable<WorkRef> = TypedTable::json(Table::Recovery);
+const STORED: &[u8] = b"stored:";
 
-/// What a command shows if it is in the stream, although its instance has not requested it again.
+/// What it means if the stream has a command.
 #[derive(Clone, Copy)]
 enum Evidence {
-    /// The instance had finished in this way.
-    End(Ending),
-    /// The next run of the instance had begun.
+    /// The work item in the row has ended.
+    Outcome,
+    /// The instance with the key in the row had completed.
+    Completed,
+    Compensated,
+    /// Its next run had begun.
     NextRun,
-    /// A timer of the instance had fired.
-    Timer,
-    /// A waiting event of the instance was in time.
-    Event,
 }
 
 impl Evidence {
-    /// The key of its row. The row has the work item for an event, and otherwise the key of the instance.
     fn key(self, tenant: &TenantId, id: &CommandId) -> Vec<u8> {
         let suffix: &[u8] = match self {
-            Self::End(Ending::Completed) => b"",
-            Self::End(Ending::Compensated) => b":compensated",
-            Self::End(Ending::Killed) => b":killed",
+            Self::Outcome => b":outcome",
+            Self::Completed => b"",
+            Self::Compensated => b":compensated",
             Self::NextRun => b":next",
-            Self::Timer => b":timer",
-            Self::Event => b":event",
         };
-        [EVIDENCE, &effect::keys::effect(tenant, id)[..], suffix].concat()
+        [b"trace:", &effect::keys::effect(tenant, id)[..], suffix].concat()
     }
+
+    /// Removes its row, if that is there, and returns it.
+    fn take(self, tenant: &TenantId, id: &CommandId, cx: &mut StoreCx<'_>) -> Result<Option<Vec<u8>>> {
+        let key = self.key(tenant, id);
+        let row = cx.txn().get(Table::Recovery, &key)?;
+        Ok(row.inspect(|_| cx.delete(Table::Recovery, &key)).map(<[u8]>::to_vec))
+    }
+}
+
+/// Records that an instance waits for the outcome of this command.
+pub(super) fn await_outcome(work: &WorkRef, cx: &mut StoreCx<'_>) {
+    cx.put(Table::Recovery, &Evidence::Outcome.key(&work.tenant, &work.work_id), &json::encode(work));
+}
+
+/// The row with the time of a command in the stream. An aggregate recognises only its own commands, so the key has a hash of it too.
+fn stored_key(tenant: &TenantId, aggregate: &Name, id: &EntityId, command: &CommandId) -> Vec<u8> {
+    let receiver = derive_hex(&[tenant.as_str(), aggregate.as_str(), id.as_str()]);
+    [STORED, command.as_str().as_bytes(), receiver.as_bytes()].concat()
+}
+
+pub(super) fn is_stored(entry: &Entry, txn: &dyn ReadTxn) -> Result<bool> {
+    let Body::Command(Command { tenant, aggregate, id, command_id, .. }) = &entry.body else {
+        return Ok(false);
+    };
+    Ok(txn.get(Table::Recovery, &stored_key(tenant, aggregate, id, command_id))?.is_some())
 }
 
 /// What the runner must pass on after a past event.
@@ -66,134 +84,175 @@ pub(crate) enum Learned {
 }
 
 impl Recovery {
-    /// Handles a message of the event stream, before the sagas get its events.
+    /// Handles a message of the event stream, before the sagas get its events. `version` is that of its application.
     pub(crate) fn on_event(
         &mut self,
         now: Now,
         sagas: &mut Sagas,
-        message: &EventMessage,
-        stream_seq: u64,
-        fingerprint: Option<Fingerprint>,
+        (message, stream_seq, stored_at): (&EventMessage, u64, Wall),
+        version: Option<u32>,
         cx: &mut StoreCx<'_>,
     ) -> Result<Learned> {
         if !sagas.past.reads_past_events() {
             return Ok(Learned::Nothing);
         }
-        if message.is_erasure() {
-            lost::on_past_erasure(now, sagas, message, cx)?;
-        }
+        // With this row, a runner that starts now knows that it needs the earlier versions.
+        cx.put(Table::Recovery, b"begun", b"");
+        list_missing_instances(now, sagas, message, version, cx)?;
         let Some(id) = message.command_id.as_ref().filter(|id| CommandId::is_derived(id.as_str())) else {
             return Ok(Learned::Nothing);
         };
 
         // This evidence is used up in any case: the run may have begun since it was recorded.
         let tenant = &message.tenant;
-        let of_next_run = take(Evidence::NextRun, tenant, id, cx)?;
-        if let Some(work) = self.take_waiting(tenant, id, cx)? {
-            return Ok(Learned::Outcome(Box::new(outcome_of(work, message, stream_seq))));
+        let of_next_run = Evidence::NextRun.take(tenant, id, cx)?;
+        let completed = Evidence::Completed.take(tenant, id, cx)?;
+        let compensated = Evidence::Compensated.take(tenant, id, cx)?;
+        if let Some(row) = Evidence::Outcome.take(tenant, id, cx)? {
+            let work = json::decode(&row).map_err(|error| Table::Recovery.corrupt(error))?;
+            return Ok(Learned::Outcome(Box::new(outcome_of(work, message, (stream_seq, stored_at)))));
         }
-
-        commands::note_stored(message, id, cx);
-        if let Some(row) = take(Evidence::Event, tenant, id, cx)? {
-            // The waiting event is applied, and after it this outcome.
-            let outcome = outcome_of(STEPS.decode(&row)?, message, stream_seq);
-            let ended = Incoming::WorkEnded(Box::new(WorkEnded { fingerprint, ..outcome }));
-            let key = ended.instance_key();
-            if let Some(mut instance) = sagas.instances.load(&key, cx.txn())? {
-                instance.push_to_inbox(ended);
-                sagas.write_inbox(&key, &instance, cx)?;
-            }
-            return Ok(Learned::Nothing);
-        }
+        cx.put(
+            Table::Recovery,
+            &stored_key(tenant, &message.aggregate, &message.id, id),
+            &keys::position(stored_at.as_ms()),
+        );
 
         // The next run replaces the row at once, so it does not matter how this one had ended.
-        if let Some(key) = of_next_run {
-            return self.conclude(now, sagas, &key, Ending::Completed, message, cx);
-        }
+        let end = completed
+            .map(|key| (key, Status::Completed))
+            .or(compensated.map(|key| (key, Status::Compensated)));
+        let end =
+            of_next_run.map(|key| (key, Status::Completed)).or(end.filter(|_| message.refusal().is_none()));
+        let Some((key, status)) = end else { return Ok(Learned::Nothing) };
 
-        let of_timer = take(Evidence::Timer, tenant, id, cx)?;
-        for ending in [Ending::Completed, Ending::Compensated] {
-            if let Some(key) =
-                take(Evidence::End(ending), tenant, id, cx)?.filter(|_| message.refusal().is_none())
-                && let finished @ Learned::Finished(_) =
-                    self.conclude(now, sagas, &key, ending, message, cx)?
-            {
-                return Ok(finished);
-            }
-        }
-
-        if let Some(key) = of_timer
-            && let Some(mut instance) = sagas.instances.load(&key, cx.txn())?
-        {
-            instance.confirm_timer(id);
-            INSTANCES.put(&key, &instance, cx);
-        }
-        Ok(Learned::Nothing)
+        let finished = self.conclude(now, sagas, &key, status, message, cx)?;
+        Ok(finished.map_or(Learned::Nothing, |finished| Learned::Finished(Box::new(finished))))
     }
 
-    /// After an instance has received a message: records the commands that would be evidence about it.
-    pub(crate) fn after_reaction(sagas: &Sagas, subject: InstanceKey<'_>, cx: &mut StoreCx<'_>) {
-        let past = &sagas.past;
-        if !past.reads_past_events() {
+    /// Gives the outcome of a repeated command the time at which the stream has stored it.
+    pub(crate) fn add_old_time(sagas: &Sagas, ended: &mut WorkEnded, txn: &dyn ReadTxn) -> Result<()> {
+        if !sagas.past.is_recovering {
+            return Ok(());
+        }
+
+        let prefix = [STORED, ended.work_id.as_str().as_bytes()].concat();
+        let row = Table::Recovery.rows(txn, &prefix).next().transpose()?;
+        if let Some(at) = row.and_then(|(_, row)| keys::parse_position(&row)).map(Wall::from_ms) {
+            ended.stored_at = Some(at);
+            ended.timestamp = Some(at.rfc3339());
+        }
+        Ok(())
+    }
+
+    /// After an instance has received a message: records the commands that would prove its end.
+    pub(crate) fn after_reaction(
+        sagas: &Sagas,
+        subject: InstanceKey<'_>,
+        received: Option<&InstanceEvent>,
+        cx: &mut StoreCx<'_>,
+    ) {
+        if !sagas.past.reads_past_events() {
             return;
         }
         let (tenant, saga, correlation) = subject;
         let key = keys::saga(tenant, saga, correlation);
-        let Some(instance) = sagas.instances.cached(&key) else { return };
+        let Some(instance) = sagas.instances.cached(&key).filter(|instance| instance.rebuild.is_some())
+        else {
+            return;
+        };
 
-        let ends =
-            past.last_commands(subject, instance).into_iter().map(|(id, ending)| (Evidence::End(ending), id));
-        let timers = instance.commands_of_old_timers().map(|id| (Evidence::Timer, id.clone()));
-        let next_run = past.first_command_of_next_run(subject, instance).map(|id| (Evidence::NextRun, id));
-        for (evidence, id) in ends.chain(timers).chain(next_run) {
-            cx.put(Table::Recovery, &evidence.key(tenant, &id), &key);
-        }
+        let (completing, compensating) = finished::last_commands(sagas, subject, instance);
+        let next_run = received.and_then(|start| finished::first_command_of_next_run(sagas, instance, start));
 
-        if let Some((work_id, work)) = past.command_of_events(subject, instance) {
-            let saga = SagaRef { saga: saga.clone(), correlation: correlation.clone(), work };
-            STEPS.put(
-                &Evidence::Event.key(tenant, &work_id),
-                &WorkRef { tenant: tenant.clone(), saga, work_id },
-                cx,
-            );
-        }
+        let mut record =
+            |evidence: Evidence, id: &CommandId| cx.put(Table::Recovery, &evidence.key(tenant, id), &key);
+        completing.iter().for_each(|id| record(Evidence::Completed, id));
+        compensating.iter().for_each(|id| record(Evidence::Compensated, id));
+        next_run.iter().for_each(|id| record(Evidence::NextRun, id));
     }
 
-    /// The same for some instances from a backup. They may never react again, so this cannot wait for a reaction.
-    pub(super) fn examine_restored(&mut self, sagas: &mut Sagas, cx: &mut StoreCx<'_>) -> Result<()> {
-        let rows = Table::Recovery.keys(cx.txn(), RESTORED, ROWS_MAX)?;
-        self.has_restored = rows.len() == ROWS_MAX;
+    /// Lists the instances that schedules may have started, once for each lost store.
+    pub(crate) fn list_lost_occurrences<'s>(
+        now: Now,
+        sagas: &mut Sagas,
+        schedules: impl Iterator<Item = (&'s TenantId, &'s Name, &'s Name)>,
+        cx: &mut StoreCx<'_>,
+    ) -> Result<()> {
+        if !sagas.past.is_recent(now) || cx.txn().get(Table::Meta, LISTED_SCHEDULES)?.is_some() {
+            return Ok(());
+        }
+        cx.put(Table::Meta, LISTED_SCHEDULES, b"");
 
-        for row in rows {
-            cx.delete(Table::Recovery, &row);
-            let key = &row[RESTORED.len()..];
-            let instance = sagas.instances.load(key, cx.txn())?;
-            let Some(((tenant, saga, correlation), instance)) = keys::parse_saga(key).zip(instance) else {
-                continue;
-            };
-
-            sagas.past.on_written(key, &instance, cx);
-            sagas.instances.keep(key, instance);
-            Self::after_reaction(sagas, (&tenant, &saga, &correlation), cx);
+        for (tenant, schedule, saga) in schedules {
+            let why = format!("no stream has the occurrences of schedule `{schedule}`");
+            sagas.list_placeholder(
+                now,
+                (tenant, saga, &placeholder_id("schedule", schedule.as_str())),
+                &why,
+                cx,
+            )?;
         }
         Ok(())
     }
 }
 
-/// Removes the row for some evidence, if it is there, and returns it.
-fn take(
-    evidence: Evidence,
-    tenant: &TenantId,
-    id: &CommandId,
+/// Lists the instances that an old message may have started, although it starts none today.
+fn list_missing_instances(
+    now: Now,
+    sagas: &mut Sagas,
+    message: &EventMessage,
+    version: Option<u32>,
     cx: &mut StoreCx<'_>,
-) -> Result<Option<Vec<u8>>> {
-    let key = evidence.key(tenant, id);
-    let row = cx.txn().get(Table::Recovery, &key)?;
-    Ok(row.inspect(|_| cx.delete(Table::Recovery, &key)).map(<[u8]>::to_vec))
+) -> Result<()> {
+    let EventMessage { tenant, aggregate, id, events, .. } = message;
+    let definitions = Arc::clone(&sagas.definitions);
+    let triggers: Vec<Trigger> = events
+        .iter()
+        .map(|event| Trigger::Event { aggregate: aggregate.clone(), event: event.kind.clone() })
+        .collect();
+
+    for current in definitions.all_current() {
+        let saga = &current.name;
+        let earlier = definitions.of_version(version).get(saga);
+        let is_new_start =
+            |trigger| is_start(current, trigger) && earlier.is_none_or(|earlier| !is_start(earlier, trigger));
+        if let Some(version) = version.filter(|_| triggers.iter().any(is_new_start)) {
+            let why = format!(
+                "no stream shows which events of version {version} were read only after the next deployment"
+            );
+            sagas.list_placeholder(
+                now,
+                (tenant, saga, &placeholder_id("version", &version.to_string())),
+                &why,
+                cx,
+            )?;
+        }
+
+        let starts_with_type =
+            current.starts_on.iter().any(|(kind, event)| kind == aggregate && event.as_str() != ERASED);
+        if !message.is_erasure() || !starts_with_type {
+            continue;
+        }
+
+        let is_by_id = current.correlates_by_id(aggregate);
+        if !is_by_id || cx.txn().get(Table::Saga, &keys::saga(tenant, saga, id))?.is_none() {
+            let has_id = is_by_id && !current.has_many_runs;
+            let own_id =
+                if has_id { id.clone() } else { placeholder_id(&format!("erased.{aggregate}"), id.as_str()) };
+            sagas.list_placeholder(
+                now,
+                (tenant, saga, &own_id),
+                &format!("the events of {aggregate} `{id}` were erased"),
+                cx,
+            )?;
+        }
+    }
+    Ok(())
 }
 
 /// The end of a command, as this message of the event stream shows it.
-fn outcome_of(work: WorkRef, message: &EventMessage, stream_seq: u64) -> WorkEnded {
+fn outcome_of(work: WorkRef, message: &EventMessage, (stream_seq, stored_at): (u64, Wall)) -> WorkEnded {
     let (outcome, payload) = match message.refusal() {
         Some(refusal) => (WorkOutcome::Refused, refusal.payload.clone()),
         None => {
@@ -206,5 +265,9 @@ fn outcome_of(work: WorkRef, message: &EventMessage, stream_seq: u64) -> WorkEnd
         }
     };
 
-    WorkEnded { timestamp: message.timestamp.clone(), ..WorkEnded::new(work, outcome, payload) }
+    WorkEnded {
+        timestamp: message.timestamp.clone(),
+        stored_at: Some(stored_at),
+        ..WorkEnded::new(work, outcome, payload)
+    }
 }

@@ -6,35 +6,34 @@
 //!
 //! | instance | it had finished if this command was accepted |
 //! |---|---|
-//! | running | a command whose program for `accepted` has `complete: true`, whatever was requested before |
+//! | running | a command whose program for `accepted` has `complete: true`, and requests no further command |
 //! | running or compensating | the last command in the compensation of its first work item |
 //! | has a start event that waits for the next run | the first command of that run |
 //!
 //! Such an instance skips its remaining steps. So it is not finished in this way if one of them may have started a child, or if its
-//! parent needs its result. Then it is rebuilt step by step, and no input is new for it or its open children.
+//! parent needs its result. Then it is rebuilt step by step, and is held like any other.
 //!
 //! Limits: nothing shows the end if the last step is an effect, or if the instance started under release 0.1.0.
-//! Nothing shows whether an effect was called for which the instance did not wait, so such steps are listed (`lost`).
+//! Nothing shows whether an effect was called for which the instance did not wait, so such steps get a placeholder.
 
-use super::clock::Age;
-use super::evidence::Learned;
-use super::progress::Recovery;
-use super::{Past, first_command, lost};
+use super::Recovery;
+use crate::saga::correlate::{is_start, trigger_in};
 use crate::saga::instance::ids::Step;
-use crate::saga::instance::{Instance, Status, WorkState};
-use crate::saga::message::{Incoming, InstanceEvent, event};
-use crate::saga::receive::Sagas;
+use crate::saga::message::event;
+use crate::saga::receive::placeholders::placeholder_id;
 use crate::saga::registry::faults;
 use crate::saga::store::PriorState;
 use crate::saga::transition::Transition;
-use crate::saga::{Child, Ending, InstanceKey, Requests, keys};
+use crate::saga::{
+    Incoming, Instance, InstanceEvent, InstanceKey, Requests, Sagas, Status, WorkState, holds, inbox, keys,
+};
 use cloudlysis_machine::wire::envelope::EventMessage;
 use cloudlysis_machine::wire::id::{CommandId, Name};
-use cloudlysis_machine::{Now, Result, StoreCx, Wall};
+use cloudlysis_machine::{Now, ReadTxn, Result, StoreCx, Wall};
 use cloudlysis_manifest::manifest::step_graph::{OpenWork, StepGraph};
 use cloudlysis_manifest::manifest::{SagaDef, Trigger, WorkOutcome};
 use cloudlysis_manifest::program::Gas;
-use cloudlysis_manifest::program::contract::{self, Target, Then};
+use cloudlysis_manifest::program::contract::{self, Reaction, Target, Then};
 use serde_json::{Value, json};
 
 /// An instance that had finished before the store was lost.
@@ -44,180 +43,162 @@ pub(crate) struct FinishedBeforeLoss {
     pub(crate) requests: Requests,
     /// Its effects whose outcome was unknown.
     pub(crate) effects: Vec<CommandId>,
-
-    /// If it was paused in the backup: the held messages that the instance must receive now.
-    pub(crate) released: Vec<Incoming>,
 }
 
-impl Past {
-    /// Commands that prove, if they were accepted, that an instance had finished, and how.
-    pub(super) fn last_commands(
-        &self,
-        key: InstanceKey<'_>,
-        instance: &Instance,
-    ) -> Vec<(CommandId, Ending)> {
-        let (tenant, saga, _) = key;
-        let Some(definition) = self.definitions.current(saga) else { return Vec::new() };
+/// The commands that prove, if they were accepted, that an instance had completed, or that it was compensated.
+pub(super) fn last_commands(
+    sagas: &Sagas,
+    key: InstanceKey<'_>,
+    instance: &Instance,
+) -> (Vec<CommandId>, Option<CommandId>) {
+    let gas_max = sagas.settings.gas_max;
+    // The ids of later commands can be predicted only if they derive from steps.
+    let Some(definition) = sagas.definitions.get(instance).filter(|_| instance.steps.is_some()) else {
+        return (Vec::new(), None);
+    };
 
-        // The ids of later commands can be predicted only if they derive from steps, by the current definition.
-        if !instance.is_rebuilt || instance.steps.is_none() || instance.definition != definition.hash {
-            return Vec::new();
+    match &instance.status {
+        // An effect or an operator may have started a compensation. The stream shows neither.
+        Status::Running => {
+            let unknown_cause = event(key.0, "operator", "cancelled", None, &Value::Null, []);
+            let compensating = last_compensating_command(key, instance, definition, &unknown_cause, gas_max);
+            (completing_commands(key, instance, definition, gas_max), compensating)
         }
-
-        let (completing, cause) = match &instance.status {
-            // A timer, a signal, an effect or an operator may have started a compensation. The stream shows none of them.
-            Status::Running => {
-                let unknown_cause = event(tenant, "operator", "cancelled", None, &Value::Null, []);
-                (self.completing_commands(key, instance, definition), unknown_cause)
-            }
-            Status::Compensating { event, .. } => (Vec::new(), event.clone()),
-            Status::Completed | Status::Compensated | Status::Killed => return Vec::new(),
-        };
-
-        let compensating = self.last_compensating_command(key, instance, definition, &cause);
-        let completing = completing.into_iter().map(|id| (id, Ending::Completed));
-        completing.chain(compensating.map(|id| (id, Ending::Compensated))).collect()
-    }
-
-    /// The first command of the next run, if its start event waits. It shows that the open run had finished.
-    ///
-    /// A run from a backup needs this: the outcome of its last command can be before the checkpoint of the backup.
-    pub(super) fn first_command_of_next_run(
-        &self,
-        key: InstanceKey<'_>,
-        instance: &Instance,
-    ) -> Option<CommandId> {
-        let (_, saga, _) = key;
-        let definition = self.definitions.current(saga)?;
-        // Injected fault: the next run shows nothing.
-        if !instance.is_rebuilt || !definition.has_many_runs || self.faults.has(faults::SAGA_IGNORES_NEXT_RUN)
-        {
-            return None;
+        Status::Compensating { event, .. } => {
+            (Vec::new(), last_compensating_command(key, instance, definition, event, gas_max))
         }
+        Status::Completed | Status::Compensated | Status::Killed => (Vec::new(), None),
+    }
+}
 
-        // Only a run that starts later than all before it has ids that depend on its time alone.
-        let latest_start = instance.starts.latest_start.max(instance.began_at);
-        let is_later_start = |happened: &&InstanceEvent| {
-            definition.is_started_by(&happened.trigger) && happened.at > latest_start
-        };
-        let start = instance.unapplied().find(is_later_start)?;
+/// The first command of the next run, if this message waits to start that. It shows that the open run had finished.
+pub(super) fn first_command_of_next_run(
+    sagas: &Sagas,
+    instance: &Instance,
+    start: &InstanceEvent,
+) -> Option<CommandId> {
+    let Sagas { definitions, past, settings, .. } = sagas;
+    let definition =
+        definitions.for_start(start).filter(|saga| saga.has_many_runs && is_start(saga, &start.trigger))?;
 
-        let next_run = self.begin(definition, start);
-        let reaction =
-            self.try_program(definition.on_event.get(&start.trigger)?, &next_run.state, &start.event)?;
-        next_run.coming_id(key, Step::Work(first_command(&reaction)?))
+    // Only a run that starts later than all before it has ids that depend on its time alone. Injected fault: it shows nothing.
+    if start.at <= instance.starts.latest_start.max(instance.began_at)
+        || settings.faults.has(faults::SAGA_IGNORES_NEXT_RUN)
+    {
+        return None;
     }
 
-    /// The last request of the compensation of the first step, if it is a command: steps are compensated in reverse order.
-    fn last_compensating_command(
-        &self,
-        key: InstanceKey<'_>,
-        instance: &Instance,
-        definition: &SagaDef,
-        event: &Value,
-    ) -> Option<CommandId> {
-        let (work, program) = instance
-            .works
-            .iter()
-            .filter(|work| !work.compensates && work.state != WorkState::NotDone)
-            .find_map(|work| Some((work, definition.compensation.get(&work.name)?)))?;
+    let next_run = past.begin(definitions, definition, start);
+    let reading = definitions.read(definition, start, settings.gas_max).ok()?;
+    let program = definition.on_event.get(&reading.trigger)?;
+    let reaction =
+        contract::react(program, &next_run.state, &reading.event, &mut Gas::new(settings.gas_max)).ok()?;
 
-        let mut gas = Gas::new(self.gas_max);
-        let last = contract::compensate(program, &instance.state, event, &mut gas).ok()?.pop()?;
-        let is_command = matches!(last.target, Target::Command(_));
-        is_command.then(|| instance.first_id(key, Step::Work(&last.name), Some(&work.id)))
-    }
+    let first = reaction.work.iter().find(|item| matches!(item.target, Target::Command(_)))?;
+    Some(next_run.first_id(start.subject(), Step::Work(&first.name), None))
+}
 
-    /// The ids of the commands whose acceptance completes the instance. Each program is tried with a made-up acceptance.
-    fn completing_commands(
-        &self,
-        key: InstanceKey<'_>,
-        instance: &Instance,
-        definition: &SagaDef,
-    ) -> Vec<CommandId> {
-        let (tenant, ..) = key;
-        let mut commands = Vec::new();
-        for (trigger, program) in &definition.on_event {
-            let Trigger::Work { work, outcome: WorkOutcome::Accepted } = trigger else { continue };
-            let further = [("work", json!(work)), ("command_id", json!("")), ("in_doubt", json!(false))];
-            let payload = json!({ "seq": 0, "version": 0 });
-            let event = event(tenant, work.as_str(), "accepted", None, &payload, further);
+/// The last request of the compensation of the first step, if it is a command: steps are compensated in reverse order.
+fn last_compensating_command(
+    key: InstanceKey<'_>,
+    instance: &Instance,
+    definition: &SagaDef,
+    event: &Value,
+    gas_max: u64,
+) -> Option<CommandId> {
+    let (work, program) = instance
+        .works
+        .iter()
+        .filter(|work| !work.compensates && work.state != WorkState::NotDone)
+        .find_map(|work| Some((work, definition.compensation.get(&work.name)?)))?;
 
-            // A program that needs the result of an effect fails here. Then its command shows nothing.
-            if self
-                .try_program(program, &instance.state, &event)
-                .is_some_and(|reaction| reaction.then == Then::Complete)
-            {
-                commands.push(instance.first_id(key, Step::Work(work), None));
-            }
+    let last = contract::compensate(program, &instance.state, event, &mut Gas::new(gas_max)).ok()?.pop()?;
+    let is_command = matches!(last.target, Target::Command(_));
+    is_command.then(|| instance.first_id(key, Step::Work(&last.name), Some(&work.id)))
+}
+
+/// The ids of the commands whose acceptance completes the instance. Each program is tried with a made-up acceptance.
+fn completing_commands(
+    key: InstanceKey<'_>,
+    instance: &Instance,
+    definition: &SagaDef,
+    gas_max: u64,
+) -> Vec<CommandId> {
+    let (tenant, ..) = key;
+    let mut commands = Vec::new();
+    for (trigger, program) in &definition.on_event {
+        let Trigger::Work { work, outcome: WorkOutcome::Accepted } = trigger else { continue };
+        let further = [("work", json!(work)), ("command_id", json!("")), ("in_doubt", json!(false))];
+        let payload = json!({ "seq": 0, "version": 0 });
+        let event = event(tenant, work.as_str(), "accepted", None, &payload, further);
+
+        // A program that needs the result of an effect fails here. Then its command shows nothing.
+        let reaction = contract::react(program, &instance.state, &event, &mut Gas::new(gas_max));
+        if reaction.is_ok_and(|reaction| reaction.then == Then::Complete && !has_command(&reaction)) {
+            commands.push(instance.first_id(key, Step::Work(work), None));
         }
-        commands
     }
+    commands
+}
+
+/// The lost runner may not have sent the commands of the last reaction.
+fn has_command(reaction: &Reaction) -> bool {
+    reaction.work.iter().any(|item| matches!(item.target, Target::Command(_)))
 }
 
 impl Recovery {
-    /// Finishes the rebuilt instance with this key, because the stream shows the command of `message`. Its waiting commands are
+    /// Finishes the rebuilt instance with this key, because the stream shows the command of `message`. Its held commands are
     /// not sent: the stream would show them before that one.
     pub(super) fn conclude(
         &mut self,
         now: Now,
         sagas: &mut Sagas,
         key: &[u8],
-        ending: Ending,
+        status: Status,
         message: &EventMessage,
         cx: &mut StoreCx<'_>,
-    ) -> Result<Learned> {
-        let Some((tenant, saga, correlation)) = &keys::parse_saga(key) else { return Ok(Learned::Nothing) };
+    ) -> Result<Option<FinishedBeforeLoss>> {
+        let Some((tenant, saga, correlation)) = &keys::parse_saga(key) else { return Ok(None) };
         let instance = sagas.instances.load(key, cx.txn())?;
         let Some(mut instance) =
-            instance.filter(|instance| instance.is_rebuilt && !instance.status.is_final())
+            instance.filter(|instance| instance.rebuild.is_some() && !instance.status.is_final())
         else {
-            return Ok(Learned::Nothing);
+            return Ok(None);
         };
 
         let definition = sagas.definitions.of(saga, &instance, cx)?;
-        let transition = Transition::new(
-            (tenant, saga, correlation),
-            key,
-            &definition,
-            "history",
-            (now, Age::Old),
-            sagas.settings,
-        );
-        if self.needs_remaining_steps(&transition, &instance, ending, message) {
-            note_finished_family(transition.subject(), &instance, cx)?;
-            return Ok(Learned::Nothing);
+        let transition =
+            Transition::new((tenant, saga, correlation), key, &definition, "history", now, sagas.settings);
+        if self.needs_remaining_steps(&transition, &instance, &status, message, cx.txn())? {
+            return Ok(None);
         }
 
         for step in &self.graph_of(&definition).unawaited_effects {
-            lost::list_unproven_step(now, sagas, tenant, saga, step, cx)?;
+            let why =
+                format!("no stream shows whether the finished instances have made the call of step `{step}`");
+            sagas.list_placeholder(now, (tenant, saga, &placeholder_id("step", step.as_str())), &why, cx)?;
         }
 
-        let released = instance.end_pause_for_good(&transition, cx)?;
+        instance.paused = None;
         let mut requests = Requests::default();
         instance.cancel_all_timers(&transition, &mut requests.timers);
-        instance.status = match ending {
-            Ending::Completed => Status::Completed,
-            Ending::Compensated => Status::Compensated,
-            Ending::Killed => Status::Killed,
-        };
+        instance.status = status;
 
-        // Injected fault: its waiting commands are sent.
-        let keeps_unsent = sagas.settings.faults.has(faults::SAGA_KEEPS_UNSENT_COMMANDS);
         let mut effects = Vec::new();
         for work in instance.works.iter_mut().filter(|work| work.state == WorkState::InFlight) {
+            let was_held = holds::remove(key, &work.id, cx)?;
             if work.handed_over {
                 // The effect is not called again. Its outcome is unknown.
                 work.state = WorkState::InDoubt;
                 effects.push(work.id.clone());
-            } else if !keeps_unsent && self.take_waiting(tenant, &work.id, cx)?.is_some() {
+            } else if was_held {
                 work.state = WorkState::NotDone;
             }
         }
 
         instance.truncate_history();
         let requests = sagas.write(now, &transition, PriorState::Running, instance, requests, cx)?;
-        Ok(Learned::Finished(Box::new(FinishedBeforeLoss { requests, effects, released })))
+        Ok(Some(FinishedBeforeLoss { requests, effects }))
     }
 
     fn graph_of(&mut self, definition: &SagaDef) -> &StepGraph {
@@ -229,9 +210,10 @@ impl Recovery {
         &mut self,
         transition: &Transition<'_>,
         instance: &Instance,
-        ending: Ending,
+        status: &Status,
         message: &EventMessage,
-    ) -> bool {
+        txn: &dyn ReadTxn,
+    ) -> Result<bool> {
         let Transition { definition, settings, .. } = *transition;
         let graph = self.graph_of(definition);
 
@@ -239,10 +221,14 @@ impl Recovery {
             message.command_id == Some(instance.first_id(transition.subject(), Step::Work(name), None))
         };
         // Injected fault: any case of the definition counts.
-        let is_known = ending == Ending::Completed && !settings.faults.has(faults::SAGA_ANY_CHILD_DELAYS_END);
+        let is_known =
+            *status == Status::Completed && !settings.faults.has(faults::SAGA_ANY_CHILD_DELAYS_END);
         let last_command = definition.steps().map(|(name, _)| name).find(is_shown).filter(|_| is_known);
 
         let stored_at = message.timestamp.as_deref().and_then(Wall::of_rfc3339).unwrap_or(Wall::MAX);
+        let waiting = inbox::messages(transition.key, instance, txn)?;
+        let waiting = waiting.iter().filter_map(Incoming::happened).filter(|happened| !happened.starts);
+        let triggers: Vec<_> = waiting.map(|happened| trigger_in(definition, &happened.trigger)).collect();
         let open = OpenWork {
             steps: instance.in_flight().map(|work| &work.name).collect(),
             timers: instance
@@ -251,30 +237,13 @@ impl Recovery {
                 .filter(|timer| timer.due <= stored_at)
                 .map(|timer| &timer.name)
                 .collect(),
-            events: instance
-                .unapplied()
-                .filter(|happened| !happened.starts)
-                .map(|happened| &happened.trigger)
-                .collect(),
+            events: triggers.iter().map(AsRef::as_ref).collect(),
         };
 
         // A compensation would have cancelled the open children.
         let has_open_child = last_command.is_none() && instance.in_flight().any(|work| work.child.is_some());
-        (instance.parent.is_some() && graph.has_result)
+        Ok((instance.parent.is_some() && graph.has_result)
             || has_open_child
-            || graph.may_start_child(&open, last_command)
+            || graph.may_start_child(&open, last_command))
     }
-}
-
-/// An open instance had finished, and may have cancelled its children. So none of them sends a command without an operator.
-fn note_finished_family(key: InstanceKey<'_>, instance: &Instance, cx: &mut StoreCx<'_>) -> Result<()> {
-    lost::note_incomplete(key, cx);
-
-    let (tenant, ..) = key;
-    for work in instance.in_flight() {
-        if let Some((Child { saga, id }, child)) = work.open_child(tenant, cx.txn())? {
-            note_finished_family((tenant, saga, id), &child, cx)?;
-        }
-    }
-    Ok(())
 }

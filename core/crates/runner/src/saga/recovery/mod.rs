@@ -1,189 +1,256 @@
-//! Recovery: after its store was lost or restored, a runner rebuilds its instances from the streams.
+//! Recovery: after its store was lost or restored, a runner rebuilds its instances by replaying the streams.
 //!
 //! ```text
-//! AGGREGATE_EVENTS, up to where the lost runner was ─► instances are rebuilt
-//!     │                                                  │ commands          │ effects
-//!     │ shows how a command ended ◄──────── wait here ───┘                   └─► parked: may have been called
-//!     ▼ everything is read
-//! the other commands are sent, or held for an operator; then the other streams are read, and timers fire again
+//! old events, signals, results and timers, in the order of their times ─► the instances react as usual
+//!                 ▲                                                         │ commands      │ calls
+//!                 └─── the event stream shows the outcome ◄──── held ◄──────┘               └─► parked: may have been made
+//!                                                                 └─ it does not ─► an operator resumes the instance
 //! ```
 //!
-//! A step gets the same id as before (INV-SAGA-13), and the event stream has one message for each command that was carried
-//! out or refused. So an instance learns the outcome of its command between the same events as before. The streams lack reads,
-//! the results of most calls and the decisions of operators, so a rebuilt instance can still decide differently. One rule
-//! makes that harmless: **if old input requests a command that is not in the stream, the command waits for an operator.**
+//! A step gets the same id as before (INV-SAGA-13), and the event stream has one message for each command that was carried out or
+//! refused. But no stream has reads, most results, expired signals, or what operators did. So a rebuilt instance can be wrong, and
+//! one rule makes that harmless: **it sends nothing until an operator resumes it.** It only repeats reads, and commands
+//! that the stream already has. An instance whose end the stream proves needs no decision.
 //!
-//! After the restore of an exact backup, nothing is concluded and no command waits. Only `clock` applies, to find the effects
-//! that the lost runner may have called.
+//! After the restore of an exact backup, no instance is held. Only the calls that the lost runner may have made are parked.
 //!
 //! | part | says |
 //! |---|---|
-//! | `clock` | which input is old, at which time an instance reacts to it, and when its rebuild ends |
-//! | `commands`, `holds` | whether a command is sent, and what waits for an operator |
-//! | `evidence`, `finished` | what a command in the stream shows, if no instance has requested it yet |
-//! | `timers`, `events`, `calls` | in which order old input comes, so that few instances need an operator |
-//! | `children`, `lost` | what becomes of the messages for absent children, and of instances that lack events |
-//! | `progress`, `responses` | when the recovery is over, and what the ledger loses then |
+//! | `past` | which instances are rebuilt, and at which time they react |
+//! | `holds` | what a held instance would send, and what the verbs of an operator do with that |
+//! | this file | whether work is sent or held, and when the recovery is over |
+//! | `evidence`, `finished` | what an old event shows: an outcome, the end of an instance, or an instance that cannot be rebuilt |
+//! | `responses` | what the ledger loses when the recovery is over |
 //!
-//! Normal work calls it in these places. Without a lost store, each call returns at once.
-//!
-//! | caller | calls |
-//! |---|---|
-//! | `inbox::order` | [`Past::delays_first`], [`Past::delays_new`], and the functions for places and timers |
-//! | `receive` | [`Past::begin`], `Past::time_of_…`, [`Past::after_transition`], [`Past::on_written`], and for children [`Past::keep_for_child`] and [`list_refused_child`] |
-//! | `operate` | [`holds::decide`] |
-//! | `transition` | nothing: by the [`Age`] of its input, it marks commands and effects as doubtful |
-//! | the runner | [`Recovery`], in `runner/recovery.rs` and `route/work.rs`. While past events are read, it defers nothing, and old timers wait (`route/timers.rs`) |
-//!
-//! Durable: [`Table::Recovery`], and rows for holds and for absent children.
+//! Durable: [`Table::Recovery`]. It is emptied when no instance can get old input any more, or after 31 days. Holds stay.
 //!
 //! - INV-SAGA-17: a rebuilt instance calls no effect without a decision that it may have called before, also behind timers.
-//! - INV-SAGA-18: a recovery adds no event without a decision of an operator.
+//! - INV-SAGA-18: a recovery adds no event and no call without a decision of an operator.
 //! - INV-SAGA-20: an open instance survives the loss of its store, or is listed.
-//! - INV-SAGA-24: if the streams show how an instance has finished, its rebuild needs no decision.
+//! - INV-SAGA-24: if the event stream has the command that has completed an instance, its rebuild needs no decision.
 //! - INV-SAGA-25: a new call that follows a repeated read is made only if an operator allows that.
+//!
+//! Limit: [`ROWS_MAX`] rows in one step.
 
-mod calls;
-mod children;
-mod clock;
-mod commands;
-mod events;
 mod evidence;
 mod finished;
-pub(crate) mod holds;
-mod lost;
-mod progress;
 mod responses;
-mod timers;
 
-use super::definitions::Definitions;
-use super::inbox::Waiting;
-use super::instance::Instance;
-use super::message::Incoming;
-use super::registry::faults;
-use cloudlysis_consumer::consumer::PreviousOwner;
-use cloudlysis_machine::wire::id::{CommandId, Name};
-use cloudlysis_machine::{InjectedFaults, ReadTxn, Result, Table, Wall};
-use cloudlysis_manifest::manifest::{SagaDef, SagaProgram};
-use cloudlysis_manifest::program::Gas;
-use cloudlysis_manifest::program::contract::{self, Reaction, Target};
-use serde_json::Value;
-use std::iter;
-use std::sync::Arc;
-
-pub(crate) use children::erase_kept_messages;
-pub(crate) use clock::Age;
-pub(crate) use commands::{QUEUE, restored_entry, tenant_of_entry};
-pub(crate) use evidence::{Learned, RESTORED};
-pub(crate) use finished::FinishedBeforeLoss;
-pub(crate) use lost::{ERASED_AT, list_lost_occurrences, list_refused_child};
-pub(crate) use progress::{BEHIND, Recovery};
+pub(crate) use super::past::BEHIND;
+pub(crate) use super::past::children::erase_kept_messages;
+pub(crate) use evidence::{LISTED_SCHEDULES, Learned};
 pub(crate) use responses::has_old_responses;
-pub(crate) use timers::OldTimer;
 
-/// What the sagas know about a lost runner. By default there is none.
+use super::holds;
+use super::inbox::{self, Queue};
+use super::instance::Instance;
+use super::keys;
+use super::owned::Owned;
+use super::receive::Sagas;
+use super::registry::marks;
+use crate::legacy;
+use crate::pass::Pass;
+use cloudlysis_consumer::dead_letters::DeadLetters;
+use cloudlysis_delivery::outbox::{Entry, Origin, WorkRef};
+use cloudlysis_machine::wire::envelope::SagaRef;
+use cloudlysis_machine::{Mono, Now, ReadTxn, Result, StoreCx, Table};
+use cloudlysis_manifest::manifest::step_graph::StepGraph;
+use std::collections::BTreeMap;
+
+const ROWS_MAX: usize = 256;
+
+/// Prefix of the row for an open instance from a backup that is not marked as rebuilt yet. Its key follows.
+pub(crate) const RESTORED: &[u8] = b"restored:";
+
+/// The part of a recovery that the runner drives. It is derived from the rows.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub(crate) struct Past {
-    definitions: Arc<Definitions>,
-    gas_max: u64,
-    faults: InjectedFaults,
-    /// What a lost store had read of the events, if our store replaces one.
-    before: Option<PreviousOwner>,
-    /// Instances that started with an event up to this sequence use the ids of release 0.1.0.
-    by_cause: u64,
-    /// Signals from before the loss of the store may still arrive.
-    awaits_old_signals: bool,
-    /// Instances may have a row because they wait for these signals.
-    has_signal_waiters: bool,
-    /// Some instance may not have caught up with the lost runner.
-    is_recovering: bool,
-    /// The size of the messages that are kept for absent children.
-    kept_bytes: usize,
+pub(crate) struct Recovery {
+    /// Some instances from a backup are not marked yet. Until they are, the runner applies nothing.
+    pub(crate) has_unmarked: bool,
+    /// An earlier release has left entries in a queue.
+    has_queue: bool,
+    may_have_holds: bool,
+    pass: Pass,
+    /// By the hash of a definition.
+    graphs: BTreeMap<String, StepGraph>,
 }
 
-impl Past {
-    pub(crate) fn recover(
-        definitions: Arc<Definitions>,
-        gas_max: u64,
-        faults: InjectedFaults,
-        txn: &dyn ReadTxn,
-    ) -> Result<Self> {
-        let kept_bytes = children::kept_bytes(txn)?;
-        let is_recovering = kept_bytes > 0 || Table::Recovery.has_any(txn, b"")?;
-        let has_signal_waiters = Table::Recovery.has_any(txn, progress::AWAITS_SIGNALS)?;
+impl Recovery {
+    pub(crate) fn recover(txn: &dyn ReadTxn) -> Result<Self> {
+        let has_queue = Table::Recovery.has_any(txn, legacy::RECOVERY_QUEUE)?;
         Ok(Self {
-            definitions,
-            gas_max,
-            faults,
-            has_signal_waiters,
-            is_recovering,
-            kept_bytes,
-            ..Self::default()
+            has_unmarked: Table::Recovery.has_any(txn, RESTORED)?,
+            has_queue,
+            may_have_holds: Table::SagaDone.has_any(txn, &Owned::Holds.space())?,
+            pass: Pass::new(has_queue),
+            graphs: BTreeMap::new(),
         })
     }
 
-    /// The consumer of the events learns these when it is bound, so the runner passes them on before every input.
-    pub(crate) fn update(&mut self, before: Option<PreviousOwner>, by_cause: u64, awaits_old_signals: bool) {
-        self.before = before;
-        self.by_cause = by_cause;
-        self.awaits_old_signals = awaits_old_signals;
-        self.is_recovering |= self.reads_past_events();
-    }
+    /// Whether an entry may go to the outbox now. Otherwise it becomes a hold (INV-SAGA-18).
+    pub(crate) fn admit(
+        &mut self,
+        now: Now,
+        sagas: &mut Sagas,
+        (entry, is_held): (&Entry, bool),
+        cx: &mut StoreCx<'_>,
+    ) -> Result<bool> {
+        let may_be_affected = is_held || self.may_have_holds || sagas.past.is_recovering;
+        let Some(work) = entry.origin.work().filter(|_| may_be_affected) else {
+            return Ok(true);
+        };
+        let key = keys::saga(&work.tenant, &work.saga.saga, &work.saga.correlation);
 
-    pub(crate) const fn faults(&self) -> InjectedFaults {
-        self.faults
-    }
-
-    /// Whether the events from before the loss of the store are being read.
-    fn reads_past_events(&self) -> bool {
-        self.before.is_some_and(|before| !before.read)
-    }
-
-    /// Whether the store and the streams are of one moment. Then no input is missing, and none is out of order.
-    pub(crate) fn is_exact(&self) -> bool {
-        // Injected fault: every store counts as one from an exact backup.
-        self.before
-            .is_some_and(|before| before.is_exact || self.faults.has(faults::SAGA_ANY_RESTORE_IS_EXACT))
-    }
-
-    /// Whether a lost runner may have begun a work item. An instance of a schedule is not rebuilt, but can start again with its ids.
-    pub(crate) fn may_have_begun(&self, definition: &SagaDef, instance: &Instance, id: &CommandId) -> bool {
-        let Some(before) = self.before.filter(|_| !self.is_exact()) else { return false };
-        if instance.is_rebuilt {
-            return instance.works.iter().any(|work| work.id == *id && !work.is_new);
+        // If the stream has a command, sending it again only fetches its outcome. Later messages must not overtake that.
+        if evidence::is_stored(entry, cx.txn())? {
+            if let Some(mut instance) =
+                sagas.instances.load(&key, cx.txn())?.filter(|open| !open.status.is_final())
+            {
+                instance.await_command(&work.work_id);
+                sagas.write_inbox(&key, instance, cx)?;
+            }
+            return Ok(true);
         }
-        !definition.starts_on_schedules.is_empty() && instance.began_at <= Some(before.at)
-    }
 
-    /// Whether the first message in an inbox waits for older input.
-    pub(crate) fn delays_first(&self, instance: &Instance, Waiting { place, message, .. }: &Waiting) -> bool {
-        let messages = instance.inbox.current().iter().map(|waiting| &waiting.message);
-        (!self.is_released_by_outcome(instance) && self.waits_for_past(instance, *place, messages))
-            || self.waits_for_old_work(instance, message)
-            || self.waits_for_call(instance, message, *place)
-    }
-
-    /// Whether a new message with this place waits for older input.
-    pub(crate) fn delays_new(&self, instance: &Instance, incoming: &Incoming, place: Wall) -> bool {
-        self.waits_for_call(instance, incoming, place)
-            || self.waits_for_past(instance, place, iter::once(incoming))
-    }
-
-    /// How many messages in the inbox come before the outcome of a step, whatever its time says.
-    pub(crate) fn messages_before(&self, instance: &Instance, incoming: &Incoming) -> usize {
-        if self.follows_waiting_event(instance, incoming) {
-            return instance.inbox.current().len();
+        // A read changes nothing, so it only keeps its place.
+        let may_leave = !is_held || matches!(entry.origin, Origin::Read(_));
+        if may_leave && !Owned::Holds.exist(&key, cx.txn())? {
+            return Ok(true);
         }
-        self.messages_before_result(instance, incoming)
+
+        cx.mark(marks::SAGA_COMMAND_HELD);
+        self.may_have_holds = true;
+        holds::add(now, &key, Some(entry.clone()), cx)?;
+        if sagas.past.reads_past_events() && matches!(entry.origin, Origin::Command(_)) {
+            evidence::await_outcome(work, cx);
+        }
+        Ok(false)
     }
 
-    /// What a program would decide. `None` if it fails.
-    fn try_program(&self, program: &SagaProgram, state: &Value, event: &Value) -> Option<Reaction> {
-        contract::react(program, state, event, &mut Gas::new(self.gas_max)).ok()
+    /// Whether some instance may have holds. Without a lost store, this saves a read.
+    pub(crate) const fn may_have_holds(&self) -> bool {
+        self.may_have_holds
+    }
+
+    /// When [`step`](Self::step) has work, apart from noticing the end of the recovery.
+    pub(crate) const fn deadline(&self) -> Option<Mono> {
+        self.pass.deadline()
+    }
+
+    /// Whether the recovery has not ended.
+    pub(crate) const fn is_active(&self, sagas: &Sagas) -> bool {
+        self.has_unmarked || self.has_queue || sagas.past.is_recovering
+    }
+
+    /// Does what is due. `has_read_all` says that no old message is in a stream or deferred.
+    pub(crate) fn step(
+        &mut self,
+        now: Now,
+        sagas: &mut Sagas,
+        has_read_all: bool,
+        dead_letters: &DeadLetters,
+        cx: &mut StoreCx<'_>,
+    ) -> Result<()> {
+        self.pass.take_step(now);
+        let has_more = if self.has_unmarked {
+            self.mark_restored(sagas, cx)?
+        } else if self.has_queue {
+            self.hold_queued_entry(now, sagas, cx)?
+        } else if has_read_all {
+            end_if_caught_up(now, sagas, dead_letters, cx)?
+        } else {
+            false
+        };
+
+        if has_more {
+            self.pass.schedule(now.mono);
+        }
+        Ok(())
+    }
+
+    fn hold_queued_entry(&mut self, now: Now, sagas: &Sagas, cx: &mut StoreCx<'_>) -> Result<bool> {
+        let entry = legacy::take_queued_entry(cx)?;
+        self.has_queue = entry.is_some();
+        self.may_have_holds = true;
+
+        if let Some(work) = entry.as_ref().and_then(|entry| entry.origin.work()) {
+            holds::add(
+                now,
+                &keys::saga(&work.tenant, &work.saga.saga, &work.saga.correlation),
+                entry.clone(),
+                cx,
+            )?;
+            if sagas.past.reads_past_events() {
+                evidence::await_outcome(work, cx);
+            }
+        }
+        Ok(self.has_queue)
+    }
+
+    /// Marks the next open instances from a backup as rebuilt. Only the bound consumer knows whether they must be held.
+    fn mark_restored(&mut self, sagas: &mut Sagas, cx: &mut StoreCx<'_>) -> Result<bool> {
+        let rows = Table::Recovery.keys(cx.txn(), RESTORED, ROWS_MAX)?;
+        self.has_unmarked = rows.len() == ROWS_MAX;
+
+        for row in rows {
+            cx.delete(Table::Recovery, &row);
+            let key = &row[RESTORED.len()..];
+            let Some(((tenant, saga, correlation), mut instance)) =
+                keys::parse_saga(key).zip(Instance::read(cx.txn(), key)?)
+            else {
+                continue;
+            };
+
+            instance.rebuild.get_or_insert_default();
+            instance.is_held |= sagas.past.holds_instances();
+            for work in &mut instance.works {
+                work.rows.iter_mut().for_each(|rows| rows.has_stopped_for_targets = false);
+            }
+
+            for work in
+                instance.in_flight().filter(|work| !work.handed_over && sagas.past.reads_past_events())
+            {
+                let saga =
+                    SagaRef { saga: saga.clone(), correlation: correlation.clone(), work: work.name.clone() };
+                evidence::await_outcome(
+                    &WorkRef { tenant: tenant.clone(), saga, work_id: work.id.clone() },
+                    cx,
+                );
+            }
+            let waiting = inbox::read(key, &instance.inbox, 1, cx.txn())?;
+            let next_start = waiting.iter().find(|stored| stored.queue == Queue::NextRun);
+            let next_start = next_start.and_then(|stored| stored.waiting.message.happened());
+            sagas.write_inbox(key, instance, cx)?;
+            Self::after_reaction(sagas, (&tenant, &saga, &correlation), next_start, cx);
+        }
+        Ok(true)
     }
 }
 
-/// The name of the first command that a reaction requests.
-fn first_command(reaction: &Reaction) -> Option<&Name> {
-    reaction.work.iter().find(|item| matches!(item.target, Target::Command(_))).map(|item| &item.name)
+/// Removes some rows of the recovery, if no instance can get old input any more. Returns whether more may be left.
+fn end_if_caught_up(
+    now: Now,
+    sagas: &mut Sagas,
+    dead_letters: &DeadLetters,
+    cx: &mut StoreCx<'_>,
+) -> Result<bool> {
+    let past = &mut sagas.past;
+    let has_responses = Table::Recovery.has_any(cx.txn(), responses::PREFIX)?;
+
+    // A dead letter can start a child, or request an effect whose response the ledger has.
+    let may_need_input = dead_letters.keys() > 0 && (past.kept_bytes > 0 || has_responses);
+    if past.is_recent(now) && (may_need_input || Table::Recovery.has_any(cx.txn(), BEHIND)?) {
+        return Ok(false);
+    }
+    if has_responses {
+        return responses::release_some(now, cx).map(|()| true);
+    }
+
+    let removed = Table::Recovery.delete_some(b"", ROWS_MAX, cx)?
+        + Table::SagaHeld.delete_some(&Owned::KeptMessages.space(), ROWS_MAX, cx)?;
+    if removed == 0 {
+        past.is_recovering = false;
+        past.kept_bytes = 0;
+    }
+    Ok(removed > 0)
 }

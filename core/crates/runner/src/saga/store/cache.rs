@@ -70,6 +70,6 @@ impl InstanceCache {
 impl Instance {
     /// The form in which an instance reacts. One that is restored from a backup needs all items of its long lists.
     pub(crate) fn expanded_if_rebuilt(self, txn: &dyn ReadTxn, key: &[u8]) -> Result<Self> {
-        if self.is_rebuilt { self.with_list_items(txn, key) } else { Ok(self) }
+        if self.rebuild.is_some() { self.with_list_items(txn, key) } else { Ok(self) }
     }
 }

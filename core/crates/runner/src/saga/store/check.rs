@@ -1,9 +1,9 @@
 //! Checks that the rows of the instances agree with the cache, with their stored work items and with their definitions.
 
 use super::Instances;
-use crate::saga::definitions;
 use crate::saga::instance::{INSTANCES, Instance, moved_work};
 use crate::saga::registry::invariants;
+use crate::saga::{Incoming, Owned, definitions, history, holds, inbox, keys};
 use cloudlysis_machine::cx::ChangedRows;
 use cloudlysis_machine::{ReadTxn, Result, Table, invariant};
 use std::collections::BTreeMap;
@@ -26,8 +26,11 @@ impl Instances {
             self.check_one(txn, &key, instance, visit)?;
         }
 
-        for key in Table::SagaDone.keys(txn, b"", usize::MAX)? {
-            moved_work::check_owner_of_stored_work(txn, &key)?;
+        for table in [Table::SagaDone, Table::SagaHeld] {
+            for row in table.rows(txn, b"") {
+                let (key, row) = row?;
+                check_owned_row(txn, table, &key, &row)?;
+            }
         }
         check_users(txn, &running)
     }
@@ -67,6 +70,36 @@ impl Instances {
         visit(key, &instance)?;
         check_rows_of(txn, key, &instance)
     }
+}
+
+/// A row that an instance owns can be read, and its owner exists (INV-SAGA-3).
+pub(crate) fn check_owned_row(txn: &dyn ReadTxn, table: Table, key: &[u8], row: &[u8]) -> Result<()> {
+    let owner = keys::instance_of(key);
+    match Owned::of(table, key, &owner) {
+        // A row of no kind is a waiting message of an earlier release.
+        Some(Owned::KeptMessages) | None => {
+            return Incoming::decode(row).map(drop).map_err(|error| table.corrupt(error));
+        }
+        Some(Owned::Inbox) => drop(inbox::ROWS.decode(row)?),
+        Some(Owned::Holds) => drop(holds::HOLDS.decode(row)?),
+        Some(Owned::History) => drop(history::Entry::decode(row)?),
+        Some(Owned::MovedWork | Owned::LongLists) => drop(moved_work::STORED_WORK.decode(row)?),
+        Some(
+            Owned::Causes
+            | Owned::Responses
+            | Owned::EarlierResults
+            | Owned::OpenSteps
+            | Owned::AppliedCauses
+            | Owned::Sources
+            | Owned::ErasedSources
+            | Owned::WaitingReceivers,
+        ) => {}
+    }
+
+    let has_owner =
+        txn.get(Table::Saga, &owner)?.is_some() || txn.get(Table::Meta, keys::SWEEPING)?.is_some();
+    invariant!(has_owner, invariants::SAGA_3, "{} belongs to no instance", key.escape_ascii());
+    Ok(())
 }
 
 /// An open instance finds its stored work items (INV-SAGA-3) and its definition (INV-SAGA-8).

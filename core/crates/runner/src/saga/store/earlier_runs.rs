@@ -7,14 +7,11 @@
 //! Limit: the last [`RUNS_KEPT`] runs.
 
 use super::{erase, responses};
-use crate::saga::definitions::Definitions;
-use crate::saga::inbox::WAITING_MAX;
-use crate::saga::instance::source_rows::Reference;
-use crate::saga::instance::sources::{Source, Sources};
-use crate::saga::instance::{Instance, Status, WorkState};
-use crate::saga::recovery::holds;
+use crate::saga::inbox::NEXT_RUN_MAX;
+use crate::saga::keys::{self, Source};
+use crate::saga::sources::rows::Reference;
 use crate::saga::transition::Transition;
-use crate::saga::{InstanceKey, keys};
+use crate::saga::{Definitions, Instance, Owned, Sources, Status, WorkState};
 use cloudlysis_machine::typed::TypedTable;
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_machine::{CollectTree, Now, ReadTxn, Result, StoreCx, Table};
@@ -23,7 +20,7 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// More than can wait in an inbox, because all of those can finish in one commit.
-const RUNS_KEPT: u64 = 2 * WAITING_MAX as u64;
+const RUNS_KEPT: u64 = 2 * NEXT_RUN_MAX;
 
 const RUNS: TypedTable<EarlierRun> = TypedTable::json(Table::SagaDone);
 const OPEN_STEPS: TypedTable<Sources> = TypedTable::json(Table::SagaDone);
@@ -53,13 +50,13 @@ impl EarlierRun {
     }
 }
 
-fn key_of(instance: InstanceKey<'_>, run: u64) -> Vec<u8> {
-    [&keys::earlier_runs(instance)[..], &keys::position(run % RUNS_KEPT)].concat()
+fn key_of(instance: &[u8], run: u64) -> Vec<u8> {
+    Owned::EarlierResults.key(instance, &keys::position(run % RUNS_KEPT))
 }
 
 /// Stages the result of a run that the next one replaces.
 pub(crate) fn keep(
-    key: InstanceKey<'_>,
+    transition: &Transition<'_>,
     finished: &Instance,
     definitions: &Definitions,
     cx: &mut StoreCx<'_>,
@@ -70,7 +67,7 @@ pub(crate) fn keep(
 
     let mut sources = Sources::default();
     if finished.leaves_data() {
-        sources.add_all(&erase::sources(key, finished, definitions, cx.txn())?);
+        sources.add_all(&erase::sources(transition.subject(), finished, definitions, cx.txn())?);
     }
 
     let run = EarlierRun {
@@ -81,7 +78,7 @@ pub(crate) fn keep(
         references: sources.references,
         types: sources.types,
     };
-    RUNS.put(&key_of(key, finished.run()), &run, cx);
+    RUNS.put(&key_of(transition.key, finished.run()), &run, cx);
     Ok(())
 }
 
@@ -101,14 +98,9 @@ pub(crate) fn keep_open_steps(
 
     // A child has the sources itself.
     for work in works.iter().filter(|work| work.state == WorkState::InFlight && work.child.is_none()) {
-        OPEN_STEPS.put(&keys::open_step(key, &work.id), &sources, cx);
+        OPEN_STEPS.put(&Owned::OpenSteps.key_for(key, work.id.as_str()), &sources, cx);
     }
     Ok(())
-}
-
-/// Whether an earlier run of the instance with this key has a step in flight.
-pub(crate) fn has_open_steps(key: &[u8], txn: &dyn ReadTxn) -> Result<bool> {
-    Table::SagaDone.has_any(txn, &keys::open_steps(key))
 }
 
 /// Forgets a step of an earlier run that has ended. With `hides_values`, it loses its responses, as the other steps of its run have.
@@ -119,7 +111,7 @@ pub(crate) fn end_step(
     hides_values: bool,
     cx: &mut StoreCx<'_>,
 ) -> Result<()> {
-    let row_key = keys::open_step(key, id);
+    let row_key = Owned::OpenSteps.key_for(key, id.as_str());
     if cx.txn().get(Table::SagaDone, &row_key)?.is_none() {
         return Ok(());
     }
@@ -131,7 +123,7 @@ pub(crate) fn end_step(
 /// The earlier run that has begun with the event at this sequence.
 pub(crate) fn find(
     txn: &dyn ReadTxn,
-    key: InstanceKey<'_>,
+    key: &[u8],
     current: &Instance,
     first_event: u64,
 ) -> Result<Option<EarlierRun>> {
@@ -148,30 +140,26 @@ pub(crate) fn find(
 /// and all results while a recovery holds commands.
 pub(crate) fn erase(
     now: Now,
-    key: InstanceKey<'_>,
+    key: &[u8],
     has_erased: impl Fn(&Sources) -> Result<bool>,
     cx: &mut StoreCx<'_>,
 ) -> Result<Sources> {
-    let (tenant, saga, correlation) = key;
-    let instance = keys::saga(tenant, saga, correlation);
-    let has_holds = holds::exist(cx.txn(), &instance)?;
+    let has_holds = Owned::Holds.exist(key, cx.txn())?;
 
-    let mut held = Sources::default();
-    for row in OPEN_STEPS.rows(cx.txn(), &keys::open_steps(&instance)) {
-        let (_, sources) = row?;
+    let mut kept = Sources::default();
+    for (_, sources) in Owned::OpenSteps.rows(key, cx.txn())? {
         if has_erased(&sources)? {
-            held.add_all(&sources);
+            kept.add_all(&sources);
         }
     }
-    for row in RUNS.rows(cx.txn(), &keys::earlier_runs(key)) {
-        let (row_key, run) = row?;
+    for (row_key, run) in Owned::EarlierResults.rows::<EarlierRun>(key, cx.txn())? {
         let sources = run.into_sources();
         if has_holds {
-            held.add_all(&sources);
+            kept.add_all(&sources);
         } else if has_erased(&sources)? {
             cx.delete(Table::SagaDone, &row_key);
             cx.remove_copies(now);
         }
     }
-    Ok(held)
+    Ok(kept)
 }

@@ -1,97 +1,49 @@
 //! What an instance has of erased aggregates, and how it loses that.
 //!
-//! An instance with an erased source is a *holder*. A finished one keeps its row, so that it still ignores repeated events. It
-//! loses its state, its result, its history and the items of its steps.
+//! An instance with an erased source is *unerased*. A finished one keeps its row, so that it still ignores repeated events. It
+//! loses its state, its result, its history and the items of its steps. [`Owned`] says which of its other rows it loses.
 //!
 //! Limit: an earlier release has recorded no sources. Then the events in the history count. If that is truncated, the first event
 //! counts too, and the aggregate with the id of the instance, if the saga correlates its type by that id.
 
-use super::compressed::InlineHistory;
 use super::{Instances, earlier_runs, responses};
-use crate::saga::definitions::Definitions;
-use crate::saga::history::{self, Extent, Received};
-use crate::saga::inbox::held::HELD;
-use crate::saga::instance::sources::{Source, Sources};
-use crate::saga::instance::{INSTANCES, Instance, Work, WorkState};
-use crate::saga::message::{Incoming, aggregate_of, source_of};
-use crate::saga::recovery::holds;
+use crate::saga::history::{self, Received};
+use crate::saga::instance::INSTANCES;
+use crate::saga::instance::compressed::InlineHistory;
+use crate::saga::instance::extent::Extent;
+use crate::saga::keys::{self, InstanceKey, Source};
+use crate::saga::message::{aggregate_of, source_of};
+use crate::saga::owned::DeletedBy;
 use crate::saga::registry::faults;
-use crate::saga::store::delete_except;
-use crate::saga::{InstanceKey, keys};
-use cloudlysis_machine::wire::id::{EntityId, Name};
+use crate::saga::{Definitions, Incoming, Instance, Owned, Sources, Work, WorkState, inbox};
+use cloudlysis_machine::wire::envelope::EventMessage;
+use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_machine::{InjectedFaults, Now, ReadTxn, Result, StoreCx, Table};
 use serde_json::Value;
 
-/// What the erasure of an aggregate does with the rows of a table.
-#[derive(Clone, Copy, Debug)]
-enum Treatment {
-    /// The rows of a finished holder are deleted. The function gives their prefix. The [lasting ones](keys::lasting_parts) stay.
-    Deleted(fn(InstanceKey<'_>) -> Vec<u8>),
-    /// [`Instances::erase_source`] removes the data from the rows of a finished holder, and from their index.
-    Rewritten,
-    /// An instance has such rows only while it is open or has work in flight. So long it stays a holder.
-    Awaited,
-    /// The search for holders reads these rows, or waits until there are none.
-    Searched,
-    /// The aggregate node, the projection node or the NATS server removes them.
-    ByOtherMachine,
-    /// The rows have only ids, positions, manifests, and what operators have written.
-    NoData,
+/// The sequence of the event that has erased an aggregate.
+pub(crate) fn erased_at(tenant: &TenantId, source: &Source, txn: &dyn ReadTxn) -> Result<Option<u64>> {
+    Ok(txn.get(Table::SagaForgotten, &keys::erased(tenant, source))?.and_then(keys::parse_position))
 }
 
-/// The `match` has no wildcard: the author of a new table must decide here.
-const fn treatment(table: Table) -> Treatment {
-    match table {
-        Table::SagaDone => Treatment::Deleted(|(tenant, saga, id)| keys::saga_done_prefix(tenant, saga, id)),
-        Table::SagaHistory => {
-            Treatment::Deleted(|(tenant, saga, id)| keys::saga_history_prefix(&keys::saga(tenant, saga, id)))
-        }
-        Table::Saga | Table::Effect | Table::ViewIndex => Treatment::Rewritten,
-        Table::Outbox | Table::Recovery => Treatment::Awaited,
-        Table::SagaHeld
-        | Table::Deferred
-        | Table::DeadLetter
-        | Table::DeadLetterKey
-        | Table::DeadLetterGroup => Treatment::Searched,
-        Table::Aggregate
-        | Table::Command
-        | Table::Refusal
-        | Table::View
-        | Table::JsMessage
-        | Table::JsIndex => Treatment::ByOtherMachine,
-        Table::Meta
-        | Table::Checkpoint
-        | Table::ViewSource
-        | Table::SagaDefinition
-        | Table::SagaPinned
-        | Table::SagaCause
-        | Table::SagaForgotten
-        | Table::Ended
-        | Table::EffectOpen
-        | Table::EffectNeedsAttention
-        | Table::Job
-        | Table::Timer
-        | Table::TimerDue
-        | Table::Recurring
-        | Table::Redrive
-        | Table::RedriveKey
-        | Table::Erasure
-        | Table::JsStream
-        | Table::JsConsumer
-        | Table::JsSchedule => Treatment::NoData,
-    }
+/// Whether another producer has published this message after its aggregate was erased. No saga gets it.
+pub(crate) fn follows_erasure(message: &EventMessage, stream_seq: u64, txn: &dyn ReadTxn) -> Result<bool> {
+    let source = (message.aggregate.clone(), message.id.clone());
+    Ok(erased_at(&message.tenant, &source, txn)?.is_some_and(|seq| seq < stream_seq))
 }
 
 /// Whether a stored message for an instance is an event of an aggregate for which `is_wanted` holds, `erased` included.
 pub(crate) fn is_event_of(message: &Incoming, is_wanted: impl Fn(&Source) -> bool) -> bool {
-    let Incoming::Happened(happened) = message else { return false };
-    aggregate_of(&happened.trigger, &happened.event).is_some_and(|source| is_wanted(&source))
+    message
+        .happened()
+        .and_then(|happened| aggregate_of(&happened.trigger, &happened.event))
+        .is_some_and(|source| is_wanted(&source))
 }
 
-/// Stages the row that makes an instance a holder.
-pub(crate) fn add_holder(key: InstanceKey<'_>, source: &Source, cx: &mut StoreCx<'_>) {
+/// Stages the row that records an instance as unerased.
+pub(crate) fn add_unerased(key: InstanceKey<'_>, source: &Source, cx: &mut StoreCx<'_>) {
     let (tenant, saga, correlation) = key;
-    cx.put(Table::Erasure, &keys::holder(key, source), &keys::saga(tenant, saga, correlation));
+    cx.put(Table::Erasure, &keys::unerased(key, source), &keys::saga(tenant, saga, correlation));
 }
 
 /// The sources of an instance and of the messages that wait for it.
@@ -102,12 +54,9 @@ pub(crate) fn sources(
     txn: &dyn ReadTxn,
 ) -> Result<Sources> {
     let mut sources = instance.sources.clone().detached(instance.run_of(key));
-    instance.inbox.messages().for_each(|message| message.add_sources_to(&mut sources));
-    if instance.overflow.is_some() {
-        let (tenant, saga, correlation) = key;
-        for row in HELD.rows(txn, &keys::overflow(&keys::saga(tenant, saga, correlation))) {
-            row?.1.add_sources_to(&mut sources);
-        }
+    let (tenant, saga, correlation) = key;
+    for message in inbox::messages(&keys::saga(tenant, saga, correlation), instance, txn)? {
+        message.add_sources_to(&mut sources);
     }
     if sources.is_partial {
         add_unrecorded(key, instance, definitions, &mut sources, txn)?;
@@ -123,7 +72,7 @@ fn add_unrecorded(
     sources: &mut Sources,
     txn: &dyn ReadTxn,
 ) -> Result<()> {
-    let (tenant, saga, correlation) = key;
+    let (_, saga, correlation) = key;
     let mut found = Vec::new();
 
     let history = history::read(txn, key, instance)?;
@@ -140,10 +89,6 @@ fn add_unrecorded(
         }
     }
     found.into_iter().for_each(|source| sources.add(source));
-
-    for row in HELD.rows(txn, &keys::saga_waiting_input_prefix(tenant, saga, correlation)) {
-        row?.1.add_sources_to(sources);
-    }
     Ok(())
 }
 
@@ -166,10 +111,9 @@ impl Instance {
             sources,
             // These are empty, because it has finished and no message waits for it.
             inbox: _,
-            overflow: _,
             paused: _,
             timers: _,
-            overdue_commands: _,
+            awaited_commands: _,
             unrecorded: _,
             // These have only ids, positions and times, and what operators have written.
             starts: _,
@@ -178,10 +122,8 @@ impl Instance {
             began_with: _,
             restarts: _,
             steps: _,
-            is_rebuilt: _,
-            is_reviewed: _,
-            may_diverge: _,
-            rebuild_delay_ms: _,
+            rebuild: _,
+            is_held: _,
             reacted_to: _,
             last_caused_event: _,
             ended_at: _,
@@ -190,7 +132,6 @@ impl Instance {
             requested_at: _,
             long_lists: _,
             requested: _,
-            old_timers: _,
             intervention: _,
             context: _,
         } = self;
@@ -232,8 +173,6 @@ impl Work {
             by_hand: _,
             unhandled: _,
             requested_after: _,
-            is_new: _,
-            has_caught_up: _,
         } = self;
         *item = None;
         rows.iter_mut().for_each(|rows| rows.remove_data());
@@ -250,28 +189,28 @@ impl Instances {
     ) -> Result<()> {
         let run = instance.run_of(key);
         let added = instance.sources.store(run, self.listed_sources_max, cx)?;
-        self.hold_if_erased(key, &added, cx)
+        self.note_if_erased(key, &added, cx)
     }
 
-    /// Makes an instance a holder of those sources that are erased already. Their data can still arrive: from a relative, from a
+    /// Records those sources of an instance that are erased already. Their data can still arrive: from a relative, from a
     /// view that lags, or in a replay.
-    pub(crate) fn hold_if_erased(
+    pub(crate) fn note_if_erased(
         &mut self,
         key: InstanceKey<'_>,
         sources: &[Source],
         cx: &mut StoreCx<'_>,
     ) -> Result<()> {
         for source in sources {
-            if cx.txn().get(Table::SagaForgotten, &keys::erased(key.0, source))?.is_some() {
-                add_holder(key, source, cx);
-                self.has_new_holders = true;
+            if erased_at(key.0, source, cx.txn())?.is_some() {
+                add_unerased(key, source, cx);
+                self.has_new_unerased = true;
             }
         }
         Ok(())
     }
 
-    pub(crate) fn take_has_new_holders(&mut self) -> bool {
-        std::mem::take(&mut self.has_new_holders)
+    pub(crate) fn take_has_new_unerased(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_unerased)
     }
 
     /// Records an erased source of which an open instance knows only the type, so that its later children learn of it.
@@ -296,7 +235,8 @@ impl Instances {
         cx: &mut StoreCx<'_>,
     ) -> Result<bool> {
         let (tenant, saga, correlation) = key;
-        let Some(instance) = INSTANCES.get(cx.txn(), &keys::saga(tenant, saga, correlation))? else {
+        let row_key = keys::saga(tenant, saga, correlation);
+        let Some(instance) = INSTANCES.get(cx.txn(), &row_key)? else {
             return Ok(true);
         };
         if instance.earlier_runs() == 0 {
@@ -306,7 +246,7 @@ impl Instances {
         // The current run may be that of another person.
         let txn = cx.txn();
         let has_erased = |sources: &Sources| sources.may_have(tenant, hash, txn);
-        let of_earlier_runs = earlier_runs::erase(now, key, has_erased, cx)?;
+        let of_earlier_runs = earlier_runs::erase(now, &row_key, has_erased, cx)?;
         let is_affected = has_erased(&sources(key, &instance, definitions, txn)?)?;
         let is_run_clean = !is_affected || self.erase_data(key, cx)?;
         Ok(is_run_clean && !has_erased(&of_earlier_runs)?)
@@ -319,7 +259,7 @@ impl Instances {
         let row_key = keys::saga(tenant, saga, correlation);
         let Some(row) = cx.txn().get(Table::Saga, &row_key)? else { return Ok(true) };
         let mut instance = Instance::decode(row)?.with_list_items(cx.txn(), &row_key)?;
-        let has_messages = instance.has_unapplied() || holds::exist(cx.txn(), &row_key)?;
+        let has_messages = !instance.inbox.is_empty() || Owned::Holds.exist(&row_key, cx.txn())?;
         if !instance.status.is_final() || has_messages {
             // Injected fault: it counts as clean.
             return Ok(self.faults.has(faults::SAGA_ERASURE_SKIPS_OPEN));
@@ -330,12 +270,7 @@ impl Instances {
             responses::remove(key, &instance, cx)?;
         }
 
-        let lasting = keys::lasting_parts(&row_key);
-        for table in Table::ALL {
-            if let Treatment::Deleted(prefix_of) = treatment(*table) {
-                delete_except(*table, &prefix_of(key), &lasting, cx)?;
-            }
-        }
+        Owned::delete(&row_key, DeletedBy::Erasure, usize::MAX, cx)?;
         instance.remove_data(self.faults);
 
         // Injected faults: the index does not follow the row, or work in flight counts as clean.

@@ -5,24 +5,25 @@
 
 mod cache;
 pub(crate) mod check;
-pub(crate) mod compressed;
+pub(crate) mod compress;
 pub(crate) mod earlier_runs;
 pub(crate) mod erase;
 pub(crate) mod responses;
 
+use super::config::Settings;
 use super::definitions::Definitions;
 use super::index::Index;
 use super::instance::long_lists::ListItem;
 use super::instance::moved_work::{self, WORKS_KEPT};
 use super::instance::{INSTANCES, Instance};
 use super::message::WorkEnded;
-use super::transition::{Settings, Transition};
-use crate::saga::keys;
-use crate::saga::registry::{faults, marks};
+use super::owned::Owned;
+use super::registry::{faults, marks};
+use super::transition::Transition;
 use cache::InstanceCache;
 use cloudlysis_delivery::retention::{self, FinishedKind};
 use cloudlysis_machine::{InjectedFaults, ReadTxn, Result, StoreCx, Table};
-use compressed::AtRest;
+use compress::AtRest;
 use responses::without_responses;
 use std::sync::Arc;
 
@@ -33,7 +34,7 @@ pub(crate) struct Instances {
     pub(crate) index: Index,
     at_rest: AtRest,
     /// Whether the current step has found an instance that has data of an erased aggregate.
-    has_new_holders: bool,
+    has_new_unerased: bool,
     listed_sources_max: usize,
     faults: InjectedFaults,
 }
@@ -63,7 +64,7 @@ impl Instances {
             cache: InstanceCache::default(),
             index,
             at_rest: AtRest::new(),
-            has_new_holders: false,
+            has_new_unerased: false,
             listed_sources_max,
             faults,
         }
@@ -82,10 +83,12 @@ impl Instances {
         self.cache.get(key)
     }
 
-    /// Makes the next [`load`](Self::load) return this instance.
+    /// Makes the next [`load`](Self::load) return this instance, if it is open.
     pub(crate) fn keep(&mut self, key: &[u8], instance: Instance) {
         self.cache.remove(key);
-        self.cache.hand_over(key.to_vec(), instance);
+        if !instance.status.is_final() {
+            self.cache.hand_over(key.to_vec(), instance);
+        }
     }
 
     /// Stages the row of an instance that exists, outside a transition.
@@ -102,9 +105,9 @@ impl Instances {
         mut instance: Instance,
         cx: &mut StoreCx<'_>,
     ) -> Result<()> {
-        let Transition { tenant, saga, correlation, key, definition, .. } = *transition;
+        let Transition { key, definition, .. } = *transition;
         instance.store_long_lists(key, cx)?;
-        moved_work::move_out(transition, &mut instance, cx);
+        moved_work::move_out(key, definition, &mut instance, cx);
         self.store_sources(transition.subject(), &mut instance, cx)?;
 
         let row = instance.encode();
@@ -127,7 +130,7 @@ impl Instances {
             cx.put(Table::Ended, &retention::finished(FinishedKind::Instance, ended_at, key), b"");
 
             // It ignores every later event anyway, and after a restart it must be able to react to the same ones again.
-            Table::SagaCause.delete_all(&keys::saga_cause_prefix(tenant, saga, correlation), cx)?;
+            Table::SagaCause.delete_all(&Owned::Causes.key(key, b""), cx)?;
         }
 
         self.note_if_at_rest(key, &instance);
@@ -170,22 +173,4 @@ impl Instances {
         }
         Ok(())
     }
-}
-
-/// Deletes the rows with a prefix, but not those with one of the `kept` prefixes. These can be many, so they are not read.
-pub(crate) fn delete_except(
-    table: Table,
-    prefix: &[u8],
-    kept: &[Vec<u8>],
-    cx: &mut StoreCx<'_>,
-) -> Result<()> {
-    let mut from = prefix.to_vec();
-    while let Some(key) = table.first_key(cx.txn(), &from)?.filter(|key| key.starts_with(prefix)) {
-        from = [&key[..], &[0]].concat();
-        match kept.iter().find(|kept| key.starts_with(kept)) {
-            Some(kept) => from = from.max([&kept[..], &[u8::MAX]].concat()),
-            None => cx.delete(table, &key),
-        }
-    }
-    Ok(())
 }

@@ -5,7 +5,7 @@
 
 use crate::saga::history::{self, Received};
 use crate::saga::instance::Instance;
-use crate::saga::{InstanceKey, keys};
+use crate::saga::{InstanceKey, Owned, keys};
 use cloudlysis_delivery::effect::{self, LedgerRow};
 use cloudlysis_machine::typed::TypedTable;
 use cloudlysis_machine::wire::id::{CommandId, TenantId};
@@ -17,7 +17,7 @@ const REMEMBERED: TypedTable<CommandId> = TypedTable::json(Table::SagaDone);
 /// Records a step of the instance with this key, if the ledger has responses for it.
 pub(crate) fn remember(tenant: &TenantId, key: &[u8], id: &CommandId, cx: &mut StoreCx<'_>) -> Result<()> {
     if without_responses(tenant, id, cx.txn())?.is_some() {
-        REMEMBERED.put(&keys::response(key, id), id, cx);
+        REMEMBERED.put(&Owned::Responses.key_for(key, id.as_str()), id, cx);
     }
     Ok(())
 }
@@ -43,11 +43,7 @@ pub(crate) fn remove_one(tenant: &TenantId, id: &CommandId, cx: &mut StoreCx<'_>
 }
 
 /// The ids of all steps of an instance for which the ledger may have responses.
-pub(crate) fn work_ids(
-    key: InstanceKey<'_>,
-    instance: &Instance,
-    txn: &dyn ReadTxn,
-) -> Result<BTreeSet<CommandId>> {
+fn work_ids(key: InstanceKey<'_>, instance: &Instance, txn: &dyn ReadTxn) -> Result<BTreeSet<CommandId>> {
     let history = history::read(txn, key, instance)?;
     let ended = history.entries.iter().chain(&history.newest).filter_map(|entry| {
         let Received::Message { event, .. } = &entry.received else { return None };
@@ -56,9 +52,8 @@ pub(crate) fn work_ids(
     let mut ids: BTreeSet<_> = ended.chain(instance.works.iter().map(|work| work.id.clone())).collect_tree();
 
     let (tenant, saga, correlation) = key;
-    for row in REMEMBERED.rows(txn, &keys::responses(&keys::saga(tenant, saga, correlation))) {
-        ids.insert(row?.1);
-    }
+    let remembered = Owned::Responses.rows(&keys::saga(tenant, saga, correlation), txn)?;
+    ids.extend(remembered.into_iter().map(|(_, id)| id));
     Ok(ids)
 }
 

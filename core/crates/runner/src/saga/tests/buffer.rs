@@ -5,7 +5,7 @@ use super::{
     placed, requested, tenant, timers, work,
 };
 use crate::saga::registry::marks;
-use crate::saga::{ForcedEnd, HELD_MAX, Operation, Status, Verb, queries};
+use crate::saga::{ForcedEnd, Operation, PAUSED_MAX, Status, Verb, queries};
 use cloudlysis_machine::operator::Reason;
 use cloudlysis_machine::store::Table;
 use serde_json::json;
@@ -53,7 +53,7 @@ pub(super) fn messages_for_a_paused_instance_are_held_and_applied_in_order() {
         (&paused.works, &paused.state, &paused.status),
         (&before.works, &before.state, &before.status)
     );
-    assert_eq!((held_count(&harness), harness.mark_count(marks::SAGA_HELD)), (2, 2));
+    assert_eq!((held_count(&harness), harness.mark_count(marks::SAGA_WAITED_IN_PAUSE)), (2, 2));
     harness.crash();
     let reserve = work(&harness, "o-2", "reserve");
     assert_eq!(
@@ -131,12 +131,15 @@ fn a_timer_that_fires_during_a_pause_is_held() {
 fn too_many_held_messages_are_all_returned_in_order() {
     let mut harness = reserving();
     pause_instance(&mut harness);
-    for nth in 0..HELD_MAX {
+    for nth in 0..PAUSED_MAX {
         let event = happened("checkout", "o-1", "order_cancelled", &format!("event/order/{}", nth + 2));
         assert_eq!(harness.turn([event]), NOTHING);
     }
     let output = harness.turn([happened("checkout", "o-1", "order_cancelled", "event/order/last")]);
-    assert_eq!(output, [format!("overflows with {}, from event/order/2 to event/order/last", HELD_MAX + 1)]);
+    assert_eq!(
+        output,
+        [format!("paused_too_long with {}, from event/order/2 to event/order/last", PAUSED_MAX + 1)]
+    );
     assert_eq!((held_count(&harness), checkout(&harness, "o-1").paused), (0, None));
 }
 
@@ -209,7 +212,7 @@ pub(super) fn a_killed_instance_waits_for_nothing_and_ignores_all_messages() {
     harness.turn([timers::fired(&ring)]);
     let kill = || operation("alarm", "o-1", Verb::Kill { reason: reason() });
     let output = harness.turn([kill()]);
-    assert_eq!(output, ["killed changed", "cancels a timer", "cancels a timer"], "INV-SAGA-7");
+    assert_eq!(output, ["killed changed, 1 released", "cancels a timer", "cancels a timer"], "INV-SAGA-7");
     assert_eq!(held_count(&harness), 0, "INV-SAGA-7");
     let killed = timers::instance(&harness);
     assert_eq!((&killed.status, killed.timers.len()), (&Status::Killed, 0));

@@ -37,11 +37,13 @@ fn config(editions: &[&str]) -> SagaConfig {
     SagaConfig {
         definitions,
         natives: Natives::default(),
-        dispatch: Dispatch::Broker,
-        gas_max: 100_000,
-        listed_sources_max: crate::saga::LISTED_SOURCES_MAX,
-        waiting_max: crate::saga::WAITING_MAX,
-        faults: injected_faults(),
+        versions: Default::default(),
+        settings: crate::saga::Settings {
+            dispatch: Dispatch::Broker,
+            gas_max: 100_000,
+            faults: injected_faults(),
+            ..Default::default()
+        },
     }
 }
 

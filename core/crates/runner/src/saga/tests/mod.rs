@@ -47,7 +47,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::SAGA_COMPENSATE_FORWARDS, script::steps_are_compensated_last_first_and_one_at_a_time),
     (faults::SAGA_REACT_WHEN_FINISHED, script::a_finished_instance_ignores_every_later_event),
     (faults::SAGA_PAUSE_LEAKS, buffer::messages_for_a_paused_instance_are_held_and_applied_in_order),
-    (faults::SAGA_FORGET_HELD, buffer::messages_for_a_paused_instance_are_held_and_applied_in_order),
+    (faults::SAGA_PAUSE_LOSES_MESSAGES, buffer::messages_for_a_paused_instance_are_held_and_applied_in_order),
     (faults::SAGA_KILL_LEAVES_TIMERS, buffer::a_killed_instance_waits_for_nothing_and_ignores_all_messages),
     (faults::SAGA_FOLLOWS_MANIFEST, definitions::an_instance_reacts_by_the_definition_it_started_with),
     (faults::SAGA_RESTART_REPEATS, restart::a_restarted_instance_requests_new_work),
@@ -154,7 +154,9 @@ impl Machine for TestMachine {
 
     fn handle(&mut self, now: Now, input: Input, cx: &mut Cx<'_, Input, Reported>) -> Result<(), Halt> {
         self.apply(now, input, cx)?;
-        self.0.take_ready().for_each(|row| cx.then(Input::InboxDue(row)));
+        while let Some(row) = self.0.take_ready() {
+            cx.then(Input::InboxDue(row));
+        }
         Ok(())
     }
 
@@ -172,9 +174,16 @@ impl Machine for TestMachine {
 impl TestMachine {
     fn apply(&mut self, now: Now, input: Input, cx: &mut Cx<'_, Input, Reported>) -> Result<(), Halt> {
         let reacted = match input {
-            Input::InboxDue(row) => {
-                self.0.receive_next(now, &row, cx)?.map_or(ReactionOutcome::Held, |next| next.outcome)
-            }
+            Input::InboxDue(row) => match self.0.receive_next(now, &row, cx)? {
+                None => return Ok(()),
+                Some(crate::saga::InboxReaction::Applied(_, requests)) => ReactionOutcome::Applied(*requests),
+                Some(crate::saga::InboxReaction::Failed(messages, cause)) => {
+                    let causes: Vec<String> = messages.iter().map(cause_of).collect();
+                    let (first, last) = (&causes[0], &causes[causes.len() - 1]);
+                    cx.emit(format!("{} with {}, from {first} to {last}", cause.kind, causes.len()));
+                    return Ok(());
+                }
+            },
             Input::Happened(happened) => self.0.receive(now, &Incoming::Happened(happened), cx)?,
             Input::Ended(ended) => self.0.receive(now, &Incoming::WorkEnded(ended), cx)?,
             Input::Fired(fired) => self.0.receive(now, &Incoming::TimerFired(fired), cx)?,
@@ -193,12 +202,6 @@ impl TestMachine {
         };
         match reacted {
             ReactionOutcome::Applied(requests) => emit_requests(requests, cx),
-            ReactionOutcome::Held => {}
-            ReactionOutcome::Overflowed(messages) => {
-                let causes: Vec<String> = messages.iter().map(cause_of).collect();
-                let (first, last) = (&causes[0], &causes[causes.len() - 1]);
-                cx.emit(format!("overflows with {}, from {first} to {last}", causes.len()));
-            }
             ReactionOutcome::Poisoned(cause) => {
                 cx.emit(format!("poisoned by {}: {}", cause.kind, cause.detail))
             }
@@ -211,7 +214,7 @@ impl TestMachine {
 fn emit_result(commanded: Result<CommandResult, Refusal>, cx: &mut Cx<'_, Input, Reported>) {
     match commanded {
         Err(refusal) => cx.emit(format!("refused: {refusal}")),
-        Ok(CommandResult { operated, asked, released }) => {
+        Ok(CommandResult { operated, asked, dropped: _ }) => {
             let mut output = operated.status.to_owned();
             output.push_str(if operated.paused { " paused" } else { "" });
             output.push_str(if operated.changed { " changed" } else { "" });
@@ -223,9 +226,6 @@ fn emit_result(commanded: Result<CommandResult, Refusal>, cx: &mut Cx<'_, Input,
             }
             cx.emit(output);
             emit_requests(asked, cx);
-            for message in released {
-                cx.then(input(message));
-            }
         }
     }
 }
@@ -255,15 +255,15 @@ fn emit_requests(requests: Requests, cx: &mut Cx<'_, Input, Reported>) {
     let before = rows(cx.txn(), Table::Outbox).len() as u64;
     for (at, request) in (before..).zip(work) {
         let entry = match request {
-            WorkRequest::ThroughOutbox(entry) | WorkRequest::Decided(entry) => entry,
+            WorkRequest::ThroughOutbox(entry) => entry,
             WorkRequest::ToRelative(start) => panic!("these sagas have no children: {start:?}"),
             WorkRequest::InCommit(command) => {
                 let saga = command.saga.clone().expect("of a saga");
                 cx.emit(format!("hands over {}", saga.work));
                 continue;
             }
-            WorkRequest::DoubtfulCommand(command) => panic!("these sagas are not rebuilt: {command:?}"),
-            WorkRequest::DoubtfulEffect(command) => {
+            WorkRequest::Held(command) => panic!("these sagas are not rebuilt: {command:?}"),
+            WorkRequest::MaybeCalled { command, .. } => {
                 let saga = command.saga.clone().expect("of a saga");
                 cx.emit(format!("may have asked for {}", saga.work));
                 continue;
@@ -335,11 +335,13 @@ fn harness_with(dispatch: Dispatch) -> Harness<TestMachine> {
     Harness::new(SagaConfig {
         definitions,
         natives: Natives::default(),
-        dispatch,
-        gas_max: 100_000,
-        listed_sources_max: crate::saga::LISTED_SOURCES_MAX,
-        waiting_max: crate::saga::WAITING_MAX,
-        faults: injected_faults(),
+        versions: Default::default(),
+        settings: crate::saga::Settings {
+            dispatch,
+            gas_max: 100_000,
+            faults: injected_faults(),
+            ..Default::default()
+        },
     })
 }
 
@@ -364,7 +366,8 @@ fn happened(saga: &str, order: &str, event: &str, cause: &str) -> Input {
         stored_at: None,
         unchecked_seq: None,
         is_as_stored: false,
-        before_upcast: None,
+        is_held: false,
+        app_version: None,
         trigger: Trigger::Event { aggregate, event: kind },
         starts: event == "order_placed",
         event: json!({ "type": format!("order.{event}"), "aggregate_id": order, "payload": payload }),
@@ -412,7 +415,6 @@ fn ended(saga: &str, order: &str, work: &Work, done: bool) -> Input {
     let payload = json!({ "id": format!("from {}", work.id), "code": "no", "message": "never" });
     let saga = SagaRef { saga, correlation, work: work.name.clone() };
     Input::Ended(Box::new(WorkEnded {
-        fingerprint: None,
         tenant: tenant(),
         saga,
         work_id: work.id.clone(),

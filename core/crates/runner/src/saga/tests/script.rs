@@ -66,7 +66,9 @@ fn only_a_starting_event_starts_an_instance() {
         (None, 1)
     );
     assert_eq!(harness.turn([placed("o-1"), placed("o-2")]), ["asks reserve", "asks reserve"]);
-    assert_eq!(harness.turn([happened("ghost", "o-1", "order_placed", "c")]), NOTHING);
+
+    let missing = harness.turn([happened("ghost", "o-1", "order_placed", "c")]);
+    assert!(missing[0].starts_with("poisoned by unknown_saga"), "{missing:?}");
 }
 
 #[test]

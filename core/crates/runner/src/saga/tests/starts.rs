@@ -3,7 +3,7 @@
 use super::{
     Harness, Input, Instance, Reported, SagaConfig, TestMachine, ended, happened, instance, shop_with, tenant,
 };
-use crate::saga::{Dispatch, InstanceEvent, ReplayResult, WAITING_MAX, history, queries};
+use crate::saga::{Dispatch, InstanceEvent, ReplayResult, history, queries};
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::testkit::injected_faults;
 use cloudlysis_machine::time::Wall;
@@ -28,11 +28,13 @@ fn config(manifest: &str) -> SagaConfig {
     SagaConfig {
         definitions: shop_with(&[("sagas/monthly.yaml", manifest)]).sagas,
         natives: Natives::default(),
-        dispatch: Dispatch::Broker,
-        gas_max: 100_000,
-        listed_sources_max: crate::saga::LISTED_SOURCES_MAX,
-        waiting_max: crate::saga::WAITING_MAX,
-        faults: injected_faults(),
+        versions: Default::default(),
+        settings: crate::saga::Settings {
+            dispatch: Dispatch::Broker,
+            gas_max: 100_000,
+            faults: injected_faults(),
+            ..Default::default()
+        },
     }
 }
 
@@ -150,7 +152,7 @@ fn queries_show_the_run_and_the_start_events_that_wait_for_it() {
     let shown = |harness: &Harness<TestMachine>| {
         let all = queries::InstanceFilter::default();
         let page = queries::list(&harness.store, &Natives::default(), &all, b"", 10).expect("a page");
-        (page.instances[0].run, queries::waiting_starts(&monthly(harness)))
+        (page.instances[0].run, waiting_starts(harness))
     };
     let mut harness = with_many_runs();
     harness.turn([start(1, 10)]);
@@ -166,9 +168,19 @@ fn queries_show_the_run_and_the_start_events_that_wait_for_it() {
 #[test]
 fn the_number_of_waiting_start_events_is_limited() {
     let mut harness = with_many_runs();
-    let last = WAITING_MAX as u64 + 2;
+    let last = crate::saga::inbox::NEXT_RUN_MAX + 2;
     harness.turn((1..last).map(|version| start(version, version)));
 
     let reported = harness.turn([start(last, last)]);
     assert!(reported[0].starts_with("poisoned by too_many_runs"), "{reported:?}");
+}
+
+fn waiting_starts(harness: &Harness<TestMachine>) -> Vec<queries::WaitingStart> {
+    let key = crate::saga::keys::parse_saga(
+        &cloudlysis_machine::Table::Saga.keys(&harness.store, b"", 1).expect("reads")[0],
+    )
+    .expect("a key");
+    let inbox =
+        queries::inbox(&harness.store, (&key.0, &key.1, &key.2), None, &monthly(harness)).expect("reads");
+    inbox.map(|inbox| inbox.starts).unwrap_or_default()
 }

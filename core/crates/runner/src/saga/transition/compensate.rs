@@ -24,13 +24,12 @@
 //!
 //! Limit: one step of the machine checks at most [`LOOKED_AT_MAX`] work items whose programs request nothing.
 
-use super::Transition;
-use crate::saga::instance::{Instance, Status, Undoes, Work, moved_work};
-use crate::saga::message::CompensationStep;
-use crate::saga::operate::dropped::ByOperator;
-use crate::saga::receive::Applied;
+use super::requests::{Requests, TimerChange, WorkRequest};
+use super::{Applied, Transition};
+use crate::saga::correlate::check_fit;
+use crate::saga::instance::moved_work;
 use crate::saga::registry::{faults, marks};
-use crate::saga::{Requests, TimerChange, WorkRequest};
+use crate::saga::{ByOperator, CompensationStep, Instance, Status, Undoes, Work};
 use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::{StoreCx, Table};
@@ -153,7 +152,7 @@ impl Transition<'_> {
     ) -> Result<Vec<WorkItem>, Cause> {
         let Work { name, item, .. } = compensated;
         let Some(program) = self.definition.compensation.get(name) else { return Ok(Vec::new()) };
-        super::check_fit(self.definition, || ProgramName::Compensation(name.clone()))?;
+        check_fit(self.definition, || ProgramName::Compensation(name.clone()))?;
 
         // The program reads the `item` of the work item that it compensates.
         let mut event = event.clone();
@@ -246,7 +245,7 @@ impl Transition<'_> {
     ) -> Applied {
         let CompensationStep { nth, work, by_operator, .. } = step;
         let Status::Compensating { remaining, .. } = instance.status else { return Ok(Requests::default()) };
-        let restored_key = moved_work::restore_last_work(self, instance, remaining, cx.txn())?;
+        let restored_key = moved_work::restore_last_work(self.key, instance, remaining, cx.txn())?;
 
         // An operator discarded the step whose program failed, and the compensation still stands at this step.
         if let Some(ByOperator::Dropped { reason }) = by_operator

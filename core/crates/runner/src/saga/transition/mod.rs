@@ -4,43 +4,32 @@
 //!
 //! - INV-DEP-9: no instance runs a program that a plan has found unfit, unless a deployer has accepted that.
 
+pub(crate) mod child;
 pub(crate) mod compensate;
 pub(crate) mod react;
+pub(crate) mod requests;
+pub(crate) mod rows;
 mod timers;
 pub(crate) mod unwanted;
 
+use super::config::Settings;
+use super::history::Received;
+use super::instance::ids::Step;
 use super::instance::{Instance, Status};
-use super::recovery::Age;
-use super::{Dispatch, Ending, Finished};
-use crate::saga::{InstanceKey, keys};
+use super::keys::InstanceKey;
+use super::message::WorkEnded;
+use super::owned::Owned;
+use super::registry::faults;
 use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_machine::wire::envelope::{DecodeError, SagaRef};
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
-use cloudlysis_machine::{Halt, InjectedFaults, Now, Result, StoreCx, Table};
-use cloudlysis_manifest::manifest::{ProgramName, SagaDef, Unfit};
+use cloudlysis_machine::{Halt, Now, Result, StoreCx, Table};
+use cloudlysis_manifest::manifest::SagaDef;
 use cloudlysis_manifest::program::ProgramError;
+use requests::{Ending, Finished, Requests};
 
-/// Refuses a program of an earlier definition that a deployment has made wrong.
-pub(crate) fn check_fit(definition: &SagaDef, program: impl FnOnce() -> ProgramName) -> Result<(), Cause> {
-    refuse(definition.why_unfit(program))
-}
-
-fn refuse(unfit: Option<Unfit>) -> Result<(), Cause> {
-    match unfit {
-        Some(Unfit { kind, detail }) => Err(Cause { kind: kind.into(), detail }),
-        None => Ok(()),
-    }
-}
-
-/// The settings that all transitions share.
-#[derive(Clone, Copy, PartialEq, Debug)]
-pub(crate) struct Settings {
-    pub(crate) dispatch: Dispatch,
-    pub(crate) gas_max: u64,
-    pub(crate) listed_sources_max: usize,
-    pub(crate) waiting_max: usize,
-    pub(crate) faults: InjectedFaults,
-}
+/// What an instance requests, or why it has not applied a message.
+pub(crate) type Applied = Result<Requests, NotApplied>;
 
 /// Why a message was not applied.
 #[derive(Debug)]
@@ -98,7 +87,6 @@ pub(crate) struct Transition<'s> {
     pub(crate) undoes: Option<&'s CommandId>,
     /// The time of the reaction. For a rebuilt instance, it can be in the past.
     pub(crate) now: Now,
-    pub(crate) age: Age,
     pub(crate) settings: Settings,
 }
 
@@ -108,10 +96,10 @@ impl<'s> Transition<'s> {
         key: &'s [u8],
         definition: &'s SagaDef,
         cause: &'s str,
-        (now, age): (Now, Age),
+        now: Now,
         settings: Settings,
     ) -> Self {
-        Self { tenant, saga, correlation, key, definition, cause, undoes: None, now, age, settings }
+        Self { tenant, saga, correlation, key, definition, cause, undoes: None, now, settings }
     }
 
     pub(crate) const fn subject(&self) -> InstanceKey<'s> {
@@ -126,11 +114,27 @@ impl<'s> Transition<'s> {
     /// Stages the marker by which an open instance recognises a copy of this message (INV-SAGA-1).
     pub(crate) fn remember_cause(&self, instance: &Instance, cx: &mut StoreCx<'_>) {
         if !instance.status.is_final() {
-            cx.put(
-                Table::SagaCause,
-                &keys::saga_cause(self.tenant, self.saga, self.correlation, self.cause),
-                b"",
-            );
+            cx.put(Table::SagaCause, &Owned::Causes.key_for(self.key, self.cause), b"");
+        }
+    }
+
+    /// Stages its entry in the history.
+    pub(crate) fn record(&self, instance: &mut Instance, received: Received<'_>, cx: &mut StoreCx<'_>) {
+        instance.record(self.now, self.key, received, cx);
+    }
+
+    /// The id of the next request of a step. `at` is its position among the requests of this reaction.
+    fn next_id(&self, instance: &mut Instance, step: Step<'_>, at: usize) -> CommandId {
+        let injected = self.settings.faults;
+        // Injected fault: restarts are not counted, so the ids repeat after one.
+        let restarts = if injected.has(faults::SAGA_RESTART_REPEATS) { 0 } else { instance.restarts };
+
+        match instance.next_id(self.subject(), step, self.undoes, restarts) {
+            Some(id) if injected.has(faults::SAGA_NAMES_BY_CAUSE) => {
+                CommandId::derive(&[id.as_str(), self.cause])
+            }
+            Some(id) => id,
+            None => instance.id_by_cause(self.subject(), (self.cause, at), step, restarts),
         }
     }
 
@@ -147,14 +151,16 @@ impl<'s> Transition<'s> {
             Status::Compensated => Ending::Compensated,
             Status::Killed => Ending::Killed,
         };
+
+        // A rebuilt parent reacts at the time at which its child has finished.
+        let timestamp = instance.rebuild.map(|_| self.now.wall.rfc3339());
+        let for_parent = instance.end_for_parent(self.subject(), self.settings.listed_sources_max);
         Some(Finished {
             tenant: self.tenant.clone(),
             saga: self.saga.clone(),
             correlation: self.correlation.clone(),
             ending,
-            for_parent: instance
-                .end_for_parent(self.subject(), self.settings.listed_sources_max)
-                .map(Box::new),
+            for_parent: for_parent.map(|ended| Box::new(WorkEnded { timestamp, ..ended })),
         })
     }
 }

@@ -3,14 +3,16 @@
 //! While an instance compensates, these programs only change its state. Work is then requested by the compensation
 //! programs.
 
-use super::{NotApplied, Transition, check_fit, refuse};
-use crate::saga::instance::child::{Child, Parent, ToChild};
+use super::child::ToChild;
+use super::requests::{Requests, WorkRequest};
+use super::{NotApplied, Transition};
+use crate::saga::correlate::{check_fit, refuse};
+use crate::saga::history::RequestedWork;
 use crate::saga::instance::ids::Step;
-use crate::saga::instance::{Instance, Status, Work, WorkState};
-use crate::saga::message::{Incoming, WorkEnded};
-use crate::saga::recovery::Age;
 use crate::saga::registry::{faults, marks};
-use crate::saga::{Dispatch, Requests, RowsProgress, WORKS_MAX, WorkRequest};
+use crate::saga::{
+    Child, Dispatch, Incoming, Instance, Parent, RowsProgress, Status, WORKS_MAX, Work, WorkEnded, WorkState,
+};
 use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_delivery::outbox::{Entry, WorkRef};
 use cloudlysis_machine::StoreCx;
@@ -112,12 +114,11 @@ impl Transition<'_> {
         let WorkEnd { at, trigger, event } = end;
         let reaction = self.run(instance, trigger, event)?;
 
-        // A case that does nothing on purpose looks as if no case applied, so it counts as handled.
-        let is_handled = match self.definition.on_event.get(trigger) {
-            Some(SagaProgram::Written(program)) => {
-                program.has_empty_case() || reaction.as_ref().is_some_and(|reaction| !reaction.is_empty)
+        let is_handled = match self.definition.on_event.get(trigger).zip(reaction.as_ref()) {
+            Some((program @ SagaProgram::Written(_), reaction)) => {
+                has_case(program, reaction, &instance.state, event, self.settings.gas_max)
             }
-            Some(SagaProgram::Native(_)) => true,
+            Some((SagaProgram::Native(_), _)) => true,
             None => false,
         };
         let work = &mut instance.works[at];
@@ -222,8 +223,11 @@ impl Transition<'_> {
 
         let mut requests = Vec::with_capacity(items.len());
         for (at, item) in items.into_iter().enumerate() {
-            let id = instance.next_id(self, Step::Work(&item.name), at);
-            instance.note_request(self, &item);
+            let id = self.next_id(instance, Step::Work(&item.name), at);
+            let undone = self.undoes.and_then(|id| instance.works.iter().find(|work| work.id == *id));
+            instance
+                .unrecorded
+                .push(RequestedWork { work: item.clone(), undoes: undone.map(|work| work.name.clone()) });
 
             if let Target::Command(command) = &item.target {
                 instance.sources.add((command.aggregate.clone(), command.id.clone()));
@@ -232,13 +236,8 @@ impl Transition<'_> {
             let WorkItem { name, target, item } = item;
             let step = NewWork { name: &name, id: &id, compensates };
             let Started { request, child, rows } = self.request_of(instance, step, target)?;
-            let handed_over =
-                !matches!(request, WorkRequest::ThroughOutbox(_) | WorkRequest::DoubtfulCommand(_));
-
-            // In a rebuild, the stream may have shown the outcome of this command already. Then it need not be sent.
-            if !instance.has_late_outcome(&id) {
-                requests.push(request);
-            }
+            let handed_over = !matches!(request, WorkRequest::ThroughOutbox(_) | WorkRequest::Held(_));
+            requests.push(request);
 
             instance.works.push(Work {
                 id,
@@ -254,8 +253,6 @@ impl Transition<'_> {
                 by_hand: None,
                 unhandled: false,
                 requested_after: instance.earliest_time_of(self.now.wall),
-                is_new: instance.is_rebuilt && self.age == Age::New,
-                has_caught_up: false,
             });
             instance.requested += 1;
         }
@@ -273,11 +270,7 @@ impl Transition<'_> {
 
         let request = match target {
             Target::Command(target) => {
-                let entry = Entry::command(saga, command(target, context));
-                match self.age {
-                    Age::Old => WorkRequest::DoubtfulCommand(entry),
-                    Age::Decided | Age::New => WorkRequest::ThroughOutbox(entry),
-                }
+                WorkRequest::of_entry(Entry::command(saga, command(target, context)), instance.is_held)
             }
             Target::Effect { name, payload } => {
                 let has_compensation = self.definition.compensation.contains_key(work);
@@ -288,8 +281,8 @@ impl Transition<'_> {
                     payload,
                     saga: Some(saga.clone()),
                     can_be_undone: !compensates && has_compensation,
-                    maybe_called: instance.is_rebuilt,
-                    follows_read: instance.may_diverge,
+                    maybe_called: instance.rebuild.is_some(),
+                    follows_read: instance.may_diverge(),
                     timestamp: Some(self.now.wall.rfc3339()),
                     context,
                 };
@@ -303,7 +296,7 @@ impl Transition<'_> {
                 let target =
                     CommandTarget { aggregate, id: read_id, name: read_name(), payload: Value::Null };
                 let command = Command { read: Some(read), ..command(target, context) };
-                WorkRequest::ThroughOutbox(Entry::command(saga, command))
+                WorkRequest::of_entry(Entry::command(saga, command), instance.is_held)
             }
             Target::Saga(SagaTarget { name, id: chosen, payload }) => {
                 let own = || EntityId::parse(id.as_str()).expect("the id of a work item is a valid id");
@@ -342,14 +335,12 @@ impl Transition<'_> {
 
     /// Chooses how an effect of an instance reaches the ledger.
     fn route_effect(&self, instance: &Instance, saga: SagaRef, command: EffectCommand) -> WorkRequest {
-        if instance.is_rebuilt {
-            return WorkRequest::DoubtfulEffect(command);
-        }
-
+        let is_held = instance.is_held;
         match self.settings.dispatch {
-            Dispatch::Broker => WorkRequest::ThroughOutbox(Entry::effect(saga, &command)),
-            Dispatch::Commit if self.may_have_work_in_outbox(instance) => {
-                WorkRequest::ThroughOutbox(Entry::local_effect(saga, &command))
+            _ if command.maybe_called => WorkRequest::MaybeCalled { command, is_held },
+            Dispatch::Broker => WorkRequest::of_entry(Entry::effect(saga, &command), is_held),
+            Dispatch::Commit if is_held || self.may_have_work_in_outbox(instance) => {
+                WorkRequest::of_entry(Entry::local_effect(saga, &command), is_held)
             }
             Dispatch::Commit => WorkRequest::InCommit(command),
         }
@@ -357,9 +348,26 @@ impl Transition<'_> {
 
     fn may_have_work_in_outbox(&self, instance: &Instance) -> bool {
         let is_in_outbox = |work: &Work| work.state == WorkState::InFlight && !work.handed_over;
+        // The row does not have the work of an earlier run, or from before a restart.
+        let has_earlier_work = instance.earlier_runs() > 0 || instance.restarts > 0;
+
         // Injected fault: an effect does not wait for earlier work.
-        instance.works.iter().any(is_in_outbox) && !self.settings.faults.has(faults::SAGA_DISPATCH_AHEAD)
+        (has_earlier_work || instance.works.iter().any(is_in_outbox))
+            && !self.settings.faults.has(faults::SAGA_DISPATCH_AHEAD)
     }
+}
+
+/// Whether a case of a program has given this reaction. A case that does nothing counts too.
+pub(crate) fn has_case(
+    program: &SagaProgram,
+    reaction: &Reaction,
+    state: &Value,
+    event: &Value,
+    gas_max: u64,
+) -> bool {
+    let inputs = [("state", state), ("event", event)];
+    !reaction.is_empty
+        || matches!(program, SagaProgram::Written(cases) if cases.case_for(&inputs, &mut Gas::new(gas_max)).is_some())
 }
 
 /// Only a running instance reads rows. A compensation stops earlier work on purpose, but a completion would hide that.

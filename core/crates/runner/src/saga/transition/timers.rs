@@ -5,9 +5,9 @@
 //! the changes to the schedule, and the parent stages them in the same commit.
 
 use super::Transition;
+use super::requests::TimerChange;
 use crate::saga::instance::ids::Step;
-use crate::saga::instance::{Instance, PendingTimer};
-use crate::saga::{TIMERS_MAX, TimerChange};
+use crate::saga::{Instance, PendingTimer, TIMERS_MAX};
 use crate::timers::Timer;
 use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_machine::Wall;
@@ -35,7 +35,7 @@ impl Instance {
                 return Err(Cause { kind: "too_many_timers".into(), detail });
             }
 
-            let id = self.next_id(transition, Step::Timer(&item.name), at);
+            let id = transition.next_id(self, Step::Timer(&item.name), at);
             let due = match item.due {
                 TimerDue::AfterMs(ms) => Wall::from_ms(transition.now.wall.as_ms().saturating_add(ms)),
                 TimerDue::At(at) => at,

@@ -2,10 +2,9 @@
 //! compensation still waits for the result of each.
 
 use super::Transition;
-use crate::saga::Requests;
-use crate::saga::instance::child::ToChild;
-use crate::saga::instance::{Instance, Work, WorkState};
-use crate::saga::message::Incoming;
+use super::child::ToChild;
+use super::requests::Requests;
+use crate::saga::{Incoming, Instance, Work, WorkState};
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::{JobCancellation, SagaRef};
 use cloudlysis_machine::wire::id::{CommandId, Name};
@@ -21,6 +20,7 @@ pub struct Unwanted {
     pub saga: SagaRef,
     /// They were dispatched inside a commit.
     pub is_handed_over: bool,
+    pub is_held: bool,
     pub context: Context,
 }
 
@@ -59,6 +59,7 @@ impl Instance {
                 cancellation: JobCancellation { tenant: transition.tenant.clone(), effect, ids },
                 saga: transition.step(work),
                 is_handed_over,
+                is_held: self.is_held,
                 context: self.context.caused_by(transition.cause),
             })
         });

@@ -16,7 +16,7 @@ use crate::admin::timeline::{Request as RequestedWork, Step, Timeline};
 use cloudlysis_core::Wall;
 use cloudlysis_core::dead_letters::Cause;
 use cloudlysis_core::operator::Reason;
-use cloudlysis_core::saga::queries::{self, EffectWaited, ListedInstance, Remedy, WaitingStart, WaitsFor};
+use cloudlysis_core::saga::queries::{EffectWaited, ListedInstance, Remedy, WaitingStart, WaitsFor};
 use cloudlysis_core::saga::{
     ForcedEnd, InstanceAfterCommand, Intervention, Paused, PendingTimer, ReplayCounts, Verb, Work, WorkState,
 };
@@ -96,13 +96,13 @@ pub(super) fn show(
         has_many_runs,
         waits_for,
         waits: _,
-        inbox: _,
+        inbox,
         still_open,
         quarantined,
     } = sagas.show(key(request.key)?)?;
     let earlier_works = instance.earlier_works();
     let run = instance.run();
-    let waiting_starts = queries::waiting_starts(&instance);
+    let waiting_starts = inbox.as_ref().map(|inbox| inbox.starts.clone()).unwrap_or_default();
     let ignored_starts = instance.ignored_starts();
 
     Ok(wire::ShowSagaResponse {

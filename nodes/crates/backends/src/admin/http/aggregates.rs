@@ -6,7 +6,7 @@ use crate::admin::aggregates::Aggregates;
 use crate::admin::fields;
 use crate::admin::messages::aggregates::{Claimed, GapAccepted, ReasonBody, ShowQuery, ShownAggregate};
 use crate::admin::messages::erasures::{
-    EraseBody, ErasureProgress, ErasureRemains, ErasuresPage, HoldersPage, ViewRemains,
+    EraseBody, ErasureProgress, ErasureRemains, ErasuresPage, UnerasedPage, ViewRemains,
 };
 use crate::admin::sagas::Sagas;
 use crate::projection::ViewsHandle;
@@ -83,6 +83,6 @@ pub(super) async fn erasures(
     Ok(Sorted(aggregates.erasures(request.tenant()?.as_ref(), &request.query()?).await?))
 }
 
-pub(super) async fn holders(sagas: Sagas, request: Request) -> Result<Sorted<HoldersPage>, AdminError> {
-    Ok(Sorted(sagas.holders(request.tenant()?.as_ref(), &request.query()?)?))
+pub(super) async fn unerased(sagas: Sagas, request: Request) -> Result<Sorted<UnerasedPage>, AdminError> {
+    Ok(Sorted(sagas.unerased(request.tenant()?.as_ref(), &request.query()?)?))
 }

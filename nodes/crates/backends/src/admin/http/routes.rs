@@ -120,7 +120,7 @@ impl Handlers<'_> {
             Operation::AggregateErase => serve(method, aggregates::erase, &self.aggregates),
             Operation::AggregateRemains => serve(method, aggregates::remains, &self.sagas),
             Operation::ErasureList => serve(method, aggregates::erasures, &self.aggregates),
-            Operation::ErasureHolders => serve(method, aggregates::holders, &self.sagas),
+            Operation::ErasureHolders => serve(method, aggregates::unerased, &self.sagas),
             Operation::EventList => serve(method, events::list, &self.events),
             Operation::EventShow => serve(method, events::show, &self.events),
 

@@ -18,7 +18,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use cloudlysis_core::saga::history::SagaHistory;
 use cloudlysis_core::saga::lost::AffectedInstance;
-use cloudlysis_core::saga::{InstanceAfterCommand, Verb, queries};
+use cloudlysis_core::saga::{InstanceAfterCommand, Verb};
 use cloudlysis_process::admin_error::AdminError;
 use cloudlysis_process::context;
 
@@ -66,7 +66,7 @@ pub(super) async fn show(sagas: Sagas, request: Request) -> Result<Sorted<ShownI
     let earlier_works = instance.earlier_works();
     let run = instance.run();
     let started_at = instance.started_at();
-    let waiting_starts = queries::waiting_starts(&instance);
+    let waiting_starts = inbox.as_ref().map(|inbox| inbox.starts.clone()).unwrap_or_default();
     let ignored_starts = instance.ignored_starts();
     Ok(Sorted(ShownInstance {
         tenant_id: key.tenant,

@@ -97,7 +97,7 @@ pub struct ErasureRemains {
     /// It still searches for the instances that have received its data.
     pub is_searching: bool,
     /// Those that keep their data until they have finished.
-    pub instances: Vec<HoldingInstance>,
+    pub instances: Vec<InstanceWithData>,
     /// When it has last searched for the data, or removed some.
     #[serde(default)]
     pub changed_at: Option<Rfc3339>,
@@ -123,18 +123,18 @@ pub struct VersionRemains {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct HoldingInstance {
+pub struct InstanceWithData {
     pub saga: Name,
     pub correlation: EntityId,
 }
 
 /// An instance that has data of an erased aggregate. It is listed once for each such aggregate.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Holder {
+pub struct UnerasedInstance {
     pub tenant_id: TenantId,
     pub saga: Name,
     pub correlation: EntityId,
     pub erased_at: Option<Rfc3339>,
 }
 
-page!(HoldersPage, instances: Holder);
+page!(UnerasedPage, instances: UnerasedInstance);

@@ -47,7 +47,7 @@ struct Ports {
 
 /// The settings of a test run.
 #[derive(Clone, Copy, Debug)]
-struct Plan {
+struct RunSettings {
     seed: u64,
     time_limit: Duration,
     scripts: u64,
@@ -83,7 +83,7 @@ async fn random_scripts_get_the_same_responses_from_both_servers() {
     let dir = tempfile::tempdir().expect("a directory");
     let real = servers::original(dir.path()).await;
     let ours = servers::ours(dir.path()).await;
-    let plan = Plan {
+    let plan = RunSettings {
         seed: env_number("CONFORMANCE_SEED", 1),
         time_limit: Duration::from_secs(env_number("CONFORMANCE_SECONDS", 45)),
         scripts: env_number("CONFORMANCE_SCRIPTS", 150),
@@ -99,7 +99,7 @@ async fn random_scripts_get_the_same_responses_from_both_servers() {
 }
 
 /// Runs random scripts until a limit of the plan is reached.
-async fn run(ports: Ports, plan: Plan) -> Report {
+async fn run(ports: Ports, plan: RunSettings) -> Report {
     let mut report = Report::default();
     let mut known = BTreeSet::new();
     let started = Instant::now();

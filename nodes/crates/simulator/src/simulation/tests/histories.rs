@@ -3,7 +3,8 @@
 use super::{Example, explore, passes};
 use crate::simulation::{Profile, describe_difference, describe_history};
 use cloudlysis_core::quick_or_full;
-use cloudlysis_core::saga::history::{self, Comparison, ENTRIES_MAX, SagaHistory};
+use cloudlysis_core::saga::compare::Comparison;
+use cloudlysis_core::saga::history::{ENTRIES_MAX, SagaHistory};
 
 const SAGA: &str = "sagas/checkout.yaml";
 
@@ -16,7 +17,10 @@ fn compare(histories: &[SagaHistory], example: &Example) -> Vec<Comparison> {
     let app = example.app();
     histories
         .iter()
-        .map(|one| history::compare(one, &app.sagas[&one.saga], &app.natives).expect("compared"))
+        .map(|one| {
+            cloudlysis_core::saga::compare::compare(one, &app.sagas[&one.saga], &app.natives)
+                .expect("compared")
+        })
         .collect()
 }
 

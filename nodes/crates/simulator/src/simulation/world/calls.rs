@@ -18,7 +18,7 @@ use crate::simulation::scenario::RequestFault;
 use crate::simulation::story::{Violation, duration_text, payload_text};
 use cloudlysis_core::effect::operate::{Operation as EffectOperation, Verb};
 use cloudlysis_core::effect::{NotSent, Output, Phase, Responded, queries};
-use cloudlysis_core::manifest::{Delivery, EffectDef, EffectRequest, Meaning};
+use cloudlysis_core::manifest::{Delivery, EffectDef, EffectRequest, StatusClass};
 use cloudlysis_core::operator::Reason;
 use cloudlysis_core::runner::operate::Operation;
 use cloudlysis_core::wire::envelope::EffectOutcome;
@@ -79,7 +79,7 @@ impl RequestFault {
     /// The status with which a service answers in this fault.
     fn status(self, def: &EffectDef) -> Option<u16> {
         match self {
-            Self::Refused => status_with(def, Meaning::Failed),
+            Self::Refused => status_with(def, StatusClass::Failed),
             Self::Unavailable => Some(503),
             Self::ErrorAfterWork => Some(500),
             Self::RateLimited => Some(429),
@@ -151,12 +151,12 @@ impl World<'_> {
         let compensates = step.is_some_and(|step| step.work.compensates);
         let is_possible = |fault: &RequestFault| match fault.status(def).map(|status| def.meaning(status)) {
             // A worker has no way to say that an attempt did nothing.
-            Some(Meaning::NotNow) if def.worker().is_some() => false,
+            Some(StatusClass::NotNow) if def.worker().is_some() => false,
             // The manifest says that the service uses this status for work that is done.
-            Some(Meaning::Succeeded) => false,
+            Some(StatusClass::Succeeded) => false,
             // A refused compensation always needs an operator, so it would show nothing.
-            Some(Meaning::Failed) => !compensates,
-            Some(Meaning::NotNow | Meaning::Unclear) => true,
+            Some(StatusClass::Failed) => !compensates,
+            Some(StatusClass::NotNow | StatusClass::Unclear) => true,
             // The fault has no status. For a refusal this means that the manifest has none for failures.
             None => *fault != RequestFault::Refused && !fault.is_of_webhook(),
         };
@@ -336,7 +336,7 @@ impl World<'_> {
 
         self.remember_response(call, &response, meaning)?;
         let mut delay_ms = 0;
-        if meaning == Meaning::Succeeded {
+        if meaning == StatusClass::Succeeded {
             let inputs = [
                 ("payload", &call.payload),
                 ("request", body(&call.request)),
@@ -360,11 +360,11 @@ impl World<'_> {
     }
 
     /// Updates what the service knows of the effect.
-    fn remember_response(&mut self, call: &Call, response: &Responded, meaning: Meaning) -> CheckResult {
+    fn remember_response(&mut self, call: &Call, response: &Responded, meaning: StatusClass) -> CheckResult {
         let now_ms = self.now_ms();
         let execution = self.end_work(call);
 
-        execution.undecided += u32::from(matches!(meaning, Meaning::NotNow | Meaning::Unclear));
+        execution.undecided += u32::from(matches!(meaning, StatusClass::NotNow | StatusClass::Unclear));
         if execution.undecided > UNDECIDED_MAX {
             let title = format!("effect {} is repeated without end", call.effect);
             let cause = format!(
@@ -377,7 +377,7 @@ impl World<'_> {
         }
 
         // A refusal of a repeated call does not undo the work that is done.
-        if meaning == Meaning::Succeeded || (meaning == Meaning::Failed && execution.done.is_none()) {
+        if meaning == StatusClass::Succeeded || (meaning == StatusClass::Failed && execution.done.is_none()) {
             execution.response = Some((response.clone(), now_ms));
         }
         Ok(())
@@ -488,7 +488,7 @@ fn operator_verb(execution: &Execution, def: &EffectDef) -> Verb {
         return Verb::Retry { may_repeat: true, reason };
     };
 
-    if def.meaning(*status) == Meaning::Succeeded {
+    if def.meaning(*status) == StatusClass::Succeeded {
         Verb::Settle { outcome: EffectOutcome::Succeeded, payload: body.clone(), reason }
     } else {
         let payload =
@@ -497,11 +497,11 @@ fn operator_verb(execution: &Execution, def: &EffectDef) -> Verb {
     }
 }
 
-fn describe_response(call: &Call, response: &Responded, meaning: Meaning) -> String {
+fn describe_response(call: &Call, response: &Responded, meaning: StatusClass) -> String {
     let verb = match meaning {
-        Meaning::Succeeded => "carries out",
-        Meaning::Failed => "refuses",
-        Meaning::NotNow | Meaning::Unclear => "does not decide",
+        StatusClass::Succeeded => "carries out",
+        StatusClass::Failed => "refuses",
+        StatusClass::NotNow | StatusClass::Unclear => "does not decide",
     };
     let payload = payload_text(&call.payload);
     if call.is_job() {

@@ -13,12 +13,13 @@ use crate::simulation::story::Violation;
 use cloudlysis_core::manifest::WorkKind;
 use cloudlysis_core::program::contract::ReadSource;
 use cloudlysis_core::projection::{self, ViewRow};
-use cloudlysis_core::runner::erasure_report::{holders, remains, rows_with};
+use cloudlysis_core::runner::erasure_report::{remains, unerased};
 use cloudlysis_core::saga::keys;
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::{Event, EventMessage};
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::{Halt, ReadTxn as _, Table};
+use cloudlysis_io_sim::search::rows_with;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -234,13 +235,13 @@ impl World<'_> {
     fn unlisted_instances_with(&self, value: &str) -> CheckResult<BTreeSet<Key>> {
         let store = self.cluster.runner.store.committed();
         let listed = BTreeSet::from_iter(
-            holders(&store, None, b"", usize::MAX)?.into_iter().map(|holder| holder.instance),
+            unerased(&store, None, b"", usize::MAX)?.into_iter().map(|unerased| unerased.instance),
         );
         let stored = as_stored(value);
         let rows = rows_with(&store, &|row| mentions(row, &stored))?;
 
         let instance_of = |(table, key): &(Table, Vec<u8>)| {
-            let key = if *table == Table::SagaHistory { keys::instance_of_history(key)? } else { key };
+            let key = &if *table == Table::SagaHistory { keys::instance_of(key) } else { key.clone() };
             keys::parse_saga(key).filter(|_| store.get(Table::Saga, key).is_ok_and(|row| row.is_some()))
         };
         let mut instances = BTreeSet::from_iter(rows.iter().filter_map(instance_of));

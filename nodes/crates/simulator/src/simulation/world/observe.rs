@@ -274,12 +274,12 @@ impl World<'_> {
     fn tell_transitions<'c>(&mut self, entries: impl Iterator<Item = (&'c [u8], &'c [u8])>) -> CheckResult {
         let mut stories = BTreeMap::new();
         for (entry_key, row) in entries {
-            let Some(instance_key) = keys::instance_of_history(entry_key) else { continue };
+            let instance_key = &keys::instance_of(entry_key)[..];
             let Some(key) = keys::parse_saga(instance_key) else { continue };
             let (tenant, _, id) = &key;
 
             // A new history does not continue the story of an earlier instance with the same id.
-            if entry_key == keys::saga_history(instance_key, 0) {
+            if keys::position_in_history(entry_key) == 0 {
                 stories.insert(key.clone(), InstanceStory::default());
             }
             let story = stories.entry(key.clone()).or_insert_with(|| self.story_so_far(&key));

@@ -111,7 +111,7 @@ impl World<'_> {
         if !self.simulation.has_saga_with_timers() || self.has_lost_messages() {
             return Ok(());
         }
-        let Some(instance_key) = keys::instance_of_history(entry_key) else { return Ok(()) };
+        let instance_key = &keys::instance_of(entry_key)[..];
         let Some(key) = keys::parse_saga(instance_key) else { return Ok(()) };
         let Some(instance) = self.observed.instances.get(&key) else { return Ok(()) };
         let (tenant, saga, id) = &key;
@@ -119,7 +119,7 @@ impl World<'_> {
 
         let stored_at = self.order.stored_at(tenant, &entry);
         let timeline = self.order.timelines.entry(key.clone()).or_default();
-        if entry_key == keys::saga_history(instance_key, 0) {
+        if keys::position_in_history(entry_key) == 0 {
             *timeline = Timeline::new(instance.earlier_runs() > 0);
         }
 

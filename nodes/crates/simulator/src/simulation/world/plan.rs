@@ -10,7 +10,7 @@ use crate::cluster::NodeId;
 use crate::simulation::Simulation;
 use cloudlysis_core::CollectTree;
 use cloudlysis_core::manifest::{App, Deployment};
-use cloudlysis_core::plan::forms::Forms;
+use cloudlysis_core::plan::shapes::Shapes;
 use cloudlysis_core::plan::{Finding, History, Plan, Planner, Section, Severity, StoredEvent};
 use cloudlysis_core::saga::Instance;
 use cloudlysis_core::saga::queries::open_work::{OpenDefinition, OpenWork};
@@ -101,7 +101,7 @@ impl World<'_> {
     }
 
     fn plan(&self, next: &App, work: &OpenWork) -> CheckResult<Plan> {
-        let mut forms = Forms::default();
+        let mut forms = Shapes::default();
         let mut histories = BTreeMap::<Key, Vec<StoredEvent>>::new();
         for (seq, message) in self.events_from(1)? {
             forms.add(seq, &message);
@@ -173,7 +173,7 @@ fn deployment(plan: &Plan, [active, next]: [&App; 2], work: OpenWork) -> Deploym
     let stored = match Verdict::of(plan) {
         Verdict::Clean | Verdict::Warns => plan.deployment(active, next, next.version()),
         Verdict::Stops => {
-            let uncounted = Planner::new(active, next, &Forms::default()).finish(&without_instances(work));
+            let uncounted = Planner::new(active, next, &Shapes::default()).finish(&without_instances(work));
             uncounted.deployment(active, next, next.version())
         }
     };

@@ -7,7 +7,7 @@ use crate::simulation::format::Collection;
 use crate::simulation::payloads;
 use crate::simulation::story::Violation;
 use cloudlysis_core::effect::Responded;
-use cloudlysis_core::manifest::{EffectDef, EffectRequest, Meaning};
+use cloudlysis_core::manifest::{EffectDef, EffectRequest, StatusClass};
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas, Program as _};
 use cloudlysis_io_sim::rng::Rng;
 use serde_json::{Value, json};
@@ -112,11 +112,11 @@ impl World<'_> {
 }
 
 fn success_status(def: &EffectDef) -> u16 {
-    status_with(def, Meaning::Succeeded).unwrap_or(200)
+    status_with(def, StatusClass::Succeeded).unwrap_or(200)
 }
 
 fn failure_status(def: &EffectDef) -> u16 {
-    status_with(def, Meaning::Failed).unwrap_or(422)
+    status_with(def, StatusClass::Failed).unwrap_or(422)
 }
 
 /// The HTTP status in a JSON value.
