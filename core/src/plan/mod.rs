@@ -2,7 +2,7 @@
 //!
 //! | module | compares the next application with |
 //! |---|---|
-//! | [`shapes`], `events` | examples of each form of the stored events, and the histories of some aggregates |
+//! | [`shapes`], `events` | examples of each shape of the stored events, and the histories of some aggregates |
 //! | `instances` | the definitions of open instances |
 //! | `moves`, `meanings`, `requests`, `values` | the active one, for changes that keep all names and types |
 //! | `parts` | the active application: its programs, views, effects, unique values and interfaces |
