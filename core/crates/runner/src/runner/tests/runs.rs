@@ -357,3 +357,20 @@ fn waiting_messages_keep_their_order_in_the_format_of_an_earlier_release() {
     assert_eq!(number(&world), 4);
     assert_eq!(world.harness.store.table(Table::SagaHeld).count(), 0);
 }
+
+#[test]
+fn a_waiting_start_that_a_deployment_has_removed_becomes_a_dead_letter() {
+    let with_second_start = RUNS
+        .replace("correlate: {", "correlate: { order.order_confirmed: event.payload.parcel,")
+        .replace("[order.order_placed]", "[order.order_placed, order.order_confirmed]");
+    let mut world =
+        World::with_odd_saga(&format!("{with_second_start}  order.order_confirmed: {{ set: {{ n: 9 }} }}\n"));
+    world.send_to_run("o-1", &[START], &json!(2));
+    world.send_to_run("o-2", &[START], &json!(3));
+    world.send_to_run("o-3", &["order_confirmed"], &json!(4));
+
+    let mut world = world.restarted_with(RUNS);
+    world.kill_run();
+    world.kill_run();
+    assert_eq!(world.only_blocked_key().1.cause.kind, "unknown_saga");
+}

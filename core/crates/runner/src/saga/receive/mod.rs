@@ -173,7 +173,7 @@ impl Sagas {
         if runs::is_for_other_run(&definition, &instance, (happened, &reading), self.settings) {
             return self.leave_for_next_run(
                 key,
-                definition.is_started_by(&reading.trigger),
+                happened.starts || definition.is_started_by(&reading.trigger),
                 instance,
                 happened,
                 cx,

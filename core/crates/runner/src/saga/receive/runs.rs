@@ -52,8 +52,10 @@ pub(crate) fn is_for_other_run(
         reaction.is_ok_and(|reaction| !has_case(program, &reaction, &instance.state, event, gas_max))
     };
 
+    // A start that has waited through a deployment stays one, even if this definition does not know it.
     definition.has_many_runs
         && (definition.is_started_by(trigger)
+            || happened.starts
             || instance.is_of_earlier_run(happened)
             || (may_be_left && definition.on_event.get(trigger).is_some_and(has_no_case)))
 }
