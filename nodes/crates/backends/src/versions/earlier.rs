@@ -56,7 +56,8 @@ impl EarlierSagas {
     #[expect(clippy::option_option, reason = "the inner one is an entry of `known`")]
     fn read(&self, number: u32, deadline: Instant) -> Option<Option<SagaDefs>> {
         let (sender, receiver) = mpsc::channel();
-        let (versions, bucket) = (self.versions.clone(), Bucket(self.bucket.0.clone()));
+        let versions = self.versions.clone();
+        let bucket = Bucket(self.bucket.0.clone());
         let task = self
             .runtime
             .spawn(async move { sender.send(read_sagas(&versions, &bucket, number).await).is_ok() });
