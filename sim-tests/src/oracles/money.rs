@@ -224,7 +224,8 @@ impl Money {
                 if entry.decided.status != Status::Running.as_str()
                     && matches!(**trigger, Trigger::Event { .. }) => {}
             Received::Message { trigger, event } => {
-                self.on_message(turn, key, trigger, &upcast_payload(turn, trigger, event))?
+                let payload = upcast_payload(turn, trigger, event);
+                self.on_message(turn, key, trigger, &payload, is_migrated(changes, key))?
             }
             Received::Operator { verb, .. } if verb == "migrate" => self.on_migrated(turn, changes, key),
             Received::Operator { .. } | Received::NextCompensation | Received::Discard => {}
@@ -256,6 +257,7 @@ impl Money {
         key: &[u8],
         trigger: &Trigger,
         payload: &Value,
+        is_migrated: bool,
     ) -> Result<(), Violation> {
         let Some(id) = payload["order"].as_str() else { return Ok(()) };
         let Some(bill) = self.bills.get_mut(id) else { return Ok(()) };
@@ -280,8 +282,12 @@ impl Money {
             let run = Instance::read(&turn.rows, key).ok().flatten();
             let is_rebuilt =
                 carrier == Carrier::Event && bill.seq.is_some_and(|seq| Some(seq) <= self.lost_after);
-            let own_version =
-                run.as_ref().filter(|_| is_rebuilt).and_then(|run| bill.version_of(run, turn.editions));
+            let own_version = match &run {
+                _ if !is_rebuilt => None,
+                // The row has the definition to which this commit has migrated it.
+                _ if is_migrated => bill.sent_to,
+                run => run.as_ref().and_then(|run| bill.version_of(run, turn.editions)),
+            };
             bill.is_rebuilt_with_other_version |= is_rebuilt && own_version.is_none();
 
             let earlier = self.runs.insert(key.to_vec(), (id.to_owned(), own_version.unwrap_or(active)));
@@ -412,6 +418,13 @@ impl Money {
     }
 }
 
+/// Whether this commit migrates the instance in this row.
+fn is_migrated(changes: &[Change], key: &[u8]) -> bool {
+    entries(changes).flatten().any(|(own, entry)| {
+        own == key && matches!(&entry.received, Received::Operator { verb, .. } if verb == "migrate")
+    })
+}
+
 /// Whether two of the deployed versions differ in this part.
 fn differs<T: PartialEq>(editions: &Editions, part: impl Fn(&Payments) -> T) -> bool {
     let mut parts = editions.deployed.iter().map(|deployed| part(&deployed.version.payments));
@@ -425,11 +438,13 @@ fn revenue_of(rows: &dyn ReadTxn, tenant: &TenantId) -> Option<i64> {
 }
 
 /// The carriers that can cross from one version to another, each with the finding if its form has changed.
-const CROSSINGS: [(Carrier, Kind); 4] = [
+const CROSSINGS: [(Carrier, Kind); 6] = [
     (Carrier::ChildPayload, Kind::ChildPayload),
     (Carrier::JobResult, Kind::JobResult),
     (Carrier::ChildResult, Kind::ChildResult),
     (Carrier::Call, Kind::EffectPayload),
+    (Carrier::State, Kind::MigratedMeaning),
+    (Carrier::ChildState, Kind::MigratedMeaning),
 ];
 
 impl Bill {
