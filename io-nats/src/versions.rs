@@ -9,7 +9,7 @@
 //!
 //! The version that was written last is the active one.
 //!
-//! Limit: [`VERSION_BYTES_MAX`] for one version.
+//! Limits: [`VERSION_BYTES_MAX`] for one version. The oldest versions are removed when a bucket with a size is half full.
 
 use crate::bucket::make_bucket;
 use crate::client::{ApiResponse, JetStreamClient, MessageSelector};
@@ -22,7 +22,7 @@ use cloudlysis_core::wire::response::{PublishRefused, publish_outcome};
 use cloudlysis_core::{InjectedFaults, Outcome, Wall, json};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 use thiserror::Error;
 
 pub const BUCKET: &str = "APPLICATION";
@@ -31,6 +31,9 @@ const PREFIX: &str = "$KV.APPLICATION.";
 
 /// It is below the largest message that a NATS server accepts by default.
 pub const VERSION_BYTES_MAX: usize = 1_000_000;
+
+/// The versions that are never removed: the active one, and the target of a rollback.
+const VERSIONS_KEPT_MIN: u64 = 2;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Version {
@@ -126,6 +129,27 @@ impl Bucket {
             headers.append(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, "0");
         }
         self.write(&key_of(number), &headers, version).await
+    }
+
+    /// Removes the oldest versions until the bucket is at most half full.
+    pub async fn remove_old_versions(&self) -> Result<(), VersionsError> {
+        let filter = format!("{PREFIX}version.*");
+        let mut keep = u64::MAX;
+        while keep > VERSIONS_KEPT_MIN {
+            let info: Option<StreamInfo> =
+                result_of(self.0.api(&format!("STREAM.INFO.{STREAM}"), &Value::Null).await)?;
+            let is_too_full = |info: &StreamInfo| {
+                u64::try_from(info.config.max_bytes).is_ok_and(|max| max > 0 && info.state.bytes > max / 2)
+            };
+            let Some(info) = info.filter(is_too_full) else { break };
+
+            // The bucket also has a few other keys, so the first round may remove nothing.
+            let versions = keep.min(info.state.messages);
+            keep = (versions - versions.div_ceil(16)).max(VERSIONS_KEPT_MIN);
+            let request = json!({ "filter": filter, "keep": keep });
+            result_of(self.0.api::<Value>(&format!("STREAM.PURGE.{STREAM}"), &request).await)?;
+        }
+        Ok(())
     }
 
     pub async fn claims(&self, version: u32) -> Result<Claims, VersionsError> {

@@ -447,7 +447,8 @@ pub enum Saga {
     /// Migrate an instance to the current manifest of its saga.
     ///
     /// Without a migration, an instance uses the manifest with which it started. The migration is refused if the current
-    /// manifest does not handle the end of a step that is in flight, or cannot compensate a step that the old one can.
+    /// manifest does not handle the end of a step that is in flight, or cannot compensate a step that the old one can. It is also
+    /// refused if that manifest would have given the instance another state or other steps.
     Migrate {
         #[command(flatten)]
         node: NodeArguments,
@@ -459,6 +460,9 @@ pub enum Saga {
         /// Show whether the migration is possible and what the current manifest would have decided differently. Change nothing.
         #[arg(long)]
         dry_run: bool,
+        /// Migrate although the state or the steps of the instance may mean something else to the current manifest.
+        #[arg(long, conflicts_with = "dry_run")]
+        force: bool,
     },
     /// Let a stuck instance react again to the failure that it did not handle.
     ///

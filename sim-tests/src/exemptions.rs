@@ -12,23 +12,7 @@ pub type Expected = (Kind, Scenario, u64);
 
 /// The expected failures. A test fails if one of them no longer occurs, and prints a new seed if only this world has changed.
 pub const EXPECTED: &[Expected] = &[
-    (Kind::MigratedMeaning, Scenario::Calm, 62),
-    (Kind::MigratedName, Scenario::Services, 2_756),
-    (Kind::MigratedBack, Scenario::Operators, 119),
-    (Kind::MigratedTwice, Scenario::Operators, 279),
-    (Kind::ChildPayload, Scenario::Crashes, 163),
-    (Kind::ChildResult, Scenario::Everything, 461),
-    (Kind::JobResult, Scenario::Owners, 4_667),
-    (Kind::EffectPayload, Scenario::Network, 75),
-    (Kind::OldEvent, Scenario::Network, 2_355),
-    (Kind::NewEvent, Scenario::Everything, 4_511),
-    (Kind::UnknownEvent, Scenario::Crashes, 403),
-    (Kind::DeferredStart, Scenario::Cluster, 10_908),
-    (Kind::RenamedStartsAgain, Scenario::Services, 61_426),
     (Kind::RestoredCallsAgain, Scenario::Disaster, 483),
-    (Kind::WrongSum, Scenario::Services, 96),
-    (Kind::CarefulAmountRefused, Scenario::Services, 6),
-    (Kind::CarefulAmountBlocks, Scenario::Services, 4_956),
     (Kind::ResultChanges, Scenario::Cluster, 13_748),
     (Kind::CopiedEvent, Scenario::Operators, 839),
     (Kind::ViewKeepsErased, Scenario::Everything, 1),
@@ -99,22 +83,16 @@ pub struct Exemption {
 pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     // The tests of the exemptions below catch these.
     faults::DEAD_LETTER_DECIDES_UNSEEN,
-    faults::EFFECT_FOLLOWS_MANIFEST,
-    faults::MIGRATION_FORGETS_TIMERS,
-    faults::RESULT_FOLLOWS_MANIFEST,
-    faults::UNFIT_PROGRAM_RUNS,
     // Only the mutation tests of the outbox and of the runner catch these.
     faults::DEFERRED_TIMER_OVERTAKES,
+    faults::MIGRATION_FORGETS_TIMERS,
     faults::OUTBOX_LOOKS_AT_LAST,
     faults::SAGA_IGNORES_NEXT_RUN,
     faults::SAGA_RUN_TAKES_COPY,
 ];
 
-const DEPLOYED_ELSEWHERE: &str =
-    "The worlds of `simulate --deploy` have a fault for this invariant. These worlds check only the amounts.";
 const IN_ADAPTERS: &str = "The switch between versions is asynchronous code. The network simulation runs it, and has a fault for this invariant.";
 const NETWORK_SCENARIO: &str = "sim-tests/network/src/deployments.rs";
-const DEPLOYMENT_TESTS: &str = "nodes/crates/simulator/src/simulation/tests/deployments.rs";
 
 pub const EXEMPT_INVARIANTS: &[Exemption] = &[
     Exemption {
@@ -179,36 +157,6 @@ pub const EXEMPT_INVARIANTS: &[Exemption] = &[
         reason: IN_ADAPTERS,
         file: NETWORK_SCENARIO,
         test: "change_the_shop",
-    },
-    Exemption {
-        invariant: invariants::DEP_4,
-        reason: DEPLOYED_ELSEWHERE,
-        file: DEPLOYMENT_TESTS,
-        test: "a_call_in_doubt_that_follows_the_new_manifest_is_caught",
-    },
-    Exemption {
-        invariant: invariants::DEP_5,
-        reason: DEPLOYED_ELSEWHERE,
-        file: DEPLOYMENT_TESTS,
-        test: "a_job_that_follows_the_new_manifest_is_caught",
-    },
-    Exemption {
-        invariant: invariants::DEP_6,
-        reason: DEPLOYED_ELSEWHERE,
-        file: DEPLOYMENT_TESTS,
-        test: "a_result_that_follows_the_new_manifest_is_caught",
-    },
-    Exemption {
-        invariant: invariants::DEP_8,
-        reason: DEPLOYED_ELSEWHERE,
-        file: DEPLOYMENT_TESTS,
-        test: "a_migration_sets_its_timer_once_whatever_crashes",
-    },
-    Exemption {
-        invariant: invariants::DEP_9,
-        reason: DEPLOYED_ELSEWHERE,
-        file: DEPLOYMENT_TESTS,
-        test: "an_instance_that_repeats_a_moved_step_is_caught",
     },
     Exemption {
         invariant: invariants::DEP_10,

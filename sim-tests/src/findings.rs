@@ -29,13 +29,13 @@ macro_rules! kinds {
 }
 
 kinds! {
-    MigratedMeaning = "migrated-meaning", CONS_1, "a migrated instance reads its state with another meaning";
-    MigratedName = "migrated-name", CONS_1, "a migrated instance lacks a renamed field, and reads a default";
-    MigratedBack = "migrated-back", CONS_1, "after a rollback, an instance is migrated to a version that misreads its state";
-    MigratedTwice = "migrated-twice", CONS_1, "`migrate` converts a state that has the new form already";
+    MigratedMeaning = "migrated-meaning", DEP_8, "a migrated instance reads its state with another meaning";
+    MigratedName = "migrated-name", DEP_8, "a migrated instance lacks a renamed field, and reads a default";
+    MigratedBack = "migrated-back", DEP_8, "after a rollback, an instance is migrated to a version that misreads its state";
+    MigratedTwice = "migrated-twice", DEP_8, "`migrate` converts a state that has the new form already";
     ChildPayload = "child-payload", CONS_1, "a child misreads the payload of a parent of another version";
     ChildResult = "child-result", CONS_1, "a parent misreads the result of a child of another version";
-    JobResult = "job-result", CONS_1, "a saga misreads the result of a job of another version";
+    JobResult = "job-result", DEP_5, "a saga misreads the result of a job of another version";
     EffectPayload = "effect-payload", CONS_1, "an effect misreads the payload of a saga of another version";
     OldEvent = "old-event", CONS_1, "a saga misreads an event that an earlier version has stored";
     NewEvent = "new-event", CONS_1, "an open instance misreads an event of a later version";

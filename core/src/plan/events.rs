@@ -12,7 +12,7 @@ use super::places::Place;
 use super::shapes::{self, Shapes};
 use super::texts::Texts;
 use super::values::{self, ReplacedStrings};
-use super::{Finding, Section, Severity, meanings};
+use super::{Finding, Section, Severity};
 use crate::CollectTree;
 use crate::cel::Shape;
 use crate::manifest::{AggregateDef, App, ProjectionDef, Subject, UniqueValue};
@@ -355,11 +355,6 @@ impl<'a> EventChecks<'a> {
             let count = forms.values().sum();
             events += count;
             findings.extend(self.check_type(aggregate, event).map(|finding| finding.counting(count)));
-            findings.extend(
-                meanings::in_views(aggregate, event, [self.active, self.next])
-                    .into_iter()
-                    .map(|finding| finding.counting(count)),
-            );
 
             let is_tried =
                 |hash: &&str| self.tried.contains(&(aggregate.clone(), event.clone(), (*hash).to_owned()));
@@ -373,6 +368,7 @@ impl<'a> EventChecks<'a> {
             }
         }
 
+        findings.extend(self.replaced_events());
         if self.skipped_histories > 0 {
             let message =
                 format!("the histories of {} example(s): they are too large", self.skipped_histories);
@@ -390,6 +386,42 @@ impl<'a> EventChecks<'a> {
                 .counting(counts.values().sum())
                 .with_detail(&format!("; for example at sequence {first_seq}"))
         }));
+        findings
+    }
+
+    /// The events that are not stored yet, but can be until the switch, and in whose place a command writes another one.
+    fn replaced_events(&self) -> Vec<Finding> {
+        let stored: BTreeSet<_> =
+            self.forms.types().map(|(aggregate, event, _)| (aggregate, event)).collect_tree();
+
+        let mut findings = Vec::new();
+        for (name, before) in &self.active.aggregates {
+            let Some(after) = self.next.aggregates.get(name) else { continue };
+            for (command, program) in &before.commands {
+                let Some(successor) = after.commands.get(command) else { continue };
+                let [own, of_successor] = [program, successor].map(|program| program.event_types());
+
+                let is_lost = |event: &&Name| {
+                    own.contains(event.as_str())
+                        && after.event(event).is_none()
+                        && !stored.contains(&(name, *event))
+                };
+                let Some((lost, new)) =
+                    before.events.keys().find(is_lost).zip(of_successor.difference(&own).next())
+                else {
+                    continue;
+                };
+                let message = format!(
+                    "`{name}.{new}` replaces `{name}.{lost}`, which can be stored until the nodes switch"
+                );
+                let finding = Finding::new(Section::Events, Severity::Error, message);
+                findings.push(
+                    finding
+                        .at(Place::of(self.next, "aggregate", name, &["events", new]))
+                        .with_remedy(format!("give `{new}` `renamed_from: {lost}`, or keep the event")),
+                );
+            }
+        }
         findings
     }
 

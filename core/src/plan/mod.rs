@@ -3,8 +3,9 @@
 //! | module | compares the next application with |
 //! |---|---|
 //! | [`shapes`], `events` | examples of each shape of the stored events, and the histories of some aggregates |
-//! | `instances` | the definitions of open instances |
-//! | `moves`, `meanings`, `requests`, `values` | the active one, for changes that keep all names and types |
+//! | `review`, `moves`, `instances` | the definitions that open work has pinned |
+//! | `shared` | the active one, for shared fields that keep their names and types |
+//! | `hints`, `values` | the texts of the active one |
 //! | `parts` | the active application: its programs, views, effects, unique values and interfaces |
 //!
 //! Only what the change causes is reported. So each check also runs for the active application, and what it finds there is left
@@ -13,14 +14,15 @@
 //! - INV-DEP-7: after a plan without errors, no checked program meets a missing name or field. The simulator tests that.
 
 mod events;
+mod hints;
 mod histories;
 mod instances;
-mod meanings;
 mod moves;
 mod parts;
 mod places;
-mod requests;
+mod review;
 pub mod shapes;
+mod shared;
 #[cfg(test)]
 mod tests;
 mod texts;
@@ -28,9 +30,10 @@ mod unplanned;
 mod values;
 
 pub use histories::{History, StoredEvent, why_unreadable};
-pub use instances::{unfit_definitions, with_guards_after};
+pub use instances::unfit_definitions;
 pub use parts::changed_parts;
-pub use unplanned::{Scope, why_plan_is_needed};
+pub use review::review_definitions;
+pub use unplanned::{why_plan_is_needed, with_guards_after};
 
 use crate::InjectedFaults;
 use crate::manifest::{App, Deployment, UnfitPrograms};
@@ -39,12 +42,13 @@ use crate::saga::queries::open_work::OpenWork;
 use crate::wire::id::{Name, derive_hex};
 use events::EventChecks;
 use places::Place;
+use review::Reviewer;
 use serde::{Deserialize, Serialize};
 use shapes::Shapes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A version remembers where this number of definitions came from.
-const DEFINITIONS_MAX: usize = 2_000;
+/// A version remembers where this number of definitions came from, besides those in use.
+const DEFINITIONS_MAX: usize = 256;
 
 /// In the order in which a plan shows them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -164,11 +168,11 @@ impl Plan {
     /// What the next application has as this version, if all errors are accepted.
     #[must_use]
     pub fn deployment(&self, active: &App, next: &App, version: u32) -> Deployment {
-        let mut deployment = Deployment { version, ..active.deployment.clone() };
+        let mut deployment =
+            Deployment { version, renamed_fields: BTreeSet::new(), ..active.deployment.clone() };
         self.set_guards(&mut deployment);
 
-        deployment.renamed_fields.extend(requests::renamed([active, next], &self.findings));
-        deployment.renamed_fields = requests::in_force(deployment.renamed_fields, next);
+        deployment.strict_views.extend(active.views_losing_hidden_fields(next).cloned());
 
         for kind in &self.unclaimed {
             let names = parts::new_unique_values(active, next, kind).cloned();
@@ -186,8 +190,10 @@ impl Plan {
         let mut versions = Vec::from_iter(definitions.values().copied());
         versions.sort_unstable();
         let oldest = versions.iter().rev().take(DEFINITIONS_MAX).min().copied().unwrap_or_default();
-        definitions
-            .retain(|hash, since| *since >= oldest || next.sagas.values().any(|saga| saga.hash == *hash));
+        let is_used = |hash: &String| {
+            self.earlier.contains_key(hash) || next.sagas.values().any(|saga| saga.hash == *hash)
+        };
+        definitions.retain(|hash, since| *since >= oldest || is_used(hash));
         deployment
     }
 
@@ -252,7 +258,14 @@ impl<'a> Planner<'a> {
         let Self { active, next, events, faults } = self;
         let unclaimed = parts::with_new_unique_values(active, next);
 
-        let (mut of_instances, earlier) = instances::check(active, next, work);
+        let mut changed = active.changed_fields(next);
+        // Injected fault: shared fields are not compared.
+        if faults.has(faults::PLAN_IGNORES_SHARED_FIELDS) {
+            changed.clear();
+        }
+
+        let (mut of_instances, earlier) =
+            instances::check(&Reviewer { active, next, changed: &changed }, work);
         // Injected fault: the programs of open instances are not checked.
         if faults.has(faults::PLAN_IGNORES_INSTANCES) {
             of_instances.clear();
@@ -261,9 +274,9 @@ impl<'a> Planner<'a> {
         let mut findings = events.finish();
         findings.extend(of_instances);
         findings.extend(moves::held_events(active, next, work));
-        findings.extend(meanings::in_webhooks([active, next]));
-        findings.extend(requests::check([active, next], work));
-        findings.extend(meanings::in_filters([active, next]));
+        findings.extend(hints::in_webhooks([active, next]));
+        findings.extend(shared::check(active, next, &changed));
+        findings.extend(hints::in_filters([active, next]));
         findings.extend(parts::check(active, next, work, &unclaimed));
         findings.sort_by_key(|finding| (finding.section, finding.severity));
 

@@ -37,24 +37,7 @@ type Counts = BTreeMap<(WorkKind, Option<Trigger>), usize>;
 
 /// The moves that harm an instance of `earlier`, if it continues with the definition `continued`.
 pub(super) fn find(earlier: &SagaDef, continued: &SagaDef, active: &App, next: &App) -> Vec<Move> {
-    let is_other = |saga: &&SagaDef| saga.name != earlier.name;
-
-    // An earlier deployment may have added the other saga, and only this one migrates the instance.
-    let is_migrated_late =
-        continued.hash != earlier.hash && active.sagas.values().all(|saga| saga.hash != earlier.hash);
-
-    // For an open instance, the events that would start such a saga are in the past.
-    let comes_too_late = |saga: &SagaDef| {
-        (is_migrated_late || !active.sagas.contains_key(&saga.name))
-            && saga.starts_on_schedules.is_empty()
-            && saga.starts_on.is_subset(&earlier.starts_on)
-    };
     let successor = next.sagas.get(&earlier.name).map(AsRef::as_ref);
-
-    let before = count(roots(active).filter(is_other).chain([earlier]), active);
-    let mixed =
-        count(roots(next).filter(is_other).filter(|saga| !comes_too_late(saga)).chain([continued]), next);
-    let after = count(roots(next).filter(is_other).chain(successor), next);
 
     // Other steps move between other sagas.
     let own = count([earlier].into_iter(), next);
@@ -64,6 +47,27 @@ pub(super) fn find(earlier: &SagaDef, continued: &SagaDef, active: &App, next: &
         .chain(of_successor.keys())
         .filter(|key| own.get(key) != of_successor.get(key))
         .collect_tree();
+    if keys.is_empty() {
+        return Vec::new();
+    }
+
+    let is_other = |saga: &&SagaDef| saga.name != earlier.name;
+
+    // An earlier deployment may have added the other saga, and only this one migrates the instance.
+    let is_migrated_late = !continued.is_same_as(earlier)
+        && active.sagas.get(&earlier.name).is_none_or(|saga| !saga.is_same_as(earlier));
+
+    // For an open instance, the events that would start such a saga are in the past.
+    let comes_too_late = |saga: &SagaDef| {
+        (is_migrated_late || !active.sagas.contains_key(&saga.name))
+            && saga.starts_on_schedules.is_empty()
+            && saga.starts_on.is_subset(&earlier.starts_on)
+    };
+
+    let before = count(roots(active).filter(is_other).chain([earlier]), active);
+    let mixed =
+        count(roots(next).filter(is_other).filter(|saga| !comes_too_late(saga)).chain([continued]), next);
+    let after = count(roots(next).filter(is_other).chain(successor), next);
 
     // In reverse order, the counts of a step for events come before its total.
     let mut moves = Vec::<Move>::new();

@@ -10,6 +10,9 @@ use crate::saga::queries::open_work::{OpenEffects, OpenWork};
 use crate::wire::id::Name;
 use std::collections::{BTreeMap, BTreeSet};
 
+const READ_BOTH: &str = "wait until they have ended, or read both fields: `command.payload.?new.orValue(command.payload.?old.orValue(null))`";
+pub(super) const KEEP_ROLE: &str = "keep it in the `jobs` of a role until open work no longer needs it";
+
 pub(super) fn check(active: &App, next: &App, work: &OpenWork, unclaimed: &BTreeSet<Name>) -> Vec<Finding> {
     let unique = unclaimed.iter().map(|kind| {
         let message = format!("`{kind}` gets a unique value: commands that take a new one wait until the stored ones are claimed");
@@ -23,6 +26,7 @@ pub(super) fn check(active: &App, next: &App, work: &OpenWork, unclaimed: &BTree
     findings.extend(effects(active, next, work));
     findings.extend(unique);
     findings.extend(clients(active, next));
+    findings.extend(rights(active, next));
     findings.extend(new_limits(active, next));
     findings.extend(next.new_untyped_reads(active).into_iter().map(|(name, field)| {
         let message = format!(
@@ -30,7 +34,7 @@ pub(super) fn check(active: &App, next: &App, work: &OpenWork, unclaimed: &BTree
         );
         Finding::note(Section::Unchecked, message)
     }));
-    findings.extend((!active.aggregates.is_empty()).then(|| rollback(active, next)));
+    findings.extend(rollback(active, next).filter(|_| !active.aggregates.is_empty()));
     findings
 }
 
@@ -54,7 +58,7 @@ pub fn changed_parts(active: &App, next: &App) -> Vec<String> {
         .collect()
 }
 
-/// The names of the unique values that an existing aggregate type gets, or whose expressions change.
+/// The names of the unique values that an existing aggregate type gets, or that its stored events may give in another way.
 pub(super) fn new_unique_values<'a>(
     active: &'a App,
     next: &'a App,
@@ -62,11 +66,7 @@ pub(super) fn new_unique_values<'a>(
 ) -> impl Iterator<Item = &'a Name> + use<'a> {
     let both = active.aggregates.get(kind).zip(next.aggregates.get(kind));
     both.into_iter().flat_map(|(before, after)| {
-        after
-            .unique
-            .iter()
-            .filter(|(name, value)| before.unique.get(*name) != Some(value))
-            .map(|(name, _)| name)
+        after.unique.keys().filter(|name| !after.keeps_unique_value(name, before))
     })
 }
 
@@ -173,7 +173,9 @@ fn serving_views(active: &App, next: &App) -> Vec<Finding> {
 
 fn effects(active: &App, next: &App, work: &OpenWork) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for (name, OpenEffects { all, pinned, unfit, .. }) in &work.effects {
+    for (name, OpenEffects { all, pinned, unfit, with_default, kept, forbidden, missing_secret, .. }) in
+        &work.effects
+    {
         let Some(before) = active.effects.get(name) else { continue };
         let is_job = before.worker().is_some();
         let section = if is_job { Section::Jobs } else { Section::Effects };
@@ -185,31 +187,72 @@ fn effects(active: &App, next: &App, work: &OpenWork) -> Vec<Finding> {
                 .with_remedy("keep it until they have ended")
         };
 
+        if *all > 0 && loses_its_roles(name, active, next) {
+            let finding = error("has jobs, but no role may take them any more", next);
+            findings.push(finding.with_remedy(KEEP_ROLE));
+        }
+        if let Some(why) = missing_secret {
+            let finding = error("keeps an earlier definition for open work, which a runner cannot use", next)
+                .with_detail(&format!(": {why}"));
+            findings.push(finding.with_remedy(
+                "keep that secret until the work has ended, or give the effect `auto_migrate: true`",
+            ));
+        }
+        for target in forbidden {
+            let finding =
+                error(&format!("keeps calling `{target}` for open work, but `egress` lacks that"), next);
+            findings.push(finding.with_remedy("keep the target in `egress` until that work has ended, or give the effect `auto_migrate: true`"));
+        }
         findings.extend(match next.effects.get(name) {
+            _ if *all == 0 => None,
             None => Some(error("is removed, but some are not settled", active)),
             Some(after) if after.hash == before.hash => None,
             Some(after) if is_job && after.worker().is_none() => {
                 Some(error("loses its `worker`, but has jobs", next))
             }
             Some(_) if *unfit > 0 => {
-                let finding = error("cannot build its request from the payloads of calls that wait", next).counting(*unfit);
-                Some(finding.with_remedy(
-                    "wait until they have ended, or read both fields: `command.payload.?new.orValue(command.payload.?old.orValue(null))`",
-                ))
+                let finding = error("cannot build its request from the payloads of calls that wait", next);
+                Some(finding.counting(*unfit).with_remedy(READ_BOTH))
+            }
+            Some(after) if *with_default > 0 && !before.fields_beyond(after).is_empty() => {
+                let finding = error("reads other fields, so calls that wait would get a default", next);
+                Some(finding.counting(*with_default).with_remedy(READ_BOTH))
             }
             Some(_) if is_job => {
                 Some(Finding::note(section, format!("`{name}`: {pinned} open job(s) keep the earlier schema of their result")))
             }
             Some(_) => {
                 let message = format!(
-                    "`{name}`: {pinned} call(s) may have been sent, and are repeated unchanged; {} use the new definition",
-                    all - pinned
+                    "`{name}`: {pinned} call(s) may have been sent, and are repeated unchanged; {kept} keep the earlier definition; {} use the new one",
+                    all - pinned - kept
                 );
                 Some(Finding::note(section, message))
             }
         });
     }
     findings
+}
+
+/// Whether a role may take the jobs of an effect in the active application, and none in the next one.
+pub(super) fn loses_its_roles(effect: &Name, active: &App, next: &App) -> bool {
+    let has_role = |app: &App| app.roles.values().any(|role| role.may_take(effect));
+    next.effects.get(effect).is_some_and(|def| def.worker().is_some()) && has_role(active) && !has_role(next)
+}
+
+fn rights(active: &App, next: &App) -> Vec<Finding> {
+    let mut messages = Vec::new();
+    for (name, role) in next.roles.iter().filter(|_| !active.aggregates.is_empty()) {
+        let before = active.roles.get(name).map(|role| role.rights()).unwrap_or_default();
+        let after = role.rights();
+
+        let lost = before.keys().filter(|right| !after.contains_key(*right));
+        messages.extend(lost.map(|right| format!("role `{name}` loses {right}")));
+        messages.extend(after.iter().filter_map(|(right, rule)| match before.get(right) {
+            None => Some(format!("role `{name}` gains {right}")),
+            Some(earlier) => (earlier != rule).then(|| format!("role `{name}` has another rule for {right}")),
+        }));
+    }
+    messages.into_iter().map(|message| Finding::note(Section::Clients, message)).collect()
 }
 
 /// What clients can name, with the type of what they send or get.
@@ -310,8 +353,8 @@ fn new_limits(active: &App, next: &App) -> Vec<Finding> {
     findings
 }
 
-/// Until when the active version can read all stored events.
-fn rollback(active: &App, next: &App) -> Finding {
+/// Until when the active version can read all stored events. `None` if it always can.
+fn rollback(active: &App, next: &App) -> Option<Finding> {
     let mut unreadable = Vec::new();
     for (kind, aggregate) in &next.aggregates {
         for event in aggregate.events.keys() {
@@ -331,10 +374,6 @@ fn rollback(active: &App, next: &App) -> Finding {
         }
     }
 
-    let message = if unreadable.is_empty() {
-        "is possible, unless new or migrated instances are open and do not fit the earlier version".to_owned()
-    } else {
-        format!("may be refused once a new {} is stored", unreadable.join(" or "))
-    };
-    Finding::note(Section::Rollback, message)
+    let message = format!("may be refused once a new {} is stored", unreadable.join(" or "));
+    (!unreadable.is_empty()).then(|| Finding::note(Section::Rollback, message))
 }

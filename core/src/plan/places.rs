@@ -43,8 +43,18 @@ pub(super) fn manifest_of(app: &App, kind: &str, name: &Name) -> Value {
 }
 
 fn find<'a>(app: &'a App, kind: &str, name: &Name) -> Option<(&'a str, Node)> {
-    let files = app.sources.texts().iter().filter(|(file, _)| file.starts_with(kind));
-    let mut manifests = files.filter_map(|(file, text)| Some((file.as_str(), yaml::parse(file, text).ok()?)));
+    // The file usually has the name of its manifest. Then no other one is parsed.
+    let prefix = format!("{kind}s/{name}.");
+    let likely =
+        app.sources.texts().range(prefix.clone()..).take_while(|(file, _)| file.starts_with(&prefix));
+    let others = app
+        .sources
+        .texts()
+        .iter()
+        .filter(|(file, text)| file.starts_with(kind) && text.contains(name.as_str()));
+
+    let mut manifests =
+        likely.chain(others).filter_map(|(file, text)| Some((file.as_str(), yaml::parse(file, text).ok()?)));
     manifests
         .find(|(_, manifest)| entry(manifest, kind).is_some_and(|(_, own)| own.to_json() == name.as_str()))
 }

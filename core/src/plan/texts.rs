@@ -26,7 +26,7 @@ impl Manifest {
     }
 
     pub(super) fn of_definition(saga: &SagaDef) -> Self {
-        Self::new(serde_json::from_str(&saga.canonical).unwrap_or_default(), &Value::Null)
+        Self::new(saga.manifest(), &Value::Null)
     }
 
     fn new(value: Value, shared: &Value) -> Self {
@@ -52,15 +52,6 @@ impl Manifest {
             }
         }
         writers
-    }
-
-    /// The expressions of a program that read a field of its payload, or of the reply in it.
-    pub(super) fn readers_in(&self, program: &Value, field: &str) -> Texts {
-        let reads_field = |text: &&str| {
-            selections(text, "payload").chain(selections(text, "reply")).any(|own| own == field)
-        };
-        let readers = strings_in(program).filter(reads_field);
-        readers.flat_map(|text| self.with_definitions(text)).collect_tree()
     }
 
     /// A text, and the definitions that it uses.

@@ -1,107 +1,100 @@
 //! The part of a plan that a process makes by itself, when its folder changes.
 //!
-//! Most misfits of open work become dead letters or parked calls ([`with_guards_after`](super::with_guards_after)). Those here
-//! would give a wrong value without an error, so the process refuses the folder.
+//! | a change that may give a wrong value | result |
+//! |---|---|
+//! | a step moves, or a field that open instances read is removed | these instances get dead letters |
+//! | a shared field is written and read in another way, and open instances or a view have it | a process with all roles refuses the folder |
+//! | any other doubt about a shared field | a warning |
 //!
-//! Limit: a process must own both sides. If a runner refused a change that the aggregate nodes have taken, all new work would be
-//! wrong too.
+//! A single role never refuses. If a runner refused a change that the aggregate nodes have taken, all new work would be wrong too.
 
-use super::{instances, meanings, moves};
-use crate::manifest::{App, MisfitCause, SagaDef, WorkKind};
+use super::instances::possible_definitions;
+use super::review::Reviewer;
+use super::{Finding, shared};
+use crate::manifest::{App, Change, ChangedField, Hazard, HazardScope, SagaDef, StoredApp, Subject};
 use crate::saga::queries::open_work::OpenWork;
-use crate::{Halt, Now, ReadTxn};
+use crate::{Halt, ReadTxn};
 
-/// The roles that keep the earlier manifests if a folder is refused.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Scope {
-    Runner,
-    AllRoles,
+/// The application with which a runner continues after `before`, which its store has, and the doubts about that change. Its guards
+/// also outlast the first deployment.
+#[must_use]
+pub fn with_guards_after(before: &StoredApp, next: &App, work: &OpenWork) -> (App, Vec<Finding>) {
+    let mut deployment = next.deployment.clone();
+    for (hash, programs) in &before.deployment.unfit {
+        if work.definitions.contains_key(hash) && next.sagas.values().all(|saga| saga.hash != *hash) {
+            deployment.unfit.entry(hash.clone()).or_default().add_all(programs);
+        }
+    }
+
+    let is_changed = before.fingerprint() != next.fingerprint;
+    if !is_changed {
+        deployment.renamed_fields.extend(before.deployment.renamed_fields.iter().cloned());
+    }
+    let active = (is_changed && next.version() == 0).then(|| before.load(&next.zones, &next.natives).ok());
+    let Some(active) = &active.flatten() else { return (next.clone().deployed(deployment), Vec::new()) };
+
+    let mut changed = active.changed_fields(next);
+    let doubts = shared::check(active, next, &changed);
+    changed.retain(|field| field.change != Change::Rewritten);
+
+    let reviewer = Reviewer { active, next, changed: &changed };
+    for (hash, def) in earlier_definitions(active, next, work) {
+        let hazards = [reviewer.moved_steps(&def), reviewer.misread_fields(&def, &[])].concat();
+        for Hazard { program, message, .. } in
+            hazards.iter().filter(|hazard| hazard.scope == HazardScope::UntilMigrated)
+        {
+            deployment.unfit.entry(hash.clone()).or_default().add(program.as_ref(), message);
+        }
+    }
+    (next.clone().deployed(deployment), doubts)
 }
 
-/// Why the open work in a runner's store must not continue with `next`, unless a deployer accepts that.
+fn earlier_definitions(active: &App, next: &App, work: &OpenWork) -> Vec<(String, SagaDef)> {
+    let all = possible_definitions(active, next, work).into_iter();
+    let compiled = all.filter_map(|(hash, open)| Some((hash, open.compile(next).ok()?)));
+    compiled
+        .filter(|(_, def)| next.sagas.get(&def.name).is_none_or(|current| !def.is_same_as(current)))
+        .collect()
+}
+
+/// Why a process with all roles must not continue with `next`, unless a deployer accepts that. `txn` is of its runner.
 ///
 /// # Errors
 /// If the store cannot be read.
-pub fn why_plan_is_needed(
-    txn: &dyn ReadTxn,
-    active: &App,
-    next: &App,
-    scope: Scope,
-) -> Result<Option<String>, Halt> {
-    if active.fingerprint == next.fingerprint {
-        return Ok(None);
-    }
-
-    let work = OpenWork::definitions_in(txn)?;
-    let in_runner = changed_call(txn, active, next)?.or_else(|| changed_instance(&work, active, next));
-    let why =
-        in_runner.map(|why| format!("{why}, so open work could get a wrong value")).or_else(|| match scope {
-            Scope::Runner => None,
-            Scope::AllRoles => changed_between_roles(&work, active, next),
-        });
-
-    Ok(why.map(|why| {
-        format!("{why}: run the nodes with the earlier folder, and use `cloudlysis deploy`, which checks the stored data, and can accept a finding")
-    }))
-}
-
-/// A field with another meaning in a command, a result or an event. The store does not say which types of events exist.
-fn changed_between_roles(work: &OpenWork, active: &App, next: &App) -> Option<String> {
-    let mut findings = instances::other_meanings(active, next, work);
-    for (name, aggregate) in &active.aggregates {
-        findings.extend(
-            aggregate.events.keys().flat_map(|event| meanings::in_views(name, event, [active, next])),
-        );
-    }
-    findings.into_iter().next().map(|finding| finding.message)
-}
-
-/// A call can wait, or be parked, although its instance has finished.
-fn changed_call(txn: &dyn ReadTxn, active: &App, next: &App) -> Result<Option<String>, Halt> {
-    let changed = Vec::from_iter(active.sagas.values().flat_map(|saga| changed_fields(saga, active, next)));
+pub fn why_plan_is_needed(txn: &dyn ReadTxn, active: &App, next: &App) -> Result<Option<String>, Halt> {
+    let mut changed = active.changed_fields(next);
+    changed.retain(|field| !field.rereaders.is_empty());
     if changed.is_empty() {
         return Ok(None);
     }
 
-    // The time does not matter for the effects.
-    let unsettled = OpenWork::read(txn, Some(next), Now::default())?.effects;
-    let has_call = |receiver: &WorkKind| matches!(receiver, WorkKind::Effect { effect } if unsettled.contains_key(effect));
-    Ok(changed.into_iter().find(|(receiver, _)| has_call(receiver)).map(|(_, why)| why))
+    let work = OpenWork::definitions_in(txn)?;
+    let mut open = earlier_definitions(active, next, &work);
+    open.retain(|(hash, _)| work.definitions.get(hash).is_some_and(|open| open.instances > 0));
+
+    let is_mixed = |field: &&ChangedField| {
+        let is_in_view =
+            field.misread_by.is_some() && field.rereaders.iter().any(|reader| reader.kind == "projection");
+        is_in_view || open.iter().any(|(_, def)| mixes(def, field, active))
+    };
+    Ok(changed.iter().find(is_mixed).map(|field| {
+        format!(
+            "{} and read in another way, so work that has begun would mix both: run the nodes with the earlier folder, and use \
+             `cloudlysis deploy`, which checks the stored data, and can accept a finding",
+            shared::describe(field)
+        )
+    }))
 }
 
-fn changed_instance(work: &OpenWork, active: &App, next: &App) -> Option<String> {
-    work.definitions.values().filter(|open| open.instances > 0).find_map(|open| {
-        let saga = SagaDef::of_canonical(&open.canonical, open.types.as_deref(), &next.natives).ok()?;
-        let changed = changed_fields(&saga, active, next).pop().map(|(_, why)| why);
-        changed.or_else(|| lost_in_migration(&saga, active, next))
-    })
-}
+/// Whether an open instance would send the earlier form of a field, or misread the new one.
+fn mixes(def: &SagaDef, field: &ChangedField, active: &App) -> bool {
+    let is_rereader = field.rereaders.iter().any(|reader| reader.kind == "saga" && reader.name == def.name);
+    let reviewer = Reviewer { active, next: active, changed: std::slice::from_ref(field) };
+    let misreads =
+        || reviewer.misread_fields(def, &[]).iter().any(|hazard| hazard.scope != HazardScope::RepeatedStart);
 
-/// The effects and children for which a field probably has another meaning, each with a description.
-fn changed_fields<'s>(saga: &'s SagaDef, active: &App, next: &App) -> Vec<(&'s WorkKind, String)> {
-    let Some(successor) = successor_of(saga, next) else { return Vec::new() };
-
-    let mut found = Vec::new();
-    for (receiver, field) in meanings::in_steps(saga, successor, [active, next]) {
-        if matches!(receiver, WorkKind::Effect { .. } | WorkKind::Saga { .. }) {
-            let name = moves::describe(receiver);
-            let why =
-                format!("saga `{}`: `{field}` for {name} is now written and read in another way", saga.name);
-            found.push((receiver, why));
-        }
-    }
-    found
-}
-
-/// A migrated instance would read the default of an optional field.
-fn lost_in_migration(saga: &SagaDef, active: &App, next: &App) -> Option<String> {
-    successor_of(saga, next).filter(|successor| successor.auto_migrate)?;
-
-    let mut misfits = next.misfits_after_migration(saga, active).into_iter();
-    let lost = misfits.find(|misfit| matches!(misfit.cause, MisfitCause::LostField(_)))?;
-    Some(format!("saga `{}`: after the migration, {}", saga.name, lost.message))
-}
-
-fn successor_of<'a>(saga: &SagaDef, next: &'a App) -> Option<&'a SagaDef> {
-    next.sagas.get(&saga.name).map(AsRef::as_ref).filter(|successor| successor.hash != saga.hash)
+    let mut commands = def.steps().filter_map(|(_, kind)| kind.command());
+    let sends = commands
+        .any(|(aggregate, command)| field.subject == Subject::Command(aggregate.clone(), command.clone()));
+    sends || (is_rereader && misreads())
 }

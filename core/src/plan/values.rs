@@ -4,7 +4,7 @@
 //!   the rows of a view split.
 //! - An event gets a field, and commands calculate with it. For stored events they use its default, which only the author can judge.
 
-use super::meanings::{rewritten, state_of, written};
+use super::hints::{rewritten, state_of, written};
 use super::texts::{Manifest, Texts, files_in, parts_of, selections, split_at_quotes, strings_in};
 use crate::CollectTree;
 use crate::manifest::App;

@@ -257,6 +257,7 @@ fn config(app: &App) -> Config {
         listed_sources_max: cloudlysis_core::defaults::LISTED_SOURCES_MAX,
         inbox_steps_max: cloudlysis_core::runner::INBOX_STEPS_MAX,
         saga_versions: BTreeMap::new(),
+        current_pins: app.pins(),
         gas_max: cloudlysis_core::program::GAS_MAX_DEFAULT,
         fairness: fairness::Limits::default(),
         seed: 7,

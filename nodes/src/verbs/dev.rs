@@ -75,7 +75,7 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), VerbError> {
     let app = versions.latest();
     let plans = saved::Plans {
         deployments: Deployments::new(versions.clone(), broker.client.clone()),
-        work: Work { versions: versions.clone(), snapshots: stores.of_runner() },
+        work: Work { versions: versions.clone(), snapshots: stores.of_runner(), secrets: secrets.clone() },
     };
 
     let common = Common {

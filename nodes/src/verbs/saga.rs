@@ -41,11 +41,11 @@ pub(super) async fn run(command: Saga) -> Result<(), VerbError> {
         Saga::Kill { node, instance, because } => {
             operate(&node, &instance, Operation::SagaKill, Some(because.reason)).await
         }
-        Saga::Migrate { node, instance, dry_run: true, reason: _ } => {
+        Saga::Migrate { node, instance, dry_run: true, .. } => {
             saga_history::preview_migration(&node, &instance).await
         }
-        Saga::Migrate { node, instance, dry_run: false, reason } => {
-            operate(&node, &instance, Operation::SagaMigrate, reason).await
+        Saga::Migrate { node, instance, dry_run: false, reason, force } => {
+            operate_with(&node, &instance, Operation::SagaMigrate, &OperationBody { reason, force }).await
         }
         Saga::Retry { node, instance, because } => {
             operate(&node, &instance, Operation::SagaRetry, Some(because.reason)).await
@@ -106,8 +106,16 @@ async fn operate(
     operation: Operation,
     reason: Option<String>,
 ) -> Result<(), VerbError> {
-    let body = OperationBody { reason };
-    let response: NodeResponse<ChangedInstance> = call(node, operation, &arguments(instance), &body).await?;
+    operate_with(node, instance, operation, &OperationBody { reason, force: false }).await
+}
+
+async fn operate_with(
+    node: &NodeArguments,
+    instance: &SagaInstance,
+    operation: Operation,
+    body: &OperationBody,
+) -> Result<(), VerbError> {
+    let response: NodeResponse<ChangedInstance> = call(node, operation, &arguments(instance), body).await?;
 
     // A kill does not stop work that was already requested, so the operator is shown what is still open.
     let killed = if operation == Operation::SagaKill { Some(show(node, instance).await?) } else { None };

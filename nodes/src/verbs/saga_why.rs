@@ -54,6 +54,7 @@ pub(super) fn print_why(
         inbox,
         ignored_starts,
         parent,
+        definition,
         ..
     } = shown.read()?;
     let is_stuck = waits_for.iter().any(|item| matches!(item, WaitsFor::Cancel { .. }));
@@ -63,6 +64,9 @@ pub(super) fn print_why(
 
     if let Some(parent) = parent {
         print(&format!("  it is the step `{}` of {} {}", parent.work, parent.saga, cell(parent.id.as_str())));
+    }
+    if let Some(why) = definition.not_migrated {
+        print(&format!("  it keeps an earlier definition: {why}"));
     }
     let has_cause = |cause| causes.iter().any(|shown| shown.wait.cause == cause);
     if let Some(intervention) = intervention.as_ref().filter(|_| has_cause(WaitCause::NotRebuilt)) {

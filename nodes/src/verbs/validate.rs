@@ -13,6 +13,7 @@ use cloudlysis_io_nats::address::Address;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::connect::{Connection, Options};
 use cloudlysis_io_nats::discovery::discover;
+use cloudlysis_io_nats::versions::VERSION_BYTES_MAX;
 use cloudlysis_process::application::{self, ApplicationError, Diagnostics};
 use cloudlysis_simulator::Suite;
 use serde_json::{Value, json};
@@ -74,6 +75,11 @@ fn load(arguments: &ValidateArguments) -> Result<ValidApplication, ApplicationEr
     // A node still loads these, because earlier releases did.
     if let Some(errors) = warnings.take_certain() {
         return Err(ApplicationError::Diagnostics(errors));
+    }
+
+    let bytes = cloudlysis_core::json::encode(&app.stored()).len();
+    if bytes > VERSION_BYTES_MAX {
+        return Err(ApplicationError::TooLarge { path: folder.clone(), bytes, max: VERSION_BYTES_MAX });
     }
 
     warnings.append(application::unread_files(folder));

@@ -37,6 +37,9 @@ const FEATURES_OF_STEPS: [Feature; 9] = [
     Feature::Results,
 ];
 
+/// What [`Change::OtherId`] appends to the id of an item.
+pub(crate) const ID_SUFFIX: char = 'x';
+
 const STATES: [Carrier; 2] = [Carrier::State, Carrier::ChildState];
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -63,6 +66,10 @@ pub enum Change {
     Surcharge,
     /// The sagas of the bills set a field that nobody reads.
     Note,
+    /// The effect that charges a bill gets another URL.
+    MoveService,
+    /// A saga that finishes at once gets another `correlate`.
+    OtherId,
     /// With `renamed_from`.
     RenameBilled,
     RenameBilling,
@@ -94,6 +101,13 @@ pub enum Conversion {
 
 impl Change {
     pub fn draw(shape: &Shape, rng: &mut Rng) -> Self {
+        if shape.rng_of("small changes").one_in(8) && rng.one_in(2) {
+            return if shape.has(Feature::Erasures) && rng.one_in(2) {
+                Self::OtherId
+            } else {
+                Self::MoveService
+            };
+        }
         if rng.one_in(8) || !shape.has(Feature::Payments) {
             return Self::draw_for_steps(shape, rng);
         }
@@ -146,8 +160,9 @@ impl Change {
                 first != Carrier::Event
                     && (how != Conversion::Rename || !(first..=last).contains(&Carrier::JobResult))
             }
-            Self::Surcharge | Self::Note | Self::Edition => true,
-            Self::RenameBilled
+            Self::Surcharge | Self::Note | Self::MoveService | Self::Edition => true,
+            Self::OtherId
+            | Self::RenameBilled
             | Self::RenameBilling
             | Self::Redraw { .. }
             | Self::Steps(_)
@@ -181,6 +196,8 @@ impl fmt::Display for Change {
             }
             Self::Surcharge => f.write_str("raises the surcharge for new bills"),
             Self::Note => f.write_str("sets a field that nobody reads"),
+            Self::MoveService => f.write_str("gives the effect of the charge another URL"),
+            Self::OtherId => f.write_str("gives the saga `by_reply` another `correlate`"),
             Self::RenameBilled => f.write_str("renames the start event, with `renamed_from`"),
             Self::RenameBilling => f.write_str("renames the saga of the bills"),
             Self::Edition => f.write_str("writes another edition into states and rows"),
@@ -216,6 +233,7 @@ impl Version {
             }
             Change::Surcharge => next.payments.surcharge_cents += 100,
             Change::Note => next.payments.note = deployment,
+            Change::MoveService => next.payments.service_moved_by = deployment,
             Change::RenameBilled => next.payments.event_renamed_by.push(deployment),
             Change::RenameBilling => next.payments.saga_renamed_by = deployment,
             Change::Edition => next.edition += 1,
@@ -224,6 +242,7 @@ impl Version {
             | Change::Toggle(_)
             | Change::Rename { .. }
             | Change::RenameInState(_)
+            | Change::OtherId
             | Change::AutoMigrate => next.edits.push(change),
         }
         next
@@ -286,6 +305,13 @@ impl Version {
                 rename(&mut files, name, except);
             } else if let Change::RenameInState(name) = *edit {
                 sagas_without_migration(&mut files).for_each(|saga| rename_in_state(saga, name));
+            } else if *edit == Change::OtherId {
+                for saga in files.iter_mut().filter(|file| file.path == "sagas/by_reply.yaml") {
+                    saga.text = saga.text.replace(
+                        "asked: event.aggregate_id",
+                        &format!("asked: event.aggregate_id + '{ID_SUFFIX}'"),
+                    );
+                }
             } else if *edit == Change::AutoMigrate {
                 sagas_without_migration(&mut files)
                     .for_each(|saga| saga.text.push_str("auto_migrate: true\n"));

@@ -103,6 +103,8 @@ pub struct Payments {
     /// The numbers of the deployments that have renamed the start event, and the last one that has renamed the saga.
     pub(super) event_renamed_by: Vec<usize>,
     pub(super) saga_renamed_by: usize,
+    /// The last deployment that has changed the URL of the charge.
+    pub(super) service_moved_by: usize,
 }
 
 /// A name, after this deployment has changed it.
@@ -126,7 +128,7 @@ impl Payments {
 
     /// All that can change a charge.
     pub fn without_notes(&self) -> Self {
-        Self { note: 0, auto_migrated: Vec::new(), ..self.clone() }
+        Self { note: 0, service_moved_by: 0, auto_migrated: Vec::new(), ..self.clone() }
     }
 
     /// Whether it has the start event of another version, under that name or as `renamed_from`.
@@ -372,6 +374,10 @@ impl Writer<'_> {
         } else {
             "http://127.0.0.1:7070/payments/charges"
         };
+        let url = match self.payments.service_moved_by {
+            0 => url.to_owned(),
+            deployment => url.replace(":7070/", &format!(":7070/v{deployment}/")),
+        };
         let body = self.copy(Source { object: "command.payload", ..payload_of(Carrier::Call) }, None);
 
         let manifest = json!({
@@ -385,13 +391,14 @@ impl Writer<'_> {
 
     fn quote(&self) -> SourceFile {
         let field = self.payments.form(Carrier::JobResult).field();
-        let properties = json!({ "order": { "type": "string" }, field: { "type": "integer" } });
+        let properties = json!({ "order": { "type": "string" }, &field: { "type": "integer" } });
+        let required = Vec::from_iter(self.shape.rng_of("required quote").one_in(2).then_some(&field));
 
         let manifest = json!({
             "effect": QUOTE,
             "worker": { "heartbeat": "1s", "timeout": "4s" },
             "retry": { "backoff_ms": 50, "backoff_ms_max": 1_000 },
-            "schemas": { "response": { "type": "object", "properties": properties } },
+            "schemas": { "response": { "type": "object", "properties": properties, "required": required } },
         });
         file("effects/quote.yaml", &as_yaml(&manifest))
     }

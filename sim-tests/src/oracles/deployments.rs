@@ -6,12 +6,16 @@
 //! | these changes block no work, unless an operator migrates it | `careful-blocks`, `careful-amount-blocks` |
 //! | no instance of a random saga is blocked, if it was open during the plan (INV-DEP-7) | `clean-plan-blocks` |
 
-use super::Turn;
+use super::histories::entries;
+use super::{Turn, Violation};
 use crate::deployment::Deployment;
 use crate::findings::{Findings, Kind};
 use crate::generated::changes::{Change, Version};
 use crate::generated::payments::is_of_bills;
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters, Subject};
+use cloudlysis_core::manifest::{ProgramName, Trigger};
+use cloudlysis_core::registry::invariants;
+use cloudlysis_core::saga::history::{Entry, Received};
 use cloudlysis_core::saga::{Instance, keys};
 use cloudlysis_core::{ReadTxn, Table, plan};
 use cloudlysis_io_sim::store;
@@ -151,4 +155,32 @@ impl Deployments {
             Risk::Careless => {}
         }
     }
+}
+
+/// Checks INV-DEP-9: no history gets an entry from a program that the active version has marked as unfit.
+pub(super) fn check_unfit_programs(turn: &Turn<'_>, changes: &[store::Change]) -> Result<(), Violation> {
+    let unfit = &turn.editions.active().deployment.unfit;
+    if unfit.is_empty() {
+        return Ok(());
+    }
+
+    for entry in entries(changes) {
+        let (key, entry) = entry?;
+        let Received::Message { trigger, .. } = &entry.received else { continue };
+        // A commit can write earlier entries again, and a message without a program gets one too.
+        let has_acted = !entry.decided.work.is_empty() || !entry.decided.timers.is_empty();
+        let is_new = changes.iter().any(|change| {
+            let is_added = change.table == Table::SagaHistory && change.before.is_none();
+            is_added
+                && change.after.as_deref().and_then(|row| Entry::decode(row).ok()).as_ref() == Some(&entry)
+        });
+        let instance = Instance::read(&turn.rows, key).ok().flatten().filter(|_| has_acted && is_new);
+
+        let program = ProgramName::Reaction(Trigger::clone(trigger));
+        if let Some(why) = instance.and_then(|instance| unfit.get(&instance.definition)?.why(&program)) {
+            let detail = format!("{} runs `{program}`: {why}", String::from_utf8_lossy(key));
+            return Err(Violation::new(invariants::DEP_9, detail));
+        }
+    }
+    Ok(())
 }

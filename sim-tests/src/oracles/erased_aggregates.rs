@@ -10,6 +10,7 @@ use super::rows::unreadable;
 use super::{End, Turn, Violation};
 use crate::findings::{Findings, Kind};
 use crate::generated::Feature;
+use crate::generated::changes::ID_SUFFIX;
 use crate::generated::manifests::{ITEM, PLACES};
 use crate::generated::requests::{self, Request};
 use crate::node_id::NodeId;
@@ -178,7 +179,7 @@ pub(super) fn is_of_erased_item(instance: &[u8], logs: &Logs) -> bool {
 }
 
 fn is_erased(tenant: &TenantId, id: &str, logs: &Logs) -> bool {
-    let (Ok(kind), Ok(id)) = (ITEM.parse(), id.parse()) else { return false };
+    let (Ok(kind), Ok(id)) = (ITEM.parse(), id.trim_end_matches(ID_SUFFIX).parse()) else { return false };
     let key = AggregateKey { tenant: tenant.clone(), kind, id };
     logs.is_erased(&subject_of(&key))
 }

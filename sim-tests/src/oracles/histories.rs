@@ -105,6 +105,11 @@ fn undecided_work(change: &Change) -> Option<(TenantId, SagaRef, Target)> {
     Some((work.tenant.clone(), work.saga.clone(), target))
 }
 
+/// The number of the run in the row of an instance.
+fn run_in(row: Option<&Vec<u8>>) -> u64 {
+    row.and_then(|row| Instance::decode(row).ok()).map_or(1, |instance| instance.run())
+}
+
 /// The step that has this command.
 pub(super) fn target_of(command: &Command) -> Target {
     let Command { aggregate, id, name, mut payload, .. } = command.clone();
@@ -121,7 +126,12 @@ pub(super) fn target_of(command: &Command) -> Target {
 }
 
 impl Histories {
-    pub(super) fn on_changes(&mut self, changes: &[Change], logs: &Logs) -> Result<(), Violation> {
+    pub(super) fn on_changes(
+        &mut self,
+        changes: &[Change],
+        rows: &dyn ReadTxn,
+        logs: &Logs,
+    ) -> Result<(), Violation> {
         for (_, row) in written(changes, Table::Saga) {
             let instance = Instance::decode(row).map_err(|halt| unreadable(&halt))?;
             if let Some(parent) = instance.parent.filter(|_| instance.status.is_final()) {
@@ -141,6 +151,7 @@ impl Histories {
         }
 
         self.add_requests_of_replaced_runs(changes);
+        self.add_requests_of_equal_entries(changes, rows)?;
 
         for (_, row) in written(changes, Table::Outbox) {
             let Row { entry, .. } = Row::decode(row).map_err(|halt| unreadable(&halt))?;
@@ -152,15 +163,38 @@ impl Histories {
         Ok(())
     }
 
+    /// An entry of a new run can equal the one that it replaces, and then it is no change.
+    fn add_requests_of_equal_entries(
+        &mut self,
+        changes: &[Change],
+        rows: &dyn ReadTxn,
+    ) -> Result<(), Violation> {
+        let is_replaced = |change: &&Change| {
+            change.table == Table::Saga && run_in(change.after.as_ref()) > run_in(change.before.as_ref())
+        };
+        let is_changed =
+            |key: &[u8]| changes.iter().any(|change| change.table == Table::SagaHistory && change.key == key);
+
+        for Change { key, .. } in changes.iter().filter(is_replaced) {
+            let Some((tenant, ..)) = keys::parse_saga(key) else { continue };
+            let prefix = [key.as_slice(), b":"].concat();
+            for (_, row) in
+                Table::SagaHistory.rows(rows, &prefix).flatten().filter(|(key, _)| !is_changed(key))
+            {
+                for requested in Entry::decode(&row).map_err(|halt| unreadable(&halt))?.decided.work {
+                    self.demand_for(&tenant, &requested.work.target).requests += 1;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// A rebuild can replace a run in the commit in which that has requested work. Only its holds and parked effects show that.
     fn add_requests_of_replaced_runs(&mut self, changes: &[Change]) {
-        let run = |row: &Option<Vec<u8>>| {
-            row.as_ref().and_then(|row| Instance::decode(row).ok()).map_or(1, |row| row.run())
-        };
         let is_replaced = |tenant: &TenantId, step: &SagaRef| {
             let key = keys::saga(tenant, &step.saga, &step.correlation);
             let change = changes.iter().find(|change| change.table == Table::Saga && change.key == key);
-            change.is_some_and(|change| run(&change.after) > run(&change.before))
+            change.is_some_and(|change| run_in(change.after.as_ref()) > run_in(change.before.as_ref()))
         };
 
         for (tenant, step, target) in changes.iter().filter_map(undecided_work) {

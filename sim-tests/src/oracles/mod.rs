@@ -57,6 +57,7 @@ pub mod end;
 mod erased_aggregates;
 mod for_rows;
 mod histories;
+mod in_doubt;
 mod jobs;
 pub mod ledger;
 pub mod logs;
@@ -231,6 +232,7 @@ pub struct Oracles {
     histories: Option<Histories>,
     for_rows: for_rows::ForRows,
     leases: Leases,
+    in_doubt: in_doubt::Requests,
     pub(crate) operations: Operations,
     results: Results,
     marked: Marked,
@@ -267,6 +269,7 @@ impl Oracles {
             histories: (plan.application == Application::Generated).then(Histories::default),
             for_rows: for_rows::ForRows::default(),
             leases: Leases::default(),
+            in_doubt: in_doubt::Requests::default(),
             operations: Operations::of(plan),
             results: Results::of(plan),
             marked: Marked::of(plan),
@@ -294,7 +297,7 @@ impl Oracles {
 
         if turn.node.is_runner() {
             if let Some(histories) = &mut self.histories {
-                histories.on_changes(changes, &self.logs)?;
+                histories.on_changes(changes, &turn.rows, &self.logs)?;
                 self.for_rows.on_changes(changes)?;
                 self.money.on_changes(turn, changes)?;
                 for instance in self.deployments.on_changes(turn, changes, &mut self.findings) {
@@ -311,6 +314,7 @@ impl Oracles {
             self.results.on_changes(turn, changes, &self.logs, &mut self.findings)?;
             self.marked.on_changes(turn, changes, &self.logs, &mut self.findings)?;
             jobs::on_changes(turn, changes)?;
+            deployments::check_unfit_programs(turn, changes)?;
             self.receivers.on_changes(turn.now_ns, changes)?;
             // In the shop, operators replay old events.
             if self.histories.is_some() {
@@ -552,6 +556,7 @@ impl Oracles {
         }
         self.receivers.on_execute(now_ns, rows, &key, output)?;
         self.calls.on_execute(now_ns, output)?;
+        self.in_doubt.on_execute(rows, &key, output)?;
         if let Some((_, id)) = effect::keys::parse_effect(&key) {
             self.runs.on_execute(now_ns, &id, sagas, &mut self.findings);
         }

@@ -296,6 +296,9 @@ impl Money {
                 self.mixed.extend(earlier.map(|(other, _)| other).into_iter().chain([id.to_owned()]));
             }
 
+            // The next run can replace the history in the commit of the kill.
+            self.abandoned.remove(key);
+
             bill.instances.insert(key.to_vec());
             bill.has_started = true;
             bill.has_survived_loss |= bill.seq.is_some_and(|seq| Some(seq) <= self.lost_after);

@@ -10,6 +10,7 @@ use super::{End, Turn, Violation};
 use crate::findings::{Findings, Kind};
 use crate::generated::HIDE_RACES;
 use crate::generated::manifests::{RACING_SAGAS, WITH_SPARE_CHILD};
+use crate::generated::payments::{SETTLEMENT, is_of_bills};
 use crate::plan::WorldPlan;
 use cloudlysis_core::effect::{self, LedgerRow};
 use cloudlysis_core::outbox::{Body, Entry, Origin, Row, RowsPart};
@@ -221,7 +222,12 @@ impl Recovery {
         let exists = |key: &[u8]| matches!(Instance::read(rows, key), Ok(Some(_)));
         let is_listed =
             |key: &[u8]| placeholders_for(key, end.editions.deployed.len()).iter().any(|key| exists(key));
-        for key in self.open.keys().filter(|key| !exists(key) && !is_listed(key) && !is_excused(key)) {
+        let is_renamed = |key: &[u8]| under_other_names(key, end).iter().any(|key| exists(key));
+        for key in self
+            .open
+            .keys()
+            .filter(|key| !exists(key) && !is_listed(key) && !is_renamed(key) && !is_excused(key))
+        {
             let detail = format!("{} has vanished", key.escape_ascii());
             let is_in_all_versions = |saga: Name| {
                 end.editions.deployed.iter().all(|deployed| deployed.app.sagas.contains_key(&saga))
@@ -279,4 +285,16 @@ fn is_shown_by_last_command(key: &[u8], instance: &Instance) -> bool {
     let [call, command] = &instance.works[..] else { return false };
     let is_of_saga = keys::parse_saga(key).is_some_and(|(_, saga, _)| saga.as_str() == WITH_SPARE_CHILD);
     is_of_saga && call.handed_over && command.child.is_none() && command.state == WorkState::Done
+}
+
+/// The rows of an instance of the bills under the names that other versions give its saga. An event is rebuilt with the version that
+/// has stored it, but the lost runner may have read it after a renaming.
+fn under_other_names(key: &[u8], end: &End<'_>) -> Vec<Vec<u8>> {
+    let is_billing = |saga: &Name| is_of_bills(saga.as_str()) && saga.as_str() != SETTLEMENT;
+    let Some((tenant, _, id)) = keys::parse_saga(key).filter(|(_, saga, _)| is_billing(saga)) else {
+        return Vec::new();
+    };
+
+    let names = end.editions.deployed.iter().flat_map(|deployed| deployed.app.sagas.keys());
+    names.filter(|saga| is_billing(saga)).map(|saga| keys::saga(&tenant, saga, &id)).collect()
 }

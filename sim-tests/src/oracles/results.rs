@@ -1,4 +1,5 @@
 //! Checks INV-SAGA-21: when a run has finished, whoever asks for the result of its first event always gets the same one.
+//! INV-DEP-6 says that of deployments.
 
 use super::erased_aggregates::is_of_erased;
 use super::logs::Logs;
@@ -23,6 +24,8 @@ pub(super) struct Results {
     may_expire: bool,
     /// By row of an instance, and by the sequence of the first event of a run.
     finished: BTreeMap<Vec<u8>, BTreeMap<u64, Progress>>,
+    /// The number of versions at the last commit.
+    versions: usize,
 }
 
 impl Results {
@@ -31,6 +34,7 @@ impl Results {
             is_checked: plan.application == Application::Generated,
             may_expire: plan.retention_ms != RETENTION_MS_LONG,
             finished: BTreeMap::new(),
+            versions: 1,
         }
     }
 
@@ -67,6 +71,34 @@ impl Results {
                 self.finished.entry(change.key.clone()).or_default().insert(seq, progress);
             }
         }
+        self.check_deployment(turn, logs)
+    }
+
+    /// After a switch, asks for the results of all runs whose rows are still there.
+    fn check_deployment(&mut self, turn: &Turn<'_>, logs: &Logs) -> Result<(), Violation> {
+        let versions = turn.editions.deployed.len();
+        if std::mem::replace(&mut self.versions, versions) == versions {
+            return Ok(());
+        }
+
+        for key in self.finished.keys() {
+            let instance = Instance::read(&turn.rows, key).ok().flatten();
+            let Some(instance) = instance.filter(|instance| instance.status.is_final()) else { continue };
+            let Some(seq) = start_of(&instance) else { continue };
+            let is_plain = |message: EventMessage| {
+                message.events.len() == 1 && !logs.is_erased(&message.route().subject().to_string())
+            };
+            if !message_at(turn, seq).is_some_and(is_plain) {
+                continue;
+            }
+
+            let known = Progress::Started { status: instance.status, result: instance.result };
+            if let Some(progress) = progress_of(turn, key, seq).filter(|progress| *progress != known) {
+                let row = String::from_utf8_lossy(key);
+                let detail = format!("{row}: the result of event {seq} was {known:?}, and is {progress:?}");
+                return Err(Violation::new(invariants::DEP_6, detail));
+            }
+        }
         Ok(())
     }
 }
@@ -81,7 +113,14 @@ fn progress_of(turn: &Turn<'_>, key: &[u8], seq: u64) -> Option<Progress> {
     Some(progress)
 }
 
+/// `None` if an erasure has deleted it.
 fn message_at(turn: &Turn<'_>, seq: u64) -> Option<EventMessage> {
-    let stored = turn.broker.log(PlatformStream::AggregateEvents.name(), seq).ok()?.into_iter().next()?;
+    let stored = turn
+        .broker
+        .log(PlatformStream::AggregateEvents.name(), seq)
+        .ok()?
+        .into_iter()
+        .next()
+        .filter(|stored| stored.seq == seq)?;
     EventMessage::decode(&stored.subject, &stored.headers.to_headers(), &stored.payload, "").ok()
 }

@@ -129,7 +129,7 @@ impl World {
     fn draw_verb(&mut self, instance: InstanceState) -> Verb {
         let InstanceState { paused, is_irreversible, is_old } = instance;
         if is_old && self.random.operators.one_in(2) {
-            return Verb::Migrate { reason: reason() };
+            return Verb::Migrate { reason: reason(), force: false };
         }
         match self.random.operators.below(8) {
             0 if paused => Verb::Kill { reason: reason() },

@@ -16,7 +16,7 @@ use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::{Config, Input, Mode, Output, Runner, Source};
 use cloudlysis_io_sim::node::SimNode;
 use cloudlysis_io_sim::rng::Rng;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The complete runner, or only its part for sagas.
 pub(super) fn node(plan: &WorldPlan, editions: &Editions) -> SimNode<Runner> {
@@ -46,6 +46,7 @@ pub(super) fn set_application(config: &mut Config, app: &App) {
     if config.mode != Mode::Sagas {
         config.effects = app.effects.clone();
     }
+    config.current_pins = app.pins();
     config.view_sources = app.view_sources();
     config.is_deployed = app.version() > 0;
 }
@@ -83,6 +84,7 @@ fn runner_node(plan: &WorldPlan, editions: &Editions, id: NodeId, mode: Mode) ->
             cloudlysis_core::runner::INBOX_STEPS_MAX
         },
         saga_versions: BTreeMap::new(),
+        current_pins: BTreeSet::new(),
         fairness: plan.fairness,
         seed: plan.seed,
         faults: plan.injected,

@@ -19,6 +19,7 @@ use crate::oracles::Violation;
 use cloudlysis_core::effect::job::{JobRefusal, JobRequest, JobResponse, Report, TakenJob};
 use cloudlysis_core::effect::{Call, LedgerRow, Responded, keys};
 use cloudlysis_core::manifest::{EffectRequest, HttpRequest};
+use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::{Input, JobResponded, Runner};
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::{ReadTxn, Table};
@@ -168,6 +169,14 @@ impl World {
         let Some((worker, request)) = self.workers.requests.remove(&ticket) else { return Ok(()) };
         if let Ok(response) = &response {
             self.oracles.on_job_responded(&request, response)?;
+        }
+
+        if let (JobRequest::Report { effect, id, .. }, Err(JobRefusal::Invalid { detail, .. })) =
+            (&request, &response)
+            && effect.as_str() == QUOTE
+        {
+            let detail = format!("the result of {id} has the schema of its job, and is refused: {detail}");
+            return Err(Violation::new(invariants::DEP_5, detail));
         }
 
         let (JobRequest::Take { lease, .. } | JobRequest::Report { lease, .. }) = request;

@@ -46,7 +46,7 @@ fn operations(txn: &dyn ReadTxn) -> Vec<Operation> {
             Pause { reason: reason() },
             Resume,
             Cancel { reason: reason() },
-            Migrate { reason: reason() },
+            Migrate { reason: reason(), force: false },
             Kill { reason: reason() },
         ] {
             all.push(Operation::Saga(saga::Operation {

@@ -177,6 +177,11 @@ impl<'a> StoreCx<'a> {
         self.writes.delete(table, key);
     }
 
+    /// Stages the writes of a batch.
+    pub fn write_all(&mut self, batch: &WriteBatch) {
+        batch.iter().for_each(|write| self.writes.push(write));
+    }
+
     /// Asks the store to leave no copy on disk of what was deleted or replaced so far.
     pub fn remove_copies(&mut self, now: Now) {
         let stamp = [now.wall.as_ms().to_be_bytes(), now.mono.as_ns().to_be_bytes()].concat();

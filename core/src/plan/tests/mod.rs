@@ -12,8 +12,10 @@ use cloudlysis_machine::testkit::{MutationTests, injected_faults, test_mutations
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-const MUTATION_TESTS: MutationTests =
-    &[(faults::PLAN_IGNORES_INSTANCES, an_accepted_field_leaves_the_guard_of_the_others)];
+const MUTATION_TESTS: MutationTests = &[
+    (faults::PLAN_IGNORES_INSTANCES, an_accepted_field_leaves_the_guard_of_the_others),
+    (faults::PLAN_IGNORES_SHARED_FIELDS, a_field_gets_another_meaning_if_its_writer_and_its_reader_change),
+];
 
 const FILES: &str = "app: escrow
 ---
@@ -121,7 +123,7 @@ fn why_refused(app: &App) -> Option<String> {
     let first = app_with(&[]);
     let SagaDef { canonical, types, .. } = hold(&first);
     let mut earlier = SagaDef::of_canonical(canonical, types.as_deref(), &app.natives).expect("readable");
-    earlier.continue_beside(hold(app));
+    earlier.continue_beside(&app.sagas);
 
     let (aggregate, event) = ("job".parse().expect("a name"), "released".parse().expect("a name"));
     earlier.why_unfit(|| ProgramName::Reaction(Trigger::Event { aggregate, event })).map(|unfit| unfit.detail)
@@ -243,7 +245,7 @@ fn a_field_gets_another_meaning_if_its_writer_and_its_reader_change() {
     };
     for (writer, reader) in pairs {
         assert_eq!(errors(&[writer]) + &errors(&[reader]), "");
-        assert!(errors(&[writer, reader]).contains("in another way"), "{writer:?}");
+        assert!(errors(&[writer, reader]).contains("is computed differently"), "{writer:?}");
     }
 }
 
@@ -281,14 +283,14 @@ fn a_result_gets_another_meaning_if_its_writer_and_its_reader_change() {
         let active = app_with(&first);
         let is_found = |changes: &[_]| {
             let plan = plan_with(&active, &app_with(&[&first, changes].concat()), &work_of(&active, 1));
-            messages(&plan, Severity::Error).contains("`sum` from the step `book`")
+            messages(&plan, Severity::Error).contains("`sum` of")
         };
 
         let (writer, reader) = (("sum: 0", "sum: 100"), (" 7", " 700"));
         assert_eq!(
             [&[writer][..], &[reader], &[writer, reader]].map(is_found),
-            [false, false, true],
-            "{step}"
+            [false, false, !step.starts_with("saga")],
+            "{step}: only a child is pinned"
         );
     }
 }
@@ -324,15 +326,14 @@ fn only_an_upcast_of_a_field_gives_it_another_meaning() {
             ("released: {}", &upcast),
         ];
         let plan = plan_of(&app_with(&[]), &app_with(&changes), 1);
-        (messages(&plan, Severity::Error), why_refused(&deploy(&app_with(&[]), &changes, 1)))
+        messages(&plan, Severity::Error)
     };
 
-    let (errors, _) = change("{ net: = event.payload.net, fee: 0 }");
-    assert!(errors.contains("in another way"), "{errors}");
+    let errors = change("{ net: = event.payload.net, fee: 0 }");
+    assert!(errors.contains("is computed differently"), "{errors}");
 
-    let (errors, refusal) = change("{ net: = event.payload.net / 100, fee: 9 }");
+    let errors = change("{ net: = event.payload.net / 100, fee: 9 }");
     assert_eq!(errors, "");
-    assert!(refusal.is_some_and(|why| why.contains("`net` has another meaning")));
 }
 
 #[test]
@@ -358,7 +359,8 @@ fn stored_events_keep_a_replaced_string_and_lack_a_new_input() {
     assert_eq!(errors(&[], &[next_year]), "");
     assert!(errors(&[by_due], &[next_year]).contains("go to rows `2026-…` of `sums`"));
     assert!(errors(&[compares], &[next_year]).contains("no longer compare"));
-    assert_eq!(errors(&[by_due, compares], &[next_year, upcast]), "");
+    let converted = errors(&[by_due, compares], &[next_year, upcast]);
+    assert!(converted.lines().all(|error| error.contains("earlier version of `sums`")), "{converted}");
 
     let elsewhere = ("sum: 0", "sum: \"2026-01-01T00:00:00Z\"");
     assert!(errors(&[compares, elsewhere], &[next_year]).contains("no longer compare"));
@@ -476,7 +478,7 @@ fn the_serving_version_of_a_view_keeps_the_fields_for_which_it_has_defaults() {
     };
     assert!(errors_with("event.payload.?net.orValue(0)", "payout: 900").contains("would use its default"));
     assert_eq!(errors_with("event.payload.?net.orValue(0)", "payout: 900, net: 900"), "");
-    assert_eq!(errors_with("event.payload.net", "payout: 900"), "");
+    assert!(!errors_with("event.payload.net", "payout: 900").contains("would use its default"));
 }
 
 #[test]

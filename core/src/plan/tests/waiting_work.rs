@@ -1,7 +1,6 @@
 //! Changes that would give a wrong value to a call that waits, or to a run over rows, or would keep personal data.
 
 use super::{App, BTreeMap, OpenWork, Severity, SourceFile, app_with, messages, plan_with};
-use crate::plan::with_guards_after;
 use crate::saga::queries::open_work::OpenEffects;
 
 #[test]
@@ -23,54 +22,18 @@ fn an_optional_field_of_an_effect_is_renamed_in_two_steps() {
         let with_default = effect.uses_default_for(&serde_json::json!({ waiting: 500 })).into();
         let open = OpenEffects { all: 1, with_default, ..OpenEffects::default() };
         let work = OpenWork { effects: [(name.clone(), open)].into(), ..OpenWork::default() };
-        messages(&plan_with(active, next, &work), Severity::Error).contains("no longer reads `cents`")
+        messages(&plan_with(active, next, &work), Severity::Error).contains("would get a default")
     };
 
-    assert!(is_stopped(&old, &new, "amount"));
+    assert!(is_stopped(&old, &new, "cents"));
     assert!(is_stopped(
         &old,
         &app(r#""amount" in command.payload ? command.payload["amount"] : 0"#),
-        "amount"
+        "cents"
     ));
     assert!(!is_stopped(&old, &both, "cents"));
     assert!(is_stopped(&both, &new, "cents"));
     assert!(!is_stopped(&both, &new, "amount"));
-
-    let none = &OpenWork::default();
-    let is_guarded = |app: &App| app.effects.values().any(|effect| !effect.renamed_fields.is_empty());
-    let restarted = |before: &App, next| with_guards_after(&before.stored(), next, none);
-    let deployed = |active| new.clone().deployed(plan_with(active, &new, none).deployment(active, &new, 1));
-
-    assert!(is_guarded(&restarted(&old, &new)) && is_guarded(&restarted(&both, &new)));
-    assert!(is_guarded(&restarted(&restarted(&old, &new), &new)));
-    assert!(!is_guarded(&restarted(&restarted(&old, &new), &both)));
-    assert!(is_guarded(&deployed(&both)), "a call can be requested after the plan");
-    assert!(!is_guarded(&deployed(&old)), "the deployer has accepted it");
-}
-
-#[test]
-fn a_schedule_that_still_sends_the_old_name_gets_the_default() {
-    let app = |sent: &str, read: &str| {
-        let effect = format!(
-            "effect: pay\nhttp: {{ method: POST, url: 'https://pay.example', body: {{ cents: '= command.payload.?{read}.orValue(0)' }} }}"
-        );
-        let schedule =
-            format!("schedule: daily\ncron: '0 0 * * *'\neffect: {{ name: pay, payload: {{ {sent}: 5 }} }}");
-        let files = [
-            ("app.yaml", "app: escrow\negress: ['pay.example:443']"),
-            ("effects/pay.yaml", &effect),
-            ("schedules/daily.yaml", &schedule),
-        ];
-        let files = files.map(|(path, text)| SourceFile { path: path.to_owned(), text: text.to_owned() });
-        App::load(&files, &BTreeMap::new()).expect("valid manifests")
-    };
-    let is_guarded = |sent| {
-        let next =
-            with_guards_after(&app("cents", "cents").stored(), &app(sent, "amount"), &OpenWork::default());
-        next.effects.values().any(|effect| !effect.renamed_fields.is_empty())
-    };
-
-    assert_eq!(["amount", "cents"].map(is_guarded), [true, false]);
 }
 
 #[test]

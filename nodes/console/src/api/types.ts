@@ -158,7 +158,7 @@ export interface Instance extends InstanceKey {
   ignored_starts?: number;
   started_at?: number;
   ended_at: number | null;
-  definition: { reacts_by: string; today: string | null };
+  definition: { reacts_by: string; today: string | null; not_migrated?: string };
   state: unknown;
   result?: unknown;
   parent?: Parent;

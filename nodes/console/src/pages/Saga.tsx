@@ -6,7 +6,18 @@ import { SAGAS, type Instance, type Timeline } from "../api/types";
 import { Actions } from "../components/Action";
 import { Heading, Loaded, Notice, type PageProps } from "../components/layout";
 import { Table } from "../components/Table";
-import { Facts, Id, Json, RelativeLink, Status, Tenant, Time, TitledJson, InstanceStatus } from "../components/values";
+import {
+  Facts,
+  Id,
+  Message,
+  Json,
+  RelativeLink,
+  Status,
+  Tenant,
+  Time,
+  TitledJson,
+  InstanceStatus,
+} from "../components/values";
 import { count } from "../format";
 import { useResource } from "../resource";
 import { href } from "../route";
@@ -100,6 +111,9 @@ export function SagaPage({ parameters }: PageProps) {
                   Restarts: instance.restarts > 0 && instance.restarts,
                   Manifest:
                     instance.definition.today === instance.definition.reacts_by ? "current" : "an earlier version",
+                  "Not migrated": instance.definition.not_migrated && (
+                    <Message text={instance.definition.not_migrated} />
+                  ),
                   "Correlation id": <Id>{instance.correlation_id}</Id>,
                 }}
               />

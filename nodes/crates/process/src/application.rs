@@ -29,6 +29,9 @@ pub enum ApplicationError {
     /// Too many files for an application.
     #[error("{} contains more than {FILES_MAX} manifests: is it the folder of an application?", .0.display())]
     TooMany(PathBuf),
+    /// No version can have these files. A folder can.
+    #[error("{} has {bytes} bytes as JSON, but `deploy` takes at most {max}: split the application", path.display())]
+    TooLarge { path: PathBuf, bytes: usize, max: usize },
     /// The process cannot reload it.
     #[error("{} has changed: use `cloudlysis deploy`, or restart the processes, one after the other", .0.display())]
     Changed(PathBuf),
@@ -48,7 +51,10 @@ impl ApplicationError {
     pub fn to_json(&self) -> serde_json::Value {
         match self {
             Self::Diagnostics(diagnostics) => diagnostics.to_json(),
-            Self::Io { path, .. } | Self::TooMany(path) | Self::Changed(path) => serde_json::json!([{
+            Self::Io { path, .. }
+            | Self::TooLarge { path, .. }
+            | Self::TooMany(path)
+            | Self::Changed(path) => serde_json::json!([{
                 "file": path.to_string_lossy(), "line": 1, "column": 1,
                 "start": 0, "end": 0, "message": self.to_string(), "help": null,
             }]),

@@ -548,7 +548,11 @@ pub fn runner_with(
         proxy.clone(),
     );
 
-    let work = Work { versions: common.versions.clone(), snapshots: snapshots.clone() };
+    let work = Work {
+        versions: common.versions.clone(),
+        snapshots: snapshots.clone(),
+        secrets: common.secrets.clone(),
+    };
     task::spawn(work.clone().warn_of_unfit(current.subscribe()));
     let reloads = common.read.clone().map(|read| ReloadContext {
         read,

@@ -260,6 +260,10 @@ async fn warn_of_late_instances(
     let work = open_work(node, app).await?;
     for Finding { definition, message, .. } in hazards {
         let Some(open) = definition.as_ref().and_then(|hash| work.definitions.get(hash)) else { continue };
+        if open.instances == 0 {
+            continue;
+        }
+
         progress(&format!(
             "warning: {} instance(s) began after the plan, and may become blocked: {message}",
             open.instances

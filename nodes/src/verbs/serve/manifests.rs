@@ -17,7 +17,7 @@ use crate::verbs::VerbError;
 use cloudlysis_backends::admin::reload::{Read, why_not_reloadable};
 use cloudlysis_backends::versions::{Fault, Versions};
 use cloudlysis_core::manifest::{self, App, SourceFile};
-use cloudlysis_core::plan::{Scope, why_plan_is_needed};
+use cloudlysis_core::plan::why_plan_is_needed;
 use cloudlysis_core::runner::stored_app::{self, Row};
 use cloudlysis_core::{Halt, ReadTxn};
 use cloudlysis_io_nats::store::HeedStore;
@@ -118,7 +118,7 @@ impl<'f> Manifests<'f> {
         let why = if replaced.contains(&own.fingerprint) {
             Some("they have replaced those of this runner; `cloudlysis node reload` goes back".to_owned())
         } else {
-            read_store(store, |txn| why_not_reloadable(txn, &of_journal, &own, Scope::Runner))?
+            read_store(store, |txn| why_not_reloadable(txn, &of_journal, &own))?
         };
         let Some(why) = why else { return Ok(own) };
         tracing::warn!("this takeover keeps the manifests of the journal: {why}");
@@ -174,12 +174,12 @@ impl<'f> Manifests<'f> {
 }
 
 /// Refuses to start with a folder that would give the open work in this store a wrong value.
-pub(super) fn refuse_if_plan_is_needed(store: &HeedStore, own: &App, scope: Scope) -> Result<(), VerbError> {
+pub(super) fn refuse_if_plan_is_needed(store: &HeedStore, own: &App) -> Result<(), VerbError> {
     let stored = read_store(store, stored_app::read)?;
     let changed = stored.filter(|row| own.version() == 0 && row.app.fingerprint() != own.fingerprint);
     let Some(Ok(earlier)) = changed.map(|row| row.app.load(&own.zones, &own.natives)) else { return Ok(()) };
 
-    let why = read_store(store, |txn| why_plan_is_needed(txn, &earlier, own, scope))?;
+    let why = read_store(store, |txn| why_plan_is_needed(txn, &earlier, own))?;
     why.map_or(Ok(()), |why| Err(VerbError::Conflict(why)))
 }
 

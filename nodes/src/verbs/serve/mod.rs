@@ -20,7 +20,6 @@ use crate::cli::{Flags, NodeFlags, Serve};
 use cloudlysis_backends::versions::Versions;
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::manifest::App;
-use cloudlysis_core::plan::Scope;
 use cloudlysis_core::wire::jetstream::err_code;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::JetStreamClient;
@@ -241,9 +240,6 @@ async fn prepare(
     let has_checkpoints = node_store::has_checkpoints(store);
     check_streams(broker, versions, settings, has_checkpoints).await?;
     refuse_if_journal_exists(broker, settings).await?;
-    if settings.node() == NodeKind::Runner {
-        manifests::refuse_if_plan_is_needed(store, &versions.latest(), Scope::Runner)?;
-    }
 
     let placed = read_tenants(broker, settings, store).await?;
     let erased = erasure::find(broker).await;

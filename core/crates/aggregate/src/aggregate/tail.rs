@@ -16,6 +16,7 @@ pub struct TailReader {
     from_seq: u64,
     messages_max: usize,
     messages: Vec<StoredEvents>,
+    is_of_claim: bool,
 }
 
 impl TailReader {
@@ -25,7 +26,7 @@ impl TailReader {
 
     #[must_use]
     pub const fn new(from_seq: u64, messages_max: usize) -> Self {
-        Self { from_seq, messages_max, messages: Vec::new() }
+        Self { from_seq, messages_max, messages: Vec::new(), is_of_claim: from_seq == Self::LAST }
     }
 
     /// The sequence from which the next message is requested, or [`LAST`](Self::LAST).
@@ -37,14 +38,19 @@ impl TailReader {
     /// How many messages a consumer may read before the next request, if it is time for one.
     #[must_use]
     pub fn consumer_batch(&self) -> Option<usize> {
-        (self.messages.len() == ONE_BY_ONE_MAX).then(|| self.messages_max - ONE_BY_ONE_MAX)
+        // A consumer could not go back to an earlier claim.
+        (self.messages.len() == ONE_BY_ONE_MAX && !self.is_of_claim)
+            .then(|| self.messages_max - ONE_BY_ONE_MAX)
     }
 
     /// Takes the next message, or `None` if the leader has no more. Returns the tail when the reading ends.
     pub fn on_message(&mut self, message: Option<StoredEvents>) -> Option<Tail> {
-        if self.from_seq == Self::LAST
+        // A copy is only recognised after its original, which may be before the messages so far.
+        if self.is_of_claim
             && let Some(follows) = message.as_ref().and_then(Claim::predecessor)
+            && (self.from_seq == Self::LAST || follows + 1 < self.from_seq)
         {
+            self.messages.clear();
             self.from_seq = follows + 1;
             return None;
         }

@@ -14,7 +14,7 @@ use crate::values::types::Type;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// The definitions that the expressions of a file can use.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +25,7 @@ pub struct Definition {
     /// The number of parameters; `None` for a constant.
     parameters: Option<usize>,
     pub(crate) body: Body,
+    digest: OnceLock<u64>,
 }
 
 pub(crate) enum Body {
@@ -68,6 +69,21 @@ impl Definition {
         }
     }
 
+    /// An FNV-1a hash of its body, and of the definitions that it uses. A constant can be large, so it is computed once.
+    pub(crate) fn digest(&self) -> u64 {
+        *self.digest.get_or_init(|| {
+            let text = match &self.body {
+                Body::Json(json, _) => json.to_string(),
+                Body::Expression(parsed, source) => {
+                    format!("{source}{:?}", parsed.root.digests_of_definitions())
+                }
+            };
+            text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+                (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+            })
+        })
+    }
+
     /// Whether both have the same meaning, if the definitions that they use have.
     fn is_same(&self, other: &Self) -> bool {
         let has_same_body = match (&self.body, &other.body) {
@@ -105,7 +121,7 @@ impl Definitions {
     }
 
     fn insert(&mut self, name: &str, parameters: Option<usize>, body: Body) {
-        let definition = Definition { name: name.to_owned(), parameters, body };
+        let definition = Definition { name: name.to_owned(), parameters, body, digest: OnceLock::new() };
         Arc::make_mut(&mut self.0).insert(name.to_owned(), Arc::new(definition));
     }
 

@@ -88,7 +88,7 @@ pub struct NewDeadLetter<'m> {
     pub subject: &'m str,
     pub headers: &'m Headers,
     pub payload: &'m [u8],
-    /// The hash of the definition that could not apply it, if there is one.
+    /// The hash of the definition that could not apply it, or for which it is deferred.
     pub definition: Option<&'m str>,
 }
 
@@ -253,6 +253,8 @@ impl DeadLetters {
 
         for message in messages {
             cx.mark(if cause.is_some() { marks::DEAD_LETTER_PARKED } else { marks::DEAD_LETTER_FOLLOWED });
+            // A replay uses the current definition.
+            let message = &NewDeadLetter { definition: None, ..*message };
             let encoded = MessageRow::encode(message, now.wall, cause.take(), row.selection);
             cx.put(Table::DeadLetter, &key.row(row.next), &encoded);
             row.next += 1;

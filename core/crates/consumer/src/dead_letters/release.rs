@@ -70,6 +70,8 @@ pub struct ReleasedMessage {
     pub subject: String,
     pub headers: Headers,
     pub payload: Vec<u8>,
+    /// The hash of the definition for which it was deferred.
+    pub definition: Option<String>,
 }
 
 impl ReleasedMessage {
@@ -83,7 +85,7 @@ impl ReleasedMessage {
         for (name, value) in &record.headers {
             headers.append(name, value);
         }
-        let MessageRow { stream, stream_seq, stored_at, came_after, subject, .. } = record;
+        let MessageRow { stream, stream_seq, stored_at, came_after, subject, definition, .. } = record;
         Ok(Self {
             position,
             stream,
@@ -93,6 +95,7 @@ impl ReleasedMessage {
             subject,
             headers,
             payload: body.to_vec(),
+            definition,
         })
     }
 

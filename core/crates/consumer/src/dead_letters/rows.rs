@@ -56,6 +56,9 @@ pub(super) struct MessageRow {
     /// Present if an operator replaced the body.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) edited: Option<Edited>,
+    /// The hash of the definition for which a deferred message was read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) definition: Option<String>,
 }
 
 /// An operator replaced the body of a message.
@@ -113,6 +116,7 @@ impl MessageRow {
             cause,
             came_after,
             edited: None,
+            definition: message.definition.map(str::to_owned),
         };
         record.with(message.payload)
     }

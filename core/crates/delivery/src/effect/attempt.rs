@@ -260,7 +260,8 @@ impl Effects {
             let Some(position) = self.ready.pop_first() else { break };
             let Some(mut entry) = self.take_entry(position, cx.txn())? else { continue };
             let Some(definition) = self.definition_of(&entry.row).cloned() else {
-                self.hand_to_operator(entry, "the application does not define this effect", cx);
+                let reason = self.why_undefined(&entry.row);
+                self.hand_to_operator(entry, reason, cx);
                 continue;
             };
             if definition.worker().is_some() {
@@ -394,10 +395,6 @@ impl Effects {
             return;
         }
 
-        if let Some(reason) = super::definitions::why_unfit(&entry.row, definition) {
-            return self.hand_to_operator(entry, &reason, cx);
-        }
-
         let tenant = entry.tenant.clone();
         let command_id = entry.command_id.clone();
         let request = match self.build_request(&mut entry, definition) {
@@ -411,7 +408,7 @@ impl Effects {
         };
 
         // INV-EFF-1: the row says `Started` before the call is released.
-        self.definitions.pin(&mut entry.row, definition, cx);
+        entry.row.set_definition(definition);
         entry.set_not_before(None);
         entry.row.attempts += 1;
         entry.row.called_at.get_or_insert(now.wall);

@@ -112,7 +112,7 @@ impl Intervention {
 
 impl Call {
     pub(super) fn of(command: &EffectCommand, position: u64, arrival: Arrival) -> Self {
-        let EffectCommand { payload, saga, can_be_undone, follows_read, context, .. } = command;
+        let EffectCommand { payload, saga, can_be_undone, follows_read, pin, context, .. } = command;
         Self {
             position,
             payload: payload.clone(),
@@ -124,7 +124,8 @@ impl Call {
             progress: None,
             is_cancelled: false,
             not_before: None,
-            definition: None,
+            pin: pin.as_ref().map(|pin| pin.id.clone()),
+            definition: pin.as_ref().map(|pin| pin.definition.clone()),
         }
     }
 }
@@ -156,7 +157,10 @@ pub struct Call {
     /// The time until which its service has asked it to wait. It counts when the effect is read into memory again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_before: Option<Wall>,
-    /// The hash of the definition of its last attempt, or of its job.
+    /// The id of its [pin](cloudlysis_machine::wire::envelope::EffectPin).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pin: Option<String>,
+    /// The hash of the definition of its pin, of its last attempt, or of its job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definition: Option<String>,
 }

@@ -100,6 +100,7 @@ use cloudlysis_machine::wire::envelope::EffectResult;
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_manifest::manifest::{EffectDef, EffectRequest};
 use definitions::Definitions;
+pub use definitions::{Pins, stored_definition};
 use evicted::EvictedEffects;
 use job::Jobs;
 use registry::faults;
@@ -135,6 +136,7 @@ pub struct Limits {
 #[derive(Clone, PartialEq, Debug)]
 pub struct Config {
     pub definitions: BTreeMap<Name, Arc<EffectDef>>,
+    pub pins: Pins,
     pub limits: Limits,
     /// Gas limit for each evaluation of a manifest expression.
     pub gas_max: u64,

@@ -276,10 +276,11 @@ impl Effects {
             return finished(&entry.command_id);
         }
 
-        let current = self.config.definitions.get(&effect).filter(|current| {
-            self.has_earlier_definition(&entry.row)
-                || super::definitions::why_unfit(&entry.row, current).is_some()
-        });
+        let current = self
+            .config
+            .definitions
+            .get(&effect)
+            .filter(|current| self.definition_of(&entry.row).is_none_or(|own| own.hash != current.hash));
         let Some(current) = current.cloned() else { return unchanged(&entry.row, None, None) };
         if self.has_call_in_flight(&entry.row) {
             return conflict(format!(
@@ -288,7 +289,7 @@ impl Effects {
         }
 
         if !dry_run {
-            self.definitions.pin(&mut entry.row, &current, cx);
+            entry.row.set_definition(&current);
             entry.write(cx);
 
             // The row in memory is outdated, unless its position belongs to another effect by now.

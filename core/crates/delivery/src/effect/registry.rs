@@ -27,7 +27,9 @@ cloudlysis_machine::register! {
 
     faults: InjectedFault {
         EFFECT_KEY_PER_ATTEMPT = "EffectKeyPerAttempt", "every attempt of an effect has its own idempotency key";
-        EFFECT_FOLLOWS_MANIFEST = "EffectFollowsManifest", "a call in doubt and a job use the current definition of their effect";
+        EFFECT_IGNORES_PIN = "EffectIgnoresPin", "a call that has not begun uses the current definition, whatever its pin is";
+        EFFECT_FOLLOWS_MANIFEST = "EffectFollowsManifest", "a call in doubt uses the current definition of its effect";
+        JOB_FOLLOWS_MANIFEST = "JobFollowsManifest", "a job uses the current definition of its effect";
         EFFECT_FORGET_INTERRUPTED = "EffectForgetInterrupted", "a call that was interrupted by a crash is not counted as ambiguous";
         EFFECT_RETRY_AT_MOST_ONCE = "EffectRetryAtMostOnce", "an at-most-once effect is repeated after an attempt without a response";
         EFFECT_RETRY_IN_DOUBT = "EffectRetryInDoubt", "an at-most-once effect that may have been carried out is repeated although no operator allowed it";

@@ -66,6 +66,51 @@ impl Role {
     pub fn admin_verbs(&self) -> impl Iterator<Item = AdminVerb> {
         self.admin.keys().copied()
     }
+
+    /// What it may do, such as "the command `order.place`", each with a text that changes with its conditions.
+    #[must_use]
+    pub fn rights(&self) -> BTreeMap<String, String> {
+        let mut rights = BTreeMap::new();
+        for (kind, rules) in [("command", &self.commands), ("signal", &self.signals)] {
+            for (receiver, rules) in rules {
+                let condition = |rule: &Rule| {
+                    rule.when.as_ref().map(|when| when.assignment().into_formula().code).unwrap_or_default()
+                };
+                rights.extend(
+                    rules
+                        .iter()
+                        .map(|(name, rule)| (format!("the {kind} `{receiver}.{name}`"), condition(rule))),
+                );
+            }
+        }
+
+        let views = self.views.iter();
+        rights.extend(views.map(|(view, (_, rule))| {
+            (format!("the view `{view}`"), format!("{rule} {}", rule.allows_lists))
+        }));
+
+        let jobs = self.jobs.keys().map(|job| format!("the job `{job}`"));
+        let results = self.results.keys().map(|saga| format!("the results of `{saga}`"));
+        let verbs = self.admin.keys().map(|verb| format!("the admin right `{}`", verb.name()));
+        rights.extend(jobs.chain(results).chain(verbs).map(|right| (right, String::new())));
+        rights
+    }
+
+    #[must_use]
+    pub fn may_take(&self, job: &Name) -> bool {
+        self.jobs.contains_key(job.as_str())
+    }
+
+    pub(crate) fn hides_beyond(&self, view: &Name, row: &KnownFields) -> bool {
+        self.views.get(view.as_str()).is_some_and(|(_, rule)| rule.hides_beyond(row))
+    }
+
+    /// Lets its rule for a view hide the fields that `row` lacks.
+    pub(crate) fn show_only(&mut self, view: &Name, row: &KnownFields) {
+        if let Some((_, rule)) = self.views.get_mut(view.as_str()) {
+            *rule = Arc::new(RowRule::clone(rule).showing_only(row));
+        }
+    }
 }
 
 /// The names in the other manifests that a role can refer to.

@@ -4,7 +4,7 @@
 //! roles together never show a field of a row that neither shows alone.
 //!
 //! A rule that hides fields also hides those that the manifests of the gateway do not have. During a deployment, a projection
-//! node can have a hidden field under another name.
+//! node can have a hidden field under another name. After a hidden field was removed, all rules of its view do that.
 
 use super::branches::{self, Rule, RuleBranch};
 use super::{GAS_MAX, holds, variables};
@@ -27,7 +27,7 @@ pub struct RowRule {
     hide: Vec<String>,
     /// Otherwise a caller must know the id of a row. The gateway checks that.
     pub(crate) allows_lists: bool,
-    /// The fields of a row. `Any` if none is hidden.
+    /// The fields of a row. `Any` if it shows unknown ones.
     known: KnownFields,
     source: Value,
     /// The same as a string.
@@ -93,6 +93,17 @@ impl RowRule {
         self
     }
 
+    /// The same rule, which hides the fields that `row` lacks.
+    pub(crate) fn showing_only(mut self, row: &KnownFields) -> Self {
+        self.source["known"] = json!(row);
+        Self { known: row.clone(), text: self.source.to_string(), ..self }
+    }
+
+    /// Whether it hides a field that these rows do not have.
+    pub(crate) fn hides_beyond(&self, row: &KnownFields) -> bool {
+        self.hide.iter().any(|path| check_path(row, path).is_some())
+    }
+
     /// The rule with its definitions, for a projection node. That node may have other manifests than the gateway.
     #[must_use]
     pub fn source(&self) -> &str {
@@ -119,11 +130,11 @@ impl RowRule {
         }
 
         let has_errors = errors.iter().any(|error| !error.is_warning);
-        (!has_errors).then(|| Self { source: json, text: source.to_owned(), ..rule })
+        (!has_errors).then(|| Self { known, source: json, text: source.to_owned(), ..rule })
     }
 
     pub(super) const fn shows_everything(&self) -> bool {
-        self.rows.is_none() && self.hide.is_empty()
+        self.rows.is_none() && self.hide.is_empty() && matches!(self.known, KnownFields::Any)
     }
 
     /// Without `inputs`, for any caller.
@@ -209,7 +220,7 @@ impl RowRules<'_> {
         }
 
         // An unknown field may be a hidden one under another name.
-        if admitting.iter().all(|rule| !rule.hide.is_empty()) {
+        if admitting.iter().all(|rule| rule.known != KnownFields::Any) {
             remove_unknown(&mut row, &first.known);
         }
         Some(row)

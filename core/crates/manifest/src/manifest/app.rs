@@ -22,6 +22,7 @@ use super::parts::Parts;
 use super::projection::ProjectionDef;
 use super::saga::SagaDef;
 use super::schedule::ScheduleDef;
+use super::types::earlier::Today;
 use super::types::{Subject, Types};
 use super::variables::{Overrides, Variables};
 use super::version::Deployment;
@@ -75,6 +76,7 @@ pub struct App {
     pub roles: Roles,
     /// The types of its states, rows and payloads.
     pub types: Types,
+    pub(super) today: Today,
     /// The schemas in files, by path. Schemas of payloads can refer to them.
     pub schema_files: Arc<BTreeMap<String, Value>>,
     pub sources: SourceLines,
@@ -177,7 +179,7 @@ impl App {
         let (mut warnings, errors): (Vec<_>, Vec<_>) = errors.into_iter().partition(|entry| entry.is_warning);
         let Some(name) = header.name.filter(|_| errors.is_empty()) else { return Err(errors) };
 
-        let types = parts.link(overrides, &schema_files, header.requires_types, &mut warnings);
+        let (types, today) = parts.link(overrides, &schema_files, header.requires_types, &mut warnings);
         warnings.sort_by(|a, b| (&a.file, a.span.start).cmp(&(&b.file, b.span.start)));
         warnings.dedup();
         let (warnings, untyped): (Vec<_>, Vec<_>) = warnings.into_iter().partition(|entry| entry.is_warning);
@@ -200,6 +202,7 @@ impl App {
             webhooks: parts.webhooks.into_defs(),
             roles: Roles::new(),
             types,
+            today,
             schema_files,
             sources,
             definitions: shared,
@@ -211,6 +214,13 @@ impl App {
             warnings,
         };
         app.with_roles(&roles)
+    }
+
+    /// The ids of the pins of its sagas and schedules.
+    #[must_use]
+    pub fn pins(&self) -> BTreeSet<String> {
+        let of_sagas = self.sagas.values().map(|saga| saga.pin.id.clone());
+        of_sagas.chain(self.schedules.values().map(|schedule| schedule.pin.clone())).collect_tree()
     }
 
     /// The effects whose calls are jobs for workers.

@@ -27,13 +27,13 @@
 //! application.
 
 use super::address::Address;
+use super::egress::{self, Egress};
 use super::http_options::HttpOptions;
 use super::limits::{EffectLimits, KEY_BYTES_MAX, computed_key};
 use super::provider::Provider;
-use super::request::{EffectRequest, INPUTS};
+use super::request::{EffectRequest, INPUTS, why_forbidden};
 use super::schemas;
 use super::secret::SecretHeader;
-use super::version::RenamedField;
 use super::worker::WorkerOptions;
 use crate::cel::Variables;
 use crate::program::dag::Expression;
@@ -110,7 +110,7 @@ pub enum StatusClass {
 
 /// The service that an effect calls. Calls with the same upstream share a circuit breaker.
 #[derive(Clone, PartialEq, Debug)]
-enum Upstream {
+pub(super) enum Upstream {
     /// No service is called.
     Absent,
     /// The same for all calls.
@@ -124,7 +124,7 @@ enum Upstream {
 pub struct EffectDef {
     pub name: Name,
     pub(super) provider: Provider,
-    upstream: Upstream,
+    pub(super) upstream: Upstream,
     /// The timeout of one attempt, in milliseconds.
     pub timeout_ms: u64,
     pub delivery: Delivery,
@@ -135,8 +135,10 @@ pub struct EffectDef {
     pub response: Option<PayloadSchema>,
     /// The application has personal fields, so errors quote no values, and computed upstreams are forgotten soon.
     pub hides_values: bool,
-    /// Its part of [`Deployment::renamed_fields`](super::Deployment::renamed_fields).
-    pub renamed_fields: Vec<RenamedField>,
+    /// Open work always uses the current definition, whatever its pin is.
+    pub auto_migrate: bool,
+    /// It is in [`Deployment::renamed_fields`](super::Deployment::renamed_fields).
+    pub has_renamed_field: bool,
     pub(super) succeeded: Option<Vec<u16>>,
     pub(super) failed: Option<Vec<u16>>,
     /// The manifest and its types as JSON. The ledger stores it for the calls that must keep their request.
@@ -157,6 +159,7 @@ impl EffectDef {
         let limits = fields.optional("limits");
         let succeeded = fields.optional("succeeded");
         let failed = fields.optional("failed");
+        let auto_migrate = fields.optional("auto_migrate").is_some_and(|node| reader.flag(node));
         let response = schemas::read_only(fields.optional("schemas"), "response", reader);
         shared_definitions::accept(&mut fields);
         fields.finish(reader);
@@ -187,7 +190,8 @@ impl EffectDef {
             },
             response,
             hides_values: false,
-            renamed_fields: Vec::new(),
+            auto_migrate,
+            has_renamed_field: false,
             succeeded,
             failed,
             stored: String::new(),
@@ -313,6 +317,15 @@ impl EffectDef {
     /// The target in the form that [`Egress`](super::Egress) uses; `None` if an expression computes it.
     pub(super) fn target(&self) -> Option<String> {
         self.provider.target()
+    }
+
+    /// Its target, if that is fixed, and `egress` does not allow it.
+    #[must_use]
+    pub fn forbidden_target(&self, egress: &Egress) -> Option<String> {
+        self.target().filter(|target| match target.strip_prefix(egress::NATS) {
+            Some(subject) => !egress.allows_subject(subject),
+            None => self.literal_url().is_none_or(|url| why_forbidden(url, egress).is_some()),
+        })
     }
 
     /// The headers that contain secrets.

@@ -76,6 +76,10 @@ impl SagaProgram {
 }
 
 impl Native {
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
     fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
         let mut fields = Fields::of(node, "native program", reader);
         let name_node = fields.required(NATIVE, reader)?;

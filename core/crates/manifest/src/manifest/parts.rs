@@ -5,8 +5,10 @@
 
 use super::aggregate::AggregateDef;
 use super::effect::EffectDef;
-use super::egress::{self, Egress};
+use super::egress::Egress;
+use super::flow::Flow;
 use super::http_options::HttpOptions;
+use super::pin::PinnedEffect;
 use super::projection::ProjectionDef;
 use super::renamed::EventNames;
 use super::request::why_forbidden;
@@ -177,7 +179,7 @@ impl Parts {
         schema_files: &Arc<BTreeMap<String, Value>>,
         requires_types: bool,
         warnings: &mut Vec<Diagnostic>,
-    ) -> Types {
+    ) -> (Types, Today) {
         let types = types::infer(self, &overrides.zones, requires_types, warnings);
         mistakes::check(self, &types, warnings);
         personal::check(self, &types, warnings);
@@ -206,15 +208,39 @@ impl Parts {
             .filter_map(|def| Some((def.name.clone(), def.response.clone()?)))
             .collect_tree();
         let step_sources = Arc::new(self.step_sources());
-        let today =
-            Today { types: Arc::new(types.clone()), zones: overrides.zones.clone(), ..Today::default() };
+        let today = Today {
+            types: Arc::new(types.clone()),
+            zones: overrides.zones.clone(),
+            flow: Arc::new(Flow::of(self)),
+            effects: Arc::new(
+                self.effects
+                    .defs()
+                    .map(|def| (def.name.clone(), (PinnedEffect::of(def), def.auto_migrate)))
+                    .collect_tree(),
+            ),
+            deployment: Arc::default(),
+        };
         for (_, _, def) in self.sagas.entries_mut() {
             def.today = today.clone();
             def.set_types(&responses, schema_files);
             def.names = names.clone();
             def.step_sources = Arc::clone(&step_sources);
         }
-        types
+
+        self.projections.entries_mut().for_each(|(_, _, def)| def.set_flow(&today.flow));
+        self.set_pins(&today.flow);
+        (types, today)
+    }
+
+    fn set_pins(&mut self, flow: &Arc<Flow>) {
+        self.schedules.entries_mut().for_each(|(_, _, def)| def.set_pin(flow));
+        self.sagas.entries_mut().for_each(|(_, _, def)| def.set_pin());
+
+        let children: BTreeMap<_, _> =
+            self.sagas.defs().map(|def| (def.name.clone(), def.as_child())).collect_tree();
+        self.sagas
+            .entries_mut()
+            .for_each(|(_, _, def)| def.pin_children(|child| children.get(child).cloned()));
     }
 
     fn step_sources(&self) -> StepSources {
@@ -339,12 +365,7 @@ impl Parts {
             }
 
             mistakes::check_shared_secrets(def, egress, target_span(node), &mut Reader::new(file, errors));
-            let Some(target) = def.target() else { continue };
-            let allowed = match target.strip_prefix(egress::NATS) {
-                Some(subject) => egress.allows_subject(subject),
-                None => def.literal_url().is_some_and(|url| why_forbidden(url, egress).is_none()),
-            };
-            if !allowed {
+            if let Some(target) = def.forbidden_target(egress) {
                 let message =
                     format!("`{target}` is not in `egress` of app.yaml, so every call would be refused");
                 let help = format!("`egress` allows {egress}");

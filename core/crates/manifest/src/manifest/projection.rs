@@ -11,6 +11,7 @@
 //!       set: { status: placed, sku: = event.payload.sku }
 //! ```
 
+use super::flow::Flow;
 use super::renamed::{EventNames, StoredEventNames};
 use super::types::stored::{self, StoredTypes};
 use super::{known_fields, schemas};
@@ -31,6 +32,7 @@ use cloudlysis_machine::wire::envelope::ERASED;
 use cloudlysis_machine::wire::id::{Name, derive_hex};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// Each index makes every change of a row slower.
 const INDEXES_MAX: usize = 16;
@@ -39,7 +41,7 @@ const EXPIRES: &str = "expires";
 
 /// What earlier definitions of a view need from the application.
 #[derive(Clone, Debug)]
-struct Environment(Zones, EventNames);
+struct Environment(Zones, EventNames, Arc<Flow>);
 
 /// Always equal: it is not a part of the definition.
 impl PartialEq for Environment {
@@ -161,7 +163,7 @@ impl ProjectionDef {
             expires,
             is_promoted_manually: promote == Some("manual"),
             manifest,
-            environment: Environment(reader.zones().clone(), EventNames::default()),
+            environment: Environment(reader.zones().clone(), EventNames::default(), Arc::default()),
             on,
             row,
             nested_row: known_fields::nested_in_rows(&programs),
@@ -240,14 +242,25 @@ impl ProjectionDef {
         self.names = names_of_view;
 
         // An earlier version may use other events, so it needs the names of all.
-        let Environment(_, all_names) = &mut self.environment;
+        let Environment(_, all_names, _) = &mut self.environment;
         *all_names = names.clone();
+    }
+
+    pub(super) fn set_flow(&mut self, flow: &Arc<Flow>) {
+        self.environment.2 = Arc::clone(flow);
+    }
+
+    /// A hash of how the application of this view writes the fields that one of its versions reads.
+    #[must_use]
+    pub fn fingerprint_of_inputs(&self, version: &Self) -> String {
+        let Environment(_, today, flow) = &self.environment;
+        flow.fingerprint_of_inputs(version, today)
     }
 
     /// Compiles the stored manifest of an earlier version. It keeps the upcasts in `names`. Earlier releases did not
     /// store these; then it gets those of today.
     pub fn earlier(&self, manifest: &Value, names: Option<&StoredEventNames>, hash: &str) -> Option<Self> {
-        let Environment(zones, today) = &self.environment;
+        let Environment(zones, today, _) = &self.environment;
         let node = Node::of_json(manifest);
         let mut errors = Vec::new();
         let types = StoredTypes::of_definition(&node)?;

@@ -12,8 +12,8 @@
 //! ```
 //!
 //! Aggregates, projections and sagas read an event with a former name like one with the current name. A saga instance that
-//! started with an earlier manifest uses the name of that time, and also receives events with the new name. So does an
-//! earlier version of a view, which keeps the upcasts with which it was built ([`StoredEventNames`]).
+//! started with an earlier manifest keeps the names and the upcasts of that time ([`StoredEventNames`]), and also receives events
+//! with the new name. So does an earlier version of a view.
 
 use super::aggregate::AggregateDef;
 use super::types::inputs;
@@ -71,6 +71,10 @@ impl Upcast {
 
         let program = compile_upcast(node.field(UPCAST_FIELD)?, &mut reader);
         errors.iter().all(|error| error.is_warning).then(|| Self { program, source: source.clone() })
+    }
+
+    pub(super) const fn program(&self) -> &DagProgram {
+        &self.program
     }
 
     pub(super) const fn reads_mut(&mut self) -> &mut Reads {
@@ -176,8 +180,8 @@ pub struct EventNames {
     pub hides_values: bool,
 }
 
-/// [`EventNames`] as they are stored with a version of a view.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+/// [`EventNames`] as they are stored with a version of a view, and with a pin.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct StoredEventNames {
     current: Vec<((Name, Name), Name)>,
     upcasts: Vec<((Name, Name), UpcastSource)>,

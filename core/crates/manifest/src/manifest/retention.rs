@@ -12,6 +12,8 @@
 //!                          └─────────── the next such event ◄── refused ◄────┘
 //! ```
 //!
+//! Its instances are always migrated. That moves their timers if `keep` has changed.
+//!
 //! Limit: `keep` is at most the longest timer.
 
 use super::aggregate::AggregateDef;
@@ -26,6 +28,9 @@ use cloudlysis_machine::wire::id::Name;
 use serde_json::{Value, json};
 
 pub(super) const FIELD: &str = "retention";
+/// The expression for the time of the timer has `keep` between these parts, in milliseconds.
+const DUE: [&str; 2] = ["= timestamp(event.timestamp) + duration('", "ms')"];
+const ERASE_ACCEPTED: &str = "erase_aggregate.accepted";
 const CONDITION: &str = "a `when` that holds only while the aggregate is finished";
 
 struct Retention {
@@ -39,8 +44,21 @@ struct Retention {
 /// The saga for the section `retention` of an aggregate, with its manifest.
 pub(super) fn saga(section: &Node, def: &AggregateDef, reader: &mut Reader<'_>) -> Option<(Node, SagaDef)> {
     let manifest = Node::of_json(&Retention::read(section, def, reader)?.manifest(&def.name));
-    let saga = SagaDef::read(&manifest, reader)?;
+    let mut saga = SagaDef::read(&manifest, reader)?;
+    saga.auto_migrate = true;
     Some((manifest, saga))
+}
+
+/// How long a saga keeps its aggregate, if it is that of a retention.
+pub(super) fn keep_ms_of(saga: &SagaDef) -> Option<u64> {
+    let (aggregate, _) = saga.starts_on.first().filter(|_| saga.name.as_str().ends_with(FIELD))?;
+    let manifest = saga.manifest();
+
+    let due = manifest["on_event"][manifest["starts_on"][0].as_str()?]["timers"][0]["at"].as_str()?;
+    let keep_ms = due.strip_prefix(DUE[0])?.strip_suffix(DUE[1])?.parse().ok()?;
+    (saga.name.as_str() == format!("{aggregate}_{FIELD}")
+        && manifest["on_event"].get(ERASE_ACCEPTED).is_some())
+    .then_some(keep_ms)
 }
 
 impl Retention {
@@ -66,12 +84,12 @@ impl Retention {
         let command = json!({ "aggregate": aggregate, "id": "= state.id", "name": self.command });
         let mut on_event = json!({
             "retention.fired": { "work": [{ "name": "erase_aggregate", "command": command }] },
-            "erase_aggregate.accepted": { "complete": true },
+            ERASE_ACCEPTED: { "complete": true },
             "erase_aggregate.refused": {},
             erased: { "complete": true },
         });
 
-        let due = format!("= timestamp(event.timestamp) + duration('{}ms')", self.keep_ms);
+        let due = DUE.join(&self.keep_ms.to_string());
         for event in &starts_on {
             on_event[event] =
                 json!({ "set": { "id": "= event.aggregate_id" }, "timers": [{ "name": FIELD, "at": due }] });

@@ -27,6 +27,7 @@
 
 use super::for_rows::{self, RowsDef};
 use super::native::{self, SagaProgram};
+use super::pin::Pin;
 use super::projection::event_key;
 use super::renamed::EventNames;
 use super::schemas::SagaSchemas;
@@ -85,14 +86,17 @@ pub struct SagaDef {
     pub searchable: Vec<String>,
     /// The manifest as JSON, without positions, comments and `searchable`. It is stored for the instances that start with it.
     pub canonical: String,
-    /// The hash of `canonical`. It is stored with every instance.
+    /// The hash of `canonical`. It is stored with every instance, and also covers a part of `pin`.
     pub hash: String,
-    /// What it needs of the types of its application, as JSON. It is stored beside `canonical`.
+    /// What it needs of the types of its application, and its pin, as JSON. It is stored beside `canonical`.
     pub types: Option<String>,
+    pub pin: Pin,
     pub names: EventNames,
     /// Earlier definitions get it from those of today.
     pub step_sources: Arc<StepSources>,
     pub(super) today: Today,
+    /// It is stored, and the current definition has another pin.
+    pub(super) is_earlier: bool,
     /// By program, the paths that it reads with `.?` or `has`, and that exist. They are stored with [`types`](Self::types).
     pub(super) found_fields: BTreeMap<String, BTreeSet<String>>,
     /// For an earlier definition: one such path of each program that does not exist today.
@@ -186,9 +190,11 @@ impl SagaDef {
             canonical,
             hash,
             types: None,
+            pin: Pin::default(),
             names: EventNames::default(),
             step_sources: Arc::default(),
             today: Today::default(),
+            is_earlier: false,
             found_fields: BTreeMap::new(),
             lost_fields: BTreeMap::new(),
             works,

@@ -73,6 +73,8 @@ pub struct ScheduleDef {
     pub jitter_ms: u64,
     /// A hash of the due times. If it changes, the progress of the schedule is reset.
     pub hash: String,
+    /// A hash of its payload. A call that waits follows a changed effect only while that stays the same.
+    pub pin: String,
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -188,6 +190,7 @@ impl ScheduleDef {
             catch_up,
             jitter_ms,
             hash,
+            pin: String::new(),
         };
 
         // Try the templates on an example, so that a mistake is found now and not when the schedule is due.

@@ -1,4 +1,4 @@
-//! The stored form of an effect. A call in doubt is repeated with it, also after a deployment.
+//! The stored form of an effect. Work that has begun keeps it after a deployment.
 //!
 //! That form is the manifest with its [`StoredTypes`], as JSON. An object is stored as a list of pairs, because the order of the
 //! fields in a form or a query is a part of the request.
@@ -50,13 +50,13 @@ impl EffectDef {
     /// Its request and the meaning of its responses, with the limits and the times of the current definition.
     #[must_use]
     pub fn with_limits_of(self, current: &Self) -> Self {
-        let Self { provider, delivery, response, succeeded, failed, stored, hash, .. } = self;
+        let Self { provider, upstream, delivery, response, succeeded, failed, stored, hash, .. } = self;
 
         let mut merged = current.clone();
         if delivery == Delivery::AtMostOnce {
             merged.delivery = delivery;
         }
-        (merged.provider, merged.response) = (provider, response);
+        (merged.provider, merged.upstream, merged.response) = (provider, upstream, response);
         (merged.succeeded, merged.failed) = (succeeded, failed);
         (merged.stored, merged.hash) = (stored, hash);
         merged

@@ -1,11 +1,10 @@
 //! The stored form of a saga. An instance keeps the definition with which it began, also after a deployment.
 //!
-//! That form is the manifest as JSON, with the definitions that it uses. Its [`StoredTypes`] are stored beside it, and are no
-//! part of its hash: they describe the events of today, and an earlier release can read the definition without them.
+//! That form is the manifest as JSON, with the definitions that it uses. Its [`StoredTypes`] and its pin are stored beside
+//! it. They are brought up to date while it is current, and an earlier release can read the definition without them.
 
 use super::types::stored::StoredTypes;
 use super::{SagaDef, SagaProgram, Trigger, WorkKind, WorkOutcome};
-use crate::program::dag::DagProgram;
 use crate::program::payload::PayloadSchema;
 use crate::program::reader::Reader;
 use crate::program::{Natives, Reads, shared_definitions};
@@ -13,7 +12,7 @@ use crate::source::yaml::Node;
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::{Name, derive_hex};
 use serde_json::Value;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 impl SagaDef {
     /// Reads a stored definition ([`canonical`](Self::canonical)) with its [`types`](Self::types).
@@ -47,6 +46,7 @@ impl SagaDef {
         definition.types = stored_types.map(str::to_owned);
         types.restore(definition.reads_mut());
         definition.found_fields = types.found_fields;
+        definition.pin = types.pin.unwrap_or_default();
         definition.set_schemas(&responses);
         Ok(definition)
     }
@@ -54,7 +54,7 @@ impl SagaDef {
     /// A hash of all that decides which instance an event starts.
     #[must_use]
     pub fn start_hash(&self) -> String {
-        let manifest: Value = serde_json::from_str(&self.canonical).unwrap_or_default();
+        let manifest = self.manifest();
         let parts = ["correlate", "starts_on", "runs", "define"].map(|field| manifest[field].to_string());
         derive_hex(&parts.each_ref().map(String::as_str))
     }
@@ -62,8 +62,7 @@ impl SagaDef {
     /// Whether an event that starts an earlier definition has another `correlate` in this one.
     #[must_use]
     pub fn has_other_ids_than(&self, earlier: &Self) -> bool {
-        let [before, after] =
-            [earlier, self].map(|def| serde_json::from_str::<Value>(&def.canonical).unwrap_or_default());
+        let [before, after] = [earlier, self].map(Self::manifest);
         earlier.starts_on.iter().any(|(aggregate, former)| {
             self.trigger(aggregate, former).is_some_and(|((_, event), _)| {
                 before["correlate"][format!("{aggregate}.{former}")]
@@ -72,67 +71,15 @@ impl SagaDef {
         })
     }
 
-    /// A field that its programs read, and that a migration has removed, or has left out although every new instance has it.
+    /// Whether only programs for messages that an earlier definition does not know can write this field of the state.
     #[must_use]
-    pub fn lost_in_migration<'a>(&'a self, before: &'a Value, after: &Value) -> Option<&'a str> {
-        let programs =
-            || self.on_event.values().chain(self.compensation.values()).filter_map(SagaProgram::as_written);
-        let is_missing = |field: &&str| after.get(field).is_none();
-
-        let earlier = before.as_object().into_iter().flatten().map(|(field, _)| field.as_str());
-        let removed = earlier
-            .filter(is_missing)
-            .find(|field| programs().any(|program| program.reads.names(&["state", field])));
-
-        let starts = self.on_event.iter().filter(|(trigger, _)| self.is_started_by(trigger));
-        let of_starts = starts
-            .map(|(_, start)| start.as_written().map(DagProgram::fields_always_set).unwrap_or_default());
-        let usual = of_starts.reduce(|all, others| &all & &others).unwrap_or_default();
-        let is_required = |field: &&str| programs().any(|program| program.reads.requires(&["state", field]));
-        removed.or_else(|| usual.into_iter().filter(is_missing).find(is_required))
-    }
-
-    /// The fields that its programs require, that a state lacks, and that an earlier definition never sets.
-    #[must_use]
-    pub fn new_fields_missing_in(&self, state: &Value, earlier: &Self) -> BTreeSet<&str> {
-        let programs =
-            self.on_event.values().chain(self.compensation.values()).filter_map(SagaProgram::as_written);
-        let required = programs.flat_map(|program| program.reads.required_fields("state"));
-
-        let is_new = |field: &&str| {
-            earlier.on_event.keys().all(|trigger| !earlier.fields_set_on(trigger).contains(field))
+    pub fn writes_only_later(&self, field: &str, earlier: &Self) -> bool {
+        let may_write = |program: &SagaProgram| {
+            program.as_written().is_none_or(|program| program.has_section("state") || program.may_set(field))
         };
-        required.filter(|field| state.get(field).is_none()).filter(is_new).collect_tree()
-    }
-
-    /// The fields that it may have set, if it had got these messages instead of `earlier`. That includes its new steps after them.
-    #[must_use]
-    pub fn fields_set_after(&self, received: &BTreeSet<Trigger>, earlier: &Self) -> BTreeSet<&str> {
-        let mut unvisited = self.outline().on_event;
-        let mut pending =
-            Vec::from_iter(received.iter().filter(|trigger| earlier.on_event.contains_key(trigger)));
-
-        let mut fields = BTreeSet::new();
-        while let Some(trigger) = pending.pop() {
-            let Some(program) = unvisited.remove(trigger) else { continue };
-            fields.extend(self.fields_set_on(trigger));
-
-            let is_new_step = |work| program.steps.contains(work) && !earlier.works.contains_key(work);
-            pending.extend(
-                self.on_event
-                    .keys()
-                    .filter(|end| matches!(end, Trigger::Work { work, .. } if is_new_step(work))),
-            );
-        }
-        fields
-    }
-
-    fn fields_set_on(&self, trigger: &Trigger) -> BTreeSet<&str> {
-        self.on_event
-            .get(trigger)
-            .and_then(SagaProgram::as_written)
-            .map(DagProgram::fields_set)
-            .unwrap_or_default()
+        let is_known =
+            |trigger: &Trigger| earlier.on_event.contains_key(trigger) || self.is_started_by(trigger);
+        !self.on_event.iter().any(|(trigger, program)| is_known(trigger) && may_write(program))
     }
 
     /// Whether it can take the end of a step that an earlier definition has begun. `has_item`: that step is one of a list.
@@ -191,6 +138,14 @@ impl SagaDef {
             types.add_files_of(schema, files);
         }
 
+        self.types = types.to_json().map(|types| types.to_string());
+    }
+
+    /// Writes the pin into [`types`](Self::types).
+    pub(super) fn store_pin(&mut self) {
+        let types = self.types.as_deref().and_then(|types| serde_json::from_str(types).ok());
+        let mut types: StoredTypes = types.unwrap_or_default();
+        types.pin = Some(self.pin.clone());
         self.types = types.to_json().map(|types| types.to_string());
     }
 

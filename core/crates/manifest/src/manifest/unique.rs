@@ -9,19 +9,24 @@
 //! Limit: [`UNIQUE_MAX`] values for one aggregate type.
 
 use super::AggregateDef;
-use crate::program::dag::Expression;
+use crate::program::assignments::Formula;
+use crate::program::dag::{DagProgram, Expression, Target};
 use crate::program::reader::Reader;
 use crate::program::{Expected, Gas, ProgramError};
 use crate::source::yaml::Node;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::{EntityId, Name, derive_hex};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const FIELD: &str = "unique";
 /// The most unique values of an aggregate.
 pub const UNIQUE_MAX: usize = 8;
 /// The aggregate type of claims. No application may define it.
 pub const CLAIMS: &str = "cloudlysis-unique";
+
+/// Stands for all fields of a state.
+const WHOLE_STATE: &str = "*";
 
 /// A unique value that a state has.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -55,7 +60,67 @@ pub(super) fn read(section: Option<&Node>, reader: &mut Reader<'_>) -> BTreeMap<
     values
 }
 
+/// What of a program decides the values of some fields of the state.
+fn writers_of(program: &DagProgram, fields: &BTreeSet<String>) -> Vec<Formula> {
+    let is_needed = |field: Option<&str>| {
+        field.is_none_or(|field| fields.contains(field) || fields.contains(WHOLE_STATE))
+    };
+    let mut outputs = program.outputs();
+    outputs.retain(|(_, assignment)| is_needed(assignment.field()));
+
+    // `state` also removes the fields that it leaves out.
+    let replacements = program.cases_with("state");
+    if replacements == 0 && outputs.iter().all(|(target, _)| *target == Target::Decision) {
+        return Vec::new();
+    }
+
+    let formulas = outputs.into_iter().map(|(_, assignment)| assignment.into_formula());
+    formulas.chain([Formula::constant(replacements.to_string())]).collect()
+}
+
+fn state_fields_in(formula: &Formula) -> impl Iterator<Item = String> {
+    let of_state = formula.reads.iter().filter(|path| path[0] == "state");
+    of_state.map(|path| path.get(1).map_or(WHOLE_STATE, String::as_str).to_owned())
+}
+
 impl AggregateDef {
+    /// Whether the events that an earlier definition has stored give the same unique value with this one.
+    #[must_use]
+    pub fn keeps_unique_value(&self, name: &Name, earlier: &Self) -> bool {
+        let Some(value) = self.unique.get(name).filter(|value| earlier.unique.get(name) == Some(value))
+        else {
+            return false;
+        };
+        let fields = self.fields_behind(value);
+
+        let is_whole = fields.contains(WHOLE_STATE);
+        let has_same_start =
+            |field: &String| self.initial_state.get(field) == earlier.initial_state.get(field);
+        let is_same_event = |(stored, before): (&Name, &DagProgram)| {
+            let Some((event, after)) = self.event(stored) else { return true };
+            let writers = writers_of(after, &fields);
+            writers == writers_of(before, &fields)
+                && (writers.is_empty() || self.upcasts.get(event) == earlier.upcasts.get(stored))
+        };
+        (!is_whole || self.initial_state == earlier.initial_state)
+            && fields.iter().all(has_same_start)
+            && earlier.events.iter().all(is_same_event)
+    }
+
+    /// The fields of the state on which an expression depends, directly or through other fields.
+    fn fields_behind(&self, value: &Expression) -> BTreeSet<String> {
+        let mut fields: BTreeSet<String> = state_fields_in(&value.assignment().into_formula()).collect_tree();
+        loop {
+            let writers =
+                Vec::from_iter(self.events.values().flat_map(|program| writers_of(program, &fields)));
+            let known = fields.len();
+            fields.extend(writers.iter().flat_map(state_fields_in));
+            if fields.len() == known {
+                return fields;
+            }
+        }
+    }
+
     /// The definition of claims. Its one command, `claim`, makes its payload the state.
     #[must_use]
     pub fn of_claims() -> Self {

@@ -5,12 +5,11 @@
 //! Variables are replaced before anything is hashed, so they belong to the version. Secrets, settings and time zones stay with
 //! the nodes.
 
-use super::{App, Diagnostic, Overrides, ProgramName, SourceFile};
+use super::{App, Diagnostic, Overrides, ProgramName, SagaDef, SourceFile};
 use crate::program::Natives;
 use cloudlysis_machine::calendar::Zones;
 use cloudlysis_machine::wire::id::Name;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -32,26 +31,20 @@ pub struct Deployment {
     pub unclaimed: BTreeMap<Name, BTreeSet<Name>>,
     /// By the hash of the definition of a saga, the version that has brought it.
     pub definitions: BTreeMap<String, u32>,
-    /// A call that has only the old name of one of these is parked. No deployer has accepted that it gets the default.
+    /// The views that have lost a hidden field. An earlier version of such a view can still serve it.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub strict_views: BTreeSet<Name>,
+    /// Only earlier releases add these. Their calls had no pins, so those that have not begun are parked.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub renamed_fields: BTreeSet<RenamedField>,
 }
 
-/// A field of the payload that an effect has replaced by an optional one. The names are paths with dots.
+/// A field of the payload that an effect has replaced by an optional one.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct RenamedField {
     pub effect: Name,
     pub old: String,
     pub new: String,
-}
-
-impl RenamedField {
-    /// Whether this payload has only the old name.
-    #[must_use]
-    pub fn is_missed_in(&self, payload: &Value) -> bool {
-        let has = |path: &str| path.split('.').try_fold(payload, Value::get).is_some();
-        has(&self.old) && !has(&self.new)
-    }
 }
 
 /// Why programs of one definition must not run, by their names.
@@ -133,21 +126,43 @@ impl App {
         StoredApp { files, variables: self.variables.clone(), deployment: self.deployment.clone() }
     }
 
+    /// The views in which a role of this version hides a field that `next` removes.
+    pub fn views_losing_hidden_fields<'a>(&'a self, next: &'a Self) -> impl Iterator<Item = &'a Name> {
+        let views = next.projections.values();
+        views
+            .filter(|view| self.roles.values().any(|role| role.hides_beyond(&view.name, &view.nested_row)))
+            .map(|view| &view.name)
+    }
+
     /// The same as a deployed version.
     #[must_use]
-    pub fn deployed(mut self, deployment: Deployment) -> Self {
+    pub fn deployed(mut self, mut deployment: Deployment) -> Self {
         for (name, aggregate) in &mut self.aggregates {
             Arc::make_mut(aggregate).awaits_claims = deployment.unclaimed.contains_key(name);
         }
 
         for (name, effect) in &mut self.effects {
-            let own = deployment.renamed_fields.iter().filter(|field| field.effect == *name);
-            Arc::make_mut(effect).renamed_fields = own.cloned().collect();
+            Arc::make_mut(effect).has_renamed_field =
+                deployment.renamed_fields.iter().any(|field| field.effect == *name);
         }
 
-        let shared = Arc::new(deployment.clone());
+        for view in deployment.strict_views.iter().filter_map(|view| self.projections.get(view)) {
+            self.roles
+                .values_mut()
+                .for_each(|role| Arc::make_mut(role).show_only(&view.name, &view.nested_row));
+        }
+
+        // An earlier release has listed the definitions without their pins.
+        let is_unlisted =
+            |saga: &&Arc<SagaDef>| deployment.version > 0 && !deployment.definitions.contains_key(&saga.hash);
+        for saga in Vec::from_iter(self.sagas.values().filter(is_unlisted)) {
+            let version = deployment.definitions.get(&saga.manifest_hash()).copied();
+            deployment.definitions.extend(version.map(|version| (saga.hash.clone(), version)));
+        }
+
+        self.today.deployment = Arc::new(deployment.clone());
         for saga in self.sagas.values_mut() {
-            Arc::make_mut(saga).today.deployment = Arc::clone(&shared);
+            Arc::make_mut(saga).today.deployment = Arc::clone(&self.today.deployment);
         }
         Self { deployment, ..self }
     }

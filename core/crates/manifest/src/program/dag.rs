@@ -20,6 +20,8 @@ mod condition;
 mod copies;
 mod in_place;
 mod infer;
+mod migration;
+mod outputs;
 mod run;
 mod single;
 
@@ -27,6 +29,8 @@ pub use condition::{Condition, NamedValues};
 pub(crate) use copies::Copied;
 pub use in_place::SizeBound;
 pub use infer::Written;
+pub use migration::MigrationPart;
+pub(crate) use outputs::Target;
 pub use single::{Expression, ValueTemplate};
 
 use super::contract::items_max;
@@ -275,12 +279,7 @@ impl DagProgram {
         events.flat_map(|(_, output)| output.strings_of_items("type")).collect_tree()
     }
 
-    /// The fields that every case with a `state` or a `set` writes there.
-    pub(crate) fn fields_always_set(&self) -> BTreeSet<&str> {
-        self.fields_by_case().reduce(|all, others| &all & &others).unwrap_or_default()
-    }
-
-    /// The fields that any case writes there.
+    /// The fields that any case writes with `state` or `set`.
     pub(crate) fn fields_set(&self) -> BTreeSet<&str> {
         self.fields_by_case().flatten().collect_tree()
     }

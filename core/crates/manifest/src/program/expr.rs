@@ -146,6 +146,10 @@ impl Expr {
         &self.compiled.parsed.root
     }
 
+    pub(super) fn source(&self) -> &str {
+        &self.compiled.source
+    }
+
     /// Whether it is the constant `true`.
     pub(super) fn is_true(&self) -> bool {
         self.compiled.source.trim() == "true"

@@ -16,6 +16,7 @@
 //!
 //! - INV-PRG-1: the same program with the same input gives the same output and uses the same amount of gas.
 
+pub(crate) mod assignments;
 pub mod contract;
 pub mod coverage;
 pub mod dag;

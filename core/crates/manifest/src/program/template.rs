@@ -48,9 +48,9 @@ impl Template {
 #[derive(Clone, Debug)]
 pub(super) struct Item {
     /// The item is repeated: the variable, and the list of its values.
-    each: Option<(String, Expr)>,
-    when: Option<Expr>,
-    template: Template,
+    pub(super) each: Option<(String, Expr)>,
+    pub(super) when: Option<Expr>,
+    pub(super) template: Template,
     /// The gas for each repetition, besides that of its expressions.
     literal_gas: usize,
     pub(super) span: Span,

@@ -71,6 +71,12 @@ pub struct VersionRecord {
     pub consumer: ConsumerName,
     pub aggregates: Vec<Name>,
     pub expires: Option<Field>,
+    /// A hash of how the fields that it reads are written.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) inputs: Option<String>,
+    /// That has changed while its manifest was not the current one, so it may have wrong rows. It is dropped when it retires.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) may_misread: bool,
 }
 
 impl VersionRecord {

@@ -117,7 +117,7 @@ impl Projection {
             // The hash does not show that a version has followed a renaming, or which event an upcast belongs to.
             // Under another hash, such a version continues as an earlier one, and `deploy` builds a new one.
             let reads_differently = names.as_ref().is_some_and(|names| *names != manifest.names.stored());
-            if record.hash == manifest.hash && reads_differently {
+            if record.hash == manifest.hash && (reads_differently || record.may_misread) {
                 record.hash = derive_hex(&["other events", &record.hash]);
                 state = state.map(|state| state.with_hash(record.hash.clone()));
                 catalog.deployed.clear();
@@ -131,6 +131,11 @@ impl Projection {
             };
             match definition.zip(state) {
                 Some((definition, state)) if record.consumer == self.consumer_of(&record.name) => {
+                    let inputs = manifest.fingerprint_of_inputs(&definition);
+                    let has_changed =
+                        record.inputs.replace(inputs.clone()).is_some_and(|before| before != inputs);
+                    record.may_misread |= has_changed && record.hash != manifest.hash;
+
                     self.start(&record, definition, state, txn)?;
                     catalog.versions.push(record);
                 }
@@ -229,6 +234,8 @@ impl Projection {
             from_seq,
             aggregates: manifest.aggregates(),
             expires: manifest.expires.clone(),
+            inputs: Some(manifest.fingerprint_of_inputs(manifest)),
+            may_misread: false,
         };
 
         self.start(&record, Arc::clone(manifest), state, txn)?;

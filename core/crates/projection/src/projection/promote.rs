@@ -173,6 +173,7 @@ impl Projection {
     /// When a retired version is dropped.
     pub(super) const fn kept_until(&self, version: &VersionRecord) -> Option<Wall> {
         match version.role {
+            Role::Retired { at } if version.may_misread => Some(at),
             Role::Retired { at } => Some(Wall::from_ms(at.as_ms().saturating_add(self.config.retention_ms))),
             Role::Candidate { .. } | Role::Serving => None,
         }

@@ -1,17 +1,17 @@
 //! The configuration of a runner.
 
 use super::Mode;
-use crate::saga::SagaDefs;
+use crate::saga::{Definitions, SagaDefs};
 use crate::timers;
 use cloudlysis_consumer::erasure::Erased;
 use cloudlysis_consumer::placement::Tenants;
 use cloudlysis_consumer::{consumer, fairness};
 use cloudlysis_delivery::{effect, outbox};
-use cloudlysis_machine::InjectedFaults;
 use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::{CollectTree, InjectedFaults};
 use cloudlysis_manifest::manifest::{EffectDef, ScheduleDef, StoredApp};
 use cloudlysis_manifest::program::Natives;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The usual value of [`Config::inbox_steps_max`].
@@ -27,6 +27,8 @@ pub struct Config {
     pub natives: Natives,
     pub effects: BTreeMap<Name, Arc<EffectDef>>,
     pub schedules: BTreeMap<Name, Arc<ScheduleDef>>,
+    /// The ids of the pins of the application. A runner that only makes calls has no sagas or schedules to get them from.
+    pub current_pins: BTreeSet<String>,
     /// The types of the aggregates whose events each view reads.
     pub view_sources: BTreeMap<Name, Vec<Name>>,
     /// The application for the store, because the next owner may have other files.
@@ -64,4 +66,14 @@ pub struct Config {
     /// For the jitter of the pauses.
     pub seed: u64,
     pub faults: InjectedFaults,
+}
+
+impl Config {
+    pub(super) fn pins(&self, sagas: &Definitions) -> effect::Pins {
+        let effects = sagas.in_use().flat_map(|saga| saga.pin.effects.values());
+        effect::Pins {
+            current: self.current_pins.clone(),
+            definitions: effects.map(|effect| effect.hash.clone()).collect_tree(),
+        }
+    }
 }

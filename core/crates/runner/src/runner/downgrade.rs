@@ -8,16 +8,24 @@ use crate::saga::inbox::{self, NEXT_RUN_MAX, Queue};
 use crate::saga::instance::INSTANCES;
 use crate::saga::instance::compressed::decompress;
 use crate::saga::instance::extent::entry_key;
+use crate::saga::lineage::Lineage;
+use crate::saga::queries::open_work::OpenWork;
 use crate::saga::{Incoming, Instance, Owned, index, keys};
 use cloudlysis_delivery::effect::LedgerRow;
+use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::{ReadTxn, Result, Table, WriteBatch, json};
 use serde_json::{Value, json};
 
 /// The tables with rows that [`expand_row`] changes, in the order in which they must be converted.
-pub const EXPANDED_TABLES: [Table; 4] = [Table::Meta, Table::Saga, Table::SagaDone, Table::Effect];
+pub const EXPANDED_TABLES: [Table; 5] =
+    [Table::Meta, Table::Saga, Table::SagaDone, Table::Effect, Table::SagaDefinition];
 
 /// Why an earlier release would lose work of this store, if it would.
 pub fn downgrade_obstacle(txn: &dyn ReadTxn) -> Result<Option<String>> {
+    if let Some(why) = lost_pin(txn)? {
+        return Ok(Some(why));
+    }
+
     let has_upcast = |row: stored_app::Row| row.app.files.values().any(|text| text.contains("upcast"));
     let may_upcast = stored_app::read(txn)?.is_none_or(has_upcast);
 
@@ -46,6 +54,31 @@ pub fn downgrade_obstacle(txn: &dyn ReadTxn) -> Result<Option<String>> {
     }))
 }
 
+/// An earlier release has no pins. It would give open work the current effects and children, and run all of `migrate` again.
+fn lost_pin(txn: &dyn ReadTxn) -> Result<Option<String>> {
+    for open in OpenWork::definitions_in(txn)?.definitions.values() {
+        let manifest: Value = serde_json::from_str(&open.canonical).unwrap_or_default();
+        let Some((saga, pin)) =
+            manifest["saga"].as_str().and_then(|name| Name::parse(name).ok()).zip(open.pin())
+        else {
+            continue;
+        };
+
+        let is_current = Lineage::current_pin(&saga, txn)?.is_none_or(|current| current == pin.id);
+        if !is_current && (!pin.effects.is_empty() || !pin.children.is_empty()) {
+            return Ok(Some(format!(
+                "open work of `{saga}` keeps an earlier version: start the runner, and migrate it or let it finish"
+            )));
+        }
+        if is_current && manifest["auto_migrate"] == true && !manifest["migrate"].is_null() {
+            return Ok(Some(format!(
+                "an earlier release would run `migrate` of `{saga}` again: deploy the saga without it first"
+            )));
+        }
+    }
+    Ok(None)
+}
+
 /// Stages the rows that earlier releases can read, in place of one row of a store. Other rows stage nothing.
 pub fn expand_row(
     txn: &dyn ReadTxn,
@@ -54,11 +87,15 @@ pub fn expand_row(
 ) -> Result<()> {
     // Without these rows, the compression and the index begin again.
     let is_progress = table == Table::Meta && [CURSOR, REWRITE_CURSOR, index::STAMP].contains(&key);
+    let is_unused = table == Table::SagaDefinition && txn.get(Table::SagaPinned, key)?.is_none();
     if table == Table::Saga {
         expand_instance(txn, key, value, out)?;
     } else if table == Table::Effect && !value.starts_with(b"{") {
         out.put(table, key, &json::encode(&LedgerRow::decode(value)?));
-    } else if is_progress || Owned::of(table, key, &keys::instance_of(key)) == Some(Owned::LongLists) {
+    } else if is_progress
+        || is_unused
+        || Owned::of(table, key, &keys::instance_of(key)) == Some(Owned::LongLists)
+    {
         out.delete(table, key);
     }
     Ok(())

@@ -1,14 +1,15 @@
 //! `auto_migrate`: open instances change to the current definition without an operator.
 //!
 //! An instance is migrated before its next message. A scan after each recovery takes the others, because `migrate` may give them
-//! timers. An instance that cannot be migrated keeps its definition, and is tried again at each message.
+//! timers. An instance that cannot be migrated keeps its definition, and is tried again at later messages. The instances of a
+//! `retention` that is removed are killed in the same way.
 //!
-//! Not persisted: the place of the scan.
+//! Not persisted: the place of the scan, and the refusals.
 
 use super::{Cx, Input, Runner};
 use crate::pass::Pass;
 use crate::saga::queries::{self, InstanceFilter, Order};
-use crate::saga::{Incoming, InstanceKey, Operation, Sagas, Verb};
+use crate::saga::{Incoming, InstanceKey, Operation, Sagas, Verb, keys};
 use cloudlysis_machine::operator::{Reason, response_of};
 use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::{CollectTree, Mono, Now, Result};
@@ -16,6 +17,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The instances that the scan migrates in one turn.
 const PAGE: usize = 64;
+/// Each try replays the history. So after this number of refusals, only each doubling of the messages causes another try.
+const TRIES_IN_A_ROW: u32 = 16;
+/// The most instances whose refusals are counted.
+const REFUSED_MAX: usize = 100_000;
 
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(super) struct Migrations {
@@ -26,12 +31,28 @@ pub(super) struct Migrations {
     pass: Pass,
     /// By the key of an instance, how many of its messages wait for a later step of this turn.
     waiting: BTreeMap<Vec<u8>, usize>,
+    /// By the key of an instance, its messages since the first refusal.
+    refused: BTreeMap<Vec<u8>, u32>,
 }
 
 impl Migrations {
     pub(super) fn of(sagas: &Sagas) -> Self {
         let sagas: BTreeSet<Name> = sagas.definitions.to_migrate().map(|def| def.name.clone()).collect_tree();
-        Self { to_scan: sagas.clone(), pass: Pass::new(!sagas.is_empty()), sagas, waiting: BTreeMap::new() }
+        Self { to_scan: sagas.clone(), pass: Pass::new(!sagas.is_empty()), sagas, ..Self::default() }
+    }
+
+    /// Counts a message of an instance, and returns whether its migration is tried now.
+    fn is_tried(&mut self, key: &[u8]) -> bool {
+        let Some(messages) = self.refused.get_mut(key) else { return true };
+        *messages = messages.saturating_add(1);
+        *messages < TRIES_IN_A_ROW || messages.is_power_of_two()
+    }
+
+    fn on_refused(&mut self, key: Vec<u8>) {
+        if self.refused.len() >= REFUSED_MAX {
+            self.refused.pop_first();
+        }
+        self.refused.entry(key).or_default();
     }
 
     pub(super) fn delays_messages(&self) -> bool {
@@ -120,20 +141,31 @@ impl Runner {
     /// Returns whether the instance was migrated now.
     pub(super) fn auto_migrate(&mut self, now: Now, key: InstanceKey<'_>, cx: &mut Cx<'_>) -> Result<bool> {
         let (tenant, saga, correlation) = key;
-        let current = self.sagas.definitions.hash_of(saga);
-        let instance = queries::row(cx.txn(), tenant, saga, correlation)?;
+        let definitions = &self.sagas.definitions;
+        let instance =
+            queries::row(cx.txn(), tenant, saga, correlation)?.filter(|instance| !instance.status.is_final());
+        let is_earlier = instance.is_some_and(|instance| {
+            definitions.get(&instance).is_some_and(|own| !definitions.is_current(own))
+        });
 
-        let is_due = instance
-            .is_some_and(|instance| !instance.status.is_final() && Some(instance.definition) != current);
-        if !is_due || !self.config.tenants.has(tenant) {
+        let row = keys::saga(tenant, saga, correlation);
+        if !is_earlier || !self.config.tenants.has(tenant) || !self.migrations.is_tried(&row) {
             return Ok(false);
         }
 
-        let verb = Verb::Migrate { reason: Reason::parse("auto_migrate").expect("a reason") };
+        let reason = |text| Reason::parse(text).expect("a reason");
+        let verb = match definitions.current(saga) {
+            Some(_) => Verb::Migrate { reason: reason("auto_migrate"), force: false },
+            None => Verb::Kill { reason: reason("the retention is removed") },
+        };
         let operation =
             Operation { tenant: tenant.clone(), saga: saga.clone(), correlation: correlation.clone(), verb };
-        let Ok(result) = response_of(self.sagas.operate(now, &operation, cx))? else { return Ok(false) };
+        let Ok(result) = response_of(self.sagas.operate(now, &operation, cx))? else {
+            self.migrations.on_refused(row);
+            return Ok(false);
+        };
 
+        self.migrations.refused.remove(&row);
         self.on_requested(now, result.asked, cx);
         Ok(result.operated.changed)
     }

@@ -67,7 +67,7 @@ pub use route::versions::{ReadSubject, SubjectRead};
 pub use source::{Mode, Source};
 
 use crate::batch::{self, BatchKey, Batches, EventsRead, ReadEvents};
-use crate::saga::earlier_starts::{self, RowChange};
+use crate::saga::earlier_starts;
 use crate::saga::queries::Delays;
 use crate::saga::recovery::Recovery;
 use crate::saga::{Finished, IgnoredStart, Incoming, SagaConfig, Sagas, Settings, TimerChange, WorkRequest};
@@ -84,7 +84,7 @@ use cloudlysis_machine::cx::ChangedRows;
 use cloudlysis_machine::drain::{Drain, Report};
 use cloudlysis_machine::wire::envelope::JobCancellation;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
-use cloudlysis_machine::{CollectTree, Machine, Mono, Now, ReadTxn, Result, Table, Tick};
+use cloudlysis_machine::{CollectTree, Machine, Mono, Now, ReadTxn, Result, Tick, WriteBatch};
 use cloudlysis_manifest::program::contract::{TIMERS_MAX, WORK_MAX};
 use erased_aggregates::Erasures;
 use migrations::Migrations;
@@ -321,8 +321,8 @@ pub struct Runner {
     erasures: Erasures,
     read_types: ReadTypes,
     migrations: Migrations,
-    /// The rows of `meta` that follow from the configuration. The first turn writes them.
-    new_rows: Vec<RowChange>,
+    /// The rows that follow from the configuration. The first turn writes them.
+    new_rows: WriteBatch,
     drain: Drain,
     /// Why the current delivery cannot be applied; set and taken within one turn.
     poison: Option<String>,
@@ -371,6 +371,7 @@ impl Machine for Runner {
 
         let effects = effect::Config {
             definitions: config.effects.clone(),
+            pins: config.pins(&sagas.definitions),
             limits: config.effect_limits,
             gas_max: config.gas_max,
             seed: config.seed,
@@ -381,8 +382,11 @@ impl Machine for Runner {
             effects.pause_calls();
         }
 
-        let mut new_rows = earlier_starts::changes(&sagas.definitions, txn)?;
-        new_rows.extend(stored_app::change(config.stored_app.as_deref(), txn)?);
+        let mut new_rows = WriteBatch::default();
+        sagas.definitions.store(txn, &mut new_rows)?;
+        effects.store_definitions(txn, &mut new_rows)?;
+        earlier_starts::store(&sagas.definitions, txn, &mut new_rows)?;
+        stored_app::store(config.stored_app.as_deref(), txn, &mut new_rows)?;
 
         Ok(Self {
             migrations: Migrations::of(&sagas),
@@ -449,12 +453,7 @@ impl Machine for Runner {
         self.outbox.finish_turn();
         self.inbox_steps = self.config.inbox_steps_max;
         self.read_types.write_new(cx);
-        for (key, row) in std::mem::take(&mut self.new_rows) {
-            match row {
-                Some(row) => cx.put(Table::Meta, &key, &row),
-                None => cx.delete(Table::Meta, &key),
-            }
-        }
+        cx.write_all(&std::mem::take(&mut self.new_rows));
 
         let instances = &mut self.sagas.instances;
         self.compression.compress_at_rest(instances, cx)?;

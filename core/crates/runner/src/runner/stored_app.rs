@@ -5,8 +5,7 @@
 //!
 //! - INV-DEP-1: the version of a store never falls, also at a takeover.
 
-use crate::saga::earlier_starts::RowChange;
-use cloudlysis_machine::{ReadTxn, Result, Table, json};
+use cloudlysis_machine::{ReadTxn, Result, Table, WriteBatch, json};
 use cloudlysis_manifest::manifest::StoredApp;
 use serde::{Deserialize, Serialize};
 
@@ -29,20 +28,22 @@ pub fn read(txn: &dyn ReadTxn) -> Result<Option<Row>> {
     row.map_err(|error| Table::Meta.corrupt(error))
 }
 
-/// The key and the new content of the row, if it must change.
-pub(super) fn change(app: Option<&StoredApp>, txn: &dyn ReadTxn) -> Result<Option<RowChange>> {
+/// Stages the row, if it must change.
+pub(super) fn store(app: Option<&StoredApp>, txn: &dyn ReadTxn, out: &mut WriteBatch) -> Result<()> {
     let before = read(txn)?;
     if before.as_ref().map(|row| &row.app) == app {
-        return Ok(None);
+        return Ok(());
     }
+    let Some(app) = app else {
+        out.delete(Table::Meta, KEY);
+        return Ok(());
+    };
 
-    let row = app.map(|app| {
-        let fingerprint = app.fingerprint();
-        let mut replaced =
-            before.map(|row| [row.replaced, vec![row.app.fingerprint()]].concat()).unwrap_or_default();
-        replaced.retain(|earlier| *earlier != fingerprint);
-        replaced.drain(..replaced.len().saturating_sub(REPLACED_MAX));
-        json::encode(&Row { app: app.clone(), replaced })
-    });
-    Ok(Some((KEY.to_vec(), row)))
+    let fingerprint = app.fingerprint();
+    let mut replaced =
+        before.map(|row| [row.replaced, vec![row.app.fingerprint()]].concat()).unwrap_or_default();
+    replaced.retain(|earlier| *earlier != fingerprint);
+    replaced.drain(..replaced.len().saturating_sub(REPLACED_MAX));
+    out.put(Table::Meta, KEY, &json::encode(&Row { app: app.clone(), replaced }));
+    Ok(())
 }

@@ -1,31 +1,34 @@
-//! Saga definitions in use: the current ones, and the older ones with which running instances were started.
+//! Saga definitions in use: the current ones, and the earlier ones that open work has pinned.
 //!
 //! ```text
-//! instance starts ─► its definition gets one more user ─► stored in `saga_definition` and `saga_pinned`
-//! instance finishes, or is migrated ─► one user less ─► without users, the definition is deleted
+//! the runner starts ─► the current definitions are stored ─► those that nothing needs any more are deleted
+//! an instance starts ─► its definition gets one more user ─► it finishes, or is migrated ─► one user less
 //! ```
 //!
-//! An instance reacts by the definition it started with until it finishes or an operator migrates it. A newer manifest
-//! does not change that. The stored form is the manifest without source positions and comments. It is compiled at every
-//! start. Its types are a row in `meta`, which each new instance brings up to date.
+//! A definition is needed by its instances, by the start messages that wait for it, and by the parents that can start it.
 //!
-//! A recovery rebuilds an instance with the definition of the version under which its start event was stored.
+//! The stored form is the manifest without source positions and comments. It is compiled at every start. Its types and its pin are
+//! a row in `meta`. A recovery rebuilds an instance with the definition of the version under which its start event was stored.
 //!
-//! Limit: [`DEFINITIONS_MAX`] definitions in use besides the current ones. With more, the partition does not start. A recovery
-//! uses the newest versions that fit.
+//! Limit: [`DEFINITIONS_MAX`] definitions with instances, besides the current ones. With more, the partition does not start. A
+//! recovery uses the newest versions that fit.
 
 use super::config::{SagaConfig, SagaDefs};
-use super::correlate::Reading;
+use super::correlate::{Reading, is_start};
 use super::instance::{INSTANCES, Instance};
 use super::keys::{self, InstanceKey};
+use super::lineage::Lineage;
 use super::message::InstanceEvent;
 use super::registry::{faults, marks};
+use super::waiting_pins;
 use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_machine::wire::id::Name;
-use cloudlysis_machine::{CollectTree, Fence, Halt, InjectedFaults, ReadTxn, Result, StoreCx, Table};
-use cloudlysis_manifest::manifest::SagaDef;
+use cloudlysis_machine::{
+    CollectTree, Fence, Halt, InjectedFaults, ReadTxn, Result, StoreCx, Table, WriteBatch,
+};
+use cloudlysis_manifest::manifest::{SagaDef, Trigger};
 use cloudlysis_manifest::program::Natives;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Maximum number of definitions that only running instances use.
@@ -82,43 +85,96 @@ pub fn definition_of(
 }
 
 impl Definitions {
-    /// Compiles the definitions that running instances use.
+    /// Compiles the definitions that open work needs.
     pub(crate) fn recover(config: &SagaConfig, txn: &dyn ReadTxn) -> Result<Self> {
         let current = config.definitions.clone();
         let by_hash = current.values().map(|saga| (saga.hash.clone(), Arc::clone(saga))).collect_tree();
         let mut all = Self { current, versions: BTreeMap::new(), by_hash, faults: config.settings.faults };
 
-        for row in Table::SagaDefinition.rows(txn, b"") {
-            let (key, row) = row?;
-            let hash = text(&key)?;
-            if !all.by_hash.contains_key(hash) && !all.add_earlier(read(hash, &row, &config.natives, txn)?) {
-                return Err(Fence::TooManyDefinitions { max: DEFINITIONS_MAX }.into());
-            }
+        let mut needed = BTreeSet::new();
+        for key in Table::SagaPinned.keys(txn, b"", usize::MAX)? {
+            needed.insert(text(&key)?.to_owned());
+        }
+        needed.retain(|hash| !all.by_hash.contains_key(hash));
+        if needed.len() > DEFINITIONS_MAX {
+            return Err(Fence::TooManyDefinitions { max: DEFINITIONS_MAX }.into());
+        }
+        all.add_stored(needed, &config.natives, txn)?;
+
+        // The waiting messages are only read after a deployment.
+        if !all.unneeded(txn)?.is_empty() {
+            all.add_stored(waiting_pins::read(txn)?, &config.natives, txn)?;
         }
 
         for (number, sagas) in config.versions.iter().rev() {
-            if !sagas
-                .values()
-                .all(|saga| all.by_hash.contains_key(&saga.hash) || all.add_earlier(SagaDef::clone(saga)))
-            {
+            let new = Vec::from_iter(sagas.values().filter(|saga| !all.by_hash.contains_key(&saga.hash)));
+            if all.by_hash.len() + new.len() > DEFINITIONS_MAX + all.current.len() {
                 break;
             }
+
+            new.into_iter().for_each(|saga| all.add_earlier(SagaDef::clone(saga)));
             all.versions.insert(*number, sagas.clone());
         }
         Ok(all)
     }
 
-    /// Adds a definition that is not a current one. Returns `false` if there is no room for it.
-    fn add_earlier(&mut self, mut definition: SagaDef) -> bool {
-        if self.by_hash.len() >= DEFINITIONS_MAX + self.current.len() {
-            return false;
-        }
+    /// Adds the stored definitions with these hashes, and those of their children.
+    fn add_stored(
+        &mut self,
+        mut hashes: BTreeSet<String>,
+        natives: &Natives,
+        txn: &dyn ReadTxn,
+    ) -> Result<()> {
+        while let Some(hash) = hashes.pop_first() {
+            let row = txn.get(Table::SagaDefinition, hash.as_bytes())?;
+            let Some(row) = row.filter(|_| !self.by_hash.contains_key(&hash)) else { continue };
 
-        if let Some(current) = self.current.values().next() {
-            definition.continue_beside(current);
+            self.add_earlier(read(&hash, row, natives, txn)?);
+            hashes.extend(self.by_hash[&hash].pin.children.values().map(|child| child.hash.clone()));
+        }
+        Ok(())
+    }
+
+    fn add_earlier(&mut self, mut definition: SagaDef) {
+        definition.continue_beside(&self.current);
+        if let Some(any) =
+            self.current.values().next().filter(|_| self.faults.has(faults::PIN_GETS_CURRENT_UPCASTS))
+        {
+            definition.names = any.names.clone();
         }
         self.by_hash.insert(definition.hash.clone(), Arc::new(definition));
-        true
+    }
+
+    /// The hashes of the stored definitions that are not in use.
+    fn unneeded(&self, txn: &dyn ReadTxn) -> Result<Vec<Vec<u8>>> {
+        let mut hashes = Table::SagaDefinition.keys(txn, b"", usize::MAX)?;
+        hashes.retain(|hash| text(hash).is_ok_and(|hash| !self.by_hash.contains_key(hash)));
+        Ok(hashes)
+    }
+
+    /// Stages the rows of the definitions in use, and the deletion of all others. The first turn must write that.
+    pub(crate) fn store(&self, txn: &dyn ReadTxn, out: &mut WriteBatch) -> Result<()> {
+        for hash in self.unneeded(txn)? {
+            out.delete(Table::SagaDefinition, &hash);
+            out.delete(Table::Meta, &types_key(text(&hash)?));
+        }
+
+        for SagaDef { hash, canonical, types, .. } in self.in_use().map(AsRef::as_ref) {
+            if txn.get(Table::SagaDefinition, hash.as_bytes())?.is_none() {
+                out.put(Table::SagaDefinition, hash.as_bytes(), canonical.as_bytes());
+            }
+            if let Some(types) = types
+                && txn.get(Table::Meta, &types_key(hash))? != Some(types.as_bytes())
+            {
+                out.put(Table::Meta, &types_key(hash), types.as_bytes());
+            }
+        }
+
+        for current in self.all_current() {
+            let earlier = self.versions.values().filter_map(|sagas| sagas.get(&current.name));
+            Lineage::store(earlier.map(AsRef::as_ref), current, txn, out)?;
+        }
+        Ok(())
     }
 
     /// The sagas of a version of the application. Without a known version, the current ones.
@@ -130,7 +186,42 @@ impl Definitions {
 
     /// The definition of the run that this message would begin.
     pub(crate) fn for_start(&self, start: &InstanceEvent) -> Option<&Arc<SagaDef>> {
-        self.of_version(start.app_version).get(&start.saga).or_else(|| self.current(&start.saga))
+        let is_child = matches!(start.trigger, Trigger::Parent { .. });
+        let fault = if is_child { faults::CHILD_IGNORES_PIN } else { faults::START_IGNORES_PIN };
+        let Some(hash) = start.pin.as_ref().filter(|_| !self.faults.has(fault)) else {
+            return self.of_version(start.app_version).get(&start.saga).or_else(|| self.current(&start.saga));
+        };
+
+        let pinned = self.by_hash.get(hash);
+        let successor =
+            self.current(&start.saga).filter(|current| current.auto_migrate && start.app_version.is_none());
+        successor
+            .filter(|current| pinned.is_some_and(|pinned| can_take_start(current, pinned, start)))
+            .or(pinned)
+    }
+
+    /// The definition with which an event would start an instance. `pin` is the one for which the event was deferred.
+    pub(crate) fn starting(
+        &self,
+        saga: &Name,
+        version: Option<u32>,
+        pin: Option<&str>,
+    ) -> Option<&Arc<SagaDef>> {
+        let pin = pin.filter(|_| version.is_none() && !self.faults.has(faults::START_IGNORES_PIN));
+        pin.and_then(|hash| self.by_hash.get(hash)).or_else(|| self.of_version(version).get(saga))
+    }
+
+    /// Lets a start that an operator replays use the current definition, so that a correction helps. A child keeps its pin if it
+    /// would misread its parent, unless `is_forced`.
+    pub(crate) fn unpin_start(&self, start: &mut InstanceEvent, is_forced: bool) {
+        let both = self.current(&start.saga).zip(start.pin.as_ref().and_then(|hash| self.by_hash.get(hash)));
+        let is_event = !matches!(start.trigger, Trigger::Parent { .. });
+
+        if both.map_or(is_event || is_forced, |(current, pinned)| {
+            is_forced || can_take_start(current, pinned, start)
+        }) {
+            start.pin.take_if(|_| self.current.contains_key(&start.saga));
+        }
     }
 
     /// How an instance with this definition reads a message. In a recovery, the upcasts of later versions do not apply.
@@ -193,13 +284,15 @@ impl Definitions {
     /// Whether new instances start with this definition.
     #[must_use]
     pub fn is_current(&self, definition: &SagaDef) -> bool {
-        self.current.get(&definition.name).is_some_and(|current| current.hash == definition.hash)
+        self.current.get(&definition.name).is_some_and(|current| definition.is_same_as(current))
     }
 
-    /// The sagas with `auto_migrate` that have instances of earlier definitions.
+    /// The earlier definitions whose instances are migrated without an operator. Those of a removed retention are ended.
     pub(crate) fn to_migrate(&self) -> impl Iterator<Item = &Arc<SagaDef>> {
-        let has_earlier = |current: &&Arc<SagaDef>| self.of_saga(&current.name).nth(1).is_some();
-        self.all_current().filter(|current| current.auto_migrate).filter(has_earlier)
+        self.in_use().filter(|earlier| match self.current(&earlier.name) {
+            Some(current) => current.auto_migrate && !earlier.is_same_as(current),
+            None => earlier.pin.keep_ms.is_some(),
+        })
     }
 
     /// Whether an instance is found by this definition when an event arrives. An open instance is found by its own
@@ -223,14 +316,13 @@ impl Definitions {
         })
     }
 
-    /// The definitions by which a saga finds the instances of an event of this version.
+    /// The definitions by which a saga finds the instances of an event.
     pub(crate) fn for_event<'d>(
         &'d self,
         saga: &'d Name,
-        version: Option<u32>,
+        starting: Option<&'d Arc<SagaDef>>,
         txn: &dyn ReadTxn,
     ) -> Result<Vec<&'d Arc<SagaDef>>> {
-        let starting = self.of_version(version).get(saga);
         let mut found = Vec::new();
         for definition in self.of_saga(saga) {
             match starting.filter(|starting| starting.hash == definition.hash) {
@@ -263,35 +355,31 @@ impl Definitions {
         Ok(Arc::clone(definition))
     }
 
-    /// Adds a user to the definition, and stores it for the first one.
+    /// Adds a user to the definition.
     pub(crate) fn pin(&self, definition: &SagaDef, cx: &mut StoreCx<'_>) -> Result<()> {
         let key = definition.hash.as_bytes();
         let before = user_count(cx.txn().get(Table::SagaPinned, key)?);
-        if before == 0 {
-            cx.put(Table::SagaDefinition, key, definition.canonical.as_bytes());
-        }
         cx.put(Table::SagaPinned, key, &keys::position(before + 1));
-
-        let types_key = types_key(&definition.hash);
-        if let Some(types) = &definition.types
-            && cx.txn().get(Table::Meta, &types_key)? != Some(types.as_bytes())
-        {
-            cx.put(Table::Meta, &types_key, types.as_bytes());
-        }
         Ok(())
     }
 
-    /// Removes a user from the definition, and deletes it with the last one.
+    /// Removes a user from the definition.
     pub(crate) fn unpin(&self, hash: &str, cx: &mut StoreCx<'_>) -> Result<()> {
         let key = hash.as_bytes();
         let after = user_count(cx.txn().get(Table::SagaPinned, key)?).saturating_sub(1);
         if after == 0 || self.faults.has(faults::SAGA_UNPINS_TOO_SOON) {
             cx.delete(Table::SagaPinned, key);
-            cx.delete(Table::SagaDefinition, key);
-            cx.delete(Table::Meta, &types_key(hash));
         } else {
             cx.put(Table::SagaPinned, key, &keys::position(after));
         }
         Ok(())
     }
+}
+
+/// Whether the current definition can begin the run of a start that was read for an earlier one.
+fn can_take_start(current: &SagaDef, pinned: &SagaDef, start: &InstanceEvent) -> bool {
+    let is_child = matches!(start.trigger, Trigger::Parent { .. });
+    let [own, earlier] = [current, pinned].map(|definition| &definition.pin.fingerprints);
+    let fits_parent = own.payload.agrees_with(&earlier.payload) && own.result.agrees_with(&earlier.result);
+    is_start(current, &start.trigger) && (!is_child || fits_parent)
 }

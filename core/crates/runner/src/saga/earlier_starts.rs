@@ -10,15 +10,12 @@
 use super::Definitions;
 use super::registry::faults;
 use cloudlysis_machine::wire::id::Name;
-use cloudlysis_machine::{ReadTxn, Result, Table, json};
+use cloudlysis_machine::{ReadTxn, Result, Table, WriteBatch, json};
 use cloudlysis_manifest::manifest::SagaDef;
 use cloudlysis_manifest::program::Natives;
 use serde::{Deserialize, Serialize};
 
 const STARTS_MAX: usize = 64;
-
-/// The key of a row, and its new content. `None` removes it.
-pub(crate) type RowChange = (Vec<u8>, Option<Vec<u8>>);
 
 #[derive(Serialize, Deserialize)]
 struct Row {
@@ -47,12 +44,11 @@ fn rows(saga: &Name, txn: &dyn ReadTxn) -> Result<Vec<(Vec<u8>, Row)>> {
     Ok(all)
 }
 
-/// The rows to write, and to delete, so that the store has the rules of all definitions in use.
-pub(crate) fn changes(definitions: &Definitions, txn: &dyn ReadTxn) -> Result<Vec<RowChange>> {
-    let mut changes = Vec::new();
+/// Stages what the store lacks of the rules of all definitions in use.
+pub(crate) fn store(definitions: &Definitions, txn: &dyn ReadTxn, out: &mut WriteBatch) -> Result<()> {
     // Injected fault: no rules are stored.
     if definitions.faults.has(faults::RESULT_FOLLOWS_MANIFEST) {
-        return Ok(changes);
+        return Ok(());
     }
 
     for definition in definitions.in_use().filter(|definition| !definition.starts_on.is_empty()) {
@@ -64,10 +60,10 @@ pub(crate) fn changes(definitions: &Definitions, txn: &dyn ReadTxn) -> Result<Ve
         let stored = rows(&definition.name, txn)?;
         let number = stored.first().map_or(0, |(_, row)| row.number + 1);
         let row = Row { number, canonical: definition.canonical.clone(), types: definition.types.clone() };
-        changes.extend(stored.into_iter().skip(STARTS_MAX - 1).map(|(key, _)| (key, None)));
-        changes.push((key, Some(json::encode(&row))));
+        stored.iter().skip(STARTS_MAX - 1).for_each(|(key, _)| out.delete(Table::Meta, key));
+        out.put(Table::Meta, &key, &json::encode(&row));
     }
-    Ok(changes)
+    Ok(())
 }
 
 /// The definitions with other rules than the current one, newest first. One whose native programs are gone is left out.

@@ -13,6 +13,12 @@ pub type InstanceKey<'k> = (&'k TenantId, &'k Name, &'k EntityId);
 /// The type and the id of an aggregate.
 pub(crate) type Source = (Name, EntityId);
 
+/// The manifests of a saga that the store has run. The row is in `meta`.
+#[must_use]
+pub fn lineage(saga: &Name) -> Vec<u8> {
+    format!("saga_lineage:{saga}").into_bytes()
+}
+
 /// A saga instance.
 #[must_use]
 pub fn saga(tenant: &TenantId, saga: &Name, correlation: &EntityId) -> Vec<u8> {

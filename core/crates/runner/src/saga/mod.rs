@@ -73,7 +73,6 @@
 //! Not here: when timers fire.
 
 mod cause;
-pub mod compare;
 mod config;
 pub(crate) mod correlate;
 pub(crate) mod definitions;
@@ -84,6 +83,7 @@ pub mod inbox;
 pub(crate) mod index;
 pub(crate) mod instance;
 pub mod keys;
+pub(crate) mod lineage;
 pub(crate) mod message;
 mod operate;
 pub(crate) mod owned;
@@ -97,6 +97,7 @@ pub(crate) mod store;
 #[cfg(test)]
 pub(crate) mod tests;
 mod transition;
+pub(crate) mod waiting_pins;
 
 pub use config::{Dispatch, SagaConfig, SagaDefs, Settings};
 pub use definitions::{DEFINITIONS_MAX, Definitions, definition_of};
@@ -115,7 +116,8 @@ pub use keys::InstanceKey;
 pub use message::{
     ByOperator, Child, CompensationStep, Incoming, InstanceEvent, NextRows, Parent, TimerFired, WorkEnded,
 };
-pub use operate::migrate::migration_obstacle;
+pub use operate::compare;
+pub use operate::migrate::MigrationObstacle;
 pub use operate::replay::{ReplayCounts, ReplayResult};
 pub use operate::restart::Restart;
 pub use operate::{CommandResult, InstanceAfterCommand, Operation, Verb};

@@ -32,13 +32,18 @@ cloudlysis_machine::register! {
         SAGA_24 = "INV-SAGA-24", "if the event stream has the command that has completed an instance, its rebuild needs no decision";
         SAGA_27 = "INV-SAGA-27", "`for_rows` sends one command for a row that matches throughout, and at most one for any other row";
         SAGA_25 = "INV-SAGA-25", "a new call that follows a repeated read is made only if an operator allows that";
-        DEP_8 = "INV-DEP-8", "a migration changes definition, state and timers together, once";
+        DEP_8 = "INV-DEP-8", "a migration changes definition, state and timers together and once, and keeps the meaning of the state";
         DEP_9 = "INV-DEP-9", "no instance runs a program that a plan has found unfit, unless a deployer has accepted that";
     }
 
     faults: InjectedFault {
         MIGRATION_FORGETS_TIMERS = "MigrationForgetsTimers", "the timers that `migrate` sets are only in the row of their instance";
         UNFIT_PROGRAM_RUNS = "UnfitProgramRuns", "an instance that began after a plan reacts as if nothing had changed";
+        CHILD_IGNORES_PIN = "ChildIgnoresPin", "a child starts with the current definition, whatever the pin of its parent is";
+        START_IGNORES_PIN = "StartIgnoresPin", "an event that has waited through a deployment is read by the current definition";
+        PIN_GETS_CURRENT_UPCASTS = "PinGetsCurrentUpcasts", "an earlier definition reads events with the upcasts of the current version";
+        MIGRATION_SKIPS_CHECKS = "MigrationSkipsChecks", "a migration does not check what the values of the instance mean";
+        MIGRATE_RUNS_AGAIN = "MigrateRunsAgain", "all parts of `migrate` run at each migration";
         RESULT_FOLLOWS_MANIFEST = "ResultFollowsManifest", "the instance of a result is only searched with the current `correlate`";
         SAGA_SKIP_DEDUPE = "SagaSkipDedupe", "an instance does not remember what it has applied";
         SAGA_FORGET_IN_FLIGHT = "SagaForgetInFlight", "compensation does not wait for work that is still in flight";

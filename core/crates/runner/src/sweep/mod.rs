@@ -20,7 +20,6 @@ pub mod tables;
 
 use crate::pass::Pass;
 use crate::saga::Instance;
-use crate::saga::definitions::types_key;
 use crate::saga::keys::SWEEPING;
 use cloudlysis_consumer::consumer::erase::erase_members;
 use cloudlysis_consumer::dead_letters::erase as dead_letters;
@@ -366,16 +365,12 @@ impl Sweep {
     }
 }
 
-/// Removes users from saga definitions, and deletes the definitions without users.
+/// Removes users from saga definitions.
 fn unpin(running: BTreeMap<String, u64>, txn: &dyn ReadTxn, batch: &mut WriteBatch) -> Result<()> {
     for (hash, removed) in running {
         let users = txn.get(Table::SagaPinned, hash.as_bytes())?.and_then(keys::parse_position);
         match users.unwrap_or_default().saturating_sub(removed) {
-            0 => {
-                batch.delete(Table::SagaPinned, hash.as_bytes());
-                batch.delete(Table::SagaDefinition, hash.as_bytes());
-                batch.delete(Table::Meta, &types_key(&hash));
-            }
+            0 => batch.delete(Table::SagaPinned, hash.as_bytes()),
             remaining => batch.put(Table::SagaPinned, hash.as_bytes(), &keys::position(remaining)),
         }
     }

@@ -90,9 +90,10 @@ pub const fn removal(table: Table) -> Removal {
         Table::DeadLetter | Table::DeadLetterGroup | Table::Redrive | Table::RedriveKey => {
             Removal::With(Table::DeadLetterKey)
         }
-        Table::SagaDefinition | Table::SagaPinned => Removal::With(Table::Saga),
+        Table::SagaPinned => Removal::With(Table::Saga),
         // A checkpoint contains a hash of the last message, until the next message replaces it.
         Table::Checkpoint
+        | Table::SagaDefinition
         | Table::JsStream
         | Table::JsMessage
         | Table::JsConsumer

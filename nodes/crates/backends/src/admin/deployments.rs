@@ -18,13 +18,14 @@ use crate::upstream::{Call, Retry, Upstream, denial_of};
 use crate::versions::stored_events::{self, NoResponse, Sample};
 use crate::versions::{self, AskNode, Unanswered, Versions};
 use cloudlysis_core::access::DEPLOYER_ROLE;
-use cloudlysis_core::manifest::{App, Overrides, StoredApp};
+use cloudlysis_core::manifest::{App, EffectDef, Overrides, StoredApp};
 use cloudlysis_core::plan::shapes::Shapes;
-use cloudlysis_core::plan::{Finding, Plan, Planner, Severity, unfit_definitions};
+use cloudlysis_core::plan::{Finding, Plan, Planner, Severity, review_definitions, unfit_definitions};
 use cloudlysis_core::saga::queries::open_work::OpenWork;
 use cloudlysis_core::{CollectTree, json};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::clock::Clock;
+use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::store::Snapshots;
 use cloudlysis_io_nats::task;
 use cloudlysis_io_nats::versions::{Bucket, Claims, Origin, VERSION_BYTES_MAX, Version, VersionsError};
@@ -358,6 +359,10 @@ impl Deployments {
 
     async fn add(&self, before: StoredApp, version: Version) -> Result<(), AdminError> {
         self.bucket.create_if_missing().await.map_err(of_bucket)?;
+        if let Err(error) = self.bucket.remove_old_versions().await {
+            tracing::warn!(%error, "old versions of the application cannot be removed");
+        }
+
         if before.deployment.version == 0 && self.versions.has_folder() {
             let origin = Origin { at: version.origin.at, ..Origin::default() };
             self.bucket.add(&Version { app: before, origin }).await.map_err(of_bucket)?;
@@ -406,13 +411,29 @@ async fn active_at(node: Upstream, after: u32) -> Result<Option<StoredApp>, Unan
 pub struct Work {
     pub versions: Versions,
     pub snapshots: Snapshots,
+    pub secrets: Secrets,
 }
 
 impl Work {
     /// # Errors
     /// If the application is invalid, or the store cannot be read.
     pub async fn for_plan(&self, next: StoredApp) -> Result<OpenWork, AdminError> {
-        self.read(Some(load(next, &self.versions).await?)).await
+        let next = Arc::new(load(next, &self.versions).await?);
+        let mut work = self.read(Some(Arc::clone(&next))).await?;
+
+        for open in work.effects.values_mut() {
+            let mut kept =
+                open.kept_definitions.iter().filter_map(|stored| EffectDef::of_stored(stored).ok());
+            open.missing_secret =
+                kept.find_map(|def| self.secrets.check(&def).err()).map(|error| error.to_string());
+        }
+
+        let active = self.versions.latest();
+        let reviewed = task::blocking(move || {
+            review_definitions(&active, &next, &mut work);
+            work
+        });
+        reviewed.await.map_err(AdminError::unreadable)
     }
 
     /// Logs the open instances that do not fit the application, now and after each change. Runs until the runner ends.
@@ -438,17 +459,19 @@ impl Work {
     pub(super) async fn instances(&self) -> Result<OpenInstances, AdminError> {
         let app = self.versions.latest();
         let mut open = OpenInstances::default();
-        for (hash, definition) in self.read(None).await?.definitions {
+        for (hash, definition) in
+            self.read(None).await?.definitions.into_iter().filter(|(_, open)| open.instances > 0)
+        {
             let version = app.deployment.definitions.get(&hash).copied().unwrap_or(0);
             *open.instances.entry(version).or_default() += definition.instances;
         }
         Ok(open)
     }
 
-    async fn read(&self, next: Option<App>) -> Result<OpenWork, AdminError> {
+    async fn read(&self, next: Option<Arc<App>>) -> Result<OpenWork, AdminError> {
         let now = Clock::default().now();
         rows::read_in_thread(&self.snapshots.up_to_date().await, move |txn| {
-            OpenWork::read(txn, next.as_ref(), now)
+            OpenWork::read(txn, next.as_deref(), now)
         })
         .await
     }

@@ -55,14 +55,16 @@ impl Sagas {
             ));
         };
 
+        let changes =
+            old.as_ref().map_or(instance.definition != current.hash, |old| !old.is_same_as(&current));
         let obstacle = match old {
             Some(old) if !instance.status.is_final() => rows::read(&self.snapshots, |txn| {
                 let subject = (&key.tenant, &key.saga, &key.correlation);
                 why_not_migrated(txn, subject, instance.clone(), (&old, &current), Clock::default().now())
-            })?,
+            })?
+            .map(|obstacle| obstacle.to_string()),
             Some(_) | None => Some("the instance has finished".to_owned()),
         };
-        let changes = instance.definition != current.hash;
 
         let is_recorded = !recorded.truncated;
         let entries = recorded.entries.len();

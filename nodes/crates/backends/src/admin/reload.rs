@@ -21,7 +21,7 @@ use crate::runner::Application;
 use crate::versions::Versions;
 use cloudlysis_core::drain::Report;
 use cloudlysis_core::manifest::App;
-use cloudlysis_core::plan::{Scope, why_plan_is_needed};
+use cloudlysis_core::plan::why_plan_is_needed;
 use cloudlysis_core::runner::Mode;
 use cloudlysis_core::saga::DEFINITIONS_MAX;
 use cloudlysis_core::saga::queries::{self, InstanceFilter};
@@ -243,12 +243,7 @@ impl ReloadContext {
 ///
 /// # Errors
 /// If the store cannot be read.
-pub fn why_not_reloadable(
-    txn: &dyn ReadTxn,
-    old: &App,
-    new: &App,
-    scope: Scope,
-) -> Result<Option<String>, Halt> {
+pub fn why_not_reloadable(txn: &dyn ReadTxn, old: &App, new: &App) -> Result<Option<String>, Halt> {
     if let Some(why) = why_not_restartable(txn, old, new)? {
         return Ok(Some(why));
     }
@@ -265,7 +260,7 @@ pub fn why_not_reloadable(
             return Ok(Some(is_open("effect", effect)));
         }
     }
-    why_plan_is_needed(txn, old, new, scope)
+    Ok(None)
 }
 
 fn why_not_restartable(txn: &dyn ReadTxn, old: &App, new: &App) -> Result<Option<String>, Halt> {
@@ -282,7 +277,7 @@ fn why_not_restartable(txn: &dyn ReadTxn, old: &App, new: &App) -> Result<Option
 /// Whether running instances would use more old definitions than the machine accepts at its start.
 fn has_too_many_definitions(txn: &dyn ReadTxn, new: &App) -> Result<bool, Halt> {
     let is_current = |hash: &[u8]| new.sagas.values().any(|saga| saga.hash.as_bytes() == hash);
-    let hashes = Table::SagaDefinition.keys(txn, b"", usize::MAX)?;
+    let hashes = Table::SagaPinned.keys(txn, b"", usize::MAX)?;
     Ok(hashes.iter().filter(|hash| !is_current(hash)).count() > DEFINITIONS_MAX)
 }
 
@@ -379,9 +374,11 @@ impl ReloadContext {
         let old = Arc::clone(&self.current.borrow().app);
         let (changed, elsewhere) = self.compare(&old, &new);
 
-        let scope = if self.local_nodes.is_empty() { Scope::Runner } else { Scope::AllRoles };
         let why_not = rows::read(&self.snapshots, |txn| match removable {
-            Removable::Finished => why_not_reloadable(txn, &old, &new, scope),
+            Removable::Finished => match why_not_reloadable(txn, &old, &new)? {
+                None if !self.local_nodes.is_empty() => why_plan_is_needed(txn, &old, &new),
+                why => Ok(why),
+            },
             Removable::All => why_not_restartable(txn, &old, &new),
         })?;
         if let Some(detail) = why_not {

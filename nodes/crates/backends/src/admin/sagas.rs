@@ -10,6 +10,7 @@ use cloudlysis_core::dead_letters::{BlockedKey, DeadLetterKey, DeadLetters, Page
 use cloudlysis_core::manifest::SagaDef;
 use cloudlysis_core::outbox::lane_of_instance;
 use cloudlysis_core::saga::lost::{self, AffectedInstance};
+use cloudlysis_core::saga::queries::open_work::why_not_migrated;
 use cloudlysis_core::saga::queries::{self, Delays, InboxSummary, Moment, Wait, WaitsFor};
 use cloudlysis_core::saga::{self, Instance, InstanceAfterCommand, Operation, Verb};
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
@@ -63,6 +64,8 @@ pub struct InstanceDetails {
     pub instance: Instance,
     /// The hash of the current definition, if the application contains the saga.
     pub today: Option<String>,
+    /// Why the instance keeps its definition, although the current one has `auto_migrate`.
+    pub not_migrated: Option<String>,
     /// Whether its next start event begins a new run.
     pub has_many_runs: bool,
     pub waits_for: Vec<WaitsFor>,
@@ -196,9 +199,9 @@ impl Sagas {
         })?;
 
         let moment = self.moment();
-        let mut waits_for = match definition {
+        let mut waits_for = match &definition {
             Some(definition) => rows::read(&self.snapshots, |txn| {
-                queries::explain(txn, (&key.tenant, &key.correlation), &definition, &instance, moment.now)
+                queries::explain(txn, (&key.tenant, &key.correlation), definition, &instance, moment.now)
             })?,
             None => Vec::new(),
         };
@@ -216,11 +219,35 @@ impl Sagas {
             queries::waits_of(txn, (&key.tenant, &key.saga, &key.correlation), &instance, open, &moment)
         })?;
 
-        let today = current.map(|definition| definition.hash.clone());
+        let both = definition.as_deref().zip(current.as_deref());
+        let not_migrated =
+            match both.filter(|(_, current)| current.auto_migrate && !instance.status.is_final()) {
+                Some(both) => rows::read(&self.snapshots, |txn| {
+                    why_not_migrated(
+                        txn,
+                        (&key.tenant, &key.saga, &key.correlation),
+                        instance.clone(),
+                        both,
+                        Clock::default().now(),
+                    )
+                })?,
+                None => None,
+            };
+
+        // An earlier release has given the same definition another hash.
+        let is_same = |current: &SagaDef| {
+            both.is_some_and(|(own, _)| own.is_same_as(current))
+                || (both.is_none() && current.manifest_hash() == instance.definition)
+        };
+        let today = current
+            .as_deref()
+            .map(|current| if is_same(current) { &instance.definition } else { &current.hash })
+            .cloned();
         Ok(InstanceDetails {
             key,
             instance,
             today,
+            not_migrated: not_migrated.map(|obstacle| obstacle.to_string()),
             has_many_runs,
             waits_for,
             waits,

@@ -26,6 +26,7 @@ fn diagnostics(folder: &Path) -> (Vec<serde_json::Value>, String) {
         }
         Err(
             other @ (ApplicationError::Io { .. }
+            | ApplicationError::TooLarge { .. }
             | ApplicationError::TooMany(_)
             | ApplicationError::Changed(_)),
         ) => panic!("{other}"),

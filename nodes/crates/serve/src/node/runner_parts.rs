@@ -20,7 +20,7 @@ use cloudlysis_core::fairness;
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::manifest::StoredApp;
 use cloudlysis_core::manifest::{App, EffectDef, LimitScope};
-use cloudlysis_core::plan::with_guards_after;
+use cloudlysis_core::plan::{Finding, with_guards_after};
 use cloudlysis_core::runner::{self, Config, Mode, stored_app};
 use cloudlysis_core::saga::queries::open_work::OpenWork;
 use cloudlysis_core::wire::id::Name;
@@ -162,7 +162,9 @@ fn with_guards(app: &App, snapshots: &Snapshots) -> Option<App> {
         .read_last_checkpoint(|txn| Some((stored_app::read(txn).ok()?, OpenWork::definitions_in(txn).ok()?)));
     let (before, work) = stored.ok()??;
 
-    let has_changed = work.definitions.keys().any(|hash| app.sagas.values().all(|saga| saga.hash != *hash));
+    let is_current =
+        |hash: &String| app.sagas.values().any(|saga| saga.hash == *hash || saga.manifest_hash() == *hash);
+    let has_changed = !work.definitions.keys().all(is_current);
     let is_known = |before: &StoredApp| {
         before.fingerprint() == app.fingerprint || before.load(&app.zones, &app.natives).is_ok()
     };
@@ -171,7 +173,14 @@ fn with_guards(app: &App, snapshots: &Snapshots) -> Option<App> {
             "the earlier manifests are unknown, so open instances can repeat a step that has moved to another saga"
         );
     }
-    Some(with_guards_after(&before?.app, app, &work))
+
+    let (guarded, doubts) = with_guards_after(&before?.app, app, &work);
+    for Finding { message, .. } in doubts {
+        tracing::warn!(
+            "a shared field may have another meaning now, which `cloudlysis deploy` would have asked about: {message}"
+        );
+    }
+    Some(guarded)
 }
 
 /// Returns the function that creates the configuration of the machine at every recovery.
@@ -219,6 +228,7 @@ pub(super) fn config(
         Config {
             sagas,
             saga_versions,
+            current_pins: app.pins(),
             natives: app.natives.clone(),
             view_sources: app.view_sources(),
             effects,

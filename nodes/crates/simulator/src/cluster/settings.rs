@@ -116,6 +116,7 @@ pub(super) fn runner(app: &App, tenants: &[TenantId], faults: InjectedFaults) ->
         listed_sources_max: defaults::LISTED_SOURCES_MAX,
         inbox_steps_max: cloudlysis_core::runner::INBOX_STEPS_MAX,
         saga_versions: BTreeMap::new(),
+        current_pins: app.pins(),
         fairness: fairness::Limits::default(),
         seed: SEED,
         faults,

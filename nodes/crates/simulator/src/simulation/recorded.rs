@@ -127,13 +127,12 @@ impl Simulation {
         let first = entries.first().filter(|entry| entry.received.event_message(tenant).is_some());
         let at = first.ok_or(RecordedError::NoFirstEvent)?.at;
 
-        let app = App {
-            aggregates: BTreeMap::new(),
-            projections: BTreeMap::new(),
-            schedules: BTreeMap::new(),
-            sagas: [(saga.clone(), Arc::clone(def))].collect_tree(),
-            ..App::clone(&self.app)
-        };
+        let mut app = App::clone(&self.app);
+        app.aggregates.clear();
+        app.projections.clear();
+        app.schedules.clear();
+        app.sagas = [(saga.clone(), Arc::clone(def))].collect_tree();
+
         let mut allowed = self.allowed.clone();
         // On another path it may wait for an event that is not in its history.
         allowed.waiting.insert(saga.clone());

@@ -8,7 +8,7 @@ use cloudlysis_core::manifest::{App, SagaDef};
 use cloudlysis_core::operator::Reason;
 use cloudlysis_core::runner::operate::Operation;
 use cloudlysis_core::saga;
-use cloudlysis_core::store::{ReadTxn as _, Table};
+use cloudlysis_core::store::{ReadTxn as _, Store as _, Table, Txn as _, WriteBatch};
 use cloudlysis_core::wire::id::{EntityId, Name};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -46,12 +46,23 @@ impl World {
         self.append(&aggregate, id, &event, state)?;
 
         self.begin_step();
+        self.forget_lineage(saga);
         self.switch_to(&app)?;
-        let verb = saga::Verb::Migrate { reason: Reason::parse("test").expect("a reason") };
+        // The test gives the state, so the instance has no history that could explain it.
+        let verb = saga::Verb::Migrate { reason: Reason::parse("test").expect("a reason"), force: true };
         let tenant = self.tenant.clone();
         let saga = saga.clone();
         let correlation = id.clone();
         self.operate(Operation::Saga(saga::Operation { tenant, saga, correlation, verb }))
+    }
+
+    /// Otherwise the return to the application would be a rollback, for which `migrate` does not run.
+    fn forget_lineage(&mut self, saga: &Name) {
+        let mut rows = WriteBatch::default();
+        rows.delete(Table::Meta, &saga::keys::lineage(saga));
+
+        let mut txn = self.cluster.runner.store.begin().expect("tests have no faults");
+        txn.apply(&rows).and_then(|()| txn.commit()).expect("tests have no faults");
     }
 
     fn switch_to(&mut self, app: &Arc<App>) -> Result<(), Stuck> {

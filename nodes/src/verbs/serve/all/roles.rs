@@ -11,7 +11,6 @@ use cloudlysis_backends::projection::Queries;
 use cloudlysis_backends::upstream::{Bearer, Local, Pool, Upstream};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::manifest::App;
-use cloudlysis_core::plan::Scope;
 use cloudlysis_gateway::gateway::Upstreams;
 use cloudlysis_io_nats::store::HeedStore;
 use cloudlysis_process::erasure;
@@ -79,13 +78,13 @@ impl Stores {
     pub(super) async fn prepare(&self, process: &Process<'_>) -> Result<Erased, VerbError> {
         // A takeover would keep the earlier manifests, but only for the runner. So a rolling restart must stop here.
         for store in self.partitions.values() {
-            refuse_if_plan_is_needed(store, &process.versions.latest(), Scope::AllRoles)?;
+            refuse_if_plan_is_needed(store, &process.versions.latest())?;
         }
 
         match &self.runner {
             Some(Stored { settings, store }) => {
                 let (_, erased) = prepare(process, settings, store).await?;
-                refuse_if_plan_is_needed(store, &process.versions.latest(), Scope::AllRoles)?;
+                refuse_if_plan_is_needed(store, &process.versions.latest())?;
                 Ok(erased)
             }
             None => Ok(erasure::find(&process.broker).await),

@@ -270,18 +270,18 @@ impl EventLog {
                 let facts = StreamFacts { found, ..self.facts() };
                 Some(Input::Inspected { token: *token, outcome: Outcome::Done(facts) })
             }
-            Output::Load { token, subject, from_seq, messages_max } => {
-                let mut from_seq = *from_seq;
-                if from_seq == TailReader::LAST {
-                    let mut reader = TailReader::new(from_seq, *messages_max);
-                    if let Some(tail) = reader.on_message(self.of(subject).next_back().cloned()) {
-                        return Some(Input::Loaded { token: *token, outcome: Outcome::Done(tail) });
-                    }
-                    from_seq = reader.next_seq();
+            Output::Load { token, subject, from_seq: TailReader::LAST, messages_max } => {
+                let mut reader = TailReader::new(TailReader::LAST, *messages_max);
+                let mut tail = reader.on_message(self.of(subject).next_back().cloned());
+                while tail.is_none() {
+                    let next = self.of(subject).find(|stored| stored.seq >= reader.next_seq());
+                    tail = reader.on_message(next.cloned());
                 }
-
+                Some(Input::Loaded { token: *token, outcome: Outcome::Done(tail?) })
+            }
+            Output::Load { token, subject, from_seq, messages_max } => {
                 let mut messages: Vec<StoredEvents> =
-                    self.of(subject).filter(|stored| stored.seq >= from_seq).cloned().collect();
+                    self.of(subject).filter(|stored| stored.seq >= *from_seq).cloned().collect();
                 let complete = messages.len() <= *messages_max;
                 messages.truncate(*messages_max);
                 let outcome = Outcome::Done(Tail { messages, complete });

@@ -160,6 +160,12 @@ fn the_copy_of_an_earlier_claim_frees_no_value() {
     let (subject, first) = claims_in(&log).remove(0);
     log.store_message(&subject, first.headers, first.payload);
     assert_eq!(submit(&mut node, &mut log, 4, email("cleo", "c-4", "a")), ["4: refused email_taken"]);
+
+    // Now the last claim follows one that is later than the original of the first copy.
+    let (_, last) =
+        claims_in(&log).into_iter().rev().filter(|(own, _)| *own == subject).nth(1).expect("a claim");
+    log.store_message(&subject, last.headers, last.payload);
+    assert_eq!(submit(&mut node, &mut log, 5, email("dana", "c-5", "a")), ["5: refused email_taken"]);
 }
 
 #[test]

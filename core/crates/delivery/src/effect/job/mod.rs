@@ -218,8 +218,8 @@ impl Effects {
 
     /// Adds a job to the end of its queue. It is due when its time limit ends.
     pub(super) fn queue_job<I>(&mut self, now: Now, mut entry: Entry, cx: &mut Cx<'_, I, Output>) {
-        let Some(definition) = self.definition_of_job(&entry.row).cloned() else { return };
-        self.definitions.pin(&mut entry.row, &definition, cx);
+        let Some(definition) = self.definition_of(&entry.row).cloned() else { return };
+        entry.row.set_definition(&definition);
         let due = after(now.wall, entry.row.remaining_ms(now.wall, definition.retry));
 
         entry.row.phase = Phase::Open;

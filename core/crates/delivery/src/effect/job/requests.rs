@@ -284,7 +284,7 @@ impl Effects {
 
     /// A result that does not match its schema would block the saga, and could not be corrected.
     fn check_result(&self, row: &LedgerRow, report: &Report) -> Result<(), JobRefusal> {
-        let schema = self.definition_of_job(row).and_then(|definition| definition.response.as_ref());
+        let schema = self.definition_of(row).and_then(|definition| definition.response.as_ref());
         let (Some(schema), Report::Complete { result }) = (schema, report) else { return Ok(()) };
         schema
             .check("result", result)

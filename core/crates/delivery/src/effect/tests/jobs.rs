@@ -17,7 +17,6 @@ use cloudlysis_machine::wire::id::TenantId;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 pub(super) const RENDER: &str = "
 effect: render
@@ -269,20 +268,30 @@ fn jobs_without_a_worker_delay_no_call_and_are_parked_after_their_time_limit() {
 }
 
 #[test]
-fn a_changed_manifest_turns_jobs_into_calls_and_back() {
-    let runner = with_jobs(&["j-1"]);
-    let mut as_call = config();
-    let mut call = (*as_call.definitions[&"poke".parse().expect("valid")]).clone();
-    call.name = "render".parse().expect("valid");
-    as_call.definitions.insert(call.name.clone(), Arc::new(call));
+pub(super) fn a_job_keeps_the_schema_of_its_result() {
+    let changed = RENDER.replace("[pages]", "[sheets]");
+    let definitions = crate::shop::shop_with(&[("effects/render.yaml", &changed)]).effects;
 
-    let mut runner: Runner = Harness::with(runner.store, as_call);
+    let mut runner: Runner =
+        Harness::with(with_jobs(&["j-1"]).store, super::Config { definitions, ..config() });
+    take(&mut runner, "a").expect("a job");
+    assert!(report(&mut runner, "j-1", "a", complete()).is_ok(), "INV-DEP-5");
+}
+
+#[test]
+fn a_job_becomes_a_call_if_it_follows_its_effect_and_stays_one_while_it_is_in_doubt() {
+    let call =
+        "effect: render\nauto_migrate: true\nhttp: { method: POST, url: 'http://127.0.0.1:7070/render' }";
+    let definitions =
+        crate::shop::shop_with(&[("effects/render.yaml", call), ("app.yaml", super::APP)]).effects;
+
+    let mut runner: Runner =
+        Harness::with(with_jobs(&["j-1"]).store, super::Config { definitions, ..config() });
     only(runner.run_due_timers());
     assert_eq!(runner.store.table(Table::Job).count(), 0);
 
     let mut runner: Runner = Harness::with(runner.store, config());
-    assert_eq!(runner.run_due_timers(), []);
-    assert_eq!(take(&mut runner, "a").expect("a job").attempt, 2);
+    only(runner.run_due_timers());
     assert_eq!(ledger_row(&runner, "j-1").expect("a row").ambiguous, 1);
 }
 

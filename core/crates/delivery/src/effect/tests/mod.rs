@@ -58,7 +58,15 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
         faults::EFFECT_RETRY_IN_DOUBT,
         operate::an_ambiguous_at_most_once_effect_is_retried_only_if_the_operator_allows_it,
     ),
-    (faults::EFFECT_FOLLOWS_MANIFEST, definitions::only_a_call_in_doubt_keeps_its_request),
+    (
+        faults::EFFECT_FOLLOWS_MANIFEST,
+        definitions::a_call_follows_a_changed_effect_unless_it_is_in_doubt_or_its_pin_has_changed,
+    ),
+    (
+        faults::EFFECT_IGNORES_PIN,
+        definitions::a_call_follows_a_changed_effect_unless_it_is_in_doubt_or_its_pin_has_changed,
+    ),
+    (faults::JOB_FOLLOWS_MANIFEST, jobs::a_job_keeps_the_schema_of_its_result),
     (faults::EFFECT_SETTLE_UNTOLD, operate::the_result_set_by_an_operator_is_sent_once),
     (faults::EFFECT_ACCEPT_STALE, script::the_response_to_an_earlier_attempt_changes_nothing),
     (faults::EFFECT_PAUSE_IN_DOUBT, script::an_at_most_once_effect_is_retried_if_it_was_not_sent),
@@ -232,6 +240,13 @@ impl Machine for TestRunner {
         result
     }
 
+    fn finish_turn(&mut self, _: Now, cx: &mut Cx<'_, Input, Output>) -> Result<(), Halt> {
+        let mut rows = cloudlysis_machine::WriteBatch::default();
+        self.0.store_definitions(cx.txn(), &mut rows)?;
+        cx.write_all(&rows);
+        Ok(())
+    }
+
     fn was_blocked(&mut self, ms: u64) {
         self.0.was_blocked(ms);
     }
@@ -263,7 +278,14 @@ fn config() -> Config {
     let mut files: Vec<(&str, &str)> = effects.iter().map(|(path, text)| (path.as_str(), *text)).collect();
     files.push(("app.yaml", APP));
     let definitions = shop_with(&files).effects;
-    Config { definitions, limits: LIMITS, gas_max: 100_000, seed: 7, faults: injected_faults() }
+    Config {
+        pins: super::Pins::default(),
+        definitions,
+        limits: LIMITS,
+        gas_max: 100_000,
+        seed: 7,
+        faults: injected_faults(),
+    }
 }
 
 fn harness() -> Harness<TestRunner> {
@@ -286,6 +308,7 @@ fn command(effect: &str, id: &str) -> EffectCommand {
         can_be_undone: false,
         maybe_called: false,
         follows_read: false,
+        pin: None,
         timestamp: None,
         context: Context::generate(id),
     }

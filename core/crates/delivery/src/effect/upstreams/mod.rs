@@ -292,7 +292,14 @@ impl Effects {
     ) -> Result<Option<Gates>, ProgramError> {
         let effect = &definition.name;
         let Some(shared) = self.upstreams.by_effect.get(effect).cloned() else { return Ok(None) };
-        let name = self.computed_service(entry, definition)?.map_or_else(|| Arc::clone(&shared), Arc::from);
+
+        // An earlier definition can call another service, whose failures must not stop the current one.
+        let own = definition.upstream().filter(|own| **own != *shared).map(Arc::from);
+        let name = self
+            .computed_service(entry, definition)?
+            .map(Arc::from)
+            .or(own)
+            .unwrap_or_else(|| Arc::clone(&shared));
 
         let service = UpstreamId::Service(Arc::clone(&name));
         let credentials =

@@ -227,6 +227,7 @@ fn effect_command(instance: &str, id: &str) -> EffectCommand {
         can_be_undone: false,
         maybe_called: false,
         follows_read: false,
+        pin: None,
         timestamp: None,
         context: Context::generate(id),
     }

@@ -46,6 +46,7 @@ impl JobCancellation {
             can_be_undone: false,
             maybe_called: false,
             follows_read: false,
+            pin: None,
             timestamp: None,
             context,
         }

@@ -20,6 +20,15 @@ pub struct SagaRef {
     pub work: Name,
 }
 
+/// The version of an effect for which a payload was written.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct EffectPin {
+    /// The pin of the saga or the schedule. While that is current, the call follows the current definition.
+    pub id: String,
+    /// The hash of the definition that the pin has.
+    pub definition: String,
+}
+
 /// A request to call a service once.
 #[derive(Clone, PartialEq, Debug)]
 pub struct EffectCommand {
@@ -36,6 +45,8 @@ pub struct EffectCommand {
     pub maybe_called: bool,
     /// The sender is being rebuilt, and has read a value that may have changed. So it may not have wanted this effect before.
     pub follows_read: bool,
+    /// `None` if another producer or an earlier release has sent it.
+    pub pin: Option<EffectPin>,
     /// When the effect was requested, RFC 3339.
     pub timestamp: Option<String>,
     pub context: Context,
@@ -82,6 +93,8 @@ struct Metadata {
     maybe_called: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     follows_read: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pin: Option<EffectPin>,
     #[serde(flatten)]
     context: BodyContext,
 }
@@ -145,6 +158,7 @@ impl EffectCommand {
                 can_be_undone: self.can_be_undone,
                 maybe_called: self.maybe_called,
                 follows_read: self.follows_read,
+                pin: self.pin.clone(),
                 context: BodyContext::default(),
             },
             timestamp: self.timestamp.clone(),
@@ -182,6 +196,7 @@ impl EffectCommand {
             can_be_undone: wire.metadata.can_be_undone,
             maybe_called: wire.metadata.maybe_called,
             follows_read: wire.metadata.follows_read,
+            pin: wire.metadata.pin,
             saga: wire.metadata.saga,
             timestamp: wire.timestamp,
             context: Context::of_message(headers, wire.metadata.context.texts(), position),
@@ -285,6 +300,7 @@ mod tests {
             can_be_undone: true,
             maybe_called: false,
             follows_read: false,
+            pin: Some(EffectPin { id: "p".to_owned(), definition: "d".to_owned() }),
             timestamp: None,
             context: Context::generate("t"),
         };

@@ -23,7 +23,7 @@ mod workflow_event;
 pub use aggregate_event::{COMMAND_REFUSED, Event, EventMessage};
 pub use cancellation::JobCancellation;
 pub use command::{Command, NOT_FOUND, Read};
-pub use effect::{EffectCommand, EffectOutcome, EffectResult, SagaRef};
+pub use effect::{EffectCommand, EffectOutcome, EffectPin, EffectResult, SagaRef};
 pub use erasure::{AGGREGATE_ERASED, ERASED, is_erasure};
 pub use gap::{GAP_ACCEPTED, GAPS_MAX, Gap, GapsAccepted};
 pub use workflow_event::{Occurrence, WorkflowEvent};

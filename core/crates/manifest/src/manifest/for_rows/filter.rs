@@ -45,6 +45,10 @@ impl RowFilter {
         Some(Self { text, paths, span })
     }
 
+    pub(in crate::manifest) fn text(&self) -> &str {
+        &self.text
+    }
+
     /// The filter of the query.
     ///
     /// # Errors

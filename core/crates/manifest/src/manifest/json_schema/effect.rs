@@ -64,6 +64,12 @@ pub(super) fn effect() -> Value {
             field("delivery", "`at_least_once`", delivery, choice(&["at_least_once", "at_most_once"])),
             field("retry", "", "when a call is repeated", retry()),
             field(
+                "auto_migrate",
+                "`false`",
+                "`true`: open work always uses the current definition",
+                json!({ "type": "boolean" }),
+            ),
+            field(
                 "succeeded",
                 "200–299; 303, except for GET and signed calls",
                 "which statuses mean done",

@@ -1,21 +1,23 @@
-//! Checks an earlier definition of a saga against the application of today. Open instances keep their definition, but get the
-//! events, replies and responses of today, and send to the commands, effects and children of today.
+//! Checks an earlier definition of a saga against the application of today. Open instances keep their pin, but get the events,
+//! replies and rows of today, and send to the commands of today.
 //!
 //! The types of the application are frozen, and only the state of the saga is inferred again. A definition can have had findings
 //! from its first day on, so callers compare those of two applications.
 
 use super::inference::{Inference, ROUNDS_MAX};
+use super::inputs;
 use super::sagas::{ProgramName, Starts, returned_by};
 use super::sent::Sent;
 use super::{Subject, Types};
-use super::{conformity, inputs};
 use crate::cel::Type;
-use crate::manifest::{App, Deployment, EventNames, SagaDef, Trigger, WorkKind, WorkOutcome};
+use crate::manifest::flow::Flow;
+use crate::manifest::{App, Deployment, EventNames, PinnedEffect, SagaDef, Trigger, WorkKind, WorkOutcome};
 use crate::program::Reads;
 use crate::program::contract::ReadSource;
 use crate::program::reader::Reader;
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::calendar::Zones;
+use cloudlysis_machine::wire::id::Name;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -34,9 +36,9 @@ pub struct Misfit {
 pub enum MisfitCause {
     /// It reads this path with `.?` or `has`, and the path is gone.
     LostField(String),
-    /// A command or a child saga cannot take what it sends. That may be in flight already.
+    /// A command cannot take what it sends. That may be in flight already.
     Receiver,
-    /// An effect cannot build its request from what it sends.
+    /// An effect that it follows cannot build its request from what it sends.
     Request,
     Other,
 }
@@ -55,6 +57,9 @@ pub(crate) struct Today {
     pub(in crate::manifest) types: Arc<Types>,
     pub(in crate::manifest) zones: Zones,
     pub(in crate::manifest) deployment: Arc<Deployment>,
+    pub(in crate::manifest) flow: Arc<Flow>,
+    /// Each with its `auto_migrate`.
+    pub(in crate::manifest) effects: Arc<BTreeMap<Name, (PinnedEffect, bool)>>,
 }
 
 impl PartialEq for Today {
@@ -86,10 +91,11 @@ struct Frozen<'z> {
 
 impl<'z> Frozen<'z> {
     fn new(def: &SagaDef, types: &Types, names: &EventNames, zones: &'z Zones) -> Self {
-        let is_own = |subject: &Subject| matches!(subject, Subject::Instance(saga) | Subject::Item(saga, _) | Subject::Signal(saga, _) if *saga == def.name);
-        let mut frozen = types.clone();
-        frozen.declared.retain(|subject, _| !is_own(subject));
-        frozen.written.retain(|subject, _| !is_own(subject));
+        let mut frozen = Types::default();
+        for subject in def.shared_subjects() {
+            frozen.declared.extend(types.declared.get(&subject).map(|of| (subject.clone(), of.clone())));
+            frozen.written.extend(types.written.get(&subject).map(|of| (subject, of.clone())));
+        }
 
         for (signal, schema) in &def.schemas.signals {
             frozen
@@ -99,6 +105,10 @@ impl<'z> Frozen<'z> {
         for ((aggregate, former), current) in names.renamed() {
             let payload = types.of(&Subject::Event(aggregate.clone(), current.clone()));
             frozen.declared.insert(Subject::Event(aggregate.clone(), former.clone()), payload);
+        }
+        for subject in def.pinned_inputs() {
+            frozen.written.remove(&subject);
+            frozen.declared.insert(subject, Type::dynamic());
         }
         Self { inference: Inference::with(frozen), zones }
     }
@@ -177,14 +187,66 @@ fn replaced_field<'a>(
 }
 
 impl SagaDef {
-    /// Gives an earlier definition what it needs of the application, which all current definitions share.
-    pub fn continue_beside(&mut self, current: &Self) {
-        self.names = current.names.clone();
-        self.step_sources = Arc::clone(&current.step_sources);
+    /// What its programs get from the rest of the application, or send to it.
+    fn shared_subjects(&self) -> Vec<Subject> {
+        let mut subjects = Vec::from_iter(
+            self.correlate.keys().cloned().map(|(aggregate, event)| Subject::Event(aggregate, event)),
+        );
+        for trigger in self.on_event.keys() {
+            if let Trigger::Schedule { schedule } = trigger {
+                subjects.push(Subject::Occurrence(schedule.clone()));
+            }
+        }
 
-        self.today = current.today.clone();
+        for (_, kind) in self.steps() {
+            subjects.push(returned_by(kind));
+            subjects.extend(
+                kind.command()
+                    .map(|(aggregate, command)| Subject::Command(aggregate.clone(), command.clone())),
+            );
+        }
+        subjects.extend(self.for_rows.values().map(|rows| Subject::Row(rows.view.clone())));
+        subjects
+    }
 
-        let Today { types, zones, deployment } = &current.today;
+    /// What it gets from the other parts of its pin. The types of today say nothing about these.
+    fn pinned_inputs(&self) -> Vec<Subject> {
+        let is_pinned = |kind: &&WorkKind| match kind {
+            WorkKind::Effect { effect } => self.keeps_effect(effect),
+            WorkKind::Saga { .. } => true,
+            WorkKind::Command { .. } | WorkKind::Read { .. } | WorkKind::ForRows { .. } => false,
+        };
+        let results = self.steps().map(|(_, kind)| kind).filter(is_pinned).map(returned_by);
+        results.chain([Subject::Start(self.name.clone())]).collect()
+    }
+
+    /// Gives a stored definition what it needs of the application that has these sagas. If only effects and children have changed
+    /// since it was current, it follows them.
+    pub fn continue_beside(&mut self, sagas: &BTreeMap<Name, Arc<Self>>) {
+        let Some(any) = sagas.values().next() else { return self.restore_names(&EventNames::default()) };
+        self.names = any.names.clone();
+        self.step_sources = Arc::clone(&any.step_sources);
+        self.today = any.today.clone();
+
+        self.update_pin(|name| sagas.get(name).map(AsRef::as_ref));
+        self.restore_names(&any.names);
+        if sagas.get(&self.name).is_none_or(|current| !self.is_same_as(current)) {
+            self.is_earlier = true;
+            self.find_lost_fields(&any.names);
+        }
+    }
+
+    /// Gives it the upcasts of its pin, and the names that its events have got since.
+    pub fn restore_names(&mut self, today: &EventNames) {
+        let own =
+            EventNames::of_stored(&self.pin.names, &self.today.zones).filter(|_| !self.pin.id.is_empty());
+        let uses =
+            |aggregate: &Name, event: &Name| self.correlate.contains_key(&(aggregate.clone(), event.clone()));
+        self.names = own.map_or_else(|| today.clone(), |own| own.with_later_names(today, uses));
+    }
+
+    fn find_lost_fields(&mut self, names: &EventNames) {
+        let Today { types, zones, deployment, .. } = &self.today;
         if self.found_fields.is_empty() || deployment.accepted_definitions.contains(&self.hash) {
             return;
         }
@@ -196,8 +258,7 @@ impl SagaDef {
             let path = found.intersection(&absent).find(is_guarded)?.clone();
             Some((program, path))
         };
-        self.lost_fields =
-            check(self, types, &current.names, zones).into_iter().filter_map(lost_field).collect_tree();
+        self.lost_fields = check(self, types, names, zones).into_iter().filter_map(lost_field).collect_tree();
     }
 
     /// Why a program must not run. It would take a removed field for absent, or do what the plan of a deployment has found.
@@ -224,7 +285,7 @@ impl SagaDef {
     }
 
     /// Why the result of a step is that of another version: it lacks a field that the program asks for, and has an unknown one.
-    /// The result has waited through a deployment, or comes from a child with an earlier definition.
+    /// The result has waited through a deployment.
     #[must_use]
     pub fn why_result_is_outdated(&self, trigger: &Trigger, result: &Value) -> Option<Unfit> {
         let Trigger::Work { work, outcome } = trigger else { return None };
@@ -236,6 +297,10 @@ impl SagaDef {
         // A schema may allow other fields, so only inferred types count.
         let (kind, _) = self.works.get(work).filter(|(kind, _)| kind.outcomes().0 == *outcome)?;
         let subject = returned_by(kind);
+        if self.is_earlier && self.pinned_inputs().contains(&subject) {
+            return None;
+        }
+
         let types = &self.today.types;
         let expected = types.written.get(&subject).filter(|_| !types.declared.contains_key(&subject))?;
         let expected =
@@ -256,40 +321,15 @@ impl App {
     /// What keeps the instances of a definition from working with this application.
     #[must_use]
     pub fn misfits_of(&self, def: &SagaDef) -> BTreeSet<Misfit> {
-        let mut misfits = self.misfits(check(def, &self.types, &self.event_names(), &self.zones));
+        let mut def = def.clone();
+        def.today = self.today.clone();
+        def.update_pin(|name| self.sagas.get(name).map(AsRef::as_ref));
+
+        let def = &def;
+        let mut misfits = self.misfits(def, check(def, &self.types, &self.event_names(), &self.zones));
         misfits.extend(self.missing_names(def));
         misfits.extend(self.misfits_of_responses(def));
         misfits
-    }
-
-    /// What keeps the instances of a definition from working after their migration. `before` is the application that they have.
-    #[must_use]
-    pub fn misfits_after_migration(&self, earlier: &SagaDef, before: &Self) -> BTreeSet<Misfit> {
-        let Some(current) = self.sagas.get(&earlier.name) else { return BTreeSet::new() };
-        let subject = Subject::Instance(earlier.name.clone());
-
-        let mut earlier = earlier.clone();
-        let mut of_earlier = Frozen::new(&earlier, &before.types, &before.event_names(), &before.zones);
-        of_earlier.grow(&mut earlier, Starts::Typed);
-        let state = of_earlier.inference.types.of(&subject);
-
-        let mut def = SagaDef::clone(current);
-        let mut frozen = Frozen::new(&def, &self.types, &self.event_names(), &self.zones);
-        frozen.inference.types.add(subject, &state);
-        let items = self.types.written.iter().filter(|(subject, _)| matches!(subject, Subject::Item(..)));
-        items.for_each(|(subject, item)| frozen.inference.types.add(subject.clone(), item));
-
-        // `migrate` serves all earlier definitions, so it may read what this one lacks. The dry run finds its failures.
-        frozen.inference.migration(
-            &mut def,
-            &state.or(&Type::dynamic()),
-            &mut Reader::new("", &mut Vec::new()),
-        );
-        frozen.inference.sent.clear();
-        frozen.grow(&mut def, Starts::Skipped);
-
-        let migrated = self.misfits(frozen.check(&mut def, Starts::Skipped));
-        &migrated - &self.misfits(check(current, &self.types, &self.event_names(), &self.zones))
     }
 
     /// The programs of a definition that types cannot check, if the change from `before` concerns them. Each has its reason.
@@ -330,8 +370,9 @@ impl App {
             if let Subject::Event(name, _) | Subject::Reply(name, _) | Subject::State(name) = &subject {
                 self.aggregates.get(name).map(|def| &def.commands)
                     != before.aggregates.get(name).map(|def| &def.commands)
-            } else if let Subject::Response(name) = &subject {
-                self.effects.get(name).map(|def| &def.hash) != before.effects.get(name).map(|def| &def.hash)
+            } else if matches!(subject, Subject::Response(_) | Subject::Result(_)) {
+                // Its pin has their writers.
+                return None;
             } else {
                 false
             };
@@ -339,7 +380,7 @@ impl App {
         Some((subject, is_changed || has_other_type))
     }
 
-    fn misfits(&self, checked: Vec<Checked>) -> BTreeSet<Misfit> {
+    fn misfits(&self, def: &SagaDef, checked: Vec<Checked>) -> BTreeSet<Misfit> {
         let mut all = BTreeSet::new();
         for Checked { program, findings, absent, sent } in checked {
             let mut add =
@@ -359,9 +400,10 @@ impl App {
                 add(finding.clone(), MisfitCause::Other);
             }
 
-            // A call is planned with its effect.
-            for sent in &sent {
-                let is_received = matches!(sent.subject, Subject::Command(..) | Subject::Start(_));
+            let is_pinned =
+                |sent: &&Sent| matches!(&sent.subject, Subject::Call(effect) if def.keeps_effect(effect));
+            for sent in sent.iter().filter(|sent| !is_pinned(sent)) {
+                let is_received = matches!(sent.subject, Subject::Command(..));
                 for message in self.misfits_of_sent(sent) {
                     add(message, if is_received { MisfitCause::Receiver } else { MisfitCause::Request });
                 }
@@ -371,18 +413,15 @@ impl App {
     }
 
     fn misfits_of_sent(&self, sent: &Sent) -> Vec<String> {
-        let Some((receiver, variable, readers)) = self.receiver_of(&sent.subject) else { return Vec::new() };
-        let mut misfits = if let Subject::Start(_) = sent.subject {
-            conformity::missing_fields(&receiver, &sent.value, &readers, true)
-        } else {
-            let aggregates = |name: &_| self.aggregates.get(name).map(Arc::as_ref);
-            sent.misfits(&self.types, aggregates, |name| self.effects.get(name).map(Arc::as_ref))
-        };
+        let Some((receiver, readers)) = self.receiver_of(&sent.subject) else { return Vec::new() };
+        let aggregates = |name: &_| self.aggregates.get(name).map(Arc::as_ref);
+        let mut misfits =
+            sent.misfits(&self.types, aggregates, |name| self.effects.get(name).map(Arc::as_ref));
 
         // A receiver that asks for a field with `.?` does not fail if it gets the former name.
         let fields = |of: &Type| of.as_object().map(|object| object.fields.clone()).unwrap_or_default();
         let is_named =
-            |field: &&String| readers.iter().any(|reads| reads.names(&[variable, "payload", field]));
+            |field: &&String| readers.iter().any(|reads| reads.names(&["command", "payload", field]));
         let own = fields(&sent.value);
         let today = fields(&self.types.of(&sent.subject));
         let ignored = own.keys().find(|field| !today.contains_key(*field) && !is_named(field));
@@ -393,16 +432,13 @@ impl App {
         misfits.into_iter().map(|(message, _)| message).collect()
     }
 
-    /// The name of what gets a payload, the variable in which it gets it, and what it reads.
-    fn receiver_of(&self, subject: &Subject) -> Option<(String, &'static str, Vec<&Reads>)> {
+    /// The command or the effect that gets a payload, and what it reads.
+    fn receiver_of(&self, subject: &Subject) -> Option<(String, Vec<&Reads>)> {
         if let Subject::Command(aggregate, command) = subject {
             let program = self.aggregates.get(aggregate)?.commands.get(command)?;
-            Some((format!("the command `{aggregate}.{command}`"), "command", vec![&program.reads]))
+            Some((subject.to_string(), vec![&program.reads]))
         } else if let Subject::Call(effect) = subject {
-            Some((format!("the effect `{effect}`"), "command", self.effects.get(effect)?.reads()))
-        } else if let Subject::Start(saga) = subject {
-            let program = self.sagas.get(saga)?.on_event.get(&Trigger::PARENT_STARTED)?.as_written()?;
-            Some((format!("the child `{saga}`"), "event", vec![&program.reads]))
+            Some((subject.to_string(), self.effects.get(effect)?.reads()))
         } else {
             None
         }
@@ -459,7 +495,8 @@ impl App {
         for (trigger, program) in &def.on_event {
             let Trigger::Work { work, outcome: WorkOutcome::Succeeded } = trigger else { continue };
             let own = program.as_written().and_then(|program| program.schemas.payload.as_ref());
-            let today = def.effect_of(work).and_then(|effect| self.effects.get(effect)?.response.as_ref());
+            let followed = def.effect_of(work).filter(|effect| !def.keeps_effect(effect));
+            let today = followed.and_then(|effect| self.effects.get(effect)?.response.as_ref());
             let Some((own, today)) = own.zip(today) else { continue };
 
             let [own, today] = [own, today].map(|schema| schema.described().as_object());
@@ -477,6 +514,8 @@ impl App {
     }
 
     fn event_names(&self) -> EventNames {
-        EventNames::of(self.aggregates.iter().map(|(name, def)| (name, def.as_ref())))
+        let of_sagas = self.sagas.values().next().map(|saga| saga.names.clone());
+        of_sagas
+            .unwrap_or_else(|| EventNames::of(self.aggregates.iter().map(|(name, def)| (name, def.as_ref()))))
     }
 }

@@ -25,6 +25,7 @@ mod writers;
 pub use earlier::{Misfit, MisfitCause, Unfit};
 pub(super) use inference::infer;
 pub use sagas::ProgramName;
+pub(super) use sagas::returned_by;
 pub use scope::Scope;
 pub use serving::LostField;
 
@@ -32,6 +33,7 @@ use crate::cel::Type;
 use crate::program::reader::OptionalRead;
 use cloudlysis_machine::wire::id::Name;
 use std::collections::BTreeMap;
+use std::fmt;
 
 /// Something that has a type.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -62,6 +64,27 @@ pub enum Subject {
     Start(Name),
     /// The result of a saga.
     Result(Name),
+}
+
+/// As messages name it. It is also a part of stored fingerprints, so it must not change.
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::State(aggregate) => write!(f, "the state of `{aggregate}`"),
+            Self::Command(aggregate, command) => write!(f, "the command `{aggregate}.{command}`"),
+            Self::Event(aggregate, event) => write!(f, "the event `{aggregate}.{event}`"),
+            Self::Row(view) => write!(f, "the view `{view}`"),
+            Self::Instance(saga) => write!(f, "the state of saga `{saga}`"),
+            Self::Item(saga, step) => write!(f, "the item of `{saga}.{step}`"),
+            Self::Signal(saga, signal) => write!(f, "the signal `{saga}.{signal}`"),
+            Self::Call(effect) => write!(f, "the effect `{effect}`"),
+            Self::Response(effect) => write!(f, "the response of `{effect}`"),
+            Self::Occurrence(schedule) => write!(f, "the schedule `{schedule}`"),
+            Self::Reply(aggregate, command) => write!(f, "the reply of `{aggregate}.{command}`"),
+            Self::Start(saga) => write!(f, "the payload of the child `{saga}`"),
+            Self::Result(saga) => write!(f, "the result of `{saga}`"),
+        }
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

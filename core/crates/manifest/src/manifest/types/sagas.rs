@@ -12,10 +12,12 @@ use crate::source::suggest::proposal;
 use crate::source::yaml::Span;
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::Name;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Names one program of a saga.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum ProgramName {
     Correlate(Name, Name),
     Reaction(Trigger),
@@ -52,7 +54,6 @@ pub(super) enum Starts {
     Typed,
     /// They have run already, with payloads whose types are not known any more.
     Untyped,
-    Skipped,
 }
 
 /// Is called after each program.
@@ -70,16 +71,30 @@ impl Inference {
         });
         def.found_fields = found_fields;
 
-        // The states of earlier definitions can have any fields.
-        let state = self.types.of(&Subject::Instance(def.name.clone())).or(&Type::dynamic());
-        self.migration(def, &state, reader);
+        self.migration(def, reader);
     }
 
-    /// Checks `migrate` with the type of the states that it gets.
-    pub(super) fn migration(&mut self, def: &mut SagaDef, state: &Type, reader: &mut Reader<'_>) {
+    /// Checks `migrate`. The states of earlier definitions can have any fields, and their types are only known when it runs.
+    fn migration(&mut self, def: &mut SagaDef, reader: &mut Reader<'_>) {
         let Some(program) = &mut def.migrate else { return };
-        let written = program.infer(&variables([("state", before_first_write(state))]), reader);
-        self.write_value(&Subject::Instance(def.name.clone()), &written, false, reader);
+        let subject = Subject::Instance(def.name.clone());
+        let state = self.types.of(&subject);
+
+        let requires_types = std::mem::take(&mut reader.requires_types);
+        let mut written =
+            program.infer(&variables([("state", before_first_write(&state.or(&Type::dynamic())))]), reader);
+        reader.requires_types = requires_types;
+
+        // With `types: strict`, a field that it fills from the earlier state keeps the type that the other programs give it.
+        for Written { value, .. } in written.iter_mut().filter(|_| requires_types) {
+            let Some(object) = value.as_object().filter(|_| !value.is_dynamic()) else { continue };
+            let typed = |(name, of): (&String, &Type)| {
+                let known = state.as_object().and_then(|state| state.fields.get(name));
+                (name.clone(), known.filter(|_| of.untyped_path().is_some()).unwrap_or(of).clone())
+            };
+            *value = Type::record(Vec::from_iter(object.fields.iter().map(typed)));
+        }
+        self.write_value(&subject, &written, false, reader);
     }
 
     /// Checks all programs but `migrate` once.
@@ -111,7 +126,6 @@ impl Inference {
                     inputs::with_known(&self.trigger(saga, trigger), &[("type", &full_name), ("name", name)])
                 }
                 Starts::Untyped => Type::dynamic(),
-                Starts::Skipped => continue,
             };
             items.extend(self.saga_program(saga, program, event, is_start, reader));
             after(ProgramName::Reaction(trigger.clone()), self, reader);
@@ -267,7 +281,7 @@ pub(super) struct Saga<'s> {
 }
 
 /// What a saga gets from a work item that is done.
-pub(super) fn returned_by(kind: &WorkKind) -> Subject {
+pub(in crate::manifest) fn returned_by(kind: &WorkKind) -> Subject {
     match kind.clone() {
         WorkKind::Command { aggregate, command } | WorkKind::ForRows { aggregate, command, .. } => {
             Subject::Reply(aggregate, command)

@@ -4,6 +4,7 @@
 //! depend on types has none, so its hash is that of earlier releases, and it is not computed again.
 
 use crate::cel::Shapes;
+use crate::manifest::Pin;
 use crate::program::Reads;
 use crate::program::payload::PayloadSchema;
 use crate::source::yaml::Node;
@@ -31,6 +32,9 @@ pub(in crate::manifest) struct StoredTypes {
     /// See [`SagaDef::found_fields`](crate::manifest::SagaDef).
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(in crate::manifest) found_fields: BTreeMap<String, BTreeSet<String>>,
+    /// That of a saga. Earlier releases have stored none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(in crate::manifest) pin: Option<Pin>,
 }
 
 impl StoredTypes {

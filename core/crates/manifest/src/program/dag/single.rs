@@ -1,6 +1,7 @@
 //! An expression or a template that is not part of a program, such as the id of a row or the body of a request.
 
 use crate::cel::{self, Type, Variables};
+use crate::program::assignments::{Assignment, Bindings};
 use crate::program::expr::{Expr, Piece, evaluate};
 use crate::program::reader::Reader;
 use crate::program::template::Template;
@@ -58,6 +59,10 @@ impl Expression {
         self.expr.path()
     }
 
+    pub(crate) fn assignment(&self) -> Assignment {
+        Assignment::Computed { field: None, formula: Bindings::default().formula(&self.expr) }
+    }
+
     pub(crate) fn root(&self) -> &cel::Node {
         self.expr.root()
     }
@@ -104,6 +109,10 @@ impl ValueTemplate {
     pub fn infer(&mut self, inputs: &Variables, reader: &mut Reader<'_>) -> Type {
         self.reads.set_types(inputs);
         self.template.check(inputs, reader)
+    }
+
+    pub(crate) fn assignments(&self) -> Vec<Assignment> {
+        Bindings::default().assignments(&self.template)
     }
 
     /// The string of the template, if it contains no expressions.

@@ -77,7 +77,7 @@ impl Runner {
                         cx.then(Input::ReleaseDue { remaining });
                         return Ok(());
                     }
-                    Ok(false) => self.replay(now, &next.key, message, *is_decided, cx)?,
+                    Ok(false) => self.replay(now, &next.key, message, (*is_decided, *migrate), cx)?,
                     Err(cause) => ReleaseResult::Failed { cause, definition: None },
                 };
                 self.dead_letters.record_result(now, &next, result, cx)?;
@@ -122,7 +122,8 @@ impl Runner {
         }
 
         let reason = Reason::parse("replayed with the current definition").expect("a reason");
-        let operation = saga::Operation { tenant, saga, correlation, verb: saga::Verb::Migrate { reason } };
+        let operation =
+            saga::Operation { tenant, saga, correlation, verb: saga::Verb::Migrate { reason, force: false } };
         // Other refusals mean that there is nothing to migrate, for example because the instance has finished. The replay goes on.
         let response = response_of(self.sagas.operate(now, &operation, cx))?;
         if let Err(Refusal::Conflict { detail }) = response {
@@ -140,7 +141,7 @@ impl Runner {
         now: Now,
         key: &DeadLetterKey,
         message: &ReleasedMessage,
-        is_decided: bool,
+        (is_decided, migrate): (bool, bool),
         cx: &mut Cx<'_>,
     ) -> Result<ReleaseResult> {
         if let Some(cause) = super::unchecked::still_missing(message, cx.txn())? {
@@ -157,7 +158,10 @@ impl Runner {
             (_, None) => match read(key, &message.payload) {
                 // Only an operator who has seen the refusal of a compensation can request it again.
                 Ok(incoming) => {
-                    let incoming = if is_decided { incoming.replayed() } else { incoming };
+                    let mut incoming = if is_decided { incoming.replayed() } else { incoming };
+                    if let Incoming::Happened(start) = &mut incoming {
+                        self.sagas.definitions.unpin_start(start, migrate);
+                    }
                     return self.replay_to_instance(now, &incoming, cx);
                 }
                 Err(cause) => (Err(cause.into()), None),

@@ -168,7 +168,7 @@ impl Runner {
             Action::Resume => saga::Verb::Resume,
             Action::Cancel => saga::Verb::Cancel { reason },
             Action::Kill => saga::Verb::Kill { reason },
-            Action::Migrate => saga::Verb::Migrate { reason },
+            Action::Migrate => saga::Verb::Migrate { reason, force: false },
             Action::RetryStuck => saga::Verb::Retry { reason },
             Action::Restart => return self.restart_selected(now, selected, cx).map(Applied::from),
             Action::Signal { signal, payload } => {

@@ -9,7 +9,7 @@
 //! subject or instance stays blocked. Messages of tenants in other partitions are ignored.
 
 use super::{Input, Replay, Runner};
-use crate::runner::route::correlate::{HAPPENED_MAX, find_instances};
+use crate::runner::route::correlate::{HAPPENED_MAX, Routed, find_instances};
 use crate::runner::{Cx, Source};
 use crate::saga::registry::{faults, marks};
 use crate::saga::store::erase::follows_erasure;
@@ -64,12 +64,12 @@ impl Runner {
         }
 
         let mut replayed = ReplayCounts::default();
-        let found =
-            match find_instances(&self.sagas, saga, (message, *stream_seq, None), HAPPENED_MAX, cx.txn()) {
-                Ok(found) => found,
-                Err(NotApplied::Poisoned(_)) => return Ok(Some(ReplayCounts { unreadable: 1, ..replayed })),
-                Err(NotApplied::Halted(halt)) => return Err(halt.into()),
-            };
+        let routed = Routed { message, stream_seq: *stream_seq, app_version: None, pin: None };
+        let found = match find_instances(&self.sagas, saga, &routed, HAPPENED_MAX, cx.txn()) {
+            Ok(found) => found,
+            Err(NotApplied::Poisoned(_)) => return Ok(Some(ReplayCounts { unreadable: 1, ..replayed })),
+            Err(NotApplied::Halted(halt)) => return Err(halt.into()),
+        };
 
         for happened in found {
             let instance = DeadLetterKey::instance(&happened.tenant, saga, &happened.correlation);

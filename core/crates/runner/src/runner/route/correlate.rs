@@ -20,7 +20,7 @@
 
 use super::delivery::reason;
 use crate::runner::{Cx, Input, Runner};
-use crate::saga::correlate::correlated;
+use crate::saga::correlate::{correlated, is_start};
 use crate::saga::{Incoming, InstanceEvent, NotApplied, Sagas};
 use cloudlysis_consumer::dead_letters::release::ReleasedMessage;
 use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, NewDeadLetter};
@@ -36,6 +36,16 @@ use std::sync::Arc;
 /// each for several sagas; messages of our own aggregates have only a few.
 pub const HAPPENED_MAX: usize = 10_000;
 
+/// A message of the event stream, and the version of the application for which it is read.
+pub(crate) struct Routed<'m> {
+    pub(crate) message: &'m EventMessage,
+    pub(crate) stream_seq: u64,
+    /// See [`old_version`].
+    pub(crate) app_version: Option<u32>,
+    /// The hash of the definition that was current when it was deferred.
+    pub(crate) pin: Option<&'m str>,
+}
+
 impl Runner {
     /// Delivers the events of a message to their instances, in order. A saga that cannot take them gets its own dead letter.
     pub(crate) fn deliver_to_sagas(
@@ -47,7 +57,7 @@ impl Runner {
     ) -> Result<(), NotApplied> {
         let mut all = Vec::new();
         let mut blocked = Vec::new();
-        let version = old_version(&self.sagas, raw.stream_seq, raw.headers);
+        let app_version = old_version(&self.sagas, raw.stream_seq, raw.headers);
         for saga in readers(&self.sagas, message) {
             if self.defer_event(&message.tenant, &saga, now, raw, cx) {
                 continue;
@@ -62,7 +72,13 @@ impl Runner {
 
             let capacity = HAPPENED_MAX - all.len();
             match (
-                find_instances(&self.sagas, &saga, (message, raw.stream_seq, version), capacity, cx.txn()),
+                find_instances(
+                    &self.sagas,
+                    &saga,
+                    &Routed { message, stream_seq: raw.stream_seq, app_version, pin: None },
+                    capacity,
+                    cx.txn(),
+                ),
                 key,
             ) {
                 (Ok(found), _) => all.extend(found),
@@ -105,8 +121,14 @@ pub(crate) fn deliver_stored_to_saga(
         return Err(Cause { kind: "unknown_saga".into(), detail }.into());
     }
 
-    let version = old_version(sagas, *stream_seq, headers);
-    let found = find_instances(sagas, saga, (&decoded, *stream_seq, version), HAPPENED_MAX, cx.txn())?;
+    let app_version = old_version(sagas, *stream_seq, headers);
+    let routed = Routed {
+        message: &decoded,
+        stream_seq: *stream_seq,
+        app_version,
+        pin: message.definition.as_deref(),
+    };
+    let found = find_instances(sagas, saga, &routed, HAPPENED_MAX, cx.txn())?;
     send_to_instances(found, message.stored_at, cx);
     Ok(())
 }
@@ -116,21 +138,21 @@ pub(crate) fn old_version(sagas: &Sagas, stream_seq: u64, headers: &Headers) -> 
     sagas.past.is_old(stream_seq).then(|| headers.get(APP_VERSION)?.parse().ok())?
 }
 
-/// Finds the instances of a saga for at most `capacity` events of a message, in order. `app_version` is its [`old_version`].
+/// Finds the instances of a saga for at most `capacity` events of a message, in order.
 pub(crate) fn find_instances(
     sagas: &Sagas,
     saga: &Name,
-    (message, stream_seq, app_version): (&EventMessage, u64, Option<u32>),
+    &Routed { message, stream_seq, app_version, pin }: &Routed<'_>,
     capacity: usize,
     txn: &dyn ReadTxn,
 ) -> Result<Vec<InstanceEvent>, NotApplied> {
-    let starting = sagas.definitions.of_version(app_version).get(saga);
+    let starting = sagas.definitions.starting(saga, app_version, pin);
     let starts_instances =
         |definition: &SagaDef| starting.is_some_and(|starting| starting.hash == definition.hash);
 
     // With `auto_migrate`, the current definition comes last. It also finds the instances whose own ignores the event.
     let migrates = |definition: &SagaDef| definition.auto_migrate && starts_instances(definition);
-    let mut definitions = sagas.definitions.for_event(saga, app_version, txn)?;
+    let mut definitions = sagas.definitions.for_event(saga, starting, txn)?;
     definitions.sort_by_key(|definition| migrates(definition));
 
     let mut all: Vec<InstanceEvent> = Vec::new();
@@ -168,7 +190,10 @@ pub(crate) fn find_instances(
                 return Err(Cause { kind: "too_many_events".into(), detail }.into());
             }
             let starts = happened.starts && starts_instances(definition);
-            all.push(InstanceEvent { starts, app_version, ..happened });
+            let pin = starting
+                .filter(|starting| is_start(starting, &happened.trigger))
+                .map(|starting| starting.hash.clone());
+            all.push(InstanceEvent { starts, app_version, pin, ..happened });
         }
     }
     Ok(all)

@@ -1,7 +1,7 @@
 //! Stage 2: a message for a saga is applied at once, or later if its tenant has used up its time slice.
 //!
 //! ```text
-//! event ──────────────────► must its flow wait? ─┬─ yes ─► deferred as it is: its instance is determined later
+//! event ──────────────────► must its flow wait? ─┬─ yes ─► deferred with its pin: its instance is found later
 //! result, signal, timer ──►                      └─ no ──► its instance reacts
 //! ```
 //!
@@ -15,6 +15,7 @@
 use super::correlate::deliver_stored_to_saga;
 use crate::runner::{Cx, Input, Runner};
 use crate::saga::Incoming;
+use crate::saga::waiting_pins::Deferred;
 use crate::schedules::RowKey;
 use cloudlysis_consumer::dead_letters::release::ReleasedMessage;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, NewDeadLetter};
@@ -22,11 +23,6 @@ use cloudlysis_consumer::fairness::{Due, Flow, MESSAGES_PER_TURN};
 use cloudlysis_machine::wire::id::{Name, TenantId};
 use cloudlysis_machine::{Now, Result, Table};
 use cloudlysis_manifest::manifest::Trigger;
-
-/// First byte of the row of an event message.
-const EVENT: u8 = b'e';
-/// First byte of the row of any other message.
-const INCOMING: u8 = b'i';
 
 pub(crate) fn flow_of(incoming: &Incoming) -> Flow {
     let (tenant, saga, _) = incoming.subject();
@@ -60,7 +56,8 @@ impl Runner {
         let flow = Flow { tenant: tenant.clone(), name: saga.clone() };
         let must_wait = self.must_wait(&flow);
         if must_wait {
-            self.defer(flow, EVENT, &message.encode(now.wall), cx);
+            let definition = self.sagas.definitions.current(saga).map(|current| current.hash.as_str());
+            self.defer(flow, Deferred::EVENT, &NewDeadLetter { definition, ..*message }.encode(now.wall), cx);
         } else {
             self.fairness.charge(flow);
         }
@@ -71,7 +68,7 @@ impl Runner {
     pub(crate) fn defer_or_receive(&mut self, now: Now, incoming: Incoming, cx: &mut Cx<'_>) -> Result<()> {
         let flow = flow_of(&incoming);
         if self.must_wait(&flow) {
-            self.defer(flow, INCOMING, &incoming.encode(), cx);
+            self.defer(flow, Deferred::FOR_INSTANCE, &incoming.encode(), cx);
             return Ok(());
         }
         self.migrate_and_receive(now, incoming, cx)
@@ -93,7 +90,7 @@ impl Runner {
             return Ok(false);
         }
 
-        self.defer(flow, INCOMING, &occurrence.encode(), cx);
+        self.defer(flow, Deferred::FOR_INSTANCE, &occurrence.encode(), cx);
         self.tell_schedule(occurrence, true, cx);
         Ok(true)
     }
@@ -113,7 +110,7 @@ impl Runner {
         if self.streams.reads_past_events() && matches!(message, Incoming::Happened(_)) {
             cx.then(Input::SagaReceived(message));
         } else {
-            self.defer(flow_of(&message), INCOMING, &message.encode(), cx);
+            self.defer(flow_of(&message), Deferred::FOR_INSTANCE, &message.encode(), cx);
         }
     }
 
@@ -135,19 +132,13 @@ impl Runner {
         // `poison` is about the delivery that is being handled, if any. A failure of this message must not change it.
         let poison = self.poison.take();
 
-        match row.split_first() {
-            Some((&EVENT, message)) => {
-                self.on_deferred_event(now, &flow.name, &ReleasedMessage::decode(0, message)?, cx)?;
-            }
-            Some((&INCOMING, message)) => {
-                let incoming = Incoming::decode(message).map_err(|error| Table::Deferred.corrupt(error))?;
+        match Deferred::decode(&row)? {
+            Deferred::Event(message) => self.on_deferred_event(now, &flow.name, &message, cx)?,
+            Deferred::ForInstance(incoming) => {
                 self.tell_schedule(&incoming, false, cx);
                 if !self.put_timer_back(now, &incoming, cx)? {
                     self.migrate_and_receive(now, incoming, cx)?;
                 }
-            }
-            Some(_) | None => {
-                return Err(Table::Deferred.corrupt("it is neither an event nor a message for an instance"));
             }
         }
         self.poison = poison;

@@ -13,7 +13,7 @@ use crate::saga::{Dispatch, Incoming, InstanceEvent, WorkRequest, command_of};
 use crate::schedules::{self, Occurrence};
 use cloudlysis_delivery::outbox::{End, Entry, Origin, Settlement};
 use cloudlysis_machine::wire::context::Context;
-use cloudlysis_machine::wire::envelope::EffectCommand;
+use cloudlysis_machine::wire::envelope::{EffectCommand, EffectPin};
 use cloudlysis_machine::wire::id::{CommandId, TenantId};
 use cloudlysis_machine::{CollectTree, Now, Result};
 use cloudlysis_manifest::manifest::{FilledTarget, ScheduleDef, Trigger};
@@ -77,6 +77,7 @@ impl Runner {
                 let event = event(&tenant, "schedule", schedule.as_str(), timestamp, &payload, further);
 
                 let starts = definition.is_some_and(|def| def.starts_on_schedules.contains(&schedule));
+                let pin = definition.filter(|_| starts).map(|def| def.hash.clone());
                 let key = (&tenant, &saga, &correlation);
                 let happened = InstanceEvent::new(
                     key,
@@ -85,7 +86,7 @@ impl Runner {
                     event,
                     context,
                 );
-                let incoming = Incoming::Happened(Box::new(InstanceEvent { starts, ..happened }));
+                let incoming = Incoming::Happened(Box::new(InstanceEvent { starts, pin, ..happened }));
                 if self.defer_occurrence(&incoming, cx)? {
                     return Ok(());
                 }
@@ -97,8 +98,13 @@ impl Runner {
                 Input::enqueue(Entry::occurrence(schedule, command))
             }
             FilledTarget::Effect { effect, payload } => {
+                let both = self.config.schedules.get(&schedule).zip(self.config.effects.get(&effect));
                 let command = EffectCommand {
                     tenant,
+                    pin: both.map(|(own, effect)| EffectPin {
+                        id: own.pin.clone(),
+                        definition: effect.hash.clone(),
+                    }),
                     effect,
                     command_id: id,
                     payload,

@@ -471,3 +471,27 @@ compensation:
     assert_eq!(world.member("parent").requested, before + 1, "INV-DEAD-5");
     assert_eq!(selection.failed, 1, "{selection:?}");
 }
+
+#[test]
+pub(super) fn a_parent_starts_the_child_of_its_own_version() {
+    let passing = |cents: &str, factor: &str| {
+        let parent = format!(
+            "  signal.approve: {{ work: [{{ name: ship, saga: {{ name: child, id: o-1, payload: {{ sum: {cents} }} }} }}] }}\n  ship.succeeded: {{ complete: true }}\n  pay.succeeded: {{}}"
+        );
+        family_with(
+            &parent,
+            &CHILD.replace("seen: [] }", &format!("seen: [], cents: = event.payload.sum * {factor} }}")),
+        )
+    };
+    let mut world = World::new(passing("900", "1"));
+    world.run();
+    world.store_event("o-1", 1, "order_placed");
+    world.live(2_000);
+
+    world.harness =
+        cloudlysis_machine::testkit::Harness::with(world.harness.store.clone(), passing("9", "100"));
+    world.run();
+    world.store_approval("parent", "o-1");
+    world.live(2_000);
+    assert_eq!(world.member("child").state["cents"], 900, "INV-SAGA-8");
+}

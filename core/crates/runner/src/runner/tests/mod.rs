@@ -103,10 +103,12 @@ fn config() -> Config {
     let circuit = effect::CircuitLimits { failures_max: 3, pause_ms: 10, pause_ms_max: 100 };
     let app = shop_with(&[("sagas/odd.yaml", ODD)]);
     let view_sources = app.view_sources();
+    let current_pins = app.pins();
     let mut sagas = app.sagas;
     sagas.retain(|name, _| name.as_str() == "checkout");
     Config {
         sagas,
+        current_pins,
         view_sources,
         stored_app: None,
         is_deployed: false,

@@ -293,7 +293,7 @@ on_event:
 }
 
 #[test]
-fn a_start_that_waits_through_a_deployment_gets_its_upcast() {
+pub(super) fn a_start_that_waits_through_a_deployment_keeps_its_upcasts() {
     let mut world = World::with_odd_saga(RUNS);
     world.send_to_run("o-1", &[START], &json!(2));
     world.send_to_run("o-2", &[START], &json!(3));
@@ -308,7 +308,7 @@ fn a_start_that_waits_through_a_deployment_gets_its_upcast() {
     world.run();
 
     world.kill_run();
-    assert_eq!(world.instance("odd", "acme", "p").expect("an instance").state["n"], 36);
+    assert_eq!(world.instance("odd", "acme", "p").expect("an instance").state["n"], 3, "INV-SAGA-8");
 }
 
 #[test]
@@ -359,7 +359,7 @@ fn waiting_messages_keep_their_order_in_the_format_of_an_earlier_release() {
 }
 
 #[test]
-fn a_waiting_start_that_a_deployment_has_removed_becomes_a_dead_letter() {
+pub(super) fn a_waiting_start_keeps_a_program_that_a_deployment_has_removed() {
     let with_second_start = RUNS
         .replace("correlate: {", "correlate: { order.order_confirmed: event.payload.parcel,")
         .replace("[order.order_placed]", "[order.order_placed, order.order_confirmed]");
@@ -372,5 +372,6 @@ fn a_waiting_start_that_a_deployment_has_removed_becomes_a_dead_letter() {
     let mut world = world.restarted_with(RUNS);
     world.kill_run();
     world.kill_run();
-    assert_eq!(world.only_blocked_key().1.cause.kind, "unknown_saga");
+    let instance = world.instance("odd", "acme", "p").expect("an instance");
+    assert_eq!((&instance.state["n"], world.blocked_keys()), (&json!(9), vec![]), "INV-SAGA-8");
 }

@@ -346,6 +346,7 @@ fn an_effect_without_a_saga_is_carried_out_and_has_a_result() {
         can_be_undone: false,
         maybe_called: false,
         follows_read: false,
+        pin: None,
         timestamp: None,
         context: super::Context::generate("test"),
     };

@@ -1,9 +1,10 @@
 //! The order in an inbox, and why its first message waits ([`InboxWait`]).
 //!
 //! The runner usually hands over messages and timers in the order of their times, and then nothing waits here. Messages keep the
-//! order of their arrival, with two exceptions:
+//! order of their arrival, with three exceptions:
 //!
 //! - A timer comes before the messages that were stored after it was due. They wait for it, and the others pass them.
+//! - An event of a backlog passes the messages that were stored after it.
 //! - A reply passes an event that waits, because the event may wait for that very reply.
 //!
 //! A new event waits only for commands, and not for calls, which can take hours. Only in a held instance does it wait for parked
@@ -90,6 +91,8 @@ pub(super) fn take_place(Instance { inbox, timers, .. }: &mut Instance, waiting:
     };
     let mut place = match (fired, waiting.after) {
         (Some(timer), _) => just_before(timer.due),
+        // A timer that is not set yet can be due between this event and a message that has arrived before it.
+        (None, Some(after)) if waiting.is_backlog && waiting.message.event_seq().is_some() => after,
         (None, Some(after)) => after.max(behind_ready),
         (None, None) if waiting.message.happened().is_some() => inbox.last_place,
         (None, None) => behind_ready,

@@ -65,6 +65,11 @@ impl Steps {
         Self { began: happened.at.is_none().then(|| happened.cause.clone()), asked: BTreeMap::new() }
     }
 
+    /// Whether a reaction has requested this step. Compensations do not count.
+    pub(crate) fn has_requested(&self, step: &Name) -> bool {
+        self.asked.contains_key(&Step::Work(step).key(None))
+    }
+
     /// The cause with which the instance started, if its ids contain it.
     pub(crate) fn first_cause(&self) -> Option<&str> {
         self.began.as_deref()

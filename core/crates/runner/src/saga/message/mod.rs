@@ -14,6 +14,7 @@ pub use relatives::{Child, Parent};
 use super::keys::{self, InstanceKey, Source};
 use super::sources::Sources;
 use crate::legacy;
+use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_delivery::outbox::WorkRef;
 use cloudlysis_machine::Wall;
 use cloudlysis_machine::wire::context::Context;
@@ -74,6 +75,9 @@ pub struct InstanceEvent {
     /// The version of the application under which it was stored, if a lost runner may have read it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub app_version: Option<u32>,
+    /// The hash of the definition with which it starts an instance, also after a deployment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pin: Option<String>,
     /// The sources of its payload, if a parent has sent it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sources: Option<Box<Sources>>,
@@ -265,6 +269,19 @@ impl InstanceEvent {
         self.sources.iter().for_each(|passed| sources.add_all(passed));
     }
 
+    /// The cause of its dead letter, if no definition can start an instance with it.
+    pub(crate) fn without_definition(&self) -> Cause {
+        let Self { saga, trigger, pin, .. } = self;
+        let detail = if pin.is_some() {
+            format!(
+                "`{trigger}` is for a definition of saga `{saga}` that is gone: `--migrate` replays it with the current one"
+            )
+        } else {
+            format!("the application has no saga `{saga}` that starts on `{trigger}`")
+        };
+        Cause { kind: "unknown_saga".into(), detail }
+    }
+
     /// A message that starts no instance, and has no time.
     pub(crate) fn new(
         (tenant, saga, correlation): InstanceKey<'_>,
@@ -285,6 +302,7 @@ impl InstanceEvent {
             is_as_stored: false,
             is_held: false,
             app_version: None,
+            pin: None,
             trigger,
             starts: false,
             first_sent_after: None,

@@ -15,25 +15,44 @@
 //!
 //! An instance keeps its id. So the current `correlate` must give that id for the event that has started it.
 //!
-//! - INV-DEP-8: a migration changes definition, state and timers together, once.
+//! `meanings` then checks that the values of the instance mean the same to the current definition. `auto_migrate`, `saga migrate`,
+//! `saga retry`, `dlq replay --migrate` and plans all use [`Transition::migrate_to`].
+//!
+//! - INV-DEP-8: a migration changes definition, state and timers together and once, and keeps the meaning of the state.
 
 use super::CommandResult;
-use crate::saga::correlate::{correlated, trigger_in};
-use crate::saga::history::{self, Received, SagaHistory};
+use super::meanings::Migration;
+use crate::saga::correlate::correlated;
 use crate::saga::instance::moved_work::{self, STORED_WORK};
+use crate::saga::lineage::{Lineage, Since};
 use crate::saga::registry::{faults, marks};
 use crate::saga::transition::Transition;
-use crate::saga::{Definitions, Instance, InstanceKey, Requests, Status, TimerChange, Work, WorkState, keys};
+use crate::saga::{
+    Definitions, Instance, InstanceKey, PendingTimer, Requests, Status, TimerChange, Work, WorkState, keys,
+};
 use cloudlysis_machine::operator::{Operated, conflict};
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
-use cloudlysis_machine::{ReadTxn, Result, StoreCx};
+use cloudlysis_machine::{CollectTree, ReadTxn, Result, StoreCx, Wall};
 use cloudlysis_manifest::manifest::{SagaDef, Trigger};
+use cloudlysis_manifest::program::contract::{TimerDue, TimerItem};
 use cloudlysis_manifest::program::{GAS_MAX_DEFAULT, Gas, contract};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use thiserror::Error;
 
 const OTHER_ID: &str = "the current `correlate` may give the instance another id: keep the earlier one, or let the instance finish";
+
+/// Why an instance keeps its definition.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+pub enum MigrationObstacle {
+    /// The current definition lacks something that the instance needs, or its `migrate` fails.
+    #[error("{0}")]
+    Structure(String),
+    /// A value of the instance may mean something else to the current definition. `force` skips these checks.
+    #[error("{0}")]
+    Meaning(String),
+}
 
 /// Programs that the instance needs and that the current definition does not have.
 #[derive(Default)]
@@ -50,14 +69,16 @@ impl Definitions {
         &self,
         transition: &Transition<'_>,
         instance: &mut Instance,
+        force: bool,
         cx: &mut StoreCx<'_>,
     ) -> Operated<CommandResult> {
-        let current = self.migration_target(transition, instance, cx.txn())?;
-        if current.hash == instance.definition {
+        let current = self.require_current(transition.saga)?;
+        if transition.definition.is_same_as(current) {
             return Ok(CommandResult::new(false));
         }
 
-        let mut timers = transition.prepare_for(current, instance, cx.txn())?.or_else(conflict)?;
+        let migrated = transition.migrate_to(current, instance, force, cx.txn())?;
+        let mut timers = migrated.or_else(|obstacle| conflict(obstacle.to_string()))?;
         if transition.settings.faults.has(faults::MIGRATION_FORGETS_TIMERS) {
             timers.clear();
         }
@@ -69,18 +90,6 @@ impl Definitions {
     pub(super) fn require_current(&self, saga: &Name) -> Operated<&Arc<SagaDef>> {
         self.current(saga)
             .map_or_else(|| conflict(format!("the application no longer defines saga `{saga}`")), Ok)
-    }
-
-    /// The current definition, if the instance can be migrated to it.
-    pub(super) fn migration_target(
-        &self,
-        transition: &Transition<'_>,
-        instance: &Instance,
-        txn: &dyn ReadTxn,
-    ) -> Operated<&SagaDef> {
-        let Transition { tenant, saga, correlation, definition: old, .. } = *transition;
-        let current = self.require_current(saga)?;
-        migration_obstacle(txn, tenant, correlation, instance, old, current)?.map_or(Ok(current), conflict)
     }
 
     /// Lets an open instance use another definition from now on.
@@ -101,65 +110,96 @@ impl Definitions {
 }
 
 impl Transition<'_> {
-    /// Runs the `migrate` of the current definition. The inner error says why the instance cannot be migrated.
-    pub(crate) fn prepare_for(
+    /// Checks a migration, and gives the instance the state and the timers for the current definition. It stages nothing.
+    pub(crate) fn migrate_to(
         &self,
         current: &SagaDef,
         instance: &mut Instance,
+        force: bool,
         txn: &dyn ReadTxn,
-    ) -> Result<Result<Vec<TimerChange>, String>> {
-        if !current.auto_migrate && current.migrate.is_none() {
+    ) -> Result<Result<Vec<TimerChange>, MigrationObstacle>> {
+        let old = self.definition;
+        if old.is_same_as(current) {
             return Ok(Ok(Vec::new()));
         }
-
-        let changes = self.run_migrate(current, instance);
-        if changes.is_ok()
-            && let Some(field) = self.missed_field(current, instance, txn)?
-        {
-            return Ok(Err(lacks(field)));
+        if let Some(keep_ms) = old.pin.keep_ms.zip(current.pin.keep_ms) {
+            return Ok(self.move_retention(keep_ms, instance).map_err(MigrationObstacle::Structure));
         }
-        Ok(changes)
+        if let Some(why) = missing_in(txn, self.tenant, self.correlation, instance, old, current)? {
+            return Ok(Err(MigrationObstacle::Structure(why)));
+        }
+
+        let since = Lineage::up_to(current, txn)?.since(old, current);
+        let mut migrated = instance.clone();
+        let (parts_run, timers) = match self.run_migrate(current, &since, &mut migrated) {
+            Ok(result) => result,
+            Err(why) => return Ok(Err(MigrationObstacle::Structure(why))),
+        };
+
+        let migration = Migration {
+            transition: self,
+            current,
+            instance,
+            state: &migrated.state,
+            since: &since,
+            parts_run,
+        };
+        let is_checked = !force && !self.settings.faults.has(faults::MIGRATION_SKIPS_CHECKS);
+        if is_checked && let Some(why) = migration.obstacle(txn)? {
+            return Ok(Err(MigrationObstacle::Meaning(why)));
+        }
+
+        *instance = migrated;
+        Ok(Ok(timers))
     }
 
-    /// A required field that the current definition sets in a step which the instance has passed.
-    fn missed_field<'d>(
+    /// Moves the timer of a retention by the difference between the earlier and the current `keep`.
+    fn move_retention(
         &self,
-        current: &'d SagaDef,
-        instance: &Instance,
-        txn: &dyn ReadTxn,
-    ) -> Result<Option<&'d str>> {
-        let missing = current.new_fields_missing_in(&instance.state, self.definition);
-        if missing.is_empty() {
-            return Ok(None);
-        }
-
-        let SagaHistory { entries, newest, .. } = history::read(txn, self.subject(), instance)?;
-        let mut received = BTreeSet::new();
-        for entry in entries.into_iter().chain(newest) {
-            if let Received::Message { trigger, .. } = entry.received {
-                received.insert(trigger_in(self.definition, &trigger).into_owned());
-            }
-        }
-        Ok(current.fields_set_after(&received, self.definition).intersection(&missing).next().copied())
+        (before_ms, after_ms): (u64, u64),
+        instance: &mut Instance,
+    ) -> Result<Vec<TimerChange>, String> {
+        let moved = |timer: &PendingTimer| {
+            let due = Wall::from_ms((timer.due.as_ms() + after_ms).saturating_sub(before_ms));
+            TimerItem { name: timer.name.clone(), due: TimerDue::At(due) }
+        };
+        let timers = instance.timers.iter().filter(|_| before_ms != after_ms).map(moved).collect();
+        instance.change_timers(self, &[], timers).map_err(|cause| cause.detail)
     }
 
-    fn run_migrate(&self, current: &SagaDef, instance: &mut Instance) -> Result<Vec<TimerChange>, String> {
-        let gas = &mut Gas::new(self.settings.gas_max);
-        let reaction = current
+    /// Runs the parts of `migrate` that the instance has not had. Returns the ids of those whose case has applied.
+    fn run_migrate(
+        &self,
+        current: &SagaDef,
+        since: &Since,
+        instance: &mut Instance,
+    ) -> Result<(BTreeSet<String>, Vec<TimerChange>), String> {
+        let pending = since.pending.iter().map(|(part, _)| part.id.as_str()).collect_tree();
+        let runs_all = self.settings.faults.has(faults::MIGRATE_RUNS_AGAIN);
+        let program = current
             .migrate
             .as_ref()
-            .map(|program| contract::react(program, &instance.state, &Value::Null, gas));
-        let reaction = reaction
-            .transpose()
-            .map_err(|error| format!("`migrate` fails: {}", error.describe(current.names.hides_values)))?;
+            .map(|whole| if runs_all { whole.clone() } else { whole.with_only(&pending) });
+        let program = program.map(|program| program.for_state(&self.definition.pin.state));
 
-        let state = reaction.as_ref().map_or(&instance.state, |reaction| &reaction.state);
-        if let Some(field) = current.lost_in_migration(&instance.state, state) {
-            return Err(lacks(field));
-        }
-
+        let mut parts = BTreeSet::new();
         let mut changes = Vec::new();
-        if let Some(reaction) = reaction {
+        if let Some(program) = &program {
+            let gas = || Gas::new(self.settings.gas_max);
+            let reaction =
+                contract::react(program, &instance.state, &Value::Null, &mut gas()).map_err(|error| {
+                    format!("`migrate` fails: {}", error.describe(current.names.hides_values))
+                })?;
+
+            let case = program.case_for(&[("state", &instance.state)], &mut gas());
+            parts.extend(
+                program
+                    .migration_parts()
+                    .into_iter()
+                    .filter(|part| Some(part.case) == case)
+                    .map(|part| part.id),
+            );
+
             // The state no longer follows from the messages.
             if reaction.state != instance.state {
                 instance.truncate_history();
@@ -174,23 +214,19 @@ impl Transition<'_> {
 
         let is_lost =
             |name: &&Name| !current.on_event.contains_key(&Trigger::Timer { timer: (*name).clone() });
-        match instance.timers.iter().map(|timer| &timer.name).find(is_lost) {
+        let is_checked = current.auto_migrate || current.migrate.is_some();
+        match instance.timers.iter().map(|timer| &timer.name).find(is_lost).filter(|_| is_checked) {
             Some(name) => Err(format!(
                 "the current definition has no program for the pending timer `{name}`: keep its name, or let `migrate` cancel it \
                  and set the timer that replaces it"
             )),
-            None => Ok(changes),
+            None => Ok((parts, changes)),
         }
     }
 }
 
-fn lacks(field: &str) -> String {
-    format!("after `migrate`, the state would lack `{field}`, which the current definition reads")
-}
-
-/// Why an instance that uses the definition `old` cannot be migrated to `current`.
-/// `None` if it can.
-pub fn migration_obstacle(
+/// What an instance of the definition `old` needs, and `current` lacks.
+fn missing_in(
     txn: &dyn ReadTxn,
     tenant: &TenantId,
     correlation: &EntityId,
@@ -199,7 +235,7 @@ pub fn migration_obstacle(
     current: &SagaDef,
 ) -> Result<Option<String>> {
     let key = (tenant, &old.name, correlation);
-    if old.hash != current.hash && !keeps_id(key, instance, old, current, txn)? {
+    if !keeps_id(key, instance, old, current, txn)? {
         return Ok(Some(OTHER_ID.to_owned()));
     }
 

@@ -3,6 +3,8 @@
 //! Every command can be repeated safely. If the instance already is in the wanted state, nothing changes, and the
 //! answer says so.
 
+pub mod compare;
+mod meanings;
 pub(crate) mod migrate;
 pub(crate) mod replay;
 pub(crate) mod restart;
@@ -41,7 +43,8 @@ pub enum Verb {
     /// Finish without compensation.
     Kill { reason: Reason },
     /// Use the current definition instead of the one with which the instance started.
-    Migrate { reason: Reason },
+    /// `force` skips the checks of what its values mean.
+    Migrate { reason: Reason, force: bool },
     /// If it is stuck: migrate, and react again to the failure that it did not handle.
     Retry { reason: Reason },
 }
@@ -67,7 +70,7 @@ impl Verb {
             Self::Pause { reason }
             | Self::Cancel { reason }
             | Self::Kill { reason }
-            | Self::Migrate { reason }
+            | Self::Migrate { reason, .. }
             | Self::Retry { reason } => Some(reason),
             Self::Resume => None,
         }
@@ -208,7 +211,9 @@ impl Sagas {
             Verb::Resume => transition.resume(&mut instance, cx)?,
             Verb::Cancel { reason } => transition.cancel(reason, &mut instance, cx)?,
             Verb::Kill { reason } => transition.kill(reason, &mut instance, cx)?,
-            Verb::Migrate { .. } => self.definitions.migrate(&transition, &mut instance, cx)?,
+            Verb::Migrate { force, .. } => {
+                self.definitions.migrate(&transition, &mut instance, *force, cx)?
+            }
             Verb::Retry { .. } => transition.retry(&self.definitions, &mut instance, cx)?,
         };
 

@@ -121,16 +121,13 @@ impl Transition<'_> {
             return conflict("the instance is paused: resume it first");
         }
 
-        let current = definitions.migration_target(self, instance, cx.txn())?;
+        let current = definitions.require_current(self.saga)?;
 
         let entries = last_entries(history::read(cx.txn(), self.subject(), instance)?);
         let failures = failures(instance, &steps, &entries).or_else(conflict)?;
-        let is_migrated = current.hash != instance.definition;
-        let timers = if is_migrated {
-            self.prepare_for(current, instance, cx.txn())?.or_else(conflict)?
-        } else {
-            Vec::new()
-        };
+        let timers = self
+            .migrate_to(current, instance, false, cx.txn())?
+            .or_else(|obstacle| conflict(obstacle.to_string()))?;
         let mut change = Transition { definition: current, ..*self }.react_again(instance, &failures, cx)?;
         change.asked.timers.splice(0..0, timers);
 

@@ -8,23 +8,23 @@ use super::totals::for_each_total;
 use super::{InstanceFilter, Order, list, row};
 use crate::saga::definitions::{text, types_key, user_count};
 use crate::saga::transition::Transition;
-use crate::saga::{Instance, InstanceKey, Settings, migration_obstacle};
+use crate::saga::{Instance, InstanceKey, MigrationObstacle, Settings, waiting_pins};
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters, KeyFilter, Subject};
-use cloudlysis_delivery::effect::{self, LedgerRow, Phase};
+use cloudlysis_delivery::effect::{self, LedgerRow, Pins};
 use cloudlysis_delivery::outbox;
 use cloudlysis_machine::wire::envelope::JobCancellation;
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
-use cloudlysis_machine::{Now, ReadTxn, Result, Table};
-use cloudlysis_manifest::manifest::{App, EffectDef, SagaDef};
-use cloudlysis_manifest::program::{GAS_MAX_DEFAULT, Gas};
+use cloudlysis_machine::{CollectTree, Now, ReadTxn, Result, Table};
+use cloudlysis_manifest::manifest::{App, EffectDef, Pin, Review, SagaDef};
+use cloudlysis_manifest::program::{GAS_MAX_DEFAULT, Gas, Natives};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub const TRIED_MAX: usize = 1_000;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct OpenWork {
-    /// The definitions of open instances, by hash.
+    /// The definitions that open work needs, by hash.
     pub definitions: BTreeMap<String, OpenDefinition>,
     /// The effects that are not settled, also those that wait behind a command.
     pub effects: BTreeMap<Name, OpenEffects>,
@@ -35,82 +35,143 @@ pub struct OpenWork {
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct OpenDefinition {
+    /// It can be empty if there is a `review`.
     pub canonical: String,
     pub types: Option<String>,
+    #[serde(default)]
+    pub review: Option<Review>,
     pub instances: u64,
+    /// A message that waits, or an open parent, will start an instance.
+    #[serde(default)]
+    pub is_awaited: bool,
     /// For how many of them a migration was tried.
     pub tried: u64,
     /// How many of those cannot be migrated.
     pub refused: u64,
     /// Why they cannot, with one line for each [kind](kind_of_refusal).
     pub refusal: Option<String>,
+    /// How many others keep their definition, because their values may mean something else to the next one.
+    #[serde(default)]
+    pub kept: u64,
+    /// Why they do, in the same form.
+    #[serde(default)]
+    pub why_kept: Option<String>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct OpenEffects {
     pub all: u64,
     /// The jobs, and the calls that may have been carried out. They keep their definition.
     pub pinned: u64,
-    /// The other calls whose request the next definition cannot build from their payload.
+    /// The calls that follow the next definition, and whose request it cannot build from their payload.
     pub unfit: u64,
-    /// The other calls whose payload lacks an optional field of the next definition.
+    /// Those whose payload lacks an optional field of the next definition.
     #[serde(default)]
     pub with_default: u64,
+    /// The other calls that keep the definition of their pin.
+    #[serde(default)]
+    pub kept: u64,
+    /// The targets of the definitions that open work keeps, if the next `egress` lacks them.
+    #[serde(default)]
+    pub forbidden: BTreeSet<String>,
+    /// The stored forms of these definitions. Their runner checks that it has their secrets.
+    #[serde(skip)]
+    pub kept_definitions: Vec<String>,
+    /// The result of that check.
+    #[serde(default)]
+    pub missing_secret: Option<String>,
 }
 
 impl OpenWork {
-    /// Reads only the definitions that have instances.
+    /// Reads only the definitions.
     pub fn definitions_in(txn: &dyn ReadTxn) -> Result<Self> {
-        let mut work = Self::default();
-        for row in Table::SagaDefinition.rows(txn, b"") {
-            let (key, canonical) = row?;
-            let hash = text(&key)?;
-            let definition = OpenDefinition {
-                canonical: text(&canonical)?.to_owned(),
-                types: txn.get(Table::Meta, &types_key(hash))?.map(text).transpose()?.map(str::to_owned),
-                instances: user_count(txn.get(Table::SagaPinned, &key)?),
-                ..OpenDefinition::default()
-            };
-            work.definitions.insert(hash.to_owned(), definition);
+        Self::needed_beside(&BTreeSet::new(), txn)
+    }
+
+    /// Reads the definitions. A parent with one of the `current` pins starts the current children, so it needs no others.
+    fn needed_beside(current: &BTreeSet<String>, txn: &dyn ReadTxn) -> Result<Self> {
+        let mut awaited = waiting_pins::read(txn)?;
+        let mut pending = awaited.clone();
+        for key in Table::SagaPinned.keys(txn, b"", usize::MAX)? {
+            pending.insert(text(&key)?.to_owned());
         }
+
+        let mut work = Self::default();
+        while let Some(hash) = pending.pop_first() {
+            let Some(definition) = OpenDefinition::read(&hash, txn)? else { continue };
+            let pin = definition.pin().filter(|pin| !current.contains(&pin.id));
+            let children = pin.into_iter().flat_map(|pin| pin.children.into_values());
+            pending.extend(children.map(|child| child.hash).filter(|child| awaited.insert(child.clone())));
+            work.definitions.insert(hash, definition);
+        }
+
+        work.definitions
+            .iter_mut()
+            .for_each(|(hash, definition)| definition.is_awaited = awaited.contains(hash));
         Ok(work)
     }
 
     /// Reads the work of a partition. With `next`, it tries the migrations of its sagas with `auto_migrate`.
     pub fn read(txn: &dyn ReadTxn, next: Option<&App>, now: Now) -> Result<Self> {
-        let mut work = Self::definitions_in(txn)?;
-        let Some(next) = next else { return Ok(work) };
+        let Some(next) = next else { return Self::definitions_in(txn) };
+        let pins = Pins { current: next.pins(), ..Pins::default() };
+        let mut work = Self::needed_beside(&pins.current, txn)?;
 
-        effect::queries::for_each_unsettled(txn, &mut |row| work.count_effect(row, next))?;
+        let earlier_pins = work
+            .definitions
+            .values()
+            .filter_map(OpenDefinition::pin)
+            .filter(|pin| !pins.current.contains(&pin.id));
+        let mut kept: BTreeSet<String> =
+            earlier_pins.flat_map(|pin| pin.effects.into_values()).map(|effect| effect.hash).collect_tree();
+
+        let mut count = |row| kept.extend(work.count_effect(row, next, &pins));
+        effect::queries::for_each_unsettled(txn, &mut count)?;
         outbox::for_each_entry(txn, &mut |entry| {
             if let Some(command) = entry.body.effect_command()
                 && !JobCancellation::has_id(&command.command_id)
             {
-                work.count_effect(LedgerRow::requested(&command, now.wall), next);
+                count(LedgerRow::requested(&command, now.wall));
             }
         })?;
 
+        work.check_kept_effects(&kept, next, txn)?;
         work.count_holding(txn)?;
-        for current in next.sagas.values().filter(|saga| saga.auto_migrate) {
-            work.try_migrations(txn, next, current, now)?;
-        }
+        work.try_migrations(txn, next, now)?;
         Ok(work)
     }
 
-    fn count_effect(&mut self, row: LedgerRow, next: &App) {
-        let is_pinned = row.ambiguous > 0 || row.job.is_some() || matches!(row.phase, Phase::Started { .. });
-        let next = next.effects.get(&row.effect).filter(|_| !is_pinned);
+    /// Returns the hash of the definition that the effect keeps, if it does.
+    fn count_effect(&mut self, row: LedgerRow, next: &App, pins: &Pins) -> Option<String> {
+        let has_begun = row.has_begun();
+        let successor = next.effects.get(&row.effect).filter(|_| !has_begun);
+        let followed = successor.filter(|def| {
+            row.call.as_ref().is_none_or(|call| call.definition.is_none() || pins.follows(call, def))
+        });
 
-        let open = OpenEffects {
-            all: 1,
-            pinned: is_pinned.into(),
-            unfit: next.is_some_and(|def| !can_request(def, &row)).into(),
-            with_default: next
-                .zip(row.call.as_ref())
-                .is_some_and(|(def, call)| def.uses_default_for(&call.payload))
-                .into(),
-        };
-        self.effects.entry(row.effect).or_default().add(open);
+        let open = self.effects.entry(row.effect.clone()).or_default();
+        open.all += 1;
+        open.pinned += u64::from(has_begun);
+        open.kept += u64::from(!has_begun && followed.is_none());
+        open.unfit += u64::from(followed.is_some_and(|def| !can_request(def, &row)));
+
+        let call = row.call?;
+        open.with_default += u64::from(followed.is_some_and(|def| def.uses_default_for(&call.payload)));
+        call.definition.filter(|_| followed.is_none())
+    }
+
+    fn check_kept_effects(&mut self, hashes: &BTreeSet<String>, next: &App, txn: &dyn ReadTxn) -> Result<()> {
+        for hash in hashes {
+            let Some(kept) = effect::stored_definition(hash, txn)? else { continue };
+            if next.effects.get(&kept.name).is_none_or(|own| own.hash == kept.hash || own.auto_migrate) {
+                continue;
+            }
+
+            let open = self.effects.entry(kept.name.clone()).or_default();
+            open.forbidden.extend(kept.forbidden_target(&next.egress));
+            open.kept_definitions.push(kept.stored);
+        }
+        Ok(())
     }
 
     fn count_holding(&mut self, txn: &dyn ReadTxn) -> Result<()> {
@@ -135,20 +196,38 @@ impl OpenWork {
         Ok(())
     }
 
-    fn try_migrations(&mut self, txn: &dyn ReadTxn, next: &App, current: &SagaDef, now: Now) -> Result<()> {
-        let mut earlier = BTreeMap::new();
-        for (hash, open) in self.definitions.iter().filter(|(hash, _)| **hash != current.hash) {
-            let compiled = SagaDef::of_canonical(&open.canonical, open.types.as_deref(), &next.natives);
-            earlier
-                .extend(compiled.ok().filter(|def| def.name == current.name).map(|def| (hash.clone(), def)));
+    fn try_migrations(&mut self, txn: &dyn ReadTxn, next: &App, now: Now) -> Result<()> {
+        let mut by_saga = BTreeMap::<Name, BTreeMap<String, SagaDef>>::new();
+        let migrates = next.sagas.values().any(|saga| saga.auto_migrate);
+        for (hash, open) in self.definitions.iter().filter(|(_, open)| migrates && open.instances > 0) {
+            if let Ok(def) = open.compile(next)
+                && next
+                    .sagas
+                    .get(&def.name)
+                    .is_some_and(|current| current.auto_migrate && !def.is_same_as(current))
+            {
+                by_saga.entry(def.name.clone()).or_default().insert(hash.clone(), def);
+            }
         }
+        by_saga.iter().try_for_each(|(saga, earlier)| {
+            self.try_migrations_to((&next.sagas[saga], &next.natives), earlier, txn, now)
+        })
+    }
 
+    /// `earlier` has the other definitions of the saga, by hash.
+    fn try_migrations_to(
+        &mut self,
+        (current, natives): (&SagaDef, &Natives),
+        earlier: &BTreeMap<String, SagaDef>,
+        txn: &dyn ReadTxn,
+        now: Now,
+    ) -> Result<()> {
         let saga = Some(current.name.clone());
         let which = InstanceFilter { saga, open: true, order: Some(Order::Id), ..InstanceFilter::default() };
         let mut left = TRIED_MAX;
-        let mut from = (!earlier.is_empty()).then(Vec::new);
+        let mut from = Some(Vec::new());
         while let Some(cursor) = from.filter(|_| left > 0) {
-            let page = list(txn, &next.natives, &which, &cursor, left)?;
+            let page = list(txn, natives, &which, &cursor, left)?;
             from = page.next;
             left -= page.instances.len();
 
@@ -166,10 +245,7 @@ impl OpenWork {
                 }
 
                 let key = (&listed.tenant_id, &listed.saga, &listed.correlation);
-                let refusal = why_not_migrated(txn, key, instance, (own, current), now)?;
-                open.tried += 1;
-                open.refused += u64::from(refusal.is_some());
-                open.refusal = merge_refusals(open.refusal.take(), refusal.map(|why| why.replace('\n', " ")));
+                open.count_try(why_not_migrated(txn, key, instance, (own, current), now)?);
             }
         }
         Ok(())
@@ -184,6 +260,9 @@ impl OpenWork {
                 tried: own.tried + other.tried,
                 refused: own.refused + other.refused,
                 refusal: merge_refusals(own.refusal, other.refusal),
+                kept: own.kept + other.kept,
+                why_kept: merge_refusals(own.why_kept, other.why_kept),
+                is_awaited: own.is_awaited || other.is_awaited,
                 ..other
             };
             self.definitions.insert(hash, sum);
@@ -197,12 +276,50 @@ impl OpenWork {
     }
 }
 
+impl OpenDefinition {
+    fn read(hash: &str, txn: &dyn ReadTxn) -> Result<Option<Self>> {
+        let Some(canonical) = txn.get(Table::SagaDefinition, hash.as_bytes())? else { return Ok(None) };
+        Ok(Some(Self {
+            canonical: text(canonical)?.to_owned(),
+            types: txn.get(Table::Meta, &types_key(hash))?.map(text).transpose()?.map(str::to_owned),
+            instances: user_count(txn.get(Table::SagaPinned, hash.as_bytes())?),
+            ..Self::default()
+        }))
+    }
+
+    pub(crate) fn pin(&self) -> Option<Pin> {
+        Pin::of_types(self.types.as_ref()?)
+    }
+
+    /// The definition as a runner of this application would have it.
+    pub fn compile(&self, app: &App) -> Result<SagaDef, String> {
+        let mut def = SagaDef::of_canonical(&self.canonical, self.types.as_deref(), &app.natives)?;
+        def.continue_beside(&app.sagas);
+        Ok(def)
+    }
+
+    fn count_try(&mut self, obstacle: Option<MigrationObstacle>) {
+        self.tried += 1;
+
+        let (count, reasons, why) = match obstacle {
+            Some(MigrationObstacle::Structure(why)) => (&mut self.refused, &mut self.refusal, why),
+            Some(MigrationObstacle::Meaning(why)) => (&mut self.kept, &mut self.why_kept, why),
+            None => return,
+        };
+        *count += 1;
+        *reasons = merge_refusals(reasons.take(), Some(why.replace('\n', " ")));
+    }
+}
+
 impl OpenEffects {
-    const fn add(&mut self, other: Self) {
+    fn add(&mut self, other: Self) {
         self.all += other.all;
         self.pinned += other.pinned;
         self.unfit += other.unfit;
         self.with_default += other.with_default;
+        self.kept += other.kept;
+        self.forbidden.extend(other.forbidden);
+        self.missing_secret = self.missing_secret.take().or(other.missing_secret);
     }
 }
 
@@ -237,10 +354,7 @@ pub fn why_not_migrated(
     mut instance: Instance,
     (own, current): (&SagaDef, &SagaDef),
     now: Now,
-) -> Result<Option<String>> {
-    let (tenant, _, correlation) = key;
+) -> Result<Option<MigrationObstacle>> {
     let transition = Transition::new(key, b"", own, "", now, Settings::default());
-
-    let obstacle = migration_obstacle(txn, tenant, correlation, &instance, own, current)?;
-    Ok(obstacle.or(transition.prepare_for(current, &mut instance, txn)?.err()))
+    Ok(transition.migrate_to(current, &mut instance, false, txn)?.err())
 }

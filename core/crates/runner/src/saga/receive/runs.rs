@@ -186,9 +186,7 @@ impl Sagas {
         cx: &mut StoreCx<'_>,
     ) -> Applied {
         let Some(definition) = definition.filter(|definition| is_start(definition, &start.trigger)) else {
-            let detail =
-                format!("the application has no saga `{}` that starts on `{}`", start.saga, start.trigger);
-            return Err(Cause { kind: "unknown_saga".into(), detail }.into());
+            return Err(start.without_definition().into());
         };
 
         let mut instance = self.past.begin(&self.definitions, &definition, start);

@@ -110,6 +110,8 @@ pub(super) fn a_definition_is_stored_while_an_instance_uses_it() {
     assert_eq!(stored_counts(&harness), (2, 2), "INV-SAGA-8: another one runs by it");
     harness.crash();
     harness.turn([shipped("o-2", "a"), operation("o-2", Verb::Kill { reason: reason() })]);
+    harness.crash();
+    harness.turn([shipped("o-3", "a")]);
     assert_eq!(stored_counts(&harness), (1, 1));
     let ended = instance(&harness, "stamp", "o-2").expect("an instance");
     assert_eq!(ended.status, Status::Killed);
@@ -119,7 +121,7 @@ pub(super) fn a_definition_is_stored_while_an_instance_uses_it() {
         "it is not needed any more"
     );
     harness.turn([operation("o-3", Verb::Kill { reason: reason() })]);
-    assert_eq!(stored_counts(&harness), (0, 0));
+    assert_eq!(stored_counts(&harness), (1, 0), "the current definition stays");
 }
 
 #[test]
@@ -127,12 +129,12 @@ fn a_migrated_instance_reacts_by_the_current_definition() {
     let mut harness = Harness::new(config(&["one"]));
     harness.turn([placed("o-1")]);
     let mut harness = with_editions(&harness, &["two"]);
-    let migrate = || operation("o-1", Verb::Migrate { reason: reason() });
+    let migrate = || operation("o-1", Verb::Migrate { reason: reason(), force: false });
     assert_eq!(harness.turn([migrate()]), ["running changed"]);
     assert_eq!(harness.turn([migrate()]), ["running"], "it may be asked for again");
     harness.turn([shipped("o-1", "a")]);
     assert_eq!(editions_of(&harness, "o-1"), editions("one", "two"));
-    assert_eq!(stored_counts(&harness), (1, 1));
+    assert_eq!(stored_counts(&harness), (2, 1));
     let mut harness = with_editions(&harness, &[]);
     assert_eq!(harness.turn([migrate()]), ["refused: the application no longer defines saga `stamp`"]);
 }
@@ -159,6 +161,10 @@ fn unreadable_or_too_many_definitions_prevent_the_start() {
         many.rows.insert(
             (Table::SagaDefinition, definition.hash.clone().into_bytes()),
             definition.canonical.clone().into_bytes(),
+        );
+        many.rows.insert(
+            (Table::SagaPinned, definition.hash.into_bytes()),
+            crate::saga::keys::position(1).to_vec(),
         );
     }
     assert_eq!(recover(&many), Err(Fence::TooManyDefinitions { max: DEFINITIONS_MAX }.into()));

@@ -31,7 +31,7 @@ fn config(change: &dyn Fn(&str) -> String) -> SagaConfig {
 
 fn migrate(harness: &Harness<TestMachine>, saga: &str, config: SagaConfig) -> String {
     let (saga, correlation) = (saga.parse().expect("a name"), "o-1".parse().expect("an id"));
-    let verb = Verb::Migrate { reason: Reason::parse("mended").expect("a reason") };
+    let verb = Verb::Migrate { reason: Reason::parse("mended").expect("a reason"), force: false };
     let operation = Operation { tenant: tenant(), saga, correlation, verb };
     Harness::<TestMachine>::with(harness.store.clone(), config)
         .turn([Input::Operation(Box::new(operation))])

@@ -6,6 +6,7 @@ mod definitions;
 mod exhaustive;
 mod items;
 mod lost;
+mod meanings;
 mod meanwhile;
 mod migrate;
 mod native;
@@ -50,6 +51,8 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::SAGA_PAUSE_LOSES_MESSAGES, buffer::messages_for_a_paused_instance_are_held_and_applied_in_order),
     (faults::SAGA_KILL_LEAVES_TIMERS, buffer::a_killed_instance_waits_for_nothing_and_ignores_all_messages),
     (faults::SAGA_FOLLOWS_MANIFEST, definitions::an_instance_reacts_by_the_definition_it_started_with),
+    (faults::MIGRATION_SKIPS_CHECKS, meanings::an_instance_stays_if_its_state_would_have_another_meaning),
+    (faults::MIGRATE_RUNS_AGAIN, meanings::each_part_of_migrate_runs_once),
     (faults::SAGA_RESTART_REPEATS, restart::a_restarted_instance_requests_new_work),
     (faults::SAGA_RESTART_OMITS_CAUSE, restart::a_restarted_instance_is_listed_as_open),
     (faults::SAGA_HIDES_IGNORED_START, starts::a_new_start_event_for_a_finished_instance_is_reported_once),
@@ -157,6 +160,13 @@ impl Machine for TestMachine {
         while let Some(row) = self.0.take_ready() {
             cx.then(Input::InboxDue(row));
         }
+        Ok(())
+    }
+
+    fn finish_turn(&mut self, _: Now, cx: &mut Cx<'_, Input, Reported>) -> Result<(), Halt> {
+        let mut rows = cloudlysis_machine::WriteBatch::default();
+        self.0.definitions.store(cx.txn(), &mut rows)?;
+        cx.write_all(&rows);
         Ok(())
     }
 
@@ -368,9 +378,10 @@ fn happened(saga: &str, order: &str, event: &str, cause: &str) -> Input {
         is_as_stored: false,
         is_held: false,
         app_version: None,
+        pin: None,
         trigger: Trigger::Event { aggregate, event: kind },
         starts: event == "order_placed",
-        event: json!({ "type": format!("order.{event}"), "aggregate_id": order, "payload": payload }),
+        event: json!({ "type": format!("order.{event}"), "aggregate_id": order, "version": 1, "payload": payload }),
         context: Context::generate(order),
         first_sent_after: None,
         follows_read: false,

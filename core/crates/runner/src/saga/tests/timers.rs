@@ -70,6 +70,7 @@ fn signal(name: &str, id: &str, payload: serde_json::Value) -> Input {
         is_as_stored: false,
         is_held: false,
         app_version: None,
+        pin: None,
         trigger: Trigger::Signal { signal },
         starts: false,
         event: json!({ "type": format!("signal.{name}"), "signal": name, "payload": payload }),

@@ -53,10 +53,12 @@ impl Instance {
             event(tenant, "parent", what.as_str(), Some(&at.rfc3339()), payload, [("parent", json!(parent))]);
         let own_cause = format!("parent/{}/{work_id}", what.as_str());
         let trigger = Trigger::Parent { event: what };
+        let pinned = transition.definition.pin.children.get(&child.saga);
 
         // It has no time, because a rebuilt parent reacts at another one. So the ids of the child derive from the cause.
         InstanceEvent {
             starts: what == ParentEvent::Started,
+            pin: pinned.filter(|_| what == ParentEvent::Started).map(|child| child.hash.clone()),
             first_sent_after: self.earliest_time_of(at),
             follows_read: self.may_diverge(),
             is_held: self.is_held,
@@ -131,7 +133,7 @@ impl Instance {
 
 /// Handles a message of a parent to which the instance with its id must not react. `None` for all other messages.
 ///
-/// `can_start` says whether the current definition starts on `parent.started`.
+/// `can_start` says whether the definition of the message starts on `parent.started`.
 pub(crate) fn intercept(
     happened: &InstanceEvent,
     instance: Option<&Instance>,
@@ -144,11 +146,7 @@ pub(crate) fn intercept(
     let ended = match instance {
         None if is_start && can_start => return None,
         None if is_start => {
-            let detail = format!(
-                "the application has no saga `{}` that starts on `{}`",
-                happened.saga, happened.trigger
-            );
-            return Some(Err(Cause { kind: "unknown_saga".into(), detail }));
+            return Some(Err(happened.without_definition()));
         }
         Some(instance) if is_own && !instance.status.is_final() => return None,
         // A parent from a backup starts its child again, and must learn the result again.

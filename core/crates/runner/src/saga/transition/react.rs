@@ -276,6 +276,7 @@ impl Transition<'_> {
                 let has_compensation = self.definition.compensation.contains_key(work);
                 let command = EffectCommand {
                     tenant: self.tenant.clone(),
+                    pin: self.definition.pin.of_effect(&name),
                     effect: name,
                     command_id: id.clone(),
                     payload,

@@ -111,7 +111,7 @@ async fn call_runner(admin: &Admin, method: &str, request: Request<Bytes>) -> Re
     let pause = |reason| SagaVerb::Pause { reason };
     let cancel = |reason| SagaVerb::Cancel { reason };
     let kill = |reason| SagaVerb::Kill { reason };
-    let migrate = |reason| SagaVerb::Migrate { reason };
+    let migrate = |reason| SagaVerb::Migrate { reason, force: false };
 
     match method {
         "ListSagas" => encode(sagas::list(admin.sagas()?, decode(request)?).await),

@@ -93,6 +93,7 @@ pub(super) fn show(
         key,
         instance,
         today,
+        not_migrated: _,
         has_many_runs,
         waits_for,
         waits: _,

@@ -55,6 +55,7 @@ pub(super) async fn show(sagas: Sagas, request: Request) -> Result<Sorted<ShownI
         key,
         instance,
         today,
+        not_migrated,
         has_many_runs,
         waits_for,
         waits,
@@ -83,7 +84,7 @@ pub(super) async fn show(sagas: Sagas, request: Request) -> Result<Sorted<ShownI
         ignored_starts,
         started_at,
         ended_at: instance.ended_at,
-        definition: Definition { reacts_by: instance.definition, today },
+        definition: Definition { reacts_by: instance.definition, today, not_migrated },
         state: instance.state,
         result: instance.result,
         parent: instance.parent,
@@ -112,15 +113,21 @@ pub(super) async fn migration(sagas: Sagas, request: Request) -> Result<Json<Mig
 
 /// The requested operation. All operations except `resume` need a reason.
 fn verb(name: &str, request: &Request) -> Result<Verb, AdminError> {
-    let OperationBody { reason } = request.body()?;
+    let OperationBody { reason, force } = request.body()?;
     let required_reason = || fields::reason(reason.as_deref().unwrap_or_default());
 
     match Object::Saga.operation(name) {
+        // The history and the log have the reason, so it says that the checks were skipped.
+        Some(Operation::SagaMigrate) if force => Ok(Verb::Migrate {
+            reason: fields::reason(&format!("forced: {}", required_reason()?.as_str()))?,
+            force,
+        }),
+        _ if force => Err(AdminError::invalid("force", "only `migrate` has this field")),
         Some(Operation::SagaPause) => Ok(Verb::Pause { reason: required_reason()? }),
         Some(Operation::SagaResume) => Ok(Verb::Resume),
         Some(Operation::SagaCancel) => Ok(Verb::Cancel { reason: required_reason()? }),
         Some(Operation::SagaKill) => Ok(Verb::Kill { reason: required_reason()? }),
-        Some(Operation::SagaMigrate) => Ok(Verb::Migrate { reason: required_reason()? }),
+        Some(Operation::SagaMigrate) => Ok(Verb::Migrate { reason: required_reason()?, force }),
         Some(Operation::SagaRetry) => Ok(Verb::Retry { reason: required_reason()? }),
         Some(_) | None => {
             Err(unknown_verb(name, "an operator can pause, resume, cancel, kill, restart, migrate and retry"))

@@ -211,6 +211,9 @@ pub struct Definition {
     pub reacts_by: String,
     /// The hash of the current definition, if the application contains the saga.
     pub today: Option<String>,
+    /// Why the instance keeps its definition, although the current one has `auto_migrate`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_migrated: Option<String>,
 }
 
 /// An operation on an instance; the verb is in the path. All operations except `resume` need a reason.
@@ -219,6 +222,9 @@ pub struct Definition {
 pub struct OperationBody {
     #[serde(default)]
     pub reason: Option<String>,
+    /// For `migrate`: skips the checks of what the values of the instance mean.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
 }
 
 /// The response to [`OperationBody`]: the new state of the instance.

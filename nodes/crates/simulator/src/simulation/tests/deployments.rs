@@ -239,7 +239,7 @@ fn a_job_that_follows_the_new_manifest_is_caught() {
         "services: { wire: { latency: 2s } }\nalways:",
     );
     let next = first.clone().with("effects/wire.yaml", "required: [receipt]", "required: [receipt, bank]");
-    catches(faults::EFFECT_FOLLOWS_MANIFEST, [first, next], "is refused");
+    catches(faults::JOB_FOLLOWS_MANIFEST, [first, next], "is refused");
 }
 
 #[test]

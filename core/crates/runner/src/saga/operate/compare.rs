@@ -7,11 +7,11 @@
 //! have come. It also ends where an operator discarded a dead letter or retried a stuck instance.
 //! Events that the recorded definition did not correlate are not in a history. Programs have the default gas limit.
 
-use super::correlate::correlated;
-use super::history::{Decided, Entry, Received, SagaHistory};
-use super::{
+use crate::saga::correlate::correlated;
+use crate::saga::history::{Decided, Entry, Received, RequestedWork, SagaHistory};
+use crate::saga::{
     ByOperator, CompensationStep, Incoming, Instance, InstanceEvent, Operation, PendingTimer,
-    ReactionOutcome, SagaConfig, Sagas, Status, TimerFired, Verb, WorkEnded, WorkState, keys, queries,
+    ReactionOutcome, SagaConfig, Sagas, Status, TimerFired, Verb, WorkEnded, WorkState, keys,
 };
 use cloudlysis_delivery::outbox::WorkRef;
 use cloudlysis_machine::operator::{Reason, response_of};
@@ -58,6 +58,37 @@ pub struct Difference {
 /// # Errors
 /// When the machine breaks one of its invariants.
 pub fn compare(history: &SagaHistory, definition: &Arc<SagaDef>, natives: &Natives) -> Result<Comparison> {
+    rerun(history, definition, natives, &|recorded, instead| Some(recorded) == instead)
+}
+
+/// The comparison for a migration. Timers keep their times, so they do not count. Neither does the payload of a step for which
+/// `may_differ` is true.
+pub(crate) fn replay(
+    history: &SagaHistory,
+    definition: &SagaDef,
+    may_differ: &dyn Fn(&Name) -> bool,
+) -> Result<Comparison> {
+    let is_same_work = |(recorded, instead): (&RequestedWork, &RequestedWork)| {
+        recorded == instead || (recorded.work.name == instead.work.name && may_differ(&recorded.work.name))
+    };
+    let agrees = |recorded: &Decided, instead: Option<&Decided>| match instead {
+        Some(Decided { work, status, .. }) => {
+            *status == recorded.status
+                && work.len() == recorded.work.len()
+                && recorded.work.iter().zip(work).all(is_same_work)
+        }
+        None => recorded.work.is_empty(),
+    };
+    rerun(history, &Arc::new(definition.clone()), &Natives::default(), &agrees)
+}
+
+/// `agrees` gets a recorded decision, and that of the definition, if the message reaches it.
+fn rerun(
+    history: &SagaHistory,
+    definition: &Arc<SagaDef>,
+    natives: &Natives,
+    agrees: &dyn Fn(&Decided, Option<&Decided>) -> bool,
+) -> Result<Comparison> {
     let config = SagaConfig {
         definitions: [(history.saga.clone(), Arc::clone(definition))].collect_tree(),
         natives: natives.clone(),
@@ -92,7 +123,8 @@ pub fn compare(history: &SagaHistory, definition: &Arc<SagaDef>, natives: &Nativ
         txn.apply(&writes)?;
         comparison.compared += 1;
         let instead = written_entry(&writes)?.map(|entry| entry.decided);
-        if instead.as_ref() == Some(&entry.decided) {
+        let error = reacted.as_ref().and_then(error);
+        if agrees(&entry.decided, instead.as_ref()) && (instead.is_some() || error.is_none()) {
             continue;
         }
 
@@ -100,7 +132,7 @@ pub fn compare(history: &SagaHistory, definition: &Arc<SagaDef>, natives: &Nativ
         let further = further_compensation_entries(&history.entries[nth..]);
         let is_unfinished = reacted.as_ref().is_some_and(continues_compensation);
         let last = if is_unfinished { rerun.find_next_compensation(now, &mut txn)? } else { instead.clone() };
-        if last.as_ref() == Some(&history.entries[nth + further].decided) {
+        if last.is_some() && agrees(&history.entries[nth + further].decided, last.as_ref()) {
             comparison.compared += further;
             continue;
         }
@@ -112,7 +144,7 @@ pub fn compare(history: &SagaHistory, definition: &Arc<SagaDef>, natives: &Nativ
             received: entry.received.to_string(),
             recorded: entry.decided.clone(),
             instead,
-            error: reacted.and_then(error),
+            error,
         });
         if !goes_on {
             break;
@@ -120,7 +152,8 @@ pub fn compare(history: &SagaHistory, definition: &Arc<SagaDef>, natives: &Nativ
     }
 
     if !history.truncated && comparison.compared == history.entries.len() {
-        let instance = queries::show(&txn, &history.tenant_id, &history.saga, &history.correlation)?;
+        let instance =
+            Instance::read(&txn, &keys::saga(&history.tenant_id, &history.saga, &history.correlation))?;
         comparison.state = instance.map(|instance| instance.state);
     }
     Ok(comparison)
@@ -149,10 +182,31 @@ fn written_entry(writes: &WriteBatch) -> Result<Option<Entry<'static>>> {
 }
 
 /// Why a program failed in this reaction, if one did.
-fn error(reacted: ReactionOutcome) -> Option<String> {
+fn error(reacted: &ReactionOutcome) -> Option<String> {
     match reacted {
-        ReactionOutcome::Poisoned(cause) => Some(cause.detail),
-        ReactionOutcome::Applied(requests) => Some(requests.next?.cause?.detail),
+        ReactionOutcome::Poisoned(cause) => Some(cause.detail.clone()),
+        ReactionOutcome::Applied(requests) => Some(requests.next.as_ref()?.cause.as_ref()?.detail.clone()),
+    }
+}
+
+impl Difference {
+    /// Names the step that differs. It has no value of the instance.
+    pub(crate) fn summary(&self) -> String {
+        let Self { received, recorded, instead, error, .. } = self;
+        let other = instead.as_ref().map_or(&[][..], |instead| &instead.work);
+        let changed = other.iter().find(|step| !recorded.work.contains(step));
+        let omitted = recorded.work.iter().find(|step| !other.contains(step));
+
+        let decision = match (changed, omitted) {
+            _ if error.is_some() => "failed".to_owned(),
+            (Some(step), Some(own)) if step.work.name == own.work.name => {
+                format!("requested `{}` with other values", step.work.name)
+            }
+            (Some(step), _) => format!("requested `{}`", step.work.name),
+            (None, Some(step)) => format!("left out `{}`", step.work.name),
+            (None, None) => "decided otherwise".to_owned(),
+        };
+        format!("after `{}`, the current definition would have {decision}", received.trim_matches('`'))
     }
 }
 
@@ -175,7 +229,10 @@ struct Rerun<'a> {
 
 impl Rerun<'_> {
     fn instance(&self, cx: &StoreCx<'_>) -> Result<Option<Instance>> {
-        queries::show(cx.txn(), &self.history.tenant_id, &self.history.saga, &self.history.correlation)
+        Instance::read(
+            cx.txn(),
+            &keys::saga(&self.history.tenant_id, &self.history.saga, &self.history.correlation),
+        )
     }
 
     /// The history has the order of the messages, so none waits in the inbox.
@@ -221,7 +278,7 @@ impl Rerun<'_> {
                 self.apply(now, Incoming::Happened(Box::new(happened)), cx)
             }
             Trigger::Work { work, outcome } => return self.end_work(now, work, *outcome, event, cx),
-            Trigger::Timer { timer } => return self.fire_timer(now, timer, cx),
+            Trigger::Timer { timer } => return self.fire_timer(now, timer, event, cx),
         };
         reacted.map(Some)
     }
@@ -267,7 +324,13 @@ impl Rerun<'_> {
     }
 
     /// Fires the pending timer with this name; `None` if there is none.
-    fn fire_timer(&mut self, now: Now, name: &Name, cx: &mut StoreCx<'_>) -> Result<Option<ReactionOutcome>> {
+    fn fire_timer(
+        &mut self,
+        now: Now,
+        name: &Name,
+        event: &Value,
+        cx: &mut StoreCx<'_>,
+    ) -> Result<Option<ReactionOutcome>> {
         let Some(instance) = self.instance(cx)? else { return Ok(None) };
         let Some(timer) = instance.timers.into_iter().find(|timer| timer.name == *name) else {
             return Ok(None);
@@ -279,8 +342,8 @@ impl Rerun<'_> {
         let correlation = correlation.clone();
 
         let PendingTimer { id, name, due } = timer;
-        let fired =
-            TimerFired { tenant, saga, correlation, timer: name, id, due_at: due.rfc3339(), dropped: false };
+        let due_at = event["due_at"].as_str().map_or_else(|| due.rfc3339(), str::to_owned);
+        let fired = TimerFired { tenant, saga, correlation, timer: name, id, due_at, dropped: false };
         self.apply(now, Incoming::TimerFired(Box::new(fired)), cx).map(Some)
     }
 

@@ -1,0 +1,151 @@
+//! The lineage of a saga: the manifests that a store has run, and the parts of `migrate` that each has brought.
+//!
+//! ```text
+//! deploy A, B, C ─► A B C        rollback to A ─► A, with B and C as reverted        deploy D ─► A D
+//! ```
+//!
+//! An instance needs the parts that came after its own manifest. So each part runs once, however long it stays in the file.
+//!
+//! Durable: one row in `meta` for each saga.
+//!
+//! Limit: [`MANIFESTS_MAX`] manifests. An older one counts as the predecessor of all.
+
+use super::keys;
+use cloudlysis_machine::typed::TypedTable;
+use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::{CollectTree, ReadTxn, Result, Table, WriteBatch, json};
+use cloudlysis_manifest::manifest::SagaDef;
+use cloudlysis_manifest::program::dag::MigrationPart;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+const MANIFESTS_MAX: usize = 1_000;
+const ROWS: TypedTable<Lineage> = TypedTable::json(Table::Meta);
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Lineage {
+    /// Oldest first.
+    manifests: Vec<Manifest>,
+    /// The id of the current pin.
+    pin: String,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Manifest {
+    hash: String,
+    /// By id, the parts that no earlier manifest has.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    parts: BTreeMap<String, Conversions>,
+    /// The manifests that came after it, and were rolled back.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    reverted: Vec<String>,
+}
+
+/// By each field that a part writes, the fingerprint that this field had then. That is the form to which it converts.
+pub(crate) type Conversions = BTreeMap<String, String>;
+
+/// What has happened to `migrate` since the manifest of an instance.
+#[derive(Debug, Default)]
+pub(crate) struct Since {
+    /// The parts of the current manifest that the instance has not had.
+    pub(crate) pending: Vec<(MigrationPart, Conversions)>,
+    /// Those that it has not had, and that are removed.
+    pub(crate) missed: Vec<Conversions>,
+    /// Its manifest was rolled back, so no later part was written for its state.
+    pub(crate) is_reverted: bool,
+}
+
+fn hash_of(definition: &SagaDef) -> String {
+    format!("{:.12}", definition.manifest_hash())
+}
+
+fn parts_of(definition: &SagaDef) -> Vec<MigrationPart> {
+    definition.migrate.as_ref().map(|program| program.migration_parts()).unwrap_or_default()
+}
+
+impl Lineage {
+    /// The lineage that ends with this definition. For a plan, the store does not have that yet.
+    pub(crate) fn up_to(current: &SagaDef, txn: &dyn ReadTxn) -> Result<Self> {
+        let mut lineage = ROWS.get(txn, &keys::lineage(&current.name))?.unwrap_or_default();
+        lineage.continue_with(current);
+        Ok(lineage)
+    }
+
+    /// The id of the pin with which the store has last started the instances of a saga.
+    pub(crate) fn current_pin(saga: &Name, txn: &dyn ReadTxn) -> Result<Option<String>> {
+        Ok(ROWS.get(txn, &keys::lineage(saga))?.map(|lineage| lineage.pin))
+    }
+
+    /// Stages the row of a saga, if it changes. `earlier` are the deployed versions, with which a new store begins.
+    pub(crate) fn store<'d>(
+        earlier: impl Iterator<Item = &'d SagaDef>,
+        current: &SagaDef,
+        txn: &dyn ReadTxn,
+        out: &mut WriteBatch,
+    ) -> Result<()> {
+        let stored = ROWS.get(txn, &keys::lineage(&current.name))?;
+        let mut lineage = stored.clone().unwrap_or_default();
+        earlier.filter(|_| stored.is_none()).for_each(|definition| lineage.continue_with(definition));
+        lineage.continue_with(current);
+
+        if stored.as_ref() != Some(&lineage) {
+            out.put(Table::Meta, &keys::lineage(&current.name), &json::encode(&lineage));
+        }
+        Ok(())
+    }
+
+    fn continue_with(&mut self, definition: &SagaDef) {
+        self.pin.clone_from(&definition.pin.id);
+
+        let hash = hash_of(definition);
+        if let Some(at) = self.manifests.iter().position(|manifest| manifest.hash == hash) {
+            let later = self.manifests.split_off(at + 1).into_iter();
+            let reverted = &mut self.manifests[at].reverted;
+            reverted.extend(later.flat_map(|manifest| manifest.reverted.into_iter().chain([manifest.hash])));
+            reverted.drain(..reverted.len().saturating_sub(MANIFESTS_MAX));
+            return;
+        }
+
+        let is_new = |part: &MigrationPart| {
+            self.manifests.iter().all(|manifest| !manifest.parts.contains_key(&part.id))
+        };
+        let with_conversions = |part: MigrationPart| {
+            let form_of =
+                |field: String| Some((definition.pin.fingerprints.of_field(&field)?.clone(), field));
+            (
+                part.id,
+                part.writes.into_iter().filter_map(form_of).map(|(form, field)| (field, form)).collect_tree(),
+            )
+        };
+        let parts = parts_of(definition).into_iter().filter(is_new).map(with_conversions).collect_tree();
+
+        self.manifests.iter_mut().for_each(|manifest| manifest.reverted.retain(|reverted| *reverted != hash));
+        self.manifests.push(Manifest { hash, parts, reverted: Vec::new() });
+        self.manifests.drain(..self.manifests.len().saturating_sub(MANIFESTS_MAX));
+    }
+
+    /// `current` is the definition with which the lineage ends.
+    pub(crate) fn since(&self, own: &SagaDef, current: &SagaDef) -> Since {
+        let hash = hash_of(own);
+        let at = self
+            .manifests
+            .iter()
+            .position(|manifest| manifest.hash == hash || manifest.reverted.contains(&hash));
+        let later = self.manifests[at.map_or(0, |at| at + 1)..].iter().flat_map(|manifest| &manifest.parts);
+
+        let mut not_had: BTreeMap<&String, &Conversions> = later.collect_tree();
+        let own_parts = parts_of(own);
+        not_had.retain(|id, _| own_parts.iter().all(|part| part.id != **id));
+
+        let with_conversions =
+            |part: MigrationPart| not_had.get(&part.id).map(|forms| (part, Conversions::clone(forms)));
+        let pending = Vec::from_iter(parts_of(current).into_iter().filter_map(with_conversions));
+        not_had.retain(|id, _| pending.iter().all(|(part, _)| part.id != **id));
+        Since {
+            pending,
+            missed: not_had.into_values().cloned().collect(),
+            is_reverted: at.is_some_and(|at| self.manifests[at].hash != hash),
+        }
+    }
+}

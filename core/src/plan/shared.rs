@@ -1,0 +1,72 @@
+//! Reports the shared fields whose meaning may change. Events, commands, replies, signals, states and rows cannot be pinned, so
+//! one version can write them and another read them.
+//!
+//! This module is about the readers of the next version, and about views. `review` is about open instances.
+
+use super::places::Place;
+use super::{Finding, Section, Severity};
+use crate::manifest::{App, Change, ChangedField, Subject};
+use crate::wire::id::Name;
+
+const NEW_FIELD: &str =
+    "if its meaning changes, keep it, and put the new value into a new field; otherwise accept this";
+
+/// Such as "`cents` of the event `order.placed` is computed differently".
+pub(super) fn describe(ChangedField { subject, field, change, .. }: &ChangedField) -> String {
+    let what = field.as_ref().map_or_else(|| subject.to_string(), |field| format!("`{field}` of {subject}"));
+    match change {
+        Change::Rewritten => format!("{what} is computed differently"),
+        Change::Renamed { to } => format!("{what} is replaced by `{to}`"),
+        Change::Removed => format!("{what} is removed"),
+    }
+}
+
+pub(super) fn check(active: &App, next: &App, changed: &[ChangedField]) -> Vec<Finding> {
+    let of_next = changed.iter().filter_map(|field| misread_by_next(next, field));
+    of_next.chain(changed.iter().flat_map(|field| misread_by_views(active, next, field))).collect()
+}
+
+fn misread_by_next(next: &App, changed: &ChangedField) -> Option<Finding> {
+    let reader = changed.misread_by.as_ref()?;
+    let is_event = matches!(changed.subject, Subject::Event(..));
+    let remedy = match (&changed.change, &changed.field) {
+        (Change::Renamed { to }, Some(from)) if is_event => {
+            format!("give the event an `upcast` that computes `{to}` from `{from}`")
+        }
+        (Change::Renamed { .. }, Some(from)) => {
+            format!("write both fields, and remove `{from}` when no open work needs it")
+        }
+        (Change::Renamed { .. } | Change::Rewritten | Change::Removed, _) => NEW_FIELD.to_owned(),
+    };
+
+    let section = if is_event { Section::Events } else { Section::Instances };
+    let finding =
+        Finding::new(section, Severity::Error, format!("{}, and {reader} changes too", describe(changed)));
+    Some(finding.at(Place::of(next, reader.kind, &reader.name, &[""; 0])).with_remedy(remedy))
+}
+
+/// The earlier version of a view gets new events until its successor serves. No upcast converts backwards.
+fn misread_by_views(active: &App, next: &App, changed: &ChangedField) -> Vec<Finding> {
+    if changed.change != Change::Rewritten || changed.misread_by.is_some() {
+        return Vec::new();
+    }
+
+    let is_rebuilt = |view: &&Name| {
+        next.projections.get(*view).is_some_and(|own| own.hash != active.projections[*view].hash)
+    };
+    let finding = |view: &Name| {
+        let message = format!(
+            "{}, and the earlier version of `{view}` reads it until the new one serves",
+            describe(changed)
+        );
+        let finding = Finding::new(Section::Views, Severity::Error, message).with_remedy(NEW_FIELD);
+        finding.at(Place::of(next, "projection", view, &["on"]))
+    };
+    active
+        .projections
+        .keys()
+        .filter(is_rebuilt)
+        .filter(|view| active.view_reads(view, changed))
+        .map(finding)
+        .collect()
+}
