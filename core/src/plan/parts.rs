@@ -4,13 +4,14 @@ use super::places::Place;
 use super::{Finding, Section, Severity};
 use crate::CollectTree;
 use crate::cel::Type;
-use crate::manifest::{App, LostField, Subject, Trigger, WorkKind};
+use crate::manifest::{App, EffectDef, LostField, Subject, Trigger, WorkKind};
 use crate::program::payload::limits::Limit;
 use crate::saga::queries::open_work::{OpenEffects, OpenWork};
 use crate::wire::id::Name;
 use std::collections::{BTreeMap, BTreeSet};
 
 const READ_BOTH: &str = "wait until they have ended, or read both fields: `command.payload.?new.orValue(command.payload.?old.orValue(null))`";
+pub(super) const LET_KEEP_EFFECT: &str = "remove `auto_migrate` from the effect, so that open work keeps its own; accept this only if it understands the earlier payloads";
 pub(super) const KEEP_ROLE: &str = "keep it in the `jobs` of a role until open work no longer needs it";
 
 pub(super) fn check(active: &App, next: &App, work: &OpenWork, unclaimed: &BTreeSet<Name>) -> Vec<Finding> {
@@ -173,8 +174,10 @@ fn serving_views(active: &App, next: &App) -> Vec<Finding> {
 
 fn effects(active: &App, next: &App, work: &OpenWork) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for (name, OpenEffects { all, pinned, unfit, with_default, kept, forbidden, missing_secret, .. }) in
-        &work.effects
+    for (
+        name,
+        OpenEffects { all, pinned, unfit, with_default, reread, kept, forbidden, missing_secret, .. },
+    ) in &work.effects
     {
         let Some(before) = active.effects.get(name) else { continue };
         let is_job = before.worker().is_some();
@@ -206,6 +209,10 @@ fn effects(active: &App, next: &App, work: &OpenWork) -> Vec<Finding> {
         findings.extend(match next.effects.get(name) {
             _ if *all == 0 => None,
             None => Some(error("is removed, but some are not settled", active)),
+            Some(after) if *reread > 0 && begins_to_follow(before, after) => {
+                let finding = error("has `auto_migrate`, and reads the payloads of calls that wait in another way", next);
+                Some(finding.counting(*reread).with_remedy(LET_KEEP_EFFECT))
+            }
             Some(after) if after.hash == before.hash => None,
             Some(after) if is_job && after.worker().is_none() => {
                 Some(error("loses its `worker`, but has jobs", next))
@@ -231,6 +238,11 @@ fn effects(active: &App, next: &App, work: &OpenWork) -> Vec<Finding> {
         });
     }
     findings
+}
+
+/// Whether the deployment gives all open work another definition of an effect.
+pub(super) fn begins_to_follow(before: &EffectDef, after: &EffectDef) -> bool {
+    after.auto_migrate && (!before.auto_migrate || before.hash != after.hash)
 }
 
 /// Whether a role may take the jobs of an effect in the active application, and none in the next one.

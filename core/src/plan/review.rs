@@ -19,7 +19,6 @@ const KEEP_OR_MIGRATE: &str = "keep the earlier name or field beside the new one
                                the saga `auto_migrate: true`";
 const KEEP_RECEIVER: &str = "keep what this step needs, and make new fields optional, until these instances have finished or are \
                              migrated; do the rest in a later deployment";
-const LET_KEEP_EFFECT: &str = "remove `auto_migrate` from the effect, so that these instances keep their own";
 const KEEP_FIELD: &str =
     "keep the field as it is until these instances have finished, and put the new value into a new field";
 const MIGRATE: &str = "keep this saga, and give it `auto_migrate: true`";
@@ -83,7 +82,7 @@ impl Reviewer<'_> {
             let is_for_rows = matches!(program, Some(ProgramName::ForRows(_)));
             let (scope, remedy) = match cause {
                 MisfitCause::Receiver => (HazardScope::Lasting, KEEP_RECEIVER),
-                MisfitCause::Request => (HazardScope::UntilMigrated, LET_KEEP_EFFECT),
+                MisfitCause::Request => (HazardScope::UntilMigrated, parts::LET_KEEP_EFFECT),
                 MisfitCause::LostField(_) | MisfitCause::Other => (
                     scope_of(def, program.as_ref()),
                     if is_for_rows { WAIT_FOR_ROWS } else { KEEP_OR_MIGRATE },
@@ -143,17 +142,30 @@ impl Reviewer<'_> {
                     HazardScope::OpenInstances,
                     format!("it can start jobs of `{name}`, which loses its `worker`"),
                 ),
-                true => (
-                    HazardScope::Note,
-                    format!(
-                        "keep the earlier effect `{name}`; with `auto_migrate: true` in it, they use the new one"
-                    ),
-                ),
+                true => (HazardScope::Note, format!("keep the earlier effect `{name}`")),
                 false => (HazardScope::Note, format!("use the changed effect `{name}`")),
             };
             Some(Hazard::new(scope, message))
         };
         def.effects().into_iter().filter_map(hazard).collect()
+    }
+
+    /// An effect with `auto_migrate` would read the payload of a step as if the successor had written it.
+    fn reread_payloads(&self, def: &SagaDef, successor: &SagaDef) -> Vec<Hazard> {
+        let hazard = |(step, _): (&Name, _)| {
+            let name = def.effect_of(step)?;
+            let (before, after) = self.active.effects.get(name).zip(self.next.effects.get(name))?;
+            let [writers, next_writers] = [def, successor].map(|saga| saga.pin.fingerprints.steps.get(step));
+            let is_reread = writers != next_writers && def.pin.effects.get(name)?.reading != after.reading();
+
+            (is_reread && parts::begins_to_follow(before, after)).then(|| {
+                let message = format!(
+                    "the effect `{name}` has `auto_migrate`, and reads the payload of `{step}` in another way"
+                );
+                Hazard::new(HazardScope::UntilMigrated, message).with_remedy(parts::LET_KEEP_EFFECT)
+            })
+        };
+        def.steps().filter_map(hazard).collect()
     }
 
     fn jobs_without_roles(&self, def: &SagaDef) -> Vec<Hazard> {
@@ -216,6 +228,7 @@ impl Reviewer<'_> {
     /// The hazards that the successor of a definition brings.
     fn beside(&self, def: &SagaDef, successor: &SagaDef) -> Vec<Hazard> {
         let mut hazards = lost_signals(def, successor);
+        hazards.extend(self.reread_payloads(def, successor));
         hazards.extend(earlier_erasures(def, successor));
 
         for (command, added) in hints::new_preconditions(def, successor, [self.active, self.next]) {

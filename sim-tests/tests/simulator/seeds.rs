@@ -37,6 +37,25 @@ fn all_invariants_hold_in_every_scenario() {
 
 #[test]
 #[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
+fn worlds_that_have_found_rare_faults_hold() {
+    let worlds = [
+        // A new entry of the outbox comes before those on disk are read.
+        (Scenario::Calm, 56),
+        // An event of the backlog arrives after a later signal.
+        (Scenario::Owners, 616_317),
+        // The copy of an earlier claim arrives while the last one is read.
+        (Scenario::Operators, 625_009),
+    ];
+    hold(&worlds.map(|(scenario, seed)| Job {
+        application: Application::Generated,
+        seed,
+        scenario,
+        fault: None,
+    }));
+}
+
+#[test]
+#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
 fn nodes_notice_disasters() {
     hold(&jobs(Application::Shop, first_seed(), seeds() / 7, &[Scenario::Disaster], None));
 }

@@ -1,6 +1,6 @@
 //! Changes that would give a wrong value to a call that waits, or to a run over rows, or would keep personal data.
 
-use super::{App, BTreeMap, OpenWork, Severity, SourceFile, app_with, messages, plan_with};
+use super::{App, BTreeMap, FILES, OpenWork, Severity, SourceFile, app_with, messages, plan_with, work_of};
 use crate::saga::queries::open_work::OpenEffects;
 
 #[test]
@@ -59,4 +59,53 @@ fn a_copy_that_an_erasure_would_miss_is_an_error() {
 
     let errors = messages(&plan_with(&app_with(&[personal]), &next, &OpenWork::default()), Severity::Error);
     assert!(errors.contains("view `sums` would keep the personal field `net`"), "{errors}");
+}
+
+#[test]
+fn a_refactoring_into_definitions_changes_no_field() {
+    let active = app_with(&[("{ net: 900, fee: 9 }", "{ net: '= [1, 2].map(n, n * 450)[1]', fee: 9 }")]);
+    let changed = |fee: &str| {
+        let define = format!(
+            "define: {{ share: 450, 'nth(items, at)': 'items.map(item, item * share)[at]', parts(at): \"{{'net': nth([1, 2], at), 'fee': {fee}}}\" }}\ninitial_state"
+        );
+        let next = app_with(&[
+            ("{ net: 900, fee: 9 }", "= parts(1)"),
+            ("initial_state", &define),
+            ("amount: '= ", "amount: '= 1 + "),
+        ]);
+        Vec::from_iter(active.changed_fields(&next).into_iter().filter_map(|changed| changed.field))
+    };
+
+    assert_eq!(changed("9"), [""; 0]);
+    assert_eq!(changed("9, 'currency': 'EUR'"), [""; 0]);
+    assert_eq!(changed("900"), ["fee"]);
+}
+
+#[test]
+fn an_effect_with_auto_migrate_must_not_read_earlier_payloads_in_another_way() {
+    let app = |sent: &str, read: &str, more: &str| {
+        let effect =
+            format!("effect: charge\n{more}\nbuiltin: {{ body: {{ cents: = command.payload.sum{read} }} }}");
+        let saga = FILES.rsplit("---\n").next().unwrap_or_default();
+        let saga = saga.replace(
+            "command: { aggregate: job, id: = event.aggregate_id, name: pay, payload: { cents: 1 } }",
+            &format!("effect: {{ name: charge, payload: {{ sum: {sent} }} }}"),
+        );
+        let saga = saga.replace("accepted", "succeeded").replace("refused", "failed");
+
+        let mut files =
+            Vec::from_iter(["app.yaml", "aggregates/job.yaml"].into_iter().zip(FILES.split("---\n")));
+        files.extend([("sagas/hold.yaml", saga.as_str()), ("effects/charge.yaml", effect.as_str())]);
+        let files = Vec::from_iter(
+            files.into_iter().map(|(path, text)| SourceFile { path: path.to_owned(), text: text.to_owned() }),
+        );
+        App::load(&files, &BTreeMap::new()).expect("valid manifests")
+    };
+    let active = app("900", "", "");
+    let errors = |next: App| messages(&plan_with(&active, &next, &work_of(&active, 1)), Severity::Error);
+
+    assert_eq!(errors(app("9", " * 100", "")), "");
+    assert_eq!(errors(app("950", "", "auto_migrate: true")), "");
+    let found = errors(app("9", " * 100", "auto_migrate: true"));
+    assert!(found.contains("reads the payload of `book` in another way"), "{found}");
 }

@@ -16,6 +16,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
+const TEXT_BYTES_MAX: usize = 128;
+
 /// The definitions that the expressions of a file can use.
 #[derive(Clone, Debug, Default)]
 pub struct Definitions(Arc<BTreeMap<String, Arc<Definition>>>);
@@ -25,7 +27,7 @@ pub struct Definition {
     /// The number of parameters; `None` for a constant.
     parameters: Option<usize>,
     pub(crate) body: Body,
-    digest: OnceLock<u64>,
+    text: OnceLock<String>,
 }
 
 pub(crate) enum Body {
@@ -69,18 +71,19 @@ impl Definition {
         }
     }
 
-    /// An FNV-1a hash of its body, and of the definitions that it uses. A constant can be large, so it is computed once.
-    pub(crate) fn digest(&self) -> u64 {
-        *self.digest.get_or_init(|| {
+    /// Its value or its source. A constant can be large, so a long text is replaced by its FNV-1a hash, which is computed once.
+    pub(crate) fn text(&self) -> &str {
+        self.text.get_or_init(|| {
             let text = match &self.body {
                 Body::Json(json, _) => json.to_string(),
-                Body::Expression(parsed, source) => {
-                    format!("{source}{:?}", parsed.root.digests_of_definitions())
-                }
+                Body::Expression(_, source) => source.clone(),
             };
-            text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
-                (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-            })
+            if text.len() <= TEXT_BYTES_MAX {
+                return text;
+            }
+
+            let add = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+            format!("#{:x}", text.bytes().fold(0xcbf2_9ce4_8422_2325, add))
         })
     }
 
@@ -121,7 +124,7 @@ impl Definitions {
     }
 
     fn insert(&mut self, name: &str, parameters: Option<usize>, body: Body) {
-        let definition = Definition { name: name.to_owned(), parameters, body, digest: OnceLock::new() };
+        let definition = Definition { name: name.to_owned(), parameters, body, text: OnceLock::new() };
         Arc::make_mut(&mut self.0).insert(name.to_owned(), Arc::new(definition));
     }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod definitions;
 mod lexer;
+mod operation;
 pub(crate) mod parser;
 
 pub use crate::values::operators::{Literal, Operator, Relation};
@@ -189,16 +190,6 @@ impl Node {
                 [&body.range].into_iter().chain(&body.filter).chain([&body.body]).collect()
             }
         }
-    }
-
-    /// A hash of each constant and function of the application that it uses, in the order of the source.
-    pub fn digests_of_definitions(&self) -> Vec<u64> {
-        let own = if let ExprKind::Definition(definition, _) = &self.form {
-            Some(definition.digest())
-        } else {
-            None
-        };
-        own.into_iter().chain(self.children().into_iter().flat_map(Self::digests_of_definitions)).collect()
     }
 
     /// Whether a release without types may have given another value for it, with inputs of unknown type.

@@ -84,6 +84,10 @@ impl Size {
 }
 
 impl Pattern {
+    pub(crate) fn as_str(&self) -> &str {
+        self.regex.as_str()
+    }
+
     pub fn compile(source: &str) -> Result<Self, String> {
         let (translated, syntax) = parse(source)?;
         Self::build(&translated, &syntax)

@@ -288,6 +288,12 @@ impl Effects {
             ));
         }
 
+        let reads_otherwise =
+            self.definition_of(&entry.row).is_none_or(|own| own.reading() != current.reading());
+        let warning = reads_otherwise.then(|| {
+            "the current definition may read the payload in another way: check the request with `effect show`".to_owned()
+        });
+
         if !dry_run {
             entry.row.set_definition(&current);
             entry.write(cx);
@@ -298,7 +304,7 @@ impl Effects {
                 tracked.row = None;
             }
         }
-        let operated = EffectAfterCommand { effect, outcome: None, changed: true, warning: None };
+        let operated = EffectAfterCommand { effect, outcome: None, changed: true, warning };
         CommandResult::Done { operated, ended: None }
     }
 

@@ -200,6 +200,11 @@ impl FairQueue {
         self.on_disk.contains(tenant)
     }
 
+    /// Whether there are entries, and all are only on disk.
+    pub(super) fn awaits_first_read(&self) -> bool {
+        self.tracked == 0 && !self.on_disk.is_empty()
+    }
+
     fn free_places(&self) -> usize {
         self.limits.tracked_max.saturating_sub(self.tracked - self.parked.min(PARKED_MAX))
     }

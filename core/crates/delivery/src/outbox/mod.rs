@@ -372,8 +372,9 @@ impl Outbox {
         self.load_of(entry.target()).depth += 1;
         self.fair_queue.row_added(tenant, position);
 
-        // An entry must not overtake those of its tenant that wait on disk.
-        if !self.fair_queue.is_on_disk(tenant) && self.fair_queue.free_space(tenant) > 0 {
+        // An entry must not overtake those of its tenant that wait on disk. After a start, it overtakes no tenant (INV-OUT-7).
+        let is_behind = self.fair_queue.is_on_disk(tenant) || self.fair_queue.awaits_first_read();
+        if !is_behind && self.fair_queue.free_space(tenant) > 0 {
             self.track(position, entry, now.wall);
             self.dispatch_ready(now, Some((position, entry)), cx)?;
         } else {

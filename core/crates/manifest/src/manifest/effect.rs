@@ -234,6 +234,23 @@ impl EffectDef {
             .any(|(path, is_optional)| is_optional && path.iter().try_fold(payload, Value::get).is_none())
     }
 
+    /// A hash of the expressions by which its request reads the payload.
+    #[must_use]
+    pub fn reading(&self) -> String {
+        let assignments = self.provider.templates().into_iter().flat_map(|template| template.assignments());
+        let reads_payload =
+            |path: &Vec<String>| path[0] == "command" && path.get(1).is_none_or(|field| field == "payload");
+        let formulas = assignments.map(|assignment| assignment.into_formula());
+
+        let codes = Vec::from_iter(
+            formulas.filter(|formula| formula.reads.iter().any(reads_payload)).map(|formula| formula.code),
+        );
+        format!(
+            "{:.12}",
+            cloudlysis_machine::wire::id::derive_hex(&Vec::from_iter(codes.iter().map(String::as_str)))
+        )
+    }
+
     /// The paths in the payload that its request reads, and whether each is optional.
     pub fn fields(&self) -> impl Iterator<Item = (&[String], bool)> {
         self.reads().into_iter().flat_map(Reads::in_command)

@@ -45,6 +45,9 @@ pub struct PinnedEffect {
     pub hash: String,
     /// A hash of the schema of its response.
     pub response: Option<String>,
+    /// Its [`reading`](EffectDef::reading).
+    #[serde(default)]
+    pub reading: String,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -146,7 +149,11 @@ impl Fingerprints {
 impl PinnedEffect {
     pub(super) fn of(def: &EffectDef) -> Self {
         let schema = def.response.as_ref().map(|schema| json!([schema.source, schema.files()]).to_string());
-        Self { hash: def.hash.clone(), response: schema.map(|schema| short(&derive_hex(&[&schema]))) }
+        Self {
+            hash: def.hash.clone(),
+            reading: def.reading(),
+            response: schema.map(|schema| short(&derive_hex(&[&schema]))),
+        }
     }
 }
 
@@ -285,6 +292,17 @@ impl SagaDef {
     #[must_use]
     pub fn manifest_hash(&self) -> String {
         derive_hex(&["saga", &self.manifest().to_string()])
+    }
+
+    /// The fields of events from which a field of the state is computed, each with its aggregate and its event.
+    #[must_use]
+    pub fn event_fields_behind(&self, field: &str) -> Vec<(Name, Name, String)> {
+        let state = Place::Of(Subject::Instance(self.name.clone()));
+        let of_event = |(place, field)| {
+            let Place::Of(Subject::Event(aggregate, event)) = place else { return None };
+            Some((aggregate, event, field?))
+        };
+        self.today.flow.inputs(&state, field).into_iter().filter_map(of_event).collect()
     }
 
     /// The fields of the state that its programs read. `None` if one reads the whole state.

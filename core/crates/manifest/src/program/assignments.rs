@@ -1,9 +1,10 @@
 //! Splits a template into assignments: which expression gives each field its value, and which inputs that expression reads.
 //!
-//! Objects in YAML, map literals, `merge`, conditionals and whole copies are understood. Any other expression that gives an object
+//! Objects in YAML, map literals, `merge`, definitions, conditionals and whole copies are understood. Any other expression that gives an object
 //! counts as the writer of all its fields.
 
 use super::expr::Expr;
+use super::operands::{Locals, Operand};
 use super::template::{Item, Template};
 use crate::cel::{ExprKind, Node};
 use cloudlysis_machine::CollectTree;
@@ -26,7 +27,7 @@ pub(crate) enum Assignment {
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Formula {
-    /// Equal for expressions that compute the same in the same way. It covers the steps and definitions that they use.
+    /// Equal for expressions that compute the same in the same way. It covers the steps that they use.
     pub(crate) code: String,
     pub(crate) reads: BTreeSet<Path>,
 }
@@ -86,7 +87,7 @@ impl Formula {
         Self { code, reads: BTreeSet::new() }.shortened()
     }
 
-    fn shortened(self) -> Self {
+    pub(super) fn shortened(self) -> Self {
         if self.code.len() > CODE_BYTES_MAX { Self { code: derive_hex(&[&self.code]), ..self } } else { self }
     }
 }
@@ -111,7 +112,7 @@ impl<'p> Bindings<'p> {
         let whole = |formula| Assignment::Computed { field: None, formula };
         match template {
             Template::Literal(value) => vec![whole(Formula::constant(value.to_string()))],
-            Template::Expr(expr) => self.of_node(expr, expr.root()),
+            Template::Expr(expr) => self.of_node(&Locals::default(), expr.root()),
             Template::List(items) => {
                 let mut all = vec![whole(Formula::constant("[]".to_owned()))];
                 for item in items {
@@ -132,42 +133,47 @@ impl<'p> Bindings<'p> {
         }
     }
 
-    fn of_node(&self, expr: &Expr, node: &Node) -> Vec<Assignment> {
-        if let Some(path) = node.path() {
-            if self.find(path[0]).is_none() {
-                return vec![Assignment::Copy { from: owned(&path), except: BTreeSet::new() }];
-            }
-            if let Some((_, step)) = self.steps.iter().find(|(name, _)| path == [*name]) {
-                return self.of_node(step, step.root());
-            }
+    fn of_node(&self, locals: &Locals, node: &Node) -> Vec<Assignment> {
+        if let Some((body, arguments)) = node.as_call_of_definition() {
+            return self.of_node(&locals.of_call(arguments), body);
         }
 
         if let ExprKind::Map(entries) = &node.form
             && let Some(keys) =
                 entries.iter().map(|(key, _)| key.as_string_literal()).collect::<Option<Vec<_>>>()
         {
-            let values = entries.iter().map(|(_, value)| self.of_node(expr, &value.node));
+            let values = entries.iter().map(|(_, value)| self.of_node(locals, &value.node));
             return keys.into_iter().zip(values).flat_map(|(key, value)| in_field(key, value)).collect();
         }
 
         if let Some([base, changes]) = node.arguments_of("merge") {
-            return merged(self.of_node(expr, base), self.of_node(expr, changes));
+            return merged(self.of_node(locals, base), self.of_node(locals, changes));
         }
         if let ExprKind::Conditional(parts) = &node.form
             && let [condition, branches @ ..] = &**parts
             && branches.iter().any(is_object)
         {
-            return self.of_branches(expr, condition, branches);
+            return self.of_branches(locals, condition, branches);
         }
-        vec![Assignment::Computed { field: None, formula: self.formula_of(expr, node) }]
+
+        let Operand { formula, path } = locals.evaluate(node);
+        if let Some(path) = path {
+            if self.find(&path[0]).is_none() {
+                return vec![Assignment::Copy { from: path, except: BTreeSet::new() }];
+            }
+            if let Some((_, step)) = self.steps.iter().find(|(name, _)| path == [*name]) {
+                return self.of_node(&Locals::default(), step.root());
+            }
+        }
+        vec![Assignment::Computed { field: None, formula: self.with_bindings(formula) }]
     }
 
     /// Each field that a branch computes also depends on the condition.
-    fn of_branches(&self, expr: &Expr, condition: &Node, branches: &[Node]) -> Vec<Assignment> {
-        let mut all = Vec::from_iter(branches.iter().flat_map(|branch| self.of_node(expr, branch)));
+    fn of_branches(&self, locals: &Locals, condition: &Node, branches: &[Node]) -> Vec<Assignment> {
+        let mut all = Vec::from_iter(branches.iter().flat_map(|branch| self.of_node(locals, branch)));
         let fields: BTreeSet<_> = all.iter().filter_map(Assignment::field).map(str::to_owned).collect_tree();
 
-        let formula = self.formula_of(expr, condition);
+        let formula = self.with_bindings(locals.evaluate(condition).formula);
         all.extend(
             fields
                 .into_iter()
@@ -177,20 +183,24 @@ impl<'p> Bindings<'p> {
     }
 
     pub(super) fn formula(&self, expr: &Expr) -> Formula {
-        self.formula_of(expr, expr.root())
+        self.with_bindings(Locals::default().evaluate(expr.root()).formula)
     }
 
-    fn formula_of(&self, expr: &Expr, node: &Node) -> Formula {
+    /// Adds the code and the inputs of the steps and lists that a formula reads.
+    fn with_bindings(&self, own: Formula) -> Formula {
         let mut formula = Formula::default();
         let mut seen = BTreeSet::new();
-        let mut pending = vec![(expr, node)];
-        while let Some((expr, node)) = pending.pop() {
-            formula.code += &code_of(expr, node);
+        let mut pending = vec![own];
+        while let Some(Formula { code, reads }) = pending.pop() {
+            formula.code += &code;
 
-            for path in paths_in(node) {
-                match self.find(path[0]) {
-                    Some(bound) => pending.extend(seen.insert(path[0]).then(|| (bound, bound.root()))),
-                    None => drop(formula.reads.insert(owned(&path))),
+            for path in reads {
+                match self.find(&path[0]) {
+                    Some(bound) if seen.insert(path[0].clone()) => {
+                        pending.push(Locals::default().evaluate(bound.root()).formula)
+                    }
+                    Some(_) => {}
+                    None => drop(formula.reads.insert(path)),
                 }
             }
         }
@@ -220,51 +230,6 @@ fn merged(mut base: Vec<Assignment>, changes: Vec<Assignment>) -> Vec<Assignment
 }
 
 fn is_object(node: &Node) -> bool {
+    let node = node.as_call_of_definition().map_or(node, |(body, _)| body);
     matches!(node.form, ExprKind::Map(_)) || node.arguments_of("merge").is_some()
-}
-
-fn owned(path: &[&str]) -> Path {
-    path.iter().map(|name| (*name).to_owned()).collect()
-}
-
-/// The longest paths in an expression that begin with a variable. A constant key counts as a field.
-fn paths_in(node: &Node) -> Vec<Vec<&str>> {
-    if let Some(path) = node.path() {
-        return vec![path];
-    }
-
-    let children = node.children();
-    if matches!(node.form, ExprKind::Index { .. } | ExprKind::Get(_))
-        && let [container, key, rest @ ..] = children.as_slice()
-        && let Some((path, key)) = container.path().zip(key.as_string_literal())
-    {
-        let own = [path, vec![key]].concat();
-        return std::iter::once(own).chain(rest.iter().flat_map(|child| paths_in(child))).collect();
-    }
-    children.into_iter().flat_map(paths_in).collect()
-}
-
-fn code_of(expr: &Expr, node: &Node) -> String {
-    let is_root = std::ptr::eq(node, expr.root());
-    let part = expr.source().get(node.span.clone()).filter(|_| !is_root);
-
-    let code = without_spaces(part.unwrap_or_else(|| expr.source()));
-    let digests = node.digests_of_definitions();
-    if digests.is_empty() { code } else { format!("{code}{digests:?}") }
-}
-
-/// Removes the white space outside of strings.
-pub(super) fn without_spaces(source: &str) -> String {
-    let mut quote = None;
-    let mut is_escaped = false;
-    let is_kept = |c: &char| {
-        match quote {
-            Some(open) if open == *c && !is_escaped => quote = None,
-            None if ['\'', '"'].contains(c) => quote = Some(*c),
-            Some(_) | None => {}
-        }
-        is_escaped = *c == '\\' && !is_escaped;
-        quote.is_some() || !c.is_whitespace()
-    };
-    source.chars().filter(is_kept).collect()
 }

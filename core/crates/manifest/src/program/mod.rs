@@ -27,6 +27,7 @@ mod gas;
 mod missing_equals;
 pub mod native;
 mod opaque;
+mod operands;
 pub mod payload;
 pub mod reader;
 mod reads;

@@ -85,13 +85,13 @@ pub(super) fn many_entries_of_one_tenant_do_not_delay_another_tenant() {
 }
 
 #[test]
-fn a_tenant_from_before_a_restart_is_read_although_the_memory_is_full() {
+fn a_new_entry_does_not_take_the_place_of_a_tenant_from_before_a_restart() {
     let mut harness = harness(Limits { in_flight_max: 1, tracked_max: 1, tracked_tenant_max: 1, ..LIMITS });
     enqueue(&mut harness, results("acme", 1..=2));
     harness.crash();
     let first = enqueue(&mut harness, results("zeta", 1..=1));
-    assert_eq!(summary(&first), ["publish zeta-1"], "before anything was read from disk");
-    assert_eq!(leave(&mut harness, first), ["zeta-1", "acme-1", "acme-2"]);
+    assert_eq!(summary(&first), ["publish acme-1"], "INV-OUT-7");
+    assert_eq!(leave(&mut harness, first), ["acme-1", "zeta-1", "acme-2"]);
 }
 
 #[test]

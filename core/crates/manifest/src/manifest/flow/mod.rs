@@ -217,6 +217,20 @@ impl Flow {
 
     /// The expressions from which a field gets its value. Of a shared input, only the schema and the upcast are always included.
     pub(super) fn writers(&self, place: &Place, field: Option<&str>, reach: Reach) -> Edges<'_> {
+        self.search_backwards(place, field, reach).0
+    }
+
+    /// The fields that these expressions read, up to the shared ones.
+    pub(super) fn inputs(&self, place: &Place, field: &str) -> BTreeSet<Field> {
+        self.search_backwards(place, Some(field), Reach::SharedFields).1
+    }
+
+    fn search_backwards(
+        &self,
+        place: &Place,
+        field: Option<&str>,
+        reach: Reach,
+    ) -> (Edges<'_>, BTreeSet<Field>) {
         let start = (place.clone(), field.map(str::to_owned));
         let mut edges = Edges::new();
         let mut seen = BTreeSet::from([start.clone()]);
@@ -242,7 +256,7 @@ impl Flow {
                 pending.extend(inputs.filter(|input| seen.insert(input.clone())));
             }
         }
-        edges
+        (edges, seen)
     }
 
     /// The expressions that read a field, directly or through other fields.

@@ -5,7 +5,7 @@
 
 use super::{Case, DagProgram};
 use crate::cel::Shape;
-use crate::program::assignments::{Assignment, without_spaces};
+use crate::program::assignments::Assignment;
 use crate::program::opaque::Opaque;
 use crate::program::template::Template;
 use cloudlysis_machine::CollectTree;
@@ -125,4 +125,20 @@ fn state_fields_read(assignment: &Assignment) -> Vec<String> {
         }
         Assignment::Copy { from, .. } => from.get(1).cloned().into_iter().collect(),
     }
+}
+
+/// Removes the white space outside of strings.
+fn without_spaces(source: &str) -> String {
+    let mut quote = None;
+    let mut is_escaped = false;
+    let is_kept = |c: &char| {
+        match quote {
+            Some(open) if open == *c && !is_escaped => quote = None,
+            None if ['\'', '"'].contains(c) => quote = Some(*c),
+            Some(_) | None => {}
+        }
+        is_escaped = *c == '\\' && !is_escaped;
+        quote.is_some() || !c.is_whitespace()
+    };
+    source.chars().filter(is_kept).collect()
 }

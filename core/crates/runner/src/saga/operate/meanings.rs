@@ -2,7 +2,7 @@
 //!
 //! | value | it may be migrated if |
 //! |---|---|
-//! | a field of the state that the current definition reads | its writers are unchanged, a replay of the history gives the same value, or `migrate` converts it |
+//! | a field of the state that the current definition reads | its writers are unchanged, a replay of the history has its inputs and gives the same value, or `migrate` converts it |
 //! | the requested steps | a replay requests the same; without a whole history, their writers are unchanged |
 //! | the result of an effect in flight | its schema is unchanged |
 //! | what a parent and its child give each other | the writers are unchanged, or the readers are |
@@ -16,7 +16,8 @@ use crate::saga::transition::Transition;
 use crate::saga::{Instance, Status, WorkState};
 use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::{CollectTree, ReadTxn, Result};
-use cloudlysis_manifest::manifest::{SagaDef, WorkKind};
+use cloudlysis_manifest::manifest::{SagaDef, Trigger, WorkKind};
+use cloudlysis_manifest::program::Gas;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -44,7 +45,8 @@ impl Migration<'_> {
             return Ok(Some(why));
         }
 
-        let replayed = self.replay(txn)?;
+        let history = self.history(txn)?;
+        let replayed = history.as_ref().map(|history| self.replay(history)).transpose()?;
         let other_step = match &replayed {
             Some(Comparison { differences, .. }) if !differences.is_empty() => Some(differences[0].summary()),
             Some(Comparison { state: Some(_), .. }) => None,
@@ -57,10 +59,10 @@ impl Migration<'_> {
         }
 
         let replayed = replayed.and_then(|comparison| comparison.state);
-        let field = self
-            .fields_read(replayed.as_ref())
-            .into_iter()
-            .find(|field| !self.keeps_meaning(field, replayed.as_ref()));
+        let field = self.fields_read(replayed.as_ref()).into_iter().find(|field| {
+            let has_inputs = history.as_ref().is_some_and(|history| self.has_inputs(field, history));
+            !self.keeps_meaning(field, replayed.as_ref(), has_inputs)
+        });
         Ok(field.map(|field| {
             format!("the current definition would have given `state.{field:.64}` another value: set it in `migrate`, or {LET_FINISH}")
         }))
@@ -130,29 +132,50 @@ impl Migration<'_> {
         Some(format!("{why}: {LET_FINISH}"))
     }
 
-    /// What the current definition does with the history. `None` if that is not whole.
-    fn replay(&self, txn: &dyn ReadTxn) -> Result<Option<Comparison>> {
+    /// `None` if it is not whole. A correction is meant to change what happens after an unhandled failure, so that is left out.
+    fn history(&self, txn: &dyn ReadTxn) -> Result<Option<SagaHistory>> {
         if !self.instance.has_whole_history() {
             return Ok(None);
         }
 
-        // A correction is meant to change what happens after a failure, and the payload of a step that has failed.
-        let works = &self.instance.works;
         let is_unhandled = |event: &Value| {
-            works.iter().any(|work| work.unhandled && event["command_id"] == work.id.as_str())
+            self.instance.works.iter().any(|work| work.unhandled && event["command_id"] == work.id.as_str())
         };
-        let has_failed = |name: &Name| {
-            let mut own = works.iter().filter(|work| work.name == *name).peekable();
-            own.peek().is_some() && own.all(|work| work.state == WorkState::NotDone)
-        };
-
         let mut history = history::read(txn, self.transition.subject(), self.instance)?;
         history.entries.retain(
             |entry| !matches!(&entry.received, Received::Message { event, .. } if is_unhandled(event)),
         );
-        let mut comparison = replay(&history, self.current, &has_failed)?;
-        comparison.differences.retain(|difference| !self.repairs_compensation(difference, &history));
-        Ok(Some(comparison))
+        Ok(Some(history))
+    }
+
+    /// What the current definition does with the history. It may correct the payload of a step that has failed.
+    fn replay(&self, history: &SagaHistory) -> Result<Comparison> {
+        let has_failed = |name: &Name| {
+            let mut own = self.instance.works.iter().filter(|work| work.name == *name).peekable();
+            own.peek().is_some() && own.all(|work| work.state == WorkState::NotDone)
+        };
+
+        let mut comparison = replay(history, self.current, &has_failed)?;
+        comparison.differences.retain(|difference| !self.repairs_compensation(difference, history));
+        Ok(comparison)
+    }
+
+    /// Whether the recorded events have all that the current definition needs for a field. If it reads a default instead, an equal
+    /// value proves nothing: a fee may have moved into a new field of the event.
+    fn has_inputs(&self, field: &str, history: &SagaHistory) -> bool {
+        let inputs = self.current.event_fields_behind(field);
+        history.entries.iter().all(|entry| {
+            let Received::Message { trigger, event } = &entry.received else { return true };
+            let Trigger::Event { aggregate, event: stored } = &**trigger else { return true };
+            let Some(((_, name), _)) = self.current.trigger(aggregate, stored) else { return true };
+
+            let gas = &mut Gas::new(self.transition.settings.gas_max);
+            let Ok(event) = self.current.names.upcast(aggregate, stored, Value::clone(event), gas) else {
+                return false;
+            };
+            let mut own = inputs.iter().filter(|input| (&input.0, &input.1) == (aggregate, name));
+            own.all(|(.., input)| event["payload"].get(input).is_some())
+        })
     }
 
     /// Whether the current definition only adds the compensation that the instance still owes.
@@ -181,7 +204,7 @@ impl Migration<'_> {
         named.into_iter().collect_tree()
     }
 
-    fn keeps_meaning(&self, field: &str, replayed: Option<&Value>) -> bool {
+    fn keeps_meaning(&self, field: &str, replayed: Option<&Value>, has_inputs: bool) -> bool {
         let [before, after] = [&self.instance.state, self.state].map(|state| value_of(state, field));
         let [old_form, form] =
             [self.old(), self.current].map(|definition| definition.pin.fingerprints.of_field(field));
@@ -194,7 +217,7 @@ impl Migration<'_> {
 
         match replayed {
             _ if old_form == form => true,
-            Some(replayed) => value_of(replayed, field) == before,
+            Some(replayed) => has_inputs && value_of(replayed, field) == before,
             None => before.is_none() && self.current.writes_only_later(field, self.old()),
         }
     }

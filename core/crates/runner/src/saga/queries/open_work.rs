@@ -10,7 +10,7 @@ use crate::saga::definitions::{text, types_key, user_count};
 use crate::saga::transition::Transition;
 use crate::saga::{Instance, InstanceKey, MigrationObstacle, Settings, waiting_pins};
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters, KeyFilter, Subject};
-use cloudlysis_delivery::effect::{self, LedgerRow, Pins};
+use cloudlysis_delivery::effect::{self, Call, LedgerRow, Pins};
 use cloudlysis_delivery::outbox;
 use cloudlysis_machine::wire::envelope::JobCancellation;
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
@@ -68,6 +68,9 @@ pub struct OpenEffects {
     /// Those whose payload lacks an optional field of the next definition.
     #[serde(default)]
     pub with_default: u64,
+    /// Those that follow only because of `auto_migrate`, although their own definition reads the payload in another way.
+    #[serde(default)]
+    pub reread: u64,
     /// The other calls that keep the definition of their pin.
     #[serde(default)]
     pub kept: u64,
@@ -125,7 +128,16 @@ impl OpenWork {
         let mut kept: BTreeSet<String> =
             earlier_pins.flat_map(|pin| pin.effects.into_values()).map(|effect| effect.hash).collect_tree();
 
-        let mut count = |row| kept.extend(work.count_effect(row, next, &pins));
+        let mut outdated = BTreeMap::<String, u64>::new();
+        let mut count = |row: LedgerRow| {
+            let has_earlier_pin =
+                |call: &&Call| call.pin.as_ref().is_some_and(|pin| !pins.current.contains(pin));
+            let call = row.call.as_ref().filter(has_earlier_pin).filter(|_| !row.has_begun());
+            if let Some(hash) = call.and_then(|call| call.definition.clone()) {
+                *outdated.entry(hash).or_default() += 1;
+            }
+            kept.extend(work.count_effect(row, next, &pins));
+        };
         effect::queries::for_each_unsettled(txn, &mut count)?;
         outbox::for_each_entry(txn, &mut |entry| {
             if let Some(command) = entry.body.effect_command()
@@ -136,6 +148,7 @@ impl OpenWork {
         })?;
 
         work.check_kept_effects(&kept, next, txn)?;
+        work.count_reread(&outdated, next, txn)?;
         work.count_holding(txn)?;
         work.try_migrations(txn, next, now)?;
         Ok(work)
@@ -170,6 +183,26 @@ impl OpenWork {
             let open = self.effects.entry(kept.name.clone()).or_default();
             open.forbidden.extend(kept.forbidden_target(&next.egress));
             open.kept_definitions.push(kept.stored);
+        }
+        Ok(())
+    }
+
+    /// `outdated` counts the calls with an earlier pin, by the hashes of their definitions.
+    fn count_reread(
+        &mut self,
+        outdated: &BTreeMap<String, u64>,
+        next: &App,
+        txn: &dyn ReadTxn,
+    ) -> Result<()> {
+        for (hash, calls) in outdated {
+            if let Some(own) = effect::stored_definition(hash, txn)?
+                && next
+                    .effects
+                    .get(&own.name)
+                    .is_some_and(|def| def.auto_migrate && def.reading() != own.reading())
+            {
+                self.effects.entry(own.name).or_default().reread += calls;
+            }
         }
         Ok(())
     }
@@ -317,6 +350,7 @@ impl OpenEffects {
         self.pinned += other.pinned;
         self.unfit += other.unfit;
         self.with_default += other.with_default;
+        self.reread += other.reread;
         self.kept += other.kept;
         self.forbidden.extend(other.forbidden);
         self.missing_secret = self.missing_secret.take().or(other.missing_secret);

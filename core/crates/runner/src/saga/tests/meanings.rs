@@ -106,3 +106,10 @@ fn an_instance_that_has_missed_a_removed_part_stays() {
     bill.deploy(&euros(TO_EUROS));
     assert!(bill.deploy(&euros("")).migrate(false).starts_with("refused"));
 }
+
+#[test]
+fn an_instance_stays_if_its_event_lacks_a_new_input() {
+    let with_fee =
+        CENTS.replace("= event.payload.cents", "'= event.payload.cents - event.payload.?fee.orValue(0)'");
+    assert!(Bill::new().deploy(&with_fee).migrate(false).contains("`state.amount`"));
+}

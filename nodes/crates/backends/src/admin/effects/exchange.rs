@@ -1,7 +1,8 @@
 //! What an effect sends to its service, and what the service has answered.
 //!
 //! Nothing is stored for this. The ledger has the payload until the effect is settled. After that, payload and response
-//! come from the history of its saga instance. The request is built again from the payload, by the present manifest.
+//! come from the history of its saga instance. The request is built again from the payload, by the definition that the effect uses.
+//! That of a settled effect is unknown if its instance has an earlier pin.
 //!
 //! Secrets are never read here. The values of headers and the user in a URL are left out, because they can be credentials.
 //!
@@ -9,9 +10,9 @@
 //! its tenant, or the last finished ones of all tenants. It must still have the work item in its row.
 
 use crate::admin::timeline::{self, Step};
-use cloudlysis_core::effect::keys;
 use cloudlysis_core::effect::queries::ListedEffect;
-use cloudlysis_core::manifest::{App, EffectRequest, SecretHeader};
+use cloudlysis_core::effect::{LedgerRow, Pins, keys, stored_definition};
+use cloudlysis_core::manifest::{App, EffectDef, EffectRequest, SagaDef, SecretHeader};
 use cloudlysis_core::program::contract::Target;
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
 use cloudlysis_core::saga::queries::{self, InstanceFilter, StatusFilter};
@@ -19,11 +20,12 @@ use cloudlysis_core::wire::id::{CommandId, EntityId, Name};
 use cloudlysis_core::{Halt, ReadTxn};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::sync::Arc;
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Exchange {
     pub idempotency_key: String,
-    /// Absent if the payload is no longer known, or the present manifest cannot build a request from it.
+    /// Absent if the payload is no longer known, or its definition is unknown or cannot build a request from it.
     pub request: Option<ShownRequest>,
     /// What the saga has received, if that is known.
     pub response: Option<Value>,
@@ -55,12 +57,18 @@ impl Exchange {
         let ListedEffect { tenant, command_id, row } = effect;
         let requested_by = requester(txn, app, effect)?;
 
+        let mut definition = definition_of(txn, app, row)?;
         let mut steps = Vec::new();
         if row.call.is_none()
             && let Some(Requester { saga, correlation }) = &requested_by
             && let Some(instance) = queries::show(txn, tenant, saga, correlation)?
         {
             steps = timeline::read(txn, (tenant, saga, correlation), &instance)?.steps;
+
+            let is_own = |own: &Arc<SagaDef>| {
+                own.hash == instance.definition || own.manifest_hash() == instance.definition
+            };
+            definition = definition.filter(|_| app.sagas.get(saga).is_some_and(is_own));
         }
 
         let payload = match &row.call {
@@ -70,10 +78,24 @@ impl Exchange {
         let response = row.response.as_ref().map(|response| response.payload.clone());
         Ok(Self {
             idempotency_key: keys::idempotency_key(tenant, command_id),
-            request: payload.and_then(|payload| ShownRequest::build(app, effect, payload)),
+            request: definition
+                .zip(payload)
+                .and_then(|(definition, payload)| ShownRequest::build(&definition, effect, payload)),
             response: response.or_else(|| response_in(&steps, command_id)),
             requested_by,
         })
+    }
+}
+
+/// The definition of the next attempt.
+fn definition_of(txn: &dyn ReadTxn, app: &App, row: &LedgerRow) -> Result<Option<Arc<EffectDef>>, Halt> {
+    let Some(current) = app.effects.get(&row.effect) else { return Ok(None) };
+    let pins = Pins { current: app.pins(), ..Pins::default() };
+
+    let kept = row.call.as_ref().filter(|call| row.has_begun() || !pins.follows(call, current));
+    match kept.and_then(|call| call.definition.as_ref()).filter(|hash| **hash != current.hash) {
+        Some(hash) => Ok(stored_definition(hash, txn)?.map(Arc::new)),
+        None => Ok(Some(Arc::clone(current))),
     }
 }
 
@@ -112,9 +134,8 @@ fn response_in(steps: &[Step], id: &CommandId) -> Option<Value> {
 }
 
 impl ShownRequest {
-    fn build(app: &App, effect: &ListedEffect, payload: Value) -> Option<Self> {
+    fn build(definition: &EffectDef, effect: &ListedEffect, payload: Value) -> Option<Self> {
         let ListedEffect { tenant, command_id, row } = effect;
-        let definition = app.effects.get(&row.effect)?;
         let command = row.command(tenant, command_id, payload.clone());
         let request = definition.request(&command, &mut Gas::new(GAS_MAX_DEFAULT)).ok()?;
 
