@@ -89,6 +89,7 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     faults::OUTBOX_LOOKS_AT_LAST,
     faults::SAGA_IGNORES_NEXT_RUN,
     faults::SAGA_RUN_TAKES_COPY,
+    faults::START_IGNORES_PIN,
 ];
 
 const IN_ADAPTERS: &str = "The switch between versions is asynchronous code. The network simulation runs it, and has a fault for this invariant.";
