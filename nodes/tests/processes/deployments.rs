@@ -313,6 +313,8 @@ commands:
   release: { events: [{ type: released, payload: { net: 900 } }] }
 events: { funded: { set: { owner: = event.payload.owner } }, released: {} }
 ";
+const UPCAST: &str =
+    "released: { upcast: [{ when: has(event.payload.net), payload: { payout: = event.payload.net } }] }";
 const HOLD: &str = "
 saga: hold
 correlate: { job.funded: event.aggregate_id, job.released: event.aggregate_id }
@@ -369,11 +371,13 @@ async fn a_deployer_is_led_to_a_safe_change_and_a_backup_has_the_versions() {
     with_key(&node, &deployer, &["deploy", folder], 4, "auto_migrate").await;
     let plan = with_key(&node, &deployer, &["plan", folder, "--json"], 4, "").await;
     let plan: Value = serde_json::from_str(plan.lines().next().expect("a line")).expect("JSON");
-    let error =
-        plan["findings"].as_array().and_then(|all| all.iter().find(|finding| finding["severity"] == "error"));
+    let is_of_instances =
+        |finding: &&Value| finding["severity"] == "error" && finding["section"] == "instances";
+    let error = plan["findings"].as_array().and_then(|all| all.iter().find(is_of_instances));
     let place = error.map(|error| json!([error["file"], error["line"], error["count"]]));
     assert_eq!(place, Some(json!(["sagas/hold.yaml", 7, 1])), "{plan}");
 
+    let job = job.replace("released: {}", UPCAST);
     let (job, hold) = (job + "unique: { owner: state.?owner }\n", hold + "auto_migrate: true\n");
     write(Path::new(folder), &[("aggregates/job.yaml", &job), ("sagas/hold.yaml", &hold)]);
     with_key(&node, &deployer, &["deploy", folder], 0, "version 2 is active").await;
@@ -443,11 +447,9 @@ on_event: { parent.started: { state: {} }, job.released: { complete: true, resul
     run(&["command", "job", "j-1", "release"], "").await;
     shows(&["saga", "show", "child", "j-1"], "completed").await;
 
-    let upcast =
-        "released: { upcast: [{ when: has(event.payload.net), payload: { payout: = event.payload.net } }] }";
     write(
         Path::new(&folder),
-        &[("aggregates/job.yaml", &JOB.replace("net", "payout").replace("released: {}", upcast))],
+        &[("aggregates/job.yaml", &JOB.replace("net", "payout").replace("released: {}", UPCAST))],
     );
     for (file, text) in sagas {
         write(Path::new(&folder), &[(file, &(text.replace("net", "payout") + "auto_migrate: true\n"))]);
@@ -458,13 +460,14 @@ on_event: { parent.started: { state: {} }, job.released: { complete: true, resul
         run(&["saga", "resume", saga, "j-1"], "").await;
     }
     shows(&["saga", "show", "hold", "j-1", "--json"], r#""paid": 900"#).await;
-    shows(&["dlq", "ls"], "result_outdated").await;
+    // The parent has changed together with its child, so it keeps its version.
+    shows(&["saga", "show", "parent", "j-1", "--json"], r#""result": 900"#).await;
 
     run(&["command", "job", "j-2", "fund", "--payload", r#"{"owner":"ben"}"#], "").await;
     shows(&["saga", "show", "hold", "j-2"], "running").await;
     run(&["saga", "pause", "hold", "j-2", "--reason", "test"], "").await;
     let work = node.shop().post_with("/v1/admin/runner/plan", &[], &files_in(Path::new(&folder))).await;
-    assert_eq!(work.body["holding"], json!({ "hold": 1, "parent": 1 }), "{work:?}");
+    assert_eq!(work.body["holding"], json!({ "hold": 1 }), "{work:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

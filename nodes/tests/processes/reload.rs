@@ -141,14 +141,15 @@ pub(crate) async fn a_running_instance_is_migrated_on_request(world: World) {
     assert_eq!(reload(&world, &runner).await.0, Some(0));
     let (code, preview) =
         runner.run_for_acme(&world, "saga", &["migrate", "checkout", "o-1", "--dry-run"]).await;
-    assert_eq!(code, Some(0), "{preview}");
+    assert_eq!(code, Some(4), "{preview}");
     insta::allow_duplicates!(insta::assert_snapshot!("migration_preview", preview));
     let url = runner.url();
     let target = ["--reason", "the first edition forgot itself", "--tenant", "acme", "--node", &url];
     for (already, expected) in
         [(false, "checkout o-2 is running\n"), (true, "checkout o-2 is running (unchanged)\n")]
     {
-        let arguments = [&["saga", "migrate", "checkout", "o-2"][..], &target].concat().into_iter();
+        let arguments =
+            [&["saga", "migrate", "checkout", "o-2", "--force"][..], &target].concat().into_iter();
         let arguments: Vec<String> = arguments.map(str::to_owned).collect();
         let mut process = cloudlysis("saga migrate", &arguments, world.dir());
         assert_eq!(process.exit().await.code(), Some(0), "{}", process.log());

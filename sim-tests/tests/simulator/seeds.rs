@@ -41,6 +41,8 @@ fn worlds_that_have_found_rare_faults_hold() {
     let worlds = [
         // A new entry of the outbox comes before those on disk are read.
         (Scenario::Calm, 56),
+        // A restored runner lacks the effect of a version that was rolled back.
+        (Scenario::Disaster, 1_000_033),
         // An event of the backlog arrives after a later signal.
         (Scenario::Owners, 616_317),
         // The copy of an earlier claim arrives while the last one is read.

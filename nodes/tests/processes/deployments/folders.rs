@@ -60,7 +60,7 @@ retry: { attempts_max: 1 }
 ";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_folder_that_would_change_an_open_amount_is_refused() {
+async fn open_work_keeps_its_amount_when_the_folder_changes() {
     let world = World::without_broker();
     let folder = world.data("app");
     let save = |saga: &str, effect: &str| {
@@ -76,24 +76,26 @@ async fn a_folder_that_would_change_an_open_amount_is_refused() {
     shows(&world, &node, &["saga", "show", "hold", "j-1"], "running").await;
 
     save(&(CHARGING.replace("cents", "amount") + "auto_migrate: true"), CHARGE);
-    says(&world, &node, &["node", "reload"], 4, "after the migration, it reads `state.amount`").await;
+    says(&world, &node, &["node", "reload"], 0, "active").await;
+    shows(&world, &node, &["saga", "why", "hold", "j-1"], "`state.amount`").await;
 
     let in_euros = CHARGING.replace("orValue(0)", "orValue(0) / 100");
     save(&in_euros, &CHARGE.replace("sum", "sum * 100"));
-    says(&world, &node, &["node", "reload"], 4, "`sum` for the effect `charge`").await;
+    says(&world, &node, &["node", "reload"], 0, "active").await;
 
     // From now on, only a parked call is left.
     node.shop().accepted(&Command::new("acme", "job", "j-1", "release")).await;
     shows(&world, &node, &["effect", "ls", "--stage", "parked"], "charge").await;
     node.kill();
-    let mut refused = cloudlysis("refused", &serve, world.dir());
-    assert_eq!(refused.exit().await.code(), Some(4), "{}", refused.log());
-    assert!(refused.log().contains("could get a wrong value"), "{}", refused.log());
-
-    // A change of only one side is a new price.
-    save(&in_euros, CHARGE);
     node.restart().await;
     node.ready().await;
+
+    let parked = ["effect", "ls", "--stage", "parked", "--tenant", "acme"];
+    let parked = crate::serve_all::lines(&world, &node, &parked, 1).await;
+    let id = parked[0]["command_id"].as_str().expect("an id");
+    let shown = says(&world, &node, &["effect", "show", id, "--tenant", "acme", "--json"], 0, "").await;
+    let shown: serde_json::Value = serde_json::from_str(&shown).expect("JSON");
+    assert_eq!(shown["request"]["body"], json!({ "cents": 500 }));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -124,14 +126,14 @@ async fn serve_all_refuses_a_folder_in_which_an_event_has_another_meaning() {
     node.shop().accepted(&Command::new("acme", "job", "j-1", "fund").with(json!({ "sum": 500 }))).await;
     shows(&world, &node, &["saga", "show", "hold", "j-1"], "running").await;
 
-    save([" / 100", " * 100", ""]);
+    save([" / 100", " * 100", " * 100"]);
     says(&world, &node, &["node", "reload"], 4, "would mix both").await;
 
     node.kill();
     save([" / 100", "", " * 100"]);
     let mut refused = cloudlysis("refused", &serve, world.dir());
     assert_eq!(refused.exit().await.code(), Some(4), "{}", refused.log());
-    assert!(refused.log().contains("`jobs` is built from stored"), "{}", refused.log());
+    assert!(refused.log().contains("would mix both"), "{}", refused.log());
 
     save(["", " * 2", " * 2"]);
     node.restart().await;
@@ -144,15 +146,15 @@ fn serve_all(world: &World) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_held_event_gets_an_upcast_that_only_changes_a_value() {
+async fn a_held_event_keeps_the_upcast_of_its_instance() {
     let adding = |cents: u8| {
         let case = format!("when: event.version == 2, payload: {{ net: = event.payload.net + {cents} }}");
         JOB.replace("released: {}", &format!("released: {{ upcast: [{{ {case} }}] }}"))
     };
 
-    hold_through_change(JOB, &adding(1), 901).await;
-    hold_through_change(&adding(1), &adding(5), 905).await;
-    hold_through_change(&adding(1), JOB, 900).await;
+    hold_through_change(JOB, &adding(1), 900).await;
+    hold_through_change(&adding(1), &adding(5), 901).await;
+    hold_through_change(&adding(1), JOB, 901).await;
 }
 
 async fn hold_through_change(before: &str, after: &str, paid: u32) {

@@ -41,6 +41,8 @@ pub struct Pins {
     pub current: BTreeSet<String>,
     /// The hashes of the definitions that the pins in this store have.
     pub definitions: BTreeSet<String>,
+    /// By hash, the stored forms of those that the deployed versions have. A new or restored store lacks them.
+    pub of_versions: BTreeMap<String, String>,
 }
 
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -87,6 +89,11 @@ impl Definitions {
         for row in Table::Meta.rows(txn, PREFIX) {
             let (key, row) = row?;
             stored.insert(String::from_utf8_lossy(&key[PREFIX.len()..]).into_owned(), row);
+        }
+        for (hash, row) in
+            config.pins.of_versions.iter().filter(|(hash, _)| config.pins.definitions.contains(*hash))
+        {
+            stored.entry(hash.clone()).or_insert_with(|| row.clone().into_bytes().into());
         }
         stored.retain(|hash, _| !current.contains(hash));
 
@@ -140,12 +147,12 @@ impl LedgerRow {
 }
 
 impl Effects {
-    /// Stages the rows of the current definitions, and removes those that are no longer needed. The first turn must write that.
+    /// Stages the rows of the definitions in use, and removes those that are no longer needed. The first turn must write that.
     ///
     /// # Errors
     /// When a table cannot be read.
     pub fn store_definitions(&self, txn: &dyn ReadTxn, out: &mut WriteBatch) -> Result<(), Halt> {
-        for definition in self.config.definitions.values() {
+        for definition in self.config.definitions.values().chain(self.definitions.earlier.values()) {
             if txn.get(Table::Meta, &key(&definition.hash))?.is_none() {
                 out.put(Table::Meta, &key(&definition.hash), definition.stored.as_bytes());
             }

@@ -212,6 +212,9 @@ impl Parts {
             types: Arc::new(types.clone()),
             zones: overrides.zones.clone(),
             flow: Arc::new(Flow::of(self)),
+            stored_effects: Arc::new(
+                self.effects.defs().map(|def| (def.hash.clone(), def.stored.clone())).collect_tree(),
+            ),
             effects: Arc::new(
                 self.effects
                     .defs()

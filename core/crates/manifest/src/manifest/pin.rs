@@ -262,6 +262,11 @@ impl SagaDef {
         self.store_pin();
     }
 
+    /// The hashes and the stored forms of the effects of its pin, as far as its application has them.
+    pub fn stored_effects(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.pin.effects.values().filter_map(|effect| self.today.stored_effects.get_key_value(&effect.hash))
+    }
+
     /// Whether it has the pin of this current definition.
     #[must_use]
     pub fn is_same_as(&self, current: &Self) -> bool {

@@ -71,7 +71,13 @@ pub struct Config {
 impl Config {
     pub(super) fn pins(&self, sagas: &Definitions) -> effect::Pins {
         let effects = sagas.in_use().flat_map(|saga| saga.pin.effects.values());
+        let of_versions = self
+            .saga_versions
+            .values()
+            .flat_map(|sagas| sagas.values())
+            .flat_map(|saga| saga.stored_effects());
         effect::Pins {
+            of_versions: of_versions.map(|(hash, stored)| (hash.clone(), stored.clone())).collect_tree(),
             current: self.current_pins.clone(),
             definitions: effects.map(|effect| effect.hash.clone()).collect_tree(),
         }

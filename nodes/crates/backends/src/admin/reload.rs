@@ -176,6 +176,14 @@ fn differences<D: PartialEq>(
     names.into_iter().filter_map(change).collect()
 }
 
+fn types_without_pin(
+    saga: &cloudlysis_core::manifest::SagaDef,
+) -> Option<serde_json::Map<String, serde_json::Value>> {
+    let mut types: serde_json::Map<_, _> = serde_json::from_str(saga.types.as_ref()?).ok()?;
+    types.remove("pin");
+    Some(types)
+}
+
 /// Each saga has the sources of all views and commands. Only those of its own steps make it another one.
 fn saga_differences(old: &App, new: &App) -> Vec<Change> {
     let mut comparable = new.sagas.clone();
@@ -184,6 +192,13 @@ fn saga_differences(old: &App, new: &App) -> Vec<Change> {
             old.sagas.get(name).filter(|before| before.source_types() == saga.source_types())
         {
             Arc::make_mut(saga).step_sources = Arc::clone(&before.step_sources);
+
+            // A changed effect or child is reported by itself.
+            if before.hash == saga.hash && types_without_pin(before) == types_without_pin(saga) {
+                let saga = Arc::make_mut(saga);
+                saga.pin.clone_from(&before.pin);
+                saga.types.clone_from(&before.types);
+            }
         }
     }
     differences("saga", &old.sagas, &comparable)

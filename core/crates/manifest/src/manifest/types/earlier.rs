@@ -60,6 +60,8 @@ pub(crate) struct Today {
     pub(in crate::manifest) flow: Arc<Flow>,
     /// Each with its `auto_migrate`.
     pub(in crate::manifest) effects: Arc<BTreeMap<Name, (PinnedEffect, bool)>>,
+    /// Their stored forms, by hash.
+    pub(in crate::manifest) stored_effects: Arc<BTreeMap<String, String>>,
 }
 
 impl PartialEq for Today {

@@ -313,8 +313,14 @@ fn a_plan_stops_changes_whose_names_and_types_all_fit() {
             migrated(hold("job.funded: event.aggregate_id", "job.funded: \"'j' + event.aggregate_id\""), ""),
             "another id",
         ),
-        (with_key2("migrate: [{ when: has(state.key), state: { key2: = state.key } }]"), "would lack `sum`"),
-        (with_key2("migrate: [{ when: has(state.key2), set: { key2: = state.key } }]"), "would lack `key2`"),
+        (
+            with_key2("migrate: [{ when: has(state.key), state: { key2: = state.key } }]"),
+            "`state.sum` another value",
+        ),
+        (
+            with_key2("migrate: [{ when: has(state.key2), set: { key2: = state.key } }]"),
+            "`state.key2` another value",
+        ),
         (other_event, "`release` no longer writes"),
         (moved_step, "would be requested twice"),
     ];
