@@ -93,7 +93,7 @@ impl Definitions {
         for (hash, row) in
             config.pins.of_versions.iter().filter(|(hash, _)| config.pins.definitions.contains(*hash))
         {
-            stored.entry(hash.clone()).or_insert_with(|| row.clone().into_bytes().into());
+            stored.entry(hash.clone()).or_insert_with(|| row.clone().into_bytes());
         }
         stored.retain(|hash, _| !current.contains(hash));
 

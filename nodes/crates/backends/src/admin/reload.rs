@@ -20,7 +20,7 @@ use super::{fields, rows};
 use crate::runner::Application;
 use crate::versions::Versions;
 use cloudlysis_core::drain::Report;
-use cloudlysis_core::manifest::App;
+use cloudlysis_core::manifest::{App, SagaDef};
 use cloudlysis_core::plan::why_plan_is_needed;
 use cloudlysis_core::runner::Mode;
 use cloudlysis_core::saga::DEFINITIONS_MAX;
@@ -176,9 +176,7 @@ fn differences<D: PartialEq>(
     names.into_iter().filter_map(change).collect()
 }
 
-fn types_without_pin(
-    saga: &cloudlysis_core::manifest::SagaDef,
-) -> Option<serde_json::Map<String, serde_json::Value>> {
+fn types_without_pin(saga: &SagaDef) -> Option<serde_json::Map<String, serde_json::Value>> {
     let mut types: serde_json::Map<_, _> = serde_json::from_str(saga.types.as_ref()?).ok()?;
     types.remove("pin");
     Some(types)
