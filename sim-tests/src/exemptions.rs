@@ -19,7 +19,6 @@ pub const EXPECTED: &[Expected] = &[
     (Kind::ErasedInLane, Scenario::Cluster, 10_568),
     (Kind::OrphanedConsumer, Scenario::Everything, 2_251),
     (Kind::LoneErasure, Scenario::SimulatedServer, 4),
-    (Kind::RenamedStartsAgain, Scenario::Disaster, 615_940),
 ];
 
 impl Kind {

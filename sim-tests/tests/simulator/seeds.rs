@@ -41,6 +41,10 @@ fn worlds_that_have_found_rare_faults_hold() {
     let worlds = [
         // A new entry of the outbox comes before those on disk are read.
         (Scenario::Calm, 56),
+        // A later timer is due before one that has waited is visited again.
+        (Scenario::Calm, 207),
+        // An event reaches an instance of a renamed saga, and waits through the rollback.
+        (Scenario::Disaster, 615_940),
         // A restored runner lacks the effect of a version that was rolled back.
         (Scenario::Disaster, 1_000_033),
         // An event of the backlog arrives after a later signal.

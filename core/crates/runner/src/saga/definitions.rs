@@ -200,6 +200,13 @@ impl Definitions {
             .or(pinned)
     }
 
+    /// The definition with which this message begins a run, if it is a start.
+    pub(crate) fn started_by(&self, message: &InstanceEvent) -> Option<&Arc<SagaDef>> {
+        // Injected fault: the current definition decides again what is a start.
+        let may_begin_run = message.may_begin_run() || self.faults.has(faults::START_IGNORES_PIN);
+        self.for_start(message).filter(|definition| may_begin_run && is_start(definition, &message.trigger))
+    }
+
     /// The definition with which an event would start an instance. `pin` is the one for which the event was deferred.
     pub(crate) fn starting(
         &self,
@@ -213,14 +220,16 @@ impl Definitions {
 
     /// Lets a start that an operator replays use the current definition, so that a correction helps. A child keeps its pin if it
     /// would misread its parent, unless `is_forced`.
-    pub(crate) fn unpin_start(&self, start: &mut InstanceEvent, is_forced: bool) {
+    pub(crate) fn repin_start(&self, start: &mut InstanceEvent, is_forced: bool) {
         let both = self.current(&start.saga).zip(start.pin.as_ref().and_then(|hash| self.by_hash.get(hash)));
         let is_event = !matches!(start.trigger, Trigger::Parent { .. });
 
-        if both.map_or(is_event || is_forced, |(current, pinned)| {
+        let can_change = both.map_or(is_event || is_forced, |(current, pinned)| {
             is_forced || can_take_start(current, pinned, start)
-        }) {
-            start.pin.take_if(|_| self.current.contains_key(&start.saga));
+        });
+        if let Some(current) = self.current(&start.saga).filter(|_| can_change && start.pin.is_some()) {
+            let definition = self.of_version(start.app_version).get(&start.saga).unwrap_or(current);
+            start.pin = Some(definition.hash.clone());
         }
     }
 

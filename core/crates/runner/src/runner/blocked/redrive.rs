@@ -160,7 +160,7 @@ impl Runner {
                 Ok(incoming) => {
                     let mut incoming = if is_decided { incoming.replayed() } else { incoming };
                     if let Incoming::Happened(start) = &mut incoming {
-                        self.sagas.definitions.unpin_start(start, migrate);
+                        self.sagas.definitions.repin_start(start, migrate);
                     }
                     return self.replay_to_instance(now, &incoming, cx);
                 }

@@ -20,7 +20,7 @@
 
 use super::delivery::reason;
 use crate::runner::{Cx, Input, Runner};
-use crate::saga::correlate::{correlated, is_start};
+use crate::saga::correlate::correlated;
 use crate::saga::{Incoming, InstanceEvent, NotApplied, Sagas};
 use cloudlysis_consumer::dead_letters::release::ReleasedMessage;
 use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, NewDeadLetter};
@@ -157,19 +157,16 @@ pub(crate) fn find_instances(
 
     let mut all: Vec<InstanceEvent> = Vec::new();
     for nth in 0..message.events.len() {
-        let correlated =
-            |definition: &SagaDef| correlated(definition, message, nth, stream_seq, sagas.settings.gas_max);
+        let event = (message, nth, stream_seq);
+        let addressed = address(sagas, &definitions, event)?;
         let first = all.len();
 
-        for definition in &definitions {
-            // If an older definition fails, the current one is tried: its `correlate` may have been repaired.
-            let current = sagas.definitions.current(saga).filter(|current| !Arc::ptr_eq(current, definition));
-            let happened = match (correlated(definition), current) {
-                (Err(_), Some(current)) => correlated(current),
-                (result, _) => result,
-            };
-            let Some(happened) = happened? else { continue };
+        // Only the instance that the starting definition names can begin a run with the event.
+        let started =
+            addressed.iter().find(|(definition, happened)| starts_instances(definition) && happened.starts);
+        let started = started.map(|(definition, happened)| (*definition, happened.correlation.clone()));
 
+        for (definition, happened) in addressed {
             // Several definitions may find the same instance. Only one of them counts, or it would react twice.
             let is_found = if migrates(definition) {
                 all[first..].iter().all(|found| found.correlation != happened.correlation)
@@ -190,11 +187,35 @@ pub(crate) fn find_instances(
                 return Err(Cause { kind: "too_many_events".into(), detail }.into());
             }
             let starts = happened.starts && starts_instances(definition);
-            let pin = starting
-                .filter(|starting| is_start(starting, &happened.trigger))
-                .map(|starting| starting.hash.clone());
+            let pin = started
+                .as_ref()
+                .filter(|(_, correlation)| *correlation == happened.correlation)
+                .map(|(starting, _)| starting.hash.clone());
             all.push(InstanceEvent { starts, app_version, pin, ..happened });
         }
+    }
+    Ok(all)
+}
+
+/// Addresses one event of a message by each of these definitions that reads it.
+fn address<'d>(
+    sagas: &Sagas,
+    definitions: &[&'d Arc<SagaDef>],
+    (message, nth, stream_seq): (&EventMessage, usize, u64),
+) -> Result<Vec<(&'d SagaDef, InstanceEvent)>, Cause> {
+    let correlated =
+        |definition: &SagaDef| correlated(definition, message, nth, stream_seq, sagas.settings.gas_max);
+
+    let mut all = Vec::new();
+    for &definition in definitions {
+        // If an older definition fails, the current one is tried: its `correlate` may have been repaired.
+        let current =
+            sagas.definitions.current(&definition.name).filter(|current| !Arc::ptr_eq(current, definition));
+        let happened = match (correlated(definition), current) {
+            (Err(_), Some(current)) => correlated(current),
+            (result, _) => result,
+        };
+        all.extend(happened?.map(|happened| (definition.as_ref(), happened)));
     }
     Ok(all)
 }

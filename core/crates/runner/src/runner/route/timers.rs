@@ -7,13 +7,14 @@
 //! | it was due before the store was lost, and its rebuilt instance waits for a call | the lost result may have cancelled it | with the result |
 //!
 //! The first wait delays nothing outside: the work of an instance leaves in order, so it would wait behind that command.
-//! Messages that are stored meanwhile wait for the timer (`saga::inbox`).
+//! Messages that are stored meanwhile wait for the timer (`saga::inbox`). A later timer of the instance takes it along.
 //!
 //! No timer waits for an instance that is blocked, paused or deferred. It joins the same queue as the earlier messages.
 //! But a deferred event can still become a dead letter without an instance. A timer behind it then returns to the schedule.
 
 use crate::runner::registry::faults;
 use crate::runner::{Cx, Input, Runner, Source};
+use crate::saga::keys::InstanceKey;
 use crate::saga::recovery::Recovery;
 use crate::saga::{self, Incoming, Instance, Owned, Sagas, TimerFired, Work, WorkEnded, WorkState, keys};
 use crate::timers::registry::invariants;
@@ -27,7 +28,7 @@ use cloudlysis_machine::wire::subject::{Filter, Route};
 use cloudlysis_machine::{InjectedFaults, Now, ReadTxn, Result, Wall, invariant};
 use cloudlysis_manifest::manifest::SagaDef;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The parts of a runner in which a message for an instance can be stuck.
 struct Obstacles<'r> {
@@ -219,7 +220,28 @@ impl Runner {
         let (schedule, obstacles) = self.timers_and_obstacles(cx.txn());
 
         let fired = schedule.tick(now, until, &|timer| obstacles.must_wait(timer, None), cx)?;
-        fired.into_iter().try_for_each(|timer| on_timer_due(now, timer, cx))
+
+        let skipped = self.take_timers_before(&fired, cx)?;
+        skipped.into_iter().chain(fired).try_for_each(|timer| on_timer_due(now, timer, cx))
+    }
+
+    /// Removes the timers that were skipped and need not wait any more, if a later one of their instance fires now.
+    fn take_timers_before(&mut self, fired: &[Timer], cx: &mut Cx<'_>) -> Result<Vec<Timer>> {
+        let mut instances = BTreeSet::new();
+        let mut timers = Vec::new();
+        for Timer { tenant, saga, correlation, due, .. } in fired {
+            // The store still shows the timers that fire in this step, so only the first of an instance is used.
+            if instances.insert((tenant, saga, correlation)) {
+                let just_before = Wall::from_ms(due.as_ms().saturating_sub(1));
+                timers.extend(self.take_skipped_timers(
+                    (tenant, saga, correlation),
+                    just_before,
+                    None,
+                    cx,
+                )?);
+            }
+        }
+        Ok(timers)
     }
 
     /// Returns a deferred timer to the schedule, if it must now wait for a dead letter. Returns whether it did.
@@ -249,7 +271,9 @@ impl Runner {
         stream_seq: Option<u64>,
         cx: &mut Cx<'_>,
     ) -> Result<()> {
-        let mut timers = self.take_waiting_timers(now, &ended, cx)?;
+        let WorkEnded { tenant, saga: SagaRef { saga, correlation, .. }, work_id, .. } = &ended;
+        let until = self.timers_until(now).min(now.wall);
+        let mut timers = self.take_skipped_timers((tenant, saga, correlation), until, Some(work_id), cx)?;
         let stored_after = self.stored_after(now, stream_seq);
 
         // If `stored_after` is `None`, this takes no timer, so all of them follow the end of the work item.
@@ -266,23 +290,28 @@ impl Runner {
         Some(now.wall_at(at))
     }
 
-    /// Removes the timers of an instance that wait for nothing but the end of its work item. The earliest comes first.
-    fn take_waiting_timers(&mut self, now: Now, ended: &WorkEnded, cx: &mut Cx<'_>) -> Result<Vec<Timer>> {
+    /// Removes the timers of an instance that were due by `until`, and need not wait any more. The earliest comes first.
+    /// `ended` is the work item of the instance that ends in this step, if there is one.
+    fn take_skipped_timers(
+        &mut self,
+        (tenant, saga, correlation): InstanceKey<'_>,
+        until: Wall,
+        ended: Option<&CommandId>,
+        cx: &mut Cx<'_>,
+    ) -> Result<Vec<Timer>> {
         if !self.timers.has_skipped() || self.drain.is_stopping() {
             return Ok(Vec::new());
         }
 
-        let WorkEnded { tenant, saga: SagaRef { saga, correlation, .. }, work_id, .. } = ended;
         let Some(instance) = saga::queries::row(cx.txn(), tenant, saga, correlation)? else {
             return Ok(Vec::new());
         };
-        let until = self.timers_until(now).min(now.wall);
         let (schedule, obstacles) = self.timers_and_obstacles(cx.txn());
 
         let mut timers = Vec::new();
         for pending in instance.timers.iter().filter(|pending| pending.due <= until) {
             if let Some(timer) = timers::find(cx.txn(), tenant, &pending.id)?
-                && !obstacles.must_wait(&timer, Some(work_id))?
+                && !obstacles.must_wait(&timer, ended)?
             {
                 schedule.cancel(tenant, &timer.id, cx)?;
                 timers.push(timer);

@@ -8,6 +8,7 @@ use crate::saga::registry::marks;
 
 /// More messages than leave an inbox in one turn.
 const WAITING_MAX: usize = crate::runner::INBOX_STEPS_MAX as usize;
+use cloudlysis_consumer::dead_letters::operate::Verb as DeadLetterVerb;
 use cloudlysis_consumer::fairness;
 use cloudlysis_machine::Table;
 use cloudlysis_machine::cx::Tick;
@@ -436,6 +437,21 @@ fn an_unreadable_event_stops_only_the_timers_of_its_own_instance() {
     world.discard_all();
     world.live(2_000);
     assert_eq!(world.seen("o-1"), json!(["deadline"]));
+}
+
+#[test]
+fn a_later_timer_does_not_overtake_one_that_has_waited() {
+    let saga = PAYMENT.replace("after: 8s }", "after: 8s }, { name: expiry, after: 8600ms }")
+        + "  expiry.fired: { set: { seen: \"= state.seen + ['expiry']\" } }";
+    let mut world = placed(&saga, &["o-1"]);
+    world.stream(Source::Events).store("tenant.acme.aggregate.order.o-1", Default::default(), "not JSON");
+    world.live(DEADLINE_MS + 500);
+
+    // The second timer is due before the first one is visited again.
+    let selection = world.select_keys();
+    world.operate_dead_letters(DeadLetterVerb::Discard { selection }).expect("it begins");
+    world.live(2_000);
+    assert_eq!(world.seen("o-1"), json!(["deadline", "expiry"]), "INV-TIME-1");
 }
 
 proptest! {

@@ -73,7 +73,7 @@ impl World {
         self.release(id, then(id))
     }
 
-    fn select_keys(&mut self) -> SelectionId {
+    pub(super) fn select_keys(&mut self) -> SelectionId {
         let verb = Verb::Select { which: KeyFilter::default(), after: String::new(), reason: reason() };
         let Ok(DeadLetterResult::Selection { id, .. }) = self.operate_dead_letters(verb) else {
             panic!("nothing to select")

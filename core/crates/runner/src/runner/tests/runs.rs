@@ -375,3 +375,33 @@ pub(super) fn a_waiting_start_keeps_a_program_that_a_deployment_has_removed() {
     let instance = world.instance("odd", "acme", "p").expect("an instance");
     assert_eq!((&instance.state["n"], world.blocked_keys()), (&json!(9), vec![]), "INV-SAGA-8");
 }
+
+/// Another saga may have started with the event.
+#[test]
+fn an_event_that_was_no_start_on_arrival_does_not_become_one_after_a_rollback() {
+    let mut world = World::with_odd_saga(RUNS);
+    world.send_to_run("o-1", &[START], &json!(2));
+    world.send_to_run("o-2", &[START], &json!(3));
+
+    let mut world = world.restarted_with(&RUNS.replace("saga: odd", "saga: renamed"));
+    world.send_to_run("o-3", &[START], &json!(4));
+
+    let mut world = world.restarted_with(RUNS);
+    world.kill_run();
+    world.kill_run();
+    assert_eq!((world.number_of_run(), world.blocked_keys()), (json!(3), vec![]), "INV-CONS-1");
+}
+
+#[test]
+fn a_start_begins_one_run_after_a_change_of_correlate() {
+    let mut world = World::with_odd_saga(RUNS);
+    world.send_to_run("o-1", &[START], &json!(2));
+
+    let by_order = RUNS.replace("order_placed: event.payload.parcel", "order_placed: event.aggregate_id");
+    let mut world = world.restarted_with(&by_order);
+    world.send_to_run("o-2", &[START], &json!(3));
+    world.kill_run();
+
+    let started = world.instance("odd", "acme", "o-2").expect("an instance");
+    assert_eq!((&started.state["n"], world.number_of_run()), (&json!(3), json!(2)), "INV-CONS-1");
+}

@@ -269,6 +269,12 @@ impl InstanceEvent {
         self.sources.iter().for_each(|passed| sources.add_all(passed));
     }
 
+    /// Whether it can begin a run. For an event, that is decided when it is routed: another saga may have started with it
+    /// instead, so no later deployment may make it a start.
+    pub(crate) const fn may_begin_run(&self) -> bool {
+        self.starts || self.pin.is_some() || !self.is_as_stored
+    }
+
     /// The cause of its dead letter, if no definition can start an instance with it.
     pub(crate) fn without_definition(&self) -> Cause {
         let Self { saga, trigger, pin, .. } = self;

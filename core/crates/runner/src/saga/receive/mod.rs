@@ -140,8 +140,8 @@ impl Sagas {
     ) -> Applied {
         let InstanceEvent { saga, cause, .. } = happened;
         let faults = self.settings.faults;
-        let for_start = self.definitions.for_start(happened).cloned();
-        let can_be_child = for_start.as_ref().is_some_and(|definition| definition.starts_on_parent);
+        let can_be_child =
+            self.definitions.for_start(happened).is_some_and(|definition| definition.starts_on_parent);
         if let Some(result) = child::intercept(happened, stored.as_ref(), can_be_child) {
             if let Some(other) = &stored {
                 self.list_refused_child(now, happened, other, cx)?;
@@ -151,7 +151,7 @@ impl Sagas {
 
         let Some(mut instance) = stored else {
             if happened.starts {
-                return self.begin_run(now, key, for_start, None, happened, cx);
+                return self.begin_run(now, key, None, happened, cx);
             }
             if can_be_child {
                 self.past.keep_for_child(happened, cx)?;
@@ -171,13 +171,8 @@ impl Sagas {
         let definition = self.definitions.of(saga, &instance, cx)?;
         let reading = self.definitions.read(&definition, happened, self.settings.gas_max)?;
         if runs::is_for_other_run(&definition, &instance, (happened, &reading), self.settings) {
-            return self.leave_for_next_run(
-                key,
-                happened.starts || definition.is_started_by(&reading.trigger),
-                instance,
-                happened,
-                cx,
-            );
+            let is_start = happened.may_begin_run() && definition.is_started_by(&reading.trigger);
+            return self.leave_for_next_run(key, happened.starts || is_start, instance, happened, cx);
         }
 
         let mut ignored = None;

@@ -19,7 +19,7 @@
 //! Limits: those of the inbox, and of the results that are kept (`store::earlier_runs`).
 
 use super::{Sagas, ignore};
-use crate::saga::correlate::{Reading, is_start};
+use crate::saga::correlate::Reading;
 use crate::saga::history::Received;
 use crate::saga::inbox::{self, NEXT_RUN_MAX, Waiting};
 use crate::saga::owned::DeletedBy;
@@ -33,7 +33,6 @@ use cloudlysis_delivery::retention::{self, FinishedKind};
 use cloudlysis_machine::{Now, ReadTxn, Result, StoreCx, Table};
 use cloudlysis_manifest::manifest::{SagaDef, SagaProgram, Trigger};
 use cloudlysis_manifest::program::{Gas, contract};
-use std::sync::Arc;
 
 /// The cause of the dead letter for a message that can no longer wait.
 pub(crate) const TOO_MANY_RUNS: &str = "too_many_runs";
@@ -96,18 +95,17 @@ pub(crate) fn was_applied_earlier(
 impl Definitions {
     /// Whether this message begins the next run of a finished instance.
     pub(crate) fn begins_next_run(&self, finished: &Instance, happened: &InstanceEvent) -> bool {
-        let begins =
-            match self.for_start(happened).filter(|definition| is_start(definition, &happened.trigger)) {
-                Some(definition) => definition.has_many_runs || finished.is_replaced_by(happened),
-                // It has waited through a deployment that has removed its saga, or its start. That must not go unnoticed.
-                None => happened.starts,
-            };
+        let begins = match self.started_by(happened) {
+            Some(definition) => definition.has_many_runs || finished.is_replaced_by(happened),
+            // It has waited through a deployment that has removed its saga, or its start. That must not go unnoticed.
+            None => happened.starts,
+        };
         begins && !finished.has_received_start(&happened.cause)
     }
 }
 
 impl Sagas {
-    /// Handles a message for another run than the open one. It waits, unless it is repeated or its run is over.
+    /// Handles a message for another run than the open one. It waits, unless it is repeated or has no run to wait for.
     pub(super) fn leave_for_next_run(
         &mut self,
         key: &[u8],
@@ -116,12 +114,12 @@ impl Sagas {
         happened: &InstanceEvent,
         cx: &mut StoreCx<'_>,
     ) -> Applied {
-        let is_past = if starts {
+        let is_needless = if starts {
             instance.has_received_start(&happened.cause)
         } else {
-            instance.is_of_earlier_run(happened)
+            instance.is_of_earlier_run(happened) || instance.inbox.next_run == 0
         };
-        if is_past {
+        if is_needless {
             return ignore(marks::SAGA_DUPLICATE_CAUSE, cx);
         }
 
@@ -147,9 +145,8 @@ impl Sagas {
         cx: &mut StoreCx<'_>,
     ) -> Applied {
         let InstanceEvent { cause, trigger, event, .. } = happened;
-        let definition = self.definitions.for_start(happened).cloned();
         if self.definitions.begins_next_run(&finished, happened) {
-            return self.begin_run(now, key, definition, Some(&finished), happened, cx);
+            return self.begin_run(now, key, Some(&finished), happened, cx);
         }
 
         // A rebuilt child can get the old messages of its next run before its parent starts that.
@@ -157,8 +154,8 @@ impl Sagas {
             self.past.keep_for_child(happened, cx)?;
         }
 
-        let is_new_start = definition.is_some_and(|definition| is_start(&definition, trigger))
-            && !finished.has_received_start(cause);
+        let is_new_start =
+            self.definitions.started_by(happened).is_some() && !finished.has_received_start(cause);
         // Injected fault: a new start event is ignored without a report.
         if !is_new_start || self.settings.faults.has(faults::SAGA_HIDES_IGNORED_START) {
             return ignore(marks::SAGA_ABSORBED, cx);
@@ -180,12 +177,11 @@ impl Sagas {
         &mut self,
         now: Now,
         key: &[u8],
-        definition: Option<Arc<SagaDef>>,
         finished: Option<&Instance>,
         start: &InstanceEvent,
         cx: &mut StoreCx<'_>,
     ) -> Applied {
-        let Some(definition) = definition.filter(|definition| is_start(definition, &start.trigger)) else {
+        let Some(definition) = self.definitions.started_by(start).cloned() else {
             return Err(start.without_definition().into());
         };
 

@@ -17,7 +17,7 @@
 //! Nothing shows whether an effect was called for which the instance did not wait, so such steps get a placeholder.
 
 use super::Recovery;
-use crate::saga::correlate::{is_start, trigger_in};
+use crate::saga::correlate::trigger_in;
 use crate::saga::instance::ids::Step;
 use crate::saga::message::event;
 use crate::saga::receive::placeholders::placeholder_id;
@@ -78,8 +78,7 @@ pub(super) fn first_command_of_next_run(
     start: &InstanceEvent,
 ) -> Option<CommandId> {
     let Sagas { definitions, past, settings, .. } = sagas;
-    let definition =
-        definitions.for_start(start).filter(|saga| saga.has_many_runs && is_start(saga, &start.trigger))?;
+    let definition = definitions.started_by(start).filter(|saga| saga.has_many_runs)?;
 
     // Only a run that starts later than all before it has ids that depend on its time alone. Injected fault: it shows nothing.
     if start.at <= instance.starts.latest_start.max(instance.began_at)
