@@ -420,6 +420,7 @@ pub const MUTANTS: &[Mutant] = &[
     rare(faults::EFFECT_IGNORES_PIN, Scenario::Network, &[invariants::CONS_1]),
     rare(faults::CHILD_IGNORES_PIN, Scenario::Crashes, &[invariants::CONS_1]),
     rare(faults::PIN_GETS_CURRENT_UPCASTS, Scenario::Cluster, &[invariants::CONS_1]),
+    rare(faults::PLAN_KEEPS_CLAIMS, Scenario::Calm, &[invariants::AGG_13]),
     rare(faults::PLAN_IGNORES_SHARED_FIELDS, Scenario::Services, &[invariants::CONS_1]),
     of_generated(faults::SWEEP_LEAVES_HISTORIES, Scenario::Calm, &[invariants::ERS_1]),
 ];

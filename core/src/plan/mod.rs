@@ -119,6 +119,11 @@ impl Finding {
         Self::new(section, Severity::Note, message)
     }
 
+    /// Gives it an id of its own, so that `--accept` does not cover a later change with the same message.
+    fn of_edits(self, edits: &str) -> Self {
+        Self { id: format!("{:.6}", derive_hex(&["finding", &self.message, edits])), ..self }
+    }
+
     fn at(self, place: Option<Place>) -> Self {
         let (file, line) = place.map(|Place { file, line }| (file, line)).unzip();
         Self { file, line, ..self }
@@ -256,7 +261,12 @@ impl<'a> Planner<'a> {
     #[must_use]
     pub fn finish(self, work: &OpenWork) -> Plan {
         let Self { active, next, events, faults } = self;
-        let unclaimed = parts::with_new_unique_values(active, next);
+
+        let mut unclaimed = parts::with_new_unique_values(active, next);
+        // Injected fault: the claims of the earlier values count for the new ones.
+        if faults.has(faults::PLAN_KEEPS_CLAIMS) {
+            unclaimed.clear();
+        }
 
         let mut changed = active.changed_fields(next);
         // Injected fault: shared fields are not compared.

@@ -151,14 +151,12 @@ impl Reviewer<'_> {
     }
 
     /// An effect with `auto_migrate` would read the payload of a step as if the successor had written it.
-    fn reread_payloads(&self, def: &SagaDef, successor: &SagaDef) -> Vec<Hazard> {
+    pub(super) fn reread_payloads(&self, def: &SagaDef) -> Vec<Hazard> {
         let hazard = |(step, _): (&Name, _)| {
             let name = def.effect_of(step)?;
             let (before, after) = self.active.effects.get(name).zip(self.next.effects.get(name))?;
-            let [writers, next_writers] = [def, successor].map(|saga| saga.pin.fingerprints.steps.get(step));
-            let is_reread = writers != next_writers && def.pin.effects.get(name)?.reading != after.reading();
 
-            (is_reread && parts::begins_to_follow(before, after)).then(|| {
+            (is_reread(def, step, self.next) && parts::begins_to_follow(before, after)).then(|| {
                 let message = format!(
                     "the effect `{name}` has `auto_migrate`, and reads the payload of `{step}` in another way"
                 );
@@ -228,7 +226,7 @@ impl Reviewer<'_> {
     /// The hazards that the successor of a definition brings.
     fn beside(&self, def: &SagaDef, successor: &SagaDef) -> Vec<Hazard> {
         let mut hazards = lost_signals(def, successor);
-        hazards.extend(self.reread_payloads(def, successor));
+        hazards.extend(self.reread_payloads(def));
         hazards.extend(earlier_erasures(def, successor));
 
         for (command, added) in hints::new_preconditions(def, successor, [self.active, self.next]) {
@@ -296,4 +294,14 @@ fn earlier_erasures(def: &SagaDef, successor: &SagaDef) -> Vec<Hazard> {
         Hazard::new(HazardScope::OpenInstances, message).with_remedy("accept this if they may be erased")
     };
     shorter.into_iter().chain(removed).map(hazard).collect()
+}
+
+/// Whether the next application writes the payload of a step in another way, and its effect reads that in another way.
+pub(super) fn is_reread(def: &SagaDef, step: &Name, next: &App) -> bool {
+    let Some(effect) = def.effect_of(step) else { return false };
+    let readers = def.pin.effects.get(effect).zip(next.effects.get(effect));
+
+    let next_writers = next.sagas.get(&def.name).and_then(|saga| saga.pin.fingerprints.steps.get(step));
+    def.pin.fingerprints.steps.get(step) != next_writers
+        && readers.is_some_and(|(own, after)| own.reading != after.reading())
 }

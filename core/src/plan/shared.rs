@@ -40,9 +40,10 @@ fn misread_by_next(next: &App, changed: &ChangedField) -> Option<Finding> {
     };
 
     let section = if is_event { Section::Events } else { Section::Instances };
-    let finding =
-        Finding::new(section, Severity::Error, format!("{}, and {reader} changes too", describe(changed)));
-    Some(finding.at(Place::of(next, reader.kind, &reader.name, &[""; 0])).with_remedy(remedy))
+    let writer = changed.rewritten_by.as_ref().map(|writer| format!(" in {writer}")).unwrap_or_default();
+    let message = format!("{}{writer}, and {reader} changes too", describe(changed));
+    let finding = Finding::new(section, Severity::Error, message).of_edits(&changed.edits);
+    Some(finding.at(Place::of(next, reader.owner.kind, &reader.owner.name, &reader.keys)).with_remedy(remedy))
 }
 
 /// The earlier version of a view gets new events until its successor serves. No upcast converts backwards.
@@ -59,8 +60,8 @@ fn misread_by_views(active: &App, next: &App, changed: &ChangedField) -> Vec<Fin
             "{}, and the earlier version of `{view}` reads it until the new one serves",
             describe(changed)
         );
-        let finding = Finding::new(Section::Views, Severity::Error, message).with_remedy(NEW_FIELD);
-        finding.at(Place::of(next, "projection", view, &["on"]))
+        let finding = Finding::new(Section::Views, Severity::Error, message).of_edits(&changed.edits);
+        finding.at(Place::of(next, "projection", view, &["on"])).with_remedy(NEW_FIELD)
     };
     active
         .projections

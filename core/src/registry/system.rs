@@ -17,6 +17,7 @@ cloudlysis_machine::register! {
 
     faults: InjectedFault {
         PLAN_IGNORES_SHARED_FIELDS = "PlanIgnoresSharedFields", "a plan does not compare the writers and the readers of shared fields";
+        PLAN_KEEPS_CLAIMS = "PlanKeepsClaims", "a unique value that is computed in another way is not claimed again";
         PLAN_IGNORES_INSTANCES = "PlanIgnoresInstances", "a plan does not check the definitions of open instances";
     }
 }

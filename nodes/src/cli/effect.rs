@@ -58,6 +58,9 @@ pub enum Effect {
         node: NodeArguments,
         /// Command id of the effect.
         id: String,
+        /// Migrate although the current definition reads the payload of an earlier version in another way.
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         because: ReasonArgument,
     },

@@ -42,8 +42,8 @@ pub(super) async fn run(command: Effect) -> Result<(), VerbError> {
                 retry(&node, &ids, &body).await
             }
         }
-        Effect::Migrate { node, id, because: ReasonArgument { reason } } => {
-            let body = OperationBody { reason, ..OperationBody::default() };
+        Effect::Migrate { node, id, force, because: ReasonArgument { reason } } => {
+            let body = OperationBody { reason, force, ..OperationBody::default() };
             let response = call(&node, Operation::EffectMigrate, &[&id], &body).await?;
             Ok(print_changed(&node, &id, &response, |changed| {
                 format!("{id} has the current definition{}", if changed { "" } else { " (unchanged)" })

@@ -70,7 +70,7 @@ fn alarm(correlation: &str) -> wire::SagaKey {
 }
 
 fn change(correlation: &str, reason: &str) -> wire::ChangeSagaRequest {
-    wire::ChangeSagaRequest { key: Some(alarm(correlation)), reason: reason.into() }
+    wire::ChangeSagaRequest { key: Some(alarm(correlation)), reason: reason.into(), force: false }
 }
 
 fn show(correlation: &str) -> wire::ShowSagaRequest {

@@ -70,6 +70,8 @@ pub enum Change {
     MoveService,
     /// A saga that finishes at once gets another `correlate`.
     OtherId,
+    /// The unique label of an item is computed in another way, so it must be claimed again.
+    OtherLabel,
     /// With `renamed_from`.
     RenameBilled,
     RenameBilling,
@@ -101,6 +103,9 @@ pub enum Conversion {
 
 impl Change {
     pub fn draw(shape: &Shape, rng: &mut Rng) -> Self {
+        if shape.has(Feature::UniqueValues) && shape.rng_of("labels").one_in(8) && rng.one_in(2) {
+            return Self::OtherLabel;
+        }
         if shape.rng_of("small changes").one_in(8) && rng.one_in(2) {
             return if shape.has(Feature::Erasures) && rng.one_in(2) {
                 Self::OtherId
@@ -160,7 +165,7 @@ impl Change {
                 first != Carrier::Event
                     && (how != Conversion::Rename || !(first..=last).contains(&Carrier::JobResult))
             }
-            Self::Surcharge | Self::Note | Self::MoveService | Self::Edition => true,
+            Self::Surcharge | Self::Note | Self::MoveService | Self::OtherLabel | Self::Edition => true,
             Self::OtherId
             | Self::RenameBilled
             | Self::RenameBilling
@@ -198,6 +203,7 @@ impl fmt::Display for Change {
             Self::Note => f.write_str("sets a field that nobody reads"),
             Self::MoveService => f.write_str("gives the effect of the charge another URL"),
             Self::OtherId => f.write_str("gives the saga `by_reply` another `correlate`"),
+            Self::OtherLabel => f.write_str("computes the unique label in another way"),
             Self::RenameBilled => f.write_str("renames the start event, with `renamed_from`"),
             Self::RenameBilling => f.write_str("renames the saga of the bills"),
             Self::Edition => f.write_str("writes another edition into states and rows"),
@@ -243,6 +249,7 @@ impl Version {
             | Change::Rename { .. }
             | Change::RenameInState(_)
             | Change::OtherId
+            | Change::OtherLabel
             | Change::AutoMigrate => next.edits.push(change),
         }
         next
@@ -312,6 +319,8 @@ impl Version {
                         &format!("asked: event.aggregate_id + '{ID_SUFFIX}'"),
                     );
                 }
+            } else if *edit == Change::OtherLabel {
+                files.iter_mut().filter(|file| file.path == "aggregates/item.yaml").for_each(extend_label);
             } else if *edit == Change::AutoMigrate {
                 sagas_without_migration(&mut files)
                     .for_each(|saga| saga.text.push_str("auto_migrate: true\n"));
@@ -335,6 +344,12 @@ fn draw_auto_migrated(shape: &Shape, deployment: usize) -> Vec<Carrier> {
 fn sagas_without_migration(files: &mut [SourceFile]) -> impl Iterator<Item = &mut SourceFile> {
     let is_random = |file: &SourceFile| file.path.starts_with("sagas/") && file.text.contains("edition");
     files.iter_mut().filter(move |file| is_random(file) && !file.text.contains("auto_migrate"))
+}
+
+/// Appends a character to the unique value. Two items have equal values afterwards only if they had before.
+fn extend_label(item: &mut SourceFile) {
+    let extended = "unique: { label: \"state.label == null ? null : state.label + '!'\" }\n";
+    item.text = item.text.replace("+ '!", "+ '!!").replace(manifests::UNIQUE_LABEL, extended);
 }
 
 fn rename(files: &mut [SourceFile], name: &str, except: Option<usize>) {

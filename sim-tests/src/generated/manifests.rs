@@ -47,7 +47,7 @@ schemas:
       properties: { id: { type: string }, path: { type: string }, luck: { type: integer }, email: { type: string }, again: { type: string } }
 ";
 
-const UNIQUE_LABEL: &str = "unique: { label: state.label }\n";
+pub(super) const UNIQUE_LABEL: &str = "unique: { label: state.label }\n";
 const PERSONAL_EMAIL: &str = "personal: [email]\n";
 
 pub(crate) const WITH_SPARE_CHILD: &str = "receipt";

@@ -106,6 +106,17 @@ fn has_only_released(changes: &[Change]) -> bool {
     has_grown("released") && !has_grown("failed") && !has_grown("given_back")
 }
 
+/// How many dead letters of a key have moved behind new ones. Their rows stay the same.
+fn moved_inside(key: &[u8], changes: &[Change]) -> usize {
+    let is_own =
+        |change: &&Change| change.table == Table::DeadLetter && change.key[..change.key.len() - 9] == *key;
+    let own = Vec::from_iter(changes.iter().filter(is_own));
+
+    let is_added =
+        |row: &Option<Vec<u8>>| own.iter().any(|change| change.before.is_none() && change.after == *row);
+    own.iter().filter(|change| change.after.is_none() && is_added(&change.before)).count()
+}
+
 /// Checks INV-DEAD-1: a key loses only its first dead letters, and its row changes with them. Returns how many were removed,
 /// by selection.
 fn check_removals(turn: &Turn<'_>, changes: &[Change]) -> Result<BTreeMap<String, u64>, Violation> {
@@ -120,7 +131,8 @@ fn check_removals(turn: &Turn<'_>, changes: &[Change]) -> Result<BTreeMap<String
             return Err(broken(invariants::DEAD_1, &change.key, &detail));
         }
         if let Some(selection) = before["selection"].as_str() {
-            *by_selection.entry(selection.to_owned()).or_default() += positions.len() as u64;
+            let left = positions.len() - moved_inside(&change.key, changes);
+            *by_selection.entry(selection.to_owned()).or_default() += left as u64;
         }
         if change.after.is_none() {
             check_no_dead_letters(turn, &change.key)?;

@@ -167,14 +167,20 @@ pub(super) fn check_unfit_programs(turn: &Turn<'_>, changes: &[store::Change]) -
     for entry in entries(changes) {
         let (key, entry) = entry?;
         let Received::Message { trigger, .. } = &entry.received else { continue };
-        // A commit can write earlier entries again, and a message without a program gets one too.
+        // A commit can write earlier entries again.
         let has_acted = !entry.decided.work.is_empty() || !entry.decided.timers.is_empty();
         let is_new = changes.iter().any(|change| {
             let is_added = change.table == Table::SagaHistory && change.before.is_none();
             is_added
                 && change.after.as_deref().and_then(|row| Entry::decode(row).ok()).as_ref() == Some(&entry)
         });
-        let instance = Instance::read(&turn.rows, key).ok().flatten().filter(|_| has_acted && is_new);
+        // A message without a program gets an entry too.
+        let has_program = |instance: &Instance| {
+            let mut sagas = turn.editions.all().flat_map(|app| app.sagas.values());
+            sagas.any(|saga| saga.hash == instance.definition && saga.on_event.contains_key(trigger))
+        };
+        let instance = Instance::read(&turn.rows, key).ok().flatten();
+        let instance = instance.filter(|instance| has_acted && is_new && has_program(instance));
 
         let program = ProgramName::Reaction(Trigger::clone(trigger));
         if let Some(why) = instance.and_then(|instance| unfit.get(&instance.definition)?.why(&program)) {

@@ -1,7 +1,7 @@
 //! Deployments in a generated world, as `deploy` and `rollback` make them.
 //!
 //! ```text
-//! plan ─┬─► work goes on ─► all nodes switch
+//! plan ─┬─► work goes on ─► all nodes switch ─► new unique values are claimed
 //!       └─► it has an error: nothing is deployed
 //! ```
 //!
@@ -59,7 +59,7 @@ impl World {
         }
     }
 
-    fn end_deployment(&mut self) {
+    pub(super) fn end_deployment(&mut self) {
         self.deployments.remaining.pop_front();
         self.schedule_deployment();
     }
@@ -152,7 +152,8 @@ impl World {
     }
 
     pub(super) fn on_switched(&mut self, deployment: usize) -> Result<(), Violation> {
-        if self.deployments.remaining.front().is_none_or(|next| next.number != deployment) {
+        let is_next = self.deployments.remaining.front().is_some_and(|next| next.number == deployment);
+        if !is_next || self.deployments.planned.is_none() {
             return Ok(());
         }
         // A version is stored in the broker.
@@ -177,7 +178,12 @@ impl World {
                 self.kill_between_turns(id)?;
             }
         }
-        self.end_deployment();
+
+        if self.editions.active().deployment.unclaimed.is_empty() {
+            self.end_deployment();
+        } else {
+            self.begin_claims();
+        }
         Ok(())
     }
 

@@ -100,6 +100,8 @@ pub enum Event {
     Switched {
         deployment: usize,
     },
+    /// The aggregates that have not claimed their new unique values are asked to.
+    ClaimsDue,
     ReplicaFailed(ReplicaFault),
     /// The replicas of a consumer have stored its waiting deliveries.
     Replicated,

@@ -16,6 +16,7 @@ pub mod batch_operators;
 pub mod broker;
 pub mod calls;
 mod causes;
+mod claims;
 pub mod clients;
 pub mod cluster;
 pub mod dead_letter_operators;
@@ -274,6 +275,7 @@ pub struct World {
     is_before_loss: bool,
     departure: departure::Stage,
     deployments: deployments::Deployments,
+    claims: claims::Claims,
     replicating: Option<replication::Replicating>,
     /// An outage keeps the broker down until then.
     broker_starts_after_ns: u64,
@@ -341,6 +343,7 @@ impl World {
             is_before_loss: plan.loss.is_some(),
             departure: departure::Stage::Over,
             deployments: deployments::Deployments::default(),
+            claims: claims::Claims::default(),
             replicating: None,
             broker_starts_after_ns: 0,
             disaster_state: plan.disaster.map(|(disaster, stream)| DisasterState {
@@ -481,6 +484,7 @@ impl World {
             Event::DepartureContinued => self.on_departure_continued()?,
             Event::SagasDeployed => self.on_sagas_deployed()?,
             Event::DeploymentPlanned => self.on_deployment_planned()?,
+            Event::ClaimsDue => self.on_claims_due()?,
             Event::Switched { deployment } => self.on_switched(deployment)?,
             Event::ReplicaFailed(fault) => self.on_replica_failed(fault)?,
             Event::Replicated => self.on_replicated(),

@@ -69,6 +69,8 @@ impl World {
 
     /// Sends the response of an aggregate node.
     pub(super) fn reply(&mut self, node: NodeId, request: RequestId, reply: Reply) -> Result<(), Violation> {
+        self.claims.on_responded(request, &reply);
+
         // If the machine was recovered meanwhile, nobody waits for the response.
         let Some((caller, command)) = self.requests.remove(&(node, request)) else { return Ok(()) };
         self.oracles.on_responded(&command, &reply)?;

@@ -1,7 +1,14 @@
 //! Changes that would give a wrong value to a call that waits, or to a run over rows, or would keep personal data.
 
 use super::{App, BTreeMap, FILES, OpenWork, Severity, SourceFile, app_with, messages, plan_with, work_of};
+use crate::effect::LedgerRow;
+use crate::plan::why_plan_is_needed;
 use crate::saga::queries::open_work::OpenEffects;
+use crate::wire::context::Context;
+use crate::wire::envelope::EffectCommand;
+use crate::{Table, Wall, WriteBatch};
+use cloudlysis_machine::store::memory::MemoryStore;
+use cloudlysis_machine::store::{Store, Txn};
 
 #[test]
 fn an_optional_field_of_an_effect_is_renamed_in_two_steps() {
@@ -108,4 +115,56 @@ fn an_effect_with_auto_migrate_must_not_read_earlier_payloads_in_another_way() {
     assert_eq!(errors(app("950", "", "auto_migrate: true")), "");
     let found = errors(app("9", " * 100", "auto_migrate: true"));
     assert!(found.contains("reads the payload of `book` in another way"), "{found}");
+
+    // A process that reads its folder finds the same, for an open instance and for a call that waits.
+    let is_refused = |store: &MemoryStore, next: App| {
+        why_plan_is_needed(store, &active, &next).expect("a store").is_some()
+    };
+    for store in [with_instance_of(&active), with_call_of(&active)] {
+        assert!(is_refused(&store, app("9", " * 100", "auto_migrate: true")));
+        assert!(!is_refused(&store, app("9", " * 100", "")));
+        assert!(!is_refused(&store, app("900", " * 100", "auto_migrate: true")));
+    }
+    assert!(!is_refused(&MemoryStore::default(), app("9", " * 100", "auto_migrate: true")));
+}
+
+fn store_with(rows: &[(Table, &str, &[u8])]) -> MemoryStore {
+    let mut batch = WriteBatch::default();
+    rows.iter().for_each(|(table, key, row)| batch.put(*table, key.as_bytes(), row));
+
+    let mut store = MemoryStore::default();
+    let mut txn = store.begin().expect("a transaction");
+    txn.apply(&batch).and_then(|()| txn.commit()).expect("a commit");
+    store
+}
+
+fn with_instance_of(app: &App) -> MemoryStore {
+    let saga = super::hold(app);
+    store_with(&[
+        (Table::SagaDefinition, &saga.hash, saga.canonical.as_bytes()),
+        (Table::Meta, &format!("saga_types:{}", saga.hash), saga.types.as_deref().expect("a pin").as_bytes()),
+        (Table::SagaPinned, &saga.hash, &1_u64.to_be_bytes()),
+    ])
+}
+
+fn with_call_of(app: &App) -> MemoryStore {
+    let (name, effect) = app.effects.first_key_value().expect("an effect");
+    let command = EffectCommand {
+        tenant: "acme".parse().expect("a tenant"),
+        effect: name.clone(),
+        command_id: "w-1".parse().expect("an id"),
+        payload: serde_json::json!({ "sum": 900 }),
+        saga: None,
+        can_be_undone: false,
+        maybe_called: false,
+        follows_read: false,
+        pin: super::hold(app).pin.of_effect(name),
+        timestamp: None,
+        context: Context::generate("w-1"),
+    };
+    store_with(&[
+        (Table::Meta, &format!("effect_definition:{}", effect.hash), effect.stored.as_bytes()),
+        (Table::Effect, "w-1", &LedgerRow::requested(&command, Wall::from_ms(0)).encode()),
+        (Table::EffectNeedsAttention, "w-1", b""),
+    ])
 }

@@ -3,8 +3,10 @@
 import { get, post } from "../api/http";
 import { withPayload } from "../api/json";
 import { SAGAS, type Instance } from "../api/types";
-import { REASON, type Action } from "../components/Action";
+import { REASON, type Action, type Field } from "../components/Action";
 import { count } from "../format";
+
+const FORCE: Field = { name: "force", label: "Even if its state or its steps may mean something else", kind: "switch" };
 
 interface Changed {
   status: string;
@@ -46,19 +48,21 @@ export function sagaActions({ tenant_id, saga, correlation, restarts }: Instance
   const send = (verb: string, body: object) => post<Changed>([...path, verb], body, target);
   const change = (verb: string, label: string, description: string, body: Record<string, number> = {}): Action => {
     const hasReason = verb !== "resume";
+    const mayForce = verb === "migrate";
     return {
       label,
       description,
       target,
       rights: [`saga.${verb}`],
-      fields: hasReason ? [REASON] : [],
+      fields: [...(hasReason ? [REASON] : []), ...(mayForce ? [FORCE] : [])],
       command: (value) => ({
         verb: `saga ${verb}`,
         arguments: [saga, correlation],
-        options: { ...body, reason: hasReason && value("reason") },
+        options: { ...body, force: mayForce && !!value("force"), reason: hasReason && value("reason") },
       }),
       run: async (value) => {
-        const { status, paused, changed } = await send(verb, hasReason ? { ...body, reason: value("reason") } : body);
+        const fields = mayForce && value("force") ? { ...body, force: true } : body;
+        const { status, paused, changed } = await send(verb, hasReason ? { ...fields, reason: value("reason") } : fields);
         return `${name} is ${paused ? "paused" : status}.${changed ? "" : " Nothing has changed."}`;
       },
     };

@@ -1328,6 +1328,9 @@ pub struct ChangeSagaRequest {
     pub key: ::core::option::Option<SagaKey>,
     #[prost(string, tag = "2")]
     pub reason: ::prost::alloc::string::String,
+    /// For `MigrateSaga`: also if the state or the steps of the instance may mean something else to the current definition.
+    #[prost(bool, tag = "3")]
+    pub force: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestartSagaRequest {

@@ -123,6 +123,19 @@ impl Definitions {
 }
 
 impl Pins {
+    /// Whether the payload of a call was written by other programs than the current ones.
+    #[must_use]
+    pub fn is_earlier(&self, call: &Call) -> bool {
+        call.pin.as_ref().is_some_and(|pin| !self.current.contains(pin))
+    }
+
+    /// The hash of the earlier definition that an effect keeps for its next attempt, if it does.
+    #[must_use]
+    pub fn kept_definition<'r>(&self, row: &'r LedgerRow, current: &EffectDef) -> Option<&'r String> {
+        let call = row.call.as_ref().filter(|call| row.has_begun() || !self.follows(call, current))?;
+        call.definition.as_ref().filter(|hash| **hash != current.hash)
+    }
+
     /// Whether a call uses the current definition, unless it is in doubt. A saga of an earlier release has given it no pin.
     #[must_use]
     pub fn follows(&self, call: &Call, current: &EffectDef) -> bool {
@@ -185,25 +198,24 @@ impl Effects {
     pub(super) fn definition_of(&self, row: &LedgerRow) -> Option<&Arc<EffectDef>> {
         let current = self.config.definitions.get(&row.effect)?;
         let Some(call) = &row.call else { return Some(current) };
-        let Some(hash) = &call.definition else {
+        if call.definition.is_none() {
             return (call.saga.is_none() || !current.has_renamed_field).then_some(current);
-        };
+        }
 
         // Injected faults: it follows the current definition, although it has begun, or although its pin is not current.
-        let injected = self.config.faults;
-        let always_follows = injected.has(match row.job {
-            Some(_) => faults::JOB_FOLLOWS_MANIFEST,
-            None => faults::EFFECT_FOLLOWS_MANIFEST,
+        let always_follows = self.config.faults.has(match (row.has_begun(), &row.job) {
+            (true, Some(_)) => faults::JOB_FOLLOWS_MANIFEST,
+            (true, None) => faults::EFFECT_FOLLOWS_MANIFEST,
+            (false, _) => faults::EFFECT_IGNORES_PIN,
         });
-        let follows = self.config.pins.follows(call, current) || injected.has(faults::EFFECT_IGNORES_PIN);
-        if *hash == current.hash || (follows && !row.has_begun()) || (always_follows && row.has_begun()) {
+        let Some(hash) = self.config.pins.kept_definition(row, current).filter(|_| !always_follows) else {
             return Some(current);
-        }
+        };
 
         // No worker can take a job of an effect that has no workers now.
         let earlier = self.definitions.earlier.get(hash)?;
         if earlier.worker().is_some() && current.worker().is_none() {
-            follows.then_some(current)
+            self.config.pins.follows(call, current).then_some(current)
         } else {
             Some(earlier)
         }

@@ -38,7 +38,11 @@ pub enum Verb {
         reason: Reason,
     },
     /// Its next attempt uses the current definition, although its request or its result may differ from earlier ones.
-    Migrate { reason: Reason },
+    Migrate {
+        /// Allows it although the current definition would misread a payload of an earlier version.
+        force: bool,
+        reason: Reason,
+    },
     /// The effect has ended.
     Settle {
         outcome: EffectOutcome,
@@ -56,7 +60,8 @@ impl Verb {
         match self {
             Self::Retry { may_repeat: false, .. } => "retry",
             Self::Retry { may_repeat: true, .. } => "retry, though it may repeat",
-            Self::Migrate { .. } => "migrate",
+            Self::Migrate { force: false, .. } => "migrate",
+            Self::Migrate { force: true, .. } => "migrate by force",
             Self::Settle { outcome: EffectOutcome::Succeeded, .. } => "settle as succeeded",
             Self::Settle { outcome: EffectOutcome::Failed, .. } => "settle as failed",
         }
@@ -65,7 +70,7 @@ impl Verb {
     #[must_use]
     pub const fn reason(&self) -> &Reason {
         match self {
-            Self::Retry { reason, .. } | Self::Migrate { reason } | Self::Settle { reason, .. } => reason,
+            Self::Retry { reason, .. } | Self::Migrate { reason, .. } | Self::Settle { reason, .. } => reason,
         }
     }
 }
@@ -171,7 +176,7 @@ impl Effects {
 
         let result = match verb {
             Verb::Retry { may_repeat, reason } => self.retry(now, entry, *may_repeat, reason, dry_run, cx),
-            Verb::Migrate { .. } => self.migrate(entry, dry_run, cx),
+            Verb::Migrate { force, .. } => self.migrate(entry, *force, dry_run, cx),
             Verb::Settle { outcome, payload, reason } => {
                 match self.respond_without_settling(&entry, *outcome, payload) {
                     Some(response) => response,
@@ -270,7 +275,13 @@ impl Effects {
         Ok(true)
     }
 
-    fn migrate<I>(&mut self, mut entry: Entry, dry_run: bool, cx: &mut Cx<'_, I, Output>) -> CommandResult {
+    fn migrate<I>(
+        &mut self,
+        mut entry: Entry,
+        force: bool,
+        dry_run: bool,
+        cx: &mut Cx<'_, I, Output>,
+    ) -> CommandResult {
         let effect = entry.row.effect.clone();
         if matches!(entry.row.phase, Phase::Settled { .. }) {
             return finished(&entry.command_id);
@@ -288,8 +299,16 @@ impl Effects {
             ));
         }
 
-        let reads_otherwise =
-            self.definition_of(&entry.row).is_none_or(|own| own.reading() != current.reading());
+        let own = self.definition_of(&entry.row);
+        let reads_otherwise = own.is_none_or(|own| own.reading() != current.reading());
+        let has_earlier_pin = entry.row.call.as_ref().is_some_and(|call| self.config.pins.is_earlier(call));
+        if own.is_some() && reads_otherwise && has_earlier_pin && !force {
+            return conflict(format!(
+                "an earlier version has written the payload, and `{effect}` now reads it in another way, so the service could \
+                 get another amount: use `--force` if the current definition suits the payload in `effect show`"
+            ));
+        }
+
         let warning = reads_otherwise.then(|| {
             "the current definition may read the payload in another way: check the request with `effect show`".to_owned()
         });

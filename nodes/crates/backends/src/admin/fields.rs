@@ -3,6 +3,7 @@
 use super::messages::effects::outcome_name;
 use cloudlysis_core::Wall;
 use cloudlysis_core::operator::Reason;
+use cloudlysis_core::saga;
 use cloudlysis_core::wire::envelope::EffectOutcome;
 use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_process::admin_error::AdminError;
@@ -107,4 +108,10 @@ mod tests {
         assert_eq!(deadline(Some(5), default, 5), Ok(Duration::from_millis(5)));
         assert!(deadline(Some(6), default, 5).is_err());
     }
+}
+
+/// The verb that migrates an instance. The history and the log have its reason, so that says if the checks were skipped.
+pub(super) fn migration(given: Reason, force: bool) -> Result<saga::Verb, AdminError> {
+    let reason = if force { reason(&format!("forced: {}", given.as_str()))? } else { given };
+    Ok(saga::Verb::Migrate { reason, force })
 }

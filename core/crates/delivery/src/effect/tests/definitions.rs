@@ -1,6 +1,6 @@
 //! Which definition an effect uses after its manifest has changed.
 
-use super::operate::{operator_input, retry};
+use super::operate::{is_conflict, operate, operator_input, retry};
 use super::{
     Config, LIMITS, Limits, Output, TestRunner, charge, config, harness, key, no_response, not_sent, only,
     received,
@@ -23,11 +23,11 @@ fn roomy() -> Config {
     Config { limits: Limits { in_flight_max: 3, ..LIMITS }, ..config() }
 }
 
-/// The same store with another URL for the charge. Only the pin `kept` stays current.
-fn deploy(harness: Harness<TestRunner>, more: &str) -> Harness<TestRunner> {
+/// The same store with an edit in the manifest of the charge. Only the pin `kept` stays current.
+fn deploy(harness: Harness<TestRunner>, (from, to): (&str, &str), more: &str) -> Harness<TestRunner> {
     let path = "effects/charge_card.yaml";
     let manifest = shop_files().into_iter().find(|file| file.path == path).expect("a file").text;
-    let definitions = shop_with(&[(path, &(manifest.replace("/charges", "/other") + more))]).effects;
+    let definitions = shop_with(&[(path, &(manifest.replace(from, to) + more))]).effects;
     let pins = Pins { current: ["kept".to_owned()].into(), ..Pins::default() };
     Harness::with(harness.store, Config { definitions, pins, ..roomy() })
 }
@@ -39,7 +39,7 @@ fn unchanged_requests(more: &str) -> [bool; 3] {
         .map(|(id, pin)| only(harness.turn([received(pinned(id, pin))])));
     harness.turn([no_response(&first[0]), not_sent(&first[1], false), not_sent(&first[2], false)]);
 
-    let mut harness = deploy(harness, more);
+    let mut harness = deploy(harness, ("/charges", "/other"), more);
     let mut calls = [harness.run_due_timers(), harness.advance(1_000)].concat();
     first.map(|first| {
         let at = calls.iter().position(|call| key(call) == key(&first)).expect("a call");
@@ -70,7 +70,27 @@ fn a_call_whose_definition_is_unknown_is_parked_until_it_is_migrated() {
         assert_eq!(harness.turn([operator_input("w-1", retry(false))]), []);
 
         let reason = Reason::parse("the current one is right").expect("a reason");
-        harness.turn([operator_input("w-1", Verb::Migrate { reason })]);
+        harness.turn([operator_input("w-1", Verb::Migrate { force: false, reason })]);
         only(harness.turn([operator_input("w-1", retry(false))]));
     }
+}
+
+#[test]
+fn a_migration_needs_force_if_the_payload_was_written_and_is_read_in_another_way() {
+    let is_refused = |pin, edit, force| {
+        let mut harness = Harness::new(roomy());
+        let call = only(harness.turn([received(pinned("w-1", pin))]));
+        harness.turn([no_response(&call)]);
+
+        let reason = Reason::parse("because").expect("a reason");
+        let (response, _) = operate(&mut deploy(harness, edit, ""), "w-1", Verb::Migrate { force, reason });
+        assert!(is_conflict(&response, "--force") || response.as_ref().is_ok_and(|effect| effect.changed));
+        response.is_err()
+    };
+    let in_euros = ("payload.cents", "payload.cents * 100");
+
+    assert!(is_refused("replaced", in_euros, false));
+    assert!(!is_refused("replaced", in_euros, true));
+    assert!(!is_refused("kept", in_euros, false));
+    assert!(!is_refused("replaced", ("/charges", "/other"), false));
 }

@@ -28,7 +28,7 @@ pub(super) fn operator_input(id: &str, verb: Verb) -> Input {
 }
 
 /// Carries out an operator action. Returns its result and the calls that start.
-fn operate(
+pub(super) fn operate(
     harness: &mut Harness<TestRunner>,
     id: &str,
     verb: Verb,
@@ -45,7 +45,7 @@ fn changed(response: &Result<EffectAfterCommand, Refusal>) -> bool {
     response.as_ref().expect("done").changed
 }
 
-fn is_conflict(response: &Result<EffectAfterCommand, Refusal>, hint: &str) -> bool {
+pub(super) fn is_conflict(response: &Result<EffectAfterCommand, Refusal>, hint: &str) -> bool {
     matches!(response, Err(Refusal::Conflict { detail }) if detail.contains(hint))
 }
 

@@ -22,6 +22,7 @@ type Inputs<'i> = Vec<(Vec<&'i str>, Place)>;
 struct Builder<'w> {
     writes: &'w mut Vec<Write>,
     owner: Owner,
+    keys: Vec<String>,
     origin: Origin,
     program: Option<ProgramName>,
 }
@@ -76,7 +77,13 @@ fn kinds_of(of: &Type) -> String {
 
 impl<'w> Builder<'w> {
     fn new(writes: &'w mut Vec<Write>, kind: &'static str, name: &Name) -> Self {
-        Self { writes, owner: Owner { kind, name: name.clone() }, origin: Origin::Program, program: None }
+        let owner = Owner { kind, name: name.clone() };
+        Self { writes, owner, keys: Vec::new(), origin: Origin::Program, program: None }
+    }
+
+    /// Says under which keys of the manifest the next writes are.
+    fn enter(&mut self, section: &str, key: impl ToString) {
+        self.keys = vec![section.to_owned(), key.to_string()];
     }
 
     fn add(&mut self, place: &Place, assignment: Assignment, inputs: &Inputs<'_>) {
@@ -103,6 +110,7 @@ impl<'w> Builder<'w> {
             copies_except,
             origin: self.origin.clone(),
             owner: self.owner.clone(),
+            keys: self.keys.clone(),
             program: self.program.clone(),
         });
     }
@@ -173,11 +181,13 @@ impl<'w> Builder<'w> {
 
         let event_of = |event: &Name| Place::Of(Subject::Event(def.name.clone(), event.clone()));
         for (event, program) in &def.events {
+            self.enter("events", event);
             let inputs = vec![(vec!["state"], state.clone()), (vec!["event", "payload"], event_of(event))];
             self.add_fold(program, &state, &inputs);
         }
 
         for (command, program) in &def.commands {
+            self.enter("commands", command);
             let payload = Place::Of(Subject::Command(def.name.clone(), command.clone()));
             let inputs = vec![(vec!["state"], state.clone()), (vec!["command", "payload"], payload)];
             self.add_outputs(program.outputs(), &inputs, |target| match target {
@@ -187,11 +197,13 @@ impl<'w> Builder<'w> {
             });
         }
         for (command, schema) in &def.schemas.commands {
+            self.enter("schemas", "commands");
             self.add_schema(Subject::Command(def.name.clone(), command.clone()), schema);
         }
 
         self.origin = Origin::Upcast;
         for (event, upcast) in &def.upcasts {
+            self.enter("events", event);
             let inputs = vec![(vec!["event", "payload"], Place::Stored(def.name.clone(), event.clone()))];
             self.add_fold(upcast.program(), &event_of(event), &inputs);
         }
@@ -203,6 +215,7 @@ impl<'w> Builder<'w> {
 
         let row = Place::Of(row);
         for ((aggregate, event), source) in &def.on {
+            self.enter("on", format_args!("{aggregate}.{event}"));
             let payload = Place::Of(Subject::Event(aggregate.clone(), event.clone()));
             let mut inputs = vec![(vec!["view"], row.clone()), (vec!["event", "payload"], payload)];
 
@@ -256,10 +269,12 @@ impl<'w> Builder<'w> {
 
     fn saga(&mut self, def: &SagaDef) {
         for (signal, schema) in &def.schemas.signals {
+            self.enter("schemas", "signals");
             self.add_schema(Subject::Signal(def.name.clone(), signal.clone()), schema);
         }
 
         for (step, kind) in def.steps() {
+            self.keys.clear();
             let receiver = match kind.clone() {
                 WorkKind::Command { aggregate, command } => Subject::Command(aggregate, command),
                 WorkKind::Effect { effect } => Subject::Call(effect),
@@ -270,21 +285,25 @@ impl<'w> Builder<'w> {
         }
 
         for ((aggregate, event), id) in &def.correlate {
+            self.enter("correlate", format_args!("{aggregate}.{event}"));
             self.program = Some(ProgramName::Correlate(aggregate.clone(), event.clone()));
             let payload = Place::Of(Subject::Event(aggregate.clone(), event.clone()));
             self.add_uses([id.assignment()], &vec![(vec!["event", "payload"], payload)]);
         }
         for (trigger, program) in &def.on_event {
+            self.enter("on_event", trigger);
             self.program = Some(ProgramName::Reaction(trigger.clone()));
             self.saga_program(def, program, Some(trigger));
         }
         for (step, program) in &def.compensation {
+            self.enter("compensation", step);
             self.program = Some(ProgramName::Compensation(step.clone()));
             let done =
                 def.outcomes_of(step).map(|(outcome, _)| Trigger::Work { work: step.clone(), outcome });
             self.saga_program(def, program, done.as_ref());
         }
         for (step, rows) in &def.for_rows {
+            self.keys.clear();
             self.program = Some(ProgramName::ForRows(step.clone()));
             self.for_rows(Place::Step(def.name.clone(), step.clone()), rows);
         }

@@ -8,7 +8,7 @@
 //! | are removed, and another field is added | | [`Change::Renamed`] |
 //! | are removed | | [`Change::Removed`] |
 
-use super::{Edge, Edges, Flow, Origin, Owner, Place, Reach, UNNAMED, Write, fingerprint};
+use super::{Edge, Edges, Flow, Origin, Owner, Place, Reach, Site, UNNAMED, Write, fingerprint};
 use crate::manifest::types::{ProgramName, Subject};
 use crate::manifest::{App, EventNames, ProjectionDef, SagaDef};
 use cloudlysis_machine::CollectTree;
@@ -29,8 +29,12 @@ pub struct ChangedField {
     /// `None` if one expression gives the whole value.
     pub field: Option<String>,
     pub change: Change,
-    /// A manifest of the next version that would misread the earlier values. There is none if a new upcast converts them.
-    pub misread_by: Option<Owner>,
+    /// A program of the next version that has a new expression for the field.
+    pub rewritten_by: Option<Site>,
+    /// A program of the next version that would misread the earlier values. There is none if a new upcast converts them.
+    pub misread_by: Option<Site>,
+    /// A hash of the expressions that differ. It tells this change from another one of the same field.
+    pub edits: String,
     /// The manifests that have replaced an expression which reads the field itself.
     pub rereaders: BTreeSet<Owner>,
     place: Place,
@@ -196,7 +200,9 @@ impl<'f> Shared<'f> {
             subject: self.places[0].subject()?.clone(),
             field: field.map(str::to_owned),
             change,
+            rewritten_by: None,
             misread_by: None,
+            edits: String::new(),
             rereaders: BTreeSet::new(),
             place: self.places[0].clone(),
         })
@@ -213,19 +219,27 @@ impl<'f> Shared<'f> {
         let changed_readers = Vec::from_iter(readers[0].symmetric_difference(&readers[1]));
         // In a cycle, such as that of a balance, one expression is both before and after the field.
         let changed_writers = Vec::from_iter(writers[0].symmetric_difference(&writers[1]));
-        let edits: BTreeSet<_> =
+        let edited: BTreeSet<_> =
             changed_writers.iter().chain(&changed_readers).map(|edge| self.target_of(edge)).collect_tree();
-        if !readers[0].is_empty() && (changed_readers.is_empty() || edits.len() == 1) {
+        if !readers[0].is_empty() && (changed_readers.is_empty() || edited.len() == 1) {
             return None;
         }
 
         let is_converted = field.is_some_and(|field| self.has_new_upcast(field, field));
         let new_reader = readers[1].difference(&readers[0]).next().filter(|_| !is_converted);
+        let edits = [&writers, &readers].map(|[before, after]| [before - after, after - before]);
         Some(ChangedField {
-            misread_by: new_reader.map(|edge| edge.owner.clone()),
+            rewritten_by: writers[1].difference(&writers[0]).next().map(|edge| self.site_of(edge)),
+            misread_by: new_reader.map(|edge| self.site_of(edge)),
+            edits: edits.as_flattened().iter().map(fingerprint).collect(),
             rereaders: self.rereaders(&readers),
             ..self.changed(field, Change::Rewritten)?
         })
+    }
+
+    /// The program of an edge of the next version.
+    fn site_of(&self, edge: &Edge<'f>) -> Site {
+        self.flows[1].site_of(edge, self.places[1])
     }
 
     fn target_of(&self, edge: &Edge<'f>) -> (&'f Place, Option<String>) {
@@ -253,7 +267,7 @@ impl<'f> Shared<'f> {
 
         let new_reader = self.readers(1, Some(to)).pop_first().filter(|_| converted.is_none());
         Some(ChangedField {
-            misread_by: new_reader.map(|edge| edge.owner.clone()),
+            misread_by: new_reader.map(|edge| self.site_of(&edge)),
             ..self.changed(Some(field), Change::Renamed { to: (*to).to_owned() })?
         })
     }

@@ -44,6 +44,14 @@ pub struct Owner {
     pub name: Name,
 }
 
+/// A program in a manifest.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Site {
+    pub owner: Owner,
+    /// The keys that lead to it, such as `commands` and `place`. There are none if the manifest has only one.
+    pub keys: Vec<String>,
+}
+
 /// Without a name, it stands for all fields of its place.
 type Field = (Place, Option<String>);
 
@@ -64,6 +72,8 @@ struct Write {
     copies_except: Option<BTreeSet<String>>,
     origin: Origin,
     owner: Owner,
+    /// See [`Site::keys`].
+    keys: Vec<String>,
     /// Set for sagas.
     program: Option<ProgramName>,
 }
@@ -156,6 +166,15 @@ impl fmt::Display for Owner {
     }
 }
 
+impl fmt::Display for Site {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.keys.is_empty() {
+            write!(f, "`{}` of ", self.keys.join(": "))?;
+        }
+        self.owner.fmt(f)
+    }
+}
+
 fn overlap(one: Option<&String>, other: Option<&String>) -> bool {
     one.zip(other).is_none_or(|(one, other)| one == other)
 }
@@ -213,6 +232,14 @@ impl Flow {
 
     fn writes_from(&self, place: &Place) -> Vec<&Write> {
         self.lookup(place, |flow| &flow.by_input)
+    }
+
+    /// The program of an edge. `start` is the place at which its search has begun.
+    fn site_of(&self, edge: &Edge<'_>, start: &Place) -> Site {
+        let is_same =
+            |write: &&Write| write.owner == *edge.owner && write.edge(edge.field.as_ref()).code == edge.code;
+        let write = self.writes_to(edge.place.unwrap_or(start)).into_iter().find(is_same);
+        Site { owner: edge.owner.clone(), keys: write.map(|write| write.keys.clone()).unwrap_or_default() }
     }
 
     /// The expressions from which a field gets its value. Of a shared input, only the schema and the upcast are always included.

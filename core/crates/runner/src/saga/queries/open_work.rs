@@ -10,11 +10,11 @@ use crate::saga::definitions::{text, types_key, user_count};
 use crate::saga::transition::Transition;
 use crate::saga::{Instance, InstanceKey, MigrationObstacle, Settings, waiting_pins};
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters, KeyFilter, Subject};
-use cloudlysis_delivery::effect::{self, Call, LedgerRow, Pins};
+use cloudlysis_delivery::effect::{self, LedgerRow, Pins};
 use cloudlysis_delivery::outbox;
 use cloudlysis_machine::wire::envelope::JobCancellation;
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
-use cloudlysis_machine::{CollectTree, Now, ReadTxn, Result, Table};
+use cloudlysis_machine::{CollectTree, Now, ReadTxn, Result, Table, Wall};
 use cloudlysis_manifest::manifest::{App, EffectDef, Pin, Review, SagaDef};
 use cloudlysis_manifest::program::{GAS_MAX_DEFAULT, Gas, Natives};
 use serde::{Deserialize, Serialize};
@@ -117,6 +117,15 @@ impl OpenWork {
     /// Reads the work of a partition. With `next`, it tries the migrations of its sagas with `auto_migrate`.
     pub fn read(txn: &dyn ReadTxn, next: Option<&App>, now: Now) -> Result<Self> {
         let Some(next) = next else { return Self::definitions_in(txn) };
+
+        let mut work = Self::with_effects(txn, next)?;
+        work.count_holding(txn)?;
+        work.try_migrations(txn, next, now)?;
+        Ok(work)
+    }
+
+    /// Reads the definitions in use, and what `next` means for the effects that are not settled.
+    pub fn with_effects(txn: &dyn ReadTxn, next: &App) -> Result<Self> {
         let pins = Pins { current: next.pins(), ..Pins::default() };
         let mut work = Self::needed_beside(&pins.current, txn)?;
 
@@ -130,9 +139,7 @@ impl OpenWork {
 
         let mut outdated = BTreeMap::<String, u64>::new();
         let mut count = |row: LedgerRow| {
-            let has_earlier_pin =
-                |call: &&Call| call.pin.as_ref().is_some_and(|pin| !pins.current.contains(pin));
-            let call = row.call.as_ref().filter(has_earlier_pin).filter(|_| !row.has_begun());
+            let call = row.call.as_ref().filter(|call| pins.is_earlier(call) && !row.has_begun());
             if let Some(hash) = call.and_then(|call| call.definition.clone()) {
                 *outdated.entry(hash).or_default() += 1;
             }
@@ -143,14 +150,13 @@ impl OpenWork {
             if let Some(command) = entry.body.effect_command()
                 && !JobCancellation::has_id(&command.command_id)
             {
-                count(LedgerRow::requested(&command, now.wall));
+                // Its time is not read.
+                count(LedgerRow::requested(&command, Wall::from_ms(0)));
             }
         })?;
 
         work.check_kept_effects(&kept, next, txn)?;
         work.count_reread(&outdated, next, txn)?;
-        work.count_holding(txn)?;
-        work.try_migrations(txn, next, now)?;
         Ok(work)
     }
 

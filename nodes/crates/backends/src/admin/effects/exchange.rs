@@ -92,8 +92,7 @@ fn definition_of(txn: &dyn ReadTxn, app: &App, row: &LedgerRow) -> Result<Option
     let Some(current) = app.effects.get(&row.effect) else { return Ok(None) };
     let pins = Pins { current: app.pins(), ..Pins::default() };
 
-    let kept = row.call.as_ref().filter(|call| row.has_begun() || !pins.follows(call, current));
-    match kept.and_then(|call| call.definition.as_ref()).filter(|hash| **hash != current.hash) {
+    match pins.kept_definition(row, current) {
         Some(hash) => Ok(stored_definition(hash, txn)?.map(Arc::new)),
         None => Ok(Some(Arc::clone(current))),
     }

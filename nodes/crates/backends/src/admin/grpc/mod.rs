@@ -111,7 +111,6 @@ async fn call_runner(admin: &Admin, method: &str, request: Request<Bytes>) -> Re
     let pause = |reason| SagaVerb::Pause { reason };
     let cancel = |reason| SagaVerb::Cancel { reason };
     let kill = |reason| SagaVerb::Kill { reason };
-    let migrate = |reason| SagaVerb::Migrate { reason, force: false };
 
     match method {
         "ListSagas" => encode(sagas::list(admin.sagas()?, decode(request)?).await),
@@ -127,7 +126,7 @@ async fn call_runner(admin: &Admin, method: &str, request: Request<Bytes>) -> Re
         "ResumeSaga" => encode(sagas::resume(admin.sagas()?, decode(request)?).await),
         "CancelSaga" => encode(sagas::change(admin.sagas()?, decode(request)?, cancel).await),
         "KillSaga" => encode(sagas::change(admin.sagas()?, decode(request)?, kill).await),
-        "MigrateSaga" => encode(sagas::change(admin.sagas()?, decode(request)?, migrate).await),
+        "MigrateSaga" => encode(sagas::migrate(admin.sagas()?, decode(request)?).await),
         "RestartSaga" => encode(sagas::restart(admin.sagas()?, decode(request)?).await),
         "ReplaySaga" => encode(sagas::replay(admin.sagas()?, decode(request)?).await),
 

@@ -263,8 +263,19 @@ pub(super) async fn change(
     request: wire::ChangeSagaRequest,
     verb: fn(Reason) -> Verb,
 ) -> Result<wire::ChangeSagaResponse, AdminError> {
-    let wire::ChangeSagaRequest { key: saga_key, reason } = request;
+    let wire::ChangeSagaRequest { key: saga_key, reason, force } = request;
+    if force {
+        return Err(AdminError::invalid("force", "only `MigrateSaga` has this field"));
+    }
     apply_verb(sagas, key(saga_key)?, verb(fields::reason(&reason)?)).await
+}
+
+pub(super) async fn migrate(
+    sagas: &Sagas,
+    request: wire::ChangeSagaRequest,
+) -> Result<wire::ChangeSagaResponse, AdminError> {
+    let wire::ChangeSagaRequest { key: saga_key, reason, force } = request;
+    apply_verb(sagas, key(saga_key)?, fields::migration(fields::reason(&reason)?, force)?).await
 }
 
 pub(super) async fn restart(

@@ -103,12 +103,12 @@ pub(super) async fn show(effects: Effects, request: Request) -> Result<Sorted<Ef
 
 /// The operation that `name`, the last segment of the path, asks for. Its arguments are in the body.
 fn verb(name: &str, request: &Request) -> Result<Verb, AdminError> {
-    let OperationBody { reason, may_repeat, outcome, payload } = request.body()?;
+    let OperationBody { reason, may_repeat, force, outcome, payload } = request.body()?;
     let reason = || fields::reason(&reason);
 
     match Object::Effect.operation(name) {
         Some(Operation::EffectRetry) => Ok(Verb::Retry { may_repeat, reason: reason()? }),
-        Some(Operation::EffectMigrate) => Ok(Verb::Migrate { reason: reason()? }),
+        Some(Operation::EffectMigrate) => Ok(Verb::Migrate { force, reason: reason()? }),
         Some(Operation::EffectSettle) => {
             let outcome = fields::outcome(outcome.as_deref())?;
             Ok(Verb::Settle { outcome, payload: payload.unwrap_or_else(|| json!({})), reason: reason()? })

@@ -61,7 +61,7 @@
 //!                                                    effects; the stage is open, parked (needs attention) or settled
 //! GET  /admin/runner/effects/ledger/ID               one effect
 //! POST /admin/runner/effects/ledger/ID/retry         {"reason", "may_repeat"?}
-//! POST /admin/runner/effects/ledger/ID/migrate       {"reason"}
+//! POST /admin/runner/effects/ledger/ID/migrate       {"reason", "force"?}
 //! POST /admin/runner/effects/ledger/ID/settle        {"reason", "outcome", "payload"?}
 //!
 //! Schedules

@@ -117,17 +117,12 @@ fn verb(name: &str, request: &Request) -> Result<Verb, AdminError> {
     let required_reason = || fields::reason(reason.as_deref().unwrap_or_default());
 
     match Object::Saga.operation(name) {
-        // The history and the log have the reason, so it says that the checks were skipped.
-        Some(Operation::SagaMigrate) if force => Ok(Verb::Migrate {
-            reason: fields::reason(&format!("forced: {}", required_reason()?.as_str()))?,
-            force,
-        }),
+        Some(Operation::SagaMigrate) => fields::migration(required_reason()?, force),
         _ if force => Err(AdminError::invalid("force", "only `migrate` has this field")),
         Some(Operation::SagaPause) => Ok(Verb::Pause { reason: required_reason()? }),
         Some(Operation::SagaResume) => Ok(Verb::Resume),
         Some(Operation::SagaCancel) => Ok(Verb::Cancel { reason: required_reason()? }),
         Some(Operation::SagaKill) => Ok(Verb::Kill { reason: required_reason()? }),
-        Some(Operation::SagaMigrate) => Ok(Verb::Migrate { reason: required_reason()?, force }),
         Some(Operation::SagaRetry) => Ok(Verb::Retry { reason: required_reason()? }),
         Some(_) | None => {
             Err(unknown_verb(name, "an operator can pause, resume, cancel, kill, restart, migrate and retry"))

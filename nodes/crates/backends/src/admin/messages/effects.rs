@@ -131,6 +131,9 @@ pub struct OperationBody {
     /// For `retry`: also if the effect may have been carried out, and the manifest says at most once.
     #[serde(default)]
     pub may_repeat: bool,
+    /// For `migrate`: also if the current definition reads the payload of an earlier version in another way.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
     /// For `settle`: an [`outcome_name`].
     #[serde(default)]
     pub outcome: Option<String>,
