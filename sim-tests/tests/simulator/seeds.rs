@@ -45,6 +45,8 @@ fn worlds_that_have_found_rare_faults_hold() {
         (Scenario::Calm, 207),
         // An event reaches an instance of a renamed saga, and waits through the rollback.
         (Scenario::Disaster, 615_940),
+        // A message of a saga is deferred when a result from before a new `correlate` is asked for.
+        (Scenario::Cluster, 702_068),
         // A restored runner lacks the effect of a version that was rolled back.
         (Scenario::Disaster, 1_000_033),
         // An event of the backlog arrives after a later signal.

@@ -68,7 +68,11 @@ pub(crate) fn store(definitions: &Definitions, txn: &dyn ReadTxn, out: &mut Writ
 
 /// The definitions with other rules than the current one, newest first. One whose native programs are gone is left out.
 pub(super) fn read(current: &SagaDef, natives: &Natives, txn: &dyn ReadTxn) -> Result<Vec<SagaDef>> {
+    // Most sagas have never had other rules, and clients poll for results.
     let own = key(current);
+    if Table::Meta.keys(txn, &prefix(&current.name), 2)?.iter().all(|key| *key == own) {
+        return Ok(Vec::new());
+    }
     let others = rows(&current.name, txn)?.into_iter().filter(|(key, _)| *key != own);
 
     let compile = |(_, row): (_, Row)| {

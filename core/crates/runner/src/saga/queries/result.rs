@@ -68,7 +68,7 @@ pub fn of_command(
     stream_seq: u64,
 ) -> Result<(Option<EntityId>, Progress)> {
     let mut found = by_rules_of(txn, saga, message, stream_seq)?;
-    if !matches!(found, (_, Progress::NotStarted | Progress::Expired)) {
+    if matches!(found, (_, Progress::Started { .. })) {
         return Ok(found);
     }
 
@@ -76,8 +76,10 @@ pub fn of_command(
     for earlier in earlier_starts::read(saga, natives, txn)? {
         match by_rules_of(txn, &earlier, message, stream_seq)? {
             started @ (_, Progress::Started { .. }) => return Ok(started),
-            expired @ (_, Progress::Expired) => found = expired,
-            (_, Progress::Pending | Progress::NotStarted) => {}
+            (_, Progress::NotStarted) => {}
+            _ if found.1 == Progress::Pending => {}
+            // A waiting event keeps its pin, so it can still start an instance by these rules.
+            other @ (_, Progress::Expired | Progress::Pending) => found = other,
         }
     }
     Ok(found)
