@@ -18,6 +18,7 @@ use super::operators::PendingRequest;
 use super::operators::reason;
 use super::{MS, World};
 use crate::generated::manifests::MOVING_INBOX;
+use crate::generated::payments::PAY;
 use crate::oracles::Violation;
 use crate::oracles::end::COUNT_EFFECT;
 use cloudlysis_core::effect::operate::{Operation as EffectOperation, Verb};
@@ -28,7 +29,7 @@ use cloudlysis_core::runner::operate::{Operation, OperationResult};
 use cloudlysis_core::runner::{Input, Runner};
 use cloudlysis_core::wire::envelope::EffectOutcome;
 use cloudlysis_core::{ReadTxn, Table};
-use cloudlysis_io_sim::services::Known;
+use cloudlysis_io_sim::services::{Execution, Known, Service};
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -100,7 +101,8 @@ impl World {
         }
 
         let (tenant, command_id) = keys::parse_effect(key)?;
-        let idempotency_key = format!("{}:{}", tenant.token(), command_id.token());
+        let idempotency_key =
+            self.earlier_key_of(&row).unwrap_or_else(|| format!("{}:{}", tenant.token(), command_id.token()));
         let settle = |outcome, payload| Verb::Settle { outcome, payload, reason: reason() };
         let may_repeat = self.is_retry_refused(&row);
         let has_no_address = row.call.as_ref().is_some_and(|call| call.payload["inbox"] == MOVING_INBOX);
@@ -121,6 +123,14 @@ impl World {
             }
         };
         Some(EffectOperation { tenant, command_id, verb })
+    }
+
+    /// The key under which the service has charged a bill, if the runner says that the call may have had another one.
+    fn earlier_key_of(&self, row: &LedgerRow) -> Option<String> {
+        let call = row.call.as_ref().filter(|call| call.follows_read && row.effect.as_str() == PAY)?;
+        let is_of_bill =
+            |done: &&Execution| done.service == Service::Charge && call.payload["order"] == done.order;
+        self.services.executions().iter().find(is_of_bill).map(|done| done.key.clone())
     }
 
     /// Whether `effect ls` says that a retry needs `may_repeat`.

@@ -298,7 +298,8 @@ impl LedgerRow {
         }
         if self.intervention.is_none() && self.call.as_ref().is_some_and(|call| call.follows_read) {
             return Some(
-                "may be a new call, because its saga has read a value again or may have ended before the disk was lost",
+                "may be a new call, because its saga has read a value again or may have ended before the disk was lost, or a \
+                 deployment has given it another key: ask the service about the order",
             );
         }
 

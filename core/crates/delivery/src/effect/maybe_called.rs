@@ -26,7 +26,8 @@ use cloudlysis_machine::wire::id::{CommandId, TenantId};
 
 /// Reason for manual action: the effect may have been called before the store was lost.
 const MAYBE_CALLED: &str = "needs a decision: it may have been called before the disk was lost";
-const MAYBE_NEW: &str = ", or it is new because its saga decides otherwise than before";
+const MAYBE_NEW: &str =
+    ", possibly under another key, or it is new because its saga decides otherwise than before";
 
 /// What the ledger says about an effect that may have been called.
 #[derive(Clone, PartialEq, Debug)]
