@@ -10,12 +10,11 @@ use super::histories::{History, StoredEvent, fold, input_of, project};
 use super::parts::with_new_unique_values;
 use super::places::Place;
 use super::shapes::{self, Shapes};
-use super::texts::Texts;
 use super::values::{self, ReplacedStrings};
 use super::{Finding, Section, Severity};
 use crate::CollectTree;
 use crate::cel::Shape;
-use crate::manifest::{AggregateDef, App, ProjectionDef, Subject, UniqueValue};
+use crate::manifest::{AggregateDef, App, ChangedInputs, EventField, ProjectionDef, Subject, UniqueValue};
 use crate::program::GAS_MAX_DEFAULT;
 use crate::wire::envelope::EventMessage;
 use crate::wire::id::{EntityId, Name, TenantId};
@@ -45,8 +44,7 @@ pub(super) struct EventChecks<'a> {
     unique: BTreeSet<(TenantId, EntityId)>,
     with_new_unique_values: BTreeSet<Name>,
     replaced: ReplacedStrings,
-    /// By aggregate type: see [`values::new_inputs`].
-    new_inputs: BTreeMap<Name, BTreeMap<Name, Texts>>,
+    inputs: ChangedInputs,
 }
 
 impl<'a> EventChecks<'a> {
@@ -62,7 +60,7 @@ impl<'a> EventChecks<'a> {
             unique: BTreeSet::new(),
             with_new_unique_values: with_new_unique_values(active, next),
             replaced: forms.types().next().map(|_| ReplacedStrings::of([active, next])).unwrap_or_default(),
-            new_inputs: BTreeMap::new(),
+            inputs: active.changed_inputs(next),
         }
     }
 
@@ -129,7 +127,7 @@ impl<'a> EventChecks<'a> {
                 };
                 self.add(format!("{text:.160}"), finding, *seq, (form.clone(), count));
             }
-            for finding in self.check_defaults(message, nth, name) {
+            for finding in self.check_inputs(message, nth, name) {
                 let place = || Place::of(next, "aggregate", aggregate, &["events", name.as_str()]);
                 self.add(finding.id.clone(), || finding.at(place()), *seq, (form.clone(), count));
             }
@@ -137,27 +135,35 @@ impl<'a> EventChecks<'a> {
     }
 
     /// `name` is that of the event in the next application.
-    fn check_defaults(&mut self, message: &EventMessage, nth: usize, name: &Name) -> Vec<Finding> {
+    fn check_inputs(&self, message: &EventMessage, nth: usize, name: &Name) -> Vec<Finding> {
         let aggregate = &message.aggregate;
         let Ok(input) = input_of(&self.next.aggregates[aggregate], message, nth, name) else {
             return Vec::new();
         };
-        let payload = &input["payload"];
+        let own = |fields: &BTreeSet<EventField>, is_stored: bool| {
+            let of_event = fields.iter().filter(|field| (&field.0, &field.1) == (aggregate, name));
+            let fields = of_event.map(|(.., field)| field.clone());
+            Vec::from_iter(fields.filter(|field| input["payload"].get(field).is_some() == is_stored))
+        };
+        let error = |text: String| {
+            Finding::new(
+                Section::Events,
+                Severity::Error,
+                format!("stored `{aggregate}.{name}` events {text}"),
+            )
+        };
 
-        let inputs = self
-            .new_inputs
-            .entry(aggregate.clone())
-            .or_insert_with(|| values::new_inputs(aggregate, [self.active, self.next]));
-        let absent = inputs[name].iter().filter(|field| payload.get(field).is_none());
-        let error = |field| {
-            let text = format!(
-                "stored `{aggregate}.{name}` events lack `{field}`, so commands now calculate with its default"
-            );
-            Finding::new(Section::Events, Severity::Error, text).with_remedy(format!(
+        let absent = own(&self.inputs.new, false).into_iter().map(|field| {
+            error(format!("lack `{field}`, so commands now calculate with its default")).with_remedy(format!(
                 "give `{name}` an `upcast` that sets it, or accept this if the default is right"
             ))
-        };
-        absent.map(error).collect()
+        });
+        let ignored = own(&self.inputs.dropped, true).into_iter().map(|field| {
+            error(format!("have `{field}`, but commands no longer calculate with it")).with_remedy(
+                "deploy a version that stops writing it and goes on reading it, or accept this if it may be ignored",
+            )
+        });
+        absent.chain(ignored).collect()
     }
 
     /// Examples do not suffice for this, because all strings have the same form.

@@ -129,7 +129,7 @@ fn keys_in(manifest: &Value) -> Texts {
 }
 
 /// The fields that get their values in another way.
-pub(super) fn rewritten([before, after]: &[Writers; 2]) -> Vec<String> {
+fn rewritten([before, after]: &[Writers; 2]) -> Vec<String> {
     let is_rewritten =
         |field: &&String| after.get(*field).is_some_and(|after| is_replaced([&before[*field], after]));
     before.keys().filter(is_rewritten).cloned().collect()
@@ -138,15 +138,4 @@ pub(super) fn rewritten([before, after]: &[Writers; 2]) -> Vec<String> {
 /// An expression that is only added or removed changes no meaning.
 fn is_replaced([before, after]: [&Texts; 2]) -> bool {
     !before.is_subset(after) && !after.is_subset(before)
-}
-
-/// What the commands of an aggregate write into an event.
-pub(super) fn written(aggregate: &Manifest, event: &Name) -> Writers {
-    let events = parts_of(&aggregate.value["commands"]).filter(|part| part["type"] == event.as_str());
-    aggregate.writers_in(events.map(|event| &event["payload"]))
-}
-
-/// What programs write into their state.
-pub(super) fn state_of(manifest: &Manifest, programs: &Value) -> Writers {
-    manifest.writers_in(parts_of(programs).flat_map(|part| [&part["set"], &part["state"]]))
 }

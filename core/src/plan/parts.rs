@@ -367,6 +367,7 @@ fn new_limits(active: &App, next: &App) -> Vec<Finding> {
 
 /// Until when the active version can read all stored events. `None` if it always can.
 fn rollback(active: &App, next: &App) -> Option<Finding> {
+    let new_inputs = active.changed_inputs(next).new;
     let mut unreadable = Vec::new();
     for (kind, aggregate) in &next.aggregates {
         for event in aggregate.events.keys() {
@@ -380,7 +381,9 @@ fn rollback(active: &App, next: &App) -> Option<Finding> {
                 after.get(field).is_some_and(|own| own.kinds().eq(of.kinds()))
             };
 
-            if !known.is_some_and(|(name, _)| fields_in(active, name).iter().all(has_field)) {
+            let has_new_input = new_inputs.iter().any(|input| (&input.0, &input.1) == (kind, event));
+            if has_new_input || !known.is_some_and(|(name, _)| fields_in(active, name).iter().all(has_field))
+            {
                 unreadable.push(format!("`{kind}.{event}`"));
             }
         }

@@ -17,6 +17,8 @@ const MANIFEST_BYTES_MAX: usize = 256 << 10;
 
 const KEEP_OR_MIGRATE: &str = "keep the earlier name or field beside the new one until these instances have finished, or give \
                                the saga `auto_migrate: true`";
+const KEEP_NAME: &str =
+    "keep the earlier name or field beside the new one until these instances have finished";
 const KEEP_RECEIVER: &str = "keep what this step needs, and make new fields optional, until these instances have finished or are \
                              migrated; do the rest in a later deployment";
 const KEEP_FIELD: &str =
@@ -78,15 +80,17 @@ impl Reviewer<'_> {
             None => true,
         };
 
+        let is_migrated = self.next.sagas.get(&def.name).is_some_and(|successor| successor.auto_migrate);
+        let keep = if is_migrated { KEEP_NAME } else { KEEP_OR_MIGRATE };
+
         let hazard = |Misfit { program, message, cause }: &Misfit| {
             let is_for_rows = matches!(program, Some(ProgramName::ForRows(_)));
             let (scope, remedy) = match cause {
                 MisfitCause::Receiver => (HazardScope::Lasting, KEEP_RECEIVER),
                 MisfitCause::Request => (HazardScope::UntilMigrated, parts::LET_KEEP_EFFECT),
-                MisfitCause::LostField(_) | MisfitCause::Other => (
-                    scope_of(def, program.as_ref()),
-                    if is_for_rows { WAIT_FOR_ROWS } else { KEEP_OR_MIGRATE },
-                ),
+                MisfitCause::LostField(_) | MisfitCause::Other => {
+                    (scope_of(def, program.as_ref()), if is_for_rows { WAIT_FOR_ROWS } else { keep })
+                }
             };
             let lost_field = if let MisfitCause::LostField(path) = cause { Some(path.clone()) } else { None };
             Hazard {

@@ -5,11 +5,13 @@
 
 use super::places::Place;
 use super::{Finding, Section, Severity};
-use crate::manifest::{App, Change, ChangedField, Subject};
+use crate::manifest::{App, Change, ChangedField, DividedField, Subject};
 use crate::wire::id::Name;
 
 const NEW_FIELD: &str =
     "if its meaning changes, keep it, and put the new value into a new field; otherwise accept this";
+const RECORD_PART: &str = "if the two changes are unrelated, deploy one after the other; otherwise record that part in an event, \
+                           calculate with the recorded value, and accept this";
 
 /// Such as "`cents` of the event `order.placed` is computed differently".
 pub(super) fn describe(ChangedField { subject, field, change, .. }: &ChangedField) -> String {
@@ -23,7 +25,23 @@ pub(super) fn describe(ChangedField { subject, field, change, .. }: &ChangedFiel
 
 pub(super) fn check(active: &App, next: &App, changed: &[ChangedField]) -> Vec<Finding> {
     let of_next = changed.iter().filter_map(|field| misread_by_next(next, field));
-    of_next.chain(changed.iter().flat_map(|field| misread_by_views(active, next, field))).collect()
+    let of_views = changed.iter().flat_map(|field| misread_by_views(active, next, field));
+    of_next
+        .chain(of_views)
+        .chain(active.divided_fields(next).iter().map(|field| divided(next, field)))
+        .collect()
+}
+
+fn divided(
+    next: &App,
+    DividedField { subject, field, sender, rewritten_by: site }: &DividedField,
+) -> Finding {
+    let message = format!(
+        "`{field}` of {subject} is computed differently in {site}, and {sender} sends it in only one version, so work that has \
+         begun may get a part of an amount twice or not at all"
+    );
+    let finding = Finding::new(Section::Instances, Severity::Error, message).with_remedy(RECORD_PART);
+    finding.at(Place::of(next, site.owner.kind, &site.owner.name, &site.keys))
 }
 
 fn misread_by_next(next: &App, changed: &ChangedField) -> Option<Finding> {

@@ -1,16 +1,13 @@
-//! Finds the values of stored events that a change leaves behind, although their names and types fit.
+//! Finds the strings of stored events that a change leaves behind, although their names and types fit.
 //!
-//! - A string is replaced in all expressions, such as `'gold'` by `'premium'`. Stored events keep it, so a comparison fails, or
-//!   the rows of a view split.
-//! - An event gets a field, and commands calculate with it. For stored events they use its default, which only the author can judge.
+//! A string is replaced in all expressions, such as `'gold'` by `'premium'`. Stored events keep it, so a comparison fails, or the
+//! rows of a view split.
 
-use super::hints::{rewritten, state_of, written};
-use super::texts::{Manifest, Texts, files_in, parts_of, selections, split_at_quotes, strings_in};
+use super::texts::{Texts, files_in, parts_of, selections, split_at_quotes, strings_in};
 use crate::CollectTree;
 use crate::manifest::App;
-use crate::wire::id::Name;
 use serde_json::Value;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// The strings that the next application does not have any more, and in whose places it has others.
 #[derive(Debug, Default)]
@@ -103,32 +100,4 @@ fn strings_outside_upcasts(mut file: Value) -> Vec<String> {
 
 fn without_strings(expression: &str) -> String {
     Vec::from_iter(split_at_quotes(expression).step_by(2)).join("''")
-}
-
-/// By event, the fields that go into new fields of the state, with which commands now calculate an existing field of an event.
-pub(super) fn new_inputs(aggregate: &Name, apps @ [_, next]: [&App; 2]) -> BTreeMap<Name, Texts> {
-    let manifests = apps.map(|app| Manifest::of(app, "aggregate", aggregate));
-    let events = next.aggregates[aggregate].events.keys();
-
-    let mut used = Texts::new();
-    for event in events.clone() {
-        let writers = manifests.each_ref().map(|manifest| written(manifest, event));
-        for field in rewritten(&writers) {
-            used.extend(writers[1][&field].iter().flat_map(|text| selections(text, "")).map(str::to_owned));
-        }
-    }
-
-    let [before, after] = &manifests;
-    let known = state_of(before, &before.value["events"]);
-    let inputs_of = |event: &Name| {
-        let mut state = state_of(after, &after.value["events"][event.as_str()]);
-        state.retain(|field, _| used.contains(field) && !known.contains_key(field));
-        state
-            .values()
-            .flatten()
-            .flat_map(|text| selections(text, "payload"))
-            .map(str::to_owned)
-            .collect_tree()
-    };
-    events.map(|event| (event.clone(), inputs_of(event))).collect_tree()
 }

@@ -75,7 +75,9 @@ impl Form {
     pub(super) fn convert(self, value: &str, to: Self, added_cents: i64) -> String {
         let added_cents = added_cents + self.omitted_cents() - to.omitted_cents();
         if self.unit == to.unit && added_cents == 0 {
-            return value.to_owned();
+            // `validate` objects to a plain copy of decimal euros into a field that is named `cents`.
+            let looks_wrong = self.unit == Unit::Decimal && self.named_by != 0 && to.named_by == 0;
+            return if looks_wrong { format!("decimal({value})") } else { value.to_owned() };
         }
 
         let cents = match self.unit {

@@ -51,6 +51,7 @@ impl World {
             Some(what) => Some((invariants::LIVE_1, what)),
             None => {
                 self.end_abandoned_instances()?;
+                self.end_placeholders()?;
                 self.nodes.runners().find_map(|node| unfinished_saga(node, is_overdue))
             }
         };

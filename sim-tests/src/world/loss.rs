@@ -28,6 +28,7 @@ use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream, 
 use cloudlysis_core::{Halt, InjectedFaults, Table};
 use cloudlysis_io_sim::store::SimStore;
 use cloudlysis_nats_core::jetstream::{Input, Request};
+use std::collections::BTreeSet;
 
 /// The shortest and the longest time until the new runner starts.
 const REPLACED_NS: (u64, u64) = (100 * MS, 6_000 * MS);
@@ -199,6 +200,25 @@ impl World {
             .iter()
             .map(|listed| keys::saga(&listed.tenant_id, &listed.saga, &listed.correlation))
             .collect())
+    }
+
+    /// Called when nothing else is left to do. An operator kills the entries of the instances that are not rebuilt, if an erasure
+    /// waits for them.
+    pub(super) fn end_placeholders(&mut self) -> Result<(), Violation> {
+        let filter = InstanceFilter { cause: Some(WaitCause::NotRebuilt), ..InstanceFilter::default() };
+        let rows = self.nodes.runner.store.committed();
+        let unerased = BTreeSet::from_iter(rows.table(Table::Erasure).map(|(_, instance)| instance.to_vec()));
+        if unerased.is_empty() {
+            return Ok(());
+        }
+
+        for listed in self.list_instances(filter)? {
+            let key = keys::saga(&listed.tenant_id, &listed.saga, &listed.correlation);
+            if unerased.contains(&key) {
+                self.ask_runner(key, Verb::Kill { reason: reason() });
+            }
+        }
+        Ok(())
     }
 
     /// Usually the held commands are sent. For the racing sagas they always are. The restore of the streams holds none (INV-CUT-1).

@@ -47,6 +47,10 @@ fn worlds_that_have_found_rare_faults_hold() {
         (Scenario::Disaster, 615_940),
         // A message of a saga is deferred when a result from before a new `correlate` is asked for.
         (Scenario::Cluster, 702_068),
+        // An open child passes the whole payload of its parent on.
+        (Scenario::Network, 707_865),
+        // An erasure waits for the entry of an instance that is not rebuilt.
+        (Scenario::Disaster, 707_890),
         // A restored runner lacks the effect of a version that was rolled back.
         (Scenario::Disaster, 1_000_033),
         // An event of the backlog arrives after a later signal.

@@ -98,3 +98,98 @@ fn the_error_for_a_shared_field_names_both_programs_and_has_an_id_for_this_chang
     assert_eq!((found.file.as_deref(), found.line), (Some("aggregates/job.yaml"), Some(7)));
     assert_ne!(found.id, error("cents: 10 ", "payload.cents / 10").id);
 }
+
+/// The saga pays the `net` of the release, and `paid` records it.
+const PAYS_NET: [(&str, &str); 3] = [
+    ("{ type: paid }", "{ type: paid, payload: { sum: = command.payload.cents } }"),
+    ("cents: 1 ", "cents: = event.payload.net "),
+    ("view: { sum: 0 }", "view: { sum: = event.payload.net }"),
+];
+
+/// The errors of a plan between two variants of that application, with one open instance.
+fn errors_between(active: &[(&str, &str)], next: &[(&str, &str)]) -> String {
+    let [active, next] = [active, next].map(|changes| app_with(&[&PAYS_NET, changes].concat()));
+    messages(&plan_with(&active, &next, &work_of(&active, 1)), Severity::Error)
+}
+
+#[test]
+fn a_branch_that_moves_to_the_receiver_gives_a_field_another_meaning() {
+    let with_tax = (
+        "cents: = event.payload.net ",
+        "cents: '= event.payload.fee > 5 ? event.payload.net + 171 : event.payload.net' ",
+    );
+    let in_command = ("payload.cents", "payload.cents + 171");
+
+    assert_eq!(errors_between(&[with_tax], &[]), "");
+    assert!(errors_between(&[with_tax], &[in_command]).contains("`cents` of the command `job.pay`"));
+}
+
+#[test]
+fn a_renamed_event_and_a_regrouped_sum_change_no_field() {
+    let reads_state = [("open: true", "cents: 1000"), ("net: 900", "net: = state.cents - 90 - 10")];
+    let doubles = ("sum: = event.payload.net", "sum: = event.payload.net * 2");
+    let with_net = |net| [&reads_state[..], &[("state.cents - 90 - 10", net), doubles]].concat();
+    assert_eq!(errors_between(&reads_state, &with_net("state.cents - (90 + 10)")), "");
+    assert_ne!(errors_between(&reads_state, &with_net("state.cents - (90 - 10)")), "");
+
+    let counts = ("paid: {}", "paid: { set: { rest: = state.net - event.payload.sum } }");
+    let first = [counts, ("released: {}", "released: { set: { net: = event.payload.net } }")];
+    let rename = [("released", "freed"), ("freed: { set", "freed: { renamed_from: released, set")];
+    assert_eq!(errors_between(&first, &[first, rename].concat()), "");
+}
+
+#[test]
+fn a_new_field_of_a_view_can_come_with_a_new_price() {
+    let price = (": 900", ": 850");
+    let shown = ("sum: = event.payload.net", "sum: = event.payload.net, half: = event.payload.net / 2");
+    assert!(!errors_between(&[], &[price, shown]).contains("changes too"));
+    assert!(
+        errors_between(&[], &[price, ("sum: = event.payload.net", "sum: = event.payload.net / 2")])
+            .contains("changes too")
+    );
+}
+
+#[test]
+fn a_rollback_does_not_ignore_a_stored_input() {
+    let deducts = [
+        ("open: true", "coupon: '= size(string(event.payload.due))'"),
+        ("net: 900", "net: = 900 - state.coupon"),
+    ];
+    assert!(errors_between(&deducts, &[]).contains("have `due`, but commands no longer calculate with it"));
+
+    let plan = plan_with(&app_with(&[]), &app_with(&deducts), &OpenWork::default());
+    assert!(messages(&plan, Severity::Note).contains("may be refused once a new `job.funded`"));
+}
+
+#[test]
+fn a_part_of_an_amount_does_not_move_to_another_sender() {
+    let advance = (
+        "book.refused: { complete: true }",
+        "book.refused: { complete: true }
+---
+saga: payer
+correlate: { job.funded: event.aggregate_id }
+starts_on: [job.funded]
+on_event:
+  job.funded: { work: [{ name: advance, command: { aggregate: job, id: j-1, name: pay, payload: { cents: 100 } } }], complete: true }",
+    );
+    let deducted = (": 900", ": 800");
+    let is_found = |active: &[_], next: &[_]| {
+        errors_between(active, next).contains("saga `payer` sends it in only one version")
+    };
+
+    assert!(is_found(&[], &[advance, deducted]) && is_found(&[advance, deducted], &[]));
+    assert!(!is_found(&[], &[advance]) && !is_found(&[advance], &[advance, deducted]));
+}
+
+#[test]
+fn an_open_instance_must_send_an_optional_field_that_its_receiver_needs() {
+    let errors = |read| {
+        let declared = ("properties: { cents:", "properties: { gross: { type: integer }, cents:");
+        let sent = ("cents: = event.payload.net ", "cents: = event.payload.net, gross: 1000 ");
+        errors_between(&[], &[declared, sent, ("sum: = command.payload.cents", read)])
+    };
+
+    assert!(errors("sum: = command.payload.cents, gross: = command.payload.gross").contains("`gross`"));
+    assert_eq!(errors("sum: = command.payload.cents, gross: '= command.payload.?gross.orValue(0)'"), "");
+}

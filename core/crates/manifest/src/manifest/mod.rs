@@ -85,6 +85,7 @@ pub use egress::{Allowed, Egress};
 pub use encoding::{BodyFormat, Lists};
 pub use flow::Owner;
 pub use flow::changes::{Change, ChangedField};
+pub use flow::inputs::{ChangedInputs, DividedField, EventField};
 pub use for_rows::RowsDef;
 pub use http_options::{Auth, HttpOptions, OAuth2, SIGNATURE_HEADERS};
 pub use limits::{CallLimits, EffectLimits, LimitScope, Rate};

@@ -156,7 +156,7 @@ impl<'p> Bindings<'p> {
             return self.of_branches(locals, condition, branches);
         }
 
-        let Operand { formula, path } = locals.evaluate(node);
+        let Operand { formula, path, .. } = locals.evaluate(node);
         if let Some(path) = path {
             if self.find(&path[0]).is_none() {
                 return vec![Assignment::Copy { from: path, except: BTreeSet::new() }];

@@ -17,7 +17,7 @@ use cloudlysis_machine::{CollectTree, ReadTxn, Result, Table, WriteBatch, json};
 use cloudlysis_manifest::manifest::SagaDef;
 use cloudlysis_manifest::program::dag::MigrationPart;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const MANIFESTS_MAX: usize = 1_000;
 const ROWS: TypedTable<Lineage> = TypedTable::json(Table::Meta);
@@ -28,6 +28,9 @@ pub(crate) struct Lineage {
     manifests: Vec<Manifest>,
     /// The id of the current pin.
     pin: String,
+    /// By each field of its state, the fingerprint.
+    #[serde(default)]
+    forms: BTreeMap<String, String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -37,6 +40,9 @@ struct Manifest {
     /// By id, the parts that no earlier manifest has.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     parts: BTreeMap<String, Conversions>,
+    /// The fields that it computes in another way than its predecessor, and that none of its parts converts.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    unconverted: BTreeSet<String>,
     /// The manifests that came after it, and were rolled back.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     reverted: Vec<String>,
@@ -52,6 +58,8 @@ pub(crate) struct Since {
     pub(crate) pending: Vec<(MigrationPart, Conversions)>,
     /// Those that it has not had, and that are removed.
     pub(crate) missed: Vec<Conversions>,
+    /// The fields whose form has changed without a conversion, in its own manifest or before.
+    pub(crate) unconverted: BTreeSet<String>,
     /// Its manifest was rolled back, so no later part was written for its state.
     pub(crate) is_reverted: bool,
 }
@@ -97,6 +105,7 @@ impl Lineage {
 
     fn continue_with(&mut self, definition: &SagaDef) {
         self.pin.clone_from(&definition.pin.id);
+        let earlier_forms = std::mem::replace(&mut self.forms, definition.pin.fingerprints.state.clone());
 
         let hash = hash_of(definition);
         if let Some(at) = self.manifests.iter().position(|manifest| manifest.hash == hash) {
@@ -118,10 +127,15 @@ impl Lineage {
                 part.writes.into_iter().filter_map(form_of).map(|(form, field)| (field, form)).collect_tree(),
             )
         };
-        let parts = parts_of(definition).into_iter().filter(is_new).map(with_conversions).collect_tree();
+        let parts: BTreeMap<_, Conversions> = parts_of(definition).into_iter().filter(is_new).map(with_conversions).collect_tree();
+
+        let is_unconverted = |(field, earlier): &(String, String)| {
+            self.forms.get(field).is_some_and(|form| form != earlier) && parts.values().all(|forms| !forms.contains_key(field))
+        };
+        let unconverted = earlier_forms.into_iter().filter(is_unconverted).map(|(field, _)| field).collect_tree();
 
         self.manifests.iter_mut().for_each(|manifest| manifest.reverted.retain(|reverted| *reverted != hash));
-        self.manifests.push(Manifest { hash, parts, reverted: Vec::new() });
+        self.manifests.push(Manifest { hash, parts, unconverted, reverted: Vec::new() });
         self.manifests.drain(..self.manifests.len().saturating_sub(MANIFESTS_MAX));
     }
 
@@ -142,8 +156,16 @@ impl Lineage {
             |part: MigrationPart| not_had.get(&part.id).map(|forms| (part, Conversions::clone(forms)));
         let pending = Vec::from_iter(parts_of(current).into_iter().filter_map(with_conversions));
         not_had.retain(|id, _| pending.iter().all(|(part, _)| part.id != **id));
+
+        let mut unconverted = BTreeSet::new();
+        for manifest in &self.manifests[..at.map_or(0, |at| at + 1)] {
+            unconverted.retain(|field| manifest.parts.values().all(|forms| !forms.contains_key(field)));
+            unconverted.extend(manifest.unconverted.iter().cloned());
+        }
+
         Since {
             pending,
+            unconverted,
             missed: not_had.into_values().cloned().collect(),
             is_reverted: at.is_some_and(|at| self.manifests[at].hash != hash),
         }

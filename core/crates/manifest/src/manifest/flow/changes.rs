@@ -2,13 +2,13 @@
 //!
 //! | the writers of a field | its readers, at any distance | verdict |
 //! |---|---|---|
-//! | stay, or are only added or removed | | the same meaning |
-//! | are replaced | stay | the same meaning, such as a new price |
+//! | stay, or only whole programs or constants are added or removed | | the same meaning |
+//! | are replaced | stay, apart from new fields in views | the same meaning, such as a new price |
 //! | are replaced | change | [`Change::Rewritten`] |
 //! | are removed, and another field is added | | [`Change::Renamed`] |
 //! | are removed | | [`Change::Removed`] |
 
-use super::{Edge, Edges, Flow, Origin, Owner, Place, Reach, Site, UNNAMED, Write, fingerprint};
+use super::{Edge, Edges, Field, Flow, Origin, Owner, Place, Reach, Site, UNNAMED, Write, fingerprint};
 use crate::manifest::types::{ProgramName, Subject};
 use crate::manifest::{App, EventNames, ProjectionDef, SagaDef};
 use cloudlysis_machine::CollectTree;
@@ -43,21 +43,41 @@ pub struct ChangedField {
 /// One shared place in two versions.
 struct Shared<'f> {
     flows: [&'f Flow; 2],
-    places: [&'f Place; 2],
+    place: &'f Place,
+    /// The same under its name in the first version.
+    earlier: &'f Place,
 }
 
 impl App {
     /// The shared fields whose values `next` may not write as this version does.
     #[must_use]
     pub fn changed_fields(&self, next: &Self) -> Vec<ChangedField> {
-        let flows = [&*self.today.flow, &*next.today.flow];
+        let own = self.flow_with_names_of(next);
+        let flows = [&own, &*next.today.flow];
 
         let mut changed = Vec::new();
-        for place in flows[0].by_target.keys().filter(|place| place.is_shared()) {
-            let Some(successor) = successor_of(place, next) else { continue };
-            changed.extend(Shared { flows, places: [place, &successor] }.changed_fields());
+        for earlier in self.today.flow.by_target.keys().filter(|place| place.is_shared()) {
+            let Some(place) = &successor_of(earlier, next) else { continue };
+            changed.extend(Shared { flows, place, earlier }.changed_fields());
         }
         changed
+    }
+
+    /// The flow of this application, in which each event has its name in `next`.
+    pub(super) fn flow_with_names_of(&self, next: &Self) -> Flow {
+        let rename = |(place, _): &mut Field| {
+            if let Place::Of(Subject::Event(aggregate, event)) | Place::Stored(aggregate, event) = place
+                && let Some((name, _)) = next.aggregates.get(aggregate).and_then(|def| def.event(event))
+            {
+                *event = name.clone();
+            }
+        };
+
+        let mut writes = self.today.flow.writes.clone();
+        for write in &mut writes {
+            write.inputs.iter_mut().chain([&mut write.target]).for_each(rename);
+        }
+        Flow::new(writes, None)
     }
 
     /// The programs of a saga that depend on one of these fields, if the saga runs in this application.
@@ -138,13 +158,13 @@ fn successor_of(place: &Place, app: &App) -> Option<Place> {
     Some(Place::Of(Subject::Event(aggregate.clone(), name.clone())))
 }
 
-fn is_replaced([before, after]: &[Edges<'_>; 2]) -> bool {
+pub(super) fn is_replaced([before, after]: &[Edges<'_>; 2]) -> bool {
     !before.is_subset(after) && !after.is_subset(before)
 }
 
 impl<'f> Shared<'f> {
     fn each<T>(&self, of_version: impl Fn(&'f Flow, &'f Place) -> T) -> [T; 2] {
-        [0, 1].map(|version| of_version(self.flows[version], self.places[version]))
+        self.flows.map(|flow| of_version(flow, self.place))
     }
 
     fn changed_fields(&self) -> Vec<ChangedField> {
@@ -184,7 +204,7 @@ impl<'f> Shared<'f> {
         let is_open =
             |place: &&Place| flow.writes_to(place).iter().all(|write| write.origin == Origin::Upcast);
 
-        let edges = flow.writers(self.places[version], Some(UNNAMED), Reach::SharedFields);
+        let edges = flow.writers(self.place, Some(UNNAMED), Reach::SharedFields);
         edges.iter().any(|edge| match edge.field {
             Some(_) => edge.inputs.iter().any(is_open),
             None => edge.code != "null",
@@ -192,30 +212,30 @@ impl<'f> Shared<'f> {
     }
 
     fn readers(&self, version: usize, field: Option<&str>) -> Edges<'f> {
-        self.flows[version].readers(self.places[version], field, Reach::Everything)
+        self.flows[version].readers(self.place, field, Reach::Everything)
     }
 
     fn changed(&self, field: Option<&str>, change: Change) -> Option<ChangedField> {
         Some(ChangedField {
-            subject: self.places[0].subject()?.clone(),
+            subject: self.earlier.subject()?.clone(),
             field: field.map(str::to_owned),
             change,
             rewritten_by: None,
             misread_by: None,
             edits: String::new(),
             rereaders: BTreeSet::new(),
-            place: self.places[0].clone(),
+            place: self.earlier.clone(),
         })
     }
 
     fn rewritten(&self, field: Option<&str>) -> Option<ChangedField> {
         let writers =
             self.each(|flow, place| flow.writers(place, field.or(Some(UNNAMED)), Reach::SharedFields));
-        if !is_replaced(&writers) {
+        if !is_replaced(&writers) && !self.has_other_branch(&writers) {
             return None;
         }
 
-        let readers = [0, 1].map(|version| self.readers(version, field));
+        let readers = self.comparable_readers(field);
         let changed_readers = Vec::from_iter(readers[0].symmetric_difference(&readers[1]));
         // In a cycle, such as that of a balance, one expression is both before and after the field.
         let changed_writers = Vec::from_iter(writers[0].symmetric_difference(&writers[1]));
@@ -239,22 +259,42 @@ impl<'f> Shared<'f> {
 
     /// The program of an edge of the next version.
     fn site_of(&self, edge: &Edge<'f>) -> Site {
-        self.flows[1].site_of(edge, self.places[1])
+        self.flows[1].site_of(edge, self.place)
     }
 
     fn target_of(&self, edge: &Edge<'f>) -> (&'f Place, Option<String>) {
-        let place = edge.place.filter(|place| *place != self.places[1]);
-        (place.unwrap_or(self.places[0]), edge.field.clone())
+        (edge.place.unwrap_or(self.place), edge.field.clone())
+    }
+
+    /// Whether a program has gained or lost a way to calculate a value, beside one that it keeps.
+    fn has_other_branch(&self, writers: &[Edges<'f>; 2]) -> bool {
+        let kept = &writers[0] & &writers[1];
+        [0, 1].into_iter().any(|version| {
+            let site_of = |edge| self.flows[version].site_of(edge, self.place);
+            let is_beside =
+                |one, other| self.target_of(one) == self.target_of(other) && site_of(one) == site_of(other);
+
+            let mut own = writers[version].difference(&kept).filter(|edge| !edge.inputs.is_empty());
+            own.any(|edge| kept.iter().any(|other| is_beside(edge, other)))
+        })
+    }
+
+    /// The readers of a field in both versions. A new field of a view is left out, if others show what the value means.
+    fn comparable_readers(&self, field: Option<&str>) -> [Edges<'f>; 2] {
+        let [before, mut after] = [0, 1].map(|version| self.readers(version, field));
+        let targets: BTreeSet<_> = before.iter().map(|edge| self.target_of(edge)).collect_tree();
+        if !before.is_empty() {
+            after.retain(|edge| edge.owner.kind != "projection" || targets.contains(&self.target_of(edge)));
+        }
+        [before, after]
     }
 
     fn rereaders(&self, [before, after]: &[Edges<'f>; 2]) -> BTreeSet<Owner> {
-        let direct_only_in = |own: &Edges<'f>, other: &Edges<'f>, place| -> BTreeSet<Owner> {
-            own.difference(other)
-                .filter(|edge| edge.inputs.contains(place))
-                .map(|edge| edge.owner.clone())
-                .collect_tree()
+        let direct_only_in = |own: &Edges<'f>, other: &Edges<'f>| -> BTreeSet<Owner> {
+            let direct = own.difference(other).filter(|edge| edge.inputs.contains(self.place));
+            direct.map(|edge| edge.owner.clone()).collect_tree()
         };
-        &direct_only_in(before, after, self.places[0]) & &direct_only_in(after, before, self.places[1])
+        &direct_only_in(before, after) & &direct_only_in(after, before)
     }
 
     /// `added` are the new fields that have readers.
@@ -282,7 +322,7 @@ impl<'f> Shared<'f> {
         };
 
         // Its condition counts too: an upcast can replace one constant by another.
-        let Place::Of(Subject::Event(aggregate, event)) = self.places[1] else { return false };
+        let Place::Of(Subject::Event(aggregate, event)) = self.place else { return false };
         let source = (Place::Stored(aggregate.clone(), event.clone()), Some(from.to_owned()));
         let is_read = |write: &&Write| write.copies_except.is_none() && write.reads(&source);
         if !self.flows[1].writes_from(&source.0).iter().any(is_read) {

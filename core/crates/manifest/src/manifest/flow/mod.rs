@@ -12,6 +12,7 @@
 
 mod build;
 pub(super) mod changes;
+pub(super) mod inputs;
 
 use super::types::{ProgramName, Subject};
 use cloudlysis_machine::wire::id::{Name, derive_hex};

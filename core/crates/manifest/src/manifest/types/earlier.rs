@@ -417,8 +417,13 @@ impl App {
     fn misfits_of_sent(&self, sent: &Sent) -> Vec<String> {
         let Some((receiver, readers)) = self.receiver_of(&sent.subject) else { return Vec::new() };
         let aggregates = |name: &_| self.aggregates.get(name).map(Arc::as_ref);
-        let mut misfits =
-            sent.misfits(&self.types, aggregates, |name| self.effects.get(name).map(Arc::as_ref));
+        let effects = |name: &_| self.effects.get(name).map(Arc::as_ref);
+        let mut misfits = sent.misfits(&self.types, aggregates, effects);
+
+        // A schema can call a field optional, although the program needs it.
+        if misfits.is_empty() {
+            misfits = sent.missing_fields(aggregates, effects);
+        }
 
         // A receiver that asks for a field with `.?` does not fail if it gets the former name.
         let fields = |of: &Type| of.as_object().map(|object| object.fields.clone()).unwrap_or_default();
@@ -428,7 +433,11 @@ impl App {
         let today = fields(&self.types.of(&sent.subject));
         let ignored = own.keys().find(|field| !today.contains_key(*field) && !is_named(field));
         let missing = today.keys().filter(is_named).find(|field| !own.contains_key(*field));
-        if let Some((ignored, missing)) = ignored.zip(missing).filter(|_| misfits.is_empty()) {
+
+        // A value that has come from a parent has more fields than its type shows.
+        let is_known =
+            !sent.value.is_dynamic() && sent.value.as_object().is_some_and(|object| !object.is_open);
+        if let Some((ignored, missing)) = ignored.zip(missing).filter(|_| is_known && misfits.is_empty()) {
             misfits.push((format!("it sends `{ignored}`, but {receiver} reads `{missing}`"), None));
         }
         misfits.into_iter().map(|(message, _)| message).collect()

@@ -30,7 +30,15 @@ impl Sent {
         if let Some(declared) = types.declared.get(&self.subject) {
             return conformity::misfits(self.name(), &self.value, declared, self.is_whole);
         }
+        self.missing_fields(aggregates, effects)
+    }
 
+    /// The fields that its receiver reads without asking for them, and that it lacks.
+    pub(super) fn missing_fields<'d>(
+        &self,
+        aggregates: impl Fn(&Name) -> Option<&'d AggregateDef>,
+        effects: impl Fn(&Name) -> Option<&'d EffectDef>,
+    ) -> Vec<Misfit> {
         let (receiver, readers, reads_all): (String, Vec<&Reads>, bool) =
             if let Subject::Command(aggregate, command) = &self.subject
                 && let Some(program) = aggregates(aggregate).and_then(|def| def.commands.get(command))

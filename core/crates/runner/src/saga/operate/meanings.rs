@@ -39,8 +39,11 @@ pub(super) struct Migration<'m> {
 impl Migration<'_> {
     /// Why the instance must keep its definition. The text has no value of the instance, and its remedy follows a colon.
     pub(super) fn obstacle(&self, txn: &dyn ReadTxn) -> Result<Option<String>> {
-        if let Some(why) =
-            self.other_relative().or_else(|| self.other_response()).or_else(|| self.unfit_part())
+        if let Some(why) = self
+            .other_relative()
+            .or_else(|| self.other_response())
+            .or_else(|| self.unfit_part())
+            .or_else(|| self.needless_conversion())
         {
             return Ok(Some(why));
         }
@@ -130,6 +133,20 @@ impl Migration<'_> {
             }
         })?;
         Some(format!("{why}: {LET_FINISH}"))
+    }
+
+    /// A part of `migrate` that converts a field into the form that this instance has already. It may have been written for
+    /// the instances from before that form, which no earlier `migrate` has converted.
+    fn needless_conversion(&self) -> Option<String> {
+        let run = self.since.pending.iter().filter(|(part, _)| self.parts_run.contains(&part.id));
+        let field = run.filter(|(part, _)| !part.is_conditional).find_map(|(part, forms)| {
+            let has_form = |field: &&String| forms.get(*field) == self.old().pin.fingerprints.of_field(field);
+            part.writes.intersection(&part.reads).filter(|field| self.since.unconverted.contains(*field)).find(has_form)
+        })?;
+        Some(format!(
+            "`migrate` would convert `state.{field}`, although its own definition computes that in the same way: give the case a \
+             `when` that selects the instances to convert, or {LET_FINISH}"
+        ))
     }
 
     /// `None` if it is not whole. A correction is meant to change what happens after an unhandled failure, so that is left out.

@@ -113,3 +113,17 @@ fn an_instance_stays_if_its_event_lacks_a_new_input() {
         CENTS.replace("= event.payload.cents", "'= event.payload.cents - event.payload.?fee.orValue(0)'");
     assert!(Bill::new().deploy(&with_fee).migrate(false).contains("`state.amount`"));
 }
+
+#[test]
+fn a_late_conversion_spares_an_instance_that_has_the_new_form() {
+    let mut bill = Bill(Harness::new(config(CENTS)));
+    bill.0.turn([happened("bill", "earlier", "order_placed", "earlier")]);
+    bill.deploy(&euros("")).0.turn([happened("bill", "o-1", "order_placed", "placed")]);
+
+    assert!(bill.deploy(&euros(TO_EUROS)).migrate(false).contains("give the case a `when`"));
+    let selective = TO_EUROS.replace("{ set", "{ when: state.amount >= 100, set");
+    assert_eq!(
+        (bill.deploy(&euros(&selective)).migrate(false).as_str(), bill.amount()),
+        ("running changed", 9.into())
+    );
+}
