@@ -61,6 +61,7 @@ pub const NARROWINGS: &[Narrowing] = &[
     ("oracles/money.rs", "which of the surcharges between a request and its reaction applies", "each is right"),
     ("oracles/deployments.rs", "blocked work after a migration by hand or a rebuild, and blocked bills after a careless change", "blocking is right then"),
     ("oracles/dead_letters.rs", "the causes of an instance's dead letters after a deployment", "the oracle of deployments judges them"),
+    ("oracles/erased_aggregates.rs", "a response that an unfinished recovery keeps", "the report of the erasure says that it is pending"),
     ("oracles/runs.rs", "ignored starts and messages after a deployment", "they depend on the version of each run"),
     ("oracles/views/new_build.rs", "a view whose new build has dead letters", "its rows depend on what operators discard"),
     ("oracles/mod.rs", "the rows and the ledger after a lost store", "they no longer follow from earlier ones; `recovery` and `money` go on"),

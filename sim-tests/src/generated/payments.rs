@@ -102,7 +102,7 @@ pub struct Payments {
     pub(super) note: usize,
     /// The numbers of the deployments that have renamed the start event, and the last one that has renamed the saga.
     pub(super) event_renamed_by: Vec<usize>,
-    pub(super) saga_renamed_by: usize,
+    pub(crate) saga_renamed_by: usize,
     /// The last deployment that has changed the URL of the charge.
     pub(super) service_moved_by: usize,
 }

@@ -78,6 +78,12 @@ fn is_reported_clean(runner: &dyn ReadTxn, key: &AggregateKey) -> Result<bool, H
     Ok(left.changed_at.is_some() && !left.is_pending && left.instances.is_empty())
 }
 
+/// Whether this row is a response that a recovery keeps, because a dead letter may still need it.
+fn is_kept_for_recovery(row: &str, runner: &dyn ReadTxn) -> bool {
+    let link = row.strip_prefix("effect ").map(|key| format!("response:{key}"));
+    link.is_some_and(|link| matches!(runner.get(Table::Recovery, link.as_bytes()), Ok(Some(_))))
+}
+
 pub(super) fn check(end: &End<'_>, logs: &Logs, findings: &mut Findings) -> Result<(), Violation> {
     let find = |store: &dyn ReadTxn, text: &str| row_with(store, text).map_err(|halt| unreadable(&halt));
     if end.plan.shape.has(Feature::OtherProducer)
@@ -96,6 +102,7 @@ pub(super) fn check(end: &End<'_>, logs: &Logs, findings: &mut Findings) -> Resu
         return Err(Violation::new(invariants::ERS_3, detail));
     }
 
+    let is_pending = |key: &AggregateKey| is_reported_clean(&end.runner, key) == Ok(false);
     for (key, email) in forgotten_items(end.plan) {
         if !is_erased(&key.tenant, key.id.as_str(), logs) {
             continue;
@@ -121,6 +128,7 @@ pub(super) fn check(end: &End<'_>, logs: &Logs, findings: &mut Findings) -> Resu
                 Some(row) if row.contains("deadletter:") && row.contains(PLACES) => {
                     findings.note(Kind::LoneErasure, format!("{email} is still in {row}"));
                 }
+                Some(row) if is_kept_for_recovery(&row, &end.runner) && is_pending(&key) => {}
                 Some(row) => return broken(row),
                 None => {}
             }

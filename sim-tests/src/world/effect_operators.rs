@@ -17,6 +17,7 @@ use super::event::Event;
 use super::operators::PendingRequest;
 use super::operators::reason;
 use super::{MS, World};
+use crate::app::Deployed;
 use crate::generated::manifests::MOVING_INBOX;
 use crate::generated::payments::PAY;
 use crate::oracles::Violation;
@@ -30,7 +31,7 @@ use cloudlysis_core::runner::{Input, Runner};
 use cloudlysis_core::wire::envelope::EffectOutcome;
 use cloudlysis_core::{ReadTxn, Table};
 use cloudlysis_io_sim::services::{Execution, Known, Service};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// The shortest and the longest time between two requests.
@@ -101,8 +102,8 @@ impl World {
         }
 
         let (tenant, command_id) = keys::parse_effect(key)?;
-        let idempotency_key =
-            self.earlier_key_of(&row).unwrap_or_else(|| format!("{}:{}", tenant.token(), command_id.token()));
+        let idempotency_key = format!("{}:{}", tenant.token(), command_id.token());
+        let of_bill = self.bill_in_doubt(&row).and_then(|bill| self.ask_about_bill(bill, rows));
         let settle = |outcome, payload| Verb::Settle { outcome, payload, reason: reason() };
         let may_repeat = self.is_retry_refused(&row);
         let has_no_address = row.call.as_ref().is_some_and(|call| call.payload["inbox"] == MOVING_INBOX);
@@ -110,7 +111,7 @@ impl World {
         let is_removed = !self.editions.active().effects.contains_key(&row.effect);
         let has_failed_often = retries.is_some_and(|count| *count >= RETRIES_MAX);
         let is_hopeless = self.editions.deployed.len() > 1 && (is_removed || has_failed_often);
-        let verb = match self.services.known(self.now_ns, &idempotency_key) {
+        let verb = match of_bill.unwrap_or_else(|| self.services.known(self.now_ns, &idempotency_key)) {
             Known::Nothing if has_no_address => settle(EffectOutcome::Failed, json!({})),
             Known::Nothing if is_hopeless => settle(EffectOutcome::Failed, json!({ "cause": NOT_BUILT })),
             Known::Busy => return None,
@@ -125,12 +126,31 @@ impl World {
         Some(EffectOperation { tenant, command_id, verb })
     }
 
-    /// The key under which the service has charged a bill, if the runner says that the call may have had another one.
-    fn earlier_key_of(&self, row: &LedgerRow) -> Option<String> {
-        let call = row.call.as_ref().filter(|call| call.follows_read && row.effect.as_str() == PAY)?;
-        let is_of_bill =
-            |done: &&Execution| done.service == Service::Charge && call.payload["order"] == done.order;
-        self.services.executions().iter().find(is_of_bill).map(|done| done.key.clone())
+    /// The bill of a call that may have had another key: the runner says so, or it was lost after a renaming of the saga.
+    fn bill_in_doubt<'r>(&self, row: &'r LedgerRow) -> Option<&'r Value> {
+        let is_renamed = |deployed: &Deployed| deployed.version.payments.saga_renamed_by > 0;
+        let was_renamed = self.plan.loss.is_some() && self.editions.deployed.iter().any(is_renamed);
+        let call = row
+            .call
+            .as_ref()
+            .filter(|call| row.effect.as_str() == PAY && (call.follows_read || was_renamed))?;
+        Some(&call.payload["order"])
+    }
+
+    /// What the service knows of a bill. `None` if it knows nothing, and no other call for the bill is on its way.
+    fn ask_about_bill(&self, bill: &Value, rows: &dyn ReadTxn) -> Option<Known> {
+        let is_charge = |done: &&Execution| done.service == Service::Charge && *bill == done.order;
+        if let Some(charge) = self.services.executions().iter().find(is_charge) {
+            return Some(self.services.known(self.now_ns, &charge.key));
+        }
+
+        let mut calls =
+            Table::Effect.rows(rows, b"").flatten().filter_map(|(_, row)| LedgerRow::decode(&row).ok());
+        let is_on_its_way = |other: LedgerRow| {
+            matches!(other.phase, Phase::Open | Phase::Started { .. })
+                && self.bill_in_doubt(&other) == Some(bill)
+        };
+        calls.any(is_on_its_way).then_some(Known::Busy)
     }
 
     /// Whether `effect ls` says that a retry needs `may_repeat`.

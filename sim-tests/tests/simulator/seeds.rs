@@ -51,6 +51,14 @@ fn worlds_that_have_found_rare_faults_hold() {
         (Scenario::Network, 707_865),
         // An erasure waits for the entry of an instance that is not rebuilt.
         (Scenario::Disaster, 707_890),
+        // An event is deferred for a renamed saga when the rollback comes.
+        (Scenario::Crashes, 714_733),
+        // The retention of a child ends while its result is deferred.
+        (Scenario::Operators, 713_539),
+        // A recovery could end before the run that needs an old response.
+        (Scenario::Disaster, 715_320),
+        // A replayed event is earlier than a signal that the last run has left.
+        (Scenario::Operators, 716_409),
         // A restored runner lacks the effect of a version that was rolled back.
         (Scenario::Disaster, 1_000_033),
         // An event of the backlog arrives after a later signal.

@@ -36,6 +36,7 @@ use crate::saga::store::{Instances, responses};
 use crate::saga::{Instance, InstanceKey, Owned, keys};
 use cloudlysis_consumer::consumer::CheckpointedConsumer;
 use cloudlysis_consumer::dead_letters::DeadLetters;
+use cloudlysis_consumer::fairness::keys::deferred_prefix;
 use cloudlysis_delivery::retention::{self, FinishedKind};
 use cloudlysis_machine::wire::id::{Name, TenantId};
 use cloudlysis_machine::wire::stream::ConsumerName;
@@ -293,6 +294,7 @@ impl Retention {
         if let Some(instance) = instance {
             is_needed |= awaits_call(instance)
                 || !instance.inbox.is_empty()
+                || has_deferred_result(tenant, instance, txn)?
                 || instances.index.may_have_receivers(key, instance, txn)?;
         }
         Ok(is_needed.then_some(self.retention_ms / RECHECKS_PER_RETENTION))
@@ -312,6 +314,12 @@ impl Retention {
         }
         Ok(())
     }
+}
+
+/// Whether the result of a child may still wait for its parent. That message refers to the sources of the child.
+fn has_deferred_result(tenant: &TenantId, instance: &Instance, txn: &dyn ReadTxn) -> Result<bool> {
+    let Some(parent) = &instance.parent else { return Ok(false) };
+    Ok(Table::Deferred.has_any(txn, &deferred_prefix(tenant, &parent.saga))?)
 }
 
 /// A child does not count: it has its own sources. An earlier release may not have recorded the end of a call.

@@ -34,6 +34,9 @@ use std::sync::Arc;
 /// Maximum number of definitions that only running instances use.
 pub const DEFINITIONS_MAX: usize = 256;
 
+/// The pin of an event that was deferred for a removed saga. It starts no instance, also after a rollback.
+const NO_PIN: &str = "none";
+
 /// The definitions in use. They do not change while the machine runs.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Definitions {
@@ -215,7 +218,15 @@ impl Definitions {
         pin: Option<&str>,
     ) -> Option<&Arc<SagaDef>> {
         let pin = pin.filter(|_| version.is_none() && !self.faults.has(faults::START_IGNORES_PIN));
+        if pin == Some(NO_PIN) {
+            return None;
+        }
         pin.and_then(|hash| self.by_hash.get(hash)).or_else(|| self.of_version(version).get(saga))
+    }
+
+    /// The pin for an event that is deferred now.
+    pub(crate) fn current_pin(&self, saga: &Name) -> &str {
+        self.current(saga).map_or(NO_PIN, |current| &current.hash)
     }
 
     /// Lets a start that an operator replays use the current definition, so that a correction helps. A child keeps its pin if it

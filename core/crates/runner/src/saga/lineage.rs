@@ -127,12 +127,15 @@ impl Lineage {
                 part.writes.into_iter().filter_map(form_of).map(|(form, field)| (field, form)).collect_tree(),
             )
         };
-        let parts: BTreeMap<_, Conversions> = parts_of(definition).into_iter().filter(is_new).map(with_conversions).collect_tree();
+        let parts: BTreeMap<_, Conversions> =
+            parts_of(definition).into_iter().filter(is_new).map(with_conversions).collect_tree();
 
         let is_unconverted = |(field, earlier): &(String, String)| {
-            self.forms.get(field).is_some_and(|form| form != earlier) && parts.values().all(|forms| !forms.contains_key(field))
+            self.forms.get(field).is_some_and(|form| form != earlier)
+                && parts.values().all(|forms| !forms.contains_key(field))
         };
-        let unconverted = earlier_forms.into_iter().filter(is_unconverted).map(|(field, _)| field).collect_tree();
+        let unconverted =
+            earlier_forms.into_iter().filter(is_unconverted).map(|(field, _)| field).collect_tree();
 
         self.manifests.iter_mut().for_each(|manifest| manifest.reverted.retain(|reverted| *reverted != hash));
         self.manifests.push(Manifest { hash, parts, unconverted, reverted: Vec::new() });

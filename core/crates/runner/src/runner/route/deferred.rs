@@ -56,7 +56,7 @@ impl Runner {
         let flow = Flow { tenant: tenant.clone(), name: saga.clone() };
         let must_wait = self.must_wait(&flow);
         if must_wait {
-            let definition = self.sagas.definitions.current(saga).map(|current| current.hash.as_str());
+            let definition = Some(self.sagas.definitions.current_pin(saga));
             self.defer(flow, Deferred::EVENT, &NewDeadLetter { definition, ..*message }.encode(now.wall), cx);
         } else {
             self.fairness.charge(flow);

@@ -106,6 +106,13 @@ impl Inbox {
         rows.map(|row| row.map(|(key, waiting)| Stored { key, queue, waiting })).collect()
     }
 
+    /// The first event that no earlier run has left.
+    fn first_new_event(key: &[u8], txn: &dyn ReadTxn) -> Result<Option<Stored>> {
+        let prefix = Owned::Inbox.key(key, &NEW_EVENTS.to_be_bytes());
+        let first = ROWS.rows(txn, &prefix).next().transpose()?;
+        Ok(first.map(|(key, waiting)| Stored { key, queue: Queue::Events, waiting }))
+    }
+
     /// Stages the row of a message.
     fn put(
         &mut self,

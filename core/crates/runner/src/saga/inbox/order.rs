@@ -11,9 +11,9 @@
 //! calls, whose results it may read. It waits for no work if a timer, or an old result, is known to be later.
 
 use super::{Queue, Stored, Waiting};
-use crate::saga::instance::Instance;
 use crate::saga::instance::stuck::reacts;
 use crate::saga::instance::work::Work;
+use crate::saga::instance::{Inbox, Instance};
 use crate::saga::message::Incoming;
 use crate::saga::registry::faults;
 use cloudlysis_machine::{InjectedFaults, Now, ReadTxn, Result, Wall};
@@ -128,8 +128,16 @@ pub(crate) fn next(
     }
 
     let reply = instance.inbox.read(key, Queue::Replies, 1, txn)?.pop();
-    let event = instance.inbox.read(key, Queue::Events, 1, txn)?.pop();
+    let mut event = instance.inbox.read(key, Queue::Events, 1, txn)?.pop();
     let wait_of = |stored: &Stored| must_wait(definition, instance, &stored.waiting, injected);
+
+    // What an earlier run has left has no place, so an event of a backlog is sorted behind it.
+    if let Some(left) = event.as_ref().filter(|first| first.position().is_empty())
+        && wait_of(left) == Some(InboxWait::Timer)
+    {
+        let is_earlier = |new: &Stored| new.waiting.after.is_some() && new.waiting.after < left.waiting.after;
+        event = Inbox::first_new_event(key, txn)?.filter(is_earlier).or(event);
+    }
 
     let first = match (event, reply) {
         (Some(event), Some(reply)) if event.position() < reply.position() => match wait_of(&event) {

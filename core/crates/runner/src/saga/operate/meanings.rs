@@ -141,7 +141,10 @@ impl Migration<'_> {
         let run = self.since.pending.iter().filter(|(part, _)| self.parts_run.contains(&part.id));
         let field = run.filter(|(part, _)| !part.is_conditional).find_map(|(part, forms)| {
             let has_form = |field: &&String| forms.get(*field) == self.old().pin.fingerprints.of_field(field);
-            part.writes.intersection(&part.reads).filter(|field| self.since.unconverted.contains(*field)).find(has_form)
+            part.writes
+                .intersection(&part.reads)
+                .filter(|field| self.since.unconverted.contains(*field))
+                .find(has_form)
         })?;
         Some(format!(
             "`migrate` would convert `state.{field}`, although its own definition computes that in the same way: give the case a \

@@ -39,20 +39,26 @@ pub(crate) fn has_old_responses(tenant: &TenantId, txn: &dyn ReadTxn) -> Result<
     Table::Recovery.has_any(txn, &[PREFIX, &effect_prefix(tenant)].concat())
 }
 
-/// Removes the next of these responses from the ledger, unless their instances are open.
-pub(super) fn release_some(now: Now, cx: &mut StoreCx<'_>) -> Result<()> {
+/// Removes the next of these responses from the ledger, unless their instances are open. Returns whether it did. If `may_wait`,
+/// it stops at an instance with a run still to come, which may need the response.
+pub(super) fn release_some(now: Now, may_wait: bool, cx: &mut StoreCx<'_>) -> Result<bool> {
+    let mut has_released = false;
     for row in Table::Recovery.rows(cx.txn(), PREFIX).take(ROWS_MAX) {
         let (key, owner) = row?;
         let (tenant, id) = parse_effect(&key[PREFIX.len()..])
             .ok_or_else(|| Table::Recovery.corrupt("a response names no effect"))?;
 
         match Instance::read(cx.txn(), &owner)? {
+            Some(instance) if may_wait && instance.rebuild.is_some() && instance.inbox.next_run > 0 => break,
             Some(instance) if !instance.status.is_final() => remember(&tenant, &owner, &id, cx)?,
             Some(_) | None => remove_one(&tenant, &id, cx)?,
         }
         cx.delete(Table::Recovery, &key);
+        has_released = true;
     }
 
-    cx.remove_copies(now);
-    Ok(())
+    if has_released {
+        cx.remove_copies(now);
+    }
+    Ok(has_released)
 }
