@@ -29,6 +29,9 @@ pub(crate) const FAILING_INBOX: &str = "failing";
 /// The inbox that would move a call to another path.
 pub(crate) const MOVING_INBOX: &str = "..";
 
+/// What operators give as the cause when they let an effect fail that a deployment has made impossible.
+pub(crate) const NOT_BUILT: &str = "the request cannot be built";
+
 /// What operators add to a command whose contact has no level.
 pub(crate) const CORRECTED_LEVEL: u64 = 2;
 

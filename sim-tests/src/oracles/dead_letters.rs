@@ -2,7 +2,7 @@
 
 use super::logs::Logs;
 use super::{Turn, Violation};
-use crate::generated::manifests::{ITEM, PLACES, TOTALS};
+use crate::generated::manifests::{ITEM, NOT_BUILT, PLACES, TOTALS};
 use crate::generated::payments::REVENUE;
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters, KeyFilter, Subject};
 use cloudlysis_core::registry::invariants;
@@ -292,6 +292,12 @@ pub(super) fn check_blocked(turn: &Turn<'_>, change: &Change, logs: &Logs) -> Re
         // The oracle of deployments judges what they block.
         Some(Subject::Instance { .. })
             if turn.editions.deployed.len() > 1 && cause != "compensation_refused" =>
+        {
+            return Ok(());
+        }
+        // An operator has given up the call of a compensation, because a deployment has made it impossible.
+        Some(Subject::Instance { .. })
+            if read(change.after.as_ref())["cause"]["detail"].to_string().contains(NOT_BUILT) =>
         {
             return Ok(());
         }

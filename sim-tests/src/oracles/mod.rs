@@ -633,7 +633,7 @@ impl Oracles {
         if let Some(histories) = &self.histories {
             histories.check_end(end, &self.logs, &self.deployments.blocked)?;
         }
-        runs::check_ignored_starts(end, &self.logs)?;
+        runs::check_ignored_starts(end, &self.logs, &self.operations.discarded)?;
         end::check(end, &self.logs, &self.responses, &self.forgotten, &self.effect_requests, &self.requested)
     }
 

@@ -44,6 +44,8 @@ pub(crate) struct Operations {
     has_only_batches: bool,
     /// The instances that are cancelled without a batch even then, because a result was discarded.
     pub cancelled: BTreeSet<Vec<u8>>,
+    /// The instances whose dead letters were in a selection that an operator has discarded.
+    pub(crate) discarded: BTreeSet<Vec<u8>>,
     /// By the key of their rows.
     items: BTreeMap<Vec<u8>, PlannedItem>,
     /// The last dry run for each instance.

@@ -9,6 +9,7 @@ use super::sagas::start_of;
 use super::{End, Turn, Violation};
 use crate::findings::{Findings, Kind};
 use crate::generated::HIDE_RACES;
+use crate::generated::changes::ID_SUFFIX;
 use crate::generated::manifests::{RACING_SAGAS, WITH_SPARE_CHILD};
 use crate::generated::payments::{SETTLEMENT, is_of_bills};
 use crate::plan::WorldPlan;
@@ -288,8 +289,14 @@ fn is_shown_by_last_command(key: &[u8], instance: &Instance) -> bool {
 }
 
 /// The rows of an instance of the bills under the names that other versions give its saga. An event is rebuilt with the version that
-/// has stored it, but the lost runner may have read it after a renaming.
+/// has stored it, but the lost runner may have read it after a renaming. The same holds for a saga with another `correlate`.
 fn under_other_names(key: &[u8], end: &End<'_>) -> Vec<Vec<u8>> {
+    if let Some(without_suffix) =
+        key.strip_suffix(&[ID_SUFFIX as u8]).filter(|_| end.editions.deployed.len() > 1)
+    {
+        return vec![without_suffix.to_vec()];
+    }
+
     let is_billing = |saga: &Name| is_of_bills(saga.as_str()) && saga.as_str() != SETTLEMENT;
     let Some((tenant, _, id)) = keys::parse_saga(key).filter(|(_, saga, _)| is_billing(saga)) else {
         return Vec::new();

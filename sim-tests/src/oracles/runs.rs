@@ -34,7 +34,7 @@ use cloudlysis_core::wire::id::{CommandId, TenantId};
 use cloudlysis_core::wire::subject::Route;
 use cloudlysis_core::{ReadTxn, Table, Wall};
 use cloudlysis_io_sim::store::Change;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// An entry of a history, with its time.
 enum Seen {
@@ -212,7 +212,12 @@ impl Runs {
 }
 
 /// Checks INV-RENEW-1 at the end: the history of a saga with one run has each start event from its first one on.
-pub(super) fn check_ignored_starts(end: &End<'_>, logs: &Logs) -> Result<(), Violation> {
+/// `discarded` are the instances of which an operator has discarded all dead letters.
+pub(super) fn check_ignored_starts(
+    end: &End<'_>,
+    logs: &Logs,
+    discarded: &BTreeSet<Vec<u8>>,
+) -> Result<(), Violation> {
     // After its retention, an instance starts again. The events of another producer have no versions.
     let is_checked =
         end.plan.retention_ms == RETENTION_MS_LONG && !end.plan.shape.has(Feature::OtherProducer);
@@ -223,7 +228,9 @@ pub(super) fn check_ignored_starts(end: &End<'_>, logs: &Logs) -> Result<(), Vio
         let instance = queries::show(&end.runner, key.0, key.1, key.2).map_err(|halt| unreadable(&halt))?;
         // An operator who kills an instance also drops the messages that were held for it.
         let Some(instance) = instance.filter(|instance| instance.status != Status::Killed) else { continue };
-        if end.editions.saga(&instance.definition).is_none_or(|saga| saga.has_many_runs) {
+        if end.editions.saga(&instance.definition).is_none_or(|saga| saga.has_many_runs)
+            || discarded.contains(&keys::saga(key.0, key.1, key.2))
+        {
             continue;
         }
 

@@ -163,6 +163,15 @@ impl Fold {
             return Err(broken(invariants::PRJ_4, self, &format!("no edition has its definition {hash}")));
         };
         *self = Self::new(self.name.clone(), Some(Arc::clone(definition)));
+
+        // A store that was rolled back can have an earlier version, which has followed the renamings since.
+        let views = turn
+            .editions
+            .deployed
+            .iter()
+            .filter_map(|deployed| deployed.app.projections.get(&definition.name));
+        self.names
+            .extend(views.skip_while(|view| view.hash != definition.hash).map(|view| view.names.clone()));
         Ok(true)
     }
 

@@ -339,6 +339,7 @@ impl World {
         if self.plan.application == Application::Generated && matches!(verb, Verb::Discard { .. }) {
             let selected = overview.keys.iter().filter(|blocked| blocked.selection.is_some());
             for instance in selected.filter_map(blocked_instance) {
+                self.oracles.operations.discarded.insert(instance.clone());
                 self.dead_letter_operators.discarded.entry(instance).or_default();
             }
         }

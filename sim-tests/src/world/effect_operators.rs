@@ -18,7 +18,7 @@ use super::operators::PendingRequest;
 use super::operators::reason;
 use super::{MS, World};
 use crate::app::Deployed;
-use crate::generated::manifests::MOVING_INBOX;
+use crate::generated::manifests::{MOVING_INBOX, NOT_BUILT};
 use crate::generated::payments::PAY;
 use crate::oracles::Violation;
 use crate::oracles::end::COUNT_EFFECT;
@@ -38,7 +38,6 @@ use std::collections::BTreeMap;
 const PAUSE_NS: (u64, u64) = (100 * MS, 2_000 * MS);
 /// After this many retries without an attempt, the new version cannot build the request. Operators then let the effect fail.
 const RETRIES_MAX: u32 = 3;
-const NOT_BUILT: &str = "the request cannot be built";
 /// Effects whose outcome may be set without asking the service.
 const HARMLESS: [&str; 2] = [RECEIPT, COUNT_EFFECT];
 /// No saga waits for a receipt, and operators do not ask about it.
