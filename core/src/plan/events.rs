@@ -122,7 +122,7 @@ impl<'a> EventChecks<'a> {
                     Finding::new(Section::Events, Severity::Error, text.clone())
                         .at(Place::of(next, "aggregate", aggregate, &["events", name.as_str()]))
                         .with_remedy(format!(
-                            "give `{name}` an `upcast` that converts them, or read only the fields that they have"
+                            "give `{name}` an `upcast` that converts them, or use `has` to read only the fields that they have"
                         ))
                 };
                 self.add(format!("{text:.160}"), finding, *seq, (form.clone(), count));

@@ -81,10 +81,10 @@ impl Reviewer<'_> {
         };
 
         let is_migrated = self.next.sagas.get(&def.name).is_some_and(|successor| successor.auto_migrate);
-        let keep = if is_migrated { KEEP_NAME } else { KEEP_OR_MIGRATE };
 
         let hazard = |Misfit { program, message, cause }: &Misfit| {
             let is_for_rows = matches!(program, Some(ProgramName::ForRows(_)));
+            let keep = if is_migrated || program.is_none() { KEEP_NAME } else { KEEP_OR_MIGRATE };
             let (scope, remedy) = match cause {
                 MisfitCause::Receiver => (HazardScope::Lasting, KEEP_RECEIVER),
                 MisfitCause::Request => (HazardScope::UntilMigrated, parts::LET_KEEP_EFFECT),

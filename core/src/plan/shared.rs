@@ -10,8 +10,8 @@ use crate::wire::id::Name;
 
 const NEW_FIELD: &str =
     "if its meaning changes, keep it, and put the new value into a new field; otherwise accept this";
-const RECORD_PART: &str = "if the two changes are unrelated, deploy one after the other; otherwise record that part in an event, \
-                           calculate with the recorded value, and accept this";
+const RECORD_PART: &str = "if the two changes are unrelated, deploy one after the other; otherwise let the first event of the work \
+                           record which way applies, let both parts follow that, and accept this";
 
 /// Such as "`cents` of the event `order.placed` is computed differently".
 pub(super) fn describe(ChangedField { subject, field, change, .. }: &ChangedField) -> String {

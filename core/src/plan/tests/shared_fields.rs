@@ -183,6 +183,25 @@ on_event:
 }
 
 #[test]
+fn a_part_of_a_balance_does_not_move_from_an_event_to_a_step() {
+    let balance = ("paid: {}", "paid: { set: { due: '= state.?due.orValue(0) + event.payload.sum' } }");
+    let by_event = ("released: {}", "released: { set: { due: '= state.?due.orValue(0) + 9' } }");
+    let by_step = (
+        "work: [",
+        "work: [{ name: fee, command: { aggregate: job, id: j-1, name: pay, payload: { cents: 9 } } }, ",
+    );
+    let is_found = |active: &[_], next: &[_]| {
+        errors_between(active, next).contains("saga `hold` sends it in only one version")
+    };
+
+    assert!(
+        is_found(&[balance, by_event], &[balance, by_step])
+            && is_found(&[balance, by_step], &[balance, by_event])
+    );
+    assert!(!is_found(&[balance], &[balance, by_step]) && !is_found(&[balance, by_event], &[balance]));
+}
+
+#[test]
 fn an_open_instance_must_send_an_optional_field_that_its_receiver_needs() {
     let errors = |read| {
         let declared = ("properties: { cents:", "properties: { gross: { type: integer }, cents:");

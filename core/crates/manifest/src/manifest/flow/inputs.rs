@@ -5,15 +5,15 @@
 //! |---|---|
 //! | an event gets a field, and a later event is calculated with it | a rate that stored events lack |
 //! | the opposite | the rollback of a coupon that stored events have |
-//! | a receiver gains or loses a sender, and what the others send is calculated in another way | an advance that the last payment deducts |
+//! | a receiver gains a sender, and another manifest stops a calculation for the same field; or the opposite | an advance that the last payment deducts |
 
 use super::changes::is_replaced;
-use super::{Edge, Flow, Origin, Owner, Place, Reach, Site};
+use super::{Flow, Origin, Owner, Place, Reach, Site};
 use crate::manifest::App;
 use crate::manifest::types::Subject;
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::Name;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// An aggregate, its event as the next version names it, and a field of the payload.
 pub type EventField = (Name, Name, String);
@@ -26,16 +26,19 @@ pub struct ChangedInputs {
     pub dropped: BTreeSet<EventField>,
 }
 
-/// A field of a command or a call, of whose amount a part may have moved to or from another sender.
+/// A field of a command, a call or a state, of whose amount a part may have moved to or from a sender.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DividedField {
     pub subject: Subject,
     pub field: String,
-    /// The sender that only one version has.
+    /// The manifest that sends a part in only one version.
     pub sender: Owner,
-    /// A program of the next version that has a new expression for what the others send.
+    /// The program of another manifest that calculates the field differently.
     pub rewritten_by: Site,
 }
+
+/// A manifest, and the step with which it sends, if it has steps.
+type Sender<'f> = (&'f Owner, BTreeSet<&'f Place>);
 
 impl App {
     #[must_use]
@@ -45,7 +48,7 @@ impl App {
 
         let mut changed = ChangedInputs::default();
         for place in own.by_target.keys().filter(|place| matches!(place, Place::Of(Subject::Event(..)))) {
-            for field in rewritten_fields(flows, place, Reach::SharedFields) {
+            for field in rewritten_fields(flows, place) {
                 let [before, after] = flows.map(|flow| flow.events_behind(place, field));
                 let is_superseded = |(aggregate, event, _): &&EventField| {
                     after.difference(&before).any(|new| (&new.0, &new.1) == (aggregate, event))
@@ -64,36 +67,61 @@ impl App {
         let own = self.flow_with_names_of(next);
         let flows = [&own, &*next.today.flow];
 
-        let mut divided = Vec::new();
+        let mut by_sender = BTreeMap::new();
         for place in own.by_target.keys() {
-            let Place::Of(subject @ (Subject::Command(..) | Subject::Call(_))) = place else { continue };
-            let [before, after] = flows.map(|flow| flow.senders_to(place));
-            let is_one_sided = before.is_subset(&after) || after.is_subset(&before);
-            let Some(sender) = before.symmetric_difference(&after).next().filter(|_| is_one_sided) else {
+            let Place::Of(subject @ (Subject::Command(..) | Subject::Call(_) | Subject::State(_))) = place
+            else {
                 continue;
             };
+            if flows[0].senders_to(subject) == flows[1].senders_to(subject) {
+                continue;
+            }
 
-            for field in rewritten_fields(flows, place, Reach::Everything) {
-                let [earlier, later] = flows.map(|flow| flow.writers(place, Some(field), Reach::Everything));
-                let is_replacement = |edge: &&Edge<'_>| {
-                    earlier.difference(&later).any(|old| (old.place, &old.field) == (edge.place, &edge.field))
-                };
-                divided.extend(later.difference(&earlier).find(is_replacement).map(|edge| DividedField {
-                    subject: subject.clone(),
-                    field: field.to_owned(),
-                    sender: Owner::clone(sender),
-                    rewritten_by: flows[1].site_of(edge, place),
-                }));
+            for field in &flows[0].written_fields(place) & &flows[1].written_fields(place) {
+                if let Some(divided) = divided_field(flows, subject, field) {
+                    by_sender.entry(divided.sender.clone()).or_insert(divided);
+                }
             }
         }
-        divided
+        by_sender.into_values().collect()
     }
 }
 
+fn divided_field(flows: [&Flow; 2], subject: &Subject, field: &str) -> Option<DividedField> {
+    let place = &Place::Of(subject.clone());
+    let writers = flows.map(|flow| flow.writers(place, Some(field), Reach::Everything));
+    let senders = [0, 1].map(|version| {
+        let mut all = flows[version].senders_to(subject);
+        all.retain(|(owner, steps)| {
+            writers[version].iter().any(|edge| edge.owner == *owner && edge.inputs == *steps)
+        });
+        all
+    });
+
+    // If both versions have a sender of their own, a step is only renamed, or `plan` reports that it moves.
+    let with_more = usize::from(senders[0].is_subset(&senders[1]));
+    let with_fewer = 1 - with_more;
+    let (sender, _) = senders[with_more].difference(&senders[with_fewer]).next()?;
+    if !senders[with_fewer].is_subset(&senders[with_more]) {
+        return None;
+    }
+
+    // What one saga changes by itself is in its pin.
+    let mut lost = writers[with_fewer].difference(&writers[with_more]);
+    let edge = lost.find(|edge| edge.owner != *sender)?;
+    Some(DividedField {
+        subject: subject.clone(),
+        field: field.to_owned(),
+        sender: Owner::clone(sender),
+        rewritten_by: flows[with_fewer].site_of(edge, place),
+    })
+}
+
 /// The fields that both versions write into a place, but with other expressions.
-fn rewritten_fields<'f>(flows: [&'f Flow; 2], place: &Place, reach: Reach) -> Vec<&'f str> {
+fn rewritten_fields<'f>(flows: [&'f Flow; 2], place: &Place) -> Vec<&'f str> {
     let [before, after] = flows.map(|flow| flow.written_fields(place));
-    let is_rewritten = |field: &&str| is_replaced(&flows.map(|flow| flow.writers(place, Some(field), reach)));
+    let is_rewritten =
+        |field: &&str| is_replaced(&flows.map(|flow| flow.writers(place, Some(field), Reach::SharedFields)));
     before.intersection(&after).copied().filter(is_rewritten).collect()
 }
 
@@ -115,8 +143,20 @@ impl Flow {
         [converted, stored].iter().any(|place| self.named_reads(place).contains(field.as_str()))
     }
 
-    fn senders_to(&self, place: &Place) -> BTreeSet<&Owner> {
-        let of_programs = self.writes_to(place).into_iter().filter(|write| write.origin == Origin::Program);
-        of_programs.map(|write| &write.owner).collect_tree()
+    /// Those of a command or a call. For a state, those of all commands of its aggregate.
+    fn senders_to(&self, subject: &Subject) -> BTreeSet<Sender<'_>> {
+        let receivers = if let Subject::State(aggregate) = subject {
+            let is_command =
+                |place: &&Place| matches!(place, Place::Of(Subject::Command(own, _)) if own == aggregate);
+            self.by_target.keys().filter(is_command).cloned().collect()
+        } else {
+            vec![Place::Of(subject.clone())]
+        };
+
+        let writes = receivers.iter().flat_map(|place| self.writes_to(place));
+        let of_programs = writes.filter(|write| write.origin == Origin::Program);
+        of_programs
+            .map(|write| (&write.owner, write.inputs.iter().map(|(place, _)| place).collect_tree()))
+            .collect_tree()
     }
 }
