@@ -232,6 +232,8 @@ impl Reviewer<'_> {
         let mut hazards = lost_signals(def, successor);
         hazards.extend(self.reread_payloads(def));
         hazards.extend(earlier_erasures(def, successor));
+        hazards.extend(self.active.ignored_events(def, successor, self.next).iter().map(shared::ignored));
+        hazards.extend(self.active.omitted_fields(def, self.next).iter().map(shared::omitted));
 
         for (command, added) in hints::new_preconditions(def, successor, [self.active, self.next]) {
             let message =

@@ -5,7 +5,10 @@
 
 use super::places::Place;
 use super::{Finding, Section, Severity};
-use crate::manifest::{App, Change, ChangedField, DividedField, Subject};
+use crate::manifest::{
+    App, Change, ChangedField, DividedField, Hazard, HazardScope, IgnoredEvent, MovedEvent, OmittedField,
+    Subject,
+};
 use crate::wire::id::Name;
 
 const NEW_FIELD: &str =
@@ -29,7 +32,32 @@ pub(super) fn check(active: &App, next: &App, changed: &[ChangedField]) -> Vec<F
     of_next
         .chain(of_views)
         .chain(active.divided_fields(next).iter().map(|field| divided(next, field)))
+        .chain(active.moved_events(next).iter().map(|event| moved(next, event)))
         .collect()
+}
+
+pub(super) fn ignored(IgnoredEvent { trigger, stale_field }: &IgnoredEvent) -> Hazard {
+    let scope = if stale_field.is_some() { HazardScope::UntilMigrated } else { HazardScope::Doubt };
+    let detail = stale_field.as_ref().map(|field| format!(", and keeps the earlier `state.{field}`"));
+    let message = format!("it ignores the new event `{trigger}`{}", detail.unwrap_or_default());
+    Hazard::new(scope, message)
+        .with_remedy("give the saga `auto_migrate: true`, if the event can come for these instances")
+}
+
+pub(super) fn omitted(OmittedField { step, command, field }: &OmittedField) -> Hazard {
+    let message =
+        format!("its step `{step}` sends no `{field}`, which {command} now uses instead of another value");
+    Hazard::new(HazardScope::Lasting, message)
+        .with_remedy("let the command use the earlier value if the field is missing")
+}
+
+fn moved(next: &App, MovedEvent { aggregate, event, from, to }: &MovedEvent) -> Finding {
+    let message = format!(
+        "`{aggregate}.{event}` moves from the command `{from}` to `{to}`, so an aggregate that has had only one of them may get it \
+         twice or not at all"
+    );
+    let finding = Finding::new(Section::Events, Severity::Error, message).with_remedy(RECORD_PART);
+    finding.at(Place::of(next, "aggregate", aggregate, &["commands", to.as_str()]))
 }
 
 fn divided(

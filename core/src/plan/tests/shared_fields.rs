@@ -212,3 +212,57 @@ fn an_open_instance_must_send_an_optional_field_that_its_receiver_needs() {
     assert!(errors("sum: = command.payload.cents, gross: = command.payload.gross").contains("`gross`"));
     assert_eq!(errors("sum: = command.payload.cents, gross: '= command.payload.?gross.orValue(0)'"), "");
 }
+
+#[test]
+fn an_optional_field_that_replaces_a_value_needs_that_value_as_its_default() {
+    let errors = |read| {
+        let declared = ("properties: { cents:", "properties: { gross: { type: integer }, cents:");
+        let sent = ("cents: = event.payload.net ", "cents: = event.payload.net, gross: 1000 ");
+        errors_between(&[], &[declared, sent, ("sum: = command.payload.cents", read)])
+    };
+
+    assert!(errors("sum: '= command.payload.?gross.orValue(0)'").contains("`book` sends no `gross`"));
+    assert_eq!(errors("sum: '= command.payload.?gross.orValue(command.payload.cents)'"), "");
+}
+
+#[test]
+fn an_open_instance_does_not_ignore_a_new_event_in_silence() {
+    let active = app_with(&[("cents: 1 ", "cents: = state.amount ")]);
+    let findings = |reaction: &str, severity| {
+        let changes = [
+            ("cents: 1 ", "cents: = state.amount "),
+            ("  pay: { events", "  amend: { events: [{ type: amended }] }\n  pay: { events"),
+            ("paid: {} }", "paid: {}, amended: {} }"),
+            ("correlate: {", "correlate: { job.amended: event.aggregate_id,"),
+            ("  book.accepted", &format!("  job.amended: {reaction}\n  book.accepted")),
+        ];
+        messages(&plan_with(&active, &app_with(&changes), &work_of(&active, 1)), severity)
+    };
+
+    assert!(findings("{ set: { amount: 5 } }", Severity::Error).contains("keeps the earlier `state.amount`"));
+    assert_eq!(findings("{ complete: true }", Severity::Error), "");
+    assert!(
+        findings("{ complete: true }", Severity::Warning).contains("ignores the new event `job.amended`")
+    );
+}
+
+#[test]
+fn an_event_does_not_move_between_two_commands() {
+    let added = ("fund: { events: [", "fund: { events: [{ type: paid, payload: { sum: 1 } }, ");
+    let removed = (
+        "{ type: paid, payload: { sum: = command.payload.cents } }",
+        "{ type: released, payload: { net: 1 } }",
+    );
+
+    assert!(
+        errors_between(&[], &[added, removed]).contains("`job.paid` moves from the command `pay` to `fund`")
+    );
+    assert!(
+        errors_between(&[added, removed], &[]).contains("`job.paid` moves from the command `fund` to `pay`")
+    );
+    assert!(!errors_between(&[], &[added]).contains("moves"));
+
+    let narrowed = ("pay: { events: [{", "pay: { events: [{ if: command.payload.cents > 5,");
+    assert!(errors_between(&[], &[added, narrowed]).contains("moves from the command `pay` to `fund`"));
+    assert!(!errors_between(&[], &[narrowed]).contains("moves"));
+}

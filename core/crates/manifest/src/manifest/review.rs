@@ -40,6 +40,8 @@ pub enum HazardScope {
     OpenInstances,
     /// Also for later instances, which no runner can stop.
     Unguarded,
+    /// Only the deployer can know whether it concerns the open instances.
+    Doubt,
     /// It is no fault: the plan only says what open instances do.
     Note,
     /// The types cannot show whether it is one.

@@ -5,6 +5,7 @@
 
 use super::types::stored::StoredTypes;
 use super::{SagaDef, SagaProgram, Trigger, WorkKind, WorkOutcome};
+use crate::program::assignments::Assignment;
 use crate::program::payload::PayloadSchema;
 use crate::program::reader::Reader;
 use crate::program::{Natives, Reads, shared_definitions};
@@ -12,7 +13,7 @@ use crate::source::yaml::Node;
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::{Name, derive_hex};
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 impl SagaDef {
     /// Reads a stored definition ([`canonical`](Self::canonical)) with its [`types`](Self::types).
@@ -80,6 +81,23 @@ impl SagaDef {
         let is_known =
             |trigger: &Trigger| earlier.on_event.contains_key(trigger) || self.is_started_by(trigger);
         !self.on_event.iter().any(|(trigger, program)| is_known(trigger) && may_write(program))
+    }
+
+    /// The fields inside objects of the state that its programs name, each after the name of its object.
+    #[must_use]
+    pub fn inner_state_fields(&self) -> BTreeSet<(String, String)> {
+        let programs = self.on_event.values().chain(self.compensation.values());
+        let outputs = programs.filter_map(SagaProgram::as_written).flat_map(|program| program.outputs());
+        let paths = outputs.flat_map(|(_, assignment)| match assignment {
+            Assignment::Computed { formula, .. } => Vec::from_iter(formula.reads),
+            Assignment::Copy { from, .. } => vec![from],
+        });
+
+        let inner = |path: Vec<String>| match path.as_slice() {
+            [root, object, field, ..] if root == "state" => Some((object.clone(), field.clone())),
+            _ => None,
+        };
+        paths.filter_map(inner).collect_tree()
     }
 
     /// Whether it can take the end of a step that an earlier definition has begun. `has_item`: that step is one of a list.

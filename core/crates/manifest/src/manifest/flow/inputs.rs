@@ -6,6 +6,7 @@
 //! | an event gets a field, and a later event is calculated with it | a rate that stored events lack |
 //! | the opposite | the rollback of a coupon that stored events have |
 //! | a receiver gains a sender, and another manifest stops a calculation for the same field; or the opposite | an advance that the last payment deducts |
+//! | an event moves from one command to another | a release that now follows the refund |
 
 use super::changes::is_replaced;
 use super::{Flow, Origin, Owner, Place, Reach, Site};
@@ -35,6 +36,15 @@ pub struct DividedField {
     pub sender: Owner,
     /// The program of another manifest that calculates the field differently.
     pub rewritten_by: Site,
+}
+
+/// An event that one command may write in fewer cases, and another in more. Both versions have both commands.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct MovedEvent {
+    pub aggregate: Name,
+    pub event: Name,
+    pub from: Name,
+    pub to: Name,
 }
 
 /// A manifest, and the step with which it sends, if it has steps.
@@ -85,6 +95,38 @@ impl App {
         }
         by_sender.into_values().collect()
     }
+
+    #[must_use]
+    pub fn moved_events(&self, next: &Self) -> Vec<MovedEvent> {
+        let mut moved = Vec::new();
+        for (aggregate, before) in self.aggregates.iter() {
+            let Some(after) = next.aggregates.get(aggregate) else { continue };
+
+            for event in before.events.keys() {
+                let Some((renamed, _)) = after.event(event) else { continue };
+                let conditions = Vec::from_iter(before.commands.iter().filter_map(|(command, program)| {
+                    let successor = after.commands.get(command)?;
+                    Some((
+                        command,
+                        program.conditions_of(event.as_str()),
+                        successor.conditions_of(renamed.as_str()),
+                    ))
+                }));
+
+                let losing = conditions.iter().filter(|(_, own, next)| !own.is_subset(next));
+                let gaining = conditions.iter().filter(|(_, own, next)| !next.is_subset(own));
+                let mut pairs =
+                    losing.flat_map(|(from, ..)| gaining.clone().map(move |(to, ..)| (*from, *to)));
+                moved.extend(pairs.find(|(from, to)| from != to).map(|(from, to)| MovedEvent {
+                    aggregate: aggregate.clone(),
+                    event: renamed.clone(),
+                    from: from.clone(),
+                    to: to.clone(),
+                }));
+            }
+        }
+        moved
+    }
 }
 
 fn divided_field(flows: [&Flow; 2], subject: &Subject, field: &str) -> Option<DividedField> {
@@ -118,7 +160,7 @@ fn divided_field(flows: [&Flow; 2], subject: &Subject, field: &str) -> Option<Di
 }
 
 /// The fields that both versions write into a place, but with other expressions.
-fn rewritten_fields<'f>(flows: [&'f Flow; 2], place: &Place) -> Vec<&'f str> {
+pub(super) fn rewritten_fields<'f>(flows: [&'f Flow; 2], place: &Place) -> Vec<&'f str> {
     let [before, after] = flows.map(|flow| flow.written_fields(place));
     let is_rewritten =
         |field: &&str| is_replaced(&flows.map(|flow| flow.writers(place, Some(field), Reach::SharedFields)));

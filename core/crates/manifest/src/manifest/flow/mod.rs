@@ -13,6 +13,7 @@
 mod build;
 pub(super) mod changes;
 pub(super) mod inputs;
+pub(super) mod omissions;
 
 use super::types::{ProgramName, Subject};
 use cloudlysis_machine::wire::id::{Name, derive_hex};

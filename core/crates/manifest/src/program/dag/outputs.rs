@@ -4,6 +4,7 @@ use super::DagProgram;
 use crate::program::assignments::{Assignment, Bindings};
 use crate::program::expr::Expr;
 use crate::program::template::{Item, Template};
+use std::collections::BTreeSet;
 
 /// A part of the output. A name is `None` if an expression computes it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,6 +41,25 @@ impl DagProgram {
             }
         }
         outputs
+    }
+
+    /// For each place at which a command writes this event, the expressions that decide whether it does. Refusals do not count.
+    pub(crate) fn conditions_of(&self, event: &str) -> BTreeSet<Vec<String>> {
+        let bindings = self.bindings();
+        let code = |expr: &Expr| bindings.formula(expr).code;
+
+        let mut found = BTreeSet::new();
+        let mut tested = Vec::new();
+        for case in self.cases.iter() {
+            let events = case.sections.iter().find(|(section, _)| *section == "events");
+            let Some((_, Template::List(items))) = events else { continue };
+
+            tested.extend(case.when.iter().map(code));
+            for item in items.iter().filter(|item| item.template.strings_of_items("type").contains(&event)) {
+                found.insert(tested.iter().cloned().chain(item.when.iter().map(code)).collect());
+            }
+        }
+        found
     }
 }
 

@@ -3,6 +3,7 @@
 //! | value | it may be migrated if |
 //! |---|---|
 //! | a field of the state that the current definition reads | its writers are unchanged, a replay of the history has its inputs and gives the same value, or `migrate` converts it |
+//! | a field inside an object that only the current definition reads | the object has it, or its writers have changed |
 //! | the requested steps | a replay requests the same; without a whole history, their writers are unchanged |
 //! | the result of an effect in flight | its schema is unchanged |
 //! | what a parent and its child give each other | the writers are unchanged, or the readers are |
@@ -44,6 +45,7 @@ impl Migration<'_> {
             .or_else(|| self.other_response())
             .or_else(|| self.unfit_part())
             .or_else(|| self.needless_conversion())
+            .or_else(|| self.incomplete_object())
         {
             return Ok(Some(why));
         }
@@ -149,6 +151,22 @@ impl Migration<'_> {
         Some(format!(
             "`migrate` would convert `state.{field}`, although its own definition computes that in the same way: give the case a \
              `when` that selects the instances to convert, or {LET_FINISH}"
+        ))
+    }
+
+    /// A copy of a payload has the same writer in both definitions, even if that payload has gained a field.
+    fn incomplete_object(&self) -> Option<String> {
+        let is_missing = |(object, field): &&(String, String)| {
+            let [old_form, form] =
+                [self.old(), self.current].map(|definition| definition.pin.fingerprints.of_field(object));
+            let fields = self.state.get(object).and_then(Value::as_object);
+            old_form == form && fields.is_some_and(|fields| !fields.contains_key(field))
+        };
+
+        let [known, read] = [self.old(), self.current].map(SagaDef::inner_state_fields);
+        let (object, field) = read.difference(&known).find(is_missing)?;
+        Some(format!(
+            "the current definition reads `state.{object}.{field}`, which is missing: set it in `migrate`, or {LET_FINISH}"
         ))
     }
 

@@ -41,7 +41,11 @@ struct Bill(Harness<TestMachine>);
 
 impl Bill {
     fn new() -> Self {
-        let mut harness = Harness::new(config(CENTS));
+        Self::with(CENTS)
+    }
+
+    fn with(manifest: &str) -> Self {
+        let mut harness = Harness::new(config(manifest));
         harness.turn([happened("bill", "o-1", "order_placed", "placed")]);
         Self(harness)
     }
@@ -79,6 +83,20 @@ pub(super) fn an_instance_stays_if_its_state_would_have_another_meaning() {
 fn an_instance_is_migrated_if_a_replay_gives_the_same_state() {
     let same = CENTS.replace("payload.cents", "payload.cents + 0");
     assert_eq!(Bill::new().deploy(&same).migrate(false), "running changed");
+}
+
+#[test]
+fn an_instance_stays_if_its_copy_of_a_payload_lacks_a_new_field() {
+    let copies = CENTS.replace("amount: = event.payload.cents", "order: = event.payload");
+    let migrate = |read: &str| {
+        let mut bill = Bill::with(&copies.replace("state.amount", "state.order"));
+        bill.deploy(&copies.replace("= state.amount", read)).migrate(false)
+    };
+
+    assert_eq!(migrate("= state.order.cents"), "running changed");
+    for read in ["= state.order.fee", "'= state.order.?fee.orValue(0)'"] {
+        assert!(migrate(read).contains("`state.order.fee`, which is missing"), "{read}");
+    }
 }
 
 #[test]

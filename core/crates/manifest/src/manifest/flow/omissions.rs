@@ -1,0 +1,117 @@
+//! Finds what an earlier definition of a saga omits, although the next version relies on it. No field changes its meaning then.
+//!
+//! | the next version | an open instance |
+//! |---|---|
+//! | follows a new event that corrects an amount | ignores the event, and pays the earlier amount |
+//! | sends an optional field, which the command uses instead of its state | does not send it, so the command uses the default |
+
+use super::inputs::rewritten_fields;
+use super::{Flow, Place, Reach};
+use crate::manifest::types::{ProgramName, Subject};
+use crate::manifest::{App, SagaDef, Trigger, WorkKind};
+use cloudlysis_machine::wire::id::Name;
+
+/// An event that is new, or has a new command, and that only the successor of a definition follows.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct IgnoredEvent {
+    pub trigger: Trigger,
+    /// A field of the state that the successor sets for this event, and that the earlier definition uses.
+    pub stale_field: Option<String>,
+}
+
+/// A field of a command that only the successor of a definition sends, and that replaces another input of an event.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct OmittedField {
+    pub step: Name,
+    pub command: Subject,
+    pub field: String,
+}
+
+impl App {
+    /// `def` is a definition that can have instances in this application.
+    #[must_use]
+    pub fn ignored_events(&self, def: &SagaDef, successor: &SagaDef, next: &Self) -> Vec<IgnoredEvent> {
+        let is_ignored = |trigger: &&Trigger| {
+            let Trigger::Event { aggregate, event } = trigger else { return false };
+            let is_followed = |own: &(Name, Name)| {
+                let renamed = next.aggregates.get(&own.0).and_then(|def| def.event(&own.1));
+                own.0 == *aggregate && renamed.is_some_and(|(name, _)| name == event)
+            };
+
+            def.aggregates().contains(aggregate)
+                && !def.correlate.keys().any(is_followed)
+                && self.has_new_writer(next, successor, aggregate, event)
+        };
+        let triggers = successor.on_event.keys().filter(|trigger| !successor.is_started_by(trigger));
+
+        let ignored = |trigger: &Trigger| IgnoredEvent {
+            trigger: trigger.clone(),
+            stale_field: stale_field(&self.today.flow.with_saga(def), &next.today.flow, &def.name, trigger),
+        };
+        triggers.filter(is_ignored).map(ignored).collect()
+    }
+
+    /// A command that `saga` sends does not count: it concerns only the instances that have this step.
+    fn has_new_writer(&self, next: &Self, saga: &SagaDef, aggregate: &Name, event: &Name) -> bool {
+        let Some((before, after)) = self.aggregates.get(aggregate).zip(next.aggregates.get(aggregate)) else {
+            return false;
+        };
+        let is_step = |command: &Name| {
+            let kind = WorkKind::Command { aggregate: aggregate.clone(), command: command.clone() };
+            saga.steps().any(|(_, own)| *own == kind)
+        };
+        after.writers_of(event).difference(&before.writers_of(event)).any(|command| !is_step(command))
+    }
+
+    /// `def` is a definition that can have instances in this application.
+    #[must_use]
+    pub fn omitted_fields(&self, def: &SagaDef, next: &Self) -> Vec<OmittedField> {
+        let own = self.flow_with_names_of(next);
+        let flows = [&own, &*next.today.flow];
+        let with_def = self.today.flow.with_saga(def);
+
+        let mut omitted = Vec::new();
+        for (step, kind) in def.steps() {
+            let WorkKind::Command { aggregate, command } = kind else { continue };
+            let command = Subject::Command(aggregate.clone(), command.clone());
+            let payload = Place::Step(def.name.clone(), step.clone());
+
+            for field in &flows[1].written_fields(&payload) - &with_def.written_fields(&payload) {
+                if replaces_an_input(flows, &command, field) {
+                    omitted.push(OmittedField {
+                        step: step.clone(),
+                        command: command.clone(),
+                        field: field.to_owned(),
+                    });
+                }
+            }
+        }
+        omitted
+    }
+}
+
+fn stale_field(earlier: &Flow, next: &Flow, saga: &Name, trigger: &Trigger) -> Option<String> {
+    let state = Place::Of(Subject::Instance(saga.clone()));
+    let reaction = Some(ProgramName::Reaction(trigger.clone()));
+    let known = earlier.written_fields(&state);
+
+    let writes = next.writes_to(&state).into_iter().filter(|write| write.program == reaction);
+    let mut fields = writes.filter_map(|write| write.target.1.as_deref());
+    let is_used = |field: &&str| {
+        known.contains(field) && !earlier.readers(&state, Some(field), Reach::SharedFields).is_empty()
+    };
+    fields.find(is_used).map(str::to_owned)
+}
+
+/// Whether the next version computes a field of an event from this field of a command, and no longer from all its earlier inputs.
+fn replaces_an_input(flows: [&Flow; 2], command: &Subject, field: &str) -> bool {
+    let input = (Place::Of(command.clone()), Some(field.to_owned()));
+    let mut events = flows[1].writes_from(&input.0).into_iter().map(|write| &write.target.0);
+
+    events.any(|event| {
+        rewritten_fields(flows, event).into_iter().any(|written| {
+            let [before, after] = flows.map(|flow| flow.inputs(event, written));
+            event.is_shared() && after.contains(&input) && !before.is_subset(&after)
+        })
+    })
+}
