@@ -249,7 +249,9 @@ fn check_selection(
 
     // A message that becomes a dead letter and leaves in one turn is in no change.
     let is_counted = newly_counted == removed || (has_new_messages && newly_counted > removed);
-    if is_counted && keys == number(&after, "keys") && is_frozen {
+    // A selection can be cancelled in the turn in which the start of an instance replays its signal.
+    let is_given_back = has_new_messages && number(&after, "given_back") > number(&before, "given_back");
+    if (is_counted || is_given_back) && keys == number(&after, "keys") && is_frozen {
         return Ok(());
     }
     let detail = format!("{removed} messages left by it: {before} became {after}");

@@ -55,7 +55,10 @@ impl Marked {
                 && let Some(row) = row_with(&turn.rows, email).map_err(|halt| unreadable(&halt))?
             {
                 let detail = format!("{email} is reported as gone, and still in {row}");
-                if !row.contains("deadletter:outbox:") {
+                // A replay moves such a dead letter back into the outbox.
+                let is_replayed = row.starts_with("outbox ")
+                    && findings.all.iter().any(|finding| finding.kind == Kind::ErasedInLane);
+                if !row.contains("deadletter:outbox:") && !is_replayed {
                     return Err(Violation::new(invariants::ERS_3, detail));
                 }
                 findings.note(Kind::ErasedInLane, detail);

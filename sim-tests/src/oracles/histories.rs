@@ -82,7 +82,7 @@ pub(super) fn entries(
 }
 
 /// The work that a change adds as a hold, or as an effect that may have been called.
-fn undecided_work(change: &Change) -> Option<(TenantId, SagaRef, Target)> {
+fn undecided_work(change: &Change, rows: &dyn ReadTxn) -> Option<(TenantId, SagaRef, Target)> {
     let row = change.after.as_ref().filter(|_| change.before.is_none())?;
     if change.table == Table::Effect {
         let row = LedgerRow::decode(row).ok().filter(|row| row.ambiguous > 0)?;
@@ -91,9 +91,16 @@ fn undecided_work(change: &Change) -> Option<(TenantId, SagaRef, Target)> {
         return Some((tenant, call.saga?, Target::Effect { name: row.effect, payload: call.payload }));
     }
 
-    let is_hold = change.table == Table::SagaDone && change.key.starts_with(b"hold:");
-    let hold: Value = is_hold.then(|| serde_json::from_slice(row).ok())??;
-    let entry: outbox::Entry = serde_json::from_value(hold["entry"].clone()).ok()?;
+    let entry: outbox::Entry = if change.table == Table::Outbox {
+        // A new run may have made the other entries, and its history has those.
+        let is_unknown =
+            |entry: &outbox::Entry| entry.origin.work().is_some_and(|work| !has_step(rows, work));
+        Row::decode(row).ok().map(|row| row.entry).filter(is_unknown)?
+    } else {
+        let is_hold = change.table == Table::SagaDone && change.key.starts_with(b"hold:");
+        let hold: Value = is_hold.then(|| serde_json::from_slice(row).ok())??;
+        serde_json::from_value(hold["entry"].clone()).ok()?
+    };
     let target = match &entry.body {
         Body::Command(command) => target_of(command),
         Body::Message { .. } => {
@@ -103,6 +110,12 @@ fn undecided_work(change: &Change) -> Option<(TenantId, SagaRef, Target)> {
     };
     let work = entry.origin.work()?;
     Some((work.tenant.clone(), work.saga.clone(), target))
+}
+
+fn has_step(rows: &dyn ReadTxn, work: &outbox::WorkRef) -> bool {
+    let row = rows.get(Table::Saga, &keys::saga(&work.tenant, &work.saga.saga, &work.saga.correlation));
+    let instance = row.ok().flatten().and_then(|row| Instance::decode(row).ok());
+    instance.is_some_and(|instance| instance.works.iter().any(|own| own.id == work.work_id))
 }
 
 /// The number of the run in the row of an instance.
@@ -150,7 +163,7 @@ impl Histories {
             self.on_entry(instance, &entry, logs)?;
         }
 
-        self.add_requests_of_replaced_runs(changes);
+        self.add_requests_of_replaced_runs(changes, rows);
         self.add_requests_of_equal_entries(changes, rows)?;
 
         for (_, row) in written(changes, Table::Outbox) {
@@ -189,15 +202,15 @@ impl Histories {
         Ok(())
     }
 
-    /// A rebuild can replace a run in the commit in which that has requested work. Only its holds and parked effects show that.
-    fn add_requests_of_replaced_runs(&mut self, changes: &[Change]) {
+    /// A rebuild or a kill can replace a run in the commit in which that has requested work. Only the work itself shows that.
+    fn add_requests_of_replaced_runs(&mut self, changes: &[Change], rows: &dyn ReadTxn) {
         let is_replaced = |tenant: &TenantId, step: &SagaRef| {
             let key = keys::saga(tenant, &step.saga, &step.correlation);
             let change = changes.iter().find(|change| change.table == Table::Saga && change.key == key);
             change.is_some_and(|change| run_in(change.after.as_ref()) > run_in(change.before.as_ref()))
         };
 
-        for (tenant, step, target) in changes.iter().filter_map(undecided_work) {
+        for (tenant, step, target) in changes.iter().filter_map(|change| undecided_work(change, rows)) {
             if is_replaced(&tenant, &step) {
                 self.demand_for(&tenant, &target).requests += 1;
             }

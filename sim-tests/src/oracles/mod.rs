@@ -374,6 +374,11 @@ impl Oracles {
         self.money.on_streams_restored(calls);
     }
 
+    /// The position of the first call that can be for the stored event of this bill.
+    pub fn first_call_of(&self, bill: &str) -> usize {
+        self.money.first_call_of(bill)
+    }
+
     /// Called before an operator decides about the instance with this key.
     pub fn on_decided(&mut self, instance: Vec<u8>) {
         self.money.on_decided(&instance);

@@ -166,6 +166,11 @@ impl Money {
         self.bills.values_mut().filter(|bill| bill.seq.is_none()).for_each(|bill| bill.first_call = calls);
     }
 
+    /// The calls before this position are for an event that a restore of the streams has lost.
+    pub(super) fn first_call_of(&self, bill: &str) -> usize {
+        self.bills.get(bill).map_or(0, |bill| bill.first_call)
+    }
+
     /// Called when an operator decides about the instance in this row.
     pub(super) fn on_decided(&mut self, instance: &[u8]) {
         for bill in self

@@ -59,6 +59,8 @@ fn worlds_that_have_found_rare_faults_hold() {
         (Scenario::Disaster, 715_320),
         // A replayed event is earlier than a signal that the last run has left.
         (Scenario::Operators, 716_409),
+        // A kill replaces a run in the commit in which that has requested a command.
+        (Scenario::Cluster, 732_988),
         // A restored runner lacks the effect of a version that was rolled back.
         (Scenario::Disaster, 1_000_033),
         // An event of the backlog arrives after a later signal.
