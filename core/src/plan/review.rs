@@ -234,6 +234,7 @@ impl Reviewer<'_> {
         hazards.extend(earlier_erasures(def, successor));
         hazards.extend(self.active.ignored_events(def, successor, self.next).iter().map(shared::ignored));
         hazards.extend(self.active.omitted_fields(def, self.next).iter().map(shared::omitted));
+        hazards.extend(self.active.steps_changing_with_events(def, self.next).iter().map(shared::outdated));
 
         for (command, added) in hints::new_preconditions(def, successor, [self.active, self.next]) {
             let message =

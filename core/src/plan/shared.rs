@@ -6,8 +6,7 @@
 use super::places::Place;
 use super::{Finding, Section, Severity};
 use crate::manifest::{
-    App, Change, ChangedField, DividedField, Hazard, HazardScope, IgnoredEvent, MovedEvent, OmittedField,
-    Subject,
+    App, Change, ChangedField, Hazard, HazardScope, IgnoredEvent, OmittedField, Site, Subject,
 };
 use crate::wire::id::Name;
 
@@ -29,11 +28,7 @@ pub(super) fn describe(ChangedField { subject, field, change, .. }: &ChangedFiel
 pub(super) fn check(active: &App, next: &App, changed: &[ChangedField]) -> Vec<Finding> {
     let of_next = changed.iter().filter_map(|field| misread_by_next(next, field));
     let of_views = changed.iter().flat_map(|field| misread_by_views(active, next, field));
-    of_next
-        .chain(of_views)
-        .chain(active.divided_fields(next).iter().map(|field| divided(next, field)))
-        .chain(active.moved_events(next).iter().map(|event| moved(next, event)))
-        .collect()
+    of_next.chain(of_views).chain(moved_parts(active, next)).collect()
 }
 
 pub(super) fn ignored(IgnoredEvent { trigger, stale_field }: &IgnoredEvent) -> Hazard {
@@ -51,25 +46,32 @@ pub(super) fn omitted(OmittedField { step, command, field }: &OmittedField) -> H
         .with_remedy("let the command use the earlier value if the field is missing")
 }
 
-fn moved(next: &App, MovedEvent { aggregate, event, from, to }: &MovedEvent) -> Finding {
-    let message = format!(
-        "`{aggregate}.{event}` moves from the command `{from}` to `{to}`, so an aggregate that has had only one of them may get it \
-         twice or not at all"
-    );
-    let finding = Finding::new(Section::Events, Severity::Error, message).with_remedy(RECORD_PART);
-    finding.at(Place::of(next, "aggregate", aggregate, &["commands", to.as_str()]))
+pub(super) fn outdated((step, event): &(Name, Subject)) -> Hazard {
+    let message = format!("it computes `{step}` as before, although that step and {event} both change");
+    Hazard::new(HazardScope::UntilMigrated, message).with_remedy(RECORD_PART)
 }
 
-fn divided(
-    next: &App,
-    DividedField { subject, field, sender, rewritten_by: site }: &DividedField,
-) -> Finding {
-    let message = format!(
-        "`{field}` of {subject} is computed differently in {site}, and {sender} sends it in only one version, so work that has \
-         begun may get a part of an amount twice or not at all"
-    );
-    let finding = Finding::new(Section::Instances, Severity::Error, message).with_remedy(RECORD_PART);
-    finding.at(Place::of(next, site.owner.kind, &site.owner.name, &site.keys))
+/// The changes after which work that has begun gets a part from each version.
+fn moved_parts(active: &App, next: &App) -> Vec<Finding> {
+    let finding = |section, what: String, place| {
+        let message =
+            format!("{what}, so work that has begun may get a part of an amount twice or not at all");
+        Finding::new(section, Severity::Error, message).with_remedy(RECORD_PART).at(place)
+    };
+    let place = |Site { owner, keys }: &Site| Place::of(next, owner.kind, &owner.name, keys);
+
+    let mut findings = Vec::new();
+    for field in active.divided_fields(next) {
+        findings.push(finding(Section::Instances, field.to_string(), place(&field.rewritten_by)));
+    }
+    for balance in active.changed_balances(next) {
+        findings.push(finding(Section::Events, balance.to_string(), place(&balance.commands[0])));
+    }
+    for event in active.moved_events(next) {
+        let command = Place::of(next, "aggregate", &event.aggregate, &["commands", event.to.as_str()]);
+        findings.push(finding(Section::Events, event.to_string(), command));
+    }
+    findings
 }
 
 fn misread_by_next(next: &App, changed: &ChangedField) -> Option<Finding> {

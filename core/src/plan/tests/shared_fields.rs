@@ -266,3 +266,33 @@ fn an_event_does_not_move_between_two_commands() {
     assert!(errors_between(&[], &[added, narrowed]).contains("moves from the command `pay` to `fund`"));
     assert!(!errors_between(&[], &[narrowed]).contains("moves"));
 }
+
+#[test]
+fn two_commands_do_not_both_change_what_they_add_to_a_balance() {
+    let ledger = [
+        ("released: {}", "released: { set: { due: '= state.?due.orValue(0) + event.payload.net' } }"),
+        ("paid: {}", "paid: { set: { due: '= state.?due.orValue(0) - event.payload.sum' } }"),
+    ];
+    let is_found = |changes: &[_]| {
+        errors_between(&ledger, &[&ledger, changes].concat()).contains("both change what they add to")
+    };
+
+    let (first, second) = ((": 900", ": 909"), ("payload.cents", "payload.cents + 9"));
+    assert_eq!([&[first][..], &[second], &[first, second]].map(is_found), [false, false, true]);
+}
+
+#[test]
+fn a_step_does_not_change_together_with_a_later_event() {
+    let is_found = |changes: &[_]| errors_between(&[], changes).contains("computes `book` as before");
+    let sends = |cents| ("cents: = event.payload.net ", cents);
+
+    let (step, command) = (sends("cents: = event.payload.net - 3 "), ("fee: 9", "fee: 12"));
+    assert_eq!([&[step][..], &[command], &[step, command]].map(is_found), [false, false, true]);
+
+    let tip = ("fee: 9", "fee: 9, tip: 5");
+    assert!(is_found(&[tip, sends("cents: = event.payload.net + event.payload.tip ")]));
+    assert!(
+        !is_found(&[tip, sends("cents: = event.payload.tip ")]),
+        "a new field may replace the earlier one"
+    );
+}

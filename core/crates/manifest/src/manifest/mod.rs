@@ -83,10 +83,11 @@ pub use effect::{
 };
 pub use egress::{Allowed, Egress};
 pub use encoding::{BodyFormat, Lists};
-pub use flow::Owner;
+pub use flow::balances::ChangedBalance;
 pub use flow::changes::{Change, ChangedField};
 pub use flow::inputs::{ChangedInputs, DividedField, EventField, MovedEvent};
 pub use flow::omissions::{IgnoredEvent, OmittedField};
+pub use flow::{Owner, Site};
 pub use for_rows::RowsDef;
 pub use http_options::{Auth, HttpOptions, OAuth2, SIGNATURE_HEADERS};
 pub use limits::{CallLimits, EffectLimits, LimitScope, Rate};

@@ -15,6 +15,7 @@ use crate::manifest::types::Subject;
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::Name;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 /// An aggregate, its event as the next version names it, and a field of the payload.
 pub type EventField = (Name, Name, String);
@@ -49,6 +50,23 @@ pub struct MovedEvent {
 
 /// A manifest, and the step with which it sends, if it has steps.
 type Sender<'f> = (&'f Owner, BTreeSet<&'f Place>);
+
+impl fmt::Display for DividedField {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { subject, field, sender, rewritten_by } = self;
+        write!(
+            f,
+            "`{field}` of {subject} is computed differently in {rewritten_by}, and {sender} sends it in only one version"
+        )
+    }
+}
+
+impl fmt::Display for MovedEvent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { aggregate, event, from, to } = self;
+        write!(f, "`{aggregate}.{event}` moves from the command `{from}` to `{to}`")
+    }
+}
 
 impl App {
     #[must_use]

@@ -10,6 +10,7 @@
 //!
 //! Limit: only the fields at the top of a payload or a state are told apart.
 
+pub(super) mod balances;
 mod build;
 pub(super) mod changes;
 pub(super) mod inputs;

@@ -4,12 +4,15 @@
 //! |---|---|
 //! | follows a new event that corrects an amount | ignores the event, and pays the earlier amount |
 //! | sends an optional field, which the command uses instead of its state | does not send it, so the command uses the default |
+//! | deducts a fee in a step, and in the command that books it | pays the whole amount, while the command books less |
+//! | caps an amount by a new field of a later event | ignores the field, and pays the whole amount |
 
 use super::inputs::rewritten_fields;
 use super::{Flow, Place, Reach};
 use crate::manifest::types::{ProgramName, Subject};
 use crate::manifest::{App, SagaDef, Trigger, WorkKind};
 use cloudlysis_machine::wire::id::Name;
+use std::collections::BTreeSet;
 
 /// An event that is new, or has a new command, and that only the successor of a definition follows.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -88,6 +91,50 @@ impl App {
         }
         omitted
     }
+
+    /// The steps of `def` that change together with an event which can come after its start, each with that event. The two may
+    /// compute one amount side by side, which no flow shows.
+    #[must_use]
+    pub fn steps_changing_with_events(&self, def: &SagaDef, next: &Self) -> BTreeSet<(Name, Subject)> {
+        let own = self.flow_with_names_of(next);
+        let flows = [&own, &*next.today.flow];
+        let with_def = self.today.flow.with_saga(def);
+
+        let aggregates = def.source_types();
+        let is_later = |place: &&Place| {
+            let Place::Of(Subject::Event(aggregate, event)) = place else { return false };
+            let is_start = def.trigger(aggregate, event).is_some_and(|(key, _)| def.starts_on.contains(key));
+            aggregates.contains(aggregate) && !is_start
+        };
+
+        let mut found = BTreeSet::new();
+        for event in own.by_target.keys().filter(is_later) {
+            let is_rewritten = !rewritten_fields(flows, event).is_empty();
+            let added = &flows[1].written_fields(event) - &own.written_fields(event);
+            if !is_rewritten && added.is_empty() {
+                continue;
+            }
+
+            for (step, _) in def.steps() {
+                let payload = Place::Step(def.name.clone(), step.clone());
+                let sagas = [&with_def, flows[1]];
+                let has_changed = (is_rewritten && !rewritten_fields(sagas, &payload).is_empty())
+                    || added.iter().any(|field| gains_input(sagas, &payload, (event, field)));
+                found.extend(
+                    event.subject().filter(|_| has_changed).map(|event| (step.clone(), event.clone())),
+                );
+            }
+        }
+        found
+    }
+}
+
+/// Whether a field of a payload keeps all its inputs in the next version, and gets this one too.
+fn gains_input(flows: [&Flow; 2], payload: &Place, (place, field): (&Place, &str)) -> bool {
+    flows[0].written_fields(payload).into_iter().any(|written| {
+        let [before, after] = flows.map(|flow| flow.inputs(payload, written));
+        before.is_subset(&after) && after.contains(&(place.clone(), Some(field.to_owned())))
+    })
 }
 
 fn stale_field(earlier: &Flow, next: &Flow, saga: &Name, trigger: &Trigger) -> Option<String> {
