@@ -5,6 +5,7 @@ use super::{Turn, Violation};
 use crate::generated::manifests::{ITEM, NOT_BUILT, PLACES, TOTALS};
 use crate::generated::payments::REVENUE;
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters, KeyFilter, Subject};
+use cloudlysis_core::effect::{self, LedgerRow};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::{Instance, Owned, Work, keys};
 use cloudlysis_core::wire::envelope::EventMessage;
@@ -263,7 +264,16 @@ fn check_selection(
 fn may_be_refused(turn: &Turn<'_>, tenant: &TenantId, saga: &Name, correlation: &EntityId) -> bool {
     let row = turn.rows.get(Table::Saga, &keys::saga(tenant, saga, correlation)).ok().flatten();
     let instance = row.and_then(|row| Instance::decode(row).ok());
-    let explains = |work: &Work| work.by_hand.is_some() || (work.compensates && work.child.is_some());
+
+    // An erasure hides the reason with which an operator has given up a call.
+    let is_given_up = |work: &Work| {
+        let row = turn.rows.get(Table::Effect, &effect::keys::effect(tenant, &work.id)).ok().flatten();
+        let call = row.and_then(|row| LedgerRow::decode(row).ok());
+        turn.editions.deployed.len() > 1 && call.is_some_and(|call| call.intervention.is_some())
+    };
+    let explains = |work: &Work| {
+        work.by_hand.is_some() || (work.compensates && (work.child.is_some() || is_given_up(work)))
+    };
     instance.is_some_and(|instance| instance.works.iter().any(explains))
 }
 
