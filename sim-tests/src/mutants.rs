@@ -66,6 +66,7 @@ pub fn run_mutant(mutant: &Mutant, first_seed: u64) -> MutantResult {
 const CAUGHT_BY_SEED: &[(InjectedFault, u64)] = &[
     (faults::CONSUMER_TRUST_STREAM_END, 184_455_985_533_052),
     (faults::PLAN_IGNORES_INSTANCES, 285),
+    (faults::PLAN_KEEPS_CLAIMS, 42),
     (faults::JOB_FOLLOWS_MANIFEST, 179),
     (faults::MIGRATION_SKIPS_CHECKS, 62),
     (faults::MIGRATE_RUNS_AGAIN, 7),

@@ -224,7 +224,7 @@ pub struct Oracles {
     pub(crate) acknowledged: Acknowledged,
     requested: Requested,
     runs: runs::Runs,
-    money: money::Money,
+    pub(crate) money: money::Money,
     deployments: deployments::Deployments,
     pub(crate) findings: Findings,
     receivers: Receivers,
@@ -372,11 +372,6 @@ impl Oracles {
         self.findings.background.add(now_ns, "the streams come from the same backup".to_owned());
         self.recovery.iter_mut().for_each(|recovery| recovery.add_lost_calls(backup, lost));
         self.money.on_streams_restored(calls);
-    }
-
-    /// The position of the first call that can be for the stored event of this bill.
-    pub fn first_call_of(&self, bill: &str) -> usize {
-        self.money.first_call_of(bill)
     }
 
     /// Called before an operator decides about the instance with this key.

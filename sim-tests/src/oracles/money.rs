@@ -61,7 +61,7 @@ struct Bill {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Money {
+pub(crate) struct Money {
     route: Route,
     /// By id.
     bills: BTreeMap<String, Bill>,
@@ -167,7 +167,7 @@ impl Money {
     }
 
     /// The calls before this position are for an event that a restore of the streams has lost.
-    pub(super) fn first_call_of(&self, bill: &str) -> usize {
+    pub(crate) fn first_call_of(&self, bill: &str) -> usize {
         self.bills.get(bill).map_or(0, |bill| bill.first_call)
     }
 

@@ -54,6 +54,8 @@ struct Fold {
     blocked: BTreeMap<String, Vec<StoredMessage>>,
     /// Messages before the checkpoint that are deferred.
     deferred: BTreeMap<u64, StoredMessage>,
+    /// Messages that an erasure has deleted from the stream. A consumer that was deleted before may still have them in flight.
+    deleted: BTreeMap<u64, StoredMessage>,
     /// Sources with a gap that an operator has accepted.
     accepted: BTreeSet<String>,
     /// Sources whose aggregates are erased.
@@ -130,6 +132,7 @@ impl Fold {
             sources: BTreeMap::new(),
             blocked: BTreeMap::new(),
             deferred: BTreeMap::new(),
+            deleted: BTreeMap::new(),
             accepted: BTreeSet::new(),
             erased: BTreeSet::new(),
             has_lone_erasure: false,
@@ -237,7 +240,14 @@ impl Fold {
     ) -> Result<(), Violation> {
         let unreadable = |halt: Halt| Violation::of_broker(&halt, turn.now_ns);
         let stream = PlatformStream::AggregateEvents.name();
-        let messages = turn.broker.log(stream, self.reach.common(&to) + 1).map_err(unreadable)?;
+        let mut messages = turn.broker.log(stream, self.reach.common(&to) + 1).map_err(unreadable)?;
+        for message in self.deleted.values().filter(|message| message.seq > self.reach.seq) {
+            if self.dead_letters(&message.subject, &turn.rows)?.contains(&message.seq) {
+                messages.push(message.clone());
+            }
+        }
+        messages.sort_by_key(|message| message.seq);
+
         // A gap before such a message no longer blocks the source.
         self.accepted.extend(messages.iter().filter(|message| message.seq <= to.seq).filter_map(accepted_by));
 

@@ -139,7 +139,7 @@ impl World {
     /// What the service knows of a bill. `None` if it knows nothing, and no other call for the bill is on its way.
     fn ask_about_bill(&self, bill: &Value, rows: &dyn ReadTxn) -> Option<Known> {
         let is_charge = |done: &&Execution| done.service == Service::Charge && *bill == done.order;
-        let calls = &self.services.executions()[self.oracles.first_call_of(bill.as_str()?)..];
+        let calls = &self.services.executions()[self.oracles.money.first_call_of(bill.as_str()?)..];
         if let Some(charge) = calls.iter().find(is_charge) {
             return Some(self.services.known(self.now_ns, &charge.key));
         }

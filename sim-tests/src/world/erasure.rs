@@ -76,7 +76,10 @@ impl World {
                 self.repeat_erasure(erasure)?;
                 must_wait = true;
             } else if self.broker.engine().is_some_and(|engine| have_all_read(engine, *erased_seq)) {
-                seqs.into_iter().try_for_each(|seq| self.delete_event(seq))?;
+                for message in log.iter().filter(|message| seqs.contains(&message.seq)) {
+                    self.oracles.views.on_deleted(message);
+                    self.delete_event(message.seq)?;
+                }
                 let line = format!("the events of the erased {} {} are deleted", key.kind, key.id);
                 self.oracles.findings.erasures.add(self.now_ns, line);
                 self.announce_later(key);

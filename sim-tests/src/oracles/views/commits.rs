@@ -11,6 +11,7 @@ use cloudlysis_core::projection::stored_names;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_io_sim::store::Change;
+use cloudlysis_nats_core::jetstream::StoredMessage;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -41,6 +42,13 @@ impl Views {
     /// Called after the store was replaced by an older one: all rows are checked again at the next commit.
     pub(crate) fn on_restored(&mut self) {
         *self = Self::new();
+    }
+
+    /// Called before an erasure deletes this message.
+    pub(crate) fn on_deleted(&mut self, message: &StoredMessage) {
+        for fold in self.folds.iter_mut().filter(|fold| fold.reach.seq < message.seq) {
+            fold.deleted.insert(message.seq, message.clone());
+        }
     }
 
     /// Whether the folds have read the events of the present store.
