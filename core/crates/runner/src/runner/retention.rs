@@ -319,7 +319,7 @@ impl Retention {
 /// Whether the result of a child may still wait for its parent. That message refers to the sources of the child.
 fn has_deferred_result(tenant: &TenantId, instance: &Instance, txn: &dyn ReadTxn) -> Result<bool> {
     let Some(parent) = &instance.parent else { return Ok(false) };
-    Ok(Table::Deferred.has_any(txn, &deferred_prefix(tenant, &parent.saga))?)
+    Table::Deferred.has_any(txn, &deferred_prefix(tenant, &parent.saga))
 }
 
 /// A child does not count: it has its own sources. An earlier release may not have recorded the end of a call.

@@ -88,6 +88,12 @@ pub(super) fn deadline(
     }
 }
 
+/// The verb that migrates an instance. The history and the log have its reason, so that says if the checks were skipped.
+pub(super) fn migration(given: Reason, force: bool) -> Result<saga::Verb, AdminError> {
+    let reason = if force { reason(&format!("forced: {}", given.as_str()))? } else { given };
+    Ok(saga::Verb::Migrate { reason, force })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -108,10 +114,4 @@ mod tests {
         assert_eq!(deadline(Some(5), default, 5), Ok(Duration::from_millis(5)));
         assert!(deadline(Some(6), default, 5).is_err());
     }
-}
-
-/// The verb that migrates an instance. The history and the log have its reason, so that says if the checks were skipped.
-pub(super) fn migration(given: Reason, force: bool) -> Result<saga::Verb, AdminError> {
-    let reason = if force { reason(&format!("forced: {}", given.as_str()))? } else { given };
-    Ok(saga::Verb::Migrate { reason, force })
 }
