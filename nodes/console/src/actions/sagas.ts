@@ -62,7 +62,10 @@ export function sagaActions({ tenant_id, saga, correlation, restarts }: Instance
       }),
       run: async (value) => {
         const fields = mayForce && value("force") ? { ...body, force: true } : body;
-        const { status, paused, changed } = await send(verb, hasReason ? { ...fields, reason: value("reason") } : fields);
+        const { status, paused, changed } = await send(
+          verb,
+          hasReason ? { ...fields, reason: value("reason") } : fields,
+        );
         return `${name} is ${paused ? "paused" : status}.${changed ? "" : " Nothing has changed."}`;
       },
     };
