@@ -282,7 +282,8 @@ export function App() {
   const { id, q, seq, view, command, saga, type, at } = route.parameters;
   const place = JSON.stringify([route.page, tenant, id, q, seq, view, command, id && [saga, type, at]]);
   const firstPlace = useRef(place);
-  useEffect(() => {
+  // An effect after the paint would take the focus from a field in which the user has begun to type.
+  useLayoutEffect(() => {
     if (place === firstPlace.current) return;
     firstPlace.current = "";
     // After a link, the keyboard and screen readers continue on the new page.
