@@ -441,6 +441,9 @@ pub enum Saga {
         node: NodeArguments,
         #[command(flatten)]
         instance: SagaInstance,
+        /// Only drop the work of earlier runs that a recovery holds. The current run goes on.
+        #[arg(long)]
+        earlier_runs: bool,
         #[command(flatten)]
         because: ReasonArgument,
     },
@@ -537,6 +540,9 @@ pub enum Saga {
         node: NodeArguments,
         #[command(flatten)]
         instance: SagaInstance,
+        /// Only end the pause. Send no work that a recovery holds.
+        #[arg(long)]
+        keep_hold: bool,
     },
 }
 

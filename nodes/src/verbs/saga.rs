@@ -38,14 +38,17 @@ pub(super) async fn run(command: Saga) -> Result<(), VerbError> {
         Saga::Cancel { node, instance, because } => {
             operate(&node, &instance, Operation::SagaCancel, Some(because.reason)).await
         }
-        Saga::Kill { node, instance, because } => {
-            operate(&node, &instance, Operation::SagaKill, Some(because.reason)).await
+        Saga::Kill { node, instance, earlier_runs, because } => {
+            let body =
+                OperationBody { reason: Some(because.reason), earlier_runs, ..OperationBody::default() };
+            operate_with(&node, &instance, Operation::SagaKill, &body).await
         }
         Saga::Migrate { node, instance, dry_run: true, .. } => {
             saga_history::preview_migration(&node, &instance).await
         }
         Saga::Migrate { node, instance, dry_run: false, reason, force } => {
-            operate_with(&node, &instance, Operation::SagaMigrate, &OperationBody { reason, force }).await
+            let body = OperationBody { reason, force, ..OperationBody::default() };
+            operate_with(&node, &instance, Operation::SagaMigrate, &body).await
         }
         Saga::Retry { node, instance, because } => {
             operate(&node, &instance, Operation::SagaRetry, Some(because.reason)).await
@@ -63,7 +66,10 @@ pub(super) async fn run(command: Saga) -> Result<(), VerbError> {
             dry_run,
             because: ReasonArgument { reason },
         } => replay(&node, &saga, ReplayBody { from_seq, to_seq, may_repeat, dry_run, reason }).await,
-        Saga::Resume { node, instance } => operate(&node, &instance, Operation::SagaResume, None).await,
+        Saga::Resume { node, instance, keep_hold } => {
+            let body = OperationBody { keep_hold, ..OperationBody::default() };
+            operate_with(&node, &instance, Operation::SagaResume, &body).await
+        }
     }
 }
 
@@ -106,7 +112,7 @@ async fn operate(
     operation: Operation,
     reason: Option<String>,
 ) -> Result<(), VerbError> {
-    operate_with(node, instance, operation, &OperationBody { reason, force: false }).await
+    operate_with(node, instance, operation, &OperationBody { reason, ..OperationBody::default() }).await
 }
 
 async fn operate_with(

@@ -70,7 +70,7 @@ fn alarm(correlation: &str) -> wire::SagaKey {
 }
 
 fn change(correlation: &str, reason: &str) -> wire::ChangeSagaRequest {
-    wire::ChangeSagaRequest { key: Some(alarm(correlation)), reason: reason.into(), force: false }
+    wire::ChangeSagaRequest { key: Some(alarm(correlation)), reason: reason.into(), ..Default::default() }
 }
 
 fn show(correlation: &str) -> wire::ShowSagaRequest {
@@ -205,7 +205,7 @@ async fn a_saga_is_shown_paused_and_cancelled(node: &Node, operator: &mut Admin)
     assert!(waits_for(|what| matches!(what, What::Timer(timer) if timer.name == "patience")), "{shown:?}");
     assert_eq!(shown.today.as_deref(), Some(shown.reacts_by.as_str()));
 
-    let resume = wire::ResumeSagaRequest { key: Some(alarm("o-1")) };
+    let resume = wire::ResumeSagaRequest { key: Some(alarm("o-1")), keep_hold: false };
     let resumed = operator.resume_saga(resume).await.expect("done").into_inner();
     assert_eq!((resumed.paused, resumed.changed), (false, true));
     let response = operator.pause_saga(change("o-1", "")).await;

@@ -227,17 +227,24 @@ impl World {
     /// Requests an operation on the instance with this row key.
     pub(super) fn ask_runner(&mut self, key: Vec<u8>, verb: Verb) {
         match verb {
-            Verb::Resume => self.oracles.on_decided(key.clone()),
-            Verb::Cancel { .. } | Verb::Kill { .. } => self.oracles.on_ended(key.clone()),
+            Verb::Resume | Verb::EndPause => self.oracles.on_decided(key.clone()),
+            Verb::Cancel { .. } | Verb::Kill { .. } | Verb::KillEarlierRuns { .. } => {
+                self.oracles.on_ended(key.clone())
+            }
             Verb::Migrate { .. } | Verb::Retry { .. } => self.oracles.on_migration_requested(),
             Verb::Pause { .. } => {}
         }
         self.send_verb(key, verb);
     }
 
-    /// The same, and the oracles excuse nothing for it.
+    /// The same, and the oracles excuse nothing for it. Of two decisions, the operator makes the first, as `saga why` says.
     pub(super) fn send_verb(&mut self, key: Vec<u8>, verb: Verb) {
         let Some((tenant, saga, correlation)) = keys::parse_saga(&key) else { return };
+        let rows = self.rows_of(NodeId::Runner);
+        let instance = rows.get(Table::Saga, &key).ok().flatten().and_then(|row| Instance::decode(row).ok());
+        let first = instance.and_then(|instance| verb.first_decision(&key, &instance, &rows).ok()?);
+
+        let verb = first.unwrap_or(verb);
         self.ask_runner_for(key, Operation::Saga(saga::Operation { tenant, saga, correlation, verb }));
     }
 

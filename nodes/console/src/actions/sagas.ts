@@ -6,7 +6,12 @@ import { SAGAS, type Instance } from "../api/types";
 import { REASON, type Action, type Field } from "../components/Action";
 import { count } from "../format";
 
-const FORCE: Field = { name: "force", label: "Even if its state or its steps may mean something else", kind: "switch" };
+/** The switch that a verb has, if it has one. Its name is that of the field in the request. */
+const SWITCHES: Partial<Record<string, Field>> = {
+  migrate: { name: "force", label: "Even if its state or its steps may mean something else", kind: "switch" },
+  resume: { name: "keep_hold", label: "Only end the pause, and send no work that a recovery holds", kind: "switch" },
+  kill: { name: "earlier_runs", label: "Only drop the held work of earlier runs", kind: "switch" },
+};
 
 interface Changed {
   status: string;
@@ -43,25 +48,31 @@ async function describeWork(instance: Promise<Instance>, fateOfDone: string): Pr
   return `${fateOfDone}: ${named("done", "in_doubt")}. Steps in flight: ${named("in_flight")}.${earlier}`;
 }
 
-export function sagaActions({ tenant_id, saga, correlation, restarts }: Instance) {
+export function sagaActions({ tenant_id, saga, correlation, restarts, paused, causes }: Instance) {
   const [path, target, name] = [[...SAGAS, saga, correlation], { tenant: tenant_id }, `${saga} ${correlation}`];
   const send = (verb: string, body: object) => post<Changed>([...path, verb], body, target);
   const change = (verb: string, label: string, description: string, body: Record<string, number> = {}): Action => {
     const hasReason = verb !== "resume";
-    const mayForce = verb === "migrate";
+    const isHeld = causes?.some(({ cause }) => cause === "recovery");
+    const isUseless = (verb === "kill" && !isHeld) || (verb === "resume" && !paused);
+    const option = isUseless ? undefined : SWITCHES[verb];
     return {
       label,
       description,
       target,
       rights: [`saga.${verb}`],
-      fields: [...(hasReason ? [REASON] : []), ...(mayForce ? [FORCE] : [])],
+      fields: [...(hasReason ? [REASON] : []), ...(option ? [option] : [])],
       command: (value) => ({
         verb: `saga ${verb}`,
         arguments: [saga, correlation],
-        options: { ...body, force: mayForce && !!value("force"), reason: hasReason && value("reason") },
+        options: {
+          ...body,
+          ...(option && { [option.name.replace("_", "-")]: !!value(option.name) }),
+          reason: hasReason && value("reason"),
+        },
       }),
       run: async (value) => {
-        const fields = mayForce && value("force") ? { ...body, force: true } : body;
+        const fields = option && value(option.name) ? { ...body, [option.name]: true } : body;
         const { status, paused, changed } = await send(
           verb,
           hasReason ? { ...fields, reason: value("reason") } : fields,

@@ -1331,6 +1331,9 @@ pub struct ChangeSagaRequest {
     /// For `MigrateSaga`: also if the state or the steps of the instance may mean something else to the current definition.
     #[prost(bool, tag = "3")]
     pub force: bool,
+    /// For `KillSaga`: only drops the work of earlier runs that a recovery holds. The current run goes on.
+    #[prost(bool, tag = "4")]
+    pub earlier_runs: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestartSagaRequest {
@@ -1416,6 +1419,9 @@ pub struct ReplaySagaResponse {
 pub struct ResumeSagaRequest {
     #[prost(message, optional, tag = "1")]
     pub key: ::core::option::Option<SagaKey>,
+    /// Only ends the pause, and sends no work that a recovery holds.
+    #[prost(bool, tag = "2")]
+    pub keep_hold: bool,
 }
 /// The state of the instance after the request.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

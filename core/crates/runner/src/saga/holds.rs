@@ -8,8 +8,8 @@
 //!
 //! Until then the work is in flight, as if its receiver were slow. If the streams show its outcome, the hold is removed.
 //!
-//! An instance can finish while it has holds, and is still listed. If the first hold is of an earlier run, `cancel` and `kill` drop
-//! only the holds of earlier runs, and leave the current run alone. A placeholder has a hold without an entry, until it is killed.
+//! An instance can finish while it has holds, and is still listed. The holds of earlier runs are sent with the others, but have a
+//! command of their own to drop them. A placeholder has a hold without an entry, until it is killed.
 
 use super::instance::Instance;
 use super::keys;
@@ -49,6 +49,17 @@ pub(crate) fn first(key: &[u8], limit: usize, txn: &dyn ReadTxn) -> Result<Vec<H
     Ok(HOLDS.page(txn, &Owned::Holds.key(key, b""), b"", limit)?.into_values())
 }
 
+/// Whether the instance with this key waits for two decisions: the end of its pause, and the end of its hold.
+pub(crate) fn is_paused_and_held(key: &[u8], instance: &Instance, txn: &dyn ReadTxn) -> Result<bool> {
+    Ok(instance.paused.is_some() && (instance.is_held || !first(key, 1, txn)?.is_empty()))
+}
+
+/// Whether the instance with this key has holds of an earlier run. They come first.
+pub(crate) fn has_earlier_run(key: &[u8], instance: &Instance, txn: &dyn ReadTxn) -> Result<bool> {
+    let Some(hold) = first(key, 1, txn)?.pop() else { return Ok(false) };
+    Ok(hold.is_of_earlier_run(&instance.clone().with_list_items(txn, key)?))
+}
+
 /// Adds a hold behind the others of its instance.
 pub(crate) fn add(now: Now, key: &[u8], entry: Option<Entry>, cx: &mut StoreCx<'_>) -> Result<()> {
     let prefix = Owned::Holds.key(key, b"");
@@ -78,14 +89,13 @@ pub(crate) enum Verdict<'r> {
     Resume,
     Cancel(&'r str),
     Kill(&'r str),
+    KillEarlierRuns(&'r str),
 }
 
 /// What becomes of the holds of an instance.
 #[derive(Default)]
 pub(crate) struct Decision {
     pub(crate) is_made: bool,
-    /// Then the command of the operator does not apply to the instance itself.
-    pub(crate) is_for_earlier_run: bool,
     pub(crate) sent: Vec<Entry>,
     /// The ends of the work that is not carried out.
     pub(crate) dropped: Vec<Incoming>,
@@ -98,21 +108,21 @@ pub(crate) fn decide(
     instance: &mut Instance,
     cx: &mut StoreCx<'_>,
 ) -> Result<Decision> {
+    let is_for_earlier_runs = matches!(verdict, Verdict::KillEarlierRuns(_));
+    let is_released = !is_for_earlier_runs && std::mem::take(&mut instance.is_held);
     let mut holds = Owned::Holds.rows::<Hold>(key, cx.txn())?;
     if holds.is_empty() {
-        return Ok(Decision { is_made: std::mem::take(&mut instance.is_held), ..Decision::default() });
+        return Ok(Decision { is_made: is_released, ..Decision::default() });
     }
 
     let whole = instance.clone().with_list_items(cx.txn(), key)?;
-    let is_for_earlier_run = !matches!(verdict, Verdict::Resume) && holds[0].1.is_of_earlier_run(&whole);
-    if is_for_earlier_run {
-        holds.retain(|(_, hold)| hold.is_of_earlier_run(&whole));
-    }
-    holds.retain(|(_, hold)| hold.entry.is_some() || matches!(verdict, Verdict::Kill(_)));
+    holds.retain(|(_, hold)| match verdict {
+        Verdict::Resume | Verdict::Cancel(_) => hold.entry.is_some(),
+        Verdict::Kill(_) => true,
+        Verdict::KillEarlierRuns(_) => hold.is_of_earlier_run(&whole),
+    });
 
-    let is_released = !is_for_earlier_run && std::mem::take(&mut instance.is_held);
-    let mut decision =
-        Decision { is_made: is_released || !holds.is_empty(), is_for_earlier_run, ..Decision::default() };
+    let mut decision = Decision { is_made: is_released || !holds.is_empty(), ..Decision::default() };
     for (row_key, hold) in holds {
         cx.delete(Table::SagaDone, &row_key);
 
@@ -120,7 +130,7 @@ pub(crate) fn decide(
         let reason = match verdict {
             Verdict::Resume => None,
             Verdict::Cancel(reason) => (!compensates).then_some(reason),
-            Verdict::Kill(reason) => Some(reason),
+            Verdict::Kill(reason) | Verdict::KillEarlierRuns(reason) => Some(reason),
         };
         match hold.entry.as_ref().zip(reason).and_then(|(entry, reason)| end_of_dropped(entry, reason)) {
             Some(ended) => decision.dropped.push(ended),

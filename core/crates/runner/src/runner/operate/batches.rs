@@ -161,7 +161,7 @@ impl Runner {
     }
 
     fn apply_to_instance(&mut self, now: Now, selected: &Selected<'_>, cx: &mut Cx<'_>) -> Result<Applied> {
-        let Selected { due, saga, correlation, .. } = *selected;
+        let Selected { due, saga, correlation, instance } = *selected;
         let reason = due.reason.clone();
         let verb = match &due.action {
             Action::Pause => saga::Verb::Pause { reason },
@@ -177,28 +177,37 @@ impl Runner {
             Action::Retry { .. } | Action::Settle { .. } => return Err(wrong_kind(due)),
         };
 
+        // An item is never repeated, so it can make the first of two decisions. Its result says that one is left.
         let tenant = due.batch.tenant.clone();
+        let first = verb.first_decision(&saga::keys::saga(&tenant, saga, correlation), instance, cx.txn())?;
+        let warning = first.as_ref().map(|first| {
+            if *first == saga::Verb::EndPause {
+                "its pause has ended; a recovery still holds it"
+            } else {
+                "it has dropped the held commands of an earlier run; the current run goes on"
+            }
+        });
+
+        let verb = first.unwrap_or(verb);
         let operation =
             saga::Operation { tenant, saga: saga.clone(), correlation: correlation.clone(), verb };
         let response = response_of(self.on_saga_operation(now, &operation, due.dry_run, cx))?;
 
         let applied = match &response {
-            Ok(after) => self.describe(due, after),
+            Ok(after) => self.describe(due, after, warning),
             Err(refusal) => ItemResult::of_refusal(refusal).into(),
         };
         log(due, Operation::Saga(operation), response.map(OperationResult::Saga), cx);
         Ok(applied)
     }
 
-    fn describe(&self, due: &DueItem, after: &saga::InstanceAfterCommand) -> Applied {
-        let is_left_open = (due.action == Action::Kill && !saga::history::is_final(after.status))
-            || (due.action == Action::Cancel && after.status == saga::Status::Running.as_str());
-        let warning = is_left_open
-            .then(|| "it has dropped the held commands of an earlier run; the current run goes on".into());
-
+    fn describe(&self, due: &DueItem, after: &saga::InstanceAfterCommand, warning: Option<&str>) -> Applied {
         // Injected fault: a dry run does not notice that nothing would change.
         let guesses = due.dry_run && self.config.faults.has(faults::BATCH_DRY_RUN_GUESSES);
-        Applied { result: ItemResult::accepted(after.changed || guesses, warning), released: after.released }
+        Applied {
+            result: ItemResult::accepted(after.changed || guesses, warning.map(Into::into)),
+            released: after.released,
+        }
     }
 
     fn restart_selected(&mut self, now: Now, selected: &Selected<'_>, cx: &mut Cx<'_>) -> Result<ItemResult> {

@@ -178,9 +178,11 @@ impl Runner {
         let is_refused_while_blocked = match verb {
             // A message waits either for a pause or behind dead letters, never for both. And the compensation
             // of a cancelled instance would wait behind the dead letters.
-            Verb::Pause { .. } | Verb::Resume | Verb::Cancel { .. } | Verb::Retry { .. } => true,
+            Verb::Pause { .. } | Verb::Resume | Verb::EndPause | Verb::Cancel { .. } | Verb::Retry { .. } => {
+                true
+            }
             // These are the ways out: a kill waits for no message, and a migration brings the repaired program.
-            Verb::Kill { .. } | Verb::Migrate { .. } => false,
+            Verb::Kill { .. } | Verb::KillEarlierRuns { .. } | Verb::Migrate { .. } => false,
         };
         if is_refused_while_blocked {
             refuse_if_blocked((tenant, saga, correlation), cx.txn())?;

@@ -39,6 +39,15 @@ impl World {
         self.request(|ticket| Input::OperatorRequest { ticket, operation }).expect("it is accepted");
     }
 
+    fn refusal_of(&mut self, verb: Verb) -> String {
+        let (saga, correlation) = ("timed".parse().expect("a name"), "o-1".parse().expect("an id"));
+        let operation =
+            Box::new(Operation::Saga(saga::Operation { tenant: tenant("acme"), saga, correlation, verb }));
+        self.request(|ticket| Input::OperatorRequest { ticket, operation })
+            .expect_err("it is refused")
+            .to_string()
+    }
+
     pub(super) fn moment(&self) -> Moment {
         Moment {
             now: self.harness.now.wall,
@@ -140,7 +149,11 @@ pub(super) fn an_instance_whose_first_event_was_erased_is_listed() {
 fn the_end_of_a_pause_sends_no_held_command() {
     let mut world = killed_paid_and_lost(SHIPS);
     world.operate_on("timed", super::pause());
-    world.operate_on("timed", Verb::Resume);
+    assert!(world.refusal_of(Verb::Resume).contains("--keep-hold"));
+
+    // The response to the first request may be lost.
+    world.operate_on("timed", Verb::EndPause);
+    world.operate_on("timed", Verb::EndPause);
     world.live(1_000);
 
     assert_eq!((world.services.calls, world.with_cause(WaitCause::Recovery).len()), (0, 1));
@@ -165,7 +178,12 @@ runs: many
     world.services.aggregates_are_down = false;
     world.live(8_000);
 
-    world.operate_on("timed", Verb::Kill { reason: reason() });
+    assert!(world.refusal_of(Verb::Kill { reason: reason() }).contains("--earlier-runs"));
+    assert!(world.refusal_of(Verb::Cancel { reason: reason() }).contains("--earlier-runs"));
+
+    // The response to the first request may be lost.
+    world.operate_on("timed", Verb::KillEarlierRuns { reason: reason() });
+    world.operate_on("timed", Verb::KillEarlierRuns { reason: reason() });
     world.live(1_000);
     assert_eq!((status(&world), world.services.calls), (Status::Running, 0));
     assert_eq!(world.with_cause(WaitCause::Recovery), ["o-1"]);

@@ -1,7 +1,8 @@
 //! Operator commands for one saga instance: pause, resume, cancel, kill, migrate and retry.
 //!
 //! Every command can be repeated safely. If the instance already is in the wanted state, nothing changes, and the
-//! answer says so.
+//! response says so. A command is refused if it would mean two decisions ([`Verb::first_decision`]), because its repetition would
+//! make the second one.
 
 pub mod compare;
 mod meanings;
@@ -22,7 +23,7 @@ use super::store::PriorState;
 use super::transition::Transition;
 use super::transition::requests::{Requests, WorkRequest};
 use cloudlysis_consumer::dead_letters::Cause;
-use cloudlysis_machine::operator::{Operated, Reason, Refusal};
+use cloudlysis_machine::operator::{Operated, Reason, Refusal, conflict};
 use cloudlysis_machine::wire::envelope::SagaRef;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_machine::{MarkCounts, Now, ReadTxn, Result, StoreCx, WriteBatch};
@@ -38,6 +39,10 @@ pub enum Verb {
     Pause { reason: Reason },
     /// End the pause. Or, after a rebuild, send the held work and continue.
     Resume,
+    /// End the pause, and send no held work.
+    EndPause,
+    /// Drop the held work of earlier runs, and leave the current run alone.
+    KillEarlierRuns { reason: Reason },
     /// Compensate, as if its own program had decided so.
     Cancel { reason: Reason },
     /// Finish without compensation.
@@ -55,9 +60,9 @@ impl Verb {
     pub const fn as_str(&self) -> &'static str {
         match self {
             Self::Pause { .. } => "pause",
-            Self::Resume => "resume",
+            Self::Resume | Self::EndPause => "resume",
             Self::Cancel { .. } => "cancel",
-            Self::Kill { .. } => "kill",
+            Self::Kill { .. } | Self::KillEarlierRuns { .. } => "kill",
             Self::Migrate { .. } => "migrate",
             Self::Retry { .. } => "retry",
         }
@@ -70,10 +75,36 @@ impl Verb {
             Self::Pause { reason }
             | Self::Cancel { reason }
             | Self::Kill { reason }
+            | Self::KillEarlierRuns { reason }
             | Self::Migrate { reason, .. }
             | Self::Retry { reason } => Some(reason),
-            Self::Resume => None,
+            Self::Resume | Self::EndPause => None,
         }
+    }
+
+    /// What the command does with held work.
+    fn verdict(&self) -> Option<Verdict<'_>> {
+        match self {
+            Self::Resume => Some(Verdict::Resume),
+            Self::Cancel { reason } => Some(Verdict::Cancel(reason.as_str())),
+            Self::Kill { reason } => Some(Verdict::Kill(reason.as_str())),
+            Self::KillEarlierRuns { reason } => Some(Verdict::KillEarlierRuns(reason.as_str())),
+            Self::Pause { .. } | Self::EndPause | Self::Migrate { .. } | Self::Retry { .. } => None,
+        }
+    }
+
+    /// The narrower command that must come first, if this one would mean two decisions for the instance with this key.
+    pub fn first_decision(&self, key: &[u8], instance: &Instance, txn: &dyn ReadTxn) -> Result<Option<Self>> {
+        Ok(match self {
+            Self::Resume => holds::is_paused_and_held(key, instance, txn)?.then_some(Self::EndPause),
+            Self::Cancel { reason } | Self::Kill { reason } => holds::has_earlier_run(key, instance, txn)?
+                .then(|| Self::KillEarlierRuns { reason: reason.clone() }),
+            Self::Pause { .. }
+            | Self::EndPause
+            | Self::KillEarlierRuns { .. }
+            | Self::Migrate { .. }
+            | Self::Retry { .. } => None,
+        })
     }
 }
 
@@ -183,20 +214,19 @@ impl Sagas {
         let mut instance =
             self.instances.load(&key, cx.txn())?.ok_or_else(|| Refusal::NotFound { what: what() })?;
 
-        let held = match verb {
-            // For a paused instance it only ends the pause, because the operator may not have seen the hold.
-            Verb::Resume if instance.paused.is_none() => {
-                holds::decide(Verdict::Resume, &key, &mut instance, cx)?
-            }
-            Verb::Cancel { reason } => {
-                holds::decide(Verdict::Cancel(reason.as_str()), &key, &mut instance, cx)?
-            }
-            Verb::Kill { reason } => holds::decide(Verdict::Kill(reason.as_str()), &key, &mut instance, cx)?,
-            Verb::Resume | Verb::Pause { .. } | Verb::Migrate { .. } | Verb::Retry { .. } => {
-                Decision::default()
-            }
-        };
-        if instance.status.is_final() || held.is_for_earlier_run {
+        if let Some(first) = verb.first_decision(&key, &instance, cx.txn())? {
+            let advice = if first == Verb::EndPause {
+                "is paused, and a recovery holds it; first end its pause with `saga resume --keep-hold`"
+            } else {
+                "has held work of an earlier run; first drop that with `saga kill --earlier-runs`"
+            };
+            return conflict(format!("{} {advice}", what()));
+        }
+
+        let verdict = verb.verdict();
+        let held = verdict.map(|verdict| holds::decide(verdict, &key, &mut instance, cx)).transpose()?;
+        let held = held.unwrap_or_default();
+        if instance.status.is_final() {
             if !held.is_made && !is_repeated(verb, &instance) {
                 return Err(Refusal::Finished { what: what() }.into());
             }
@@ -208,7 +238,8 @@ impl Sagas {
             Transition::new((tenant, saga, correlation), &key, &definition, BY_OPERATOR, now, self.settings);
         let result = match verb {
             Verb::Pause { reason } => pause(now, reason, &mut instance),
-            Verb::Resume => transition.resume(&mut instance, cx)?,
+            Verb::Resume | Verb::EndPause => transition.resume(&mut instance, cx)?,
+            Verb::KillEarlierRuns { .. } => return Ok(CommandResult::new(false).with(&instance, held)),
             Verb::Cancel { reason } => transition.cancel(reason, &mut instance, cx)?,
             Verb::Kill { reason } => transition.kill(reason, &mut instance, cx)?,
             Verb::Migrate { force, .. } => {
@@ -293,12 +324,13 @@ impl Transition<'_> {
     }
 }
 
-/// Whether the same command already finished the instance: then it is repeated.
+/// Whether this command has nothing left to do for a finished instance, because it is repeated.
 fn is_repeated(verb: &Verb, instance: &Instance) -> bool {
-    instance.intervention.as_ref().is_some_and(|intervention| match intervention.verb {
-        ForcedEnd::Cancelled => matches!(verb, Verb::Cancel { .. }),
-        ForcedEnd::Killed => matches!(verb, Verb::Kill { .. }),
-    })
+    matches!(verb, Verb::KillEarlierRuns { .. })
+        || instance.intervention.as_ref().is_some_and(|intervention| match intervention.verb {
+            ForcedEnd::Cancelled => matches!(verb, Verb::Cancel { .. }),
+            ForcedEnd::Killed => matches!(verb, Verb::Kill { .. }),
+        })
 }
 
 fn pause(now: Now, reason: &Reason, instance: &mut Instance) -> CommandResult {

@@ -94,13 +94,21 @@ pub fn waits_of(
     let holds = holds::first(&keys::saga(tenant, saga, correlation), HOLDS_SHOWN_MAX, txn)?;
     let mut waits: Vec<Wait> =
         holds.iter().map(|hold| of_hold(key, hold, hold.is_of_earlier_run(instance))).collect();
-    // The first `resume` of a paused instance only ends its pause.
+    // A paused instance waits for the end of its pause first.
     if instance.is_held && instance.paused.is_none() && waits.is_empty() {
         let error = Some("it would send only what follows from the things that it waits for".to_owned());
         waits.push(Wait { error, remedies: remedies_for_held(key, false), ..Wait::new(WaitCause::Recovery) });
     }
     for item in waits_for {
         waits.extend(wait_of(txn, key, instance, item, moment)?);
+    }
+
+    if holds::is_paused_and_held(&keys::saga(tenant, saga, correlation), instance, txn)? {
+        let remedies = waits.iter_mut().flat_map(|wait| &mut wait.remedies);
+        for resume in remedies.filter(|remedy| remedy.action == Some(RemedyAction::ResumeSaga)) {
+            let command = command_for("saga resume --keep-hold", key);
+            *resume = remedy(RemedyAction::ResumeSaga, command, "ends its pause; a recovery still holds it");
+        }
     }
 
     // A held command is not in progress. Neither is a step whose outcome is a dead letter.
@@ -248,10 +256,10 @@ fn describe(entry: &Entry) -> String {
 }
 
 fn remedies_for_held(key: InstanceKey<'_>, is_of_earlier_run: bool) -> Vec<Remedy> {
-    let killed = if is_of_earlier_run {
-        "drops the work of earlier runs; the current run goes on"
+    let (kill, killed) = if is_of_earlier_run {
+        ("saga kill --earlier-runs --reason WHY", "drops the work of earlier runs; the current run goes on")
     } else {
-        "ends it, and sends nothing"
+        ("saga kill --reason WHY", "ends it, and sends nothing")
     };
     vec![
         remedy(
@@ -259,7 +267,7 @@ fn remedies_for_held(key: InstanceKey<'_>, is_of_earlier_run: bool) -> Vec<Remed
             command_for("saga resume", key),
             "sends its work, and lets it continue",
         ),
-        remedy(RemedyAction::KillSaga, command_for("saga kill --reason WHY", key), killed),
+        remedy(RemedyAction::KillSaga, command_for(kill, key), killed),
     ]
 }
 

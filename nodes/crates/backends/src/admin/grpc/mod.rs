@@ -110,7 +110,6 @@ async fn call_runner(admin: &Admin, method: &str, request: Request<Bytes>) -> Re
     let Runner { dead_letters, redrive, .. } = &admin.runner;
     let pause = |reason| SagaVerb::Pause { reason };
     let cancel = |reason| SagaVerb::Cancel { reason };
-    let kill = |reason| SagaVerb::Kill { reason };
 
     match method {
         "ListSagas" => encode(sagas::list(admin.sagas()?, decode(request)?).await),
@@ -125,7 +124,7 @@ async fn call_runner(admin: &Admin, method: &str, request: Request<Bytes>) -> Re
         "PauseSaga" => encode(sagas::change(admin.sagas()?, decode(request)?, pause).await),
         "ResumeSaga" => encode(sagas::resume(admin.sagas()?, decode(request)?).await),
         "CancelSaga" => encode(sagas::change(admin.sagas()?, decode(request)?, cancel).await),
-        "KillSaga" => encode(sagas::change(admin.sagas()?, decode(request)?, kill).await),
+        "KillSaga" => encode(sagas::kill(admin.sagas()?, decode(request)?).await),
         "MigrateSaga" => encode(sagas::migrate(admin.sagas()?, decode(request)?).await),
         "RestartSaga" => encode(sagas::restart(admin.sagas()?, decode(request)?).await),
         "ReplaySaga" => encode(sagas::replay(admin.sagas()?, decode(request)?).await),

@@ -263,19 +263,42 @@ pub(super) async fn change(
     request: wire::ChangeSagaRequest,
     verb: fn(Reason) -> Verb,
 ) -> Result<wire::ChangeSagaResponse, AdminError> {
-    let wire::ChangeSagaRequest { key: saga_key, reason, force } = request;
-    if force {
-        return Err(AdminError::invalid("force", "only `MigrateSaga` has this field"));
-    }
-    apply_verb(sagas, key(saga_key)?, verb(fields::reason(&reason)?)).await
+    refuse_force(&request)?;
+    refuse_earlier_runs(&request)?;
+    apply_verb(sagas, key(request.key)?, verb(fields::reason(&request.reason)?)).await
+}
+
+pub(super) async fn kill(
+    sagas: &Sagas,
+    request: wire::ChangeSagaRequest,
+) -> Result<wire::ChangeSagaResponse, AdminError> {
+    refuse_force(&request)?;
+    let reason = fields::reason(&request.reason)?;
+    let verb = if request.earlier_runs { Verb::KillEarlierRuns { reason } } else { Verb::Kill { reason } };
+    apply_verb(sagas, key(request.key)?, verb).await
 }
 
 pub(super) async fn migrate(
     sagas: &Sagas,
     request: wire::ChangeSagaRequest,
 ) -> Result<wire::ChangeSagaResponse, AdminError> {
-    let wire::ChangeSagaRequest { key: saga_key, reason, force } = request;
-    apply_verb(sagas, key(saga_key)?, fields::migration(fields::reason(&reason)?, force)?).await
+    refuse_earlier_runs(&request)?;
+    let verb = fields::migration(fields::reason(&request.reason)?, request.force)?;
+    apply_verb(sagas, key(request.key)?, verb).await
+}
+
+fn refuse_force(request: &wire::ChangeSagaRequest) -> Result<(), AdminError> {
+    if request.force {
+        return Err(AdminError::invalid("force", "only `MigrateSaga` has this field"));
+    }
+    Ok(())
+}
+
+fn refuse_earlier_runs(request: &wire::ChangeSagaRequest) -> Result<(), AdminError> {
+    if request.earlier_runs {
+        return Err(AdminError::invalid("earlier_runs", "only `KillSaga` has this field"));
+    }
+    Ok(())
 }
 
 pub(super) async fn restart(
@@ -319,7 +342,8 @@ pub(super) async fn resume(
     sagas: &Sagas,
     request: wire::ResumeSagaRequest,
 ) -> Result<wire::ChangeSagaResponse, AdminError> {
-    apply_verb(sagas, key(request.key)?, Verb::Resume).await
+    let verb = if request.keep_hold { Verb::EndPause } else { Verb::Resume };
+    apply_verb(sagas, key(request.key)?, verb).await
 }
 
 async fn apply_verb(sagas: &Sagas, key: Key, verb: Verb) -> Result<wire::ChangeSagaResponse, AdminError> {

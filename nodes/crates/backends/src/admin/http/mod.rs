@@ -81,7 +81,7 @@
 //! POST /admin/runner/sagas/SAGA/ID/signals/SIGNAL    store a signal: {"payload"?}; safe to retry with an Idempotency-Key
 //! POST /admin/runner/sagas/SAGA/ID/restart           restart a finished instance: {"reason", "restarts"?, "dry_run"?}
 //! POST /admin/runner/sagas/SAGA/ID/VERB              VERB is pause, resume, cancel, kill or migrate
-//!                                                    {"reason"}, except for resume
+//!                                                    {"reason", "force"?, "earlier_runs"?}; for resume {"keep_hold"?}
 //! POST /admin/runner/replays/SAGA                    replay earlier events for a saga, a limited number per request:
 //!                                                    {"from_seq", "to_seq"?, "reason", "may_repeat"?, "dry_run"?}
 //!

@@ -113,15 +113,27 @@ pub(super) async fn migration(sagas: Sagas, request: Request) -> Result<Json<Mig
 
 /// The requested operation. All operations except `resume` need a reason.
 fn verb(name: &str, request: &Request) -> Result<Verb, AdminError> {
-    let OperationBody { reason, force } = request.body()?;
+    let OperationBody { reason, force, keep_hold, earlier_runs } = request.body()?;
     let required_reason = || fields::reason(reason.as_deref().unwrap_or_default());
 
-    match Object::Saga.operation(name) {
+    let operation = Object::Saga.operation(name);
+    for (field, is_set, owner, message) in [
+        ("force", force, Operation::SagaMigrate, "only `migrate` has this field"),
+        ("keep_hold", keep_hold, Operation::SagaResume, "only `resume` has this field"),
+        ("earlier_runs", earlier_runs, Operation::SagaKill, "only `kill` has this field"),
+    ] {
+        if is_set && operation != Some(owner) {
+            return Err(AdminError::invalid(field, message));
+        }
+    }
+
+    match operation {
         Some(Operation::SagaMigrate) => fields::migration(required_reason()?, force),
-        _ if force => Err(AdminError::invalid("force", "only `migrate` has this field")),
         Some(Operation::SagaPause) => Ok(Verb::Pause { reason: required_reason()? }),
+        Some(Operation::SagaResume) if keep_hold => Ok(Verb::EndPause),
         Some(Operation::SagaResume) => Ok(Verb::Resume),
         Some(Operation::SagaCancel) => Ok(Verb::Cancel { reason: required_reason()? }),
+        Some(Operation::SagaKill) if earlier_runs => Ok(Verb::KillEarlierRuns { reason: required_reason()? }),
         Some(Operation::SagaKill) => Ok(Verb::Kill { reason: required_reason()? }),
         Some(Operation::SagaRetry) => Ok(Verb::Retry { reason: required_reason()? }),
         Some(_) | None => {

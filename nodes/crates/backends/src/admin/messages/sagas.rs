@@ -217,7 +217,7 @@ pub struct Definition {
 }
 
 /// An operation on an instance; the verb is in the path. All operations except `resume` need a reason.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OperationBody {
     #[serde(default)]
@@ -225,6 +225,12 @@ pub struct OperationBody {
     /// For `migrate`: skips the checks of what the values of the instance mean.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
+    /// For `resume`: only ends the pause, and sends no work that a recovery holds.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_hold: bool,
+    /// For `kill`: only drops the held work of earlier runs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub earlier_runs: bool,
 }
 
 /// The response to [`OperationBody`]: the new state of the instance.
