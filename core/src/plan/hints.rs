@@ -95,22 +95,25 @@ fn constants_in(texts: &Texts) -> BTreeSet<&str> {
 pub(super) fn in_webhooks(apps @ [active, next]: [&App; 2]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for webhook in next.webhooks.keys() {
-        let [before, after] = apps.map(|app| selected_in(&Manifest::of(app, "webhook", webhook).value));
-        if !is_replaced([&before, &after]) {
+        let [before, after]: [Texts; 2] = apps.map(|app| {
+            strings_in(&Manifest::of(app, "webhook", webhook).value).map(Into::into).collect_tree()
+        });
+        let with_fallback = after.difference(&before).filter(|text| text.contains('?'));
+        let reread = &selected_in(before.difference(&after)) - &selected_in(with_fallback);
+        if reread.is_empty() || !is_replaced([&before, &after]) {
             continue;
         }
 
         for effect in active.effects.keys().filter(|effect| next.effects.contains_key(*effect)) {
-            let [sent_before, sent_after] =
-                apps.map(|app| keys_in(&Manifest::of(app, "effect", effect).value));
-            for field in (&before - &after).intersection(&(&sent_before - &sent_after)) {
+            let [before, after] = apps.map(|app| sent_by(&Manifest::of(app, "effect", effect).value));
+            for (field, _) in before.difference(&after).filter(|(field, _)| reread.contains(field)) {
                 let message = format!(
-                    "webhook `{webhook}` no longer reads `{field}`, which earlier calls of `{effect}` have sent"
+                    "webhook `{webhook}` no longer reads `{field}` as earlier calls of `{effect}` have sent it"
                 );
                 findings.push(
                     Finding::new(Section::Effects, Severity::Error, message)
                         .at(Place::of(next, "webhook", webhook, &["cases"]))
-                        .with_remedy("read both fields until the service has reported those calls: `has(body.new) ? body.new : body.old`"),
+                        .with_remedy("send a new field, and read both until the service has reported those calls: `has(body.new) ? body.new : body.old`"),
                 );
             }
         }
@@ -118,14 +121,15 @@ pub(super) fn in_webhooks(apps @ [active, next]: [&App; 2]) -> Vec<Finding> {
     findings
 }
 
-fn selected_in(manifest: &Value) -> Texts {
-    strings_in(manifest).flat_map(|text| selections(text, "")).map(str::to_owned).collect_tree()
+fn selected_in<'t>(texts: impl Iterator<Item = &'t String>) -> Texts {
+    texts.flat_map(|text| selections(text, "")).map(str::to_owned).collect_tree()
 }
 
-/// A key of a form can have several names, such as `metadata[order]`.
-fn keys_in(manifest: &Value) -> Texts {
-    let keys = parts_of(manifest).filter_map(Value::as_object).flat_map(|fields| fields.keys());
-    keys.flat_map(|key| names_in(key)).map(str::to_owned).collect_tree()
+/// The fields of a request, each with its text. A key of a form can have several names, such as `metadata[order]`.
+fn sent_by(effect: &Value) -> BTreeSet<(String, Option<String>)> {
+    let fields = parts_of(effect).filter_map(Value::as_object).flatten();
+    let named = fields.flat_map(|(key, value)| names_in(key).map(move |name| (name, value.as_str())));
+    named.map(|(name, text)| (name.to_owned(), text.map(str::to_owned))).collect_tree()
 }
 
 /// The fields that get their values in another way.

@@ -157,7 +157,7 @@ impl Reviewed<'_> {
                 finding(Severity::Warning)
                     .with_detail("; this matters only if an open instance gets its start again"),
             ),
-            HazardScope::Doubt => Some(finding(Severity::Warning)),
+            HazardScope::Possible => Some(finding(Severity::Warning)),
             HazardScope::Note => Some(Finding::note(
                 Section::Instances,
                 format!("{}: {instances} open instance(s) {message}", self.name()),

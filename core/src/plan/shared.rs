@@ -31,8 +31,9 @@ pub(super) fn check(active: &App, next: &App, changed: &[ChangedField]) -> Vec<F
     of_next.chain(of_views).chain(moved_parts(active, next)).collect()
 }
 
-pub(super) fn ignored(IgnoredEvent { trigger, stale_field }: &IgnoredEvent) -> Hazard {
-    let scope = if stale_field.is_some() { HazardScope::UntilMigrated } else { HazardScope::Doubt };
+pub(super) fn ignored(IgnoredEvent { trigger, stale_field, is_end }: &IgnoredEvent) -> Hazard {
+    let scope =
+        if stale_field.is_some() || *is_end { HazardScope::UntilMigrated } else { HazardScope::Possible };
     let detail = stale_field.as_ref().map(|field| format!(", and keeps the earlier `state.{field}`"));
     let message = format!("it ignores the new event `{trigger}`{}", detail.unwrap_or_default());
     Hazard::new(scope, message)

@@ -5,7 +5,7 @@ use super::{Turn, Violation};
 use crate::generated::manifests::{ITEM, NOT_BUILT, PLACES, TOTALS};
 use crate::generated::payments::REVENUE;
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters, KeyFilter, Subject};
-use cloudlysis_core::effect::{self, LedgerRow};
+use cloudlysis_core::effect::{self, LedgerRow, OperatorAction};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::{Instance, Owned, Work, keys};
 use cloudlysis_core::wire::envelope::EventMessage;
@@ -251,7 +251,8 @@ fn check_selection(
     // A message that becomes a dead letter and leaves in one turn is in no change.
     let is_counted = newly_counted == removed || (has_new_messages && newly_counted > removed);
     // A selection can be cancelled in the turn in which the start of an instance replays its signal.
-    let is_given_back = has_new_messages && number(&after, "given_back") > number(&before, "given_back");
+    let given_back = number(&after, "given_back").saturating_sub(number(&before, "given_back"));
+    let is_given_back = has_new_messages && given_back > 0 && newly_counted + given_back == removed;
     if (is_counted || is_given_back) && keys == number(&after, "keys") && is_frozen {
         return Ok(());
     }
@@ -269,7 +270,8 @@ fn may_be_refused(turn: &Turn<'_>, tenant: &TenantId, saga: &Name, correlation: 
     let is_given_up = |work: &Work| {
         let row = turn.rows.get(Table::Effect, &effect::keys::effect(tenant, &work.id)).ok().flatten();
         let call = row.and_then(|row| LedgerRow::decode(row).ok());
-        turn.editions.deployed.len() > 1 && call.is_some_and(|call| call.intervention.is_some())
+        let action = call.and_then(|call| call.intervention).map(|intervention| intervention.verb);
+        turn.editions.deployed.len() > 1 && action == Some(OperatorAction::Settled)
     };
     let explains = |work: &Work| {
         work.by_hand.is_some() || (work.compensates && (work.child.is_some() || is_given_up(work)))

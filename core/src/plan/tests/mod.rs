@@ -343,7 +343,7 @@ fn a_view_keeps_its_ids_while_an_instance_may_read_its_rows() {
 fn a_webhook_keeps_the_fields_that_earlier_calls_have_sent() {
     let app = |sent: &str, read: &str| {
         let effect = format!(
-            "effect: wire\nhttp: {{ method: POST, url: 'https://bank.example/', body: {{ {sent}: = command.payload.job }} }}"
+            "effect: wire\nhttp: {{ method: POST, url: 'https://bank.example/', body: {{ {sent} }} }}"
         );
         let webhook = format!(
             "webhook: bank\nverify: {{ scheme: stripe, secret: '${{secret:bank}}' }}\n\
@@ -355,11 +355,16 @@ fn a_webhook_keeps_the_fields_that_earlier_calls_have_sent() {
             .extend([("effects/wire.yaml".to_owned(), effect), ("webhooks/bank.yaml".to_owned(), webhook)]);
         App::load(&stored.source_files(), &BTreeMap::new()).expect("valid manifests")
     };
-    let errors =
-        |read| messages(&plan_of(&app("job", "body.job"), &app("reference", read), 0), Severity::Error);
+    let active = app("job: = command.payload.job", "body.job");
+    let errors = |sent, read| messages(&plan_of(&active, &app(sent, read), 0), Severity::Error);
 
-    assert!(errors("body.reference").contains("no longer reads `job`"));
-    assert_eq!(errors("has(body.reference) ? body.reference : body.job"), "");
+    let renamed = "reference: = command.payload.job";
+    assert!(errors(renamed, "body.reference").contains("no longer reads `job`"));
+    assert_eq!(errors(renamed, "has(body.reference) ? body.reference : body.job"), "");
+
+    let padded = "job: = command.payload.job + ' '";
+    assert!(errors(padded, "body.job.trim()").contains("no longer reads `job`"));
+    assert_eq!(errors(padded, "body.job") + &errors("job: = command.payload.job", "body.job.trim()"), "");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Fields that one version can write and another read.
 
-use super::{OpenWork, Severity, app_with, messages, plan_with, work_of};
+use super::{App, OpenWork, Severity, app_with, messages, plan_with, work_of};
+use std::collections::BTreeMap;
 
 #[test]
 pub(super) fn a_field_gets_another_meaning_if_its_writer_and_its_reader_change() {
@@ -240,10 +241,13 @@ fn an_open_instance_does_not_ignore_a_new_event_in_silence() {
     };
 
     assert!(findings("{ set: { amount: 5 } }", Severity::Error).contains("keeps the earlier `state.amount`"));
-    assert_eq!(findings("{ complete: true }", Severity::Error), "");
     assert!(
-        findings("{ complete: true }", Severity::Warning).contains("ignores the new event `job.amended`")
+        findings("{ compensate: true }", Severity::Error).contains("ignores the new event `job.amended`")
     );
+
+    let noted = "{ set: { is_amended: true } }";
+    assert_eq!(findings(noted, Severity::Error), "");
+    assert!(findings(noted, Severity::Warning).contains("ignores the new event `job.amended`"));
 }
 
 #[test]
@@ -295,4 +299,62 @@ fn a_step_does_not_change_together_with_a_later_event() {
         !is_found(&[tip, sends("cents: = event.payload.tip ")]),
         "a new field may replace the earlier one"
     );
+}
+
+#[test]
+fn a_view_does_not_drop_one_event_while_another_takes_over_its_part() {
+    let only_paid = [
+        ("job.released: { view_id", "job.paid: { view_id"),
+        ("sum: = event.payload.net", "sum: = event.payload.sum"),
+    ];
+    let fees = [(
+        "on: { ",
+        "on: { job.released: { view_id: event.aggregate_id, project: { view: { sum: = event.payload.fee } } }, ",
+    )];
+    let takes_over = [("payload.cents", "payload.cents + 9")];
+    let is_found = |active: &[_], next: &[_]| {
+        errors_between(&[&only_paid, active].concat(), &[&only_paid, next].concat())
+            .contains("both change what they add to")
+    };
+
+    assert!(is_found(&fees, &takes_over) && is_found(&takes_over, &fees));
+    assert!(!is_found(&fees, &[]) && !is_found(&fees, &[fees, takes_over].concat()));
+}
+
+#[test]
+fn a_part_of_an_amount_does_not_move_to_another_effect() {
+    let app = |payout: &str, steps: &str| {
+        let saga = |name: &str, event: &str, steps: &str| {
+            format!(
+                "saga: {name}\ncorrelate: {{ job.{event}: event.aggregate_id }}\nstarts_on: [job.{event}]\n\
+                 on_event: {{ job.{event}: {{ work: [{steps}], complete: true }} }}"
+            )
+        };
+        let effect = |name: &str| {
+            format!(
+                "effect: {name}\nhttp: {{ method: POST, url: 'https://bank.example/', body: = command.payload }}"
+            )
+        };
+        let pays = format!("{{ name: pay, effect: {{ name: wire, payload: {{ cents: = {payout} }} }} }}");
+
+        let mut stored = app_with(&[("app: escrow", "app: escrow\negress: ['bank.example:443']")]).stored();
+        stored.files.extend([
+            ("effects/wire.yaml".to_owned(), effect("wire")),
+            ("effects/prepay.yaml".to_owned(), effect("prepay")),
+            ("sagas/first.yaml".to_owned(), saga("first", "funded", steps)),
+            ("sagas/last.yaml".to_owned(), saga("last", "released", &pays)),
+        ]);
+        App::load(&stored.source_files(), &BTreeMap::new()).expect("valid manifests")
+    };
+    let is_found = |active: &App, next: &App| {
+        let errors = messages(&plan_with(active, next, &OpenWork::default()), Severity::Error);
+        errors.contains("saga `first` sends it in only one version")
+    };
+
+    let advance = "{ name: advance, effect: { name: prepay, payload: { cents: 100 } } }";
+    let (whole, rest) = ("event.payload.net", "event.payload.net - 100");
+    let (at_once, divided) = (app(whole, ""), app(rest, advance));
+
+    assert!(is_found(&at_once, &divided) && is_found(&divided, &at_once));
+    assert!(!is_found(&at_once, &app(whole, advance)) && !is_found(&at_once, &app(rest, "")));
 }

@@ -41,7 +41,7 @@ pub enum HazardScope {
     /// Also for later instances, which no runner can stop.
     Unguarded,
     /// Only the deployer can know whether it concerns the open instances.
-    Doubt,
+    Possible,
     /// It is no fault: the plan only says what open instances do.
     Note,
     /// The types cannot show whether it is one.

@@ -17,10 +17,12 @@ pub struct ChangedBalance {
     pub commands: [Site; 2],
 }
 
-/// A program that writes an event in another way.
+/// A program whose event adds something else to a balance in the next version.
 struct Contribution<'f> {
     event: &'f Place,
     site: Site,
+    /// Otherwise both versions write the same, and the balance has begun or ceased to read it.
+    is_rewritten: bool,
 }
 
 impl fmt::Display for ChangedBalance {
@@ -34,7 +36,7 @@ impl App {
     #[must_use]
     pub fn changed_balances(&self, next: &Self) -> Vec<ChangedBalance> {
         let own = self.flow_with_names_of(next);
-        let flows = [&own, &*next.today.flow];
+        let flows = [&*own, &*next.today.flow];
 
         let mut changed: Vec<ChangedBalance> = Vec::new();
         for place in own.by_target.keys() {
@@ -72,29 +74,27 @@ fn contributions<'f>(flows: [&'f Flow; 2], place: &Place, field: &str) -> Vec<Co
     let mut found = Vec::new();
     for version in [0, 1] {
         for edge in writers[version].difference(&writers[1 - version]) {
-            let event = rewritten_event(flows, edge);
-            found
-                .extend(event.map(|event| Contribution { event, site: flows[version].site_of(edge, place) }));
+            let Some(event @ Place::Of(Subject::Event(..))) = edge.place else { continue };
+            let is_rewritten = !flows.iter().all(|flow| has_edge(flow, event, edge));
+            found.push(Contribution { event, site: flows[version].site_of(edge, place), is_rewritten });
         }
     }
 
     let is_upcast =
         |own: &&Contribution<'_>| own.site.keys.first().is_some_and(|section| section == "events");
-    let converted = Vec::from_iter(found.iter().filter(is_upcast).map(|own| own.event));
+    let converted =
+        Vec::from_iter(found.iter().filter(|own| own.is_rewritten).filter(is_upcast).map(|own| own.event));
     found.retain(|own| !converted.contains(&own.event));
     found
 }
 
-/// The event that an edge writes, unless the other version writes it too, and only the balance has begun or ceased to read it.
-fn rewritten_event<'f>(flows: [&'f Flow; 2], edge: &Edge<'f>) -> Option<&'f Place> {
-    let event = edge.place.filter(|place| matches!(place, Place::Of(Subject::Event(..))))?;
-    let is_in =
-        |flow: &&Flow| flow.writes_to(event).iter().any(|write| write.edge(edge.field.as_ref()) == *edge);
-    (!flows.iter().all(is_in)).then_some(event)
+fn has_edge(flow: &Flow, event: &Place, edge: &Edge<'_>) -> bool {
+    flow.writes_to(event).iter().any(|write| write.edge(edge.field.as_ref()) == *edge)
 }
 
+/// One of them must be rewritten. A balance that only reads other events is computed again from all of them.
 fn two_commands(all: &[Contribution<'_>]) -> Option<[Site; 2]> {
-    all.iter().find_map(|one| {
+    all.iter().filter(|one| one.is_rewritten).find_map(|one| {
         let is_other = |other: &&Contribution<'_>| {
             other.site.owner == one.site.owner && other.site != one.site && other.event != one.event
         };

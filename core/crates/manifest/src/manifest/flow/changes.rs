@@ -10,10 +10,11 @@
 
 use super::{Edge, Edges, Field, Flow, Origin, Owner, Place, Reach, Site, UNNAMED, Write, fingerprint};
 use crate::manifest::types::{ProgramName, Subject};
-use crate::manifest::{App, EventNames, ProjectionDef, SagaDef};
+use crate::manifest::{AggregateDef, App, EventNames, ProjectionDef, SagaDef};
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::{Name, derive_hex};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change {
@@ -53,7 +54,7 @@ impl App {
     #[must_use]
     pub fn changed_fields(&self, next: &Self) -> Vec<ChangedField> {
         let own = self.flow_with_names_of(next);
-        let flows = [&own, &*next.today.flow];
+        let flows = [&*own, &*next.today.flow];
 
         let mut changed = Vec::new();
         for earlier in self.today.flow.by_target.keys().filter(|place| place.is_shared()) {
@@ -64,7 +65,17 @@ impl App {
     }
 
     /// The flow of this application, in which each event has its name in `next`.
-    pub(super) fn flow_with_names_of(&self, next: &Self) -> Flow {
+    pub(super) fn flow_with_names_of(&self, next: &Self) -> Arc<Flow> {
+        let is_renamed = |def: &AggregateDef| {
+            let successor = next.aggregates.get(&def.name);
+            def.events.keys().any(|event| {
+                successor.and_then(|own| own.event(event)).is_some_and(|(name, _)| name != event)
+            })
+        };
+        if !self.aggregates.values().any(|def| is_renamed(def)) {
+            return Arc::clone(&self.today.flow);
+        }
+
         let rename = |(place, _): &mut Field| {
             if let Place::Of(Subject::Event(aggregate, event)) | Place::Stored(aggregate, event) = place
                 && let Some((name, _)) = next.aggregates.get(aggregate).and_then(|def| def.event(event))
@@ -77,7 +88,7 @@ impl App {
         for write in &mut writes {
             write.inputs.iter_mut().chain([&mut write.target]).for_each(rename);
         }
-        Flow::new(writes, None)
+        Arc::new(Flow::new(writes, None))
     }
 
     /// The programs of a saga that depend on one of these fields, if the saga runs in this application.

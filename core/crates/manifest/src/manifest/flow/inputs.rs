@@ -6,6 +6,7 @@
 //! | an event gets a field, and a later event is calculated with it | a rate that stored events lack |
 //! | the opposite | the rollback of a coupon that stored events have |
 //! | a receiver gains a sender, and another manifest stops a calculation for the same field; or the opposite | an advance that the last payment deducts |
+//! | a saga begins or ceases to call an effect, and another manifest changes the same field for another effect | the same, with two providers |
 //! | an event moves from one command to another | a release that now follows the refund |
 
 use super::changes::is_replaced;
@@ -72,7 +73,7 @@ impl App {
     #[must_use]
     pub fn changed_inputs(&self, next: &Self) -> ChangedInputs {
         let own = self.flow_with_names_of(next);
-        let flows = [&own, &*next.today.flow];
+        let flows = [&*own, &*next.today.flow];
 
         let mut changed = ChangedInputs::default();
         for place in own.by_target.keys().filter(|place| matches!(place, Place::Of(Subject::Event(..)))) {
@@ -93,7 +94,7 @@ impl App {
     #[must_use]
     pub fn divided_fields(&self, next: &Self) -> Vec<DividedField> {
         let own = self.flow_with_names_of(next);
-        let flows = [&own, &*next.today.flow];
+        let flows = [&*own, &*next.today.flow];
 
         let mut by_sender = BTreeMap::new();
         for place in own.by_target.keys() {
@@ -110,6 +111,9 @@ impl App {
                     by_sender.entry(divided.sender.clone()).or_insert(divided);
                 }
             }
+        }
+        for divided in divided_between_effects(flows) {
+            by_sender.entry(divided.sender.clone()).or_insert(divided);
         }
         by_sender.into_values().collect()
     }
@@ -175,6 +179,40 @@ fn divided_field(flows: [&Flow; 2], subject: &Subject, field: &str) -> Option<Di
         sender: Owner::clone(sender),
         rewritten_by: flows[with_fewer].site_of(edge, place),
     })
+}
+
+/// The fields of calls that are calculated differently, while another manifest sends a field of that name in only one version.
+fn divided_between_effects(flows: [&Flow; 2]) -> Vec<DividedField> {
+    let is_call = |place: &&Place| matches!(place, Place::Of(Subject::Call(_)));
+    let calls: BTreeSet<&Place> =
+        flows.iter().flat_map(|flow| flow.by_target.keys()).filter(is_call).collect_tree();
+
+    let mut parts: BTreeMap<&str, BTreeSet<&Owner>> = BTreeMap::new();
+    for (call, subject) in calls.iter().filter_map(|call| Some((call, call.subject()?))) {
+        let senders: [BTreeSet<&Owner>; 2] =
+            flows.map(|flow| flow.senders_to(subject).into_iter().map(|(owner, _)| owner).collect_tree());
+        for field in flows.iter().flat_map(|flow| flow.written_fields(call)) {
+            parts.entry(field).or_default().extend(senders[0].symmetric_difference(&senders[1]));
+        }
+    }
+
+    let divided = |call: &Place, field: &str| {
+        let [before, after] = flows.map(|flow| flow.writers(call, Some(field), Reach::SharedFields));
+        let edge = after.difference(&before).next()?;
+        // What one saga changes by itself is in its pin.
+        let is_other = |sender: &&&Owner| before.union(&after).all(|edge| edge.owner != **sender);
+
+        Some(DividedField {
+            subject: call.subject()?.clone(),
+            field: field.to_owned(),
+            sender: Owner::clone(parts.get(field)?.iter().find(is_other)?),
+            rewritten_by: flows[1].site_of(edge, call),
+        })
+    };
+    let fields = calls
+        .iter()
+        .flat_map(|call| rewritten_fields(flows, call).into_iter().map(move |field| (call, field)));
+    fields.filter_map(|(call, field)| divided(call, field)).collect()
 }
 
 /// The fields that both versions write into a place, but with other expressions.

@@ -3,6 +3,7 @@
 //! | the next version | an open instance |
 //! |---|---|
 //! | follows a new event that corrects an amount | ignores the event, and pays the earlier amount |
+//! | ends for a new event, such as a cancellation | ignores the event, and pays |
 //! | sends an optional field, which the command uses instead of its state | does not send it, so the command uses the default |
 //! | deducts a fee in a step, and in the command that books it | pays the whole amount, while the command books less |
 //! | caps an amount by a new field of a later event | ignores the field, and pays the whole amount |
@@ -20,6 +21,8 @@ pub struct IgnoredEvent {
     pub trigger: Trigger,
     /// A field of the state that the successor sets for this event, and that the earlier definition uses.
     pub stale_field: Option<String>,
+    /// The successor can end for this event, so the earlier definition would carry out work that is no longer wanted.
+    pub is_end: bool,
 }
 
 /// A field of a command that only the successor of a definition sends, and that replaces another input of an event.
@@ -50,6 +53,9 @@ impl App {
         let ignored = |trigger: &Trigger| IgnoredEvent {
             trigger: trigger.clone(),
             stale_field: stale_field(&self.today.flow.with_saga(def), &next.today.flow, &def.name, trigger),
+            is_end: successor.on_event[trigger]
+                .as_written()
+                .is_none_or(|program| program.has_section("complete") || program.has_section("compensate")),
         };
         triggers.filter(is_ignored).map(ignored).collect()
     }
@@ -70,7 +76,7 @@ impl App {
     #[must_use]
     pub fn omitted_fields(&self, def: &SagaDef, next: &Self) -> Vec<OmittedField> {
         let own = self.flow_with_names_of(next);
-        let flows = [&own, &*next.today.flow];
+        let flows = [&*own, &*next.today.flow];
         let with_def = self.today.flow.with_saga(def);
 
         let mut omitted = Vec::new();
@@ -97,7 +103,7 @@ impl App {
     #[must_use]
     pub fn steps_changing_with_events(&self, def: &SagaDef, next: &Self) -> BTreeSet<(Name, Subject)> {
         let own = self.flow_with_names_of(next);
-        let flows = [&own, &*next.today.flow];
+        let flows = [&*own, &*next.today.flow];
         let with_def = self.today.flow.with_saga(def);
 
         let aggregates = def.source_types();
