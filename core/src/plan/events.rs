@@ -234,13 +234,35 @@ impl<'a> EventChecks<'a> {
         }
 
         for view in Vec::from_iter(self.changed_views(&next.name)) {
-            let Err((at, why)) = project(view, history) else { continue };
-            let has_failed =
-                self.active.projections.get(&view.name).is_some_and(|own| project(own, history).is_err());
-            if !has_failed && has_only_own_rows(view) {
-                self.add_failure(history, at, ("projection", &view.name), &why);
+            let before = self.active.projections.get(&view.name).map(|own| project(own, history));
+            match (project(view, history), before) {
+                (Ok(after), Some(Ok(before))) => self.compare_rows(history, &view.name, [&before, &after]),
+                (Err((at, why)), None | Some(Ok(_))) if has_only_own_rows(view) => {
+                    self.add_failure(history, at, ("projection", &view.name), &why);
+                }
+                (Ok(_) | Err(_), _) => {}
             }
         }
+    }
+
+    /// A view that changes alone is probably corrected on purpose. Otherwise it may apply a new rule to earlier work.
+    fn compare_rows(&mut self, history: &History, view: &Name, rows: [&BTreeMap<EntityId, Value>; 2]) {
+        let (active, next) = (self.active, self.next);
+        let is_kept = |field: &str| next.view_writes(view, field) || !active.view_writes(view, field);
+        let Some(field) = values::lost_amounts(rows).into_iter().find(|field| is_kept(field)) else { return };
+
+        let aggregate = &history.messages[0].message.aggregate;
+        let is_alone = active.aggregates.get(aggregate) == next.aggregates.get(aggregate)
+            && active.pins() == next.pins();
+        let text = format!(
+            "the stored events of `{aggregate}` would give another `{field:.64}` in the view `{view}`"
+        );
+        self.add_to_aggregate(text.clone(), history, 0, || {
+            Finding::new(Section::Views, if is_alone { Severity::Warning } else { Severity::Error }, text)
+                .of_edits(&next.projections[view].hash)
+                .at(Place::of(next, "projection", view, &["on"]))
+                .with_remedy("keep what the view does with stored events, and put a new price into new events; accept this if the earlier rows were wrong")
+        });
     }
 
     fn add_to_aggregate(

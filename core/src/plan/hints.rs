@@ -2,10 +2,12 @@
 //! what a service sends back in a webhook.
 
 use super::places::Place;
-use super::texts::{Manifest, Texts, Writers, names_in, parts_of, selections, split_at_quotes, strings_in};
+use super::texts::{
+    Manifest, Texts, Writers, files_in, names_in, parts_of, selections, split_at_quotes, strings_in, text_of,
+};
 use super::{Finding, Section, Severity};
 use crate::CollectTree;
-use crate::manifest::{App, SagaDef, WorkKind};
+use crate::manifest::{App, Owner, SagaDef, WorkKind};
 use crate::wire::id::Name;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -89,6 +91,24 @@ fn query_of(saga: &Manifest, step: &Name) -> Texts {
 fn constants_in(texts: &Texts) -> BTreeSet<&str> {
     let plain = texts.iter().map(String::as_str).filter(|text| !text.starts_with('='));
     plain.chain(texts.iter().flat_map(|text| split_at_quotes(text).skip(1).step_by(2))).collect_tree()
+}
+
+/// A shared definition that changes for a saga and for another manifest, and these two.
+pub(super) fn definition_with_two_users(apps @ [active, next]: [&App; 2]) -> Option<(String, [Owner; 2])> {
+    let [before, after] = apps.map(|app| files_in(app, "definitions.").next().unwrap_or_default());
+    let mut changed =
+        before.as_object()?.iter().filter(|(head, body)| after.get(head).is_some_and(|own| own != *body));
+    let owners = active.rewritten_manifests(next);
+
+    changed.find_map(|(head, body)| {
+        let body: String = text_of(body).split_whitespace().collect();
+        let uses_it = |owner: &&Owner| {
+            let manifest = Manifest::of(active, owner.kind, &owner.name);
+            strings_in(&manifest.value).any(|text| manifest.with_definitions(text).contains(&body))
+        };
+        let mut users = owners.iter().rev().filter(uses_it).cloned();
+        Some((head.clone(), [users.next().filter(|first| first.kind == "saga")?, users.next()?]))
+    })
 }
 
 /// Services send parts of a request back in their webhooks, perhaps days later.

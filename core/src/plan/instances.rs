@@ -6,7 +6,7 @@
 use super::places::Place;
 use super::review::Reviewer;
 use super::{Finding, Section, Severity};
-use crate::manifest::{App, Hazard, HazardScope, ProgramName, Review, UnfitPrograms};
+use crate::manifest::{App, Hazard, HazardScope, ProgramName, Review, SagaDef, UnfitPrograms};
 use crate::saga::DEFINITIONS_MAX;
 use crate::saga::queries::open_work::{OpenDefinition, OpenWork, kind_of_refusal};
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,11 +52,7 @@ pub(super) fn check(
 }
 
 /// By hash, the definitions that open work has, and those that it can still get before the switch.
-pub(super) fn possible_definitions(
-    active: &App,
-    next: &App,
-    work: &OpenWork,
-) -> BTreeMap<String, OpenDefinition> {
+fn possible_definitions(active: &App, next: &App, work: &OpenWork) -> BTreeMap<String, OpenDefinition> {
     let mut definitions = work.definitions.clone();
     for saga in active
         .sagas
@@ -73,25 +69,29 @@ pub(super) fn possible_definitions(
     definitions
 }
 
-/// The errors of the open instances with an application that runs already. A change of a folder has no plan.
+/// The same without the current ones, and compiled.
+pub(super) fn earlier_definitions(active: &App, next: &App, work: &OpenWork) -> Vec<(String, SagaDef)> {
+    let all = possible_definitions(active, next, work).into_iter();
+    let compiled = all.filter_map(|(hash, open)| Some((hash, open.compile(next).ok()?)));
+    let is_current = |def: &SagaDef| next.sagas.get(&def.name).is_some_and(|own| def.is_same_as(own));
+    compiled.filter(|(_, def)| !is_current(def)).collect()
+}
+
+/// The errors of the open instances with an application that runs already. A separate runner makes no plan.
 #[must_use]
 pub fn unfit_definitions(app: &App, work: &OpenWork) -> Vec<Finding> {
     let reviewer = Reviewer { active: app, next: app, changed: &[] };
 
     let mut findings = Vec::new();
-    for (hash, open) in work.definitions.iter().filter(|(_, open)| open.instances > 0) {
-        let Ok(def) = open.compile(app) else { continue };
-        if app.sagas.get(&def.name).is_some_and(|current| def.is_same_as(current)) {
-            continue;
-        }
-
-        let hazards = reviewer.misfits_except(&def, &BTreeSet::new());
+    for (hash, def) in &earlier_definitions(app, app, work) {
+        let hazards = reviewer.misfits_except(def, &BTreeSet::new());
         let review = &Review { saga: def.name.clone(), is_current: false, hazards };
-        let reviewed = Reviewed { active: app, next: app, hash, open, review };
+        let reviewed = Reviewed { active: app, next: app, hash, open: &work.definitions[hash], review };
         let all = review.hazards.iter().filter_map(|hazard| reviewed.finding_of(hazard));
         findings.extend(all.filter(|finding| finding.severity == Severity::Error));
         findings.extend(reviewed.still_unfit());
     }
+    findings.retain(|finding| finding.count > Some(0));
     findings
 }
 

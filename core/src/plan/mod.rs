@@ -14,6 +14,7 @@
 //! - INV-DEP-7: after a plan without errors, no checked program meets a missing name or field. The simulator tests that.
 
 mod events;
+mod folders;
 mod hints;
 mod histories;
 mod instances;
@@ -26,14 +27,13 @@ mod shared;
 #[cfg(test)]
 mod tests;
 mod texts;
-mod unplanned;
 mod values;
 
+pub use folders::with_guards_after;
 pub use histories::{History, StoredEvent, why_unreadable};
 pub use instances::unfit_definitions;
 pub use parts::changed_parts;
 pub use review::review_definitions;
-pub use unplanned::{why_plan_is_needed, with_guards_after};
 
 use crate::InjectedFaults;
 use crate::manifest::{App, Deployment, UnfitPrograms};
@@ -51,9 +51,10 @@ use std::collections::{BTreeMap, BTreeSet};
 const DEFINITIONS_MAX: usize = 256;
 
 /// In the order in which a plan shows them.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Section {
+    #[default]
     Manifests,
     Events,
     Views,
@@ -66,16 +67,17 @@ pub enum Section {
     Rollback,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
+    #[default]
     Note,
     Warning,
     /// It stops a deployment, unless the deployer accepts it.
     Error,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Finding {
     /// For `--accept`. It does not depend on counts.
     pub id: String,
@@ -95,24 +97,15 @@ pub struct Finding {
     /// The path that this definition may lack, if a deployer accepts the finding.
     #[serde(skip)]
     lost_field: Option<String>,
+    /// It can harm only work that has begun.
+    #[serde(skip)]
+    needs_open_work: bool,
 }
 
 impl Finding {
     fn new(section: Section, severity: Severity, message: String) -> Self {
         let id = format!("{:.6}", derive_hex(&["finding", &message]));
-        Self {
-            id,
-            section,
-            severity,
-            title: message.clone(),
-            message,
-            file: None,
-            line: None,
-            count: None,
-            remedy: None,
-            definition: None,
-            lost_field: None,
-        }
+        Self { id, section, severity, title: message.clone(), message, ..Self::default() }
     }
 
     fn note(section: Section, message: String) -> Self {

@@ -304,7 +304,7 @@ fn earlier_erasures(def: &SagaDef, successor: &SagaDef) -> Vec<Hazard> {
 }
 
 /// Whether the next application writes the payload of a step in another way, and its effect reads that in another way.
-pub(super) fn is_reread(def: &SagaDef, step: &Name, next: &App) -> bool {
+fn is_reread(def: &SagaDef, step: &Name, next: &App) -> bool {
     let Some(effect) = def.effect_of(step) else { return false };
     let readers = def.pin.effects.get(effect).zip(next.effects.get(effect));
 

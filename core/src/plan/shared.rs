@@ -4,7 +4,7 @@
 //! This module is about the readers of the next version, and about views. `review` is about open instances.
 
 use super::places::Place;
-use super::{Finding, Section, Severity};
+use super::{Finding, Section, Severity, hints};
 use crate::manifest::{
     App, Change, ChangedField, Hazard, HazardScope, IgnoredEvent, OmittedField, Site, Subject,
 };
@@ -57,7 +57,11 @@ fn moved_parts(active: &App, next: &App) -> Vec<Finding> {
     let finding = |section, what: String, place| {
         let message =
             format!("{what}, so work that has begun may get a part of an amount twice or not at all");
-        Finding::new(section, Severity::Error, message).with_remedy(RECORD_PART).at(place)
+        let finding = Finding::new(section, Severity::Error, message);
+        finding
+            .of_edits(&[&*active.fingerprint, &next.fingerprint].concat())
+            .with_remedy(RECORD_PART)
+            .at(place)
     };
     let place = |Site { owner, keys }: &Site| Place::of(next, owner.kind, &owner.name, keys);
 
@@ -67,6 +71,10 @@ fn moved_parts(active: &App, next: &App) -> Vec<Finding> {
     }
     for balance in active.changed_balances(next) {
         findings.push(finding(Section::Events, balance.to_string(), place(&balance.commands[0])));
+    }
+    if let Some((name, [saga, other])) = hints::definition_with_two_users([active, next]) {
+        let what = format!("the definition `{name}` changes for both {saga} and {other}");
+        findings.push(finding(Section::Instances, what, place(&Site { owner: saga, keys: Vec::new() })));
     }
     for event in active.moved_events(next) {
         let command = Place::of(next, "aggregate", &event.aggregate, &["commands", event.to.as_str()]);
@@ -92,6 +100,7 @@ fn misread_by_next(next: &App, changed: &ChangedField) -> Option<Finding> {
     let writer = changed.rewritten_by.as_ref().map(|writer| format!(" in {writer}")).unwrap_or_default();
     let message = format!("{}{writer}, and {reader} changes too", describe(changed));
     let finding = Finding::new(section, Severity::Error, message).of_edits(&changed.edits);
+    let finding = Finding { needs_open_work: changed.is_read_indirectly, ..finding };
     Some(finding.at(Place::of(next, reader.owner.kind, &reader.owner.name, &reader.keys)).with_remedy(remedy))
 }
 

@@ -88,7 +88,7 @@ pub(super) fn strings_in(value: &Value) -> impl Iterator<Item = &str> {
     parts_of(value).filter_map(Value::as_str)
 }
 
-fn text_of(value: &Value) -> String {
+pub(super) fn text_of(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 

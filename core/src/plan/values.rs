@@ -6,8 +6,9 @@
 use super::texts::{Texts, files_in, parts_of, selections, split_at_quotes, strings_in};
 use crate::CollectTree;
 use crate::manifest::App;
+use crate::wire::id::EntityId;
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The strings that the next application does not have any more, and in whose places it has others.
 #[derive(Debug, Default)]
@@ -83,6 +84,19 @@ pub(super) fn means_the_same(before: &Value, after: &Value) -> bool {
         Some((before, after)) => before.len() == after.len() && before.iter().zip(after).all(is_same_item),
         None => before == after,
     }
+}
+
+/// The fields whose numbers or decimals in the first rows are not all in the second ones. The ids of the rows do not count.
+pub(super) fn lost_amounts(rows: [&BTreeMap<EntityId, Value>; 2]) -> BTreeSet<&str> {
+    let mut missing: BTreeMap<(&str, u64), i64> = BTreeMap::new();
+    for (rows, sign) in rows.into_iter().zip([1, -1]) {
+        for (field, value) in rows.values().filter_map(Value::as_object).flatten() {
+            let amount = value.as_f64().or_else(|| value.as_str()?.parse().ok());
+            let Some(amount) = amount.filter(|amount| amount.is_normal()) else { continue };
+            *missing.entry((field, amount.to_bits())).or_default() += sign;
+        }
+    }
+    missing.into_iter().filter(|(_, count)| *count > 0).map(|((field, _), _)| field).collect_tree()
 }
 
 /// An upcast names the earlier string. Other events may still lack such an upcast.

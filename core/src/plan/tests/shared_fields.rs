@@ -358,3 +358,84 @@ fn a_part_of_an_amount_does_not_move_to_another_effect() {
     assert!(is_found(&at_once, &divided) && is_found(&divided, &at_once));
     assert!(!is_found(&at_once, &app(whole, advance)) && !is_found(&at_once, &app(rest, "")));
 }
+
+fn app_with_definitions(definitions: &str, changes: &[(&str, &str)]) -> App {
+    let mut stored = app_with(&[]).stored();
+    for (from, to) in changes {
+        stored.files.values_mut().for_each(|text| *text = text.replace(from, to));
+    }
+    stored.files.insert("definitions.yaml".to_owned(), definitions.to_owned());
+    App::load(&stored.source_files(), &BTreeMap::new()).expect("valid manifests")
+}
+
+#[test]
+fn a_definition_does_not_change_for_a_saga_and_for_another_manifest() {
+    let is_found = |uses: &[_]| {
+        let [active, next] = ["advance: 10", "advance: 20"].map(|text| app_with_definitions(text, uses));
+        let errors = messages(&plan_with(&active, &next, &OpenWork::default()), Severity::Error);
+        errors.contains("`advance` changes for both saga `hold` and aggregate `job`")
+    };
+
+    let (paid, deducted) = (("cents: 1 ", "cents: = advance "), ("net: 900", "net: = 900 - advance"));
+    assert_eq!([&[paid][..], &[deducted], &[paid, deducted]].map(is_found), [false, false, true]);
+}
+
+#[test]
+fn a_new_price_does_not_change_the_rows_of_stored_events() {
+    let in_view = [("on: { job.released:", "on: { job.funded:"), ("sum: 0", "sum: = postage")];
+    let findings = |uses: &[_], severity| {
+        let [active, next] = ["postage: 2", "postage: 3"].map(|text| app_with_definitions(text, uses));
+        messages(&plan_with(&active, &next, &OpenWork::default()), severity)
+    };
+
+    let expected = "would give another `sum` in the view `sums`";
+    assert!(
+        findings(&[&in_view[..], &[("fee: 9", "fee: = postage")]].concat(), Severity::Error)
+            .contains(expected)
+    );
+    assert!(findings(&in_view, Severity::Warning).contains(expected));
+    assert_eq!(findings(&in_view, Severity::Error), "");
+}
+
+#[test]
+fn a_ledger_does_not_get_a_part_from_a_new_step_and_from_the_earlier_command() {
+    let ledger = [
+        ("sum: = event.payload.net", "sum: = event.payload.fee"),
+        (
+            "on: { ",
+            "on: { job.paid: { view_id: event.aggregate_id, project: { view: { sum: = event.payload.sum } } }, ",
+        ),
+    ];
+    let step = (
+        "work: [",
+        "work: [{ name: fee, command: { aggregate: job, id: j-1, name: pay, payload: { cents: 4 } } }, ",
+    );
+    let is_found = |changes: &[_]| {
+        errors_between(&ledger, &[&ledger, changes].concat())
+            .contains("saga `hold` sends it in only one version")
+    };
+
+    let less = ("fee: 9", "fee: 5");
+    assert_eq!([&[step][..], &[less], &[step, less]].map(is_found), [false, false, true]);
+}
+
+#[test]
+fn an_indirect_reader_stops_a_folder_only_if_work_is_open() {
+    let sends = [
+        ("cents: = event.payload.net ", "cents: = state.amount "),
+        (
+            "  book.accepted: { complete: true }",
+            "  book.accepted: { complete: true, result: = state.amount }",
+        ),
+    ];
+    let active = app_with(&[&PAYS_NET[..2], &sends].concat());
+    let changes = [(": 900", ": 950"), ("result: = state.amount", "result: = state.amount + 1")];
+    let next = app_with(&[&PAYS_NET[..2], &sends, &changes].concat());
+    let count = |instances| {
+        let work = work_of(&active, instances);
+        let plan = plan_with(&active, &next, &work);
+        (plan.with_severity(Severity::Error).count().min(1), plan.obstacles_to_folder(&work).count().min(1))
+    };
+
+    assert_eq!([0, 1].map(count), [(1, 0), (1, 1)]);
+}

@@ -2,11 +2,10 @@
 
 use super::{App, BTreeMap, FILES, OpenWork, Severity, SourceFile, app_with, messages, plan_with, work_of};
 use crate::effect::LedgerRow;
-use crate::plan::why_plan_is_needed;
 use crate::saga::queries::open_work::OpenEffects;
 use crate::wire::context::Context;
 use crate::wire::envelope::EffectCommand;
-use crate::{Table, Wall, WriteBatch};
+use crate::{Now, Table, Wall, WriteBatch};
 use cloudlysis_machine::store::memory::MemoryStore;
 use cloudlysis_machine::store::{Store, Txn};
 
@@ -116,9 +115,10 @@ fn an_effect_with_auto_migrate_must_not_read_earlier_payloads_in_another_way() {
     let found = errors(app("9", " * 100", "auto_migrate: true"));
     assert!(found.contains("reads the payload of `book` in another way"), "{found}");
 
-    // A process that reads its folder finds the same, for an open instance and for a call that waits.
+    // That also stops a folder, for an open instance and for a call that waits.
     let is_refused = |store: &MemoryStore, next: App| {
-        why_plan_is_needed(store, &active, &next).expect("a store").is_some()
+        let work = OpenWork::read(store, Some(&next), Now::default()).expect("a store");
+        plan_with(&active, &next, &work).obstacles_to_folder(&work).next().is_some()
     };
     for store in [with_instance_of(&active), with_call_of(&active)] {
         assert!(is_refused(&store, app("9", " * 100", "auto_migrate: true")));

@@ -11,8 +11,8 @@
 //! The stored manifest has these parts as one constant, [`MARKER`]. So earlier releases compute the same hash for it.
 
 use super::flow::{Edges, Flow, Place, Reach, UNNAMED, fingerprint};
-use super::types::Subject;
 use super::types::stored::StoredTypes;
+use super::types::{ProgramName, Subject};
 use super::{EffectDef, SagaDef, ScheduleDef, StoredEventNames, WorkKind};
 use crate::cel::Shape;
 use cloudlysis_machine::CollectTree;
@@ -20,7 +20,7 @@ use cloudlysis_machine::wire::envelope::EffectPin;
 use cloudlysis_machine::wire::id::{Name, derive_hex};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const MARKER: &str = "cloudlysis_pin";
 
@@ -308,6 +308,12 @@ impl SagaDef {
             Some((aggregate, event, field?))
         };
         self.today.flow.inputs(&state, field).into_iter().filter_map(of_event).collect()
+    }
+
+    /// The programs that write a field of the state. Its fingerprint does not show that an assignment moves to another one.
+    #[must_use]
+    pub fn programs_writing(&self, field: &str) -> BTreeSet<ProgramName> {
+        self.today.flow.with_saga(self).programs_writing(&self.name, field)
     }
 
     /// The fields of the state that its programs read. `None` if one reads the whole state.

@@ -72,6 +72,29 @@ fn words(node: &Node, out: &mut BTreeSet<String>) {
     }
 }
 
+/// A name in a string of an expression is no use of a definition, so it closes no cycle.
+fn words_outside_strings(node: &Node) -> BTreeSet<String> {
+    let Yaml::Text(text) = &node.value else { return BTreeSet::new() };
+
+    let mut code = String::new();
+    let mut chars = text.chars();
+    while let Some(c) = chars.next() {
+        code.push(c);
+        if c == '\'' || c == '"' {
+            let mut is_escaped = false;
+            chars.find(|own| {
+                let ends = *own == c && !is_escaped;
+                is_escaped = *own == '\\' && !is_escaped;
+                ends
+            });
+        }
+    }
+
+    let mut found = BTreeSet::new();
+    words(&Node { value: Yaml::Text(code), ..node.clone() }, &mut found);
+    found
+}
+
 /// Always equal: each manifest contains the definitions that it uses, and the others do not matter.
 impl PartialEq for SharedDefinitions {
     fn eq(&self, _: &Self) -> bool {
@@ -202,6 +225,13 @@ fn compile(entries: &[(Key, Node)], reader: &mut Reader<'_>) -> Definitions {
     while !pending.is_empty() {
         let names: BTreeSet<String> =
             pending.iter().map(|((key, _), _)| signature(&key.text).0.to_owned()).collect_tree();
+        if pending.iter().all(|(_, uses)| !uses.is_disjoint(&names)) {
+            for ((_, value), uses) in &mut pending {
+                let needed = words_outside_strings(value);
+                uses.retain(|word| needed.contains(word));
+            }
+        }
+
         let (ready, waiting): (Vec<_>, Vec<_>) =
             pending.into_iter().partition(|(_, uses)| uses.is_disjoint(&names));
         if ready.is_empty() {

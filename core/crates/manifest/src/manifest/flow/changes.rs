@@ -8,7 +8,7 @@
 //! | are removed, and another field is added | | [`Change::Renamed`] |
 //! | are removed | | [`Change::Removed`] |
 
-use super::{Edge, Edges, Field, Flow, Origin, Owner, Place, Reach, Site, UNNAMED, Write, fingerprint};
+use super::{Edge, Edges, Field, Flow, Origin, Place, Reach, Site, UNNAMED, Write, fingerprint};
 use crate::manifest::types::{ProgramName, Subject};
 use crate::manifest::{AggregateDef, App, EventNames, ProjectionDef, SagaDef};
 use cloudlysis_machine::CollectTree;
@@ -36,8 +36,8 @@ pub struct ChangedField {
     pub misread_by: Option<Site>,
     /// A hash of the expressions that differ. It tells this change from another one of the same field.
     pub edits: String,
-    /// The manifests that have replaced an expression which reads the field itself.
-    pub rereaders: BTreeSet<Owner>,
+    /// Only sagas and effects read it in another way, and none directly. That may be unrelated, and concerns only open work.
+    pub is_read_indirectly: bool,
     place: Place,
 }
 
@@ -234,7 +234,7 @@ impl<'f> Shared<'f> {
             rewritten_by: None,
             misread_by: None,
             edits: String::new(),
-            rereaders: BTreeSet::new(),
+            is_read_indirectly: false,
             place: self.earlier.clone(),
         })
     }
@@ -258,12 +258,15 @@ impl<'f> Shared<'f> {
 
         let is_converted = field.is_some_and(|field| self.has_new_upcast(field, field));
         let new_reader = readers[1].difference(&readers[0]).next().filter(|_| !is_converted);
+        let is_indirect = |edge: &&Edge<'_>| {
+            matches!(edge.owner.kind, "saga" | "effect") && !edge.inputs.contains(self.place)
+        };
         let edits = [&writers, &readers].map(|[before, after]| [before - after, after - before]);
         Some(ChangedField {
             rewritten_by: writers[1].difference(&writers[0]).next().map(|edge| self.site_of(edge)),
             misread_by: new_reader.map(|edge| self.site_of(edge)),
             edits: edits.as_flattened().iter().map(fingerprint).collect(),
-            rereaders: self.rereaders(&readers),
+            is_read_indirectly: changed_readers.iter().all(is_indirect),
             ..self.changed(field, Change::Rewritten)?
         })
     }
@@ -298,14 +301,6 @@ impl<'f> Shared<'f> {
             after.retain(|edge| edge.owner.kind != "projection" || targets.contains(&self.target_of(edge)));
         }
         [before, after]
-    }
-
-    fn rereaders(&self, [before, after]: &[Edges<'f>; 2]) -> BTreeSet<Owner> {
-        let direct_only_in = |own: &Edges<'f>, other: &Edges<'f>| -> BTreeSet<Owner> {
-            let direct = own.difference(other).filter(|edge| edge.inputs.contains(self.place));
-            direct.map(|edge| edge.owner.clone()).collect_tree()
-        };
-        &direct_only_in(before, after) & &direct_only_in(after, before)
     }
 
     /// `added` are the new fields that have readers.

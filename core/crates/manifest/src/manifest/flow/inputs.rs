@@ -10,7 +10,7 @@
 //! | an event moves from one command to another | a release that now follows the refund |
 
 use super::changes::is_replaced;
-use super::{Flow, Origin, Owner, Place, Reach, Site};
+use super::{Flow, Origin, Owner, Place, Reach, Site, UNNAMED};
 use crate::manifest::App;
 use crate::manifest::types::Subject;
 use cloudlysis_machine::CollectTree;
@@ -55,9 +55,10 @@ type Sender<'f> = (&'f Owner, BTreeSet<&'f Place>);
 impl fmt::Display for DividedField {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { subject, field, sender, rewritten_by } = self;
+        let field = if field == UNNAMED { "an amount".to_owned() } else { format!("`{field}`") };
         write!(
             f,
-            "`{field}` of {subject} is computed differently in {rewritten_by}, and {sender} sends it in only one version"
+            "{field} of {subject} is computed differently in {rewritten_by}, and {sender} sends it in only one version"
         )
     }
 }
@@ -112,10 +113,30 @@ impl App {
                 }
             }
         }
-        for divided in divided_between_effects(flows) {
+        for divided in divided_between_effects(flows).into_iter().chain(divided_in_views(flows)) {
             by_sender.entry(divided.sender.clone()).or_insert(divided);
         }
         by_sender.into_values().collect()
+    }
+
+    /// The sagas and the aggregates that both versions have, and in which an expression is replaced.
+    #[must_use]
+    pub fn rewritten_manifests(&self, next: &Self) -> BTreeSet<Owner> {
+        let own = self.flow_with_names_of(next);
+        let [before, after]: [BTreeSet<_>; 2] = [&*own, &*next.today.flow].map(|flow| {
+            flow.writes.iter().map(|write| (&write.owner, &write.target, &write.code)).collect_tree()
+        });
+
+        let [losing, gaining]: [BTreeSet<&Owner>; 2] = [(&before, &after), (&after, &before)]
+            .map(|(one, other)| one.difference(other).map(|(owner, ..)| *owner).collect_tree());
+        let both = losing.intersection(&gaining).filter(|owner| matches!(owner.kind, "saga" | "aggregate"));
+        both.map(|owner| Owner::clone(owner)).collect_tree()
+    }
+
+    /// Whether a program of this view names this field of its rows.
+    #[must_use]
+    pub fn view_writes(&self, view: &Name, field: &str) -> bool {
+        self.today.flow.written_fields(&Place::Of(Subject::Row(view.clone()))).contains(field)
     }
 
     #[must_use]
@@ -155,7 +176,13 @@ fn divided_field(flows: [&Flow; 2], subject: &Subject, field: &str) -> Option<Di
     let place = &Place::Of(subject.clone());
     let writers = flows.map(|flow| flow.writers(place, Some(field), Reach::Everything));
     let senders = [0, 1].map(|version| {
-        let mut all = flows[version].senders_to(subject);
+        let commands = writers[version].iter().filter_map(|edge| edge.place?.subject());
+        let mut all = if matches!(subject, Subject::Row(_)) {
+            let commands = commands.filter(|own| matches!(own, Subject::Command(..)));
+            commands.flat_map(|command| flows[version].senders_to(command)).collect_tree()
+        } else {
+            flows[version].senders_to(subject)
+        };
         all.retain(|(owner, steps)| {
             writers[version].iter().any(|edge| edge.owner == *owner && edge.inputs == *steps)
         });
@@ -172,13 +199,33 @@ fn divided_field(flows: [&Flow; 2], subject: &Subject, field: &str) -> Option<Di
 
     // What one saga changes by itself is in its pin.
     let mut lost = writers[with_fewer].difference(&writers[with_more]);
-    let edge = lost.find(|edge| edge.owner != *sender)?;
+    let edge = lost.find(|edge| edge.owner != *sender && edge.owner.kind != "projection")?;
     Some(DividedField {
         subject: subject.clone(),
         field: field.to_owned(),
         sender: Owner::clone(sender),
         rewritten_by: flows[with_fewer].site_of(edge, place),
     })
+}
+
+/// The views, such as ledgers, that get a part from a sender in only one version, and another part in another way.
+fn divided_in_views(flows: [&Flow; 2]) -> Vec<DividedField> {
+    let places = || flows[1].by_target.keys().filter_map(|place| Some((place, place.subject()?)));
+    let has_other_senders = places().any(|(_, subject)| {
+        matches!(subject, Subject::Command(..))
+            && flows[0].senders_to(subject) != flows[1].senders_to(subject)
+    });
+
+    let mut divided = Vec::new();
+    for (place, subject) in
+        places().filter(|(place, _)| has_other_senders && matches!(place, Place::Of(Subject::Row(_))))
+    {
+        let fields = &flows[0].written_fields(place) & &flows[1].written_fields(place);
+        divided.extend(
+            fields.into_iter().chain([UNNAMED]).find_map(|field| divided_field(flows, subject, field)),
+        );
+    }
+    divided
 }
 
 /// The fields of calls that are calculated differently, while another manifest sends a field of that name in only one version.

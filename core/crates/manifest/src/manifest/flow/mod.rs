@@ -17,6 +17,7 @@ pub(super) mod inputs;
 pub(super) mod omissions;
 
 use super::types::{ProgramName, Subject};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::{Name, derive_hex};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -307,6 +308,12 @@ impl Flow {
             }
         }
         edges
+    }
+
+    pub(super) fn programs_writing(&self, saga: &Name, field: &str) -> BTreeSet<ProgramName> {
+        let writes = self.writes_to(&Place::Of(Subject::Instance(saga.clone())));
+        let of_field = writes.into_iter().filter(|write| write.target.1.as_deref() == Some(field));
+        of_field.filter_map(|write| write.program.clone()).collect_tree()
     }
 
     /// The fields of a place that a program or a schema names, also before a whole copy.

@@ -140,6 +140,13 @@ fn stored_hashes_stay_valid_if_events_and_upcasts_use_no_definitions() {
 }
 
 #[test]
+fn a_definition_can_have_its_own_name_in_a_string() {
+    let definitions =
+        format!("{DEFINITIONS}\npayable(user): \"'payable:' + user\"\nowed: = payable('it\\'s owed')");
+    assert!(load(&definitions, ROOM, VIEW).is_ok());
+}
+
+#[test]
 fn errors_in_definitions_are_reported_where_they_are() {
     for (definitions, expected) in [
         ("a(x): y", "unknown variable `y`"),

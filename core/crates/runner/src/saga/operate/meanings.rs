@@ -242,6 +242,11 @@ impl Migration<'_> {
         named.into_iter().collect_tree()
     }
 
+    /// An assignment that moves to another program may run twice for an instance, or never.
+    fn has_lost_writer(&self, field: &str) -> bool {
+        !self.old().programs_writing(field).is_subset(&self.current.programs_writing(field))
+    }
+
     fn keeps_meaning(&self, field: &str, replayed: Option<&Value>, has_inputs: bool) -> bool {
         let [before, after] = [&self.instance.state, self.state].map(|state| value_of(state, field));
         let [old_form, form] =
@@ -254,7 +259,7 @@ impl Migration<'_> {
         }
 
         match replayed {
-            _ if old_form == form => true,
+            _ if old_form == form && !self.has_lost_writer(field) => true,
             Some(replayed) => has_inputs && value_of(replayed, field) == before,
             None => before.is_none() && self.current.writes_only_later(field, self.old()),
         }

@@ -125,7 +125,7 @@ impl OpenWork {
     }
 
     /// Reads the definitions in use, and what `next` means for the effects that are not settled.
-    pub fn with_effects(txn: &dyn ReadTxn, next: &App) -> Result<Self> {
+    fn with_effects(txn: &dyn ReadTxn, next: &App) -> Result<Self> {
         let pins = Pins { current: next.pins(), ..Pins::default() };
         let mut work = Self::needed_beside(&pins.current, txn)?;
 

@@ -86,6 +86,15 @@ fn an_instance_is_migrated_if_a_replay_gives_the_same_state() {
 }
 
 #[test]
+fn an_instance_stays_if_an_assignment_that_it_has_run_moves_to_a_later_message() {
+    let adds = "set: { amount: '= state.?amount.orValue(0) + 7' }";
+    let at_start = CENTS.replace("set: { amount: = event.payload.cents }", adds);
+    let later = at_start.replace(adds, "set: { open: true }") + &format!("  signal.add: {{ {adds} }}\n");
+
+    assert!(Bill::with(&at_start).deploy(&later).migrate(false).contains("`state.amount` another value"));
+}
+
+#[test]
 fn an_instance_stays_if_its_copy_of_a_payload_lacks_a_new_field() {
     let copies = CENTS.replace("amount: = event.payload.cents", "order: = event.payload");
     let migrate = |read: &str| {
