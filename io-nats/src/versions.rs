@@ -53,6 +53,18 @@ pub struct Origin {
     pub accepted: Vec<String>,
     /// The version whose files it has, if it is a rollback.
     pub rollback_to: Option<u32>,
+    /// The folder that the process had which has stored it. `None` if it had none, or is of an earlier release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub folder: Option<FolderOrigin>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FolderOrigin {
+    /// A hash of its files, and of the variables of the process.
+    pub content: String,
+    /// The id of the store of that process.
+    pub machine: String,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -124,11 +136,13 @@ impl Bucket {
     /// Stores a version. Returns `false` if one with its number exists.
     pub async fn add(&self, version: &Version) -> Result<bool, VersionsError> {
         let mut headers = Headers::default();
-        let number = version.app.deployment.version;
-        if number > 0 {
-            headers.append(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, "0");
-        }
-        self.write(&key_of(number), &headers, version).await
+        headers.append(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, "0");
+        self.write(&key_of(version.app.deployment.version), &headers, version).await
+    }
+
+    /// Stores version 0, also if there is one.
+    pub async fn replace_first(&self, version: &Version) -> Result<(), VersionsError> {
+        self.write(&key_of(0), &Headers::default(), version).await.map(drop)
     }
 
     /// Removes the oldest versions until the bucket is at most half full.

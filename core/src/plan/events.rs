@@ -248,8 +248,8 @@ impl<'a> EventChecks<'a> {
     /// A view that changes alone is probably corrected on purpose. Otherwise it may apply a new rule to earlier work.
     fn compare_rows(&mut self, history: &History, view: &Name, rows: [&BTreeMap<EntityId, Value>; 2]) {
         let (active, next) = (self.active, self.next);
-        let is_kept = |field: &str| next.view_writes(view, field) || !active.view_writes(view, field);
-        let Some(field) = values::lost_amounts(rows).into_iter().find(|field| is_kept(field)) else { return };
+        let is_kept = |field: &&str| active.keeps_computed_field(next, view, field);
+        let Some(field) = values::lost_amounts(rows).into_iter().find(is_kept) else { return };
 
         let aggregate = &history.messages[0].message.aggregate;
         let is_alone = active.aggregates.get(aggregate) == next.aggregates.get(aggregate)

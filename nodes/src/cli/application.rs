@@ -3,8 +3,10 @@
 use clap::Args;
 use cloudlysis_core::CollectTree;
 use cloudlysis_core::manifest::Overrides;
+use cloudlysis_process::application::Source;
 use cloudlysis_process::settings::layers::environment;
 use cloudlysis_process::time_zones::TimeZones;
+use cloudlysis_serve::launch::Launch;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
@@ -35,7 +37,19 @@ impl ApplicationArguments {
         }
     }
 
-    /// The same for tests and simulations.
+    /// For a process that runs this folder.
+    #[must_use]
+    pub fn launch(&self) -> Launch {
+        Launch {
+            source: Source { folder: self.app_dir.clone(), overrides: self.overrides() },
+            name: None,
+            time_zones: self.time_zones.clone(),
+            commit: super::COMMIT,
+            development: None,
+        }
+    }
+
+    /// The variables for tests and simulations.
     #[must_use]
     pub fn overrides_for_tests(&self) -> Overrides {
         Overrides { shows_values: true, ..self.overrides() }

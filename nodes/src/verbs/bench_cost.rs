@@ -5,7 +5,7 @@ use super::bench_nodes::{
 };
 use super::bench_saga::begin_journal;
 use super::output::Table;
-use super::{VerbError, embedded, print};
+use super::{VerbError, print};
 use axum::Router;
 use cloudlysis_backends::runner::Watcher;
 use cloudlysis_backends::upstream::{Local, Upstream};
@@ -18,6 +18,7 @@ use cloudlysis_io_nats::store::{Commits, HeedStore, Statistics};
 use cloudlysis_nats_server::server::options::SyncPolicy;
 use cloudlysis_process::partition::Journal;
 use cloudlysis_process::settings::{NodeKind, SettingSources, Settings};
+use cloudlysis_serve::built_in;
 use cloudlysis_serve::{node, node_store};
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -50,8 +51,8 @@ pub(super) async fn run(cluster: Option<Address>, json: bool) -> Result<(), Verb
     let [aggregate_store, view_store, runner_store] = stores;
     let view_statistics = view_store.statistics();
 
-    let (aggregate, commands) = node::aggregate_and_commands(&common, aggregate_store)?;
-    let (projection, queries) = node::projection_and_queries(&of_kind(NodeKind::Projection)?, view_store)?;
+    let (aggregate, commands) = node::aggregate(&common, aggregate_store)?;
+    let (projection, queries) = node::projection(&of_kind(NodeKind::Projection)?, view_store)?;
     let router = Router::new().merge(projection.services.clone());
     let upstream = Upstream::local(Local { commands, queries: Some(queries), router, replicas: None });
 
@@ -84,7 +85,7 @@ pub(super) async fn run(cluster: Option<Address>, json: bool) -> Result<(), Verb
     // Everything is stopped before an error of the measurement is returned.
     let stopped = runner.stop().await.and(projection.stop().await).and(aggregate.stop().await);
     if let Some(embedded) = embedded {
-        embedded::stop(embedded, Some(common.broker.connection())).await?;
+        built_in::stop(embedded, Some(common.broker.connection())).await?;
     }
 
     print_costs(&costs?, json);

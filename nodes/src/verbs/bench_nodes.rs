@@ -1,8 +1,7 @@
 //! Starts the broker, the nodes and the gateway of a benchmark in this process.
 
-use super::gateway::GatewayListener;
-use super::{VerbError, embedded};
-use cloudlysis_backends::admin::reload::Reloaders;
+use super::VerbError;
+use cloudlysis_backends::admin::deployments::Deployments;
 use cloudlysis_backends::runner::OutboxHold;
 use cloudlysis_backends::upstream::Upstream;
 use cloudlysis_backends::versions::Versions;
@@ -12,7 +11,7 @@ use cloudlysis_core::consumer::requests::Inspect;
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::wire::stream::{PlatformStream, StreamCapacity};
-use cloudlysis_gateway::gateway::{Gateway, Upstreams};
+use cloudlysis_gateway::gateway::{Gateway, Upstreams, routes};
 use cloudlysis_io_nats::access::Access;
 use cloudlysis_io_nats::address::Address;
 use cloudlysis_io_nats::client::JetStreamClient;
@@ -26,7 +25,10 @@ use cloudlysis_process::placement::PartitionTenants;
 use cloudlysis_process::probes::{self, Probes};
 use cloudlysis_process::settings::{NodeKind, SettingSources, Settings};
 use cloudlysis_process::token::Guard;
-use cloudlysis_serve::node::{Common, Node};
+use cloudlysis_serve::built_in;
+use cloudlysis_serve::gateway::listener_access;
+use cloudlysis_serve::listener::Listener;
+use cloudlysis_serve::node::{Common, Node, Reloading};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
@@ -41,7 +43,7 @@ pub(super) async fn start_embedded_broker(
     sync: SyncPolicy,
 ) -> Result<(JetStreamClient, Running), VerbError> {
     let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    let running = embedded::start_near(any_port, data.join(embedded::FOLDER), sync, None).await?;
+    let running = built_in::start_near(any_port, data.join(built_in::FOLDER), sync, None).await?;
     let url = Address::from(format!("nats://{}", running.address));
     Ok((connect(url, Access::default()).await?, running))
 }
@@ -54,15 +56,15 @@ pub(super) async fn connect(url: Address, access: Access) -> Result<JetStreamCli
 
 /// What all nodes share, with the settings of an aggregate node.
 pub(super) fn common(app: Arc<App>, broker: JetStreamClient) -> Result<Common, VerbError> {
+    let versions = Versions::fixed(Arc::clone(&app));
     Ok(Common {
-        versions: Versions::fixed(Arc::clone(&app)),
+        deployments: Deployments::new(versions.clone(), broker.clone(), None),
+        versions,
         app,
         broker,
         settings: Settings::load(NodeKind::Aggregate, &SettingSources::default())?,
         secrets: Secrets::new(None),
-        read: None,
-        local_nodes: Vec::new(),
-        reloaders: Reloaders::default(),
+        reloading: Reloading::Nothing,
         hold: OutboxHold::default(),
         placed: PartitionTenants::all(),
         erased: Erased::default(),
@@ -116,10 +118,10 @@ pub(super) async fn start_gateway(
     let draining = stopping.clone();
     let info = Arc::new(serde_json::Value::default);
     let probes = Probes::new(probes::Parts { broker: None, partitions: Vec::new(), draining, metrics, info });
-    let listener = GatewayListener::bind(&settings, None).await?;
+    let listener = Listener::bind(&settings, listener_access(&settings, None)).await?;
     let url = listener.url();
 
     // The task serves in the background until `stopping` ends it.
-    drop(listener.serve(&gateway, &probes, &settings, stopping));
+    drop(listener.serve(routes::router(&gateway, &probes, &settings), stopping)?);
     Ok(url)
 }

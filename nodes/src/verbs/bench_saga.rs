@@ -3,7 +3,7 @@
 use super::bench_nodes::{
     common, connect, create_empty_streams, start_embedded_broker, start_gateway, wait_until_ready,
 };
-use super::{VerbError, embedded, print};
+use super::{VerbError, print};
 use crate::cli::{BenchEffects, BenchJournal, BenchSagaArguments, Durability};
 use cloudlysis_backends::runner::Watcher;
 use cloudlysis_backends::upstream::Upstream;
@@ -24,6 +24,7 @@ use cloudlysis_process::partition;
 use cloudlysis_process::replica::{Claimed, Replica, Start};
 use cloudlysis_process::settings::{Key, NodeKind, SettingSources, Settings};
 use cloudlysis_process::status::Status;
+use cloudlysis_serve::built_in;
 use cloudlysis_serve::{node, node_store};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -52,7 +53,7 @@ pub(super) async fn run(arguments: BenchSagaArguments) -> Result<(), VerbError> 
     let runner_store = node_store::open(&data, "runner", &common.app, &common.settings)?;
     let store_statistics = [aggregate_store.statistics(), runner_store.statistics()];
 
-    let (aggregate, commands) = node::aggregate_and_commands(&common, aggregate_store)?;
+    let (aggregate, commands) = node::aggregate(&common, aggregate_store)?;
     let waiting = Waiting::default();
     let notified = waiting.clone();
     let watcher = Watcher::new(move |finished| notified.finished(&finished));
@@ -89,7 +90,7 @@ pub(super) async fn run(arguments: BenchSagaArguments) -> Result<(), VerbError> 
     // Everything is stopped before an error of the measurement is returned.
     let stopped = runner.stop().await.and(aggregate.stop().await);
     if let Some(running) = embedded {
-        embedded::stop(running, Some(common.broker.connection())).await?;
+        built_in::stop(running, Some(common.broker.connection())).await?;
     }
 
     let statistics = statistics?;
@@ -130,7 +131,8 @@ pub(super) async fn begin_journal(
     let start = Start::Begin { journal: id_of(&info).to_owned(), has_work: false };
     let replica = Replica::start(journal, "bench".to_owned(), Limits::DEFAULT);
     let (status, _watched) = watch::channel(Status::starting());
-    let Claimed { store, ownership, .. } = super::partition::follow(&replica, store, start, status).await?;
+    let Claimed { store, ownership, .. } =
+        cloudlysis_serve::runner::follow(&replica, store, start, status).await?;
     Ok((store, partition::Journal::Stream(Box::new(ownership))))
 }
 

@@ -89,14 +89,9 @@ pub enum VerbError {
     Broker(#[from] StartError),
     #[error("{0}")]
     Store(#[from] OpenError),
-    /// The data directory contains the store of a runner in another mode.
-    #[error(
-        "{} contains the data of a runner in another mode: start the runner in that mode, because its mode cannot be \
-         changed", store.display()
-    )]
-    AnotherMode { store: PathBuf },
+    /// The errors of a process that no verb has.
     #[error("{0}")]
-    Serve(#[from] ServeError),
+    Serve(ServeError),
     #[error("{0}")]
     Listen(#[from] ListenError),
     #[error("{0}")]
@@ -221,6 +216,37 @@ pub enum VerbError {
     Response(serde_json::Error),
 }
 
+impl From<ServeError> for VerbError {
+    fn from(error: ServeError) -> Self {
+        match error {
+            ServeError::Application(error) => error.into(),
+            ServeError::Settings(error) => error.into(),
+            ServeError::Argument(problem) => Self::Argument(problem),
+            ServeError::Listen(error) => error.into(),
+            ServeError::Token(error) => error.into(),
+            ServeError::Broker(error) => error.into(),
+            ServeError::Connect(error) => error.into(),
+            ServeError::Streams(error) => error.into(),
+            ServeError::Journal(error) => error.into(),
+            ServeError::Erasure(error) => error.into(),
+            ServeError::Placement(error) => error.into(),
+            ServeError::Store(error) => error.into(),
+            ServeError::Conflict(problem) => Self::Conflict(problem),
+            ServeError::Tls(_)
+            | ServeError::Upstream(_)
+            | ServeError::Metrics(_)
+            | ServeError::Http(_)
+            | ServeError::Sink(_)
+            | ServeError::AnotherApplication { .. }
+            | ServeError::MovedClock
+            | ServeError::Secret { .. }
+            | ServeError::Unclean { .. }
+            | ServeError::Halted(_)
+            | ServeError::System { .. } => Self::Serve(error),
+        }
+    }
+}
+
 impl VerbError {
     pub(super) const fn exit_code(&self) -> u8 {
         match self {
@@ -257,7 +283,6 @@ impl VerbError {
             )
             | Self::Broker(StartError::Tls(_)) => exit::INVALID,
             Self::Store(_)
-            | Self::AnotherMode { .. }
             | Self::Conflict(_)
             | Self::Listen(ListenError::Bind { .. })
             | Self::Broker(StartError::Bind { .. } | StartError::Store(_)) => exit::CONFLICT,
@@ -269,17 +294,9 @@ impl VerbError {
                 ConnectError::Unauthorised { .. } => exit::DENIED,
                 ConnectError::Unreachable { .. } => exit::UNAVAILABLE,
             },
-            Self::Serve(error) => match error {
-                ServeError::Store(_) | ServeError::AnotherApplication { .. } | ServeError::MovedClock => {
-                    exit::CONFLICT
-                }
-                ServeError::Sink(_) => exit::INVALID,
-                ServeError::Http(_)
-                | ServeError::Secret { .. }
-                | ServeError::Unclean { .. }
-                | ServeError::Halted(_)
-                | ServeError::System { .. } => exit::FAILED,
-            },
+            Self::Serve(ServeError::AnotherApplication { .. } | ServeError::MovedClock) => exit::CONFLICT,
+            Self::Serve(ServeError::Sink(_) | ServeError::Upstream(_) | ServeError::Tls(_)) => exit::INVALID,
+            Self::Serve(_) => exit::FAILED,
             Self::Deploy(error) => error.exit_code(),
             Self::Backup(error) => error.exit_code(),
             Self::Simulate(error) => error.exit_code(),

@@ -1,23 +1,19 @@
 //! Reads what the nodes and the broker of a running installation say about themselves.
 
-use super::VerbError;
 use super::request::{self, RequestError};
 use crate::cli::{BrokerAccess, NodeArguments};
 use cloudlysis_backends::upstream::addresses;
 use cloudlysis_core::CollectTree;
-use cloudlysis_core::journal::stream::{JournalName, Part};
 use cloudlysis_core::manifest::PartFingerprints;
-use cloudlysis_core::placement::Tenants;
-use cloudlysis_core::wire::jetstream::ConsumerInfo;
-use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream, TENANTS_METADATA};
+use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::address::Address;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::connect::{ConnectError, Connection, Options};
 use cloudlysis_io_nats::discovery::discover;
-use cloudlysis_io_nats::erasure;
 use cloudlysis_process::host::HostReport;
+use cloudlysis_serve::info::ManifestsInfo;
 use reqwest::Url;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,20 +55,6 @@ pub(super) struct StoreInfo {
     pub(super) manifests: Option<String>,
     /// Those of the definitions that a runner uses.
     pub(super) manifest_parts: Option<PartFingerprints>,
-}
-
-/// The manifests of a process. A runner can reload them, so its [`StoreInfo`] says which it uses.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct ManifestsInfo {
-    pub(super) at_start: Fingerprints,
-    /// What its folder has now. `None` if that cannot be read.
-    pub(super) in_folder: Option<Fingerprints>,
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Fingerprints {
-    pub(super) all: String,
-    pub(super) parts: PartFingerprints,
 }
 
 impl NodeInfo {
@@ -127,32 +109,6 @@ pub(super) async fn connect(
     };
     let broker = JetStreamClient::new(Connection::open(&options).await?);
     Ok(discover(&broker, &PlatformStream::ALL).await)
-}
-
-/// The durable consumers of all runners and projection nodes.
-pub(super) async fn consumers(broker: &JetStreamClient) -> Result<Vec<ConsumerInfo>, VerbError> {
-    let mut all = Vec::new();
-    for stream in PlatformStream::ALL {
-        all.extend(erasure::consumers(broker, stream).await?);
-    }
-    all.retain(|consumer| ConsumerRole::ALL.iter().any(|role| role.is_of(&consumer.name)));
-    Ok(all)
-}
-
-/// Whether a consumer belongs to the runner with this journal.
-pub(super) fn is_of(journal: JournalName, consumer: &str) -> bool {
-    let roles: &[ConsumerRole] = match journal.part {
-        Part::Whole => &[ConsumerRole::SagaEvents, ConsumerRole::SagaResults, ConsumerRole::EffectCommands],
-        Part::Sagas => &[ConsumerRole::SagaEvents, ConsumerRole::SagaResults],
-        Part::Effects => &[ConsumerRole::EffectCommands],
-    };
-    roles.iter().any(|role| ConsumerName::new(*role, None, journal.partition).as_str() == consumer)
-}
-
-/// The tenants that the consumers of the runner with this journal record.
-pub(super) fn tenants_of(consumers: &[ConsumerInfo], journal: JournalName) -> Option<Tenants> {
-    let consumer = consumers.iter().find(|consumer| is_of(journal, &consumer.name))?;
-    Tenants::decode(consumer.config.metadata.get(TENANTS_METADATA)?)
 }
 
 /// One address for each node behind a host name. With TLS the name stays, because the certificates are made for it.

@@ -6,7 +6,7 @@
 //!
 //! Queries work all the time. The command can be interrupted and repeated, also with the old partition to go back.
 
-use super::{VerbError, installation, print, progress, tenant};
+use super::{VerbError, print, progress, tenant};
 use crate::cli::NewPartition;
 use cloudlysis_core::CollectTree;
 use cloudlysis_core::placement::{Placement, Tenants};
@@ -84,7 +84,7 @@ async fn wait_until_built(
     let mut caught_up = BTreeSet::new();
 
     loop {
-        let mut consumers = installation::consumers(broker).await?;
+        let mut consumers = cloudlysis_serve::streams::consumers(broker).await?;
         consumers.retain(|consumer| ConsumerRole::Projection.is_of(&consumer.name));
         let old = consumers
             .iter()

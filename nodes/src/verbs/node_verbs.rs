@@ -82,8 +82,9 @@ async fn reload(node: &NodeArguments, deadline_ms: Option<u64>) -> Result<(), Ve
 }
 
 fn reload_text(report: ReloadReport) -> String {
-    let ReloadReport { changed, elsewhere, drained } = report;
-    let mut lines: Vec<String> = changed.iter().map(line).collect();
+    let ReloadReport { changed, elsewhere, drained, findings } = report;
+    let mut lines = super::deploy::report::lines_of(&findings);
+    lines.extend(changed.iter().map(line));
     for change in &elsewhere {
         lines.push(format!("{}: active after the next start of its node", line(change)));
     }

@@ -59,7 +59,7 @@ fn downgrade(store: &Path, is_json: bool) -> Result<(), VerbError> {
     let store = store.display().to_string();
     let failed = |problem: &dyn std::fmt::Display| VerbError::Halted(format!("{store}: {problem}"));
 
-    if super::serve::read_position(&mut opened)?.is_some() {
+    if cloudlysis_serve::runner::attach::read_position(&mut opened)?.is_some() {
         return Err(failed(&"its journal is in a stream: run `cloudlysis partition detach` first"));
     }
     let obstacle = opened.snapshots().read(downgrade_obstacle).map_err(|error| failed(&error))?;

@@ -382,7 +382,10 @@ fn a_definition_does_not_change_for_a_saga_and_for_another_manifest() {
 
 #[test]
 fn a_new_price_does_not_change_the_rows_of_stored_events() {
-    let in_view = [("on: { job.released:", "on: { job.funded:"), ("sum: 0", "sum: = postage")];
+    let in_view = [
+        ("on: { job.released:", "on: { job.funded:"),
+        ("sum: 0", "sum: = size(string(event.payload.due)) + postage"),
+    ];
     let findings = |uses: &[_], severity| {
         let [active, next] = ["postage: 2", "postage: 3"].map(|text| app_with_definitions(text, uses));
         messages(&plan_with(&active, &next, &OpenWork::default()), severity)

@@ -32,11 +32,22 @@ pub enum ApplicationError {
     /// No version can have these files. A folder can.
     #[error("{} has {bytes} bytes as JSON, but `deploy` takes at most {max}: split the application", path.display())]
     TooLarge { path: PathBuf, bytes: usize, max: usize },
-    /// The process cannot reload it.
-    #[error("{} has changed: use `cloudlysis deploy`, or restart the processes, one after the other", .0.display())]
-    Changed(PathBuf),
     #[error("{0}")]
     Diagnostics(Diagnostics),
+}
+
+/// The folder of a process, and the values of its variables.
+#[derive(Clone, Debug)]
+pub struct Source {
+    pub folder: PathBuf,
+    pub overrides: Overrides,
+}
+
+impl Source {
+    /// See [`load`].
+    pub fn load(&self) -> Result<App, ApplicationError> {
+        load(&self.folder, &self.overrides)
+    }
 }
 
 impl ApplicationError {
@@ -51,10 +62,7 @@ impl ApplicationError {
     pub fn to_json(&self) -> serde_json::Value {
         match self {
             Self::Diagnostics(diagnostics) => diagnostics.to_json(),
-            Self::Io { path, .. }
-            | Self::TooLarge { path, .. }
-            | Self::TooMany(path)
-            | Self::Changed(path) => serde_json::json!([{
+            Self::Io { path, .. } | Self::TooLarge { path, .. } | Self::TooMany(path) => serde_json::json!([{
                 "file": path.to_string_lossy(), "line": 1, "column": 1,
                 "start": 0, "end": 0, "message": self.to_string(), "help": null,
             }]),

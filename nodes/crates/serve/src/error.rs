@@ -1,13 +1,58 @@
-//! Why a node cannot start, or did not stop in order.
+//! Why a process cannot start, or did not stop in order.
 
+use cloudlysis_backends::upstream::UpstreamError;
 use cloudlysis_core::wire::id::Name;
+use cloudlysis_io_nats::connect::ConnectError;
+use cloudlysis_io_nats::erasure::ErasureError;
 use cloudlysis_io_nats::http::SetupError;
+use cloudlysis_io_nats::journal::JournalError;
+use cloudlysis_io_nats::placement::BucketError;
 use cloudlysis_io_nats::secrets::CredentialError;
 use cloudlysis_io_nats::store::OpenError;
+use cloudlysis_io_nats::streams::StreamsError;
+use cloudlysis_nats_server::server::StartError;
+use cloudlysis_process::application::ApplicationError;
+use cloudlysis_process::server::ListenError;
+use cloudlysis_process::settings::SettingsError;
+use cloudlysis_process::tls::TlsFileError;
+use cloudlysis_process::token::TokenError;
 use thiserror::Error;
 
 #[derive(Debug, Error)]
 pub enum ServeError {
+    #[error("{0}")]
+    Application(#[from] ApplicationError),
+    #[error("{0}")]
+    Settings(#[from] SettingsError),
+    /// A setting names something that cannot be used.
+    #[error("{0}")]
+    Argument(String),
+    #[error("{0}")]
+    Listen(#[from] ListenError),
+    #[error("{0}")]
+    Token(#[from] TokenError),
+    #[error("{0}")]
+    Tls(#[from] TlsFileError),
+    #[error("{0}")]
+    Upstream(#[from] UpstreamError),
+    #[error("metrics: {0}")]
+    Metrics(#[from] metrics_exporter_prometheus::BuildError),
+    /// The built-in server cannot start.
+    #[error("{0}")]
+    Broker(#[from] StartError),
+    #[error("{0}")]
+    Connect(#[from] ConnectError),
+    #[error("{0}")]
+    Streams(#[from] StreamsError),
+    #[error("{0}")]
+    Journal(#[from] JournalError),
+    #[error("{0}")]
+    Erasure(#[from] ErasureError),
+    #[error("{0}")]
+    Placement(#[from] BucketError),
+    /// A data directory, a journal or a version is not in the state that the process needs.
+    #[error("{0}")]
+    Conflict(String),
     #[error("{0}")]
     Store(#[from] OpenError),
     #[error("{0}")]

@@ -1,21 +1,36 @@
-//! Starts and stops the nodes of a process. The command line decides which nodes it has.
+//! Starts and stops a process. A process is a set of roles: `serve runner` has one, and `serve all` and `dev` have them all.
 //!
 //! | module | contents |
 //! |---|---|
-//! | [`node`] | builds a node: its partition, and its services |
-//! | [`node_store`] | opens the store of a node |
-//! | [`starting`] | answers requests while a node waits for its broker |
-//! | [`partitions`], [`routing`] | the partitions of a runner with its journals in streams, and which one gets a request |
-//! | [`peers`] | finds the other processes that have all roles |
-//! | [`stopped`] | the result of stopping the nodes |
+//! | [`launch`] | what a process gets from the command line |
+//! | [`process`] | opens the stores, checks the streams, starts the roles, and stops them in order |
+//! | [`node`] | builds one role: its partition, and its services |
+//! | [`folder`] | deploys the folder of a process that has all roles |
+//! | [`runner`] | follows and owns the partitions of a runner whose journals are in streams |
+//! | `partitions`, `routing` | these partitions, and which role or partition gets a request |
+//! | [`gateway`] | the gateway, which has no store, and needs no broker if it runs alone |
+//! | [`listener`], `starting` | the socket, and the responses while a process waits for its broker |
+//! | [`built_in`] | the built-in NATS server |
+//! | `peers`, `address` | find the other processes that have all roles |
 
+mod address;
+pub mod built_in;
 mod error;
+pub mod folder;
+pub mod gateway;
+pub mod info;
+pub mod launch;
+pub mod listener;
 pub mod node;
 pub mod node_store;
-pub mod partitions;
-pub mod peers;
-pub mod routing;
-pub mod starting;
+mod partitions;
+mod peers;
+pub mod process;
+mod replica_names;
+mod routing;
+pub mod runner;
+mod starting;
 pub mod stopped;
+pub mod streams;
 
 pub use error::ServeError;

@@ -19,7 +19,7 @@ use cloudlysis_backends::admin::drain::{Drainable, Process};
 use cloudlysis_backends::admin::events::Events;
 use cloudlysis_backends::admin::forwarded::{Forwarded, with_caller};
 use cloudlysis_backends::admin::redrive::Redrive;
-use cloudlysis_backends::admin::reload::{LocalNode, Read, ReloadContext, Reloader, Reloaders};
+use cloudlysis_backends::admin::reload::{ReloadContext, Reloader, Reloaders};
 use cloudlysis_backends::admin::signal_service::{Quota, UncheckedSignals};
 use cloudlysis_backends::admin::{self, grpc, http};
 use cloudlysis_backends::aggregate::{Commands, unknown};
@@ -40,7 +40,7 @@ use cloudlysis_io_nats::names::Names;
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::store::{Commits, HeedStore};
 use cloudlysis_io_nats::task;
-use cloudlysis_process::application::time_limit;
+use cloudlysis_process::application::{Source, time_limit};
 use cloudlysis_process::erasure::{ErasureParts, Erasures};
 use cloudlysis_process::partition::{self, INPUTS_MAX, Journal, Partition, Parts, Reload};
 use cloudlysis_process::placement::PartitionTenants;
@@ -69,18 +69,24 @@ pub struct Common {
     pub broker: JetStreamClient,
     pub settings: Settings,
     pub secrets: Secrets,
-    /// Reads the application again. `None` if the node cannot be reloaded.
-    pub read: Option<Read>,
-    /// The other nodes of this process, which are reloaded together with the runner.
-    pub local_nodes: Vec<LocalNode>,
-    /// The partitions of this runner, which are reloaded one after the other.
-    pub reloaders: Reloaders,
+    pub deployments: Deployments,
+    pub reloading: Reloading,
     /// The tenants of the node's partition.
     pub placed: PartitionTenants,
     /// The tenants that were erased before the process started.
     pub erased: Erased,
     /// With it, a backup holds back the outbox of a runner.
     pub hold: OutboxHold,
+}
+
+/// What a reload of a runner does.
+#[derive(Clone)]
+pub enum Reloading {
+    Nothing,
+    /// The runner reads its folder. Its partitions are reloaded one after the other.
+    Runner(Source, Reloaders),
+    /// The process deploys its folder.
+    Process(Reloader),
 }
 
 impl Common {
@@ -98,8 +104,6 @@ pub struct Node {
     pub services: Router,
     /// The names of all gRPC services, including those for operators.
     pub grpc_services: &'static [&'static str],
-    /// Present if a runner in the same process can reload this node.
-    pub local_node: Option<LocalNode>,
     admin: Admin,
     pub info: Info,
     /// What it adds to `/ready`, beside the status of its partition.
@@ -166,9 +170,9 @@ pub fn admin_router_in(
 }
 
 impl Node {
-    /// Reloads the manifests of the process. Only a runner has it.
-    pub fn reloader(&self) -> Option<Reloader> {
-        self.admin.runner.as_ref()?.reloads.clone()
+    /// Lets operators of this node reload the process.
+    pub(crate) fn serve_reload(&mut self, reloader: Reloader) {
+        self.admin.http = http::reload(reloader).merge(self.admin.http.clone());
     }
 
     /// Begins to drain the partition, unless it drains already.
@@ -260,7 +264,6 @@ fn assemble<I: Send + 'static>(
         status: status.clone(),
         services: services.router,
         grpc_services: services.names,
-        local_node: None,
         admin,
         info,
         findings: Arc::new(Findings::default),
@@ -289,12 +292,12 @@ fn thread_error(source: std::io::Error) -> ServeError {
     ServeError::System { what: "a partition's thread", source }
 }
 
-pub fn aggregate(common: &Common, store: HeedStore) -> Result<Node, ServeError> {
-    aggregate_and_commands(common, store).map(|(node, _)| node)
+pub(crate) fn backup_routes(common: &Common, store: &HeedStore) -> Router {
+    http::backup(store.snapshots(), store.directory().to_owned(), common.hold.clone())
 }
 
 /// The aggregate node, and its command service for callers in this process.
-pub fn aggregate_and_commands(common: &Common, store: HeedStore) -> Result<(Node, Commands), ServeError> {
+pub fn aggregate(common: &Common, store: HeedStore) -> Result<(Node, Commands), ServeError> {
     let (sender, receiver) = mpsc::channel(INPUTS_MAX);
     let tenants_over_share = cloudlysis_backends::aggregate::share::follow(
         common.broker.clone(),
@@ -353,18 +356,16 @@ pub fn aggregate_and_commands(common: &Common, store: HeedStore) -> Result<(Node
     let partition = partition::start::<aggregate::Aggregate, _>(parts, (sender, receiver), adapter)
         .map_err(thread_error)?;
     erasures.follow(erasure_parts(common, "aggregate", None, &partition.reloads));
-    follow_versions(common, &gate, &partition.reloads, current.clone(), |app| app);
+    follow_versions(common, &gate, &partition.reloads, current, |app| app);
 
     let routes = Routes::new(CommandServiceServer::new(commands.clone()));
     let services = NodeServices {
         router: gate.protect(server::grpc(routes.add_service(UncheckedSignalServiceServer::new(signals)))),
         names: &[command_service_server::SERVICE_NAME],
     };
-    let deployments = http::deployments(Deployments::new(common.versions.clone(), common.broker.clone()));
+    let deployments = http::deployments(common.deployments.clone());
     let admin = Admin { http: http::aggregates(aggregates).merge(deployments), runner: None };
-    let local_node = Some(LocalNode { kind: "aggregate", current, partition: partition.reloads.clone() });
-    let node = assemble(&common.settings, partition, services, admin, info);
-    Ok((Node { local_node, ..node }, commands))
+    Ok((assemble(&common.settings, partition, services, admin, info), commands))
 }
 
 /// Returns the function that creates the configuration of the machine at every recovery, with the current manifests.
@@ -393,13 +394,9 @@ fn aggregate_config(
     }
 }
 
-pub fn projection(common: &Common, store: HeedStore) -> Result<Node, ServeError> {
-    projection_and_queries(common, store).map(|(node, _)| node)
-}
-
 /// The projection node, and its query service for callers in this process.
-pub fn projection_and_queries(common: &Common, store: HeedStore) -> Result<(Node, Queries), ServeError> {
-    observed_projection(common, store, None, None, |app| app)
+pub fn projection(common: &Common, store: HeedStore) -> Result<(Node, Queries), ServeError> {
+    observed_projection(common, store, None, None, |app| app).map(|(node, queries, _)| (node, queries))
 }
 
 /// A projection node whose rows `observer` copies. An erasure is finished only when it is in `erased_in_copies`.
@@ -409,7 +406,7 @@ fn observed_projection(
     observer: Option<Arc<dyn RowObserver>>,
     erased_in_copies: Option<watch::Receiver<Erased>>,
     own_part: impl Fn(Arc<App>) -> Arc<App> + Send + 'static,
-) -> Result<(Node, Queries), ServeError> {
+) -> Result<(Node, Queries, watch::Receiver<Arc<App>>), ServeError> {
     let (current, app) = watch::channel(own_part(Arc::clone(&common.app)));
     let gate = Gate::new(&common.versions, app.clone());
 
@@ -472,9 +469,7 @@ fn observed_projection(
     let check = http::store_check("projection", snapshots.clone());
     let redrive = http::redrive("projection", Redrive { snapshots, operator });
     let admin = Admin { http: dead_letters.merge(redrive).merge(views).merge(check), runner: None };
-    let local_node = Some(LocalNode { kind: "projection", current, partition: running.reloads.clone() });
-    let node = assemble(&common.settings, running, services, admin, info);
-    Ok((Node { local_node, ..node }, queries))
+    Ok((assemble(&common.settings, running, services, admin, info), queries, current.subscribe()))
 }
 
 /// Checks that all secrets of the effects exist, before a runner starts.
@@ -553,21 +548,29 @@ pub fn runner_with(
         snapshots: snapshots.clone(),
         secrets: common.secrets.clone(),
     };
+    let reloads = match &common.reloading {
+        Reloading::Nothing => None,
+        Reloading::Process(reloader) => Some(reloader.clone()),
+        Reloading::Runner(source, reloaders) => {
+            let context = ReloadContext {
+                source: source.clone(),
+                versions: common.versions.clone(),
+                mode: common.settings.mode(),
+                current: current.clone(),
+                connection: connection.clone(),
+                secrets: common.secrets.clone(),
+                proxy,
+                partition: running.reloads.clone(),
+                snapshots,
+            };
+            Some(reloaders.add(
+                common.placed.partition(),
+                context,
+                common.settings.time(Key::DrainDeadlineMs),
+            ))
+        }
+    };
     task::spawn(work.clone().warn_of_unfit(current.subscribe()));
-    let reloads = common.read.clone().map(|read| ReloadContext {
-        read,
-        versions: common.versions.clone(),
-        mode: common.settings.mode(),
-        current,
-        connection: connection.clone(),
-        secrets: common.secrets.clone(),
-        proxy,
-        partition: running.reloads.clone(),
-        snapshots,
-        local_nodes: common.local_nodes.clone(),
-        deadline: common.settings.time(Key::DrainDeadlineMs),
-    });
-    let reloads = reloads.map(|context| common.reloaders.add(common.placed.partition(), context));
     let services = runner_parts::services(common, admin_runner.sagas.clone(), jobs, erasures.erased());
     let services = NodeServices { router: gate.protect(services.router), ..services };
     let admin_runner = admin::Runner { reloads, ..admin_runner };

@@ -2,11 +2,11 @@
 
 use crate::ServeError;
 use cloudlysis_backends::admin::clock;
-use cloudlysis_core::Table;
 use cloudlysis_core::consumer::CheckpointedConsumer;
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::placement::Share;
 use cloudlysis_core::wire::id::derive_hex;
+use cloudlysis_core::{Halt, ReadTxn, Table};
 use cloudlysis_io_nats::clock::skipped_ms;
 use cloudlysis_io_nats::store::{HeedStore, MapSize};
 use cloudlysis_process::settings::{Key, Settings};
@@ -48,6 +48,42 @@ pub fn open(data: &Path, name: &str, app: &App, settings: &Settings) -> Result<H
     Ok(store)
 }
 
+/// Opens the store of a node with a local journal, unless the journal of that node is in a stream.
+pub(crate) fn open_local(settings: &Settings, app: &App) -> Result<HeedStore, ServeError> {
+    let name = settings.store_name();
+    let of_stream = Path::new(settings.text(Key::Data)).join(format!("{name}{STREAM_SUFFIX}"));
+    if of_stream.exists() {
+        return Err(ServeError::Conflict(format!(
+            "the journal of {} is in a stream: start with --journal stream, or go back with `cloudlysis partition detach`",
+            of_stream.display()
+        )));
+    }
+    open_named(settings, app, &name)
+}
+
+/// Opens the store in the folder `name`, unless a runner in another mode has a store for the same work.
+pub(crate) fn open_named(settings: &Settings, app: &App, name: &str) -> Result<HeedStore, ServeError> {
+    let data = Path::new(settings.text(Key::Data));
+    for other in settings.store_names_of_other_modes() {
+        let folders = [data.join(&other), data.join(other + STREAM_SUFFIX)];
+        if let Some(store) = folders.into_iter().find(|folder| folder.exists()) {
+            return Err(ServeError::Conflict(format!(
+                "{} contains the data of a runner in another mode: start the runner in that mode, because its mode cannot be changed",
+                store.display()
+            )));
+        }
+    }
+    open(data, name, app, settings)
+}
+
+pub(crate) fn read<T>(
+    store: &HeedStore,
+    read: impl FnOnce(&dyn ReadTxn) -> Result<T, Halt>,
+) -> Result<T, ServeError> {
+    let result = store.snapshots().read(read).map_err(Into::into).flatten();
+    result.map_err(|halt| ServeError::Halted(halt.to_string()))
+}
+
 fn application_file_error(source: io::Error) -> ServeError {
     ServeError::System { what: "the file `application` in the data directory", source }
 }
@@ -85,8 +121,7 @@ pub fn has_checkpoints(store: &HeedStore) -> bool {
 
 /// The tenants that splits have left to the store of a runner.
 pub fn share(store: &HeedStore) -> Result<Share, ServeError> {
-    let share = store.snapshots().read(|txn| Share::read(txn)).map_err(Into::into).flatten();
-    share.map_err(|halt| ServeError::Halted(halt.to_string()))
+    read(store, |txn| Share::read(txn))
 }
 
 /// Whether the store has recorded its tenants. If it cannot be read, the response is yes, so that no tenant is removed.

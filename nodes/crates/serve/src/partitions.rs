@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
 #[derive(Clone)]
-pub struct Partitions(Arc<Shared>);
+pub(crate) struct Partitions(Arc<Shared>);
 
 struct Shared {
     settings: Settings,
@@ -38,7 +38,7 @@ struct State {
 
 /// The folder of manifests that a takeover reads.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Folder {
+pub(crate) struct Folder {
     /// That of its last valid manifests.
     pub fingerprint: String,
     pub has_error: bool,
@@ -52,7 +52,7 @@ struct Stored {
 }
 
 /// The node of a partition that this runner owns.
-pub struct Owned {
+pub(crate) struct Owned {
     pub routes: Router,
     pub tenants: watch::Receiver<Tenants>,
     pub info: Info,
@@ -88,7 +88,7 @@ impl State {
 
 impl Partitions {
     #[must_use]
-    pub fn new(settings: Settings) -> Self {
+    pub(crate) fn new(settings: Settings) -> Self {
         let state = State {
             layout: Layout::default(),
             stored: BTreeMap::new(),
@@ -115,32 +115,32 @@ impl Partitions {
     }
 
     #[must_use]
-    pub fn status(&self) -> watch::Receiver<Status> {
+    pub(crate) fn status(&self) -> watch::Receiver<Status> {
         self.0.status.subscribe()
     }
 
     /// Sets the part of the status that no partition has.
-    pub fn set_status(&self, status: Status) {
+    pub(crate) fn set_status(&self, status: Status) {
         self.change(|state| state.of_process = status);
     }
 
     #[must_use]
-    pub fn layout(&self) -> Layout {
+    pub(crate) fn layout(&self) -> Layout {
         self.state().layout.clone()
     }
 
-    pub fn set_layout(&self, layout: Layout) {
+    pub(crate) fn set_layout(&self, layout: Layout) {
         self.change(|state| state.layout = layout);
     }
 
     /// Returns whether that is a change.
-    pub fn set_folder(&self, folder: Folder) -> bool {
+    pub(crate) fn set_folder(&self, folder: Folder) -> bool {
         let mut state = self.state();
         std::mem::replace(&mut state.folder, folder) != state.folder
     }
 
     /// Adds a partition, or changes its role. `status` is followed until its sender is dropped.
-    pub fn set(&self, replica: &Replica, mut status: watch::Receiver<Status>, owned: Option<Owned>) {
+    pub(crate) fn set(&self, replica: &Replica, mut status: watch::Receiver<Status>, owned: Option<Owned>) {
         let stored = Stored { replica: replica.clone(), status: status.clone(), owned };
         self.change(|state| drop(state.stored.insert(replica.journal().name().partition, stored)));
 
@@ -152,18 +152,18 @@ impl Partitions {
         });
     }
 
-    pub fn remove(&self, number: u32) {
+    pub(crate) fn remove(&self, number: u32) {
         self.change(|state| drop(state.stored.remove(&number)));
     }
 
     #[must_use]
-    pub fn replicas(&self) -> BTreeMap<u32, Replica> {
+    pub(crate) fn replicas(&self) -> BTreeMap<u32, Replica> {
         self.state().stored.iter().map(|(number, stored)| (*number, stored.replica.clone())).collect_tree()
     }
 
     /// All partitions that this runner knows of.
     #[must_use]
-    pub fn numbers(&self) -> BTreeSet<u32> {
+    pub(crate) fn numbers(&self) -> BTreeSet<u32> {
         let state = self.state();
         state
             .layout
@@ -195,7 +195,7 @@ impl Partitions {
 
     /// The name of the process for operators. That of an owner is valid for `--target`.
     #[must_use]
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         let settings = &self.0.settings;
         self.first_owned().map_or_else(
             || format!("{} standby", settings.store_name()),
@@ -204,7 +204,7 @@ impl Partitions {
     }
 
     #[must_use]
-    pub fn findings(&self) -> Findings {
+    pub(crate) fn findings(&self) -> Findings {
         let replicas = self.replicas().into_values();
         let (not_ready, warnings): (Vec<_>, Vec<_>) =
             replicas.map(|replica| (replica.not_ready(), replica.warnings())).unzip();
@@ -218,7 +218,7 @@ impl Partitions {
 
     /// Whether a line of `/metrics` is current. Gauges keep their last values when a partition has gone elsewhere.
     #[must_use]
-    pub fn is_current(&self, line: &str) -> bool {
+    pub(crate) fn is_current(&self, line: &str) -> bool {
         let state = self.state();
         match telemetry::partitions::of_line(line) {
             Some(number) if !state.stored.contains_key(&number) => false,
@@ -230,7 +230,7 @@ impl Partitions {
     }
 
     /// Adds the partitions to the body of `/info`.
-    pub fn add_to(&self, info: &mut Value) {
+    pub(crate) fn add_to(&self, info: &mut Value) {
         let state = self.state();
         match state.owned().next() {
             Some((_, owned)) => info["nodes"]["runner"] = (owned.info)(),

@@ -25,7 +25,7 @@ const SUBJECT: &str = "cloudlysis.presence.PROCESSES";
 const ANNOUNCE_EVERY: Duration = Duration::from_millis(500);
 /// A peer is gone after this time. That is longer than a connection needs to move to another NATS server.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-pub const PEERS_MAX: usize = 256;
+pub(crate) const PEERS_MAX: usize = 256;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Announcement {
@@ -64,7 +64,7 @@ struct Heard {
 }
 
 /// The other processes of an installation. This one is announced until the value is dropped.
-pub struct Peers {
+pub(crate) struct Peers {
     own: Announcement,
     token: Option<Token>,
     heard: Mutex<Heard>,
@@ -74,29 +74,29 @@ pub struct Peers {
 impl Peers {
     /// A process that has no peers until [`Self::join`]. `url` is its own address.
     #[must_use]
-    pub fn new(machine: String, url: String, token: Option<Token>) -> Arc<Self> {
+    pub(crate) fn new(machine: String, url: String, token: Option<Token>) -> Arc<Self> {
         let own = Announcement { process: unique_id(), machine, proof: proof(&url, token.as_ref()), url };
         Arc::new(Self { own, token, heard: Mutex::default(), urls: watch::Sender::default() })
     }
 
     /// Begins to announce this process, and to listen to the others.
-    pub fn join(self: &Arc<Self>, broker: &JetStreamClient) {
+    pub(crate) fn join(self: &Arc<Self>, broker: &JetStreamClient) {
         task::spawn(announce(Arc::downgrade(self), broker.clone()));
         task::spawn(listen(Arc::downgrade(self), broker.clone()));
     }
 
     #[must_use]
-    pub fn own_url(&self) -> &str {
+    pub(crate) fn own_url(&self) -> &str {
         &self.own.url
     }
 
     #[must_use]
-    pub fn urls(&self) -> watch::Receiver<BTreeSet<String>> {
+    pub(crate) fn urls(&self) -> watch::Receiver<BTreeSet<String>> {
         self.urls.subscribe()
     }
 
     #[must_use]
-    pub fn findings(&self) -> Findings {
+    pub(crate) fn findings(&self) -> Findings {
         Findings { not_ready: Vec::new(), warnings: Vec::from_iter(self.heard().problems.current()) }
     }
 

@@ -36,7 +36,7 @@ use tonic::Status;
 use tower::ServiceExt;
 
 /// All routes of a process with all roles. A request for a role needs the credentials of `guard`, also for its probes.
-pub fn by_role(gateway: Router, roles: Vec<(NodeKind, Router)>, guard: Guard) -> Router {
+pub(crate) fn by_role(gateway: Router, roles: Vec<(NodeKind, Router)>, guard: Guard) -> Router {
     let roles = Arc::new(roles);
     Router::new().fallback(async move |request: Request| {
         let Some(name) = request.headers().get(ROLE_HEADER) else {
@@ -55,7 +55,7 @@ pub fn by_role(gateway: Router, roles: Vec<(NodeKind, Router)>, guard: Guard) ->
 }
 
 /// All routes of a runner with its journals in streams.
-pub fn router(
+pub(crate) fn router(
     partitions: Partitions,
     probes: &Probes,
     versions: Versions,

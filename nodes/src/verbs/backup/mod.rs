@@ -232,7 +232,7 @@ async fn check_runners(
     }
 
     let mut missing = BTreeSet::new();
-    for consumer in installation::consumers(broker).await? {
+    for consumer in cloudlysis_serve::streams::consumers(broker).await? {
         let owner = consumer.config.metadata.get(OWNER_METADATA);
         let is_of_runner = !ConsumerRole::Projection.is_of(&consumer.name);
         let is_owner_saved = sources.iter().any(|source| Some(&source.store_id) == owner);

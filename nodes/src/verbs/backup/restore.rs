@@ -6,21 +6,19 @@
 use super::folder::{self, Contents, Folder, STORES, STREAMS, SavedStore, SavedStream};
 use super::{BackupError, report};
 use crate::cli::{BrokerAccess, RestoreArguments};
-use crate::verbs::{VerbError, embedded, installation, progress};
+use crate::verbs::{VerbError, installation, progress};
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::journal::position::is_local_row;
 use cloudlysis_core::runner::restore::convert_row;
 use cloudlysis_io_nats::store::{HeedStore, MapSize};
 use cloudlysis_nats_server::server::options::SyncPolicy;
 use cloudlysis_process::random::random_hex;
+use cloudlysis_serve::built_in;
 use cloudlysis_serve::node_store;
 use std::fs::{self, File};
 use std::io::BufReader;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-
-/// While this file is in a data directory, the built-in server may lack streams, and `serve all` does not start.
-pub(in crate::verbs) const UNFINISHED: &str = "unfinished-restore";
 
 /// The stores with these names, or all stores if there are no names.
 fn selected<'c>(contents: &'c Contents, names: &[String]) -> Result<Vec<&'c SavedStore>, BackupError> {
@@ -144,17 +142,17 @@ pub(in crate::verbs) async fn run(arguments: RestoreArguments) -> Result<(), Ver
 
 /// A directory that has streams already gets no mark: nobody may be advised to empty it.
 fn mark_unfinished(data: &Path) -> Result<(), BackupError> {
-    if data.join(embedded::FOLDER).exists() {
+    if data.join(built_in::FOLDER).exists() {
         return Ok(());
     }
 
-    let mark = data.join(UNFINISHED);
+    let mark = data.join(built_in::UNFINISHED_RESTORE);
     fs::create_dir_all(data).and_then(|()| File::create(&mark)).map_err(folder::file_error(&mark))?;
     folder::sync(data)
 }
 
 fn mark_finished(data: &Path) -> Result<(), VerbError> {
-    let mark = data.join(UNFINISHED);
+    let mark = data.join(built_in::UNFINISHED_RESTORE);
     if mark.exists() {
         fs::remove_file(&mark).map_err(folder::file_error(&mark))?;
     }
@@ -171,12 +169,12 @@ async fn restore_built_in(
     let token = random_hex();
     let any_port = (Ipv4Addr::LOCALHOST, 0).into();
     let server =
-        embedded::start_near(any_port, data.join(embedded::FOLDER), SyncPolicy::Always, Some(&token)).await?;
+        built_in::start_near(any_port, data.join(built_in::FOLDER), SyncPolicy::Always, Some(&token)).await?;
 
     let address = format!("nats://{token}@{}", server.address).into();
     let broker = installation::connect(&address, &BrokerAccess::default()).await?;
     let restored = super::streams::restore(&broker, streams, archives, Some(1), json).await;
-    embedded::stop(server, Some(broker.connection())).await?;
+    built_in::stop(server, Some(broker.connection())).await?;
     Ok(restored?)
 }
 

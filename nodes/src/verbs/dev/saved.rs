@@ -1,14 +1,11 @@
-//! Uses manifests when they are saved, and prints what has changed, and what a plan would say about it.
+//! Deploys the folder when it is saved, and prints what has changed.
 
 use crate::verbs::deploy::report;
 use crate::verbs::{print, print_error};
-use cloudlysis_backends::admin::deployments::{Deployments, Work};
-use cloudlysis_backends::admin::messages::versions::Planned;
-use cloudlysis_backends::admin::reload::{Change, Difference, ReloadError, Reloader};
-use cloudlysis_core::manifest::StoredApp;
-use cloudlysis_core::plan::{Plan, Section, Severity};
-use cloudlysis_process::admin_error::AdminError;
+use cloudlysis_backends::admin::reload::{Change, Difference, ReloadError};
+use cloudlysis_core::plan::Finding;
 use cloudlysis_process::application::watch::{TooManyFiles, Watch};
+use cloudlysis_serve::folder::Folder;
 use std::convert::Infallible;
 use std::pin::pin;
 use std::time::{Duration, Instant};
@@ -16,68 +13,27 @@ use std::time::{Duration, Instant};
 /// If a reload takes longer, `dev` prints the reason.
 const SOON: Duration = Duration::from_secs(1);
 
-pub(super) struct Plans {
-    pub(super) deployments: Deployments,
-    pub(super) work: Work,
-}
-
-impl Plans {
-    fn active(&self) -> StoredApp {
-        self.work.versions.latest().stored()
-    }
-
-    async fn make(&self, before: &StoredApp) -> Result<Plan, AdminError> {
-        let work = self.work.for_plan(self.active()).await?;
-        loop {
-            match self.deployments.plan_from(before.clone(), self.active(), work.clone()).await? {
-                Planned::Planned(plan) | Planned::Active { plan, .. } => return Ok(plan),
-                Planned::Indexing { .. } => {}
-            }
-        }
-    }
-
-    /// Prints the errors and the warnings of the change that was just made. The reload has logged those of the manifests.
-    async fn print(&self, before: &StoredApp) {
-        let mut findings = match self.make(before).await {
-            Ok(plan) => plan.findings,
-            Err(error) => return tracing::warn!(%error, "the change was not planned"),
-        };
-
-        findings.retain(|finding| match finding.severity {
-            Severity::Error => true,
-            Severity::Warning => finding.section != Section::Manifests,
-            Severity::Note => false,
-        });
-        if !findings.is_empty() {
-            print(&format!("a plan for this change finds:\n{}", report::lines_of(&findings).join("\n")));
-        }
+pub(super) fn print_findings(findings: &[Finding]) {
+    if !findings.is_empty() {
+        print(&format!("a plan for this change finds:\n{}", report::lines_of(findings).join("\n")));
     }
 }
 
 /// Uses the manifests whenever they are saved. Ends if they are not watched.
-pub(super) async fn follow(
-    watch: Option<Result<Watch, TooManyFiles>>,
-    reloader: Option<Reloader>,
-    plans: Plans,
-) {
-    let (Some(watch), Some(reloader)) = (watch, reloader) else { return };
-    let Err(error) = use_saved(watch, &reloader, &plans).await;
+pub(super) async fn follow(watch: Option<Result<Watch, TooManyFiles>>, folder: Option<&Folder>) {
+    let (Some(watch), Some(folder)) = (watch, folder) else { return };
+    let Err(error) = use_saved(watch, folder).await;
     print(&format!("{error}: changes are not noticed; use `cloudlysis node reload`"));
 }
 
 /// Reloads after every change, and prints the result. It only returns if the folder has too many files to watch.
-async fn use_saved(
-    watch: Result<Watch, TooManyFiles>,
-    reloader: &Reloader,
-    plans: &Plans,
-) -> Result<Infallible, TooManyFiles> {
+async fn use_saved(watch: Result<Watch, TooManyFiles>, folder: &Folder) -> Result<Infallible, TooManyFiles> {
     let mut watch = watch?;
     loop {
         watch.changed().await?;
 
         let started = Instant::now();
-        let before = plans.active();
-        let mut reload = pin!(reloader.use_saved());
+        let mut reload = pin!(folder.use_saved());
         let result = match tokio::time::timeout(SOON, &mut reload).await {
             Ok(result) => result,
             Err(_) => {
@@ -97,7 +53,6 @@ async fn use_saved(
                     changes.join(", "),
                     started.elapsed().as_secs_f64()
                 ));
-                plans.print(&before).await;
             }
             Err(error) => {
                 match &error {

@@ -292,7 +292,7 @@ async fn examine_broker(client: &JetStreamClient, has_journals: bool) -> Broker 
 
     // If a stream does not answer, that is the finding.
     if broker.streams.iter().all(|stream| matches!(stream.state, StreamState::Found(..))) {
-        broker.consumers = installation::consumers(client).await.unwrap_or_default();
+        broker.consumers = cloudlysis_serve::streams::consumers(client).await.unwrap_or_default();
         broker.placement = Bucket::new(client.clone()).read().await.ok();
 
         let probes = PlatformStream::ALL.map(|kind| links::probe(client, kind, LINK_WITHIN));

@@ -2,7 +2,7 @@
 //!
 //! Only partitions that were split are checked. With a placement, some partitions can have local journals.
 
-use crate::verbs::{VerbError, installation};
+use crate::verbs::VerbError;
 use cloudlysis_core::journal::stream::JournalName;
 use cloudlysis_core::wire::stream::ConsumerName;
 use cloudlysis_io_nats::client::JetStreamClient;
@@ -30,13 +30,15 @@ impl Gap {
             return Ok(Vec::new());
         }
 
-        let consumers = installation::consumers(broker).await?;
+        let consumers = cloudlysis_serve::streams::consumers(broker).await?;
         let mut gone = BTreeSet::new();
         for (&part, layout) in &layouts {
             for consumer in &consumers {
                 let Some((partition, _)) = ConsumerName::node_of(&consumer.name) else { continue };
                 let name = JournalName { partition, part };
-                if installation::is_of(name, &consumer.name) && !layout.0.contains_key(&partition) {
+                if cloudlysis_serve::streams::is_of(name, &consumer.name)
+                    && !layout.0.contains_key(&partition)
+                {
                     gone.insert(name);
                 }
             }

@@ -13,9 +13,6 @@ use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::wire::jetstream::StreamInfo;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::journal::{self, Journal, JournalError, id_of, partition_of};
-use cloudlysis_io_nats::store::HeedStore;
-use cloudlysis_process::replica::{Claimed, Replica, Start};
-use cloudlysis_process::status::Status;
 use futures_util::StreamExt;
 use futures_util::future::try_join_all;
 use gaps::Gap;
@@ -23,7 +20,6 @@ use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::sync::watch;
 
 /// Every replica announces itself at least twice in this time.
 const LISTEN_FOR: Duration = Duration::from_millis(PRESENCE_MS * 5 / 2);
@@ -37,22 +33,6 @@ pub(super) async fn run(verb: Partition) -> Result<(), VerbError> {
         Partition::Detach(replica) => stopped::detach(&replica).await,
         Partition::Reseed { replica, yes } => stopped::reseed(&replica, yes).await,
     }
-}
-
-/// Follows a journal until it is claimed. `status` must keep a receiver.
-pub(super) async fn follow(
-    replica: &Replica,
-    store: HeedStore,
-    start: Start,
-    status: watch::Sender<Status>,
-) -> Result<Claimed, VerbError> {
-    let thread = replica.follow(store, start, status);
-    let thread = thread.map_err(|source| VerbError::System { what: "the thread of a standby", source })?;
-    thread
-        .join()
-        .await
-        .flatten()
-        .ok_or_else(|| VerbError::Halted("the thread of the standby has ended".to_owned()))
 }
 
 /// The replicas that announce themselves. The owner comes first.

@@ -142,7 +142,8 @@ async fn create(
     arguments: &NewPartition,
 ) -> Result<u32, VerbError> {
     let parent = JournalName { partition: request.parent, part };
-    let recorded = installation::tenants_of(&installation::consumers(broker).await?, parent);
+    let recorded =
+        cloudlysis_serve::streams::tenants_of(&cloudlysis_serve::streams::consumers(broker).await?, parent);
     if let Some(tenants) =
         recorded.filter(|tenants| layout.tenants_of(request.parent).as_ref() != Some(tenants))
     {

@@ -8,9 +8,8 @@
 //!
 //! Both can be repeated after an interruption.
 
-use super::{follow, replicas};
+use super::replicas;
 use crate::cli::StoppedReplica;
-use crate::verbs::serve::{read_position, write};
 use crate::verbs::{VerbError, backup, installation, print, progress, store};
 use cloudlysis_core::journal::Limits;
 use cloudlysis_core::journal::position::Position;
@@ -21,6 +20,8 @@ use cloudlysis_process::replica::{Claimed, Replica, Start};
 use cloudlysis_process::settings::limits::journal_of_store;
 use cloudlysis_process::status::Status;
 use cloudlysis_serve::node_store::{self, STREAM_SUFFIX};
+use cloudlysis_serve::runner::attach::{read_position, write};
+use cloudlysis_serve::runner::follow;
 use serde_json::json;
 use std::io::Seek;
 use std::path::{Path, PathBuf};
@@ -133,7 +134,7 @@ async fn claim(journal: &Journal, store: HeedStore, id: &str) -> Result<Claimed,
 
     let start = Start::Follow { journal: id.to_owned(), confirmed: None };
     tokio::select! {
-        claimed = follow(&replica, store, start, status) => claimed,
+        claimed = follow(&replica, store, start, status) => Ok(claimed?),
         Some(why) = failure => Err(VerbError::Halted(why)),
     }
 }

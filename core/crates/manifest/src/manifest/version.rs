@@ -94,6 +94,12 @@ pub struct StoredApp {
 }
 
 impl StoredApp {
+    /// Whether both have the same files and variables.
+    #[must_use]
+    pub fn has_content_of(&self, other: &Self) -> bool {
+        self.files == other.files && self.variables == other.variables
+    }
+
     #[must_use]
     pub fn source_files(&self) -> Vec<SourceFile> {
         self.files.iter().map(|(path, text)| SourceFile { path: path.clone(), text: text.clone() }).collect()

@@ -18,19 +18,22 @@ use crate::upstream::{Call, Retry, Upstream, denial_of};
 use crate::versions::stored_events::{self, NoResponse, Sample};
 use crate::versions::{self, AskNode, Unanswered, Versions};
 use cloudlysis_core::access::DEPLOYER_ROLE;
-use cloudlysis_core::manifest::{App, EffectDef, Overrides, StoredApp};
+use cloudlysis_core::manifest::{self, App, Deployment, EffectDef, Overrides, StoredApp};
 use cloudlysis_core::plan::shapes::Shapes;
 use cloudlysis_core::plan::{Finding, Plan, Planner, Severity, review_definitions, unfit_definitions};
 use cloudlysis_core::saga::queries::open_work::OpenWork;
+use cloudlysis_core::wire::id::derive_hex;
 use cloudlysis_core::{CollectTree, json};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::store::Snapshots;
 use cloudlysis_io_nats::task;
-use cloudlysis_io_nats::versions::{Bucket, Claims, Origin, VERSION_BYTES_MAX, Version, VersionsError};
+use cloudlysis_io_nats::versions::{
+    Bucket, Claims, FolderOrigin, Origin, VERSION_BYTES_MAX, Version, VersionsError,
+};
 use cloudlysis_process::admin_error::{AdminError, Kind};
-use cloudlysis_process::application::{self, ApplicationError};
+use cloudlysis_process::application::{self, ApplicationError, Source};
 use cloudlysis_process::operator;
 use cloudlysis_proto::node::{OperateRequest, OperateResponse};
 use std::sync::Arc;
@@ -50,13 +53,16 @@ pub struct Deployments {
     bucket: Bucket,
     /// The index, and its last sequence in the bucket.
     shapes: Arc<Mutex<(Shapes, u64)>>,
+    /// The folder of this process if it has one, and the id of its store.
+    folder: Option<(Source, String)>,
 }
 
 fn invalid(error: &ApplicationError) -> AdminError {
     AdminError::new(Kind::Invalid, "invalid_manifests", format!("the application has errors:\n{error}"))
 }
 
-fn of_bucket(error: VersionsError) -> AdminError {
+#[must_use]
+pub fn of_bucket(error: VersionsError) -> AdminError {
     let (kind, code) = match error {
         VersionsError::NoResponse => (Kind::Unavailable, "broker_away"),
         VersionsError::Refused(_) | VersionsError::Unreadable { .. } => {
@@ -82,14 +88,19 @@ async fn load(stored: StoredApp, versions: &Versions) -> Result<App, AdminError>
 
 impl Deployments {
     #[must_use]
-    pub fn new(versions: Versions, broker: JetStreamClient) -> Self {
-        Self { versions, bucket: Bucket(broker), shapes: Arc::default() }
+    pub fn new(versions: Versions, broker: JetStreamClient, folder: Option<(Source, String)>) -> Self {
+        Self { versions, bucket: Bucket(broker), shapes: Arc::default(), folder }
     }
 
-    /// The active version, or else the folder of this node.
-    async fn active(&self) -> Result<StoredApp, AdminError> {
+    /// The active version, or else what this node runs.
+    pub async fn active_version(&self) -> Result<Version, AdminError> {
         let active = versions::active(&self.bucket).await.map_err(of_bucket)?;
-        Ok(active.unwrap_or_else(|| self.versions.latest().stored()))
+        Ok(active
+            .unwrap_or_else(|| Version { app: self.versions.latest().stored(), origin: Origin::default() }))
+    }
+
+    async fn active(&self) -> Result<StoredApp, AdminError> {
+        Ok(self.active_version().await?.app)
     }
 
     pub(super) async fn list(
@@ -115,7 +126,7 @@ impl Deployments {
             let has_claims = !app.deployment.unclaimed.is_empty();
             let claims =
                 if has_claims { Some(self.bucket.claims(number).await.map_err(of_bucket)?) } else { None };
-            let Origin { author, at, changes, accepted, rollback_to } = origin;
+            let Origin { author, at, changes, accepted, rollback_to, .. } = origin;
             let at = at.rfc3339();
             let active = number == active;
             page.versions.push(ListedVersion {
@@ -188,10 +199,7 @@ impl Deployments {
         }
 
         let app = loaded.stored();
-        let bytes = json::encode(&app).len();
-        if bytes > VERSION_BYTES_MAX {
-            return Err(AdminError::too_large("files", bytes, VERSION_BYTES_MAX));
-        }
+        check_size(&app)?;
         Ok(Candidate { app, from_version, rollback_to })
     }
 
@@ -207,24 +215,29 @@ impl Deployments {
     }
 
     pub(super) async fn plan(&self, next: StoredApp, work: OpenWork) -> Result<Planned, AdminError> {
-        self.plan_from(self.active().await?, next, work).await
-    }
-
-    /// The plan for a change between two applications.
-    ///
-    /// # Errors
-    /// If one of them is invalid, or the broker does not respond.
-    pub async fn plan_from(
-        &self,
-        active: StoredApp,
-        next: StoredApp,
-        work: OpenWork,
-    ) -> Result<Planned, AdminError> {
-        let (active, next) = self.load_both(active, next).await?;
+        let (active, next) = self.load_both(self.active().await?, next).await?;
         Ok(self.make_plan(&active, &next, work).await?.map_or_else(|indexing| indexing, Planned::Planned))
     }
 
-    async fn load_both(
+    /// The plan for a change, however long the index takes.
+    pub async fn finish_plan(
+        &self,
+        active: &Arc<App>,
+        next: &Arc<App>,
+        work: &OpenWork,
+    ) -> Result<Plan, AdminError> {
+        loop {
+            if let Ok(plan) = self.make_plan(active, next, work.clone()).await? {
+                return Ok(plan);
+            }
+        }
+    }
+
+    pub async fn can_compile(&self, app: &StoredApp) -> bool {
+        load(app.clone(), &self.versions).await.is_ok()
+    }
+
+    pub async fn load_both(
         &self,
         active: StoredApp,
         next: StoredApp,
@@ -310,14 +323,8 @@ impl Deployments {
         let stored = self.active().await?;
         let from = stored.deployment.version;
 
-        // Numbers must rise, also after the loss of the bucket.
-        let in_events = stored_events::last_version(&self.bucket.0).await.map_err(of_stream)?.unwrap_or(0);
-        let highest = from.max(in_events).max(self.versions.highest());
-        if from > 0
-            && from == highest
-            && app.fingerprint() == stored.fingerprint()
-            && app.variables == stored.variables
-        {
+        let highest = self.highest(&stored).await?;
+        if from > 0 && from == highest && app.has_content_of(&stored) {
             return Ok(Planned::Active {
                 version: from,
                 plan: Plan { from_version: from, ..Plan::default() },
@@ -336,43 +343,83 @@ impl Deployments {
             Err(indexing) => return Ok(indexing),
         };
 
-        // `highest` can be that of a deployment that has just overtaken this one.
-        if self.active().await?.deployment.version != from {
-            return Err(conflict("somebody else has deployed meanwhile: plan again".to_owned()));
-        }
-
         let version = highest + 1;
         let app = StoredApp { deployment: plan.deployment(&active, &next, version), ..next.stored() };
-        let accepted = plan.with_severity(Severity::Error).map(|error| error.title.clone()).collect();
-        let at = Clock::default().now().wall;
-        let origin =
-            Origin { author: operator::caller(), at, changes: plan.changes.clone(), accepted, rollback_to };
-        let continues_claims = plan.unclaimed.is_empty() && !app.deployment.unclaimed.is_empty();
-        self.add(stored, Version { app, origin }).await?;
-
-        // Without the cursor, the claims only begin again.
-        if continues_claims && let Ok(claims) = self.bucket.claims(from).await {
-            drop(self.bucket.set_claims(version, &Claims { worker: None, ..claims }).await);
+        let origin = Origin {
+            author: operator::caller(),
+            rollback_to,
+            folder: self.read_folder().await,
+            ..Origin::default()
+        };
+        if !self.add(stored, app, &plan, origin).await? {
+            return Err(conflict("somebody else has deployed meanwhile: plan again".to_owned()));
         }
         Ok(Planned::Active { version, plan })
     }
 
-    async fn add(&self, before: StoredApp, version: Version) -> Result<(), AdminError> {
+    /// The highest number of a version. Numbers must rise, also after the loss of the bucket.
+    pub async fn highest(&self, active: &StoredApp) -> Result<u32, AdminError> {
+        let in_events = stored_events::last_version(&self.bucket.0).await.map_err(of_stream)?.unwrap_or(0);
+        Ok(active.deployment.version.max(in_events).max(self.versions.highest()))
+    }
+
+    /// Describes the folder of this process, if its files have this fingerprint.
+    #[must_use]
+    pub fn folder_origin(&self, fingerprint: &str) -> Option<FolderOrigin> {
+        let (Source { overrides, .. }, machine) = self.folder.as_ref()?;
+        let variables = serde_json::json!([overrides.explicit, overrides.environment]).to_string();
+        Some(FolderOrigin { content: derive_hex(&[fingerprint, &variables]), machine: machine.clone() })
+    }
+
+    async fn read_folder(&self) -> Option<FolderOrigin> {
+        let path = self.folder.as_ref()?.0.folder.clone();
+        let files = task::blocking(move || application::read_manifests(&path)).await.ok()?.ok()?;
+        self.folder_origin(&manifest::fingerprint(&files))
+    }
+
+    /// Stores version 0, and returns it. Without `replaces`, one that is stored already stays.
+    pub async fn store_first(&self, app: StoredApp, replaces: bool) -> Result<StoredApp, AdminError> {
+        self.bucket.create_if_missing().await.map_err(of_bucket)?;
+        let first = Version { app, origin: Origin { at: Clock::default().now().wall, ..Origin::default() } };
+        if replaces {
+            self.bucket.replace_first(&first).await.map_err(of_bucket)?;
+        } else if !self.bucket.add(&first).await.map_err(of_bucket)? {
+            return Ok(self.bucket.version(0).await.map_err(of_bucket)?.unwrap_or(first).app);
+        }
+        Ok(first.app)
+    }
+
+    /// Adds the version that follows `before`. Returns `false` if another deployment has overtaken this one.
+    pub async fn add(
+        &self,
+        before: StoredApp,
+        app: StoredApp,
+        plan: &Plan,
+        origin: Origin,
+    ) -> Result<bool, AdminError> {
+        let (from, number) = (before.deployment.version, app.deployment.version);
+        check_size(&app)?;
+        if self.active().await?.deployment.version != from {
+            return Ok(false);
+        }
+
         self.bucket.create_if_missing().await.map_err(of_bucket)?;
         if let Err(error) = self.bucket.remove_old_versions().await {
             tracing::warn!(%error, "old versions of the application cannot be removed");
         }
-
-        if before.deployment.version == 0 && self.versions.has_folder() {
-            let origin = Origin { at: version.origin.at, ..Origin::default() };
-            self.bucket.add(&Version { app: before, origin }).await.map_err(of_bucket)?;
+        if from == 0 && self.versions.has_folder() {
+            self.store_first(before, true).await?;
         }
 
+        let continues_claims = plan.unclaimed.is_empty() && !app.deployment.unclaimed.is_empty();
+        let accepted = plan.with_severity(Severity::Error).map(|error| error.title.clone()).collect();
+        let origin =
+            Origin { at: Clock::default().now().wall, changes: plan.changes.clone(), accepted, ..origin };
+        let version = Version { app, origin };
         if !self.bucket.add(&version).await.map_err(of_bucket)? {
-            return Err(conflict("somebody else has deployed meanwhile: plan again".to_owned()));
+            return Ok(false);
         }
 
-        let number = version.app.deployment.version;
         let Origin { author, accepted, rollback_to, .. } = version.origin;
         tracing::info!(
             version = number,
@@ -382,8 +429,22 @@ impl Deployments {
             "a version of the application is deployed"
         );
         self.versions.expect(number);
-        Ok(())
+
+        // Without the cursor, the claims only begin again.
+        if continues_claims && let Ok(claims) = self.bucket.claims(from).await {
+            drop(self.bucket.set_claims(number, &Claims { worker: None, ..claims }).await);
+        }
+        Ok(true)
     }
+}
+
+/// The guards of a version do not count.
+fn check_size(app: &StoredApp) -> Result<(), AdminError> {
+    let bytes = json::encode(&StoredApp { deployment: Deployment::default(), ..app.clone() }).len();
+    if bytes > VERSION_BYTES_MAX {
+        return Err(AdminError::too_large("files", bytes, VERSION_BYTES_MAX));
+    }
+    Ok(())
 }
 
 /// How a gateway without a connection to NATS learns of deployments.
@@ -418,7 +479,11 @@ impl Work {
     /// # Errors
     /// If the application is invalid, or the store cannot be read.
     pub async fn for_plan(&self, next: StoredApp) -> Result<OpenWork, AdminError> {
-        let next = Arc::new(load(next, &self.versions).await?);
+        self.for_change(self.versions.latest(), Arc::new(load(next, &self.versions).await?)).await
+    }
+
+    /// The same for a process that may not run the active version yet.
+    pub async fn for_change(&self, active: Arc<App>, next: Arc<App>) -> Result<OpenWork, AdminError> {
         let mut work = self.read(Some(Arc::clone(&next))).await?;
 
         for open in work.effects.values_mut() {
@@ -428,7 +493,6 @@ impl Work {
                 kept.find_map(|def| self.secrets.check(&def).err()).map(|error| error.to_string());
         }
 
-        let active = self.versions.latest();
         let reviewed = task::blocking(move || {
             review_definitions(&active, &next, &mut work);
             work

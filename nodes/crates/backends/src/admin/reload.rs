@@ -1,87 +1,32 @@
-//! Reload: a process reads its manifests again, checks them, and uses either all of them or none.
+//! Reload: a process reads its folder again, and uses either all of its manifests or none.
 //!
-//! ```text
-//! read ─► check ─► compare ─► drain the machine ─► swap ─► recover it from its store ─► report
-//!   └───────┴─────────┴── an error: the old manifests stay in use, nothing has changed
-//! ```
-//!
-//! The machine gets its new definitions in the same way as at a start: it is recovered from its store. It is drained first,
-//! so that calls in flight get their responses. Settings are not read again; they only change with a restart.
-//!
-//! In `dev`, the process has other nodes beside the runner (`local_nodes`). They change together.
+//! A process with all roles deploys the folder. A separate runner only replaces its own manifests (`runner`), because its folder
+//! must not change the roles of a gateway. Settings are not read again; they only change with a restart.
 
-mod local_nodes;
-mod partitions;
+mod runner;
 
-pub use local_nodes::LocalNode;
-pub use partitions::Reloaders;
+pub use runner::{ReloadContext, Reloaders, why_not_reloadable};
 
-use super::{fields, rows};
-use crate::runner::Application;
+use super::fields;
 use crate::versions::Versions;
-use cloudlysis_core::drain::Report;
+use cloudlysis_core::CollectTree;
 use cloudlysis_core::manifest::{App, SagaDef};
-use cloudlysis_core::plan::why_plan_is_needed;
-use cloudlysis_core::runner::Mode;
-use cloudlysis_core::saga::DEFINITIONS_MAX;
-use cloudlysis_core::saga::queries::{self, InstanceFilter};
+use cloudlysis_core::plan::Finding;
 use cloudlysis_core::wire::id::Name;
-use cloudlysis_core::{CollectTree, Fence, Halt, ReadTxn, Table, effect};
-use cloudlysis_io_nats::connect::Connection;
-use cloudlysis_io_nats::http::Proxy;
-use cloudlysis_io_nats::secrets::Secrets;
-use cloudlysis_io_nats::store::Snapshots;
 use cloudlysis_io_nats::task;
 use cloudlysis_process::admin_error::{AdminError, Kind};
 use cloudlysis_process::application::ApplicationError;
-use cloudlysis_process::partition::Reload;
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use thiserror::Error;
-use tokio::sync::{Mutex, OwnedMutexGuard, mpsc, watch};
 
 /// The longest deadline that a caller can set.
 const DEADLINE_MS_MAX: u64 = 600_000;
-/// How long to wait for the report after the deadline. A machine always ends its drain by the deadline, so a later report
-/// means that its shell does not work.
-const SLACK: Duration = Duration::from_secs(5);
-
-/// Reads the current manifests.
-pub type Read = Arc<dyn Fn() -> Result<App, ApplicationError> + Send + Sync>;
-
-/// The parts of a process that a reload needs.
-#[derive(Clone)]
-pub struct ReloadContext {
-    pub read: Read,
-    /// The gateway of the process takes its application from there.
-    pub versions: Versions,
-    /// The part of the application that the runner executes. It only uses the manifests of this part.
-    pub mode: Mode,
-    /// The application that the runner executes.
-    pub current: watch::Sender<Application>,
-    /// The connection for effects that call services over the broker.
-    pub connection: Connection,
-    /// The secrets of effects.
-    pub secrets: Secrets,
-    pub proxy: Option<Proxy>,
-    /// Sends the reload to the partition.
-    pub partition: mpsc::Sender<Reload>,
-    pub snapshots: Snapshots,
-    /// The other nodes of the process.
-    pub local_nodes: Vec<LocalNode>,
-    /// The default deadline for requests in flight.
-    pub deadline: Duration,
-}
-
-impl fmt::Debug for ReloadContext {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Reloads").field("mode", &self.mode).finish_non_exhaustive()
-    }
-}
 
 /// Why new manifests are not used.
 #[derive(Debug, Error)]
@@ -102,22 +47,56 @@ impl From<ReloadError> for AdminError {
     }
 }
 
-/// Which sagas and effects may be missing from the new manifests.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Removable {
-    /// Those without open instances or calls.
-    Finished,
-    /// All, as at a restart.
-    All,
+type Reloading = BoxFuture<'static, Result<ReloadReport, ReloadError>>;
+
+/// Reloads a process.
+#[derive(Clone)]
+pub struct Reloader {
+    /// The default deadline for requests in flight.
+    deadline: Duration,
+    start: Arc<dyn Fn(Duration) -> Reloading + Send + Sync>,
 }
 
-/// Reloads the nodes of a process. Only one reload can run at a time.
-#[derive(Clone, Debug)]
-pub struct Reloader {
-    reloads: ReloadContext,
-    one_at_a_time: Arc<Mutex<()>>,
-    /// All partitions of the runner, and the number of this one.
-    others: Option<(Reloaders, u32)>,
+impl fmt::Debug for Reloader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Reloader").finish_non_exhaustive()
+    }
+}
+
+impl Reloader {
+    pub fn new(deadline: Duration, start: impl Fn(Duration) -> Reloading + Send + Sync + 'static) -> Self {
+        Self { deadline, start: Arc::new(start) }
+    }
+
+    pub(super) async fn reload(&self, deadline_ms: Option<u64>) -> Result<ReloadReport, AdminError> {
+        let deadline = fields::deadline(deadline_ms, self.deadline, DEADLINE_MS_MAX)?;
+
+        // A task of its own: the reload finishes, even if the caller disconnects.
+        let done = task::spawn((self.start)(deadline)).await;
+        Ok(done.map_err(|_| AdminError::unreadable("the reload failed unexpectedly; see the log"))??)
+    }
+}
+
+#[must_use]
+pub fn under_way() -> AdminError {
+    AdminError::new(Kind::Refused, "reload_under_way", "another reload is in progress")
+}
+
+pub fn not_reloadable(why: impl Into<String>) -> AdminError {
+    AdminError::new(Kind::Refused, "not_reloadable", why)
+}
+
+/// Checks that a running process can change from one application to the other.
+pub fn check(versions: &Versions, old: &App, new: &App) -> Result<(), AdminError> {
+    if old.name != new.name {
+        return Err(not_reloadable(format!(
+            "`app` changed from `{}` to `{}`: this needs a restart",
+            old.name, new.name
+        )));
+    }
+    let unusable =
+        |why| AdminError::new(Kind::Unusable, "missing_secret", format!("nothing was changed: {why}"));
+    versions.check(new).map_err(unusable)
 }
 
 /// How a manifest differs from the previous one.
@@ -139,7 +118,7 @@ pub struct Change {
 }
 
 /// The result of a reload.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ReloadReport {
     /// Changes that the process now uses.
     pub changed: Vec<Change>,
@@ -148,6 +127,9 @@ pub struct ReloadReport {
     /// Absent if nothing changed, because then the machine was not drained.
     #[serde(flatten)]
     pub drained: Option<DrainResult>,
+    /// The errors and the warnings of its plan, if the process has made one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<Finding>,
 }
 
 /// The result of the drain before a reload.
@@ -157,6 +139,13 @@ pub struct DrainResult {
     pub clean: bool,
     /// Requests without a response.
     pub in_flight: usize,
+}
+
+impl DrainResult {
+    #[must_use]
+    pub const fn of(in_flight: usize) -> Self {
+        Self { clean: in_flight == 0, in_flight }
+    }
 }
 
 /// The manifests of one kind that were added, changed or removed. `kind` only labels the results.
@@ -202,272 +191,27 @@ fn saga_differences(old: &App, new: &App) -> Vec<Change> {
     differences("saga", &old.sagas, &comparable)
 }
 
-/// Compares the manifests of one kind.
-type Compare = fn(&App, &App) -> Vec<Change>;
+/// The manifests that were added, changed or removed.
+#[must_use]
+pub fn changes(old: &App, new: &App) -> Vec<Change> {
+    let mut all = differences("aggregate", &old.aggregates, &new.aggregates);
+    all.extend(differences("projection", &old.projections, &new.projections));
+    all.extend(differences("role", &old.roles, &new.roles));
+    all.extend(differences("webhook", &old.webhooks, &new.webhooks));
+    all.extend(saga_differences(old, new));
+    all.extend(differences("schedule", &old.schedules, &new.schedules));
+    all.extend(differences("effect", &old.effects, &new.effects));
 
-/// The manifests that only local nodes use.
-const OF_LOCAL_NODES: [(&str, Compare); 2] = [
-    ("aggregate", |old, new| differences("aggregate", &old.aggregates, &new.aggregates)),
-    ("projection", |old, new| differences("projection", &old.projections, &new.projections)),
-];
-
-impl ReloadContext {
-    /// The changes for this process, and the changes that other processes use after their next start.
-    fn compare(&self, old: &App, new: &App) -> (Vec<Change>, Vec<Change>) {
-        let mut sagas = saga_differences(old, new);
-        sagas.extend(differences("schedule", &old.schedules, &new.schedules));
-        let mut effects = differences("effect", &old.effects, &new.effects);
-        if old.egress != new.egress {
-            let name = Name::parse("egress").expect("a name");
-            effects.push(Change { kind: "app".into(), name, change: Difference::Changed });
-        }
-
-        let mut changed = Vec::new();
-        let mut elsewhere = Vec::new();
-        for (kind, compare) in OF_LOCAL_NODES {
-            match self.local_nodes.iter().find(|node| node.kind == kind) {
-                // If its last reload failed, it has older manifests than the runner.
-                Some(node) => changed.extend(compare(&node.current.borrow(), new)),
-                None => elsewhere.extend(compare(old, new)),
-            }
-        }
-
-        // Only a process with local nodes has a gateway, which uses the roles and the webhooks.
-        let mut of_gateway = differences("role", &old.roles, &new.roles);
-        of_gateway.extend(differences("webhook", &old.webhooks, &new.webhooks));
-        if self.local_nodes.is_empty() {
-            elsewhere.extend(of_gateway);
-        } else {
-            changed.extend(of_gateway);
-        }
-
-        let (of_runner, of_others) = match self.mode {
-            Mode::Combined(_) => (sagas.into_iter().chain(effects).collect(), Vec::new()),
-            Mode::Sagas => (sagas, effects),
-            Mode::Effects => (effects, sagas),
-        };
-        changed.extend(of_runner);
-        elsewhere.extend(of_others);
-        (changed, elsewhere)
+    if old.egress != new.egress {
+        let name = Name::parse("egress").expect("a name");
+        all.push(Change { kind: "app".into(), name, change: Difference::Changed });
     }
-}
-
-/// Why a runner must not change from one application to another without a restart.
-///
-/// # Errors
-/// If the store cannot be read.
-pub fn why_not_reloadable(txn: &dyn ReadTxn, old: &App, new: &App) -> Result<Option<String>, Halt> {
-    if let Some(why) = why_not_restartable(txn, old, new)? {
-        return Ok(Some(why));
-    }
-
-    let is_open =
-        |kind: &str, name: &Name| format!("{kind} `{name}` cannot be removed while some of it is still open");
-    for saga in old.sagas.keys().filter(|saga| !new.sagas.contains_key(*saga)) {
-        if has_open_instance(txn, old, saga)? {
-            return Ok(Some(is_open("saga", saga)));
-        }
-    }
-    for effect in old.effects.keys().filter(|effect| !new.effects.contains_key(*effect)) {
-        if effect::queries::has_open(txn, effect)? {
-            return Ok(Some(is_open("effect", effect)));
-        }
-    }
-    Ok(None)
-}
-
-fn why_not_restartable(txn: &dyn ReadTxn, old: &App, new: &App) -> Result<Option<String>, Halt> {
-    if old.name != new.name {
-        return Ok(Some(format!(
-            "`app` changed from `{}` to `{}`: this needs a restart",
-            old.name, new.name
-        )));
-    }
-    Ok(has_too_many_definitions(txn, new)?
-        .then(|| Fence::TooManyDefinitions { max: DEFINITIONS_MAX }.to_string()))
-}
-
-/// Whether running instances would use more old definitions than the machine accepts at its start.
-fn has_too_many_definitions(txn: &dyn ReadTxn, new: &App) -> Result<bool, Halt> {
-    let is_current = |hash: &[u8]| new.sagas.values().any(|saga| saga.hash.as_bytes() == hash);
-    let hashes = Table::SagaPinned.keys(txn, b"", usize::MAX)?;
-    Ok(hashes.iter().filter(|hash| !is_current(hash)).count() > DEFINITIONS_MAX)
-}
-
-fn has_open_instance(txn: &dyn ReadTxn, app: &App, saga: &Name) -> Result<bool, Halt> {
-    let which = InstanceFilter { saga: Some(saga.clone()), open: true, ..InstanceFilter::default() };
-
-    // A page can be empty although later ones are not, because each reads a limited number of rows.
-    let mut from = Vec::new();
-    loop {
-        let page = queries::list(txn, &app.natives, &which, &from, 1)?;
-        if !page.instances.is_empty() {
-            return Ok(true);
-        }
-        match page.next {
-            Some(next) => from = next,
-            None => return Ok(false),
-        }
-    }
-}
-
-impl Reloader {
-    /// Reads the manifests, and uses all of them or none. The deadline is for requests in flight. Other partitions of the runner
-    /// follow one after the other, and an error leaves the remaining ones unchanged.
-    ///
-    /// # Errors
-    /// When the manifests are not used, or the outcome is unknown.
-    pub async fn reload(&self, deadline_ms: Option<u64>) -> Result<ReloadReport, AdminError> {
-        let mut report = self.reload_alone(deadline_ms).await?;
-        for other in self.others.as_ref().map(|(all, own)| all.except(*own)).unwrap_or_default() {
-            let of_other = other.reload_alone(deadline_ms).await?;
-            let in_flight = |report: &ReloadReport| report.drained.map(|drained| drained.in_flight);
-            if in_flight(&of_other) > in_flight(&report) {
-                report = of_other;
-            }
-        }
-        Ok(report)
-    }
-
-    async fn reload_alone(&self, deadline_ms: Option<u64>) -> Result<ReloadReport, AdminError> {
-        let timeout = fields::deadline(deadline_ms, self.reloads.deadline, DEADLINE_MS_MAX)?;
-        let Ok(guard) = Arc::clone(&self.one_at_a_time).try_lock_owned() else {
-            return Err(AdminError::new(Kind::Refused, "reload_under_way", "another reload is in progress"));
-        };
-        Ok(self.run(guard, timeout, Removable::Finished).await?)
-    }
-
-    /// Reads the manifests after they were saved, and uses all of them or none, as a restart would.
-    ///
-    /// # Errors
-    /// When the manifests are not used, or the outcome is unknown.
-    pub async fn use_saved(&self) -> Result<ReloadReport, ReloadError> {
-        let guard = Arc::clone(&self.one_at_a_time).lock_owned().await;
-        self.run(guard, self.reloads.deadline, Removable::All).await
-    }
-
-    /// Runs a reload, and holds `guard` until it has ended.
-    async fn run(
-        &self,
-        guard: OwnedMutexGuard<()>,
-        timeout: Duration,
-        removable: Removable,
-    ) -> Result<ReloadReport, ReloadError> {
-        let reloads = self.reloads.clone();
-        // A task of its own: the reload finishes, even if the caller disconnects.
-        let done = task::spawn(async move {
-            let done = reloads.run(timeout, removable).await;
-            drop(guard);
-            done
-        });
-        let failed = |_| Err(AdminError::unreadable("the reload failed unexpectedly; see the log").into());
-        done.await.unwrap_or_else(failed)
-    }
-}
-
-/// New manifests that have passed all checks.
-struct CheckedReload {
-    next: Application,
-    changed: Vec<Change>,
-    elsewhere: Vec<Change>,
-}
-
-impl ReloadContext {
-    /// Reads and checks the manifests. It blocks, and changes nothing.
-    fn plan(&self, removable: Removable) -> Result<CheckedReload, ReloadError> {
-        if let Some(deployed) = self.versions.deployed() {
-            let detail = format!(
-                "version {} is deployed, so the folder is not used: use `cloudlysis deploy`",
-                deployed.version()
-            );
-            return Err(AdminError::new(Kind::Refused, "not_reloadable", detail).into());
-        }
-
-        let new = (self.read)()?;
-        let old = Arc::clone(&self.current.borrow().app);
-        let (changed, elsewhere) = self.compare(&old, &new);
-
-        let why_not = rows::read(&self.snapshots, |txn| match removable {
-            Removable::Finished => match why_not_reloadable(txn, &old, &new)? {
-                None if !self.local_nodes.is_empty() => why_plan_is_needed(txn, &old, &new),
-                why => Ok(why),
-            },
-            Removable::All => why_not_restartable(txn, &old, &new),
-        })?;
-        if let Some(detail) = why_not {
-            return Err(AdminError::new(Kind::Refused, "not_reloadable", detail).into());
-        }
-        for (effect, definition) in &new.effects {
-            self.secrets.check(definition).map_err(|error| {
-                let detail = format!("nothing was changed: effect `{effect}`, {error}");
-                AdminError::new(Kind::Unusable, "missing_secret", detail)
-            })?;
-        }
-
-        let next = Application::new(Arc::new(new), &self.connection, &self.secrets, self.proxy.clone())
-            .map_err(AdminError::unreadable)?;
-        Ok(CheckedReload { next, changed, elsewhere })
-    }
-
-    /// Checks the new manifests, and gives them to the nodes of this process if they differ.
-    async fn run(self, timeout: Duration, removable: Removable) -> Result<ReloadReport, ReloadError> {
-        let context = self.clone();
-        let plan = task::blocking(move || context.plan(removable)).await;
-        let plan = plan.map_err(|_| AdminError::unreadable("the manifests could not be compared"))?;
-        let CheckedReload { next, changed, elsewhere } = plan?;
-        if changed.is_empty() {
-            self.versions.reloaded(next.app);
-            self.current.send_modify(|current| current.fingerprint = next.fingerprint);
-            return Ok(ReloadReport { changed, elsewhere, drained: None });
-        }
-
-        let app = Arc::clone(&next.app);
-        let current = self.current;
-        let versions = self.versions;
-        let swap = move || {
-            versions.reloaded(Arc::clone(&next.app));
-            current.send_replace(next);
-        };
-        let deadline = Instant::now() + timeout;
-        let report =
-            local_nodes::replace_all(&self.local_nodes, &self.partition, &app, &changed, deadline, swap)
-                .await?;
-
-        let names: Vec<_> = changed.iter().map(|one| format!("{} {}", one.kind, one.name)).collect();
-        tracing::info!(changed = names.join(", "), in_flight = report.left.in_flight, "reloaded");
-        let Report { clean, left } = report;
-        let drained = Some(DrainResult { clean, in_flight: left.in_flight });
-        Ok(ReloadReport { changed, elsewhere, drained })
-    }
+    all
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cloudlysis_core::StoreError;
-    use cloudlysis_core::manifest::SourceFile;
-    use cloudlysis_core::store::Visit;
-
-    /// A store with this number of saga definitions.
-    struct Definitions(usize);
-
-    impl ReadTxn for Definitions {
-        fn get(&self, _: Table, _: &[u8]) -> Result<Option<&[u8]>, StoreError> {
-            Ok(None)
-        }
-        fn scan(&self, _: Table, _: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
-            assert!((0..self.0).all(|nth| visit(nth.to_string().as_bytes(), b"").is_continue()));
-            Ok(())
-        }
-    }
-
-    #[test]
-    fn a_reload_is_refused_if_the_machine_would_not_start() {
-        let file = SourceFile { path: "app.yaml".into(), text: "app: shop".into() };
-        let app = App::load(&[file], &[].into()).expect("an application");
-        assert_eq!(has_too_many_definitions(&Definitions(DEFINITIONS_MAX), &app), Ok(false));
-        assert_eq!(has_too_many_definitions(&Definitions(DEFINITIONS_MAX + 1), &app), Ok(true));
-    }
 
     #[test]
     fn added_changed_and_removed_manifests_are_found() {

@@ -154,6 +154,7 @@ impl Gate {
 
         let partition = reloads.clone();
         let running = own.clone();
+        let switching = versions.clone();
         let switch = async move {
             loop {
                 let next = Arc::clone(&latest.borrow_and_update());
@@ -165,14 +166,11 @@ impl Gate {
                     continue;
                 }
 
-                let (done, switched) = oneshot::channel();
-                let deadline = Instant::now() + drain_deadline;
-                if let Some(swap) = swap_to(next) {
-                    drop(reloads.send(Reload { deadline, swap: Box::new(swap), done }).await);
-                } else {
-                    drop(done);
-                }
-                if switched.await.is_err() {
+                let Some(swap) = swap_to(next) else {
+                    sleep(RETRY_AFTER).await;
+                    continue;
+                };
+                if !switching.switch(&reloads, drain_deadline, Box::new(swap)).await {
                     sleep(RETRY_AFTER).await;
                 }
             }
@@ -185,5 +183,35 @@ impl Gate {
             }
             versions.state().nodes.retain(|node| !node.same_channel(&running));
         });
+    }
+}
+
+/// Counts a node as switching, also if its partition ends meanwhile.
+struct Switching<'v>(&'v Versions);
+
+impl Drop for Switching<'_> {
+    fn drop(&mut self) {
+        self.0.state().switching -= 1;
+    }
+}
+
+impl Versions {
+    /// Drains a partition, calls `swap`, and recovers the partition. Returns `false` if it has refused that.
+    async fn switch(
+        &self,
+        partition: &mpsc::Sender<Reload>,
+        drain_deadline: Duration,
+        swap: Box<dyn FnOnce() + Send>,
+    ) -> bool {
+        self.state().switching += 1;
+        let _counted = Switching(self);
+
+        let (done, switched) = oneshot::channel();
+        let deadline = Instant::now() + self.state().drain_deadline.unwrap_or(drain_deadline);
+        drop(partition.send(Reload { deadline, swap, done }).await);
+
+        let Ok(report) = switched.await else { return false };
+        self.state().in_flight += report.left.in_flight;
+        true
     }
 }

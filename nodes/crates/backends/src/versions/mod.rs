@@ -14,17 +14,19 @@
 
 mod earlier;
 mod fault;
+mod folder;
 mod gate;
 pub mod stored_events;
 
 pub use earlier::EarlierSagas;
 pub use fault::Fault;
+pub use folder::FolderState;
 pub use gate::{Gate, VERSION_HEADER, admit};
 
 use cloudlysis_core::manifest::{App, StoredApp};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::task;
-use cloudlysis_io_nats::versions::{BUCKET, Bucket, VersionsError};
+use cloudlysis_io_nats::versions::{BUCKET, Bucket, Version, VersionsError};
 use cloudlysis_process::application::{self, CurrentApp};
 use cloudlysis_process::probes::{Findings, Probes};
 use futures_util::future::BoxFuture;
@@ -83,8 +85,15 @@ struct State {
     polled_at: Option<Instant>,
     /// A separate gateway does not, and relies on the nodes to refuse its calls.
     reads_bucket: bool,
-    /// The fingerprint of the folder at the start. `None` if the process has none.
+    /// The fingerprint of the folder when it was last read. `None` if the process has none.
     folder: Option<String>,
+    /// What a process with all roles has last decided about that folder.
+    decision: folder::Decision,
+    /// A reload sets the deadline of its switch, and learns how many requests were still in flight.
+    drain_deadline: Option<Duration>,
+    in_flight: usize,
+    /// The nodes that drain or recover for a switch.
+    switching: usize,
     /// The applications of the running nodes.
     nodes: Vec<watch::Receiver<Arc<App>>>,
 }
@@ -216,9 +225,9 @@ impl Versions {
     fn findings(&self) -> Findings {
         let latest = self.latest();
         let version = latest.version();
+        let Findings { mut not_ready, mut warnings } = self.findings_of_folder();
         let State { problem, seen, folder, .. } = &*self.state();
 
-        let mut warnings = Vec::new();
         if version == 0 && folder.is_none() {
             warnings.push(NOT_DEPLOYED.to_owned());
         }
@@ -233,13 +242,13 @@ impl Versions {
                  lasts, restore or mirror the bucket, or deploy again"
             ));
         }
-        if version > 0 && folder.as_ref().is_some_and(|folder| *folder != latest.fingerprint) {
-            warnings.push(format!(
-                "the folder is not used, because version {version} is deployed: change it with `deploy`, and start `serve` with `--app {}`",
-                latest.name
-            ));
-        }
-        Findings { not_ready: Vec::from_iter(problem.clone()), warnings }
+        not_ready.extend(problem.clone());
+        Findings { not_ready, warnings }
+    }
+
+    /// Says why this process cannot run an application.
+    pub fn check(&self, app: &App) -> Result<(), String> {
+        (self.0.check)(app)
     }
 
     /// Compiles an application, and checks that this process can run it.
@@ -281,9 +290,7 @@ impl Versions {
             let Err(error) = self.poll(&mut source).await else { break };
             tracing::warn!("waiting for the application: {error}");
 
-            // The NATS user of an installation that never deploys need not have a permission for the bucket.
-            let is_undeployed = matches!(stored_events::last_version(broker).await, Ok(None | Some(0)));
-            if attempt > 1 && is_undeployed && self.has_folder() && self.problem().is_none() {
+            if attempt > 1 && self.needs_no_bucket(broker).await {
                 break;
             }
             sleep(POLL_FOLDER_EVERY).await;
@@ -300,6 +307,25 @@ impl Versions {
         }
         task::spawn(follow(Arc::downgrade(&self.0), source));
         Ok(())
+    }
+
+    /// The NATS user of an installation that never deploys need not have a permission for the bucket.
+    async fn needs_no_bucket(&self, broker: &JetStreamClient) -> bool {
+        let is_undeployed = matches!(stored_events::last_version(broker).await, Ok(None | Some(0)));
+        is_undeployed && self.has_folder() && self.problem().is_none()
+    }
+
+    /// The active version, whether or not this process can run it.
+    pub async fn wait_for_active(&self, bucket: &Bucket) -> Option<Version> {
+        for attempt in 1.. {
+            match active(bucket).await {
+                Ok(active) => return active,
+                Err(_) if attempt > 1 && self.needs_no_bucket(&bucket.0).await => break,
+                Err(error) => tracing::warn!("waiting for the application: {error}"),
+            }
+            sleep(POLL_FOLDER_EVERY).await;
+        }
+        None
     }
 
     /// Asks an aggregate node for the active version, now and from then on.
@@ -371,6 +397,7 @@ async fn follow(shared: Weak<Shared>, mut source: Source) {
         if let Err(error) = versions.poll(&mut source).await {
             tracing::debug!("the active version is unknown: {error}");
         }
+        versions.report_folder();
     }
 }
 
@@ -407,15 +434,15 @@ async fn read_bucket(
 
     let active = active(bucket).await?;
     *known = revision;
-    Ok(active)
+    Ok(active.map(|version| version.app))
 }
 
 /// The active version, without the claims that are done.
-pub(crate) async fn active(bucket: &Bucket) -> Result<Option<StoredApp>, VersionsError> {
-    let Some(mut app) = bucket.active().await?.map(|version| version.app) else { return Ok(None) };
-    let deployment = &mut app.deployment;
+pub(crate) async fn active(bucket: &Bucket) -> Result<Option<Version>, VersionsError> {
+    let Some(mut version) = bucket.active().await? else { return Ok(None) };
+    let deployment = &mut version.app.deployment;
     if !deployment.unclaimed.is_empty() && bucket.claims(deployment.version).await?.is_done {
         deployment.unclaimed.clear();
     }
-    Ok(Some(app))
+    Ok(Some(version))
 }

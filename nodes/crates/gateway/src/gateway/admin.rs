@@ -295,6 +295,10 @@ pub(super) async fn forward(
     let id = audit_id(&request.uri);
     let permit =
         incoming.permit(requested.clone(), Action::Admin(right), Ids { id: Some(&id), command_id: None })?;
+
+    // A process with all roles reloads its own folder, wherever the runner is.
+    let is_own_reload = right == AdminVerb::NodeReload && permit.nodes().aggregate.name().is_none();
+    let kind = if is_own_reload { NodeKind::Aggregate } else { kind };
     let node = locate(&permit, kind, permit.tenant.as_ref().or(requested.as_ref()), &request.headers).await?;
 
     let message = operate_request(&request, permit.tenant.as_ref(), body.to_vec());

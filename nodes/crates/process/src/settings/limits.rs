@@ -158,6 +158,9 @@ impl Settings {
     /// The size of new streams with so many replicas.
     #[must_use]
     pub fn stream_capacity(&self, replicas: u8) -> StreamCapacity {
+        if self.is_dev() {
+            return StreamCapacity::DEVELOPMENT;
+        }
         StreamCapacity {
             replicas,
             events_bytes_max: self.number(Key::EventsGib).saturating_mul(GIB),

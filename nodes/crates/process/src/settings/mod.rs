@@ -54,6 +54,8 @@ use std::path::Path;
 pub struct Settings {
     node: NodeKind,
     values: BTreeMap<Key, (Value, Origin)>,
+    /// Only `dev` has them: the settings of each role, from its own environment variables.
+    of_roles: Vec<Self>,
 }
 
 /// Prints the settings without secrets.
@@ -78,7 +80,7 @@ impl Settings {
             }
         }
 
-        let mut settings = Self { node, values };
+        let mut settings = Self { node, values, of_roles: Vec::new() };
 
         // The rules between settings read their values, so they can be checked only if all values are valid.
         if diagnostics.is_empty() {

@@ -36,7 +36,28 @@ impl Settings {
         };
 
         let keys = Key::ALL.iter().copied().filter(|key| key.is_of(role));
-        Self { node: role, values: keys.map(value_of).collect_tree() }
+        let mut settings =
+            Self { node: role, values: keys.map(value_of).collect_tree(), of_roles: Vec::new() };
+        self.of_roles.iter().filter(|own| own.node == role).for_each(|own| settings.take_variables_of(own));
+        settings
+    }
+
+    /// The settings of `dev`. Its roles have the environment variables of separate nodes, and its listener those of a gateway.
+    #[must_use]
+    pub fn for_dev(mut self, of_roles: Vec<Self>) -> Self {
+        let of_gateway = of_roles.iter().filter(|own| own.node == NodeKind::Gateway);
+        of_gateway.for_each(|own| self.take_variables_of(own));
+        Self { of_roles, ..self }
+    }
+
+    #[must_use]
+    pub const fn is_dev(&self) -> bool {
+        !self.of_roles.is_empty()
+    }
+
+    fn take_variables_of(&mut self, other: &Self) {
+        let variables = other.values.iter().filter(|(_, (_, origin))| matches!(origin, Origin::Env(_)));
+        self.values.extend(variables.map(|(key, value)| (*key, value.clone())));
     }
 
     /// Sets the defaults that depend on other settings, and completes relative paths.

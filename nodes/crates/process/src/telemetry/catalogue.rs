@@ -147,6 +147,12 @@ pub const CATALOGUE: &[Metric] = &[
         "Age of the oldest erasure of an aggregate that the event stream, a sink or a mirror has not finished; 0 if there is none.",
     ),
     metric(
+        "cloudlysis_folder_refused",
+        Kind::Gauge,
+        &[],
+        "1 if the process has refused to deploy its changed folder.",
+    ),
+    metric(
         "cloudlysis_gateway_request_duration_seconds",
         Kind::Histogram,
         &["route"],

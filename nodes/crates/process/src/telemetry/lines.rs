@@ -1,12 +1,14 @@
 //! The format of log lines: text or JSON.
 
 use std::fmt::Debug;
-use tracing::Subscriber;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tracing::field::{Field, Visit};
-use tracing_subscriber::Layer;
+use tracing::{Level, Metadata, Subscriber};
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::format::{FormatFields, Writer};
+use tracing_subscriber::fmt::writer::MakeWriterExt;
 use tracing_subscriber::registry::LookupSpan;
+use tracing_subscriber::{EnvFilter, Layer};
 
 /// The format of the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
@@ -17,12 +19,20 @@ pub enum LogFormat {
     Json,
 }
 
+static IS_QUIET: AtomicBool = AtomicBool::new(false);
+
+/// While the log is quiet, it has only warnings and errors. It is never quiet if the user has chosen a filter.
+pub fn set_quiet(is_quiet: bool) {
+    IS_QUIET.store(is_quiet && std::env::var_os(EnvFilter::DEFAULT_ENV).is_none(), Ordering::Relaxed);
+}
+
 /// The layer that writes log lines to standard error.
 pub(super) fn lines<S>(format: LogFormat) -> Box<dyn Layer<S> + Send + Sync>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
 {
-    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    let is_shown = |line: &Metadata<'_>| *line.level() <= Level::WARN || !IS_QUIET.load(Ordering::Relaxed);
+    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr.with_filter(is_shown));
     match format {
         LogFormat::Text => lines.with_ansi(false).fmt_fields(Fields).boxed(),
         // The current span is enough, because our spans are never nested.

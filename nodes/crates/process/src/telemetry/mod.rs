@@ -24,7 +24,7 @@ pub mod traces;
 pub mod views;
 mod work;
 
-pub use lines::LogFormat;
+pub use lines::{LogFormat, set_quiet};
 pub use otlp::Export;
 pub(crate) use work::{commit, turn};
 pub use work::{count_attempt, outbox_dispatch, outbox_entry_finished, saga_finished};
@@ -251,6 +251,10 @@ pub(crate) fn stream_subjects(stream: &str, subjects: u64) {
 pub fn backups(age: std::time::Duration, interval: std::time::Duration) {
     gauge!("cloudlysis_backup_age_seconds").set(age.as_secs_f64());
     gauge!("cloudlysis_backup_interval_seconds").set(interval.as_secs_f64());
+}
+
+pub fn folder_refused(is_refused: bool) {
+    gauge!("cloudlysis_folder_refused").set(f64::from(is_refused));
 }
 
 pub(crate) fn stream_available(stream: &str, is_available: bool) {

@@ -24,12 +24,11 @@ pub fn sink(common: &Common, store: HeedStore) -> Result<Node, ServeError> {
     let sink = Arc::new(Sink::new(&options));
     let directory = store.directory().to_owned();
     let store_id = store.store_id().to_owned();
-    let (node, queries) =
+    let (node, queries, mut app) =
         observed_projection(common, store, Some(sink.observer()), Some(sink.erased()), own_part)?;
     let source = Source { shared: queries.shared(), erased: queries.erased(), directory };
 
     // Changes that were not written are no loss: writers that start compare each table with its view.
-    let mut app = node.local_node.as_ref().expect("a projection node is a peer").current.subscribe();
     let writing = Arc::clone(&sink);
     let broker = common.broker.clone();
     let settings = common.settings.clone();

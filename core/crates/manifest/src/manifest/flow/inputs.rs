@@ -133,10 +133,15 @@ impl App {
         both.map(|owner| Owner::clone(owner)).collect_tree()
     }
 
-    /// Whether a program of this view names this field of its rows.
+    /// Whether a field of a view is more than a constant, and the next version has not removed it.
     #[must_use]
-    pub fn view_writes(&self, view: &Name, field: &str) -> bool {
-        self.today.flow.written_fields(&Place::Of(Subject::Row(view.clone()))).contains(field)
+    pub fn keeps_computed_field(&self, next: &Self, view: &Name, field: &str) -> bool {
+        let row = &Place::Of(Subject::Row(view.clone()));
+        let [before, after] = [self, next].map(|app| app.today.flow.written_fields(row).contains(field));
+        let writers = self.today.flow.writers(row, Some(field), Reach::SharedFields);
+        let is_constant =
+            writers.iter().filter(|edge| edge.place.is_none()).all(|edge| edge.inputs.is_empty());
+        !is_constant && (after || !before)
     }
 
     #[must_use]

@@ -24,7 +24,7 @@ pub(super) async fn reload(
     reloader: &Reloader,
     request: wire::ReloadRequest,
 ) -> Result<wire::ReloadResponse, AdminError> {
-    let ReloadReport { changed, elsewhere, drained } = reloader.reload(request.deadline_ms).await?;
+    let ReloadReport { changed, elsewhere, drained, .. } = reloader.reload(request.deadline_ms).await?;
     Ok(wire::ReloadResponse {
         changed: changed.into_iter().map(change).collect(),
         elsewhere: elsewhere.into_iter().map(change).collect(),

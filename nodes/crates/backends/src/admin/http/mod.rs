@@ -127,6 +127,7 @@ use super::dlq::DeadLetterReader;
 use super::drain::Process;
 use super::events::Events;
 use super::redrive::Redrive;
+use super::reload::Reloader;
 use crate::projection::ViewsHandle;
 use crate::versions::Versions;
 use axum::extract::DefaultBodyLimit;
@@ -187,6 +188,11 @@ pub fn dead_letters(node: &str, dead_letters: DeadLetterReader) -> Router {
 pub fn redrive(node: &str, redrive: Redrive) -> Router {
     let handlers = Handlers { node, redrive: Some(redrive), ..Handlers::default() };
     handlers.router().layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
+}
+
+/// The route that reloads a process.
+pub fn reload(reloader: Reloader) -> Router {
+    Handlers { reloader: Some(reloader), ..Handlers::default() }.router()
 }
 
 /// The routes of a runner.

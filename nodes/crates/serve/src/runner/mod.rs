@@ -7,11 +7,18 @@
 //!
 //! With a placement, it only has the partition of its settings. While there is only one partition, every runner follows it.
 
-use super::manifests::Manifests;
-use super::replica::{Ended, Partition};
-use super::{Process, application, attach, check_streams};
-use crate::cli::NodeFlags;
-use crate::verbs::{VerbError, installation};
+pub mod attach;
+mod manifests;
+mod replica;
+mod splitting;
+
+pub use replica::follow;
+
+use crate::partitions::Partitions;
+use crate::process::Process;
+use crate::routing;
+use crate::stopped::Stopped;
+use crate::{ServeError, address, streams};
 use axum::Router;
 use cloudlysis_backends::admin::drain::{self, Drainable};
 use cloudlysis_backends::admin::reload::Reloaders;
@@ -28,22 +35,19 @@ use cloudlysis_core::{CollectTree, Mono};
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::journal::{Journal, partition_of};
 use cloudlysis_io_nats::store::HeedStore;
+use cloudlysis_process::erasure;
 use cloudlysis_process::partition::Stop;
 use cloudlysis_process::probes::{self, Probes};
 use cloudlysis_process::random::unique_id;
-use cloudlysis_process::settings::{Key, Settings};
+use cloudlysis_process::settings::Key;
 use cloudlysis_process::status::Status;
-use cloudlysis_process::{erasure, server};
-use cloudlysis_serve::partitions::Partitions;
-use cloudlysis_serve::stopped::Stopped;
-use cloudlysis_serve::{node_store, routing};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use manifests::Manifests;
+use replica::{Ended, Partition};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::net::SocketAddr;
-use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -58,18 +62,18 @@ const PROBE_EVERY: Duration = Duration::from_secs(2);
 const WITHOUT_COMMANDS_MAX: Duration = Duration::from_secs(5);
 
 /// What all partitions of the process share. They run in one task.
-pub(super) struct Runner<'f> {
-    pub(super) process: Process<'f>,
+pub(crate) struct Runner {
+    pub(crate) process: Process,
     /// Its address as operators know it.
-    pub(super) name: String,
-    pub(super) manifests: Manifests<'f>,
-    pub(super) commands: Commands,
-    pub(super) partitions: Partitions,
-    pub(super) reloaders: Reloaders,
-    pub(super) probes: Probes,
+    pub(crate) name: String,
+    manifests: Manifests,
+    pub(crate) commands: Commands,
+    pub(crate) partitions: Partitions,
+    pub(crate) reloaders: Reloaders,
+    pub(crate) probes: Probes,
     /// Drains all partitions, after a signal or through `drain`.
-    pub(super) stop: Stop,
-    pub(super) drain: drain::Process,
+    pub(crate) stop: Stop,
+    pub(crate) drain: drain::Process,
     /// The journal of the partition in the settings.
     journal: Journal,
     id: ProcessId,
@@ -80,10 +84,10 @@ pub(super) struct Runner<'f> {
 }
 
 /// Where the commands of sagas go.
-pub(super) struct Commands {
-    pub(super) gateway: Upstream,
+pub(crate) struct Commands {
+    pub(crate) gateway: Upstream,
     /// The status of the aggregate node, if it is in this process.
-    pub(super) node: Option<watch::Receiver<Status>>,
+    pub(crate) node: Option<watch::Receiver<Status>>,
 }
 
 impl Commands {
@@ -95,49 +99,8 @@ impl Commands {
     }
 }
 
-pub(super) async fn serve(settings: Settings, flags: &NodeFlags, gateway: Upstream) -> Result<(), VerbError> {
-    let versions = application::load(flags, &settings)?;
-    let stores = attach::open_stores(&settings, &versions.latest())?;
-    let (process, mut signals) = Process::start(settings, flags, versions).await?;
-
-    let (stop_server, server_stops) = watch::channel(false);
-    let partitions = Partitions::new(process.settings.clone());
-    let data = Path::new(process.settings.text(Key::Data));
-    let parts = process.parts_of_probes(&[], data, server_stops.clone());
-    let named = partitions.clone();
-    let probes = process.versions.add_findings(probes_with(parts, &partitions));
-    let probes = probes.start_sampling_as(move || named.name());
-
-    let manifests = Manifests::new(&process, partitions.clone());
-    let runner = Runner::new(process, manifests, partitions, probes, Commands { gateway, node: None });
-    let server = runner.process.serve(runner.routes(), server_stops)?;
-    runner.process.announce(&runner.app());
-
-    // After `node drain` the process stays until the signal.
-    let signal = async {
-        signals.requested().await;
-        runner.begin_drain();
-        Ok(())
-    };
-    let stopped = tokio::try_join!(runner.run(stores), signal);
-
-    stop_server.send_replace(true);
-    server::finish(server).await;
-    Ok(stopped?.0.done()?)
-}
-
-pub(super) fn machine_name() -> Option<String> {
-    Some(std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?.trim().to_owned())
-}
-
-/// The address of a runner as operators know it.
-pub(super) fn name_of(address: SocketAddr) -> String {
-    let machine = machine_name().filter(|_| address.ip().is_unspecified());
-    machine.map_or_else(|| address.to_string(), |machine| format!("{machine}:{}", address.port()))
-}
-
 /// The probes of a process that also has these partitions.
-pub(super) fn probes_with(mut parts: probes::Parts, partitions: &Partitions) -> Probes {
+pub(crate) fn probes_with(mut parts: probes::Parts, partitions: &Partitions) -> Probes {
     let [for_info, for_findings, for_metrics] = [(); 3].map(|()| partitions.clone());
     let of_process = parts.info;
     parts.info = Arc::new(move || {
@@ -152,14 +115,8 @@ pub(super) fn probes_with(mut parts: probes::Parts, partitions: &Partitions) -> 
         .with_metrics_filter(move |line| for_metrics.is_current(line))
 }
 
-impl<'f> Runner<'f> {
-    pub(super) fn new(
-        process: Process<'f>,
-        manifests: Manifests<'f>,
-        partitions: Partitions,
-        probes: Probes,
-        commands: Commands,
-    ) -> Self {
+impl Runner {
+    pub(crate) fn new(process: Process, partitions: Partitions, probes: Probes, commands: Commands) -> Self {
         let id = ProcessId(unique_id());
         let name = process.settings.journal_in_stream().expect("its journals are in streams");
         let stop = Stop::default();
@@ -170,15 +127,15 @@ impl<'f> Runner<'f> {
         };
 
         Self {
-            name: name_of(process.address),
+            name: address::name_of(process.address),
             journal: Journal::new(process.broker.clone(), name),
             erased: erasure::follow_bucket(&process.broker),
             reloaders: Reloaders::default(),
             members: Members::new(id).into(),
             clock: Clock::default(),
             cannot_work: Cell::new(false),
+            manifests: Manifests::new(&process, partitions.clone()),
             process,
-            manifests,
             probes,
             commands,
             partitions,
@@ -188,17 +145,17 @@ impl<'f> Runner<'f> {
         }
     }
 
-    pub(super) fn routes(&self) -> Router {
+    pub(crate) fn routes(&self) -> Router {
         let Process { versions, guard, .. } = &self.process;
         routing::router(self.partitions.clone(), &self.probes, versions.clone(), self.drain.clone(), guard)
     }
 
-    pub(super) fn app(&self) -> Arc<App> {
+    pub(crate) fn app(&self) -> Arc<App> {
         self.manifests.own()
     }
 
     /// The erased tenants that were read last. The node of a partition learns of later ones itself.
-    pub(super) async fn erased(&self) -> Erased {
+    pub(crate) async fn erased(&self) -> Erased {
         let known = self.erased.borrow().clone();
         match known {
             Some(erased) => erased,
@@ -210,16 +167,16 @@ impl<'f> Runner<'f> {
         self.clock.now().mono
     }
 
-    pub(super) fn has_standby(&self, partition: u32) -> bool {
+    pub(crate) fn has_standby(&self, partition: u32) -> bool {
         self.members.borrow().has_standby(self.now(), partition)
     }
 
-    pub(super) fn begin_drain(&self) {
+    pub(crate) fn begin_drain(&self) {
         self.stop.request(Instant::now() + self.drain.deadline);
     }
 
     /// Runs the partitions until all have drained. If one fails, the others are drained.
-    pub(super) async fn run(&self, stores: BTreeMap<u32, HeedStore>) -> Result<Stopped, VerbError> {
+    pub(crate) async fn run(&self, stores: BTreeMap<u32, HeedStore>) -> Result<Stopped, ServeError> {
         let mut running = FuturesUnordered::new();
         let mut results = Vec::new();
         let work = async {
@@ -243,7 +200,7 @@ impl<'f> Runner<'f> {
                 }
             }
         };
-        let failure: Option<Result<Infallible, VerbError>> = tokio::select! {
+        let failure: Option<Result<Infallible, ServeError>> = tokio::select! {
             biased;
             _ = self.stop.requested() => None,
             failure = work => Some(failure),
@@ -265,10 +222,9 @@ impl<'f> Runner<'f> {
         Ok(stopped)
     }
 
-    /// Waits for the streams and the layout. Returns the partitions that `--adopt` begins again, because only their consumers are left.
-    async fn prepare(&self, stores: &BTreeMap<u32, HeedStore>) -> Result<BTreeSet<u32>, VerbError> {
-        let Process { settings, broker, versions, .. } = &self.process;
-        check_streams(broker, versions, settings, stores.values().any(node_store::has_checkpoints)).await?;
+    /// Reads the layout. Returns the partitions that `--adopt` begins again, because only their consumers are left.
+    async fn prepare(&self, stores: &BTreeMap<u32, HeedStore>) -> Result<BTreeSet<u32>, ServeError> {
+        let Process { settings, broker, .. } = &self.process;
         if !settings.shares_partitions() {
             return Ok(BTreeSet::new());
         }
@@ -281,7 +237,7 @@ impl<'f> Runner<'f> {
             return Ok(BTreeSet::new());
         }
 
-        let consumers = installation::consumers(broker).await?;
+        let consumers = streams::consumers(broker).await?;
         let of_runners = consumers.iter().filter(|consumer| !ConsumerRole::Projection.is_of(&consumer.name));
         Ok(of_runners.filter_map(|consumer| Some(ConsumerName::node_of(&consumer.name)?.0)).collect_tree())
     }

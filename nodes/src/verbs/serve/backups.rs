@@ -9,9 +9,9 @@ use crate::verbs::VerbError;
 use crate::verbs::backup::{is_complete, origin};
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::task;
-use cloudlysis_process::probes::Findings;
 use cloudlysis_process::settings::{Key, Settings};
 use cloudlysis_process::telemetry;
+use cloudlysis_serve::process::Serving;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use jiff::{SignedDuration, Timestamp};
@@ -45,38 +45,29 @@ const VARIABLES: [(Key, &str); 11] = [
     (Key::AdminToken, "CLOUDLYSIS_TOKEN"),
 ];
 
-/// Makes backups until it is dropped.
-pub(super) struct Schedule {
-    tasks: Vec<JoinHandle<()>>,
-    warning: watch::Receiver<Option<String>>,
+fn folder_of(settings: &Settings) -> Option<&Path> {
+    Key::BackupTo.is_of(settings.node()).then(|| settings.file(Key::BackupTo))?
 }
 
+pub(super) fn create_folder(settings: &Settings) -> Result<(), VerbError> {
+    let Some(folder) = folder_of(settings) else { return Ok(()) };
+    fs::create_dir_all(folder)
+        .map_err(|error| VerbError::Argument(format!("`backup.to`: {}: {error}", folder.display())))
+}
+
+/// Makes backups until it is dropped.
+pub(super) struct Schedule([JoinHandle<()>; 2]);
+
 impl Schedule {
-    /// `url` is the address of this process.
-    pub(super) fn start(settings: &Settings, url: &str) -> Result<Self, VerbError> {
-        let (failure, warning) = watch::channel(None);
-        let Some(folder) = settings.file(Key::BackupTo) else {
-            return Ok(Self { tasks: Vec::new(), warning });
-        };
-        fs::create_dir_all(folder)
-            .map_err(|error| VerbError::Argument(format!("`backup.to`: {}: {error}", folder.display())))?;
-
-        let backups = Backups { folder: folder.to_owned(), settings: settings.clone(), url: url.to_owned() };
-        Ok(Self {
-            tasks: vec![task::spawn(backups.clone().report_age()), task::spawn(backups.make(failure))],
-            warning,
-        })
-    }
-
-    pub(super) fn findings(&self) -> impl Fn() -> Findings + Send + Sync + use<> {
-        let warning = self.warning.clone();
-        move || Findings { not_ready: Vec::new(), warnings: Vec::from_iter(warning.borrow().clone()) }
+    pub(super) fn start(Serving { settings, advertised, warning, .. }: Serving) -> Option<Self> {
+        let backups = Backups { folder: folder_of(&settings)?.to_owned(), settings, url: advertised };
+        Some(Self([task::spawn(backups.clone().report_age()), task::spawn(backups.make(warning))]))
     }
 }
 
 impl Drop for Schedule {
     fn drop(&mut self) {
-        self.tasks.iter().for_each(JoinHandle::abort);
+        self.0.iter().for_each(JoinHandle::abort);
     }
 }
 

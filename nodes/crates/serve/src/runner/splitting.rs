@@ -1,7 +1,7 @@
 //! Carries out the steps of the [`Splitter`] of a partition, with the broker and the journal.
 
-use super::runners::Runner;
-use crate::verbs::VerbError;
+use super::Runner;
+use crate::ServeError;
 use cloudlysis_core::partitions::{Request, SplitStep, Splitter, divide};
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_io_nats::store::{HeedStore, Snapshots};
@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 /// The pause after a request that the broker has not stored.
 const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(10);
 
-pub(super) struct Splitting<'r> {
-    runner: &'r Runner<'r>,
+pub(crate) struct Splitting<'r> {
+    runner: &'r Runner,
     replica: &'r Replica,
     snapshots: Snapshots,
     splitter: Splitter,
@@ -22,22 +22,22 @@ pub(super) struct Splitting<'r> {
 }
 
 impl<'r> Splitting<'r> {
-    pub(super) fn new(
-        runner: &'r Runner<'r>,
+    pub(crate) fn new(
+        runner: &'r Runner,
         replica: &'r Replica,
         store: &HeedStore,
         tenants: Tenants,
-    ) -> Result<Self, VerbError> {
+    ) -> Result<Self, ServeError> {
         let snapshots = store.snapshots();
         let partition = replica.journal().name().partition;
         let splitter = snapshots.read(|txn| Splitter::recover(partition, tenants, txn)).flatten();
-        let splitter = splitter.map_err(|error| VerbError::Halted(error.to_string()))?;
+        let splitter = splitter.map_err(|error| ServeError::Halted(error.to_string()))?;
 
         Ok(Self { runner, replica, snapshots, splitter, request_at: Instant::now() })
     }
 
     /// Ends the last split, and requests the next one that the setting `partitions` needs.
-    pub(super) async fn continue_requests(&mut self) {
+    pub(crate) async fn continue_requests(&mut self) {
         let partitions = self.runner.process.settings.count(Key::Partitions);
         match self.splitter.next(&self.runner.partitions.layout(), partitions) {
             Some(SplitStep::End) => self.replica.end_split(),
@@ -57,7 +57,7 @@ impl<'r> Splitting<'r> {
     }
 
     /// Whether the partition can be split now. Then its next drain ends with that split.
-    pub(super) async fn is_due(&self) -> bool {
+    pub(crate) async fn is_due(&self) -> bool {
         let is_followed = |child| self.replica.can_split() && self.runner.has_standby(child);
         let Some(child) = self.splitter.due(&self.runner.partitions.layout(), is_followed) else {
             return false;

@@ -2,8 +2,9 @@
 //!
 //! The store moves to a folder of its own, so that no runner with a local journal starts on it.
 
-use super::{STREAMS_PAUSE, check_empty_runner};
-use crate::verbs::{VerbError, installation};
+use crate::ServeError;
+use crate::node_store::{self, STREAM_SUFFIX};
+use crate::streams::{self, STREAMS_PAUSE, check_empty_runner};
 use cloudlysis_core::journal::attach::{self, Attach, Beginning, Found};
 use cloudlysis_core::journal::position::Position;
 use cloudlysis_core::manifest::App;
@@ -20,18 +21,17 @@ use cloudlysis_process::placement::PartitionTenants;
 use cloudlysis_process::replica::Start;
 use cloudlysis_process::settings::{Key, Settings};
 use cloudlysis_process::status::Status;
-use cloudlysis_serve::node_store::{self, STREAM_SUFFIX};
 use std::collections::BTreeMap;
 use std::path::Path;
 use tokio::sync::watch;
 
-pub(super) struct Attachment<'a> {
-    pub(super) settings: &'a Settings,
-    pub(super) app: &'a App,
-    pub(super) broker: &'a JetStreamClient,
-    pub(super) journal: &'a Journal,
+pub(crate) struct Attachment<'a> {
+    pub(crate) settings: &'a Settings,
+    pub(crate) app: &'a App,
+    pub(crate) broker: &'a JetStreamClient,
+    pub(crate) journal: &'a Journal,
     /// Gets the reason for which the runner waits.
-    pub(super) status: &'a watch::Sender<Status>,
+    pub(crate) status: &'a watch::Sender<Status>,
 }
 
 enum Decision {
@@ -40,7 +40,7 @@ enum Decision {
 }
 
 /// Opens the stores that the data directory has for the partitions of this runner.
-pub(super) fn open_stores(settings: &Settings, app: &App) -> Result<BTreeMap<u32, HeedStore>, VerbError> {
+pub(crate) fn open_stores(settings: &Settings, app: &App) -> Result<BTreeMap<u32, HeedStore>, ServeError> {
     let data = Path::new(settings.text(Key::Data));
     let is_stored = |number: &u32| {
         let local = settings.store_name_in(*number);
@@ -59,31 +59,31 @@ pub(super) fn open_stores(settings: &Settings, app: &App) -> Result<BTreeMap<u32
 }
 
 /// Opens the store of a replica. That is the store of a local journal until it is attached.
-pub(super) fn open_store(settings: &Settings, app: &App) -> Result<HeedStore, VerbError> {
+pub(crate) fn open_store(settings: &Settings, app: &App) -> Result<HeedStore, ServeError> {
     let data = Path::new(settings.text(Key::Data));
     let local = settings.store_name();
     let of_stream = format!("{local}{STREAM_SUFFIX}");
 
     match (data.join(&local).exists(), data.join(&of_stream).exists()) {
-        (true, true) => Err(VerbError::Conflict(format!(
+        (true, true) => Err(ServeError::Conflict(format!(
             "{} has both `{local}` and `{of_stream}`: move `{of_stream}` away if you have restored a backup, or else `{local}`",
             data.display()
         ))),
-        (true, false) => super::open_store(settings, app, &local),
-        (false, _) => super::open_store(settings, app, &of_stream),
+        (true, false) => node_store::open_named(settings, app, &local),
+        (false, _) => node_store::open_named(settings, app, &of_stream),
     }
 }
 
 impl Attachment<'_> {
     /// Waits until the store can follow or begin the journal.
-    pub(super) async fn attach(&self, mut store: HeedStore) -> Result<(HeedStore, Start), VerbError> {
+    pub(crate) async fn attach(&self, mut store: HeedStore) -> Result<(HeedStore, Start), ServeError> {
         loop {
             let reason = match self.decide(&mut store).await {
                 Ok(Decision::Start(start)) => return Ok((self.move_store(store)?, start)),
                 Ok(Decision::Wait(reason)) => reason,
                 Err(
-                    VerbError::Journal(JournalError::NoResponse)
-                    | VerbError::Erasure(ErasureError::NoResponse),
+                    ServeError::Journal(JournalError::NoResponse)
+                    | ServeError::Erasure(ErasureError::NoResponse),
                 ) => JournalError::NoResponse.to_string(),
                 Err(error) => return Err(error),
             };
@@ -97,7 +97,7 @@ impl Attachment<'_> {
         }
     }
 
-    async fn decide(&self, store: &mut HeedStore) -> Result<Decision, VerbError> {
+    async fn decide(&self, store: &mut HeedStore) -> Result<Decision, ServeError> {
         let name = self.journal.name();
         let position = read_position(store)?;
         let has_work = node_store::has_checkpoints(store);
@@ -113,7 +113,7 @@ impl Attachment<'_> {
                 return Ok(Decision::Start(Start::Follow { journal: journal.to_owned(), confirmed: None }));
             }
             Attach::Conflict => {
-                return Err(VerbError::Conflict(format!(
+                return Err(ServeError::Conflict(format!(
                     "journal {name} exists, and {} has the work of another runner or of a backup: move this folder away to \
                      follow the journal, or see docs/operations/recovery.md to begin a new journal from it",
                     store.directory().display()
@@ -146,8 +146,8 @@ impl Attachment<'_> {
     }
 
     /// Gives an empty store the tenants that the lost one had after its splits. Returns `false` if these are unknown.
-    async fn adopt_tenants(&self, store: &mut HeedStore) -> Result<bool, VerbError> {
-        match installation::tenants_of(&installation::consumers(self.broker).await?, self.journal.name()) {
+    async fn adopt_tenants(&self, store: &mut HeedStore) -> Result<bool, ServeError> {
+        match streams::tenants_of(&streams::consumers(self.broker).await?, self.journal.name()) {
             None | Some(Tenants::All) => Ok(self.settings.partition() == 0),
             Some(tenants) => {
                 write(store, |batch| Share { tenants, has_foreign_rows: false }.stage(batch)).map(|()| true)
@@ -156,14 +156,13 @@ impl Attachment<'_> {
     }
 
     /// A lost journal is never begun again from a store that lacks the work of the partition.
-    async fn why_not_begin(&self, store_id: &str, has_work: bool) -> Result<Option<String>, VerbError> {
+    async fn why_not_begin(&self, store_id: &str, has_work: bool) -> Result<Option<String>, ServeError> {
         if self.settings.is_on(Key::Adopt) {
             return Ok(None);
         }
 
-        let consumers = installation::consumers(self.broker).await?;
-        let mut own =
-            consumers.iter().filter(|consumer| installation::is_of(self.journal.name(), &consumer.name));
+        let consumers = streams::consumers(self.broker).await?;
+        let mut own = consumers.iter().filter(|consumer| streams::is_of(self.journal.name(), &consumer.name));
         let beginning = Beginning {
             has_work,
             has_other_store: own.any(|consumer| {
@@ -188,13 +187,13 @@ impl Attachment<'_> {
     }
 
     /// A journal has as many replicas as the events.
-    async fn replicas(&self) -> Result<u8, VerbError> {
+    async fn replicas(&self) -> Result<u8, ServeError> {
         let events =
             cloudlysis_io_nats::streams::describe(self.broker, ConsumerRole::SagaEvents.stream()).await;
         Ok(events.ok().flatten().ok_or(JournalError::NoResponse)?.config.num_replicas)
     }
 
-    fn move_store(&self, store: HeedStore) -> Result<HeedStore, VerbError> {
+    fn move_store(&self, store: HeedStore) -> Result<HeedStore, ServeError> {
         let name = format!("{}{STREAM_SUFFIX}", self.settings.store_name());
         let target = store.directory().with_file_name(&name);
         if store.directory() == target {
@@ -203,22 +202,19 @@ impl Attachment<'_> {
 
         node_store::rename(store, &target)?;
         tracing::info!(directory = %target.display(), "the store has moved");
-        super::open_store(self.settings, self.app, &name)
+        node_store::open_named(self.settings, self.app, &name)
     }
 }
 
-pub(in crate::verbs) fn read_position(store: &mut HeedStore) -> Result<Option<Position>, VerbError> {
+pub fn read_position(store: &mut HeedStore) -> Result<Option<Position>, ServeError> {
     let position = store.begin().map_err(Into::into).and_then(|txn| Position::read(&txn));
-    position.map_err(|halt| VerbError::Halted(halt.to_string()))
+    position.map_err(|halt| ServeError::Halted(halt.to_string()))
 }
 
-pub(in crate::verbs) fn write(
-    store: &mut HeedStore,
-    stage: impl FnOnce(&mut WriteBatch),
-) -> Result<(), VerbError> {
+pub fn write(store: &mut HeedStore, stage: impl FnOnce(&mut WriteBatch)) -> Result<(), ServeError> {
     let mut batch = WriteBatch::default();
     stage(&mut batch);
 
     let written = store.begin().and_then(|mut txn| txn.apply(&batch).and_then(|()| txn.commit()));
-    written.map_err(|error| VerbError::Halted(error.to_string()))
+    written.map_err(|error| ServeError::Halted(error.to_string()))
 }

@@ -1,25 +1,24 @@
 //! The address at which the other processes reach this one.
 
-use super::super::runners::name_of;
-use crate::verbs::VerbError;
+use crate::ServeError;
 use cloudlysis_io_nats::{servers, task};
 use cloudlysis_process::settings::{Key, Settings};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 
-pub(super) fn check(settings: &Settings) -> Result<(), VerbError> {
+pub(crate) fn check(settings: &Settings) -> Result<(), ServeError> {
     if settings.list(Key::Advertise).count() > 1 {
-        return Err(VerbError::Argument("`advertise` must be one address".to_owned()));
+        return Err(ServeError::Argument("`advertise` must be one address".to_owned()));
     }
 
     let has_tls = settings.file(Key::TlsCertFile).is_some();
     if has_tls && settings.can_have_peers() && settings.file(Key::UpstreamCaFile).is_none() {
         let advice = "with TLS, the processes need `upstream.ca_file` to verify each other";
-        return Err(VerbError::Argument(advice.to_owned()));
+        return Err(ServeError::Argument(advice.to_owned()));
     }
     Ok(())
 }
 
-pub(super) async fn advertised(settings: &Settings, mut listening: SocketAddr) -> String {
+pub(crate) async fn advertised(settings: &Settings, mut listening: SocketAddr) -> String {
     if let Some(url) = settings.list(Key::Advertise).next() {
         return url.to_owned();
     }
@@ -48,4 +47,14 @@ fn own_address_towards(servers: &[(String, u16)], listening: IpAddr) -> Option<I
         socket.connect(server).ok()?;
         Some(socket.local_addr().ok()?.ip().to_canonical())
     })
+}
+
+pub(crate) fn machine_name() -> Option<String> {
+    Some(std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?.trim().to_owned())
+}
+
+/// The address of a process as operators know it.
+pub(crate) fn name_of(address: SocketAddr) -> String {
+    let machine = machine_name().filter(|_| address.ip().is_unspecified());
+    machine.map_or_else(|| address.to_string(), |machine| format!("{machine}:{}", address.port()))
 }

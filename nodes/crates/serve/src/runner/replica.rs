@@ -9,12 +9,14 @@
 //!
 //! A takeover is like a start: it reads the manifests and the placement again.
 
+use super::Runner;
 use super::attach::{self, Attachment};
-use super::process::backup_routes;
-use super::read_tenants;
-use super::runners::Runner;
 use super::splitting::Splitting;
-use crate::verbs::VerbError;
+use crate::ServeError;
+use crate::node::{self, Common, Node, Reloading};
+use crate::partitions::Owned;
+use crate::stopped::Stopped;
+use crate::streams::read_tenants;
 use axum::Router;
 use cloudlysis_backends::runner::Watcher;
 use cloudlysis_core::drain::Report;
@@ -28,9 +30,6 @@ use cloudlysis_process::placement::PartitionTenants;
 use cloudlysis_process::replica::{Claimed, Handback, Replica, Start};
 use cloudlysis_process::settings::{Key, Settings};
 use cloudlysis_process::status::Status;
-use cloudlysis_serve::node::{self, Common, Node};
-use cloudlysis_serve::partitions::Owned;
-use cloudlysis_serve::stopped::Stopped;
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -42,9 +41,9 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 
 /// How a partition has ended in this process.
 #[derive(Default)]
-pub(super) struct Ended {
-    pub(super) stopped: Stopped,
-    pub(super) report: Option<Report>,
+pub(crate) struct Ended {
+    pub(crate) stopped: Stopped,
+    pub(crate) report: Option<Report>,
 }
 
 enum AfterOwning {
@@ -52,8 +51,8 @@ enum AfterOwning {
     Ended(Ended),
 }
 
-pub(super) struct Partition<'r> {
-    runner: &'r Runner<'r>,
+pub(crate) struct Partition<'r> {
+    runner: &'r Runner,
     settings: Settings,
     replica: Replica,
     /// Gets the status until it is claimed.
@@ -62,7 +61,7 @@ pub(super) struct Partition<'r> {
 
 impl<'r> Partition<'r> {
     /// Adds a partition to the runner.
-    pub(super) fn new(runner: &'r Runner<'r>, number: u32) -> Self {
+    pub(crate) fn new(runner: &'r Runner, number: u32) -> Self {
         let settings = runner.process.settings.in_partition(number);
         let name = settings.journal_in_stream().expect("all partitions have the same kind of journal");
         let limits = Limits { confirm_ms: settings.number(Key::ConsumerConfirmMs), ..Limits::DEFAULT };
@@ -75,7 +74,7 @@ impl<'r> Partition<'r> {
     }
 
     /// Runs until the process drains, or no longer needs the store. `store` is `None` if it does not exist yet.
-    pub(super) async fn run(self, store: Option<HeedStore>) -> Result<Ended, VerbError> {
+    pub(crate) async fn run(self, store: Option<HeedStore>) -> Result<Ended, ServeError> {
         let stop = &self.runner.stop;
         let (mut store, mut start) = tokio::select! {
             attached = self.attach(store) => attached?,
@@ -101,7 +100,7 @@ impl<'r> Partition<'r> {
         }
     }
 
-    async fn attach(&self, store: Option<HeedStore>) -> Result<(HeedStore, Start), VerbError> {
+    async fn attach(&self, store: Option<HeedStore>) -> Result<(HeedStore, Start), ServeError> {
         let Self { runner, settings, replica, status } = self;
         let app = &runner.app();
         let store = store.map_or_else(|| attach::open_store(settings, app), Ok)?;
@@ -111,15 +110,15 @@ impl<'r> Partition<'r> {
     }
 
     /// Follows the journal until this runner has claimed it. Returns `None` if the replica is retired first.
-    async fn follow(&self, store: HeedStore, start: Start) -> Result<Option<Claimed>, VerbError> {
-        match crate::verbs::partition::follow(&self.replica, store, start, self.status.clone()).await {
+    async fn follow(&self, store: HeedStore, start: Start) -> Result<Option<Claimed>, ServeError> {
+        match follow(&self.replica, store, start, self.status.clone()).await {
             Err(_) if self.replica.is_retired() => Ok(None),
             claimed => claimed.map(Some),
         }
     }
 
     /// Runs the node until the process drains, or this runner is no longer the owner.
-    async fn own(&self, claimed: Claimed) -> Result<AfterOwning, VerbError> {
+    async fn own(&self, claimed: Claimed) -> Result<AfterOwning, ServeError> {
         let Runner { process, stop, commands, partitions, reloaders, .. } = self.runner;
         let Claimed { store, ownership, handback } = claimed;
         let (placed, erased) = tokio::select! {
@@ -129,13 +128,13 @@ impl<'r> Partition<'r> {
 
         let app = self.runner.manifests.for_takeover(&store).await?;
         placed.set_count(partitions.numbers().len());
-        let common = process.common(&app, placed, erased);
-        let read = Some(self.runner.manifests.reader());
-        let common =
-            Common { read, reloaders: reloaders.clone(), ..common.with_settings(self.settings.clone()) };
+        let mut common = process.common(self.settings.clone(), app, placed, erased);
+        if let Reloading::Runner(_, of_partitions) = &mut common.reloading {
+            of_partitions.clone_from(reloaders);
+        }
         let splitting =
             Splitting::new(self.runner, &self.replica, &store, common.placed.tenants().borrow().clone())?;
-        let backup = backup_routes(&common, &store);
+        let backup = node::backup_routes(&common, &store);
         let journal = partition::Journal::Stream(Box::new(ownership));
         let node = node::runner_with(&common, store, journal, commands.gateway.clone(), Watcher::default())?;
 
@@ -164,7 +163,7 @@ impl<'r> Partition<'r> {
         Ok(after)
     }
 
-    async fn read_tenants(&self, store: &HeedStore) -> Result<(PartitionTenants, Erased), VerbError> {
+    async fn read_tenants(&self, store: &HeedStore) -> Result<(PartitionTenants, Erased), ServeError> {
         let placed = read_tenants(&self.runner.process.broker, &self.settings, store).await?;
         Ok((placed, self.runner.erased().await))
     }
@@ -172,7 +171,10 @@ impl<'r> Partition<'r> {
     fn routes(&self, common: &Common, node: &Node, backup: Router) -> Router {
         let Runner { process, probes, drain, .. } = self.runner;
         let admin = node::admin_router_in(drain.clone(), common, &[node], probes, probes.draining());
-        process.guard.around(admin.merge(backup)).merge(process.protect(node.services.clone()))
+        process
+            .guard
+            .around(admin.merge(backup))
+            .merge(process.protect(&self.settings, node.services.clone()))
     }
 
     /// Drains the node for a handover or a split. Then its partition hands the store back.
@@ -204,10 +206,26 @@ impl Drop for Partition<'_> {
     }
 }
 
-async fn remove_store(directory: PathBuf) -> Result<Ended, VerbError> {
+/// Follows a journal until it is claimed. `status` must keep a receiver.
+pub async fn follow(
+    replica: &Replica,
+    store: HeedStore,
+    start: Start,
+    status: watch::Sender<Status>,
+) -> Result<Claimed, ServeError> {
+    let thread = replica.follow(store, start, status);
+    let thread = thread.map_err(|source| ServeError::System { what: "the thread of a standby", source })?;
+    thread
+        .join()
+        .await
+        .flatten()
+        .ok_or_else(|| ServeError::Halted("the thread of the standby has ended".to_owned()))
+}
+
+async fn remove_store(directory: PathBuf) -> Result<Ended, ServeError> {
     tracing::info!(directory = %directory.display(), "enough other runners have this partition: removing its store");
     let removed =
         task::blocking(|| std::fs::remove_dir_all(directory)).await.map_err(std::io::Error::other).flatten();
-    removed.map_err(|source| VerbError::System { what: "removing the store of a standby", source })?;
+    removed.map_err(|source| ServeError::System { what: "removing the store of a standby", source })?;
     Ok(Ended::default())
 }
