@@ -44,7 +44,7 @@ EXPOSE 8080
 HEALTHCHECK --interval=10s --timeout=5s --start-period=2m CMD ["cloudlysis", "health"]
 ENTRYPOINT ["cloudlysis"]
 
-# The example starts with its folder. With `--app NAME` and `cloudlysis deploy`, an application needs no image.
+# The example with its folder, for separate nodes. With `--app NAME` and `cloudlysis deploy`, an application needs no image.
 FROM cloudlysis AS shop
 COPY --chmod=755 examples/shop /app
 

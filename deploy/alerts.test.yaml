@@ -18,6 +18,7 @@ tests:
       - { series: 'cloudlysis_checkpoint_sequence', values: 0+9x60 }
       - { series: 'cloudlysis_deadletter_keys', values: 0x60 }
       - { series: 'cloudlysis_stream_subjects', values: 3000000x60 }
+      - { series: 'cloudlysis_folder_refused', values: 0x60 }
       - { series: 'cloudlysis_backup_age_seconds', values: 84000+60x60 }
       - { series: 'cloudlysis_backup_interval_seconds', values: 86400x60 }
       - { series: 'cloudlysis_deferred_messages', values: 0x30 9x29 }
@@ -304,6 +305,11 @@ tests:
           - { labels: '{alertname="CloudlysisBackupOld", severity="critical"}', value: 1 }
           - { labels: '{alertname="CloudlysisManySubjects", severity="warning"}', value: 1 }
           - { labels: '{alertname="CloudlysisMirrorDiffers", severity="critical"}', value: 1 }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_folder_refused', values: 1x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisFolderRefused", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
   - interval: 1m
     input_series:
       - { series: 'cloudlysis_jobs_queued', values: 5x60 }

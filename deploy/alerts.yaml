@@ -268,6 +268,13 @@ groups:
         annotations:
           summary: "A scheduled backup is missing. The log of the process says why."
           dashboard: /d/cloudlysis?viewPanel=1
+      - alert: CloudlysisFolderRefused
+        expr: cloudlysis_folder_refused == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A changed folder is not deployed, and the earlier version goes on. `cloudlysis doctor` says why."
+          dashboard: /d/cloudlysis?viewPanel=1
       - alert: CloudlysisViewBehind
         expr: cloudlysis_view_lag_seconds > 60
         for: 5m

@@ -10,15 +10,12 @@ x-hardened: &hardened
 
 # Compose does not build it, because builds of several services with one tag can conflict.
 x-image: &image
-  image: ${APP_IMAGE:-cloudlysis-shop}
+  image: ${APP_IMAGE:-cloudlysis}
 
 services:
   cloudlysis:
     <<: [*hardened, *image]
-    command: serve all --config /run/node/cloudlysis.toml --backup-to /backup
-    environment:
-      CLOUDLYSIS_VARS__SERVICES: http://services:7070
-      CLOUDLYSIS_VARS__SERVICES_HOST: services:7070
+    command: serve all --config /run/node/cloudlysis.toml --app shop --backup-to /backup
     # Compose then stops the services only after the drain.
     depends_on: [services]
     # Longer than any drain.
@@ -52,6 +49,17 @@ services:
     volumes: ["backup:/backup"]
     secrets: [admin-token]
 
+  # Deploys the folder of the application: docker compose run --rm deploy
+  deploy:
+    <<: [*hardened, *image]
+    profiles: [tools]
+    restart: "no"
+    healthcheck: { disable: true }
+    network_mode: service:cloudlysis
+    command: deploy /app --token-file /run/secrets/deployer.key --var services=http://services:7070 --var services_host=services:7070
+    volumes: ["${APP_DIR:-../examples/shop}:/app:ro"]
+    secrets: [deployer.key]
+
   prometheus:
     <<: *hardened
     profiles: [observe]
@@ -82,4 +90,5 @@ volumes: { data: {}, backup: {}, services: {}, prometheus: {}, grafana: {} }
 
 secrets:
   admin-token: { file: secrets/node/admin-token }
+  deployer.key: { file: secrets/keys/deployer.key }
   monitor.key: { file: secrets/keys/monitor.key }

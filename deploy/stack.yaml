@@ -1,6 +1,6 @@
 # The example shop on Docker Swarm: three NATS servers, and three equal processes. See README.md.
 #
-# A volume stays on its machine. So each NATS server is bound to a label of one machine. The volumes of the processes are caches.
+# A volume stays on its machine. So each NATS server is bound to a label of one machine. A process can build its volume again from NATS.
 version: "3.8"
 
 x-hardened: &hardened
@@ -48,11 +48,9 @@ services:
 
   cloudlysis:
     <<: *hardened
-    image: ${APP_IMAGE:?the image of the application}
-    command: serve all --config /run/secrets/cloudlysis.toml --secrets-dir /run/secrets --backup-to /backup
+    image: ${APP_IMAGE:?the image of Cloudlysis}
+    command: serve all --config /run/secrets/cloudlysis.toml --app shop --secrets-dir /run/secrets --backup-to /backup
     environment:
-      CLOUDLYSIS_VARS__SERVICES: http://services:7070
-      CLOUDLYSIS_VARS__SERVICES_HOST: services:7070
       SERVE_DRAIN_DEADLINE_MS: 15000
     healthcheck: { test: [CMD, cloudlysis, health], interval: 5s, timeout: 5s, start_period: 2m }
     # Put a proxy with TLS in front of this port.

@@ -1,7 +1,8 @@
 # The values from which shop.yaml is made:
 #
 #   helm template shop chart --values shop-values.yaml > shop.yaml
-vars: { services: "http://services:7070", services_host: "services:7070" }
+app: shop
+image: { repository: cloudlysis }
 all: { replicas: 3 }
 extraObjects:
   # The services of the example. They keep their ledger only while the pod exists.
@@ -16,7 +17,7 @@ extraObjects:
           securityContext: { runAsNonRoot: true, fsGroup: 65532, seccompProfile: { type: RuntimeDefault } }
           containers:
             - name: services
-              image: "{{ .Values.image.repository }}-services:{{ .Values.image.tag }}"
+              image: "{{ .Values.image.repository }}-shop-services:{{ .Values.image.tag }}"
               securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
               volumeMounts: [{ name: data, mountPath: /data }]
           volumes: [{ name: data, emptyDir: {} }]

@@ -122,10 +122,11 @@ spec:
               app.kubernetes.io/component: all
       containers:
         - name: all
-          image: "cloudlysis-shop:0.4.0"
+          image: "cloudlysis:0.4.0"
           args:
             - serve
             - all
+            - "--app=shop"
             - --config=/etc/cloudlysis/cloudlysis.toml
             - --admin-token-file=/etc/cloudlysis/admin-token
             - --set=drain_deadline_ms=15000
@@ -135,8 +136,6 @@ spec:
             - "--replicas=3"
             - "--events-gib=16"
             - "--workflow-gib=4"
-            - "--var=services=http://services:7070"
-            - "--var=services_host=services:7070"
           ports: [{ name: http, containerPort: 8080 }]
           # /health fails for problems that a restart does not repair, so liveness only needs an answer.
           startupProbe: { exec: { command: [cloudlysis, health] }, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 150 }

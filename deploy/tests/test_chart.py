@@ -120,6 +120,16 @@ class Chart(unittest.TestCase):
         selector = json.loads(self.kubectl("get", "service", "equal", "--output=json"))["spec"]["selector"]
         self.await_pods("equal", 3, *[f"{name}={value}" for name, value in selector.items()])
 
+    def test_the_secret_chooses_the_installation_unless_the_values_do(self) -> None:
+        for release, file, options, expected in [
+            ("of-setup", "cloudlysis.toml", [], "all"),
+            ("of-script", "runner.toml", [], "gateway"),
+            ("chosen", "cloudlysis.toml", ["--set=all.replicas=0"], "gateway"),
+        ]:
+            self.kubectl("create", "secret", "generic", release, f"--from-literal={file}=")
+            self.deploy(release, f"--set=secret={release}", *options)
+            self.assertEqual({"all", "gateway"} & self.containers(release).keys(), {expected})
+
     def test_a_long_name_is_kept_if_it_works(self) -> None:
         release = "b" * 40
         projection = f"{release}-projection-0"

@@ -78,6 +78,32 @@ def chart(deploy):
     require("--app=shop" in (folder / "large.yaml").read_text(), "the nodes do not get `app`")
 
 
+def chart_of_setup(deploy):
+    """The chart with the values of `setup` has each Secret and each key that its objects name."""
+    written = deploy / "setup/kubernetes"
+    options = ["--values", written / "values.yaml", "--set=podMonitor=true"]
+    rendered = run("helm", "template", "shop", deploy / "kubernetes/chart", *options)
+    (written / "rendered.yaml").write_text(rendered)
+    run("kubernetes-validate", "--strict", written / "rendered.yaml", written / "secrets.yaml")
+
+    secrets = yaml.safe_load_all((written / "secrets.yaml").read_text())
+    keys = {secret["metadata"]["name"]: secret.get("stringData", {}) for secret in secrets}
+    objects = {entry["kind"]: entry["spec"] for entry in yaml.safe_load_all(rendered) if entry}
+    pod = objects["StatefulSet"]["template"]["spec"]
+    require(pod["containers"][0]["args"][:3] == ["serve", "all", "--app=shop"], "the pods do not wait for `deploy`")
+
+    for secret in [volume["secret"] for volume in pod["volumes"]]:
+        require(secret["secretName"] in keys, f"there is no Secret {secret['secretName']}")
+        for item in secret.get("items", []):
+            on_machines = deploy / "setup/node" / item["path"]
+            require(on_machines.is_file(), f"`setup` writes no {item['path']}")
+            require(keys[secret["secretName"]].get(item["key"]) == on_machines.read_text(), f"the Secret lacks {item['key']}")
+
+    credentials = objects["PodMonitor"]["podMetricsEndpoints"][0]["authorization"]["credentials"]
+    of_monitor = (deploy / "setup/keys/monitor.key").read_text().strip()
+    require(keys[credentials["name"]].get(credentials["key"]) == of_monitor, "Prometheus lacks its key")
+
+
 def alerts(deploy):
     run("promtool", "check", "rules", deploy / "alerts.yaml")
     run("promtool", "test", "rules", deploy / "alerts.test.yaml")
@@ -141,6 +167,11 @@ CHECKS = {
         ("kubernetes/shop-values.yaml", "7070", "7071"),
         ("kubernetes/shop-values.yaml", "all: { replicas: 3 }", "runner: { replicas: 3 }"),
         ("kubernetes/shop-values.yaml", "extraObjects:", "aggregate: { settings: { consumer: { batch: 1 } } }\nextraObjects:"),
+    ],
+    chart_of_setup: [
+        ("setup/kubernetes/values.yaml", "effectSecrets: cloudlysis-effects", "effectSecrets: other"),
+        ("kubernetes/chart/templates/nodes.yaml", "key: prometheus.key", "key: monitor.key"),
+        ("kubernetes/chart/templates/_node.tpl", '"admin-token")', '"token")'),
     ],
     alerts: [
         ("alerts.yaml", "halted == 1", "halted == 2"),

@@ -15,11 +15,14 @@ from containers import Container, Network
 from project import DEPLOY, Failed, bind_mounts, eventually, require, run, setup, ship_an_order
 
 CLIENT = ["--token-file", "/run/secrets/client.key", "--tenant"]
+VARIABLES = ["services=http://services:7070", "services_host=services:7070"]
 NODES = ["gateway", "runner", "projection", "aggregate"]
 
 
 def stage_of(image):
-    return "nats" if image.startswith("nats:") else "shop-services" if "services" in image.lower() else "shop"
+    if image.startswith("nats:"):
+        return "nats"
+    return "shop-services" if "services" in image.lower() else "shop" if "shop" in image else "cloudlysis"
 
 
 def with_replicas(container, count):
@@ -143,6 +146,8 @@ class Stacks(unittest.TestCase):
 
         with self.network(containers) as network:
             tools = self.start(network)
+            variables = [f"--var={variable}" for variable in VARIABLES]
+            eventually(lambda: tools("deploy", "/app", "--token-file=/keys/deployer.key", *variables))
             ship_an_order(with_keys_of_roles(tools), "o-1", "--tenant", "acme")
             eventually(lambda: require(tools("node", "ls").count(" ready") == 3, "a process is missing"))
             network.kill("nats-2", process)
@@ -168,6 +173,7 @@ class Stacks(unittest.TestCase):
         }
         values = ["--values", DEPLOY / "kubernetes/shop-values.yaml"]
         separate = "--set=all.replicas=0,runner.journal=stream,runner.replicas=2,runner.partitions=2"
+        separate += ",app=,image.repository=cloudlysis-shop," + ",".join(f"vars.{variable}" for variable in VARIABLES)
         manifests = run("helm", "template", "shop", DEPLOY / "kubernetes/chart", *values, separate)
         pods = pods_of(manifests, self.deploy / "secrets", self.deploy / "secrets/grants")
         compose["tools"].environment["CLOUDLYSIS_NODE"] = "http://shop:8080"

@@ -570,7 +570,7 @@ pub enum NodeVerb {
         #[arg(long)]
         deadline_ms: Option<u64>,
     },
-    /// Reload the manifests of a runner, of `dev`, or of `serve all` with the built-in server.
+    /// Read the folder again: `dev` and `serve all` deploy it, and a separate runner replaces its own manifests.
     ///
     /// If the new manifests cannot be used, the node continues with the old ones, and the response says why.
     Reload {

@@ -4,7 +4,7 @@ image: { repository: cloudlysis-shop, tag: "0.4.0", digest: "", pullSecrets: [] 
 # The name of the application, if the image has no folder. The nodes then wait for `cloudlysis deploy`, and take no `vars`.
 app: ""
 
-# The Secret with the folder `node` of `cloudlysis setup`. For separate nodes: with the files of deploy/make-secrets.
+# The Secret with the folder `node` of `cloudlysis setup`, which also writes values for this chart. For separate nodes: with the files of deploy/make-secrets.
 secret: cloudlysis
 # Optional: a Secret with the secrets of effects.
 effectSecrets: ""
@@ -14,9 +14,10 @@ webhookSecrets: ""
 # The variables of app.yaml.
 vars: {}
 
-# The processes of `serve all`. With no replicas, the chart installs the separate nodes below instead.
+# The processes of `serve all`. With `replicas: 0`, the chart installs the separate nodes below instead.
 all:
-  replicas: 0
+  # By default there are three, if the Secret is that of `setup`. `helm template` cannot read it, so set this for it.
+  # replicas: 3
   partitions: 1
   journalGib: 4
   storage: 20Gi
@@ -70,7 +71,7 @@ runner:
 nodeSelector: {}
 tolerations: []
 
-# For the Prometheus Operator.
+# For the Prometheus Operator. It uses `prometheus.key` of the Secret, which `setup` writes if a role has `node.metrics`.
 podMonitor: false
 
 # More objects, such as an Ingress.

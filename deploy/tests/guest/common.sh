@@ -16,9 +16,8 @@ eventually() {
 
 build_images() {
     step images
-    for target in shop shop-services; do
-        docker build --quiet -f deploy/Dockerfile --build-arg PROGRAMS=prebuilt --target $target -t cloudlysis-$target .
-    done
+    docker build --quiet -f deploy/Dockerfile --build-arg PROGRAMS=prebuilt -t cloudlysis .
+    docker build --quiet -f deploy/Dockerfile --build-arg PROGRAMS=prebuilt --target shop-services -t cloudlysis-shop-services .
 
     mkdir -p /tmp/image/bin /tmp/image/tmp
     for name in wget tar; do cp /usr/bin/busybox /tmp/image/bin/$name; done
@@ -27,9 +26,9 @@ build_images() {
     tar -c -C /tmp/image . | docker import --change 'ENV PATH=/bin' --change 'ENTRYPOINT ["nats-server"]' - nats-stand-in
 }
 
-# Copies the folder deploy to the disk of the guest, and enters it. A health check costs seconds there.
+# Copies the files to the disk of the guest, and enters the folder deploy. A health check costs seconds there.
 enter_deploy() {
-    rm -rf /srv/deploy && cp -r deploy /srv && cd /srv/deploy
+    rm -rf /srv/deploy /srv/examples && cp -r deploy examples /srv && chmod -R a+rX /srv/examples && cd /srv/deploy
     sed -i -e 's/interval: [0-9]*s/interval: 25s/' -e 's/timeout: 5s/timeout: 90s/' -e 's/image: nats:.*/image: nats-stand-in/' ./*.yaml
 }
 

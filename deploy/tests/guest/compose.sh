@@ -1,14 +1,15 @@
 #!/bin/sh
-# compose.yaml as the manual says: an order, a stop under load, an update, a backup and a restore.
+# compose.yaml as the manual says: a deployment, an order, a stop under load, an update, a backup and a restore.
 # shellcheck source=/dev/null
 . deploy/tests/guest/common.sh
 build_images
 enter_deploy
 trap 'docker compose logs --tail 40; docker compose down --volumes' EXIT
 
-docker run --rm --user "$(id -u)" -v "$PWD:/out" cloudlysis-shop setup --to /out/secrets
+docker run --rm --user "$(id -u)" -v "$PWD/../examples/shop:/app:ro" -v "$PWD:/out" cloudlysis setup --to /out/secrets
 chmod -R a+rX secrets/node secrets/keys
 docker compose up --wait
+docker compose run --rm -T deploy
 eventually add_stock
 ship o-1
 docker compose run --rm -T tools doctor
@@ -19,12 +20,12 @@ docker compose stop
 [ "$(docker inspect --format '{{.State.ExitCode}}' shop-cloudlysis-1)" = 0 ]
 
 step an update
-docker tag cloudlysis-shop cloudlysis-shop:next
-APP_IMAGE=cloudlysis-shop:next docker compose up --wait
+docker tag cloudlysis cloudlysis:next
+APP_IMAGE=cloudlysis:next docker compose up --wait
 for order in $(seq 2 12); do eventually is_shipped "o-$order"; done
 
 step a backup, and a restore on new volumes
-APP_IMAGE=cloudlysis-shop:next docker compose run --rm -T tools backup --to /backup/1 --token-file /run/secrets/admin-token --node http://127.0.0.1:8080
+APP_IMAGE=cloudlysis:next docker compose run --rm -T tools backup --to /backup/1 --token-file /run/secrets/admin-token --node http://127.0.0.1:8080
 docker run --rm -v shop_backup:/backup alpine tar -c -C /backup 1 >1.tar
 docker compose down --volumes
 docker volume rm --force shop_backup

@@ -12,8 +12,10 @@ sed -i -e 's/placement: { max_replicas_per_node: 1 }/placement: {}/' -e 's|\["da
 docker swarm init --advertise-addr 192.0.2.1 >/dev/null
 docker node update --label-add cloudlysis.nats-1=true --label-add cloudlysis.nats-2=true --label-add cloudlysis.nats-3=true guest
 
-export APP_IMAGE=cloudlysis-shop SERVICES_IMAGE=cloudlysis-shop-services
-docker run --rm --user "$(id -u)" -v "$PWD:/out" $APP_IMAGE setup --to /out/secrets --machines nats-1,nats-2,nats-3
+export APP_IMAGE=cloudlysis SERVICES_IMAGE=cloudlysis-shop-services
+docker run --rm --user "$(id -u)" -v "$PWD/../examples/shop:/app:ro" -v "$PWD:/out" $APP_IMAGE setup --to /out/secrets --machines nats-1,nats-2,nats-3
 docker stack deploy --resolve-image never --compose-file stack.yaml cloudlysis
+eventually docker run --rm --network cloudlysis_nodes -v "$PWD/../examples/shop:/app:ro" -e CLOUDLYSIS_TOKEN="$(cat secrets/keys/deployer.key)" \
+    $APP_IMAGE deploy /app --node http://cloudlysis:8080 --var services=http://services:7070 --var services_host=services:7070
 eventually add_stock
 ship o-1

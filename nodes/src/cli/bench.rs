@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
 pub enum Bench {
-    /// Measure the embedded broker, and optionally a real nats-server.
+    /// Measure the built-in server, and optionally a real nats-server.
     Broker(BenchBrokerArguments),
     /// Measure sagas from the first command to the end.
     Saga(BenchSagaArguments),
@@ -19,7 +19,7 @@ pub enum Bench {
     View(BenchViewArguments),
     /// Count the allocations, syncs and stored bytes of a command, a saga, an event of a view and a query.
     Cost {
-        /// Three NATS servers without platform streams, in place of the embedded broker. The journal is then in a stream.
+        /// Three NATS servers without platform streams, in place of the built-in server. The journal is then in a stream.
         #[arg(long, value_name = "URL")]
         cluster: Option<Address>,
         /// Print JSON.
@@ -50,9 +50,9 @@ pub enum BenchJournal {
 /// What acknowledged messages survive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Durability {
-    /// Acknowledged messages survive a power loss: the embedded broker syncs before it acknowledges.
+    /// Acknowledged messages survive a power loss: the built-in server syncs before it acknowledges.
     PowerLoss,
-    /// Acknowledged messages survive a crash of the process: the embedded broker syncs every two minutes.
+    /// Acknowledged messages survive a crash of the process: the built-in server syncs every two minutes.
     ProcessCrash,
 }
 
@@ -72,7 +72,7 @@ pub struct BenchSagaArguments {
     pub broker: Address,
     #[command(flatten)]
     pub access: BrokerAccess,
-    /// Durability of the embedded broker.
+    /// Durability of the built-in server.
     ///
     /// The stores of the nodes always survive a power loss.
     #[arg(long, value_enum, default_value = "power-loss")]
@@ -105,7 +105,7 @@ pub struct BenchSagaArguments {
 
 #[derive(Debug, Args)]
 pub struct BenchBrokerArguments {
-    /// Executable of a real nats-server, to compare the embedded broker with.
+    /// Executable of a real nats-server, to compare the built-in server with.
     #[arg(long, env = "CLOUDLYSIS_NATS_SERVER")]
     pub nats_server: Option<PathBuf>,
     /// Duration of each measurement, in milliseconds.

@@ -18,7 +18,7 @@ pub struct DevArguments {
     pub broker: Option<Address>,
     #[command(flatten)]
     pub access: BrokerAccess,
-    /// Address of the embedded broker; if the port is in use, the next free one is used.
+    /// Address of the built-in server; if the port is in use, the next free one is used.
     #[arg(
         long,
         default_value = "127.0.0.1:4222",
@@ -26,7 +26,7 @@ pub struct DevArguments {
         conflicts_with = "broker"
     )]
     pub broker_listen: SocketAddr,
-    /// How often the embedded broker syncs to disk: `always` (before each acknowledgement) or an interval such as `2m`.
+    /// How often the built-in server syncs to disk: `always` (before each acknowledgement) or an interval such as `2m`.
     #[arg(long, default_value = "2m", value_parser = parse_sync, env = "CLOUDLYSIS_BROKER_SYNC")]
     pub broker_sync: SyncPolicy,
     /// Data directory of the nodes.

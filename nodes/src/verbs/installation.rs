@@ -77,6 +77,13 @@ impl NodeInfo {
         self.settings["node"] == "all"
     }
 
+    /// Whether it is a process of `serve all` that was given no broker.
+    pub(super) fn has_built_in_server(&self) -> bool {
+        let mut all = self.settings["settings"].as_array().into_iter().flatten();
+        self.has_all_roles()
+            && all.any(|setting| setting["name"] == "broker" && setting["origin"] == "default")
+    }
+
     /// The fingerprints of the manifests of its runner.
     pub(super) fn runner_manifests(&self) -> BTreeSet<&str> {
         let stores = self.partitions.iter().chain(self.nodes.get("runner"));

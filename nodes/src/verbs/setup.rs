@@ -3,11 +3,14 @@
 //! ```text
 //! node/            for each machine: cloudlysis.toml, admin-token, grants.yaml, and secrets/ for effects and webhooks
 //! nats/NAME.conf   for the NATS server of one machine; only with several machines
+//! kubernetes/      the Secrets and the values for the Helm chart; only with several machines
 //! keys/ROLE.key    an API key for each role of the application, and one for deployments
 //! operator.env     the variables of the command line
 //! ```
 //!
 //! Only the owner can read the files. It never writes into an existing folder, because an installation may use its secrets.
+
+mod kubernetes;
 
 use super::{VerbError, print};
 use crate::cli::SetupArguments;
@@ -45,6 +48,10 @@ pub(super) fn run(arguments: &SetupArguments) -> Result<(), VerbError> {
         "operator.env".to_owned(),
         format!("CLOUDLYSIS_TOKEN={operator_key}\nCLOUDLYSIS_BROKER={}\n", broker.of_operator),
     ));
+
+    if !machines.is_empty() {
+        kubernetes::add_files(&app.name, machines.len(), &mut files);
+    }
 
     write(to, &files).map_err(|error| {
         if error.kind() == io::ErrorKind::AlreadyExists {
@@ -102,12 +109,20 @@ fn add_keys(app: &App, operator: &Name, files: &mut Files) -> String {
     let mut digests = "keys:\n".to_owned();
     let mut operator_key = String::new();
 
+    // Prometheus gets the role that allows the least beside the metrics.
+    let monitors =
+        app.roles.iter().filter(|(_, role)| role.admin_verbs().any(|verb| verb == AdminVerb::NodeMetrics));
+    let monitor = monitors.min_by_key(|(_, role)| role.admin_verbs().count()).map(|(name, _)| name);
+
     let deployer = Name::parse(DEPLOYER_ROLE).expect("a name");
     for role in app.roles.keys().filter(|role| **role != deployer).chain([&deployer]) {
         let (key, sha256) = new_key(role);
         grants += &format!("  - {{ key: \"{role}\", roles: [\"{role}\"], tenants: all }}\n");
         digests += &format!("  - {{ name: \"{role}\", sha256: \"{sha256}\" }}\n");
         files.push((format!("keys/{role}.key"), format!("{key}\n")));
+        if Some(role) == monitor {
+            files.push((format!("node/{}", kubernetes::MONITOR_KEY), key.clone()));
+        }
         if role == operator {
             operator_key = key;
         }
@@ -222,8 +237,20 @@ fn print_next_steps(SetupArguments { application, to, machines }: &SetupArgument
         print("Copy node/ and the machine's file in nats/ to each machine, and run there:");
         print(&format!("  nats-server --config {to}/nats/NAME.conf"));
     }
-    print(&format!("  cloudlysis serve all --app {app} --config {to}/node/cloudlysis.toml --data /data"));
+
+    // The NATS server of a machine has its store in `/data/nats`.
+    let data = match app.as_str() {
+        _ if machines.is_empty() => "/data".to_owned(),
+        "nats" => "/data/cloudlysis".to_owned(),
+        name => format!("/data/{name}"),
+    };
+    print(&format!(
+        "  cloudlysis serve all --app {app} --config {to}/node/cloudlysis.toml --data {data} --backup-to /backup"
+    ));
     print("Then deploy the application:");
     print(&format!("  cloudlysis deploy {folder} --token-file {to}/keys/{DEPLOYER_ROLE}.key"));
     print(&format!("The API keys are in {to}/keys. For the command line: set -a; . {to}/operator.env"));
+    if !machines.is_empty() {
+        print(&format!("For Kubernetes, see {to}/kubernetes/values.yaml."));
+    }
 }

@@ -1,6 +1,12 @@
 {{- $release := .Release.Name }}
 {{- $forClients := dict }}
-{{- if .Values.all.replicas }}
+{{- $replicas := .Values.all.replicas }}
+{{- if kindIs "invalid" $replicas }}
+{{- /* Each kind of installation has its own files. So earlier values, which never have this default, keep their meaning. */}}
+{{- $files := lookup "v1" "Secret" .Release.Namespace .Values.secret | dig "data" dict }}
+{{- $replicas = and (hasKey $files "cloudlysis.toml") (not (hasKey $files "runner.toml")) | ternary 3 0 }}
+{{- end }}
+{{- if $replicas }}
 {{- if .Values.webhookSecrets }}
 {{- fail "webhookSecrets: with `all`, put the keys of webhooks into the Secret of `effectSecrets`" }}
 {{- end }}
@@ -9,7 +15,7 @@
 {{- $args = concat $args (list (printf "--replicas=%d" (int .replicas)) (printf "--events-gib=%d" (int .eventsGib)) (printf "--workflow-gib=%d" (int .workflowGib))) }}
 {{- end }}
 {{- $fullName := include "cloudlysis.statefulSetName" (dict "root" $ "name" "all") }}
-{{- $forClients = dict "root" $ "kind" "all" "name" "all" "fullName" $fullName "hasData" true "replicas" .Values.all.replicas "args" $args "files" (list "grants.yaml") }}
+{{- $forClients = dict "root" $ "kind" "all" "name" "all" "fullName" $fullName "hasData" true "replicas" $replicas "args" $args "files" (list "grants.yaml") }}
 ---
 {{ include "cloudlysis.owner" $forClients }}
 {{- else }}

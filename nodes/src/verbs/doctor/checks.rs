@@ -194,7 +194,7 @@ fn streams(facts: &Facts, out: &mut Findings) {
     let journals =
         facts.broker.iter().flat_map(|broker| &broker.journals).map(|journal| &journal.info.config);
     single.extend(journals.filter(|config| config.num_replicas < 3).map(|config| config.name.as_str()));
-    if !single.is_empty() {
+    if !single.is_empty() && !facts.has_built_in_server() {
         let problem = format!(
             "fewer than 3 replicas of {}: the loss of one NATS server stops all work",
             single.join(", ")

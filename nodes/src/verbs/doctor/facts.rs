@@ -182,6 +182,11 @@ impl Facts {
         self.nodes.iter().any(|node| node.info.has_journal_in_stream())
     }
 
+    /// That server syncs each message, and no other machine can use it.
+    pub(super) fn has_built_in_server(&self) -> bool {
+        self.nodes.iter().any(|node| node.info.has_built_in_server())
+    }
+
     /// A node that runs and should read this consumer, but has halted or is not ready for another reason.
     pub(super) fn unready_node_for(&self, consumer: &str) -> Option<&Node> {
         let (partition, _) = ConsumerName::node_of(consumer)?;

@@ -13,12 +13,12 @@ const SYNC: &str = "Set `sync_interval: always` in the `jetstream` block of ever
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let mut findings = Vec::from_iter(different_manifests(facts));
     let Ok(broker) = &facts.broker else { return findings };
-    findings.extend(broker.journals.iter().flat_map(of_journal));
+    findings.extend(broker.journals.iter().flat_map(|journal| of_journal(facts, journal)));
     findings.extend(
         broker.gaps.iter().map(|gap| finding(Severity::Error, "partitions", &gap.to_string(), Gap::ADVICE)),
     );
 
-    if !broker.journals.is_empty() && facts.monitors.is_empty() {
+    if !broker.journals.is_empty() && facts.monitors.is_empty() && !facts.has_built_in_server() {
         let problem = "the servers may not sync, and then a power loss can take the end of a journal";
         findings.push(finding(
             Severity::Warning,
@@ -63,11 +63,12 @@ fn different_manifests(facts: &Facts) -> Option<Finding> {
     let fingerprints =
         |node: &Node| Vec::from_iter(node.info.runner_manifests().into_iter().map(str::to_owned));
     let problem = format!("they have different manifests: {}", disagreement(facts, fingerprints)?);
-    let advice = "Give all the same folder. Restart `serve all`, or run `cloudlysis node reload` at each runner that owns a partition.";
+    let advice =
+        "Give all the same folder, and run `cloudlysis node reload` at each runner that owns a partition.";
     Some(finding(Severity::Warning, "runners", &problem, advice))
 }
 
-fn of_journal(journal: &Listed) -> Vec<Finding> {
+fn of_journal(facts: &Facts, journal: &Listed) -> Vec<Finding> {
     let subject = format!("journal {}", journal.info.config.name);
     let with_role = |role| journal.replicas.iter().filter(move |replica| replica.role == role);
     let mut findings = Vec::new();
@@ -97,7 +98,7 @@ fn of_journal(journal: &Listed) -> Vec<Finding> {
             "no runner owns it, so its sagas stand still",
             "Start a runner, or see /ready of those that run.",
         );
-    } else if has_begun && with_role(Role::Standby).next().is_none() {
+    } else if has_begun && with_role(Role::Standby).next().is_none() && !facts.has_built_in_server() {
         add(Severity::Warning, "no standby can take over", "Start another runner with the same flags.");
     }
     findings

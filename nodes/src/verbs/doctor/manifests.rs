@@ -94,12 +94,11 @@ fn versions_of<'f>(part: &Part, nodes: &'f [Node]) -> BTreeMap<Option<&'f String
     versions
 }
 
-/// A standby has none, because it reads its folder when it takes over. Neither has a process that reloads all its nodes.
+/// A standby has none, because it reads its folder when it takes over. Neither has a process with all roles, which deploys its folder.
 fn tasks(node: &Node) -> &'static [Task] {
     let mode = node.info.nodes.get("runner").and_then(|runner| runner.mode.as_deref());
 
     match (node.info.settings["node"].as_str(), mode) {
-        (Some("all"), _) if node.info.has_journal_in_stream() => ALL_TASKS,
         (Some("gateway"), _) => &[Task::Gateway],
         (Some("aggregate"), _) => &[Task::Aggregates],
         (Some("projection" | "sink"), _) => &[Task::Views],
@@ -113,7 +112,7 @@ fn tasks(node: &Node) -> &'static [Task] {
 /// The manifests with which a node works.
 fn loaded(node: &Node) -> Option<&PartFingerprints> {
     let manifests = node.info.manifests.as_ref()?;
-    let runner = node.info.nodes.get("runner").filter(|_| !node.info.has_all_roles());
+    let runner = node.info.nodes.get("runner");
     let Some(runner) = runner else { return Some(&manifests.at_start.parts) };
 
     // A runner keeps its definitions if those of a reload mean the same, for example after a change of comments.
