@@ -18,7 +18,7 @@ use cloudlysis_process::shutdown::ShutdownSource;
 use cloudlysis_process::status::is_halt_reason;
 use cloudlysis_process::telemetry;
 use cloudlysis_serve::launch::{Development, Launch};
-use cloudlysis_serve::process::{self, Opened, Serving};
+use cloudlysis_serve::lifecycle::{self, Opened, Serving};
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
@@ -35,7 +35,7 @@ pub(super) async fn run(arguments: DevArguments) -> Result<(), VerbError> {
     restore_clock(&arguments)?;
     let development = Development { sync: arguments.broker_sync, print_findings: saved::print_findings };
     let launch = Launch { development: Some(development), ..arguments.application.launch() };
-    let mut opened = process::open(settings::load(&arguments)?, launch).await?;
+    let mut opened = lifecycle::open(settings::load(&arguments)?, launch).await?;
     print_heading(&opened, &arguments);
 
     // Effects call the services that have an address. The others are workers, which call the gateway.

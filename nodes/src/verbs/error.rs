@@ -4,7 +4,6 @@ use super::new::NewError;
 use super::request::RequestError;
 use super::simulate::SimulateError;
 use super::{backup, deploy, import};
-use cloudlysis_backends::upstream::UpstreamError;
 use cloudlysis_bench::broker::BenchError;
 use cloudlysis_bench::saga::SagaBenchError;
 use cloudlysis_core::journal::stream::JournalName;
@@ -84,7 +83,7 @@ pub enum VerbError {
     /// A data directory or a journal is not in the state that the verb needs.
     #[error("{0}")]
     Conflict(String),
-    /// The embedded broker cannot start.
+    /// The built-in server cannot start.
     #[error("{0}")]
     Broker(#[from] StartError),
     #[error("{0}")]
@@ -100,10 +99,6 @@ pub enum VerbError {
     Settings(#[from] SettingsError),
     #[error("{0}")]
     Token(#[from] TokenError),
-    #[error("{0}")]
-    Upstream(#[from] UpstreamError),
-    #[error("{0}")]
-    Tls(#[from] cloudlysis_process::tls::TlsFileError),
     /// An argument names something that cannot be used.
     #[error("{0}")]
     Argument(String),
@@ -135,7 +130,7 @@ pub enum VerbError {
     SagaBench(#[from] SagaBenchError),
     #[error("metrics: {0}")]
     Metrics(#[from] metrics_exporter_prometheus::BuildError),
-    /// A partition or the embedded broker has stopped, or a store has failed.
+    /// A partition or the built-in server has stopped, or a store has failed.
     #[error("{0}")]
     Halted(String),
     /// Some dead letters were replayed and failed again.
@@ -270,9 +265,7 @@ impl VerbError {
             | Self::Reported
             | Self::Halted(_) => exit::FAILED,
             Self::Denied => exit::DENIED,
-            Self::Upstream(_)
-            | Self::Tls(_)
-            | Self::Argument(_)
+            Self::Argument(_)
             | Self::Tests(_)
             | Self::NoTestSelected
             | Self::NotConfirmed

@@ -2,6 +2,8 @@
 
 mod folders;
 
+pub(crate) use folders::one_of_three_machines_takes_no_folder_back;
+
 use crate::backup::expect;
 use crate::failover::{IN_STREAM, stop};
 use crate::serve_all::{WITHOUT_DELAY, lines, path, ship};

@@ -55,6 +55,7 @@ tests_with_broker!(
     failover::a_takeover_uses_the_last_valid_manifests_of_its_folder,
     failover::a_lost_journal_halts_its_runners_until_it_is_reseeded,
     failover::an_erased_tenant_is_gone_from_the_journal,
+    deployments::one_of_three_machines_takes_no_folder_back,
     deployments::three_processes_take_ten_deployments_with_kills,
     deployments::separate_nodes_follow_versions_and_a_late_one_catches_up,
     deployments::a_runner_that_cannot_switch_misses_no_event_of_the_next_version,

@@ -82,8 +82,10 @@ pub(crate) async fn any_process_serves_any_request_and_the_others_take_over(worl
     assert_eq!(lines(&world, &nodes[0], &["doctor"], 1).await[0]["nodes"].as_array().map(Vec::len), Some(3));
 
     let backup = ["backup", "--to", &path(&world, "backup"), "--broker", &world.broker_url()];
-    let saved = lines(&world, &nodes[1], &backup, 5).await;
-    assert!(saved.iter().any(|part| part["name"] == "runner-p1"), "{saved:?}");
+    let saved = lines(&world, &nodes[1], &backup, 6).await;
+    for name in ["runner-p1", "KV_APPLICATION"] {
+        assert!(saved.iter().any(|part| part["name"] == name), "{saved:?}");
+    }
 
     nodes[0].kill();
     stop(&mut nodes[1]).await;
@@ -242,6 +244,8 @@ async fn the_files_of_setup_keep_out_callers_without_a_key() {
     expect(&world, &[&setup[..], &["--machines", "a,b"]].concat(), 2, "three or five").await;
     expect(&world, &setup, 0, "cloudlysis serve all").await;
     expect(&world, &setup, 4, "exists already").await;
+    let for_three = ["setup", SHOP, "--to", &path(&world, "three"), "--machines", "a,b,c"];
+    expect(&world, &for_three, 0, "--data /data/shop --backup-to /backup").await;
     let secret = |name: &str| {
         let text = std::fs::read_to_string(world.data("setup").join(name)).expect("a file");
         format!("Bearer {}", text.trim())

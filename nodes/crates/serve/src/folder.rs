@@ -14,9 +14,8 @@
 //! Limit: a folder that is older than [`EARLIER_MAX`] versions counts as new.
 
 use crate::ServeError;
-use crate::launch::{Development, secrets};
+use crate::launch::{Development, Launch, secrets};
 use crate::partitions::Partitions;
-use crate::process::Process;
 use cloudlysis_backends::admin::deployments::{Deployments, Work, of_bucket};
 use cloudlysis_backends::admin::messages::versions::{NodeVersion, NodeVersionBody};
 use cloudlysis_backends::admin::nodes::Nodes;
@@ -29,12 +28,13 @@ use cloudlysis_core::manifest::{App, StoredApp};
 use cloudlysis_core::plan::{Finding, Section, Severity};
 use cloudlysis_core::saga::DEFINITIONS_MAX;
 use cloudlysis_core::saga::queries::open_work::OpenWork;
+use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::store::HeedStore;
 use cloudlysis_io_nats::task;
 use cloudlysis_io_nats::versions::{Bucket, Origin, Version};
 use cloudlysis_process::admin_error::{AdminError, Kind};
 use cloudlysis_process::application::Source;
-use cloudlysis_process::settings::Key;
+use cloudlysis_process::settings::{Key, Settings};
 use cloudlysis_proto::node::{OperateRequest, OperateResponse};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -47,6 +47,8 @@ const EARLIER_MAX: usize = 1_000;
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// After this time without a decision, the process is ready with the active version, and goes on trying.
 const DECIDE_WITHIN: Duration = Duration::from_secs(30);
+/// A reload waits this long for a partition that has no owner, as during a start or a takeover.
+const OWNERS_WITHIN: Duration = Duration::from_secs(10);
 const PEER_WITHIN: Duration = Duration::from_secs(3);
 const OPEN_WORK_WITHIN: Duration = Duration::from_secs(60);
 
@@ -107,8 +109,14 @@ type Deployed = Option<(u32, Vec<Finding>)>;
 
 impl Folder {
     /// `runner` is the store of a runner with a local journal.
-    pub(crate) fn new(process: &Process, runner: Option<&HeedStore>) -> Self {
-        let Process { settings, launch, versions, deployments, broker, .. } = process;
+    pub(crate) fn new(
+        settings: &Settings,
+        launch: &Launch,
+        versions: &Versions,
+        deployments: &Deployments,
+        broker: &JetStreamClient,
+        runner: Option<&HeedStore>,
+    ) -> Self {
         let work = |store: &HeedStore| Work {
             versions: versions.clone(),
             snapshots: store.snapshots(),
@@ -216,7 +224,7 @@ impl Shared {
         reload::check(&self.versions, &before, &folder)?;
 
         self.versions.set_drain_deadline(deadline);
-        let deployed = self.deploy_and_report(None, &folder).await;
+        let deployed = self.deploy_within(&folder, OWNERS_WITHIN).await;
         let version = deployed.as_ref().ok().and_then(|deployed| Some(deployed.as_ref()?.0));
         let in_flight = self.versions.wait_for_switch(version.unwrap_or(0)).await;
 
@@ -274,6 +282,18 @@ impl Shared {
                 result => return result,
             }
             active = active.filter(|_| needs_no_bucket && self.versions.highest() == 0);
+        }
+    }
+
+    async fn deploy_within(&self, folder: &Arc<App>, time: Duration) -> Result<Deployed, NotDeployed> {
+        let latest = Instant::now() + time;
+        loop {
+            match self.deploy_and_report(None, folder).await {
+                Err(why_not) if why_not.can_be_retried() && Instant::now() < latest => {
+                    sleep(RETRY_AFTER).await
+                }
+                result => return result,
+            }
         }
     }
 

@@ -3,7 +3,8 @@
 //! | module | contents |
 //! |---|---|
 //! | [`launch`] | what a process gets from the command line |
-//! | [`process`] | opens the stores, checks the streams, starts the roles, and stops them in order |
+//! | [`lifecycle`] | opens the stores, checks the streams, starts the roles, and stops them in order |
+//! | `process` | what these roles share |
 //! | [`node`] | builds one role: its partition, and its services |
 //! | [`folder`] | deploys the folder of a process that has all roles |
 //! | [`runner`] | follows and owns the partitions of a runner whose journals are in streams |
@@ -20,12 +21,13 @@ pub mod folder;
 pub mod gateway;
 pub mod info;
 pub mod launch;
+pub mod lifecycle;
 pub mod listener;
 pub mod node;
 pub mod node_store;
 mod partitions;
 mod peers;
-pub mod process;
+mod process;
 mod replica_names;
 mod routing;
 pub mod runner;

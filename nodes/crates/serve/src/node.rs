@@ -1,5 +1,6 @@
 //! Builds the nodes of a process: their partitions, with store and machine, and the services that they provide.
 
+mod aggregate_parts;
 mod projection_parts;
 mod runner_parts;
 mod sink;
@@ -7,7 +8,6 @@ mod sink;
 pub(crate) use runner_parts::service_names as services_of_runner;
 pub use sink::sink;
 
-use super::node_store::seed;
 use super::stopped::Stopped;
 use crate::ServeError;
 use axum::Router;
@@ -29,7 +29,6 @@ use cloudlysis_backends::runner::{Application, OutboxHold, RunnerAdapter, Target
 use cloudlysis_backends::upstream::Upstream;
 use cloudlysis_backends::versions::{Gate, Versions};
 use cloudlysis_core::erasure::Erased;
-use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::stream::{ConsumerName, PlatformStream};
@@ -45,9 +44,9 @@ use cloudlysis_process::erasure::{ErasureParts, Erasures};
 use cloudlysis_process::partition::{self, INPUTS_MAX, Journal, Partition, Parts, Reload};
 use cloudlysis_process::placement::PartitionTenants;
 use cloudlysis_process::probes::{Findings, Info, Probes};
+use cloudlysis_process::server;
 use cloudlysis_process::settings::{Key, Settings};
 use cloudlysis_process::status::Status;
-use cloudlysis_process::{server, telemetry};
 use cloudlysis_proto::command::command_service_server::{self, CommandServiceServer};
 use cloudlysis_proto::node::DescribeResponse;
 use cloudlysis_proto::query::query_service_server::{self, QueryServiceServer};
@@ -343,7 +342,7 @@ pub fn aggregate(common: &Common, store: HeedStore) -> Result<(Node, Commands), 
         quota: Quota::default(),
     };
 
-    let config = aggregate_config(common, &store, app, erasures.erased());
+    let config = aggregate_parts::config(common, &store, app, erasures.erased());
 
     let parts = Parts {
         name: "aggregate",
@@ -366,32 +365,6 @@ pub fn aggregate(common: &Common, store: HeedStore) -> Result<(Node, Commands), 
     let deployments = http::deployments(common.deployments.clone());
     let admin = Admin { http: http::aggregates(aggregates).merge(deployments), runner: None };
     Ok((assemble(&common.settings, partition, services, admin, info), commands))
-}
-
-/// Returns the function that creates the configuration of the machine at every recovery, with the current manifests.
-fn aggregate_config(
-    common: &Common,
-    store: &HeedStore,
-    app: watch::Receiver<Arc<App>>,
-    erased: watch::Receiver<Erased>,
-) -> impl Fn() -> aggregate::Config + Send + use<> {
-    let seed = seed(store);
-    let settings = common.settings.clone();
-
-    move || {
-        let definitions = app.borrow().aggregates.clone();
-
-        // Creates the counters with the value zero. Otherwise an alert would miss the first error.
-        definitions.keys().for_each(|kind| telemetry::count_unreadable_commands(kind.as_str(), 0));
-        aggregate::Config {
-            definitions,
-            erased: erased.borrow().clone(),
-            limits: settings.aggregate_limits(),
-            gas_max: settings.number(Key::GasMax),
-            seed,
-            faults: InjectedFaults::NONE,
-        }
-    }
 }
 
 /// The projection node, and its query service for callers in this process.

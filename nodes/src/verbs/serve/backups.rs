@@ -11,7 +11,7 @@ use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::task;
 use cloudlysis_process::settings::{Key, Settings};
 use cloudlysis_process::telemetry;
-use cloudlysis_serve::process::Serving;
+use cloudlysis_serve::lifecycle::Serving;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use jiff::{SignedDuration, Timestamp};

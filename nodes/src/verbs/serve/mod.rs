@@ -10,7 +10,7 @@ use cloudlysis_gateway::gateway::console;
 use cloudlysis_io_nats::address::Address;
 use cloudlysis_process::settings::{Key, NodeKind, Settings};
 use cloudlysis_serve::launch::Launch;
-use cloudlysis_serve::process::{self, Serving};
+use cloudlysis_serve::lifecycle::{self, Serving};
 
 pub(super) async fn run(serve: Serve) -> Result<(), VerbError> {
     let (kind, flags): (_, &dyn Flags) = match &serve {
@@ -32,7 +32,7 @@ pub(super) async fn run(serve: Serve) -> Result<(), VerbError> {
     }
 
     backups::create_folder(&settings)?;
-    let opened = process::open(settings, launch).await?;
+    let opened = lifecycle::open(settings, launch).await?;
     let running = opened.run(async |serving, signals| {
         announce(&serving);
         let _backups = backups::Schedule::start(serving);

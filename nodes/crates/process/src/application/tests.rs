@@ -27,8 +27,7 @@ fn diagnostics(folder: &Path) -> (Vec<serde_json::Value>, String) {
         Err(
             other @ (ApplicationError::Io { .. }
             | ApplicationError::TooLarge { .. }
-            | ApplicationError::TooMany(_)
-            | ApplicationError::Changed(_)),
+            | ApplicationError::TooMany(_)),
         ) => panic!("{other}"),
     }
 }

@@ -3,9 +3,9 @@
 //! A restored runner takes all events before its start for those of the past. It would hold the work of an order that another
 //! process has accepted meanwhile, until an operator decides.
 
-use super::Process;
 use crate::ServeError;
 use crate::listener::Listener;
+use crate::process::Process;
 use crate::starting::Starting;
 use cloudlysis_core::wire::stream::{ConsumerRole, PlatformStream, RESTORED_METADATA};
 use cloudlysis_io_nats::client::JetStreamClient;

@@ -1,10 +1,10 @@
 //! The roles of a process: how they call each other, what the probes say about them, and the order in which they stop.
 
-use super::Process;
 use super::stores::{Stored, Stores};
 use crate::node::{self, Common, Node};
 use crate::partitions::Partitions;
 use crate::peers::Peers;
+use crate::process::Process;
 use crate::runner::{self, Runner};
 use crate::stopped::Stopped;
 use crate::{ServeError, address, gateway, info, routing};

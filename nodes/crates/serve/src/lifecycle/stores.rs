@@ -1,6 +1,6 @@
 //! The stores of the roles of a process.
 
-use super::Process;
+use crate::process::Process;
 use crate::runner::attach;
 use crate::streams::{check_empty_runner, ensure_streams, read_tenants, refuse_if_journal_exists};
 use crate::{ServeError, node_store, replica_names};

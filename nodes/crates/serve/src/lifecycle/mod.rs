@@ -19,28 +19,22 @@ mod roles;
 mod stores;
 
 use crate::folder::Folder;
-use crate::launch::{Launch, secrets};
+use crate::launch::Launch;
 use crate::listener::Listener;
-use crate::node::{Common, Reloading};
 use crate::peers::Peers;
+use crate::process::Process;
 use crate::starting::Starting;
 use crate::streams::{self, ensure_streams, watch_links};
 use crate::{ServeError, address, built_in, gateway, replica_names};
-use axum::Router;
 use cloudlysis_backends::admin::deployments::Deployments;
-use cloudlysis_backends::admin::reload::Reloaders;
-use cloudlysis_backends::runner::OutboxHold;
 use cloudlysis_backends::upstream::Upstream;
 use cloudlysis_backends::versions::Versions;
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::manifest::App;
 use cloudlysis_gateway::authentication::read_grants;
-use cloudlysis_io_nats::client::JetStreamClient;
-use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::versions::Bucket;
 use cloudlysis_nats_server::server::Running;
 use cloudlysis_nats_server::server::options::SyncPolicy;
-use cloudlysis_process::placement::PartitionTenants;
 use cloudlysis_process::probes::{Findings, Probes};
 use cloudlysis_process::random::random_hex;
 use cloudlysis_process::server::{self, ListenerAccess};
@@ -48,29 +42,11 @@ use cloudlysis_process::settings::{Key, NodeKind, Settings};
 use cloudlysis_process::shutdown::{ShutdownSource, Signals};
 use cloudlysis_process::token::Guard;
 use cloudlysis_process::{application, erasure, telemetry};
-use metrics_exporter_prometheus::PrometheusHandle;
 use roles::Roles;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use stores::Stores;
 use tokio::sync::watch;
 use tokio::time::Instant;
-
-/// What the roles of a process share.
-#[derive(Clone)]
-pub(crate) struct Process {
-    pub(crate) settings: Settings,
-    pub(crate) launch: Arc<Launch>,
-    pub(crate) versions: Versions,
-    pub(crate) deployments: Deployments,
-    /// Only a process with all roles has one.
-    pub(crate) folder: Option<Folder>,
-    pub(crate) metrics: PrometheusHandle,
-    pub(crate) broker: JetStreamClient,
-    pub(crate) guard: Guard,
-    pub(crate) address: SocketAddr,
-    has_built_in_server: bool,
-}
 
 /// A process that has its stores and its socket, and responds that it is starting.
 pub struct Opened {
@@ -122,19 +98,22 @@ pub async fn open(settings: Settings, launch: Launch) -> Result<Opened, ServeErr
 
     let machine = stores.of_role(NodeKind::Aggregate).map(|store| store.store_id().to_owned());
     let own_folder = versions.has_folder().then(|| launch.source.clone()).zip(machine);
-    let mut process = Process {
-        deployments: Deployments::new(versions.clone(), broker.clone(), own_folder),
+    let deployments = Deployments::new(versions.clone(), broker.clone(), own_folder);
+    let runner = stores.of_role(NodeKind::Runner);
+    let folder =
+        has_all_roles.then(|| Folder::new(&settings, &launch, &versions, &deployments, &broker, runner));
+    let process = Process {
         launch: Arc::new(launch),
-        folder: None,
         address: listener.address,
         has_built_in_server: server.is_some(),
         settings,
         versions,
+        deployments,
+        folder,
         metrics,
         broker,
         guard,
     };
-    process.folder = has_all_roles.then(|| Folder::new(&process, stores.of_role(NodeKind::Runner)));
 
     let starting = Starting::respond(&process, &listener)?;
     Ok(Opened { process, stores, listener, starting, commands, server, signals })
@@ -239,11 +218,11 @@ impl Opened {
 
         // The wait for the broker can be long.
         let erased = tokio::select! {
-            erased = process.prepare(&mut stores) => erased?,
+            erased = prepare(&mut process, &mut stores) => erased?,
             _ = signals.requested() => return Ok(()),
         };
 
-        let peers = process.find_peers().await?;
+        let peers = find_peers(&process).await?;
         let (drain, draining) = watch::channel(false);
         let mut roles = Roles::start(&process, stores, &erased, commands, peers.as_ref(), draining)?;
 
@@ -290,97 +269,53 @@ impl Opened {
     }
 }
 
-impl Process {
-    /// Waits for the streams, and chooses the version with which the roles start. Returns the erased tenants.
-    async fn prepare(&mut self, stores: &mut Stores) -> Result<Erased, ServeError> {
-        stores.name_mirror(self).await?;
-        self.refuse_renaming().await?;
-        ensure_streams(&self.broker, &self.versions.latest(), &self.settings, stores.has_checkpoints())
-            .await?;
-        watch_links(&self.broker, self.settings.node()).await?;
+/// Waits for the streams, and chooses the version with which the roles start. Returns the erased tenants.
+async fn prepare(process: &mut Process, stores: &mut Stores) -> Result<Erased, ServeError> {
+    stores.name_mirror(process).await?;
+    refuse_renaming(process).await?;
+    ensure_streams(&process.broker, &process.versions.latest(), &process.settings, stores.has_checkpoints())
+        .await?;
+    watch_links(&process.broker, process.settings.node()).await?;
 
-        if let Some(folder) = &self.folder {
-            folder.before_start(stores.last_application()?).await?;
-        }
-        self.versions.follow_bucket(&self.broker).await.map_err(ServeError::Conflict)?;
+    if let Some(folder) = &process.folder {
+        folder.before_start(stores.last_application()?).await?;
+    }
+    process.versions.follow_bucket(&process.broker).await.map_err(ServeError::Conflict)?;
 
-        stores.place(self).await?;
-        Ok(erasure::find(&self.broker).await)
+    stores.place(process).await?;
+    Ok(erasure::find(&process.broker).await)
+}
+
+/// The versions have the name of their application, so no node could run them after a renaming of the streams. Only a
+/// process that deploys its folder before it starts can add one with the new name.
+async fn refuse_renaming(process: &Process) -> Result<(), ServeError> {
+    let app = process.versions.latest();
+    let Some(earlier) = &app.renamed_from else { return Ok(()) };
+    process.broker.connection().established().await?;
+    let Ok(Some(active)) = Bucket(process.broker.clone()).active().await else { return Ok(()) };
+
+    let name = &app.name;
+    let is_alone = process.folder.is_some() && !process.settings.can_have_peers();
+    let is_renamed = application::load_stored(&active.app, &app.zones).is_ok_and(|own| own.name != *name);
+    if is_renamed && !(is_alone && active.origin.folder.is_some()) {
+        return Err(ServeError::Conflict(format!(
+            "a deployed application cannot be renamed: start once with `app: {earlier}` and `renamed_from: {name}`, which gives \
+             the data directory its name back"
+        )));
+    }
+    Ok(())
+}
+
+async fn find_peers(process: &Process) -> Result<Option<Arc<Peers>>, ServeError> {
+    let Process { settings, address, broker, .. } = process;
+    if settings.node() != NodeKind::All {
+        return Ok(None);
     }
 
-    /// The versions have the name of their application, so no node could run them after a renaming of the streams. Only a
-    /// process that deploys its folder before it starts can add one with the new name.
-    async fn refuse_renaming(&self) -> Result<(), ServeError> {
-        let app = self.versions.latest();
-        let Some(earlier) = &app.renamed_from else { return Ok(()) };
-        self.broker.connection().established().await?;
-        let Ok(Some(active)) = Bucket(self.broker.clone()).active().await else { return Ok(()) };
-
-        let name = &app.name;
-        let is_alone = self.folder.is_some() && !self.settings.can_have_peers();
-        let is_renamed = application::load_stored(&active.app, &app.zones).is_ok_and(|own| own.name != *name);
-        if is_renamed && !(is_alone && active.origin.folder.is_some()) {
-            return Err(ServeError::Conflict(format!(
-                "a deployed application cannot be renamed: start once with `app: {earlier}` and `renamed_from: {name}`, which gives \
-                 the data directory its name back"
-            )));
-        }
-        Ok(())
+    let url = address::advertised(settings, *address).await;
+    let peers = Peers::new(address::machine_name().unwrap_or_default(), url, settings.admin_token()?);
+    if settings.can_have_peers() {
+        peers.join(broker);
     }
-
-    async fn find_peers(&self) -> Result<Option<Arc<Peers>>, ServeError> {
-        let Self { settings, address, broker, .. } = self;
-        if settings.node() != NodeKind::All {
-            return Ok(None);
-        }
-
-        let url = address::advertised(settings, *address).await;
-        let peers = Peers::new(address::machine_name().unwrap_or_default(), url, settings.admin_token()?);
-        if settings.can_have_peers() {
-            peers.join(broker);
-        }
-        Ok(Some(peers))
-    }
-
-    /// The parts of the role with these settings.
-    pub(crate) fn common(
-        &self,
-        settings: Settings,
-        app: Arc<App>,
-        placed: PartitionTenants,
-        erased: Erased,
-    ) -> Common {
-        let is_runner = settings.node() == NodeKind::Runner;
-        Common {
-            app,
-            versions: self.versions.clone(),
-            deployments: self.deployments.clone(),
-            broker: self.broker.clone(),
-            secrets: if is_runner { secrets(&settings) } else { Secrets::new(None) },
-            reloading: match &self.folder {
-                Some(folder) => Reloading::Process(folder.reloader()),
-                None => Reloading::Runner(self.launch.source.clone(), Reloaders::default()),
-            },
-            hold: OutboxHold::default(),
-            settings,
-            placed,
-            erased,
-        }
-    }
-
-    /// The services of a role for gateways need credentials, except for programs on the same machine.
-    pub(crate) fn protect(&self, role: &Settings, services: Router) -> Router {
-        if role.is_on(Key::AllowUnauthenticated) {
-            tracing::warn!(
-                "this node accepts calls without credentials: start the gateways with --admin-token-file, then remove \
-                 --allow-unauthenticated here (docs/reference/access.md)"
-            );
-            services
-        } else if self.address.ip().is_loopback() && role.file(Key::TlsClientCaFile).is_none() {
-            // No credentials are needed here. `check_origin` refuses requests whose headers show that they are not local.
-            ListenerAccess { unauthenticated: Some(false), admin: None }.check_origin(self.address, services)
-        } else {
-            self.guard.around(services)
-        }
-    }
+    Ok(Some(peers))
 }
