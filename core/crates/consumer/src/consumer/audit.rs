@@ -108,6 +108,7 @@ impl CheckpointedConsumer {
         match compared {
             Ok(facts) => {
                 self.set_goal(start, now.mono, &facts);
+                self.end_catch_up_if_idle(start.received, &facts, cx);
                 Ok(())
             }
             Err(fence) => self.doubt(now, 1, fence, cx),

@@ -8,7 +8,7 @@
 //!
 //! When a tenant joins, none of its messages below the checkpoint were applied. So the consumer is positioned at the
 //! beginning of the stream, with filters for the joining tenants only. The filters also include the message at the
-//! checkpoint: when it is delivered, no earlier messages of these tenants are left. No counter is needed for that.
+//! checkpoint: when it is delivered, no earlier messages of these tenants are left. If that message is gone, a later one or an audit shows it.
 //!
 //! Workflow streams are always read completely, because only a checkpoint that moves with every message shows whether
 //! messages expired unread. Messages of other partitions' tenants are skipped.
@@ -396,6 +396,25 @@ impl CheckpointedConsumer {
             }
         }
         if stream_seq >= self.checkpoint.seq || self.config.faults.has(faults::CONSUMER_JOIN_TOO_SOON) {
+            self.caught_up(cx);
+        }
+    }
+
+    /// Ends a catch-up for which an audit finds nothing left. No delivery ends it if the message at the checkpoint is gone, and
+    /// the stream is idle. `received` is the number of deliveries that had arrived before the audit.
+    pub(super) fn end_catch_up_if_idle<I>(
+        &mut self,
+        received: u64,
+        facts: &StreamFacts,
+        cx: &mut Cx<'_, I, Output>,
+    ) {
+        let Some(consumer) = facts.consumer.as_ref().filter(|_| self.catch_up().is_some()) else { return };
+
+        let has_copied_all =
+            consumer.lag.is_some_and(|lag| facts.last_seq.saturating_sub(lag) >= self.checkpoint.seq);
+        let has_delivered_all =
+            consumer.pending == 0 && consumer.replicating == 0 && consumer.delivered == received;
+        if has_copied_all && has_delivered_all {
             self.caught_up(cx);
         }
     }

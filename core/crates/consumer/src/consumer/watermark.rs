@@ -120,7 +120,12 @@ impl CheckpointedConsumer {
     #[must_use]
     pub fn is_next(&self, delivery: &Delivery) -> bool {
         let Phase::Bound(bound) = &self.phase else { return false };
-        bound.generation == delivery.generation && bound.next_consumer_seq == delivery.consumer_seq
+
+        // A catch-up has narrower filters, so a delivery beyond the checkpoint may have passed messages of other tenants.
+        let only_ends_catch_up = self.catch_up().is_some() && delivery.stream_seq > self.checkpoint.seq;
+        bound.generation == delivery.generation
+            && bound.next_consumer_seq == delivery.consumer_seq
+            && !only_ends_catch_up
     }
 
     /// Records that the goal is reached, if it is. That can be seen only during the binding in which it was set.

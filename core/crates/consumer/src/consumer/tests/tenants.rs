@@ -156,6 +156,30 @@ fn a_tenant_joins_on_a_workflow_stream() {
 }
 
 #[test]
+fn a_catch_up_ends_although_the_message_at_the_checkpoint_is_gone() {
+    let command = "tenant.acme.effect.charge.c-1";
+    let mut upstream = Upstream::new();
+    upstream.store(command, Headers::default(), "x");
+    let harness = restart_with(Harness::new(of_commands(&["acme"])), of_commands(&["acme"]), &mut upstream);
+
+    upstream.expire_before(2);
+    let mut harness = restart_with(harness, of_commands(&["acme", "globex"]), &mut upstream);
+    assert!(harness.machine().0.catch_up().is_some());
+
+    // A later message must not move the watermark, because those of other subjects may come before it.
+    let mut busy = upstream.clone();
+    busy.store(command, Headers::default(), "x");
+    assert!(!harness.machine().0.is_next(&busy.serve().expect("a delivery")));
+
+    harness.now.mono = harness.now.mono.plus_ms(10);
+    let mut outputs = harness.turn([super::Input::WatermarkRequested]);
+    outputs.extend(harness.run_due_timers());
+    let audit = outputs.into_iter().find_map(|output| upstream.perform(output)).expect("an audit");
+    harness.turn([super::Input::from(audit)]);
+    assert_eq!((log(&harness), harness.machine().0.catch_up()), (vec![1], None));
+}
+
+#[test]
 fn a_placement_cannot_take_a_tenant_away() {
     let mut upstream = orders(&["acme", "globex"]);
     let harness = restart_with(Harness::new(of(&["acme", "globex"])), of(&["acme", "globex"]), &mut upstream);
