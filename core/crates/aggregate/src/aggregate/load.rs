@@ -228,7 +228,9 @@ impl Aggregate {
             }
             Position::AfterGap(gap) => record.add_gap(gap, message.seq),
             Position::Earlier => {
-                record.skip(message.seq, &decoded, is_applied(key, &decoded, applied_commands, cx.txn())?);
+                // Only nodes write claims. The original of a copy may be among those that are not read.
+                let is_copy = key.is_claim() || is_applied(key, &decoded, applied_commands, cx.txn())?;
+                record.skip(message.seq, &decoded, is_copy);
                 return Ok(Ok(()));
             }
         }

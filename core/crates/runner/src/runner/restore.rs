@@ -46,6 +46,8 @@ pub fn convert_row(
     } else if table == Table::Saga {
         if !Instance::decode(value)?.status.is_final() {
             out.put(Table::Recovery, &[RESTORED, key].concat(), b"");
+            // A schedule can start an instance before any consumer has a checkpoint.
+            mark_as_restored(events_end, out);
         }
         out.put(table, key, value);
     } else if table == Table::Effect {
@@ -63,13 +65,14 @@ pub fn convert_row(
         batch::restore_row(key, value, out)?;
     } else if table == Table::Checkpoint {
         out.put(table, key, value);
-        out.put(
-            Table::Meta,
-            keys::RESTORED,
-            &events_end.map(|end| keys::position(end).to_vec()).unwrap_or_default(),
-        );
+        mark_as_restored(events_end, out);
     } else if !is_dropped {
         out.put(table, key, value);
     }
     Ok(())
+}
+
+fn mark_as_restored(events_end: Option<u64>, out: &mut WriteBatch) {
+    let end = events_end.map(|end| keys::position(end).to_vec()).unwrap_or_default();
+    out.put(Table::Meta, keys::RESTORED, &end);
 }

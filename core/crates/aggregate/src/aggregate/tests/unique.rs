@@ -166,6 +166,11 @@ fn the_copy_of_an_earlier_claim_frees_no_value() {
         claims_in(&log).into_iter().rev().filter(|(own, _)| *own == subject).nth(1).expect("a claim");
     log.store_message(&subject, last.headers, last.payload);
     assert_eq!(submit(&mut node, &mut log, 5, email("dana", "c-5", "a")), ["5: refused email_taken"]);
+
+    // The original of the first copy is not read any more. A free value can still be claimed.
+    value_of(&mut node, &mut log, email("ben", "c-6", "c"));
+    let response = submit(&mut node, &mut log, 7, email("dana", "c-7", "a")).concat();
+    assert!(response.starts_with("7: accepted"), "{response}");
 }
 
 #[test]

@@ -204,9 +204,12 @@ impl Past {
         let has_old_work =
             instance.in_flight().any(|work| work.child.is_none()) || instance.has_old_timer(before);
         let is_behind = instance.inbox.has_current() || (has_old_work && !instance.status.is_final());
+        // A run that waits can need old responses, also for its children. It may wait behind a run whose rebuild has ended.
+        let may_have_old_run =
+            instance.inbox.next_run > 0 && instance.first_seq().is_some_and(|seq| self.is_old(seq));
 
         let row = [BEHIND, derive_hex(&[&String::from_utf8_lossy(key)]).as_bytes()].concat();
-        if is_behind && instance.rebuild.is_some() {
+        if (is_behind && instance.rebuild.is_some()) || may_have_old_run {
             cx.put(Table::Recovery, &row, key)
         } else {
             cx.delete(Table::Recovery, &row)

@@ -243,7 +243,7 @@ fn end_if_caught_up(
         return Ok(false);
     }
     if has_responses {
-        return responses::release_some(now, past, cx);
+        return responses::release_some(now, cx);
     }
 
     let removed = Table::Recovery.delete_some(b"", ROWS_MAX, cx)?

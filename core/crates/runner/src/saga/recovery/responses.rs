@@ -7,9 +7,8 @@
 //! Durable: one row in [`Table::Recovery`] for each of these responses, with the key of its instance.
 
 use super::{ROWS_MAX, Recovery};
-use crate::saga::past::Past;
 use crate::saga::store::responses::{remember, remove_one};
-use crate::saga::{Instance, Sagas, inbox, keys};
+use crate::saga::{Instance, Sagas, keys};
 use cloudlysis_delivery::effect::keys::{effect, effect_prefix, parse_effect};
 use cloudlysis_machine::wire::envelope::EffectResult;
 use cloudlysis_machine::wire::id::TenantId;
@@ -40,9 +39,8 @@ pub(crate) fn has_old_responses(tenant: &TenantId, txn: &dyn ReadTxn) -> Result<
     Table::Recovery.has_any(txn, &[PREFIX, &effect_prefix(tenant)].concat())
 }
 
-/// Removes the next of these responses from the ledger, unless their instances are open. Returns whether it did. It stops at an
-/// instance that has an old run still to come, which may need the response.
-pub(super) fn release_some(now: Now, past: &Past, cx: &mut StoreCx<'_>) -> Result<bool> {
+/// Removes the next of these responses from the ledger, unless their instances are open. Returns whether it did.
+pub(super) fn release_some(now: Now, cx: &mut StoreCx<'_>) -> Result<bool> {
     let mut has_released = false;
     for row in Table::Recovery.rows(cx.txn(), PREFIX).take(ROWS_MAX) {
         let (key, owner) = row?;
@@ -50,9 +48,6 @@ pub(super) fn release_some(now: Now, past: &Past, cx: &mut StoreCx<'_>) -> Resul
             .ok_or_else(|| Table::Recovery.corrupt("a response names no effect"))?;
 
         match Instance::read(cx.txn(), &owner)? {
-            Some(instance) if past.is_recent(now) && has_old_event(past, &owner, &instance, cx.txn())? => {
-                break;
-            }
             Some(instance) if !instance.status.is_final() => remember(&tenant, &owner, &id, cx)?,
             Some(_) | None => remove_one(&tenant, &id, cx)?,
         }
@@ -64,10 +59,4 @@ pub(super) fn release_some(now: Now, past: &Past, cx: &mut StoreCx<'_>) -> Resul
         cx.remove_copies(now);
     }
     Ok(has_released)
-}
-
-/// Whether an event that the lost runner may have read waits for this instance.
-fn has_old_event(past: &Past, key: &[u8], instance: &Instance, txn: &dyn ReadTxn) -> Result<bool> {
-    let first = inbox::read(key, &instance.inbox, 1, txn)?;
-    Ok(first.iter().any(|stored| stored.waiting.message.event_seq().is_some_and(|seq| past.is_old(seq))))
 }
