@@ -155,7 +155,7 @@ impl Reviewed<'_> {
             _ if instances == 0 || !self.stays() => None,
             HazardScope::RepeatedStart => Some(
                 finding(Severity::Warning)
-                    .with_detail("; this matters only if an open instance gets its start again"),
+                    .with_detail("; this matters only if its start event reaches an open instance again"),
             ),
             HazardScope::Possible => Some(finding(Severity::Warning)),
             HazardScope::Note => Some(Finding::note(

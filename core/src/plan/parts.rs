@@ -213,6 +213,10 @@ fn effects(active: &App, next: &App, work: &OpenWork) -> Vec<Finding> {
                 let finding = error("has `auto_migrate`, and reads the payloads of calls that wait in another way", next);
                 Some(finding.counting(*reread).with_remedy(LET_KEEP_EFFECT))
             }
+            Some(after) if after.auto_migrate && all > pinned && active.changes_with_payload(name, next) => {
+                let finding = error("has `auto_migrate`, and changes together with the payloads of calls that wait", next);
+                Some(finding.counting(all - pinned).with_remedy(LET_KEEP_EFFECT))
+            }
             Some(after) if after.hash == before.hash => None,
             Some(after) if is_job && after.worker().is_none() => {
                 Some(error("loses its `worker`, but has jobs", next))

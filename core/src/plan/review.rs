@@ -160,9 +160,9 @@ impl Reviewer<'_> {
             let name = def.effect_of(step)?;
             let (before, after) = self.active.effects.get(name).zip(self.next.effects.get(name))?;
 
-            (is_reread(def, step, self.next) && parts::begins_to_follow(before, after)).then(|| {
+            (self.active.is_reread(def, step, self.next) && parts::begins_to_follow(before, after)).then(|| {
                 let message = format!(
-                    "the effect `{name}` has `auto_migrate`, and reads the payload of `{step}` in another way"
+                    "the effect `{name}` has `auto_migrate`, and changes together with the payload of `{step}`"
                 );
                 Hazard::new(HazardScope::UntilMigrated, message).with_remedy(parts::LET_KEEP_EFFECT)
             })
@@ -301,14 +301,4 @@ fn earlier_erasures(def: &SagaDef, successor: &SagaDef) -> Vec<Hazard> {
         Hazard::new(HazardScope::OpenInstances, message).with_remedy("accept this if they may be erased")
     };
     shorter.into_iter().chain(removed).map(hazard).collect()
-}
-
-/// Whether the next application writes the payload of a step in another way, and its effect reads that in another way.
-fn is_reread(def: &SagaDef, step: &Name, next: &App) -> bool {
-    let Some(effect) = def.effect_of(step) else { return false };
-    let readers = def.pin.effects.get(effect).zip(next.effects.get(effect));
-
-    let next_writers = next.sagas.get(&def.name).and_then(|saga| saga.pin.fingerprints.steps.get(step));
-    def.pin.fingerprints.steps.get(step) != next_writers
-        && readers.is_some_and(|(own, after)| own.reading != after.reading())
 }

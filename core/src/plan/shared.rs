@@ -12,8 +12,8 @@ use crate::wire::id::Name;
 
 const NEW_FIELD: &str =
     "if its meaning changes, keep it, and put the new value into a new field; otherwise accept this";
-const RECORD_PART: &str = "if the two changes are unrelated, deploy one after the other; otherwise let the first event of the work \
-                           record which way applies, let both parts follow that, and accept this";
+const RECORD_PART: &str = "if the two changes are unrelated, deploy one after the other; otherwise add a field such as `rule: 2` \
+                           to the event that starts the work, test it in both places, and accept this";
 
 /// Such as "`cents` of the event `order.placed` is computed differently".
 pub(super) fn describe(ChangedField { subject, field, change, .. }: &ChangedField) -> String {

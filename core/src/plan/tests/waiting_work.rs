@@ -113,7 +113,12 @@ fn an_effect_with_auto_migrate_must_not_read_earlier_payloads_in_another_way() {
     assert_eq!(errors(app("9", " * 100", "")), "");
     assert_eq!(errors(app("950", "", "auto_migrate: true")), "");
     let found = errors(app("9", " * 100", "auto_migrate: true"));
-    assert!(found.contains("reads the payload of `book` in another way"), "{found}");
+    assert!(found.contains("changes together with the payload of `book`"), "{found}");
+
+    // The same expression can go to a service that expects another unit.
+    let passing_on = |sent| app(sent, ", api: v2", "auto_migrate: true");
+    assert_eq!(errors(passing_on("900")), "");
+    assert!(errors(passing_on("9")).contains("changes together with the payload of `book`"));
 
     // That also stops a folder, for an open instance and for a call that waits.
     let is_refused = |store: &MemoryStore, next: App| {
@@ -123,6 +128,7 @@ fn an_effect_with_auto_migrate_must_not_read_earlier_payloads_in_another_way() {
     for store in [with_instance_of(&active), with_call_of(&active)] {
         assert!(is_refused(&store, app("9", " * 100", "auto_migrate: true")));
         assert!(!is_refused(&store, app("9", " * 100", "")));
+        assert!(is_refused(&store, passing_on("9")));
         assert!(!is_refused(&store, app("900", " * 100", "auto_migrate: true")));
     }
     assert!(!is_refused(&MemoryStore::default(), app("9", " * 100", "auto_migrate: true")));

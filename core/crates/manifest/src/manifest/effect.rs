@@ -251,6 +251,17 @@ impl EffectDef {
         )
     }
 
+    /// Whether both build their requests with the same expressions, and send them to the same target.
+    #[must_use]
+    pub fn has_request_of(&self, other: &Self) -> bool {
+        let [own, others] = [self, other].map(|def| {
+            let assignments =
+                def.provider.templates().into_iter().flat_map(|template| template.assignments());
+            Vec::from_iter(assignments.map(|assignment| assignment.into_formula().code))
+        });
+        own == others && self.provider.target() == other.provider.target()
+    }
+
     /// The paths in the payload that its request reads, and whether each is optional.
     pub fn fields(&self) -> impl Iterator<Item = (&[String], bool)> {
         self.reads().into_iter().flat_map(Reads::in_command)

@@ -98,6 +98,46 @@ impl App {
         omitted
     }
 
+    /// Whether the next version writes the payload of a step in another way, and its effect may read that in another way. An effect
+    /// that passes a field on can give it another meaning too, for example with another URL.
+    #[must_use]
+    pub fn is_reread(&self, def: &SagaDef, step: &Name, next: &Self) -> bool {
+        let Some(effect) = def.effect_of(step) else { return false };
+        let Some((own, after)) = def.pin.effects.get(effect).zip(next.effects.get(effect)) else {
+            return false;
+        };
+
+        // The pin follows the effect already, so it does not show whether that was another one.
+        let is_active = self.sagas.get(&def.name).is_some_and(|active| active.hash == def.hash);
+        let may_be_another = !is_active || self.has_other_effect(effect, next);
+
+        let next_writers = next.sagas.get(&def.name).and_then(|saga| saga.pin.fingerprints.steps.get(step));
+        def.pin.fingerprints.steps.get(step) != next_writers
+            && (own.reading != after.reading() || (may_be_another && self.rewrites_payload(def, step, next)))
+    }
+
+    /// Whether an effect changes, and so does a field that a saga sends to it.
+    #[must_use]
+    pub fn changes_with_payload(&self, effect: &Name, next: &Self) -> bool {
+        let is_rewritten = |def: &SagaDef, step: &Name| {
+            def.effect_of(step) == Some(effect) && self.rewrites_payload(def, step, next)
+        };
+        self.has_other_effect(effect, next)
+            && self.sagas.values().any(|def| def.steps().any(|(step, _)| is_rewritten(def, step)))
+    }
+
+    fn has_other_effect(&self, effect: &Name, next: &Self) -> bool {
+        self.effects
+            .get(effect)
+            .zip(next.effects.get(effect))
+            .is_some_and(|(own, after)| !own.has_request_of(after))
+    }
+
+    fn rewrites_payload(&self, def: &SagaDef, step: &Name, next: &Self) -> bool {
+        let payload = Place::Step(def.name.clone(), step.clone());
+        !rewritten_fields([&self.today.flow.with_saga(def), &next.today.flow], &payload).is_empty()
+    }
+
     /// The steps of `def` that change together with an event which can come after its start, each with that event. The two may
     /// compute one amount side by side, which no flow shows.
     #[must_use]
