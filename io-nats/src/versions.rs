@@ -3,13 +3,15 @@
 //! ```text
 //! $KV.APPLICATION.version.<n>   files, variables, author   written once. That is the commit point of a deployment
 //! $KV.APPLICATION.folder        the same                   what the nodes ran before the first one: version 0
+//! $KV.APPLICATION.seen          a list                     the folders of the machines, each from when it first appeared there
 //! $KV.APPLICATION.claims.<n>    {"after": …, "is_done": …} how far the stored aggregates have claimed new unique values
 //! $KV.APPLICATION.forms         the index of `plan`        a cache
 //! ```
 //!
 //! The version that was written last is the active one.
 //!
-//! Limits: [`VERSION_BYTES_MAX`] for one version. The oldest versions are removed when a bucket with a size is half full.
+//! Limits: [`VERSION_BYTES_MAX`] for one version. The oldest versions are removed when a bucket with a size is half full. The list
+//! has the last [`SEEN_MAX`] folders.
 
 use crate::bucket::make_bucket;
 use crate::client::{ApiResponse, JetStreamClient, MessageSelector};
@@ -32,6 +34,8 @@ const PREFIX: &str = "$KV.APPLICATION.";
 /// It is below the largest message that a NATS server accepts by default.
 pub const VERSION_BYTES_MAX: usize = 1_000_000;
 
+pub const SEEN_MAX: usize = 2_000;
+
 /// The versions that are never removed: the active one, and the target of a rollback.
 const VERSIONS_KEPT_MIN: u64 = 2;
 
@@ -53,18 +57,17 @@ pub struct Origin {
     pub accepted: Vec<String>,
     /// The version whose files it has, if it is a rollback.
     pub rollback_to: Option<u32>,
-    /// The folder that the process had which has stored it. `None` if it had none, or is of an earlier release.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub folder: Option<FolderOrigin>,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct FolderOrigin {
+/// A folder that a machine has got.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SeenFolder {
+    /// The id of a store of that machine.
+    pub machine: String,
     /// A hash of its files, and of the variables of the process.
     pub content: String,
-    /// The id of the store of that process.
-    pub machine: String,
+    /// The version that was active then.
+    pub version: u32,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -166,6 +169,29 @@ impl Bucket {
         Ok(())
     }
 
+    /// Oldest first.
+    pub async fn seen_folders(&self) -> Result<Vec<SeenFolder>, VersionsError> {
+        Ok(self.read("seen").await?.unwrap_or_default())
+    }
+
+    /// Adds a folder, unless it is the last one of its machine. Returns the list.
+    pub async fn add_seen_folder(&self, folder: &SeenFolder) -> Result<Vec<SeenFolder>, VersionsError> {
+        loop {
+            let (mut all, if_unchanged): (Vec<SeenFolder>, _) = self.read_for_update("seen").await?;
+            let last = all.iter().rfind(|seen| seen.machine == folder.machine);
+            if last.is_some_and(|last| last.content == folder.content) {
+                return Ok(all);
+            }
+
+            all.push(folder.clone());
+            all.drain(..all.len().saturating_sub(SEEN_MAX));
+            self.create_if_missing().await?;
+            if self.write("seen", &if_unchanged, &all).await? {
+                return Ok(all);
+            }
+        }
+    }
+
     pub async fn claims(&self, version: u32) -> Result<Claims, VersionsError> {
         Ok(self.read(&format!("claims.{version}")).await?.unwrap_or_default())
     }
@@ -173,17 +199,11 @@ impl Bucket {
     /// Stores the progress of the claims, unless another node has stored more meanwhile.
     pub async fn set_claims(&self, version: u32, claims: &Claims) -> Result<(), VersionsError> {
         let key = format!("claims.{version}");
-        let last =
-            result_of(self.0.message(STREAM, MessageSelector::LastOn(&format!("{PREFIX}{key}"))).await)?;
-        let stored =
-            last.as_ref().and_then(|last| json::decode::<Claims>(&last.payload).ok()).unwrap_or_default();
+        let (stored, if_unchanged): (Claims, _) = self.read_for_update(&key).await?;
         if stored.is_done || stored.after > claims.after {
             return Ok(());
         }
-
-        let mut headers = Headers::default();
-        headers.append(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, &last.map_or(0, |last| last.seq).to_string());
-        self.write(&key, &headers, claims).await.map(drop)
+        self.write(&key, &if_unchanged, claims).await.map(drop)
     }
 
     pub async fn shapes(&self) -> Result<Option<Shapes>, VersionsError> {
@@ -206,6 +226,20 @@ impl Bucket {
         value
             .transpose()
             .map_err(|error| VersionsError::Unreadable { key: key.to_owned(), detail: error.to_string() })
+    }
+
+    /// Returns a value or its default, and the headers with which a write fails if it has changed since.
+    async fn read_for_update<T: DeserializeOwned + Default>(
+        &self,
+        key: &str,
+    ) -> Result<(T, Headers), VersionsError> {
+        let last =
+            result_of(self.0.message(STREAM, MessageSelector::LastOn(&format!("{PREFIX}{key}"))).await)?;
+        let value = last.as_ref().and_then(|last| json::decode(&last.payload).ok()).unwrap_or_default();
+
+        let mut headers = Headers::default();
+        headers.append(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, &last.map_or(0, |last| last.seq).to_string());
+        Ok((value, headers))
     }
 
     async fn write(

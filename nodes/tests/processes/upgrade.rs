@@ -118,7 +118,7 @@ async fn upgrade_under_load(world: &World, nodes: &mut [Node]) {
     let broker = if nodes.len() == 1 { nodes[0].broker().await } else { world.broker().await };
     FinalState::read(world.services.client(), &broker, &shops[0], &roles).await.assert_consistent(&workload);
 
-    let view = "projection: placed\non: { order.placed: { view_id: event.aggregate_id, project: { view: { seen: true } } } }\n";
+    let view = "projection: placed\non: { order.order_placed: { view_id: event.aggregate_id, project: { view: { seen: true } } } }\n";
     std::fs::write(world.data("shop").join("projections/placed.yaml"), view).expect("written");
     replace(&mut nodes[0], CURRENT).await;
     assert_eq!(lines(world, &nodes[0], &["versions"], 2).await[0]["version"], 1);

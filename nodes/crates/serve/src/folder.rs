@@ -3,7 +3,7 @@
 //! | at a start, a reload or a save, the folder | result |
 //! |---|---|
 //! | has the active version | nothing changes |
-//! | is as it was when somebody used `deploy` or `rollback` | it is not used |
+//! | was there before the active version was deployed (`seen`) | it is not used |
 //! | has an earlier version, and the installation has other machines | it is not used |
 //! | would give a wrong value or lose work | it is refused, except in `dev` |
 //! | is any other | it is deployed |
@@ -13,16 +13,18 @@
 //!
 //! Limit: a folder that is older than [`EARLIER_MAX`] versions counts as new.
 
-use crate::ServeError;
+mod seen;
+
 use crate::launch::{Development, Launch, secrets};
 use crate::partitions::Partitions;
+use crate::{ServeError, address};
 use cloudlysis_backends::admin::deployments::{Deployments, Work, of_bucket};
 use cloudlysis_backends::admin::messages::versions::{NodeVersion, NodeVersionBody};
 use cloudlysis_backends::admin::nodes::Nodes;
 use cloudlysis_backends::admin::reload::{self, DrainResult, ReloadError, ReloadReport, Reloader};
 use cloudlysis_backends::admin::verbs::Operation;
 use cloudlysis_backends::upstream::{Call, Retry, Upstream};
-use cloudlysis_backends::versions::{FolderState, Versions};
+use cloudlysis_backends::versions::{FolderState, Versions, older_than};
 use cloudlysis_core::json;
 use cloudlysis_core::manifest::{App, StoredApp};
 use cloudlysis_core::plan::{Finding, Section, Severity};
@@ -36,6 +38,7 @@ use cloudlysis_process::admin_error::{AdminError, Kind};
 use cloudlysis_process::application::Source;
 use cloudlysis_process::settings::{Key, Settings};
 use cloudlysis_proto::node::{OperateRequest, OperateResponse};
+use seen::Seen;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::{Arc, OnceLock};
@@ -43,6 +46,8 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
+/// The author of a version that comes from a folder. The name of its machine follows.
+const AUTHOR: &str = "folder";
 const EARLIER_MAX: usize = 1_000;
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// After this time without a decision, the process is ready with the active version, and goes on trying.
@@ -187,7 +192,8 @@ impl Folder {
         let Some(folder) = self.0.pending.get().cloned() else { return };
 
         let shared = Arc::clone(&self.0);
-        shared.versions.set_folder(&folder, FolderState::Undecided(Instant::now() + DECIDE_WITHIN));
+        let undecided = FolderState::Undecided(Instant::now() + DECIDE_WITHIN);
+        shared.versions.set_folder(&folder, shared.versions.latest().version(), undecided);
         task::spawn(async move {
             let _guard = shared.one_at_a_time.lock().await;
             drop(shared.deploy_patiently(None, &folder, false).await);
@@ -297,13 +303,17 @@ impl Shared {
         }
     }
 
-    /// Tells `/ready` what has become of the folder.
+    /// Tells `/ready` what has become of the folder. Without `active`, it reads the active version.
     async fn deploy_and_report(
         &self,
         active: Option<&Version>,
         folder: &Arc<App>,
     ) -> Result<Deployed, NotDeployed> {
-        let result = self.deploy(active, folder).await;
+        let active = match active {
+            Some(active) => active.clone(),
+            None => self.deployments.active_version().await?,
+        };
+        let result = self.deploy(&active, folder).await;
 
         let state = match &result {
             Ok(deployed) => FolderState::Deployed(deployed.as_ref().map_or(0, |(version, _)| *version)),
@@ -314,22 +324,29 @@ impl Shared {
                 FolderState::Refused(format!("the folder is not deployed: {error}"))
             }
         };
-        self.versions.set_folder(folder, state);
+        self.versions.set_folder(folder, active.app.deployment.version, state);
         result
     }
 
-    /// Without `active`, it reads the active version.
-    async fn deploy(&self, active: Option<&Version>, folder: &Arc<App>) -> Result<Deployed, NotDeployed> {
-        let active = match active {
-            Some(active) => active.clone(),
-            None => self.deployments.active_version().await?,
-        };
+    async fn deploy(&self, active: &Version, folder: &Arc<App>) -> Result<Deployed, NotDeployed> {
         let next = folder.stored();
         let highest = self.deployments.highest(&active.app).await?;
-        if active.app.has_content_of(&next) && highest == active.app.deployment.version {
+        let is_active = active.app.has_content_of(&next);
+        let is_current = is_active && highest == active.app.deployment.version;
+
+        // One machine that has never changed its folder needs no bucket.
+        if is_current && highest == 0 && self.has_local_journal() {
             return Ok(None);
         }
-        self.check_is_new(&active, folder).await?;
+
+        let seen = self.record(active, folder).await;
+        if is_current {
+            return Ok(None);
+        }
+        if active.app.deployment.version > 0 && !is_active {
+            self.check_is_new(active, &next, &seen?).await?;
+            self.check_variables(active, folder)?;
+        }
 
         let (before, after) = self.deployments.load_both(active.app.clone(), next).await?;
         let work = self.open_work(&before, &after).await?;
@@ -352,57 +369,76 @@ impl Shared {
         let version = highest + 1;
         let deployment = plan.deployment_of_folder(&before, &after, version, &work);
         let origin = Origin {
-            author: Some("folder".to_owned()),
-            folder: self.deployments.folder_origin(&folder.fingerprint),
+            author: Some(
+                address::machine_name().map_or(AUTHOR.to_owned(), |name| format!("{AUTHOR} of {name}")),
+            ),
             ..Origin::default()
         };
         let app = StoredApp { deployment, ..after.stored() };
-        if !self.deployments.add(active.app, app, &plan, origin).await.map_err(NotDeployed::Unstored)? {
+        if !self
+            .deployments
+            .add(active.app.clone(), app, &plan, origin)
+            .await
+            .map_err(NotDeployed::Unstored)?
+        {
             let detail = "somebody else has deployed meanwhile: try again";
             return Err(AdminError::new(Kind::Unavailable, "version_conflict", detail).into());
         }
         Ok(Some((version, findings)))
     }
 
-    async fn check_is_new(&self, active: &Version, folder: &App) -> Result<(), NotDeployed> {
+    fn has_local_journal(&self) -> bool {
+        matches!(self.runner.get(), Some(Runner::Local(_)))
+    }
+
+    /// Records that this machine has the folder.
+    async fn record(&self, active: &Version, folder: &App) -> Result<Seen, AdminError> {
+        let own = self.deployments.seen_folder(&folder.fingerprint, active.app.deployment.version);
+        let own = own.expect("a process with all roles has an aggregate node");
+        Ok(Seen { all: self.bucket.add_seen_folder(&own).await.map_err(of_bucket)?, own })
+    }
+
+    async fn check_is_new(&self, active: &Version, next: &StoredApp, seen: &Seen) -> Result<(), NotDeployed> {
         let number = active.app.deployment.version;
-        let own = self.deployments.folder_origin(&folder.fingerprint).unwrap_or_default();
-        let next = folder.stored();
-        if number == 0 || active.app.has_content_of(&next) {
-            return Ok(());
-        }
-
-        let unused = |way: &str| {
-            NotDeployed::Unused(format!(
-                "the folder is not used, because version {number} is deployed: use `cloudlysis {way}`"
-            ))
-        };
-        let Some(at_deployment) =
-            active.origin.folder.as_ref().filter(|folder| folder.content != own.content)
-        else {
-            return Err(unused("deploy"));
-        };
-
         let is_alone = match self.runner.get() {
-            Some(Runner::Shared(_, runners)) => {
-                runners.each_address().len() == 1 && at_deployment.machine == own.machine
-            }
+            Some(Runner::Shared(_, runners)) => runners.each_address().len() == 1 && seen.has_one_machine(),
             Some(Runner::Local(_)) | None => true,
         };
+
         for earlier in (0..number).rev().take(if is_alone { 0 } else { EARLIER_MAX }) {
-            let Some(Version { app, origin }) = self.bucket.version(earlier).await.map_err(of_bucket)? else {
+            let Some(Version { app, .. }) = self.bucket.version(earlier).await.map_err(of_bucket)? else {
                 continue;
             };
 
             // Machines can have other variables, so these count only if the files have not changed.
-            if app.has_content_of(&next) || (app.files == next.files && active.app.files != next.files) {
-                return Err(unused(&format!("rollback {earlier}")));
-            }
-            if origin.folder.is_some_and(|folder| folder.content == own.content) {
-                return Err(unused("deploy"));
+            if app.has_content_of(next) || (app.files == next.files && active.app.files != next.files) {
+                return Err(NotDeployed::Unused(format!(
+                    "the folder is not used, because it has version {earlier}, and version {number} is active: update its files and \
+                     variables. Only if you want to go back, use `cloudlysis rollback {earlier}`"
+                )));
             }
         }
-        Ok(())
+
+        if seen.is_new(is_alone) {
+            return Ok(());
+        }
+        Err(NotDeployed::Unused(older_than(number)))
+    }
+
+    /// A folder inherits no variables. So it would silently take back a value that `deploy` has set.
+    fn check_variables(&self, active: &Version, folder: &App) -> Result<(), NotDeployed> {
+        let is_of_folder = active.origin.author.as_ref().is_some_and(|author| author.starts_with(AUTHOR));
+        if is_of_folder || active.origin.rollback_to.is_some() || self.development.is_some() {
+            return Ok(());
+        }
+
+        match active.app.variables.keys().find(|name| !folder.variables.contains_key(*name)) {
+            Some(name) => Err(NotDeployed::Refused(format!(
+                "the folder is not deployed, because the active version sets the variable `{name}`: start with `--var {name}=VALUE`, \
+                 or use `cloudlysis deploy`"
+            ))),
+            None => Ok(()),
+        }
     }
 
     async fn open_work(&self, active: &Arc<App>, next: &Arc<App>) -> Result<OpenWork, NotDeployed> {

@@ -150,6 +150,13 @@ async fn serve_all_refuses_a_folder_in_which_an_event_has_another_meaning() {
     node.ready().await;
     runs_version(&node, 1).await;
     is_refused(&node, false).await;
+
+    // The same after the first version.
+    node.kill();
+    save([" / 100", " * 2", " * 100"]);
+    node.restart().await;
+    warns(&node, REFUSED).await;
+    is_refused(&node, true).await;
 }
 
 const REFUSED: &str = "would give a wrong value or lose work";
@@ -369,6 +376,53 @@ pub(crate) async fn one_of_three_machines_takes_no_folder_back(world: World) {
     nodes[1].restart().await;
     nodes[1].ready().await;
     runs_version(&nodes[1], 3).await;
+
+    // A folder that is refused while an instance is open does not come back over a later deployment.
+    let fund = Command::new("acme", "job", "j-1", "fund").with(json!({ "owner": "anna" }));
+    nodes[0].shop().accepted(&fund).await;
+    shows(&world, &nodes[0], &["saga", "show", "hold", "j-1"], "running").await;
+    write_edited(&world.data("app-b"), &[("saga: hold", "saga: keep")]);
+    says(&world, &nodes[1], &["node", "reload"], 4, REFUSED).await;
+
+    write_edited(&world.data("fix"), &[("net: 900", "net: 950")]);
+    says(&world, &nodes[0], &["deploy", &path(&world, "fix")], 0, "version 4 is active").await;
+    says(&world, &nodes[0], &["saga", "kill", "hold", "j-1", "--tenant", "acme", "--reason", "test"], 0, "")
+        .await;
+    nodes[1].kill();
+    nodes[1].restart().await;
+    warns(&nodes[1], "version 4 was deployed after it").await;
+    runs_version(&nodes[1], 4).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_folder_follows_a_deployment_only_after_a_change_and_with_its_variables() {
+    let world = World::without_broker();
+    let folder = world.data("app");
+    let with_variable = ("app: escrow", "app: escrow\nvars: { bank: first }\negress: ['127.0.0.1:1']");
+    let effect = "effect: notify\nhttp: { method: POST, url: 'http://127.0.0.1:1/${var:bank}' }";
+    write(&folder, &[("effects/notify.yaml", effect)]);
+    write_edited(&folder, &[with_variable]);
+
+    let with_name = Vec::from_iter(
+        serve_all(&world)
+            .into_iter()
+            .map(|word| if word == path(&world, "app") { "--app=escrow".to_owned() } else { word }),
+    );
+    let mut node = Node::start("all", &with_name, world.dir()).await;
+    says(&world, &node, &["deploy", &path(&world, "app"), "--var", "bank=second"], 0, "version 1 is active")
+        .await;
+    node.kill();
+
+    let mut node = Node::start("all", &serve_all(&world), world.dir()).await;
+    warns(&node, "version 1 was deployed after it").await;
+    write_edited(&folder, &[with_variable, edition(1)[0]]);
+    says(&world, &node, &["node", "reload"], 4, "start with `--var bank=VALUE`").await;
+    node.kill();
+
+    let node =
+        Node::start("all", &[serve_all(&world), vec!["--var=bank=second".to_owned()]].concat(), world.dir())
+            .await;
+    runs_version(&node, 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

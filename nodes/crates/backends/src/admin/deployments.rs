@@ -30,7 +30,7 @@ use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::store::Snapshots;
 use cloudlysis_io_nats::task;
 use cloudlysis_io_nats::versions::{
-    Bucket, Claims, FolderOrigin, Origin, VERSION_BYTES_MAX, Version, VersionsError,
+    Bucket, Claims, Origin, SeenFolder, VERSION_BYTES_MAX, Version, VersionsError,
 };
 use cloudlysis_process::admin_error::{AdminError, Kind};
 use cloudlysis_process::application::{self, ApplicationError, Source};
@@ -126,7 +126,7 @@ impl Deployments {
             let has_claims = !app.deployment.unclaimed.is_empty();
             let claims =
                 if has_claims { Some(self.bucket.claims(number).await.map_err(of_bucket)?) } else { None };
-            let Origin { author, at, changes, accepted, rollback_to, .. } = origin;
+            let Origin { author, at, changes, accepted, rollback_to } = origin;
             let at = at.rfc3339();
             let active = number == active;
             page.versions.push(ListedVersion {
@@ -345,12 +345,12 @@ impl Deployments {
 
         let version = highest + 1;
         let app = StoredApp { deployment: plan.deployment(&active, &next, version), ..next.stored() };
-        let origin = Origin {
-            author: operator::caller(),
-            rollback_to,
-            folder: self.read_folder().await,
-            ..Origin::default()
-        };
+        let origin = Origin { author: operator::caller(), rollback_to, ..Origin::default() };
+
+        // A restart must not take this version back with the files that the folder has now.
+        if let Some(folder) = self.read_folder(from).await {
+            self.bucket.add_seen_folder(&folder).await.map_err(of_bucket)?;
+        }
         if !self.add(stored, app, &plan, origin).await? {
             return Err(conflict("somebody else has deployed meanwhile: plan again".to_owned()));
         }
@@ -363,18 +363,22 @@ impl Deployments {
         Ok(active.deployment.version.max(in_events).max(self.versions.highest()))
     }
 
-    /// Describes the folder of this process, if its files have this fingerprint.
+    /// Describes the folder of this process, if its files have this fingerprint while this version is active.
     #[must_use]
-    pub fn folder_origin(&self, fingerprint: &str) -> Option<FolderOrigin> {
+    pub fn seen_folder(&self, fingerprint: &str, version: u32) -> Option<SeenFolder> {
         let (Source { overrides, .. }, machine) = self.folder.as_ref()?;
         let variables = serde_json::json!([overrides.explicit, overrides.environment]).to_string();
-        Some(FolderOrigin { content: derive_hex(&[fingerprint, &variables]), machine: machine.clone() })
+        Some(SeenFolder {
+            machine: machine.clone(),
+            content: derive_hex(&[fingerprint, &variables]),
+            version,
+        })
     }
 
-    async fn read_folder(&self) -> Option<FolderOrigin> {
+    async fn read_folder(&self, version: u32) -> Option<SeenFolder> {
         let path = self.folder.as_ref()?.0.folder.clone();
         let files = task::blocking(move || application::read_manifests(&path)).await.ok()?.ok()?;
-        self.folder_origin(&manifest::fingerprint(&files))
+        self.seen_folder(&manifest::fingerprint(&files), version)
     }
 
     /// Stores version 0, and returns it. Without `replaces`, one that is stored already stays.

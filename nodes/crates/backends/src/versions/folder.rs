@@ -31,8 +31,8 @@ pub(super) struct Decision {
 }
 
 impl Versions {
-    pub fn set_folder(&self, folder: &App, decided: FolderState) {
-        let version = self.latest().version();
+    /// `version` is the one with which the folder was compared.
+    pub fn set_folder(&self, folder: &App, version: u32, decided: FolderState) {
         let mut state = self.state();
         state.folder = Some(folder.fingerprint.clone());
 
@@ -47,7 +47,7 @@ impl Versions {
     fn folder_state(&self) -> Option<FolderState> {
         let version = self.latest().version();
         let (decided_at, state) = self.state().decision.state.clone()?;
-        (decided_at == version || matches!(state, FolderState::Deployed(_))).then_some(state)
+        (decided_at >= version || matches!(state, FolderState::Deployed(_))).then_some(state)
     }
 
     pub(super) fn report_folder(&self) {
@@ -66,8 +66,8 @@ impl Versions {
             Some(FolderState::Undecided(_)) => (true, Some(UNDECIDED.to_owned())),
             Some(FolderState::Deployed(version)) if running < version => (true, None),
             Some(FolderState::Refused(why)) => (false, Some(why)),
-            Some(FolderState::Unused(why)) => (false, is_unused.then_some(why)),
-            Some(FolderState::Deployed(_)) | None => (false, is_unused.then(|| why_unused(&latest))),
+            Some(FolderState::Unused(why)) => (false, Some(why)),
+            Some(FolderState::Deployed(_)) | None => (false, is_unused.then(|| older_than(latest.version()))),
         };
 
         decision.starts_until.take_if(|until| !is_pending || *until < Instant::now());
@@ -102,10 +102,10 @@ impl Versions {
     }
 }
 
-fn why_unused(active: &App) -> String {
+/// Why a folder is not used.
+#[must_use]
+pub fn older_than(active: u32) -> String {
     format!(
-        "the folder is not used, because version {} is deployed: change it with `deploy`, and start `serve` with `--app {}`",
-        active.version(),
-        active.name
+        "the folder is not used, because version {active} was deployed after it: update the folder, or use `cloudlysis deploy`"
     )
 }

@@ -20,7 +20,7 @@ pub mod stored_events;
 
 pub use earlier::EarlierSagas;
 pub use fault::Fault;
-pub use folder::FolderState;
+pub use folder::{FolderState, older_than};
 pub use gate::{Gate, VERSION_HEADER, admit};
 
 use cloudlysis_core::manifest::{App, StoredApp};

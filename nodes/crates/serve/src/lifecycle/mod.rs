@@ -292,12 +292,14 @@ async fn refuse_renaming(process: &Process) -> Result<(), ServeError> {
     let app = process.versions.latest();
     let Some(earlier) = &app.renamed_from else { return Ok(()) };
     process.broker.connection().established().await?;
-    let Ok(Some(active)) = Bucket(process.broker.clone()).active().await else { return Ok(()) };
+    let bucket = Bucket(process.broker.clone());
+    let Ok(Some(active)) = bucket.active().await else { return Ok(()) };
 
     let name = &app.name;
     let is_alone = process.folder.is_some() && !process.settings.can_have_peers();
     let is_renamed = application::load_stored(&active.app, &app.zones).is_ok_and(|own| own.name != *name);
-    if is_renamed && !(is_alone && active.origin.folder.is_some()) {
+    let has_earlier_folder = bucket.seen_folders().await.is_ok_and(|seen| !seen.is_empty());
+    if is_renamed && !(is_alone && has_earlier_folder) {
         return Err(ServeError::Conflict(format!(
             "a deployed application cannot be renamed: start once with `app: {earlier}` and `renamed_from: {name}`, which gives \
              the data directory its name back"
