@@ -107,8 +107,11 @@ impl CheckpointedConsumer {
         };
         match compared {
             Ok(facts) => {
-                self.set_goal(start, now.mono, &facts);
-                self.end_catch_up_if_idle(start.received, &facts, cx);
+                let confirmed = self.confirm_leader(start.at, now.mono, &facts);
+                self.set_goal(start, confirmed, &facts);
+                if confirmed == Some(start.at) {
+                    self.end_catch_up_if_idle(start.received, &facts, cx);
+                }
                 Ok(())
             }
             Err(fence) => self.doubt(now, 1, fence, cx),

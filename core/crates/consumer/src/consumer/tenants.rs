@@ -402,13 +402,16 @@ impl CheckpointedConsumer {
 
     /// Ends a catch-up for which an audit finds nothing left. No delivery ends it if the message at the checkpoint is gone, and
     /// the stream is idle. `received` is the number of deliveries that had arrived before the audit.
+    ///
+    /// The facts must be those of a confirmed leader. A server that has lost its cluster can report counts of zero.
     pub(super) fn end_catch_up_if_idle<I>(
         &mut self,
         received: u64,
         facts: &StreamFacts,
         cx: &mut Cx<'_, I, Output>,
     ) {
-        let Some(consumer) = facts.consumer.as_ref().filter(|_| self.catch_up().is_some()) else { return };
+        let lacks_end = self.catch_up().is_some() && !facts.subjects.contains_key(&self.checkpoint.seq);
+        let Some(consumer) = facts.consumer.as_ref().filter(|_| lacks_end) else { return };
 
         let has_copied_all =
             consumer.lag.is_some_and(|lag| facts.last_seq.saturating_sub(lag) >= self.checkpoint.seq);

@@ -136,15 +136,17 @@ impl CheckpointedConsumer {
         }
     }
 
-    /// Makes what an audit found the next goal.
-    pub(super) fn set_goal(&mut self, start: AuditStart, now: Mono, facts: &StreamFacts) {
+    /// The latest moment, up to the start of an audit, at which the server that has responded surely led the stream.
+    pub(super) fn confirm_leader(&mut self, start: Mono, now: Mono, facts: &StreamFacts) -> Option<Mono> {
         // Injected fault: a server that calls itself the leader is believed.
         let replicas =
             facts.replicas.as_ref().filter(|_| !self.config.faults.has(faults::CONSUMER_TRUST_LEADER));
-        let by_own_lease =
-            replicas.map_or(Some(start.at), |replicas| self.lease.confirm(replicas, start.at, now));
-        let confirmed = if facts.has_leader_lease { Some(start.at) } else { by_own_lease };
+        let by_own_lease = replicas.map_or(Some(start), |replicas| self.lease.confirm(replicas, start, now));
+        if facts.has_leader_lease { Some(start) } else { by_own_lease }
+    }
 
+    /// Makes what an audit found the next goal.
+    pub(super) fn set_goal(&mut self, start: AuditStart, confirmed: Option<Mono>, facts: &StreamFacts) {
         self.keep_watermark();
         let Some(watermark) = &mut self.watermark else { return };
         if let Some(at) = confirmed {

@@ -5,8 +5,10 @@ use super::{Config, Consuming, Harness, Sent, Upstream, bind, config, log, words
 use crate::consumer::registry::marks;
 use crate::consumer::{CatchUp, CheckpointedConsumer, Output};
 use cloudlysis_machine::halt::{Fence, Halt};
+use cloudlysis_machine::outcome::Outcome;
 use cloudlysis_machine::wire::headers::Headers;
 use cloudlysis_machine::wire::id::TenantId;
+use cloudlysis_machine::wire::jetstream::{ClusterInfo, PeerInfo};
 use cloudlysis_machine::wire::stream::PlatformStream;
 use cloudlysis_machine::wire::subject::Filter;
 use proptest::prelude::*;
@@ -175,6 +177,17 @@ fn a_catch_up_ends_although_the_message_at_the_checkpoint_is_gone() {
     let mut outputs = harness.turn([super::Input::WatermarkRequested]);
     outputs.extend(harness.run_due_timers());
     let audit = outputs.into_iter().find_map(|output| upstream.perform(output)).expect("an audit");
+
+    let mut cut_off = audit.clone();
+    if let Sent::Fact(crate::consumer::Input::Inspected { outcome: Outcome::Done(facts), .. }) = &mut cut_off
+    {
+        let silent = PeerInfo { active: 60_000_000_000, ..PeerInfo::default() };
+        facts.replicas = Some(Box::new(ClusterInfo { leader: "a".into(), replicas: vec![silent; 2] }));
+    }
+    let mut misled = harness.clone();
+    misled.turn([super::Input::from(cut_off)]);
+    assert!(misled.machine().0.catch_up().is_some(), "INV-CONSUMER-8");
+
     harness.turn([super::Input::from(audit)]);
     assert_eq!((log(&harness), harness.machine().0.catch_up()), (vec![1], None));
 }
