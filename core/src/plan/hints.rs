@@ -93,7 +93,7 @@ fn constants_in(texts: &Texts) -> BTreeSet<&str> {
     plain.chain(texts.iter().flat_map(|text| split_at_quotes(text).skip(1).step_by(2))).collect_tree()
 }
 
-/// A shared definition that changes for a saga and for another manifest, and these two.
+/// A shared definition that changes for a saga and for a manifest that can share work with it, and these two.
 pub(super) fn definition_with_two_users(apps @ [active, next]: [&App; 2]) -> Option<(String, [Owner; 2])> {
     let [before, after] = apps.map(|app| files_in(app, "definitions.").next().unwrap_or_default());
     let mut changed =
@@ -106,8 +106,7 @@ pub(super) fn definition_with_two_users(apps @ [active, next]: [&App; 2]) -> Opt
             let manifest = Manifest::of(active, owner.kind, &owner.name);
             strings_in(&manifest.value).any(|text| manifest.with_definitions(text).contains(&body))
         };
-        let mut users = owners.iter().rev().filter(uses_it).cloned();
-        Some((head.clone(), [users.next().filter(|first| first.kind == "saga")?, users.next()?]))
+        Some((head.clone(), active.connected_pair(owners.iter().rev().filter(uses_it))?))
     })
 }
 

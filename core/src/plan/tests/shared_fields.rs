@@ -381,6 +381,19 @@ fn a_definition_does_not_change_for_a_saga_and_for_another_manifest() {
 }
 
 #[test]
+fn a_definition_can_change_for_sagas_that_share_nothing() {
+    let [active, next] = ["advance: 10", "advance: 20"].map(|definitions| {
+        let mut stored = app_with_definitions(definitions, &[("cents: 1 ", "cents: = advance ")]).stored();
+        for (path, text) in stored.files.clone().into_iter().filter(|(path, _)| path.contains('/')) {
+            let copy = |text: &str| text.replace("job", "task").replace("hold", "keep");
+            stored.files.insert(copy(&path), copy(&text));
+        }
+        App::load(&stored.source_files(), &BTreeMap::new()).expect("valid manifests")
+    });
+    assert_eq!(messages(&plan_with(&active, &next, &OpenWork::default()), Severity::Error), "");
+}
+
+#[test]
 fn a_new_price_does_not_change_the_rows_of_stored_events() {
     let in_view = [
         ("on: { job.released:", "on: { job.funded:"),

@@ -182,8 +182,11 @@ projection: owners
 on: { job.funded: { view_id: event.aggregate_id, project: { view: { letters: = size(string(event.payload.owner)) } } } }
 ";
 
+/// Texts, each with its replacement.
+type Edit<'a> = &'a [(&'a str, &'a str)];
+
 /// Replaces texts in all files of a small application, and writes them.
-fn write_edited(folder: &Path, edit: &[(&str, &str)]) {
+fn write_edited(folder: &Path, edit: Edit<'_>) {
     let files = [
         ("app.yaml", "app: escrow\n"),
         ("aggregates/job.yaml", JOB),
@@ -217,7 +220,7 @@ fn ids_in(text: &str) -> BTreeSet<String> {
 }
 
 /// Makes an edit while an instance is open. Returns the findings, and whether the edit runs afterwards.
-async fn edit_in(way: Way, edit: &[(&str, &str)]) -> (BTreeSet<String>, bool) {
+async fn edit_in(way: Way, edit: Edit<'_>) -> (BTreeSet<String>, bool) {
     let world = World::without_broker();
     let folder = world.data("app");
     write_edited(&folder, &[]);
@@ -266,7 +269,7 @@ async fn edit_in(way: Way, edit: &[(&str, &str)]) -> (BTreeSet<String>, bool) {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_way_to_change_an_application_has_the_same_findings() {
     // Each edit, whether a plan has findings for it, and whether it may run without an acceptance.
-    let edits: [(&[(&str, &str)], bool, bool); 6] = [
+    let edits: [(Edit<'_>, bool, bool); 6] = [
         (
             &[("commands:\n", "commands:\n  close: { events: [{ type: released, payload: { net: 0 } }] }\n")],
             false,
@@ -312,7 +315,7 @@ async fn one_machine_goes_back_with_its_folder_but_keeps_a_rollback() {
         let serve = [serve_all(&world), vec![journal.to_owned(), "--journal-gib=1".to_owned()]].concat();
         let mut node = Node::start("all", &serve, world.dir()).await;
 
-        let mut restart_with = async |edit: &[(&str, &str)], version| {
+        let mut restart_with = async |edit: Edit<'_>, version| {
             node.ready().await;
             node.kill();
             write_edited(&folder, edit);

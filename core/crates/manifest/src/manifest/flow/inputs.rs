@@ -133,6 +133,24 @@ impl App {
         both.map(|owner| Owner::clone(owner)).collect_tree()
     }
 
+    /// The first two of these sagas and aggregates that can work on one order: they share an aggregate, or one starts the other.
+    pub fn connected_pair<'o>(&self, owners: impl Iterator<Item = &'o Owner>) -> Option<[Owner; 2]> {
+        let mut users: BTreeMap<(&str, Name), &Owner> = BTreeMap::new();
+        for owner in owners {
+            let mut used = vec![(owner.kind, owner.name.clone())];
+            if let Some(saga) = self.sagas.get(&owner.name).filter(|_| owner.kind == "saga") {
+                used.extend(saga.source_types().into_iter().map(|kind| ("aggregate", kind)));
+                used.extend(saga.pin.children.keys().map(|child| ("saga", child.clone())));
+            }
+
+            if let Some(first) = used.iter().find_map(|manifest| users.get(manifest)) {
+                return Some([Owner::clone(first), owner.clone()]);
+            }
+            users.extend(used.into_iter().map(|manifest| (manifest, owner)));
+        }
+        None
+    }
+
     /// Whether a field of a view is more than a constant, and the next version has not removed it.
     #[must_use]
     pub fn keeps_computed_field(&self, next: &Self, view: &Name, field: &str) -> bool {
