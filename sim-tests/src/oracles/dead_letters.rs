@@ -36,10 +36,10 @@ fn number(row: &Value, field: &str) -> u64 {
 /// Checks INV-DEAD-1 and INV-DEAD-4: dead letters leave their key from the front, and their selection counts them.
 pub(super) fn on_changes(turn: &Turn<'_>, changes: &[Change]) -> Result<(), Violation> {
     let mut by_selection = check_removals(turn, changes)?;
-    // Messages come from a stream, or from the reaction of an instance.
+    // Messages come from a stream, from the deferred ones, or from the reaction of an instance.
     let has_new_messages = changes.iter().any(|change| {
         let is_catch_up = change.table == Table::Meta && change.key.starts_with(b"catch_up:");
-        is_catch_up || matches!(change.table, Table::Checkpoint | Table::Saga)
+        is_catch_up || matches!(change.table, Table::Checkpoint | Table::Deferred | Table::Saga)
     });
     for change in changes.iter().filter(|change| change.table == Table::Redrive) {
         check_selection(change, has_new_messages, &mut by_selection)?;
