@@ -11,7 +11,7 @@
 //! The first folder is version 0, and needs no plan. A process with a local journal deploys before its roles start. Any other needs
 //! the owners of the partitions for its plan. So it starts with the active version, and is not ready until it has decided.
 //!
-//! Limit: a folder that is older than [`EARLIER_MAX`] versions counts as new.
+//! Limit: a folder that is older than `EARLIER_MAX` versions counts as new.
 
 mod seen;
 
