@@ -30,7 +30,7 @@ use cloudlysis_core::outbox::{Origin, Row};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::history::{self, Entry, Received};
 use cloudlysis_core::saga::{BeganWith, Instance, Status, keys, queries};
-use cloudlysis_core::wire::id::{CommandId, TenantId};
+use cloudlysis_core::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_core::wire::subject::Route;
 use cloudlysis_core::{ReadTxn, Table, Wall};
 use cloudlysis_io_sim::store::Change;
@@ -241,12 +241,25 @@ pub(super) fn check_ignored_starts(
         let first = earlier.map_or(0, |point| point.version);
         let starts = item.events.iter().filter(|(kind, _)| kind.as_str() == "opened");
         let mut versions = starts.filter_map(|(_, event)| event["version"].as_u64());
-        if let Some(version) = versions.find(|version| *version > first && !seen.contains(version)) {
+        let is_missing = |version: &u64| {
+            *version > first && !seen.contains(version) && !is_dead_letter(end, key, *version)
+        };
+        if let Some(version) = versions.find(is_missing) {
             let detail = format!("the history of {key:?} lacks the start event with the version {version}");
             return Err(Violation::new(invariants::RENEW_1, detail));
         }
     }
     Ok(())
+}
+
+/// Whether the event of an item with this version is still a dead letter of its instance. A world can end before its operator replays it.
+fn is_dead_letter(end: &End<'_>, (tenant, saga, id): (&TenantId, &Name, &EntityId), version: u64) -> bool {
+    let Some(key) = DeadLetterKey::instance(tenant, saga, id) else { return false };
+    let prefix = format!("{}:", key.display());
+    let cause = format!("\"event/{ITEM}/{id}/{version}\"");
+
+    let mut letters = Table::DeadLetter.rows(&end.runner, prefix.as_bytes()).flatten();
+    letters.any(|(_, row)| String::from_utf8_lossy(&row).contains(&cause))
 }
 
 /// Checks INV-TIME-1 when a timer has fired: no earlier event of its item is a dead letter that the saga could not correlate.
