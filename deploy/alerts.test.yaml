@@ -224,6 +224,15 @@ tests:
         eval_time: 1h
         exp_samples:
           - { labels: '{alertname="CloudlysisStreamUnavailable", severity="critical"}', value: 1 }
+  - name: a lost NATS server is a warning
+    interval: 1m
+    input_series:
+      - { series: 'cloudlysis_stream_available{instance="a", stream="s"}', values: 1x60 }
+      - { series: 'cloudlysis_stream_replicas{instance="a", stream="s"}', values: 3x60 }
+      - { series: 'cloudlysis_stream_replicas_present{instance="a", stream="s"}', values: 3x30 2x29 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="CloudlysisNatsServerLost"}', eval_time: 30m, exp_samples: [] }
+      - { expr: 'count(ALERTS{alertname="CloudlysisNatsServerLost", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
   - name: a node without a connection has only one alert
     interval: 1m
     input_series:

@@ -58,6 +58,14 @@ groups:
         annotations:
           summary: "The stream {{ $labels.stream }} has no leader or does not respond. More than half of the NATS servers must run and reach each other."
           dashboard: /d/cloudlysis?viewPanel=21
+      # The gauges of a node that hears no leader are old, so it does not count.
+      - alert: CloudlysisNatsServerLost
+        expr: max by (stream) ((cloudlysis_stream_replicas - cloudlysis_stream_replicas_present) and cloudlysis_stream_available == 1) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "A NATS server with a replica of {{ $labels.stream }} is away, and another failure can stop all work. `doctor` names the server."
+          dashboard: /d/cloudlysis?viewPanel=21
       - alert: CloudlysisBrokerFlaps
         expr: increase(cloudlysis_nats_reconnects_total[15m]) > 5
         labels: { severity: warning }

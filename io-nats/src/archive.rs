@@ -87,7 +87,8 @@ pub enum ArchiveError {
     #[error("the broker has refused: {0}")]
     Refused(String),
     #[error(
-        "the broker does not respond; check that it runs, and that this user has the permissions of `operator`"
+        "the broker does not respond: it may have no leader at the moment; if that lasts, check that it runs, and that this \
+         user has the permissions of `operator`"
     )]
     NoResponse,
     #[error(

@@ -2,11 +2,13 @@
 //!
 //! Requests are plain NATS requests with our own JSON types. We do not use the JetStream layer of async-nats: it reports a
 //! missing leader as "stream not found", hides error codes, and takes any reply for success. Here a response is mapped only
-//! to what it proves.
+//! to what it proves: yes, no, or unknown ([`ApiResponse`]). A server without a leader gives "unknown", even if it responds.
 
 mod leaders;
+mod response;
 
 pub(crate) use leaders::{Leaders, PROMPTLY};
+pub use response::ApiResponse;
 
 use crate::connect::Connection;
 use crate::names::Names;
@@ -16,7 +18,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use cloudlysis_core::ns_of_rfc3339;
 use cloudlysis_core::wire::headers::{Headers, NATS_EXPECTED_STREAM};
-use cloudlysis_core::wire::jetstream::{ApiError, err_code};
+use cloudlysis_core::wire::jetstream::{ApiError, StreamInfo, err_code};
 use cloudlysis_core::wire::response::PublishResponse;
 use cloudlysis_core::wire::stream::PlatformStream;
 use futures_util::{Stream, StreamExt};
@@ -30,26 +32,8 @@ use std::time::Duration;
 /// The timeout of a JetStream request.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-const STREAM_READS: [&str; 2] = ["STREAM.INFO.", "STREAM.MSG.GET."];
-
-/// The result of a request to the API.
-#[derive(Debug)]
-pub enum ApiResponse<T> {
-    Ok(T),
-    /// The API returned an error.
-    Error(ApiError),
-    /// The result is unknown: no response, no leader, no connection, or a response that cannot be read.
-    NoResponse,
-}
-
-impl<T> ApiResponse<T> {
-    pub fn ok(self) -> Option<T> {
-        match self {
-            Self::Ok(value) => Some(value),
-            Self::Error(_) | Self::NoResponse => None,
-        }
-    }
-}
+const STREAM_INFO: &str = "STREAM.INFO.";
+const STREAM_READS: [&str; 2] = [STREAM_INFO, "STREAM.MSG.GET."];
 
 /// A message that is stored in a stream.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -65,7 +49,7 @@ pub struct StoredMessage {
 /// Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct JetStreamClient {
-    connection: Arc<Connection>,
+    pub(crate) connection: Arc<Connection>,
     /// Only if the process [colocates its leaders](crate::leaders::colocate).
     pub(crate) leaders: Option<Arc<Leaders>>,
 }
@@ -188,14 +172,26 @@ impl JetStreamClient {
         body: &impl Serialize,
         timeout: Duration,
     ) -> ApiResponse<T> {
-        #[derive(Deserialize)]
-        struct Failure {
-            error: Option<ApiError>,
+        let Some(reply) = self.request(endpoint, body, timeout).await else { return ApiResponse::NoResponse };
+        if endpoint.starts_with(STREAM_INFO) && response::lacks_leader(&reply) {
+            return ApiResponse::NoResponse;
         }
+        response::read(endpoint, &reply)
+    }
 
+    /// Describes a stream as any of its servers sees it, also without a leader. The caller must check `cluster` before it
+    /// trusts the state.
+    pub async fn describe_unconfirmed(&self, stream: &str) -> ApiResponse<StreamInfo> {
+        let endpoint = format!("{STREAM_INFO}{stream}");
+        let reply = self.request(&endpoint, &Value::Null, REQUEST_TIMEOUT).await;
+        reply.map_or(ApiResponse::NoResponse, |reply| response::read(&endpoint, &reply))
+    }
+
+    /// Returns the reply of the API, if there is one.
+    async fn request(&self, endpoint: &str, body: &impl Serialize, timeout: Duration) -> Option<Bytes> {
         if !self.connection.is_connected() {
             // As in `publish`: the request must not be queued.
-            return ApiResponse::NoResponse;
+            return None;
         }
 
         let body = serde_json::to_vec(body).expect("API requests serialise");
@@ -212,21 +208,7 @@ impl JetStreamClient {
 
         let is_unheard = reply.as_ref().is_err_and(|error| error.kind() == RequestErrorKind::NoResponders);
         self.connection.record_jetstream(!is_unheard);
-        let Ok(message) = reply else { return ApiResponse::NoResponse };
-
-        // An error replaces the fields of `T`, so the response is first read only for that.
-        match serde_json::from_slice(&message.payload) {
-            Ok(Failure { error: Some(error) }) => return ApiResponse::Error(error),
-            Ok(Failure { error: None }) => {}
-            Err(_) => return ApiResponse::NoResponse,
-        }
-        match serde_json::from_slice(&message.payload) {
-            Ok(response) => ApiResponse::Ok(response),
-            Err(error) => {
-                tracing::error!(endpoint, %error, "a response of the broker cannot be read");
-                ApiResponse::NoResponse
-            }
-        }
+        reply.ok().map(|message| message.payload)
     }
 
     /// Reads one message from the leader of the stream, so that every acknowledged message is visible. `Ok(None)` if there

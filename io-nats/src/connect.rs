@@ -3,6 +3,7 @@
 //! The client reconnects for ever, with full jitter between 50 ms and 5 s. The state of the connection is a watch channel:
 //! without a connection the node is not ready, and nothing is sent.
 
+mod choice;
 mod diagnosis;
 
 pub use crate::connect_error::ConnectError;
@@ -13,10 +14,12 @@ use crate::clock::Clock;
 use crate::names::Names;
 use crate::servers::Servers;
 use crate::task;
+use async_nats::ReconnectToServer;
+use choice::Choice;
 use cloudlysis_core::Wall;
 use cloudlysis_core::backoff::full_jitter_ms;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -82,6 +85,15 @@ struct Statistics {
     lacks_jetstream: AtomicBool,
     /// Acknowledgements of deliveries that could not be sent.
     failed_acks: AtomicU64,
+    /// No leader of the events responds through the connected server.
+    lacks_leader: AtomicBool,
+    choice: Mutex<Choice>,
+}
+
+impl Statistics {
+    fn choice(&self) -> MutexGuard<'_, Choice> {
+        self.choice.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// Updates the state and the statistics when the connection is established or lost.
@@ -140,6 +152,7 @@ impl Connection {
             (None, _) => {}
         }
 
+        let choice = if fail_fast { Choice::default() } else { Choice::among(&servers.addresses).await };
         let (state, connected) = watch::channel(false);
         let statistics = Statistics {
             connects: AtomicU64::new(0),
@@ -147,6 +160,8 @@ impl Connection {
             expects_loss: AtomicBool::new(false),
             lacks_jetstream: AtomicBool::new(false),
             failed_acks: AtomicU64::new(0),
+            lacks_leader: AtomicBool::new(false),
+            choice: Mutex::new(choice),
         };
         let (refuse, refused) = watch::channel(false);
         let recorder =
@@ -168,7 +183,11 @@ impl Connection {
                 std::future::ready(())
             });
         if !fail_fast {
-            connect = connect.retry_on_initial_connect();
+            let statistics = Arc::clone(&recorder.statistics);
+            connect = connect.retry_on_initial_connect().reconnect_to_server_callback(move |pool, _| {
+                let next = statistics.choice().next(&pool);
+                std::future::ready(next.map(|addr| ReconnectToServer { addr, delay: None }))
+            });
         }
 
         let connect_error = |source: async_nats::ConnectError| {
@@ -264,6 +283,38 @@ impl Connection {
         ))
     }
 
+    /// The name of the connected server.
+    #[must_use]
+    pub fn server(&self) -> Option<String> {
+        Some(self.client.try_server_info()?.server_name).filter(|_| self.is_connected())
+    }
+
+    /// A message for operators, if the server is connected but no leader responds through it.
+    #[must_use]
+    pub fn missing_leader(&self) -> Option<String> {
+        let server = self.server().filter(|_| self.statistics.lacks_leader.load(Ordering::Relaxed))?;
+        Some(format!("no leader: the events have none that the NATS server {server} can reach"))
+    }
+
+    pub(crate) fn record_leader(&self, has_leader: bool) {
+        self.statistics.lacks_leader.store(!has_leader, Ordering::Relaxed);
+        if has_leader {
+            self.statistics.choice().begin_round();
+        }
+    }
+
+    /// Connects to another server, if one is known.
+    pub(crate) async fn leave_server(&self) {
+        if self.client.server_pool().await.is_ok_and(|pool| pool.len() > 1) {
+            tracing::warn!(
+                server = self.server(),
+                "no leader responds through this NATS server: trying the next one"
+            );
+            // An error means that the connection is closed.
+            drop(self.client.force_reconnect().await);
+        }
+    }
+
     pub(crate) fn record_jetstream(&self, has_responder: bool) {
         self.statistics.lacks_jetstream.store(!has_responder, Ordering::Relaxed);
     }
@@ -287,7 +338,8 @@ impl Connection {
 fn on_event(event: &async_nats::Event, recorder: &Recorder, broker: &Address) {
     match event {
         async_nats::Event::Connected => {
-            tracing::info!(%broker, "connected to the broker");
+            let server = recorder.statistics.choice().current();
+            tracing::info!(server, %broker, "connected to the broker");
             recorder.refused.send_replace(false);
             recorder.statistics.connects.fetch_add(1, Ordering::Relaxed);
             recorder.set_connected(true);

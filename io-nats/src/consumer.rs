@@ -322,7 +322,8 @@ async fn send(client: &JetStreamClient, request: Request) -> Reply {
 
     match request {
         Request::StreamInfo(stream) => {
-            let response = client.api(&format!("STREAM.INFO.{}", names.stream(stream)), none).await;
+            // The machine decides whether the server that has responded leads.
+            let response = client.describe_unconfirmed(names.stream(stream)).await;
             reply(response, |info| Reply::StreamInfo(Box::new(info)))
         }
         Request::ErasedMessages(stream, incarnation) => {

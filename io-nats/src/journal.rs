@@ -36,7 +36,8 @@ const END_OF_BATCH: u16 = 204;
 #[derive(Debug, Error)]
 pub enum JournalError {
     #[error(
-        "the broker gives no response for the journals of the runners: check that this user may use the streams PARTITION_…"
+        "the broker gives no response for the journals of the runners: they may have no leader at the moment; if that lasts \
+         although `doctor` finds the streams, check that this user may use the streams PARTITION_…"
     )]
     NoResponse,
     #[error("journal {0} does not exist")]
@@ -116,10 +117,8 @@ pub async fn names(broker: &JetStreamClient) -> Result<Vec<JournalName>, Journal
 fn responded<T>(response: ApiResponse<T>) -> Result<T, JournalError> {
     match response {
         ApiResponse::Ok(response) => Ok(response),
-        ApiResponse::Error(error) if error.err_code != err_code::NOT_AVAILABLE => {
-            Err(JournalError::Refused(error))
-        }
-        ApiResponse::Error(_) | ApiResponse::NoResponse => Err(JournalError::NoResponse),
+        ApiResponse::Error(error) => Err(JournalError::Refused(error)),
+        ApiResponse::NoResponse => Err(JournalError::NoResponse),
     }
 }
 

@@ -12,7 +12,7 @@
 use crate::client::{ApiResponse, JetStreamClient, Leaders, PROMPTLY, REQUEST_TIMEOUT};
 use crate::names::AUDIT_STREAM;
 use crate::{erasure, journal, task, versions};
-use cloudlysis_core::wire::jetstream::{ClusterInfo, PeerInfo, StreamInfo};
+use cloudlysis_core::wire::jetstream::{ClusterInfo, PeerInfo};
 use cloudlysis_core::wire::stream::PlatformStream;
 use futures_util::StreamExt;
 use serde::Deserialize;
@@ -35,7 +35,7 @@ const RESPONSE_WITHIN: Duration = Duration::from_secs(1);
 /// The time in which a subscription reaches the other servers.
 const SUBSCRIBED_AFTER: Duration = Duration::from_millis(100);
 /// All followers get the same messages. So one that has been silent this much longer than another has missed some.
-const LATE_NS: u64 = 400_000_000;
+const LATE: Duration = Duration::from_millis(400);
 /// A follower that is further behind could not take over at once.
 const LAG_MAX: u64 = 16;
 
@@ -151,14 +151,14 @@ pub(crate) async fn step_down(broker: &JetStreamClient, endpoint: &str, server: 
 
 /// `None` if the stream is not replicated, or does not respond.
 pub(crate) async fn replicas_of(broker: &JetStreamClient, stream: &str) -> Option<ClusterInfo> {
-    let info: StreamInfo = broker.api(&format!("STREAM.INFO.{stream}"), &Value::Null).await.ok()?;
+    let info = broker.describe_unconfirmed(stream).await.ok()?;
     info.cluster.filter(|cluster| !cluster.replicas.is_empty())
 }
 
 /// The leader, unless a server seems to be away. That is a quick guess, which a busy server can mislead.
 pub(crate) fn healthy_leader(group: &ClusterInfo) -> Option<&str> {
-    let least_silence = group.replicas.iter().map(|follower| follower.active).min()?;
-    let is_away = |follower: &PeerInfo| follower.offline || follower.active - least_silence > LATE_NS;
+    let least_silence = group.replicas.iter().map(PeerInfo::silence).min()?;
+    let is_away = |follower: &PeerInfo| follower.is_away(least_silence + LATE);
 
     (group.has_one_leader() && !group.replicas.iter().any(is_away)).then_some(&group.leader)
 }

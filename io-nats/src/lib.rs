@@ -5,6 +5,7 @@
 //! | [`address`], [`servers`] | the address of the NATS server, displayed without its password, and the login in it |
 //! | [`access`] | credentials files and certificates |
 //! | [`connect`] | one connection to NATS, its reconnect policy and its state |
+//! | [`availability`] | leaves a server through which no leader responds |
 //! | [`names`], [`discovery`] | the JetStream domain, and the names of streams and consumers on the server |
 //! | [`client`] | publishing and the JetStream API; every response is mapped to what it proves |
 //! | [`streams`] | streams are created at bootstrap and always validated |
@@ -30,6 +31,7 @@
 pub mod access;
 pub mod address;
 pub mod archive;
+pub mod availability;
 mod bucket;
 pub mod client;
 pub mod connect;

@@ -335,9 +335,8 @@ mod tests {
         let after = |err_code| {
             is_placed(ApiResponse::Error(ApiError { code: 503, err_code, description: String::new() }))
         };
-        let unavailable = 10_008;
 
         assert!(matches!(after(err_code::STREAM_NOT_FOUND), Ok(false)));
-        assert!(matches!(after(unavailable), Err(ErasureError::Refused { .. })));
+        assert!(matches!(after(err_code::NOT_ENABLED), Err(ErasureError::Refused { .. })));
     }
 }

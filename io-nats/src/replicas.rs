@@ -8,6 +8,7 @@
 
 use crate::archive::ArchiveError;
 use crate::client::{ApiResponse, JetStreamClient};
+use cloudlysis_core::wire::jetstream::{PeerInfo, StreamInfo};
 use serde_json::Value;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -32,23 +33,20 @@ enum Replication {
 }
 
 impl Replication {
-    /// Reads a response to `STREAM.INFO`.
-    fn of(info: &Value) -> Self {
-        let wanted = info["config"]["num_replicas"].as_u64().unwrap_or(1);
+    fn of(info: &StreamInfo) -> Self {
+        let wanted = usize::from(info.config.num_replicas);
         if wanted <= 1 {
             return Self::Single;
         }
 
-        let cluster = &info["cluster"];
-        let followers = cluster["replicas"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let has_leader = cluster["leader"].as_str().is_some_and(|leader| !leader.is_empty());
-        if !has_leader || (followers.len() as u64) < wanted - 1 {
+        let Some(cluster) = info.cluster.as_ref().filter(|cluster| cluster.replicas.len() + 1 >= wanted)
+        else {
             return Self::Unknown;
-        }
+        };
 
-        let lag: u64 = followers.iter().filter_map(|follower| follower["lag"].as_u64()).sum();
-        let is_current = |follower: &Value| follower["current"] == true && follower["offline"] != true;
-        if lag == 0 && followers.iter().all(is_current) { Self::Current } else { Self::Behind(lag) }
+        let lag: u64 = cluster.replicas.iter().map(|follower| follower.lag).sum();
+        let is_current = |follower: &PeerInfo| follower.current && !follower.is_away(Duration::MAX);
+        if lag == 0 && cluster.replicas.iter().all(is_current) { Self::Current } else { Self::Behind(lag) }
     }
 }
 
@@ -102,7 +100,7 @@ pub async fn wait(broker: &JetStreamClient, stream: &str, stream_bytes: u64) -> 
     let began = Instant::now();
     let mut progress = Progress::new(stream_bytes);
     loop {
-        let replication = match broker.api::<Value>(&format!("STREAM.INFO.{stream}"), &Value::Null).await {
+        let replication = match broker.api(&format!("STREAM.INFO.{stream}"), &Value::Null).await {
             ApiResponse::Ok(info) => Replication::of(&info),
             ApiResponse::Error(_) | ApiResponse::NoResponse => Replication::Unknown,
         };
@@ -144,20 +142,21 @@ mod tests {
 
     #[test]
     fn a_stream_is_replicated_only_if_every_follower_is_current() {
-        let of = |leader: &str, followers: &[&Value]| {
-            let cluster = json!({ "leader": leader, "replicas": followers });
-            Replication::of(&json!({ "config": { "num_replicas": 3 }, "cluster": cluster }))
+        let of = |replicas: u8, followers: &[&Value]| {
+            let config = json!({ "name": "S", "num_replicas": replicas });
+            let cluster = json!({ "leader": "n0", "replicas": followers });
+            let info = json!({ "config": config, "created": "", "state": {}, "cluster": cluster });
+            Replication::of(&serde_json::from_value(info).expect("a description"))
         };
         let current = json!({ "current": true });
         let copying = json!({ "current": false, "lag": 146 });
         let offline = json!({ "current": true, "offline": true });
 
-        assert_eq!(of("n0", &[&current, &current]), Replication::Current);
-        assert_eq!(of("n0", &[&current, &copying]), Replication::Behind(146));
-        assert_eq!(of("n0", &[&current, &offline]), Replication::Behind(0));
-        assert_eq!(of("n0", &[&current]), Replication::Unknown);
-        assert_eq!(of("n0", &[]), Replication::Unknown);
-        assert_eq!(of("", &[&current, &current]), Replication::Unknown);
-        assert_eq!(Replication::of(&json!({ "config": { "num_replicas": 1 } })), Replication::Single);
+        assert_eq!(of(3, &[&current, &current]), Replication::Current);
+        assert_eq!(of(3, &[&current, &copying]), Replication::Behind(146));
+        assert_eq!(of(3, &[&current, &offline]), Replication::Behind(0));
+        assert_eq!(of(3, &[&current]), Replication::Unknown);
+        assert_eq!(of(3, &[]), Replication::Unknown);
+        assert_eq!(of(1, &[]), Replication::Single);
     }
 }

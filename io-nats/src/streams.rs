@@ -72,7 +72,8 @@ pub enum StreamsError {
     #[error("the broker refused stream {stream}: {} ({}); {}", error.description, error.err_code, advice(error))]
     Refused { stream: String, error: ApiError },
     #[error(
-        "the broker gives no response for stream {0}: is JetStream enabled (`nats-server -js`), or does it need a domain (--broker-domain)?"
+        "the broker gives no response for stream {0}: it may have no leader at the moment; if that lasts, check that JetStream is \
+         enabled (`nats-server -js`), and whether it needs a domain (--broker-domain)"
     )]
     NoResponse(String),
 }
@@ -231,17 +232,6 @@ pub async fn check_mirror(
     Ok(true)
 }
 
-impl StreamsError {
-    /// A cluster without a majority refuses every request. That ends by itself, like the silence of a server.
-    fn of(stream: String, error: ApiError) -> Self {
-        if error.err_code == err_code::NOT_AVAILABLE {
-            Self::NoResponse(stream)
-        } else {
-            Self::Refused { stream, error }
-        }
-    }
-}
-
 /// `None` if the stream does not exist.
 ///
 /// # Errors
@@ -254,7 +244,7 @@ pub async fn describe(
     match broker.api(&format!("STREAM.INFO.{stream}"), &Value::Null).await {
         ApiResponse::Ok(info) => Ok(Some(info)),
         ApiResponse::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => Ok(None),
-        ApiResponse::Error(error) => Err(StreamsError::of(stream, error)),
+        ApiResponse::Error(error) => Err(StreamsError::Refused { stream, error }),
         ApiResponse::NoResponse => Err(StreamsError::NoResponse(stream)),
     }
 }
@@ -278,7 +268,7 @@ async fn create(
             Ok(true)
         }
         ApiResponse::Error(error) if error.err_code == err_code::STREAM_NAME_EXISTS => Ok(false),
-        ApiResponse::Error(error) => Err(StreamsError::of(stream, error)),
+        ApiResponse::Error(error) => Err(StreamsError::Refused { stream, error }),
         ApiResponse::NoResponse => Err(StreamsError::NoResponse(stream)),
     }
 }

@@ -84,7 +84,10 @@ pub struct Claims {
 
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum VersionsError {
-    #[error("the broker does not respond about the bucket {BUCKET}, or the NATS user may not use it")]
+    #[error(
+        "the broker does not respond about the bucket {BUCKET}: it may have no leader at the moment; if that lasts although \
+         `doctor` finds the streams, check that the NATS user may use the bucket"
+    )]
     NoResponse,
     #[error("the broker refuses the bucket {BUCKET}: {0}")]
     Refused(String),

@@ -241,9 +241,7 @@ async fn first_reply_of_leader<F: Future<Output = Reply>>(
                 Some(reply) = open.next() => reply,
             };
 
-            let is_leaderless =
-                matches!(&reply, Reply::Error(error) if error.err_code == err_code::NOT_AVAILABLE);
-            if !is_leaderless && reply != Reply::NoReply {
+            if reply != Reply::NoReply {
                 return reply;
             }
         }
@@ -270,7 +268,7 @@ mod tests {
         };
         let error = |err_code| Reply::Error(ApiError { code: 503, err_code, description: String::new() });
 
-        assert_eq!(after_election(1_000, error(err_code::NOT_AVAILABLE), 1).await, (Reply::Deleted, 1_201));
+        assert_eq!(after_election(1_000, Reply::NoReply, 1).await, (Reply::Deleted, 1_201));
         assert_eq!(after_election(1_000, Reply::NoReply, 2_000).await, (Reply::Deleted, 3_200));
         assert_eq!(after_election(9_000, Reply::NoReply, 1).await, (Reply::NoReply, 5_000));
 

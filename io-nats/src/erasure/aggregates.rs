@@ -30,7 +30,7 @@ use cloudlysis_core::manifest::CLAIMS;
 use cloudlysis_core::wire::envelope::EventMessage;
 use cloudlysis_core::wire::headers::{self, Headers};
 use cloudlysis_core::wire::id::derive_hex;
-use cloudlysis_core::wire::jetstream::{ConsumerInfo, err_code};
+use cloudlysis_core::wire::jetstream::{ConsumerInfo, StreamInfo, err_code};
 use cloudlysis_core::wire::stream::{OWNER_METADATA, PlatformStream};
 use cloudlysis_core::wire::subject::Route;
 use serde::{Deserialize, Serialize};
@@ -253,12 +253,14 @@ impl ErasedAggregate {
 }
 
 /// Whether a server with a replica of the event stream is away. It would learn that events are deleted, but keep their bytes.
+/// A follower that only lags applies each deletion by itself.
 ///
 /// # Errors
 /// If the broker refuses the request or does not answer.
 pub async fn is_replica_away(broker: &JetStreamClient) -> Result<bool, ErasureError> {
-    let response = broker.api::<Value>(&format!("STREAM.INFO.{}", broker.stream(EVENTS)), &Value::Null).await;
-    Ok(has_absent_follower(&result_of("to describe the event stream", response)?))
+    let response = broker.api(&format!("STREAM.INFO.{}", broker.stream(EVENTS)), &Value::Null).await;
+    let info: StreamInfo = result_of("to describe the event stream", response)?;
+    Ok(info.present_replicas(SILENT_MAX) < usize::from(info.config.num_replicas))
 }
 
 /// Whether the events before this sequence can still be deleted after a pause.
@@ -274,19 +276,6 @@ async fn stays_deletable(broker: &JetStreamClient, seq: u64) -> Result<bool, Era
     }
     let consumers = list_consumers(broker, EVENTS).await?;
     Ok(awaited(&consumers, seq).next().is_none())
-}
-
-/// Reads a response to `STREAM.INFO`. A follower that only lags applies each deletion by itself.
-fn has_absent_follower(info: &Value) -> bool {
-    let followers = info["cluster"]["replicas"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let is_present = |follower: &&Value| {
-        let silent_for = Duration::from_nanos(follower["active"].as_u64().unwrap_or_default());
-        let was_heard = follower["current"] == true || !silent_for.is_zero();
-        follower["offline"] != true && was_heard && silent_for < SILENT_MAX
-    };
-
-    let copies = 1 + followers.iter().filter(is_present).count() as u64;
-    copies < info["config"]["num_replicas"].as_u64().unwrap_or(1)
 }
 
 /// The erasures of aggregates in the bucket.
@@ -526,27 +515,5 @@ impl Bucket {
             }
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::has_absent_follower;
-    use serde_json::{Value, json};
-
-    #[test]
-    fn a_follower_is_absent_if_it_is_silent_and_not_if_it_lags() {
-        let current = json!({ "current": true, "active": 200_000_000 });
-        let beside = |other: Value| {
-            has_absent_follower(
-                &json!({ "config": { "num_replicas": 3 }, "cluster": { "replicas": [current, other] } }),
-            )
-        };
-
-        assert!(!has_absent_follower(&json!({ "config": { "num_replicas": 1 } })));
-        assert!(!beside(json!({ "current": false, "active": 1_000_000, "lag": 9 })));
-        assert!(beside(json!({ "current": true, "active": 9_000_000_000_u64 })));
-        assert!(beside(json!({ "current": false, "active": 0 })));
-        assert!(beside(json!({ "current": true, "offline": true })));
     }
 }

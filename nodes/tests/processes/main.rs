@@ -133,6 +133,7 @@ mod slow;
 mod statistics;
 mod storage;
 mod tenant_shares;
+mod three_machines;
 mod timers;
 mod token;
 mod topologies;

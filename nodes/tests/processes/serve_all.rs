@@ -19,7 +19,7 @@ pub(crate) fn path(world: &World, name: &str) -> String {
 }
 
 /// Starts a process with the broker of the world.
-async fn with_peers(world: &World, data: &str, flags: &[&str]) -> Node {
+pub(crate) async fn with_peers(world: &World, data: &str, flags: &[&str]) -> Node {
     world.serve("all", data, &[&STREAM_SIZES[..], &WITHOUT_DELAY, flags].concat()).await
 }
 
@@ -51,7 +51,7 @@ pub(crate) async fn lines(world: &World, node: &Node, words: &[&str], count: usi
     .await
 }
 
-async fn each_order_was_charged_once(world: &World, orders: usize) {
+pub(crate) async fn each_order_was_charged_once(world: &World, orders: usize) {
     let operations = world.services.operations().await;
     assert_eq!(
         operations.iter().filter(|operation| operation.kind == "charge").count(),

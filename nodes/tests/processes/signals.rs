@@ -161,12 +161,16 @@ pub(crate) async fn a_runner_that_is_behind_refuses_no_signal(world: World) {
 
 /// A paused consumer is like one without a leader: the stream takes events, and the runner hears nothing of them.
 pub(crate) async fn a_runner_without_deliveries_refuses_no_signal(world: World) {
+    const EVENTS: &str = "AGGREGATE_EVENTS.saga_events-p0";
+    const SIGNALS: &str = "WORKFLOW_EVENTS.saga_results-p0";
+
     let app = world.application_with(&[("sagas/alarm.yaml", ALARM)]);
     let node = world.dev_of(&app, "data").await;
     let shop = node.shop();
     let broker = world.broker().await;
-    let pause = async |request: Value| {
-        let response = broker.api::<Value>("CONSUMER.PAUSE.AGGREGATE_EVENTS.saga_events-p0", &request).await;
+    let forever = || json!({ "pause_until": "2200-01-01T00:00:00Z" });
+    let pause = async |consumer: &str, request: Value| {
+        let response = broker.api::<Value>(&format!("CONSUMER.PAUSE.{consumer}"), &request).await;
         assert!(matches!(response, ApiResponse::Ok(_)), "{response:?}");
     };
 
@@ -175,13 +179,19 @@ pub(crate) async fn a_runner_without_deliveries_refuses_no_signal(world: World) 
     shop.accepted(&Command::new("acme", "stock", "mug", "add").with(json!({ "qty": 1 }))).await;
     assert_eq!(decision(&shop, "o-9").await.problem(), "instance_not_found");
 
-    pause(json!({ "pause_until": "2200-01-01T00:00:00Z" })).await;
+    pause(EVENTS, forever()).await;
     shop.accepted(&Command::place("acme", "o-2")).await;
     let response = stop(&shop, "o-2", "bye", "me").await;
-    assert_eq!((response.status, response.problem()), (503, "busy"), "{response:?}");
+    assert_eq!((response.status, &response.body["unchecked"]), (202, &json!(true)), "{response:?}");
+    pause(EVENTS, Value::Null).await;
+    is_stopped_by(&shop, "acme", "o-2", "me").await;
 
-    pause(Value::Null).await;
-    assert_eq!(decision(&shop, "o-2").await.status, 202);
+    // An unread signal may start the instance, as the child of its receiver.
+    set_alarms(&shop, &shop, "acme", &["o-3"]).await;
+    pause(SIGNALS, forever()).await;
+    assert_eq!(stop(&shop, "o-3", "bye", "me").await.status, 202);
+    let response = stop(&shop, "o-4", "bye", "me").await;
+    assert_eq!((response.status, &response.body["unchecked"]), (202, &json!(true)), "{response:?}");
 }
 
 pub(crate) async fn a_signal_counts_while_no_runner_is_up(world: World) {

@@ -48,3 +48,16 @@ async fn no_operation_on_a_cluster_has_become_more_expensive() {
 async fn one_server_leads_everything_again_after_its_loss() {
     crate::serve_all::one_server_leads_everything_again_after_its_loss(World::on_cluster().await).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: it waits for elections; needs nats-server"]
+async fn a_process_leaves_a_server_that_has_lost_its_cluster() {
+    crate::three_machines::a_process_leaves_a_server_that_has_lost_its_cluster(World::on_cluster().await)
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: it waits for elections; needs nats-server"]
+async fn a_replaced_machine_carries_the_next_failure() {
+    crate::three_machines::a_replaced_machine_carries_the_next_failure(World::on_cluster().await).await;
+}

@@ -223,7 +223,7 @@ impl RunnerAdapter {
             jobs: JobAdapter::new(),
             inspector: Inspector::new(inputs.downgrade()),
             delays: watch::Sender::default(),
-            progress: watch::Sender::new(Progress::UNKNOWN),
+            progress: watch::Sender::new(Progress::unknown()),
             known_events: None,
             listing: None,
             drained: None,

@@ -11,7 +11,6 @@ use crate::partition::Reload;
 use cloudlysis_core::erasure::sweep::{Finished, count};
 use cloudlysis_core::erasure::{Erased, ErasureId};
 use cloudlysis_core::journal::position::Position;
-use cloudlysis_core::wire::jetstream::err_code;
 use cloudlysis_core::{Halt, InjectedFaults, ReadTxn};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::erasure::{Bucket, ErasureError, ErasureRequests, Report};
@@ -150,8 +149,6 @@ impl Failures {
                 None
             }
             Err(ErasureError::NoResponse) => None,
-            // The cluster elects a leader.
-            Err(ErasureError::Refused { error, .. }) if error.err_code == err_code::NOT_AVAILABLE => None,
             Err(_) if self.is_logged => None,
             Err(error) => {
                 self.is_logged = true;

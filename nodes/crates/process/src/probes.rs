@@ -12,7 +12,7 @@
 //! The bodies of `/health` and `/ready` also contain:
 //!
 //! - `storage`: `writable`, `failing`, or `none` if the node has no store
-//! - `nats`: `connected`, and `since` when; `null` if the node has no connection to the broker
+//! - `nats`: `connected`, `since` when, and to which `server`; `null` if the node has no connection to the broker
 //! - `uptime_s` and `version`
 //!
 //! The health does not depend on the broker. `/livez`, `/readyz` and `/healthz` are aliases.
@@ -81,10 +81,9 @@ impl Inner {
             partitions if partitions.iter().any(|(_, status)| is_failing(status)) => "failing",
             _ => "writable",
         };
-        let nats = self
-            .broker
-            .as_ref()
-            .map(|broker| json!({ "connected": broker.is_connected(), "since": broker.since().rfc3339() }));
+        let nats = self.broker.as_ref().map(|broker| {
+            json!({ "connected": broker.is_connected(), "since": broker.since().rfc3339(), "server": broker.server() })
+        });
         json!({
             "storage": storage,
             "nats": nats,
@@ -278,12 +277,19 @@ impl Probes {
     /// The body of `/ready`.
     pub fn readiness(&self) -> Value {
         let mut body = self.inner.state();
-        let reasons = self.not_ready();
+        let mut reasons = self.not_ready();
+        let of_streams = self.inner.streams.borrow().warnings.clone();
+        let mut warnings = [self.findings().warnings, crate::watched::warnings(), of_streams].concat();
+
+        // A missing leader is the likely cause of other reasons. Alone it is none, because queries need no leader.
+        if let Some(problem) = self.inner.broker.as_ref().and_then(Connection::missing_leader) {
+            if reasons.is_empty() { warnings.push(problem) } else { reasons.insert(0, problem) }
+        }
+
         body["ready"] = reasons.is_empty().into();
         body["reasons"] = reasons.into();
         body["catching_up"] = self.catching_up().into();
-        let of_streams = self.inner.streams.borrow().warnings.clone();
-        body["warnings"] = [self.findings().warnings, crate::watched::warnings(), of_streams].concat().into();
+        body["warnings"] = warnings.into();
         body
     }
 

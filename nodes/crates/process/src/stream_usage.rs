@@ -9,7 +9,7 @@
 //! Nothing is lost.
 //!
 //! A stream is *available* if it responds and has a leader. A node stays connected to a NATS cluster that has lost its majority, so
-//! only this shows that outage.
+//! only this shows that outage. A NATS server that is away gives a warning, because the next failure would stop all work.
 //!
 //! A mirror of the events is compared with its origin, because a mirror that was full has lost messages without a sign.
 //!
@@ -34,13 +34,15 @@ const CHECK_EVERY: Duration = Duration::from_secs(5);
 const ORIGIN_PAUSE: Duration = Duration::from_secs(300);
 /// Warn if a stream is fuller than this, in percent.
 const WARN_PERCENT: u64 = 80;
+/// A follower that is silent for longer is reported. It hears from its leader every second.
+pub const REPLICA_SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// The problems with streams that `/ready` reports.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct StreamUsage {
     /// The streams that are full.
     pub full: Vec<String>,
-    /// The streams that will soon be full.
+    /// The streams that will soon be full, and the servers that are away.
     pub warnings: Vec<String>,
 }
 
@@ -80,12 +82,6 @@ pub fn follow(
     receiver
 }
 
-/// Whether a stream can store messages. A server of a cluster also describes a stream that has no leader.
-#[must_use]
-pub fn has_leader(info: &StreamInfo) -> bool {
-    info.cluster.as_ref().is_none_or(|cluster| !cluster.leader.is_empty())
-}
-
 /// The last comparison of a mirror of the events with its origin.
 #[derive(Default)]
 struct Mirror {
@@ -120,6 +116,7 @@ async fn read_usage(
     mirror: &mut Mirror,
 ) -> StreamUsage {
     let mut usage = StreamUsage::default();
+    let mut absent_servers = BTreeSet::new();
     for kind in PlatformStream::ALL {
         let stream = broker.stream(kind);
         let endpoint = format!("STREAM.INFO.{stream}");
@@ -127,7 +124,14 @@ async fn read_usage(
             let days = growth::days_until_stream_is_full(&info);
             telemetry::stream(stream, info.state.bytes, info.config.max_bytes, days);
             telemetry::stream_subjects(stream, info.state.num_subjects);
-            telemetry::stream_available(stream, has_leader(&info));
+            telemetry::stream_available(stream, true);
+            telemetry::stream_replicas(
+                stream,
+                info.config.num_replicas,
+                info.present_replicas(REPLICA_SILENCE_MAX),
+            );
+            absent_servers
+                .extend(info.absent_followers(REPLICA_SILENCE_MAX).map(|follower| follower.name.clone()));
             usage.add(stream, info.state.bytes, &info.config);
             found.insert(stream.to_owned());
 
@@ -137,6 +141,12 @@ async fn read_usage(
         } else if found.contains(stream) {
             telemetry::stream_available(stream, false);
         }
+    }
+
+    for server in absent_servers {
+        usage.warnings.push(format!(
+            "the NATS server {server} is away, or its JetStream is off: repair or restart it before you stop another one"
+        ));
     }
     usage
 }

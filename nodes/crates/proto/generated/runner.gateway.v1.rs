@@ -904,7 +904,7 @@ pub struct SendResponse {
     /// Whether an earlier request stored the signal.
     #[prost(bool, tag = "2")]
     pub duplicate: bool,
-    /// No runner was available to check the signal. If its instance does not exist, the signal becomes a dead letter.
+    /// No runner could check the signal in time. If its instance does not exist, the signal becomes a dead letter.
     #[prost(bool, tag = "3")]
     pub unchecked: bool,
 }

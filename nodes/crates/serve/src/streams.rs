@@ -154,7 +154,7 @@ pub(crate) async fn ensure_streams(
 
         match ensure_streams_once(broker, app, settings, has_checkpoints).await {
             Err(StreamsError::NoResponse(stream)) => {
-                match connection.missing_jetstream() {
+                match connection.missing_jetstream().or_else(|| connection.missing_leader()) {
                     Some(problem) => tracing::warn!(%stream, "{problem}"),
                     None => tracing::info!(%stream, "waiting for the broker"),
                 }

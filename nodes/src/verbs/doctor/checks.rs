@@ -15,6 +15,7 @@ use cloudlysis_io_nats::links::Receivers;
 use cloudlysis_io_nats::mirrors::DIFFERS as MIRROR_DIFFERS;
 use cloudlysis_process::host::{Disk, Expiry};
 use cloudlysis_process::status::is_halt_reason;
+use cloudlysis_process::stream_usage::REPLICA_SILENCE_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
@@ -25,8 +26,6 @@ const SKEW_WARNING_MS: i64 = 1_000;
 const SKEW_ERROR_MS: i64 = 60_000;
 const FREE_BYTES_ERROR: u64 = 64 << 20;
 const PENDING_WARNING: u64 = 10_000;
-/// A follower hears from its leader every second.
-const SILENT_REPLICA_NS: u64 = 10_000_000_000;
 
 #[derive(Default)]
 struct Findings {
@@ -184,8 +183,8 @@ fn streams(facts: &Facts, out: &mut Findings) {
                 out.add(Error, subject, "it does not exist", advice);
             }
             StreamState::Unavailable(reason) => {
-                let advice =
-                    "Check that most of its NATS servers run, and that this user may use the JetStream API.";
+                let advice = "Check that most of its NATS servers run and reach each other. If they do, check that this user may \
+                     use the JetStream API.";
                 out.add(Error, subject, format!("it is not available: {reason}"), advice);
             }
         }
@@ -248,9 +247,7 @@ fn stream_configuration(
 
 fn stream_replicas(info: &StreamInfo, subject: &str, out: &mut Findings) {
     for replica in info.cluster.iter().flat_map(|cluster| &cluster.replicas) {
-        // A new leader has never heard the server whose loss has caused its election.
-        let was_never_heard = !replica.current && replica.active == 0;
-        let problem = if replica.offline || was_never_heard || replica.active > SILENT_REPLICA_NS {
+        let problem = if replica.is_away(REPLICA_SILENCE_MAX) {
             "is offline".to_owned()
         } else if !replica.current && replica.lag > PENDING_WARNING {
             format!("is {} messages behind", replica.lag)

@@ -18,7 +18,6 @@ use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::links::{self, Receivers};
 use cloudlysis_io_nats::placement::Bucket;
 use cloudlysis_process::settings::NodeKind;
-use cloudlysis_process::stream_usage::has_leader;
 use cloudlysis_process::telemetry::exposition::{self, Series};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
@@ -275,11 +274,8 @@ async fn examine_broker(client: &JetStreamClient, has_journals: bool) -> Broker 
     let mut broker = Broker::default();
     for kind in PlatformStream::ALL {
         let asked_at = now();
-        let state = match client
-            .api::<StreamInfo>(&format!("STREAM.INFO.{}", client.stream(kind)), &Value::Null)
-            .await
-        {
-            ApiResponse::Ok(info) if !has_leader(&info) => StreamState::Unavailable("no leader".to_owned()),
+        let state = match client.describe_unconfirmed(client.stream(kind)).await {
+            ApiResponse::Ok(info) if !info.has_leader() => StreamState::Unavailable("no leader".to_owned()),
             ApiResponse::Ok(info) => {
                 broker.clock = broker.clock.or_else(|| offset(asked_at, &info.ts));
                 if kind == PlatformStream::AggregateEvents {
@@ -290,7 +286,7 @@ async fn examine_broker(client: &JetStreamClient, has_journals: bool) -> Broker 
             }
             ApiResponse::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => StreamState::Missing,
             ApiResponse::Error(error) => StreamState::Unavailable(error.description),
-            ApiResponse::NoResponse => StreamState::Unavailable("no response".to_owned()),
+            ApiResponse::NoResponse => StreamState::Unavailable("no leader responds".to_owned()),
         };
         broker.streams.push(Stream { kind, name: client.stream(kind).to_owned(), state });
     }

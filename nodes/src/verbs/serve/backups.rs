@@ -7,6 +7,7 @@
 
 use crate::verbs::VerbError;
 use crate::verbs::backup::{is_complete, origin};
+use cloudlysis_backends::versions::Versions;
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::task;
 use cloudlysis_process::settings::{Key, Settings};
@@ -59,9 +60,9 @@ pub(super) fn create_folder(settings: &Settings) -> Result<(), VerbError> {
 pub(super) struct Schedule([JoinHandle<()>; 2]);
 
 impl Schedule {
-    pub(super) fn start(Serving { settings, advertised, warning, .. }: Serving) -> Option<Self> {
+    pub(super) fn start(Serving { settings, versions, advertised, warning, .. }: Serving) -> Option<Self> {
         let backups = Backups { folder: folder_of(&settings)?.to_owned(), settings, url: advertised };
-        Some(Self([task::spawn(backups.clone().report_age()), task::spawn(backups.make(warning))]))
+        Some(Self([task::spawn(backups.clone().report_age()), task::spawn(backups.make(versions, warning))]))
     }
 }
 
@@ -96,7 +97,12 @@ impl Backups {
         }
     }
 
-    async fn make(self, failure: watch::Sender<Option<String>>) {
+    async fn make(self, versions: Versions, failure: watch::Sender<Option<String>>) {
+        // A backup from before the first deployment would be empty, and the next one would not be due for a long time.
+        while !versions.has_folder() && versions.deployed().is_none() {
+            tokio::time::sleep(CHECK_EVERY).await;
+        }
+
         let every = self.settings.time(Key::BackupEveryMs);
         let mut pause = PAUSE_FIRST;
         loop {

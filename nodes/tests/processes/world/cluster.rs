@@ -141,6 +141,19 @@ impl Cluster {
         self.restart(at).await;
     }
 
+    /// Closes the routes between a server and the others, but not the connections of its clients.
+    pub(crate) fn isolate(&self, at: usize) {
+        let file = self.servers[at].dir.join("nats-server.conf");
+        let configuration = std::fs::read_to_string(&file).expect("read");
+        let (before, rest) = configuration.split_once("routes: [").expect("routes");
+        let (_, after) = rest.split_once(']').expect("the end of the routes");
+
+        // The server calls nobody, and the others do not know the password.
+        let isolated = format!("{before}authorization {{ user: none, password: none }}{after}");
+        std::fs::write(&file, isolated).expect("written");
+        self.signal(at, Signal::HUP);
+    }
+
     /// Waits until a server has at least as many streams and consumers on its disk as each of the others.
     pub(crate) async fn wait_until_recovered(&self, at: usize) {
         let raft_groups = |server: &Server| {
@@ -157,7 +170,7 @@ impl Cluster {
         .await;
     }
 
-    /// Sends `STOP` or `CONT` to a server.
+    /// Sends a signal to a server.
     pub(crate) fn signal(&self, at: usize, signal: Signal) {
         self.servers[at].process.signal(signal);
     }

@@ -53,6 +53,19 @@ pub struct ApiError {
     pub description: String,
 }
 
+impl ApiError {
+    /// Whether it says only that a cluster lacks a leader or a server at the moment. That proves nothing about the request.
+    #[must_use]
+    pub fn is_temporary(&self) -> bool {
+        match self.err_code {
+            err_code::NOT_AVAILABLE | err_code::NOT_LEADER | err_code::STREAM_OFFLINE => true,
+            // The same number also reports a lack of disk space, which lasts.
+            err_code::NO_SUITABLE_PEERS => self.description.ends_with("peer offline"),
+            _ => false,
+        }
+    }
+}
+
 /// The error numbers that this platform reacts to.
 pub mod err_code {
     /// Account resources exceeded.
@@ -61,6 +74,8 @@ pub mod err_code {
     pub const NO_SUITABLE_PEERS: u32 = 10_005;
     /// No leader: not available now.
     pub const NOT_AVAILABLE: u32 = 10_008;
+    /// The server does not lead any more.
+    pub const NOT_LEADER: u32 = 10_009;
     /// An immutable field of a consumer would change.
     pub const CONSUMER_CREATE: u32 = 10_012;
     /// There is no such consumer.
@@ -105,6 +120,8 @@ pub mod err_code {
     pub const STREAM_SEALED: u32 = 10_109;
     /// The account requires a size limit for each stream.
     pub const MAX_BYTES_REQUIRED: u32 = 10_113;
+    /// All servers of the stream are away.
+    pub const STREAM_OFFLINE: u32 = 10_118;
     /// `max_ack_pending` is above the limit of the account or the server.
     pub const MAX_ACK_PENDING_EXCEEDED: u32 = 10_121;
     /// The size limit of the stream is above what the account allows.

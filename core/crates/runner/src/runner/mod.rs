@@ -65,6 +65,7 @@ pub use route::jobs::JobResponded;
 pub use route::occurrence::OccurrenceEnded;
 pub use route::versions::{ReadSubject, SubjectRead};
 pub use source::{Mode, Source};
+pub use streams::result_filters;
 
 use crate::batch::{self, BatchKey, Batches, EventsRead, ReadEvents};
 use crate::saga::earlier_starts;

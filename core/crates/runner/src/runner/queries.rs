@@ -101,12 +101,15 @@ impl Runner {
         Delays { calls: self.effects.delays(now), sends: self.outbox.delays(now), faults: self.config.faults }
     }
 
-    /// The tenants whose instances may lack stored events: in a recovery, after an outage, or while messages are deferred.
+    /// Whether any instance may lack stored events: in a recovery, or after an outage.
     #[must_use]
-    pub fn tenants_behind(&self) -> Tenants {
-        if self.streams.reads_past_events() || self.streams.has_backlog(Stream::Events) {
-            return Tenants::All;
-        }
+    pub fn is_behind(&self) -> bool {
+        self.streams.reads_past_events() || self.streams.has_backlog(Stream::Events)
+    }
+
+    /// The tenants that have used up their time, so that their messages wait.
+    #[must_use]
+    pub fn deferred_tenants(&self) -> Tenants {
         self.fairness.flows().map(|flow| flow.tenant.clone()).collect()
     }
 

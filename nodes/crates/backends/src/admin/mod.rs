@@ -57,6 +57,7 @@ mod signal_stream;
 pub mod signals;
 mod streams;
 pub mod timeline;
+mod unchecked_signals;
 pub mod verbs;
 pub mod views;
 

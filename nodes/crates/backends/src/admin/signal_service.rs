@@ -5,14 +5,15 @@
 //!    └─ no runner ─► aggregate node: does the saga have such a signal? ──┘
 //! ```
 //!
-//! Deadlines go on while no runner is up, so a signal must be stored in time then too. It becomes a dead letter if it has no
-//! instance, and too many of those halt a partition. So a node accepts `UNCHECKED_MAX` such signals in an hour.
+//! A runner that is behind asks only the second question. The [quota](super::unchecked_signals) limits such signals.
+
+pub use super::unchecked_signals::Quota;
 
 use super::signal_stream::{Checked, SignalStream};
 use crate::admin::sagas::{Key, Sagas};
 use crate::admin::signals::{Signal, StoredSignal};
 use cloudlysis_core::erasure::{Erased, TENANT_ERASED};
-use cloudlysis_core::manifest::{App, SagaDef, Trigger};
+use cloudlysis_core::manifest::App;
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_io_nats::client::JetStreamClient;
@@ -25,14 +26,9 @@ use cloudlysis_proto::signal::{SendRequest, SendResponse};
 use serde_json::Value;
 use std::fmt::Display;
 use std::future::ready;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::sync::Arc;
 use tokio::sync::watch;
-use tokio::time::Instant;
 use tonic::{Request, Response, Status};
-
-const UNCHECKED_MAX: u32 = 10_000;
-const HOUR: Duration = Duration::from_secs(3_600);
 
 /// The service for signals, and that for [results](super::result_service).
 #[derive(Clone, Debug)]
@@ -42,6 +38,7 @@ pub struct Signals {
     pub tenants: watch::Receiver<Tenants>,
     pub erased: watch::Receiver<Erased>,
     pub tenancy: Tenancy,
+    pub quota: Quota,
 }
 
 fn invalid(field: &str, error: impl Display) -> AdminError {
@@ -69,11 +66,7 @@ fn parse(tenant: TenantId, request: &Request<SendRequest>) -> Result<(Key, Signa
     Ok((key, Signal { name: signal, payload, id: Some(id), caller, context: context::read(metadata) }))
 }
 
-fn response(
-    StoredSignal { stream_seq, duplicate, .. }: StoredSignal,
-    checked: Checked,
-) -> Response<SendResponse> {
-    let unchecked = checked == Checked::OnlyDefinition && !duplicate;
+fn response(StoredSignal { stream_seq, duplicate, unchecked, .. }: StoredSignal) -> Response<SendResponse> {
     Response::new(SendResponse { stream_seq: stream_seq.unwrap_or_default(), duplicate, unchecked })
 }
 
@@ -94,7 +87,7 @@ impl SignalService for Signals {
     async fn send(&self, request: Request<SendRequest>) -> Result<Response<SendResponse>, Status> {
         context::log_call("Send", request.metadata().as_ref());
         let (key, signal) = parse(self.own_tenant(&request.get_ref().tenant_id)?, &request)?;
-        Ok(response(self.sagas.signal(key, signal).await?, Checked::Instance))
+        Ok(response(self.sagas.store_signal(key, signal, Some(&self.quota)).await?))
     }
 }
 
@@ -108,26 +101,9 @@ pub struct UncheckedSignals {
     pub quota: Quota,
 }
 
-/// Counts the unchecked signals in a fixed window of an hour. It has the start of the window, and the count.
-#[derive(Clone, Debug, Default)]
-pub struct Quota(Arc<Mutex<Option<(Instant, u32)>>>);
-
-impl Quota {
-    /// Counts a signal, if one more is allowed.
-    fn take(&self, now: Instant) -> bool {
-        let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let (start, count) = window.filter(|(start, _)| now < *start + HOUR).unwrap_or((now, 0));
-
-        *window = Some((start, count.saturating_add(1)));
-        count < UNCHECKED_MAX
-    }
-}
-
 impl UncheckedSignals {
-    /// It refuses no signal for good, because an instance can have an earlier definition.
     fn check(&self, saga: &Name, signal: &Name, payload: &Value) -> Result<Checked, AdminError> {
-        let is_known = self.app.borrow().sagas.get(saga).is_some_and(|saga| accepts(saga, signal, payload));
-        if is_known && self.quota.take(Instant::now()) {
+        if self.quota.admits(&self.app.borrow(), saga, signal, payload) {
             return Ok(Checked::OnlyDefinition);
         }
         Err(AdminError::new(
@@ -136,11 +112,6 @@ impl UncheckedSignals {
             "only a runner can decide about this signal",
         ))
     }
-}
-
-fn accepts(saga: &SagaDef, signal: &Name, payload: &Value) -> bool {
-    saga.on_event.contains_key(&Trigger::Signal { signal: signal.clone() })
-        && saga.schemas.signals.get(signal).is_none_or(|schema| schema.errors(payload).is_empty())
 }
 
 #[tonic::async_trait]
@@ -152,19 +123,6 @@ impl UncheckedSignalService for UncheckedSignals {
 
         let check = |key: Key, signal, payload, _| ready(self.check(&key.saga, &signal, &payload));
         let stored = SignalStream(&self.broker).store(key, signal, check).await?;
-        Ok(response(stored, Checked::OnlyDefinition))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_quota_of_unchecked_signals_returns_after_an_hour() {
-        let (quota, start) = (Quota::default(), Instant::now());
-        assert!((0..UNCHECKED_MAX).all(|_| quota.take(start)));
-        assert!(!quota.take(start + HOUR / 2));
-        assert!(quota.take(start + HOUR));
+        Ok(response(stored))
     }
 }

@@ -42,6 +42,15 @@ pub struct StoredSignal {
     pub stream_seq: Option<u64>,
     /// Whether an earlier request stored the signal.
     pub duplicate: bool,
+    /// Whether this request has stored it without a look at its instance. That never happens to an operator.
+    #[serde(skip)]
+    pub unchecked: bool,
+}
+
+impl StoredSignal {
+    const fn duplicate(signal_id: CommandId, stream_seq: u64) -> Self {
+        Self { signal_id, stream_seq: Some(stream_seq), duplicate: true, unchecked: false }
+    }
 }
 
 /// What a node knows of the receiver of a signal.
@@ -97,7 +106,7 @@ impl SignalStream<'_> {
         if is_repeatable && has_own_id {
             let without_caller = WorkflowEvent { id: id_without_caller, ..event.clone() };
             if let Some((true, seq)) = self.stored_signal(&without_caller, &signal_id).await? {
-                return Ok(StoredSignal { signal_id, stream_seq: Some(seq), duplicate: true });
+                return Ok(StoredSignal::duplicate(signal_id, seq));
             }
         }
 
@@ -111,7 +120,8 @@ impl SignalStream<'_> {
         };
         match self.publish(&event, &signal_id, checked).await? {
             Some(stream_seq) => {
-                Ok(StoredSignal { signal_id, stream_seq: Some(stream_seq), duplicate: false })
+                let unchecked = checked == Checked::OnlyDefinition;
+                Ok(StoredSignal { signal_id, stream_seq: Some(stream_seq), duplicate: false, unchecked })
             }
             None => {
                 self.find_earlier_signal(&event, &signal_id).await?.ok_or_else(|| outcome_unknown(&signal_id))
@@ -127,11 +137,7 @@ impl SignalStream<'_> {
     ) -> Result<Option<StoredSignal>, AdminError> {
         let Some((is_same, seq)) = self.stored_signal(event, signal_id).await? else { return Ok(None) };
         if is_same {
-            return Ok(Some(StoredSignal {
-                signal_id: signal_id.clone(),
-                stream_seq: Some(seq),
-                duplicate: true,
-            }));
+            return Ok(Some(StoredSignal::duplicate(signal_id.clone(), seq)));
         }
 
         let detail =

@@ -1,25 +1,41 @@
-//! How far the sagas of a runner are, for requests that must not be refused because of an unread event.
+//! How far the sagas of a runner are, for requests that must not be refused because of an unread message.
 
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::runner::{Runner, Source};
+use cloudlysis_core::wire::id::TenantId;
 
 /// A runner between two turns.
 #[derive(Clone, Debug)]
 pub struct Progress {
-    /// The checkpoint in the event stream.
-    pub read_up_to: u64,
-    /// See [`Runner::tenants_behind`]. A runner that gets no deliveries does not know that it is behind.
-    pub tenants_behind: Tenants,
+    /// The checkpoint in the stream of events.
+    pub events_read: u64,
+    /// The checkpoint in the stream of signals and results.
+    pub results_read: u64,
+    is_behind: bool,
+    pub deferred: Tenants,
 }
 
 impl Progress {
-    pub(super) const UNKNOWN: Self = Self { read_up_to: 0, tenants_behind: Tenants::All };
+    pub(super) fn unknown() -> Self {
+        Self { events_read: 0, results_read: 0, is_behind: true, deferred: Tenants::from_iter([]) }
+    }
 
     pub(super) fn of(machine: &Runner) -> Self {
-        let events = machine.consumers().find(|(source, _)| **source == Source::Events);
+        let checkpoint = |wanted: Source| {
+            let consumer = machine.consumers().find(|(source, _)| **source == wanted);
+            consumer.map_or(0, |(_, consumer)| consumer.checkpoint().seq)
+        };
         Self {
-            read_up_to: events.map_or(0, |(_, consumer)| consumer.checkpoint().seq),
-            tenants_behind: machine.tenants_behind(),
+            events_read: checkpoint(Source::Events),
+            results_read: checkpoint(Source::Results),
+            is_behind: machine.is_behind(),
+            deferred: machine.deferred_tenants(),
         }
+    }
+
+    /// Whether the instances of a tenant may lack messages. A runner that gets no deliveries does not know that.
+    #[must_use]
+    pub fn is_behind(&self, tenant: &TenantId) -> bool {
+        self.is_behind || self.deferred.has(tenant)
     }
 }

@@ -299,10 +299,7 @@ impl Versions {
         self.state().reads_bucket = true;
 
         // An empty application would remove the views, and ignore the events.
-        if !self.has_folder()
-            && self.deployed().is_none()
-            && stored_events::last_version(broker).await != Ok(None)
-        {
+        if !self.has_folder() && self.deployed().is_none() && has_events(broker).await {
             return Err("this installation has events, but no deployed version: start it with its folder, and deploy first".to_owned());
         }
         task::spawn(follow(Arc::downgrade(&self.0), source));
@@ -378,6 +375,17 @@ impl Versions {
             tracing::error!("{problem}");
         }
         problem
+    }
+}
+
+/// Asks until the broker responds.
+async fn has_events(broker: &JetStreamClient) -> bool {
+    loop {
+        match stored_events::last_version(broker).await {
+            Ok(last) => return last.is_some(),
+            Err(error) => tracing::warn!("waiting for the events: {error}"),
+        }
+        sleep(POLL_FOLDER_EVERY).await;
     }
 }
 

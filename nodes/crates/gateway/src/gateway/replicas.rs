@@ -183,6 +183,7 @@ impl Replicas {
         // The nodes that have not answered yet, and when they were asked.
         let mut silent = BTreeMap::new();
         let mut error: Option<Status> = None;
+        let mut declined = None;
         loop {
             // Each pass asks one more node. A node is asked a second time only after it has declined.
             let next_attempt = attempts.iter().position(|(node, _)| !asked.contains(node));
@@ -196,7 +197,7 @@ impl Replicas {
 
             // Wait for any response. After a timeout the open calls go on, and the next pass adds another.
             let Ok(next) = timeout(target.hedge_after(), calls.next()).await else { continue };
-            let Some((node, response)) = next else { return Err(error) };
+            let Some((node, response)) = next else { return Err(error.or(declined)) };
             let asked_at = silent.remove(&node);
             let status = match response {
                 Ok(response) => {
@@ -213,7 +214,10 @@ impl Replicas {
 
             match Kind::of(&status) {
                 // It may be asked again in the second round.
-                Some(DECLINED) => _ = asked.remove(&node),
+                Some(DECLINED) => {
+                    asked.remove(&node);
+                    declined = Some(status);
+                }
                 // The time of the query is over.
                 Some(BEHIND) => return Err(Some(status)),
                 None if target.is_timeout_of_client(&status) => {
@@ -305,6 +309,15 @@ mod tests {
         );
         assert_eq!(send.await, Ok(()));
         assert!(replicas.locked().avoided_until.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_query_that_all_replicas_decline_can_be_repeated() {
+        let (replicas, tenant) = (two(), TenantId::default_tenant());
+        let target =
+            Target::new(&tenant, "orders", Wait::ForPosition(Duration::ZERO), Call::within(AVOID_FOR));
+        let send = replicas.send(target, |()| "", async |_, _| Err(DECLINED.status("not yet")));
+        assert_eq!(send.await.expect_err("declined").code(), "projection_unavailable");
     }
 
     #[tokio::test(start_paused = true)]

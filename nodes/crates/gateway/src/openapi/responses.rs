@@ -221,7 +221,7 @@ pub(super) fn schemas() -> Map<String, Value> {
             "duplicate": { "type": "boolean", "description": "The same signal was stored before." },
             "signal_id": text,
             "stream_seq": count,
-            "unchecked": { "type": "boolean", "description": "No runner was available to check that the instance exists." },
+            "unchecked": { "type": "boolean", "description": "No runner could check in time that the instance exists." },
         },
     });
 

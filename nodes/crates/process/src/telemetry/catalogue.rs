@@ -377,6 +377,13 @@ pub const CATALOGUE: &[Metric] = &[
         &["stream"],
         "The size limit of a stream; 0 if it has none. A full stream accepts no messages.",
     ),
+    metric("cloudlysis_stream_replicas", Kind::Gauge, &["stream"], "The replicas that a stream should have."),
+    metric(
+        "cloudlysis_stream_replicas_present",
+        Kind::Gauge,
+        &["stream"],
+        "The replicas of a stream whose NATS servers were heard in the last 10 s.",
+    ),
     metric(
         "cloudlysis_stream_subjects",
         Kind::Gauge,

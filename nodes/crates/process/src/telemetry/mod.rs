@@ -257,6 +257,12 @@ pub fn folder_refused(is_refused: bool) {
     gauge!("cloudlysis_folder_refused").set(f64::from(is_refused));
 }
 
+pub(crate) fn stream_replicas(stream: &str, configured: u8, present: usize) {
+    let present = u8::try_from(present).unwrap_or(u8::MAX);
+    gauge!("cloudlysis_stream_replicas", "stream" => stream.to_owned()).set(configured);
+    gauge!("cloudlysis_stream_replicas_present", "stream" => stream.to_owned()).set(present);
+}
+
 pub(crate) fn stream_available(stream: &str, is_available: bool) {
     gauge!("cloudlysis_stream_available", "stream" => stream.to_owned()).set(f64::from(is_available));
 }

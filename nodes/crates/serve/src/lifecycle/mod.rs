@@ -32,6 +32,7 @@ use cloudlysis_backends::versions::Versions;
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::manifest::App;
 use cloudlysis_gateway::authentication::read_grants;
+use cloudlysis_io_nats::availability;
 use cloudlysis_io_nats::versions::Bucket;
 use cloudlysis_nats_server::server::Running;
 use cloudlysis_nats_server::server::options::SyncPolicy;
@@ -64,7 +65,9 @@ pub struct Opened {
 pub struct Serving {
     /// They have the address of the built-in server.
     pub settings: Settings,
+    /// The application at the start.
     pub app: Arc<App>,
+    pub versions: Versions,
     pub url: String,
     /// The address at which other processes reach this one.
     pub advertised: String,
@@ -95,6 +98,7 @@ pub async fn open(settings: Settings, launch: Launch) -> Result<Opened, ServeErr
     let sync = launch.development.map_or(SyncPolicy::Always, |development| development.sync);
     let (settings, server) = built_in::start(settings, sync).await?;
     let broker = streams::connect(&settings).await?;
+    availability::watch(&broker);
 
     let machine = stores.of_role(NodeKind::Aggregate).map(|store| store.store_id().to_owned());
     let own_folder = versions.has_folder().then(|| launch.source.clone()).zip(machine);
@@ -246,8 +250,16 @@ impl Opened {
             drop((starting, listener));
             let advertised = peers.as_ref().map_or(url.clone(), |peers| peers.own_url().to_owned());
             let Process { settings, versions, folder, .. } = process.clone();
-            let serving =
-                Serving { settings, app: versions.latest(), url, advertised, probes, folder, warning };
+            let serving = Serving {
+                settings,
+                app: versions.latest(),
+                versions: versions.clone(),
+                url,
+                advertised,
+                probes,
+                folder,
+                warning,
+            };
 
             let source = until(serving, &mut signals).await;
             drain.send_replace(true);

@@ -11,7 +11,7 @@ use cloudlysis_backends::admin::effects::Effects;
 use cloudlysis_backends::admin::redrive::Redrive;
 use cloudlysis_backends::admin::sagas::Sagas;
 use cloudlysis_backends::admin::schedules::Schedules;
-use cloudlysis_backends::admin::signal_service::Signals;
+use cloudlysis_backends::admin::signal_service::{Quota, Signals};
 use cloudlysis_backends::jobs::{JobClient, Jobs};
 use cloudlysis_backends::runner::{Application, RunnerAdapter, gauges};
 use cloudlysis_backends::versions::{EarlierSagas, Gate};
@@ -364,7 +364,8 @@ pub(super) fn services(
         }));
     }
     if let Some(sagas) = sagas {
-        let signals = Signals { sagas, tenants, erased, tenancy: common.settings.tenancy() };
+        let signals =
+            Signals { sagas, tenants, erased, tenancy: common.settings.tenancy(), quota: Quota::default() };
         routes.add_service(ResultServiceServer::new(signals.clone()));
         routes.add_service(SignalServiceServer::new(signals));
     }

@@ -3,6 +3,7 @@
 use super::{ApiError, is_false, is_zero, is_zero_i64};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// How long a stream stores its messages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -376,6 +377,27 @@ pub struct StreamInfo {
     /// When the server wrote this description, RFC 3339.
     #[serde(default)]
     pub ts: String,
+}
+
+impl StreamInfo {
+    /// Whether the stream can store messages, and its state is the present one.
+    #[must_use]
+    pub fn has_leader(&self) -> bool {
+        self.cluster.as_ref().is_none_or(super::ClusterInfo::has_leader)
+    }
+
+    /// The followers whose servers are [away](super::PeerInfo::is_away).
+    pub fn absent_followers(&self, silence_max: Duration) -> impl Iterator<Item = &super::PeerInfo> {
+        let followers = self.cluster.iter().flat_map(|cluster| &cluster.replicas);
+        followers.filter(move |follower| follower.is_away(silence_max))
+    }
+
+    /// The number of replicas whose servers are present, including the leader.
+    #[must_use]
+    pub fn present_replicas(&self, silence_max: Duration) -> usize {
+        let followers = self.cluster.as_ref().map_or(0, |cluster| cluster.replicas.len());
+        1 + followers - self.absent_followers(silence_max).count()
+    }
 }
 
 /// The progress of copying another stream.

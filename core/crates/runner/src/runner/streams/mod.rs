@@ -111,7 +111,6 @@ pub(crate) fn filters(
     read_types: &ReadTypes,
     faults: InjectedFaults,
 ) -> Vec<Filter> {
-    let parse = |raw: &str| Filter::parse(raw).expect("a filter of ours");
     match source {
         Source::Events => {
             let reacts_to_events = sagas.definitions.in_use().any(|saga| !saga.correlate.is_empty());
@@ -121,11 +120,21 @@ pub(crate) fn filters(
             }
             read_types.iter().map(Filter::aggregates).collect()
         }
-        Source::Results => vec![parse("tenant.*.effect_result.>"), parse("tenant.*.workflow_event.*.*")],
+        Source::Results => result_filters(),
         Source::Commands => vec![parse("tenant.*.effect.>")],
     }
 }
 
+/// The subjects of the signals and results that sagas read.
+#[must_use]
+pub fn result_filters() -> Vec<Filter> {
+    vec![parse("tenant.*.effect_result.>"), parse("tenant.*.workflow_event.*.*")]
+}
+
 pub(crate) fn all_events() -> Filter {
-    Filter::parse("tenant.*.aggregate.>").expect("a filter of ours")
+    parse("tenant.*.aggregate.>")
+}
+
+fn parse(filter: &str) -> Filter {
+    Filter::parse(filter).expect("a filter of ours")
 }

@@ -253,7 +253,7 @@ pub(super) async fn signal(
         caller: cloudlysis_process::operator::caller(),
         context,
     };
-    let StoredSignal { signal_id, stream_seq, duplicate } = sagas.signal(key(saga_key)?, signal).await?;
+    let StoredSignal { signal_id, stream_seq, duplicate, .. } = sagas.signal(key(saga_key)?, signal).await?;
     Ok(wire::SignalSagaResponse { signal_id: signal_id.to_string(), stream_seq, duplicate })
 }
 
