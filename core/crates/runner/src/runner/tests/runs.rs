@@ -146,6 +146,28 @@ pub(super) fn a_message_that_the_open_run_ignores_is_kept_for_the_next_run() {
 }
 
 #[test]
+fn a_payment_stays_behind_its_start_event_if_the_clock_is_put_back() {
+    let months = MONTHS
+        .replace("'true'", "state.start == 3")
+        .replace("paid: [] } }", "paid: [] }, timers: [{ name: end, after: 5s }] }")
+        + "  end.fired: { complete: true }\n  signal.approve: { complete: true }\n";
+    let mut world = placed(&months, &["o-1"]);
+    world.store_event("o-1", 2, START);
+    world.store_event("o-1", 3, START);
+    world.live(500);
+
+    // The timer of the second run now seems to be due before the third start event.
+    world.harness.now.wall = Wall::from_ms(world.harness.now.wall.as_ms() - 60_000);
+    world.store_approval("payment", "o-1");
+    world.live(1_000);
+    assert_eq!(state_of_month(&world)["start"], 2);
+
+    world.store_event("o-1", 4, "order_confirmed");
+    world.live(6_000);
+    assert_eq!(state_of_month(&world), json!({ "start": 3, "paid": [4] }), "INV-RENEW-4");
+}
+
+#[test]
 fn a_repeated_payment_does_not_pay_the_next_month() {
     for clock_ahead_ms in [0, 60_000] {
         let mut world = placed(MONTHS, &["o-1"]);

@@ -135,7 +135,7 @@ pub(crate) fn next(
     if let Some(left) = event.as_ref().filter(|first| first.position().is_empty())
         && wait_of(left) == Some(InboxWait::Timer)
     {
-        let is_earlier = |new: &Stored| new.waiting.after.is_some() && new.waiting.after < left.waiting.after;
+        let is_earlier = |new: &Stored| is_stored_before(&new.waiting, &left.waiting);
         event = Inbox::first_new_event(key, txn)?.filter(is_earlier).or(event);
     }
 
@@ -153,6 +153,14 @@ pub(crate) fn next(
         (None, None) => return Ok(Next::Waits(InboxWait::Run)),
     };
     Ok(wait_of(&first).map_or_else(|| Next::Ready(Box::new(first)), Next::Waits))
+}
+
+/// The sequence numbers of two events overrule their times, because a clock can be put back.
+fn is_stored_before(message: &Waiting, other: &Waiting) -> bool {
+    let sequences = message.message.event_seq().zip(other.message.event_seq());
+    let is_later_event = sequences.is_some_and(|(seq, other_seq)| seq > other_seq);
+
+    !is_later_event && message.after.is_some() && message.after < other.after
 }
 
 fn is_known_to_be_later(reply: &Waiting, event: &Waiting, instance: &Instance) -> bool {
