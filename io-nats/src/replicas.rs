@@ -145,7 +145,8 @@ mod tests {
         let of = |replicas: u8, followers: &[&Value]| {
             let config = json!({ "name": "S", "num_replicas": replicas });
             let cluster = json!({ "leader": "n0", "replicas": followers });
-            let info = json!({ "config": config, "created": "", "state": {}, "cluster": cluster });
+            let state = json!({ "messages": 0, "bytes": 0, "first_seq": 1, "last_seq": 0 });
+            let info = json!({ "config": config, "created": "", "state": state, "cluster": cluster });
             Replication::of(&serde_json::from_value(info).expect("a description"))
         };
         let current = json!({ "current": true });

@@ -43,8 +43,8 @@ pub(crate) async fn a_process_leaves_a_server_that_has_lost_its_cluster(mut worl
 
     // That server still describes its own copy. Nothing may count that as the state of the stream.
     eventually("the server describes a stream without a leader", async || {
-        match beside_lost.describe_unconfirmed("AGGREGATE_EVENTS").await {
-            ApiResponse::Ok(info) if !info.has_leader() => Ok(()),
+        match beside_lost.describe_unconfirmed("AGGREGATE_EVENTS").await.ok() {
+            Some(info) if !info.has_leader() => Ok(()),
             other => Err(format!("{other:?}")),
         }
     })
