@@ -5,7 +5,7 @@
 //!    └─ no runner ─► aggregate node: does the saga have such a signal? ──┘
 //! ```
 //!
-//! A runner that is behind asks only the second question. The [quota](super::unchecked_signals) limits such signals.
+//! A runner that is behind asks only the second question. A [`Quota`] limits such signals.
 
 pub use super::unchecked_signals::Quota;
 

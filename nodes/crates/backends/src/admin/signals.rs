@@ -8,7 +8,7 @@
 //! up with events and earlier signals. Only the streams show that: in a cluster, a consumer can be without a leader while its
 //! stream takes messages.
 //!
-//! After `CATCH_UP_WAIT`, the signal of a client is stored [unchecked](super::unchecked_signals). An operator is asked to repeat it.
+//! After `CATCH_UP_WAIT`, the signal of a client is stored unchecked. An operator is asked to repeat it.
 //! So is a tenant whose own messages are deferred, because it could otherwise fill the dead letters of all tenants.
 
 pub use super::signal_stream::{Signal, StoredSignal};
