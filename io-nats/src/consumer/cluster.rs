@@ -37,6 +37,8 @@ const LOOKS: usize = 16;
 const LOOK_EVERY: Duration = Duration::from_millis(125);
 /// A leader needs about this long to hand over.
 const HANDOVER: Duration = Duration::from_millis(20);
+/// On a busy cluster, another server than the preferred one can take over.
+const HANDOVERS_MAX: usize = 3;
 /// The error for a consumer whose servers have all been away for some minutes.
 const CONSUMER_OFFLINE: u32 = 10_119;
 
@@ -133,8 +135,26 @@ fn leader_of(consumer: &ConsumerInfo) -> &str {
     consumer.cluster.as_ref().map_or("", |cluster| &cluster.leader)
 }
 
-/// Asks the leader of a consumer to step down, and returns the next one. An earlier pull would be refused.
+/// Moves the leader of a consumer to a server, and returns the leader that it has then. An earlier pull would be refused.
 async fn hand_over(
+    client: &JetStreamClient,
+    stream: PlatformStream,
+    consumer: &str,
+    server: &str,
+) -> Option<String> {
+    let mut leader = None;
+    for _ in 0..HANDOVERS_MAX {
+        let Some(next) = next_leader(client, stream, consumer, server).await else { break };
+        if next == server {
+            return Some(next);
+        }
+        leader = Some(next);
+    }
+    leader
+}
+
+/// Asks the leader of a consumer to step down in favour of a server, and waits for the next one.
+async fn next_leader(
     client: &JetStreamClient,
     stream: PlatformStream,
     consumer: &str,
