@@ -195,14 +195,21 @@ pub(crate) async fn three_processes_take_ten_deployments_with_kills(world: World
     for node in &nodes {
         runs_version(node, 12).await;
     }
-    lines(&world, &nodes[0], &["saga", "ls", "--open"], 0).await;
-    let mut read = Vec::new();
-    for shop in &shops {
-        let is_owner = shop.metric("cloudlysis_effects_open").await.is_ok();
-        read.push((if is_owner { "runner" } else { "projection" }, shop));
-    }
+    let read = eventually("a process owns the runner", async || {
+        let mut read = Vec::new();
+        for shop in &shops {
+            let is_owner = shop.metric("cloudlysis_effects_open").await.is_ok();
+            read.push((if is_owner { "runner" } else { "projection" }, shop));
+        }
+        let owners = read.iter().filter(|(role, _)| *role == "runner").count();
+        if owners == 1 { Ok(read) } else { Err(format!("{owners} owners")) }
+    })
+    .await;
+
+    // A call that a kill interrupts is parked if its next attempt is refused. Reading the final state settles it.
     let state = FinalState::read(world.services.client(), &world.broker().await, &shops[0], &read).await;
     state.assert_consistent(&workload);
+    lines(&world, &nodes[0], &["saga", "ls", "--open"], 0).await;
 
     says(&world, &nodes[1], &["rollback", "1"], 0, "version 13 is active").await;
     says(&world, &nodes[0], &["rollback"], 4, "is a rollback to version 1 already").await;
