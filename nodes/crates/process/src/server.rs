@@ -149,9 +149,11 @@ fn serve_with_limit(
         let spare = Arc::new(Semaphore::new(if tls.is_some() { LOCAL_CONNECTIONS_SPARE } else { 0 }));
 
         loop {
+            // The stop comes first, because another server may have taken over the socket.
             let (stream, client) = tokio::select! {
-                accepted = Listener::accept(&mut listener) => accepted,
+                biased;
                 () = stopped(&mut stop) => break,
+                accepted = Listener::accept(&mut listener) => accepted,
             };
             connection::prepare(&stream);
 
@@ -193,6 +195,25 @@ mod tests {
     use crate::token::Token;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
+
+    #[tokio::test]
+    async fn a_stopped_server_leaves_new_connections_to_the_next_one() {
+        // Without a fixed order, each round would lose the connection with a chance of one half.
+        for _ in 0..32 {
+            let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+            socket.set_nonblocking(true).expect("a socket");
+            let address = socket.local_addr().expect("an address");
+            let listener = TcpListener::from_std(socket.try_clone().expect("a socket")).expect("a listener");
+
+            // After the first connection, the listener knows that it can accept more.
+            let _first = TcpStream::connect(address).await.expect("a connection");
+            let _second = TcpStream::connect(address).await.expect("a connection");
+            listener.accept().await.expect("the first connection");
+
+            serve(listener, None, Router::new(), watch::channel(true).1).await.expect("an end");
+            socket.accept().expect("the second connection");
+        }
+    }
 
     fn openness(unauthenticated: Option<bool>, admin: Option<Option<&str>>) -> ListenerAccess {
         let guard =
