@@ -93,9 +93,10 @@ fn is_blocked_again(changes: &[Change], dead_letter: &Change) -> bool {
     let before = read(change.before.as_ref());
     let after = read(change.after.as_ref());
 
-    // Within one millisecond, only the selection shows that the key was free.
+    // Within one millisecond, only the positions or the selection show that the key was free.
+    let counts_anew = number(&after, "next") < number(&before, "next");
     let has_left_selection = before["selection"].is_string() && after["selection"].is_null();
-    before["since"] != after["since"] || (has_left_selection && has_only_released(changes))
+    before["since"] != after["since"] || counts_anew || (has_left_selection && has_only_released(changes))
 }
 
 /// Whether selections have released keys in this turn, and none has failed or was given back.
