@@ -291,10 +291,11 @@ fn is_shown_by_last_command(key: &[u8], instance: &Instance) -> bool {
 /// The rows of an instance of the bills under the names that other versions give its saga. An event is rebuilt with the version that
 /// has stored it, but the lost runner may have read it after a renaming. The same holds for a saga with another `correlate`.
 fn under_other_names(key: &[u8], end: &End<'_>) -> Vec<Vec<u8>> {
-    if let Some(without_suffix) =
-        key.strip_suffix(&[ID_SUFFIX as u8]).filter(|_| end.editions.deployed.len() > 1)
-    {
-        return vec![without_suffix.to_vec()];
+    // Each deployment can add one suffix.
+    let shorter = iter::successors(Some(key), |key| key.strip_suffix(&[ID_SUFFIX as u8]));
+    let shorter = Vec::from_iter(shorter.take(end.editions.deployed.len()).skip(1).map(<[u8]>::to_vec));
+    if !shorter.is_empty() {
+        return shorter;
     }
 
     let is_billing = |saga: &Name| is_of_bills(saga.as_str()) && saga.as_str() != SETTLEMENT;

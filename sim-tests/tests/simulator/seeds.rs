@@ -63,6 +63,8 @@ fn worlds_that_have_found_rare_faults_hold() {
         (Scenario::Cluster, 732_988),
         // A restored runner lacks the effect of a version that was rolled back.
         (Scenario::Disaster, 1_000_033),
+        // A lost runner has read a start event two changes of `correlate` later.
+        (Scenario::Disaster, 1_046_060),
         // An event of the backlog arrives after a later signal.
         (Scenario::Owners, 616_317),
         // The copy of an earlier claim arrives while the last one is read.

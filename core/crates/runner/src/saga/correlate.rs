@@ -99,6 +99,29 @@ fn failure(saga: &SagaDef, detail: String) -> Cause {
     Cause { kind: "correlate".into(), detail: format!("saga {}: {detail}", saga.name) }
 }
 
+/// The id that `correlate` gives for an event as the stream has it. `None` if the event is not for this saga.
+pub(crate) fn correlation_of(
+    saga: &SagaDef,
+    stored: &Trigger,
+    event: &Value,
+    gas_max: u64,
+) -> Result<Option<EntityId>, Cause> {
+    let Trigger::Event { aggregate, event: name } = stored else { return Ok(None) };
+    let Some((_, correlate)) = saga.trigger(aggregate, name) else { return Ok(None) };
+
+    let hides_values = saga.names.hides_values;
+    let id = Reading::convert(saga, stored, event, gas_max)
+        .and_then(|reading| correlate.run(&[("event", &reading.event)], &mut Gas::new(gas_max)));
+    match id {
+        Ok(Value::Null) => Ok(None),
+        Ok(Value::String(id)) => {
+            EntityId::parse(&id).map(Some).map_err(|error| failure(saga, error.to_string()))
+        }
+        Ok(other) => Err(failure(saga, format!("{} is not a string", quote(&other, hides_values)))),
+        Err(error) => Err(failure(saga, error.describe(hides_values))),
+    }
+}
+
 /// One event of a message, addressed to its instance. `None` if the event is not for this saga.
 pub(crate) fn correlated(
     saga: &SagaDef,
@@ -108,7 +131,7 @@ pub(crate) fn correlated(
     gas_max: u64,
 ) -> Result<Option<InstanceEvent>, Cause> {
     let Some(stored) = message.events.get(nth) else { return Ok(None) };
-    let Some((known, correlate)) = saga.trigger(&message.aggregate, &stored.kind) else { return Ok(None) };
+    let Some((known, _)) = saga.trigger(&message.aggregate, &stored.kind) else { return Ok(None) };
     check_fit(saga, || ProgramName::Correlate(known.0.clone(), known.1.clone()))?;
 
     let version = message.version + nth as u64;
@@ -117,15 +140,7 @@ pub(crate) fn correlated(
     // One saga reacts to events of several aggregates.
     event["type"] = [message.aggregate.as_str(), stored.kind.as_str()].join(".").into();
 
-    let hides_values = saga.names.hides_values;
-    let id = Reading::convert(saga, &trigger, &event, gas_max)
-        .and_then(|reading| correlate.run(&[("event", &reading.event)], &mut Gas::new(gas_max)));
-    let correlation = match id {
-        Ok(Value::Null) => return Ok(None),
-        Ok(Value::String(id)) => EntityId::parse(&id).map_err(|error| failure(saga, error.to_string()))?,
-        Ok(other) => return Err(failure(saga, format!("{} is not a string", quote(&other, hides_values)))),
-        Err(error) => return Err(failure(saga, error.describe(hides_values))),
-    };
+    let Some(correlation) = correlation_of(saga, &trigger, &event, gas_max)? else { return Ok(None) };
 
     // Producers that count versions can repeat an event with another sequence: the version identifies it.
     let cause = if message.version > 0 {

@@ -14,7 +14,7 @@
 //! recovery uses the newest versions that fit.
 
 use super::config::{SagaConfig, SagaDefs};
-use super::correlate::{Reading, is_start};
+use super::correlate::{Reading, correlation_of, is_start};
 use super::instance::{INSTANCES, Instance};
 use super::keys::{self, InstanceKey};
 use super::lineage::Lineage;
@@ -258,15 +258,34 @@ impl Definitions {
         Reading::of(as_deployed.map_or(definition, AsRef::as_ref), message, gas_max)
     }
 
-    /// Whether a lost runner may have used other names for the steps of this definition, and so other idempotency keys. It may have
-    /// migrated the instance, or have read its start event after the next deployment.
-    pub(crate) fn may_have_had_other_steps(&self, definition: &SagaDef, version: Option<u32>) -> bool {
-        let has_same_steps = |sagas: &SagaDefs| {
-            let steps = sagas.get(&definition.name).map(|saga| saga.steps().map(|(name, _)| name));
-            steps.is_some_and(|steps| steps.eq(definition.steps().map(|(name, _)| name)))
+    /// The definitions of a saga in this version and all later ones. `None` stands for versions without the saga.
+    pub(crate) fn since(&self, saga: &Name, version: Option<u32>) -> Vec<Option<&SagaDef>> {
+        let versions = self.versions.range(version.unwrap_or(0)..);
+        let mut all: Vec<_> = versions.map(|(_, sagas)| sagas.get(saga).map(AsRef::as_ref)).collect();
+        all.dedup_by_key(|definition| definition.map(|definition| &definition.hash));
+        all
+    }
+
+    /// Whether a lost runner may have used other idempotency keys for this run. It may have migrated the instance, or have read its
+    /// start event after a later deployment. A key depends on the saga's name, the instance's id and the step's name.
+    pub(crate) fn may_have_had_other_keys(
+        &self,
+        definition: &SagaDef,
+        start: &InstanceEvent,
+        gas_max: u64,
+    ) -> bool {
+        let has_same_steps = |later: &SagaDef| {
+            later.steps().map(|(name, _)| name).eq(definition.steps().map(|(name, _)| name))
         };
-        let is_unknown = version.is_some_and(|version| !self.versions.contains_key(&version));
-        is_unknown || !self.versions.range(version.unwrap_or(0)..).all(|(_, sagas)| has_same_steps(sagas))
+        let has_other_id = |later: &SagaDef| {
+            let id = correlation_of(later, &start.trigger, &start.event, gas_max);
+            id.is_ok_and(|id| id.is_some_and(|id| id != start.correlation))
+        };
+
+        let is_unknown = start.app_version.is_some_and(|version| !self.versions.contains_key(&version));
+        let mut later = self.since(&definition.name, start.app_version).into_iter();
+        is_unknown
+            || later.any(|later| later.is_none_or(|later| !has_same_steps(later) || has_other_id(later)))
     }
 
     /// The definition for new instances of a saga.

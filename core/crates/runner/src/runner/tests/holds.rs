@@ -1,8 +1,9 @@
 //! What a recovery holds back for an operator, and what it lists.
 
 use super::rebuilt::{config_with, replaced, status};
+use super::recovery::{needs_attention, retry};
 use super::redrive::reason;
-use super::{Input, Operation, Source, Status, Verb, World, order_events, tenant};
+use super::{Config, Input, Operation, Source, Status, Verb, World, order_events, shop_with, tenant};
 use crate::runner::downgrade::downgrade_obstacle;
 use crate::saga;
 use crate::saga::queries::{self, InstanceFilter, Moment, WaitCause};
@@ -37,6 +38,13 @@ impl World {
         let operation = saga::Operation { tenant: tenant("acme"), saga, correlation, verb };
         let operation = Box::new(Operation::Saga(operation));
         self.request(|ticket| Input::OperatorRequest { ticket, operation }).expect("it is accepted");
+    }
+
+    fn store_order_of_first_version(&mut self) {
+        let placed = order_events("acme", "o-1", 1, &["order_placed"]);
+        let mut headers = placed.context.headers(&placed.tenant);
+        headers.append(APP_VERSION, "1");
+        self.stream(Source::Events).store(placed.route().subject().as_str(), headers, placed.encode());
     }
 
     fn refusal_of(&mut self, verb: Verb) -> String {
@@ -340,15 +348,64 @@ pub(super) fn an_instance_is_rebuilt_with_the_version_of_its_start() {
     let with_fee = |fee: u32| config_with(&format!("  order.order_placed: {{ set: {{ fee: {fee} }} }}\n"));
     let mut first = World::new(with_fee(100));
     first.run();
-
-    let placed = order_events("acme", "o-1", 1, &["order_placed"]);
-    let mut headers = placed.context.headers(&placed.tenant);
-    headers.append(APP_VERSION, "1");
-    first.stream(Source::Events).store(placed.route().subject().as_str(), headers, placed.encode());
+    first.store_order_of_first_version();
     first.live(2_000);
 
     let saga_versions = [(1, with_fee(100).sagas), (2, with_fee(250).sagas)].into();
-    let mut world = replaced(first, super::Config { saga_versions, ..with_fee(250) });
+    let mut world = replaced(first, Config { saga_versions, ..with_fee(250) });
     world.live(8_000);
     assert_eq!(world.instance("timed", "acme", "o-1").expect("an instance").state["fee"], 100);
+}
+
+/// The saga that sends a receipt, with this `correlate`.
+fn receipts_by(correlate: &str) -> Config {
+    let manifest = format!(
+        "
+saga: timed
+correlate: {{ order.order_placed: \"{correlate}\" }}
+starts_on: [order.order_placed]
+on_event:
+  order.order_placed:
+    work: [{{ name: pay, effect: {{ name: send_receipt, payload: {{ order: o-1, cents: 1 }} }} }}]
+  pay.succeeded: {{ complete: true }}
+"
+    );
+    let mut sagas = shop_with(&[("sagas/timed.yaml", &manifest)]).sagas;
+    sagas.retain(|name, _| name.as_str() == "timed");
+    Config { sagas, ..config_with(SHIPS) }
+}
+
+/// A runner reads an event of version 1 only with version 2. Then its store is lost, and version 3 is deployed.
+fn read_late_and_lost(correlates: [&str; 3]) -> World {
+    let mut first = World::new(receipts_by(correlates[1]));
+    first.run();
+    first.store_order_of_first_version();
+    first.live(2_000);
+
+    let saga_versions = (1..).zip(correlates.map(|correlate| receipts_by(correlate).sagas)).collect();
+    let mut world = replaced(first, Config { saga_versions, ..receipts_by(correlates[2]) });
+    world.live(8_000);
+    world
+}
+
+#[test]
+fn a_call_is_in_doubt_if_a_later_version_gives_its_instance_another_id() {
+    let by_id = "event.aggregate_id";
+    for (later, has_other_key) in [("event.aggregate_id + 'x'", true), ("event.aggregate_id + ''", false)] {
+        let mut world = read_late_and_lost([by_id, later, by_id]);
+
+        let effect = needs_attention(&world).pop().expect("a parked effect");
+        let response = format!("{:?}", retry(&mut world, effect, false));
+        assert_eq!(response.contains("another key"), has_other_key, "INV-SAGA-25: {later}: {response}");
+    }
+}
+
+#[test]
+fn an_event_is_listed_if_only_a_later_version_finds_an_instance_for_it() {
+    let of_large_orders = "event.payload.cents > 10000 ? event.aggregate_id : null";
+    let world = read_late_and_lost([of_large_orders, "event.aggregate_id", of_large_orders]);
+    assert_eq!(world.with_cause(WaitCause::NotRebuilt), ["version.1"], "INV-SAGA-20");
+
+    let world = read_late_and_lost([of_large_orders, "null", of_large_orders]);
+    assert_eq!(world.with_cause(WaitCause::NotRebuilt), [""; 0]);
 }

@@ -103,7 +103,7 @@ impl Sagas {
         let definition = self.definitions.require_current(saga)?.clone();
 
         // If the store was lost, it may have restarted the instance before. So the instance is still being rebuilt.
-        let mut instance = self.past.begin(&self.definitions, &definition, happened);
+        let mut instance = self.past.begin(&self.definitions, &definition, happened, self.settings.gas_max);
         instance.restarts = restarts + 1;
         instance.rebuild = finished.rebuild;
         instance.is_held = false;

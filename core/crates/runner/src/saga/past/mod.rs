@@ -92,6 +92,7 @@ impl Past {
         definitions: &Definitions,
         definition: &SagaDef,
         start: &InstanceEvent,
+        gas_max: u64,
     ) -> Instance {
         let mut instance = Instance::begin(definition, start);
         if start.stream_seq.is_some_and(|seq| seq <= self.by_cause) {
@@ -105,7 +106,7 @@ impl Past {
                 .zip(start.first_sent_after)
                 .map_or(0, |(at, earliest)| at.ms_since(earliest));
             let may_diverge =
-                !self.is_exact() && definitions.may_have_had_other_steps(definition, start.app_version);
+                !self.is_exact() && definitions.may_have_had_other_keys(definition, start, gas_max);
             instance.rebuild = Some(Rebuild { delay_ms, may_diverge, app_version: None });
             instance.is_held = self.holds_instances();
         }

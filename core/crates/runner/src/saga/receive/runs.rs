@@ -185,7 +185,7 @@ impl Sagas {
             return Err(start.without_definition().into());
         };
 
-        let mut instance = self.past.begin(&self.definitions, &definition, start);
+        let mut instance = self.past.begin(&self.definitions, &definition, start, self.settings.gas_max);
         if let Some(finished) = finished {
             let mut starts = finished.starts_for_next_run(&start.cause);
             // Injected fault: the time of earlier runs is forgotten, so two runs can get the same ids.

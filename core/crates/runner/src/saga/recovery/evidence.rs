@@ -8,7 +8,7 @@
 
 use super::Recovery;
 use super::finished::{self, FinishedBeforeLoss};
-use crate::saga::correlate::is_start;
+use crate::saga::correlate::{correlated, is_start};
 use crate::saga::message::accepted_payload;
 use crate::saga::receive::placeholders::placeholder_id;
 use crate::saga::{InstanceEvent, InstanceKey, Sagas, Status, WorkEnded, keys};
@@ -17,7 +17,7 @@ use cloudlysis_delivery::outbox::{Body, Entry, WorkRef};
 use cloudlysis_machine::wire::envelope::{Command, ERASED, EventMessage};
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId, derive_hex};
 use cloudlysis_machine::{Now, ReadTxn, Result, StoreCx, Table, Wall, json};
-use cloudlysis_manifest::manifest::{Trigger, WorkOutcome};
+use cloudlysis_manifest::manifest::{SagaDef, Trigger, WorkOutcome};
 use cloudlysis_manifest::program::contract::CommandAccepted;
 use std::sync::Arc;
 
@@ -205,19 +205,12 @@ fn list_missing_instances(
     version: Option<u32>,
     cx: &mut StoreCx<'_>,
 ) -> Result<()> {
-    let EventMessage { tenant, aggregate, id, events, .. } = message;
+    let EventMessage { tenant, aggregate, id, .. } = message;
     let definitions = Arc::clone(&sagas.definitions);
-    let triggers: Vec<Trigger> = events
-        .iter()
-        .map(|event| Trigger::Event { aggregate: aggregate.clone(), event: event.kind.clone() })
-        .collect();
 
     for current in definitions.all_current() {
         let saga = &current.name;
-        let earlier = definitions.of_version(version).get(saga);
-        let is_new_start =
-            |trigger| is_start(current, trigger) && earlier.is_none_or(|earlier| !is_start(earlier, trigger));
-        if let Some(version) = version.filter(|_| triggers.iter().any(is_new_start)) {
+        if let Some(version) = version.filter(|version| starts_only_later(sagas, saga, message, *version)) {
             let why = format!(
                 "no stream shows which events of version {version} were read only after the next deployment"
             );
@@ -249,6 +242,26 @@ fn list_missing_instances(
         }
     }
     Ok(())
+}
+
+/// Whether an event of a message starts no instance in the version that has stored it, but does in a later one.
+fn starts_only_later(sagas: &Sagas, saga: &Name, message: &EventMessage, version: u32) -> bool {
+    let Sagas { definitions, settings, .. } = sagas;
+    let starts = |definition: &SagaDef, nth: usize| {
+        let event = message.events[nth].kind.clone();
+        let trigger = Trigger::Event { aggregate: message.aggregate.clone(), event };
+        // If `correlate` fails, the event is a dead letter, and can still start an instance.
+        is_start(definition, &trigger)
+            && !matches!(correlated(definition, message, nth, 0, settings.gas_max), Ok(None))
+    };
+
+    let earlier = definitions.of_version(Some(version)).get(saga);
+    let mut later = definitions.since(saga, Some(version)).into_iter().flatten();
+    later.any(|later| {
+        let is_changed = earlier.is_none_or(|earlier| earlier.hash != later.hash);
+        let is_new_start = |nth| starts(later, nth) && earlier.is_none_or(|earlier| !starts(earlier, nth));
+        is_changed && (0..message.events.len()).any(is_new_start)
+    })
 }
 
 /// The end of a command, as this message of the event stream shows it.

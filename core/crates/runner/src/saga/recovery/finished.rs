@@ -87,7 +87,7 @@ pub(super) fn first_command_of_next_run(
         return None;
     }
 
-    let next_run = past.begin(definitions, definition, start);
+    let next_run = past.begin(definitions, definition, start, settings.gas_max);
     let reading = definitions.read(definition, start, settings.gas_max).ok()?;
     let program = definition.on_event.get(&reading.trigger)?;
     let reaction =
