@@ -16,7 +16,7 @@ use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole};
 use cloudlysis_core::wire::subject::tenant_of;
 use cloudlysis_io_nats::client::JetStreamClient;
 use serde_json::json;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
@@ -70,7 +70,7 @@ fn check_others_stay(
     }
 }
 
-/// Waits until each view of the old partitions is in the new one, and each consumer there has had all events of the tenant.
+/// Waits until each view of the old partitions is in the new one, and each consumer there has applied all events of the tenant.
 async fn wait_until_built(
     broker: &JetStreamClient,
     tenant: &TenantId,
@@ -81,7 +81,8 @@ async fn wait_until_built(
     let deadline = Instant::now() + within;
     let partition_of =
         |consumer: &ConsumerInfo| ConsumerName::node_of(&consumer.name).map(|(partition, _)| partition);
-    let mut caught_up = BTreeSet::new();
+    // By consumer: its last delivery when it first had all events of the tenant.
+    let mut targets = BTreeMap::new();
 
     loop {
         let mut consumers = cloudlysis_serve::streams::consumers(broker).await?;
@@ -94,21 +95,28 @@ async fn wait_until_built(
         let mut views = old.map(|consumer| ConsumerName::role_of(&consumer.name));
         let has_views =
             views.all(|view| new.iter().any(|consumer| ConsumerName::role_of(&consumer.name) == view));
-        // The last events were delivered one round earlier, so they are applied by now.
-        if has_views && !new.is_empty() && new.iter().all(|consumer| caught_up.contains(&consumer.name)) {
+        let is_built = |consumer: &&ConsumerInfo| {
+            targets.get(&consumer.name).is_some_and(|target| has_applied(consumer, *target))
+        };
+        if has_views && !new.is_empty() && new.iter().all(is_built) {
             return Ok(());
         }
-        caught_up.extend(
-            new.iter()
-                .filter(|consumer| has_all_events(consumer, tenant))
-                .map(|consumer| consumer.name.clone()),
-        );
+
+        for consumer in new.iter().filter(|consumer| has_all_events(consumer, tenant)) {
+            targets.entry(consumer.name.clone()).or_insert(consumer.delivered.stream_seq);
+        }
 
         if Instant::now() >= deadline {
             return Err(VerbError::StillBuilding { partition: to });
         }
         tokio::time::sleep(POLL_EVERY).await;
     }
+}
+
+/// A node acknowledges an event after its commit. A consumer without events shows only by a pull request that its node is bound.
+fn has_applied(consumer: &ConsumerInfo, stream_seq: u64) -> bool {
+    let is_idle = consumer.num_ack_pending == 0 && consumer.num_waiting > 0;
+    is_idle || (consumer.ack_floor.consumer_seq > 0 && consumer.ack_floor.stream_seq >= stream_seq)
 }
 
 /// While other tenants catch up, a filter can also name one message of this tenant. That one has no wildcard.

@@ -24,7 +24,7 @@ pub(super) const OTHER_STREAM: Kind = Kind::new(StatusCode::PRECONDITION_FAILED,
 const NOT_INDEXED: Kind = Kind::new(StatusCode::UNPROCESSABLE_ENTITY, "not_indexed");
 const TOO_LARGE: Kind = Kind::new(StatusCode::UNPROCESSABLE_ENTITY, "query_too_large");
 const UNFIT_VALUE: Kind = Kind::new(StatusCode::UNPROCESSABLE_ENTITY, "unfit_value");
-pub(super) const INCOMPLETE: Kind = Kind::new(StatusCode::SERVICE_UNAVAILABLE, "view_incomplete");
+pub const INCOMPLETE: Kind = Kind::new(StatusCode::SERVICE_UNAVAILABLE, "view_incomplete");
 pub(super) const OVERLOADED: Kind = Kind::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded");
 /// Another replica may give a better answer.
 pub const DECLINED: Kind = Kind::new(StatusCode::SERVICE_UNAVAILABLE, "projection_unavailable");

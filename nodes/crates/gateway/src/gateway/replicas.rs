@@ -11,7 +11,7 @@
 //! Limit: [`KNOWN_MAX`] pairs of tenant and view. Then the gateway forgets all of them and starts again.
 
 use super::partitions::{KNOWN_MAX, PartitionError, is_elsewhere, is_no_response};
-use cloudlysis_backends::projection::errors::{self, BEHIND, DECLINED, Kind};
+use cloudlysis_backends::projection::errors::{self, BEHIND, DECLINED, INCOMPLETE, Kind};
 use cloudlysis_backends::upstream::{Call, Upstream};
 use cloudlysis_core::query::Position;
 use cloudlysis_core::wire::id::TenantId;
@@ -218,6 +218,10 @@ impl Replicas {
                     asked.remove(&node);
                     declined = Some(status);
                 }
+                // The tenant may be moving, so a node that did not have it before can have all its rows now.
+                Some(INCOMPLETE) => {
+                    error = error.filter(|earlier| Kind::of(earlier).is_some()).or(Some(status))
+                }
                 // The time of the query is over.
                 Some(BEHIND) => return Err(Some(status)),
                 None if target.is_timeout_of_client(&status) => {
@@ -318,6 +322,19 @@ mod tests {
             Target::new(&tenant, "orders", Wait::ForPosition(Duration::ZERO), Call::within(AVOID_FOR));
         let send = replicas.send(target, |()| "", async |_, _| Err(DECLINED.status("not yet")));
         assert_eq!(send.await.expect_err("declined").code(), "projection_unavailable");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn after_a_move_a_complete_replica_answers_while_another_one_builds() {
+        let (replicas, tenant) = (two(), TenantId::default_tenant());
+        replicas.remember((tenant.clone(), "orders".to_owned()), 2, [0, 1].into(), None);
+
+        let target =
+            Target::new(&tenant, "orders", Wait::ForPosition(Duration::ZERO), Call::within(AVOID_FOR));
+        let respond = async |node: Upstream, _| {
+            if node.name() == Some("a") { Err(INCOMPLETE.status("being built")) } else { Ok(()) }
+        };
+        assert_eq!(replicas.send(target, |()| "", respond).await, Ok(()));
     }
 
     #[tokio::test(start_paused = true)]
