@@ -17,10 +17,12 @@ use cloudlysis_backends::upstream::not_processed;
 use cloudlysis_gateway::gateway::console;
 use cloudlysis_process::probes::{self, Findings, Probes};
 use cloudlysis_process::problem::Problem;
+use cloudlysis_process::server;
 use cloudlysis_process::status::Status;
 use serde_json::json;
 use std::sync::Arc;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 
 /// The recommended delay before a retry. A broker is usually back within seconds, or much later.
 const RETRY_AFTER_MS: u64 = 1_000;
@@ -30,7 +32,8 @@ const DETAIL: &str = "the node is starting: /ready shows what it waits for";
 
 /// Answers requests until it is dropped. Requests in flight are still finished.
 pub(crate) struct Starting {
-    _stop: watch::Sender<bool>,
+    stop: watch::Sender<bool>,
+    server: JoinHandle<()>,
 }
 
 pub(crate) fn is_grpc(request: &Request) -> bool {
@@ -76,9 +79,15 @@ impl Starting {
     pub(crate) fn serve(listener: &Listener, routes: Router) -> Result<Self, ServeError> {
         let refuse = async |request: Request| unavailable(&request, "starting", not_processed(DETAIL));
 
-        // The server ends when `_stop` is dropped.
+        // The server ends when `stop` is dropped.
         let (stop, stopping) = watch::channel(false);
-        drop(listener.serve(routes.fallback(refuse), stopping)?);
-        Ok(Self { _stop: stop })
+        let server = listener.serve(routes.fallback(refuse), stopping)?;
+        Ok(Self { stop, server })
+    }
+
+    /// Returns when this server can take no further connection.
+    pub(crate) async fn finish(self) {
+        drop(self.stop);
+        server::finish(self.server).await;
     }
 }

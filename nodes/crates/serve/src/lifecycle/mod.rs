@@ -247,7 +247,8 @@ impl Opened {
             }
 
             let url = listener.url();
-            drop((starting, listener));
+            drop(listener);
+            starting.finish().await;
             let advertised = peers.as_ref().map_or(url.clone(), |peers| peers.own_url().to_owned());
             let Process { settings, versions, folder, .. } = process.clone();
             let serving = Serving {
