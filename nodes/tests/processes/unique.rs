@@ -108,13 +108,16 @@ async fn existing_customers_claim_their_addresses_and_show_earlier_states() {
     node.restart().await;
     node.ready().await;
 
-    let (code, output) = node.run_for_acme(&world, "aggregate", &["claim", "customer"]).await;
-    assert!(
-        code == Some(4)
-            && output.starts_with("customer ben of tenant acme: this `email` is already in use\n"),
-        "{output}"
-    );
+    // The changed folder is a deployment, so this command waits until the stored values are claimed.
     assert_eq!(node.shop().command(&sign_up("dora", "C@example.com")).await.problem(), "email_taken");
+
+    // A deployment claims for several aggregates at once, so either of the two can get the address.
+    let (code, output) = node.run_for_acme(&world, "aggregate", &["claim", "customer"]).await;
+    let is_listed = |id: &&str| {
+        output.contains(&format!("customer {id} of tenant acme: this `email` is already in use\n"))
+    };
+    assert!(code == Some(4) && ["anna", "ben"].into_iter().filter(is_listed).count() == 1, "{output}");
+
     node.shop().accepted(&sign_up("ben", "b@example.com")).await;
     assert_eq!(node.run_for_acme(&world, "aggregate", &["claim", "customer"]).await.0, Some(0));
 
