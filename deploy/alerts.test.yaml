@@ -25,6 +25,7 @@ tests:
       - { series: 'cloudlysis_commands_unreadable_total', values: 0x60 }
       - { series: 'cloudlysis_erasure_oldest_age_seconds', values: 0x55 30x4 }
       - { series: 'cloudlysis_erasure_held_age_seconds', values: 86400+60x59 }
+      - { series: 'cloudlysis_members_absent', values: 0x55 1x4 }
       - { series: 'cloudlysis_effects_parked', values: 0x60 }
       - { series: 'cloudlysis_effect_attempts_total{outcome="unknown"}', values: 2x60 }
       - { series: 'cloudlysis_marks_total{mark="effect_unauthorized"}', values: 2x60 }
@@ -111,6 +112,11 @@ tests:
       - { series: 'cloudlysis_deferred_messages', values: 9x60 }
     promql_expr_test:
       - { expr: 'count(ALERTS{alertname="CloudlysisDeferredMessages", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'cloudlysis_members_absent', values: 1x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="CloudlysisMemberAbsent", alertstate="firing"})', eval_time: 1h, exp_samples: [{ value: 1 }] }
   - interval: 1m
     input_series:
       - { series: 'cloudlysis_erasure_oldest_age_seconds', values: 60+60x60 }

@@ -66,6 +66,13 @@ groups:
         annotations:
           summary: "A NATS server with a replica of {{ $labels.stream }} is away, and another failure can stop all work. `doctor` names the server."
           dashboard: /d/cloudlysis?viewPanel=21
+      - alert: CloudlysisMemberAbsent
+        expr: max(cloudlysis_members_absent) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A process or a consumer is absent, so deployments or erasures wait. `doctor` names it."
+          dashboard: /d/cloudlysis?viewPanel=21
       - alert: CloudlysisBrokerFlaps
         expr: increase(cloudlysis_nats_reconnects_total[15m]) > 5
         labels: { severity: warning }

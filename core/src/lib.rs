@@ -32,6 +32,7 @@
 //! | [`dead_letters`], [`drain`] | messages that cannot be applied; how a node stops |
 //! | [`fairness`] | time slices: one tenant cannot delay the messages of the others |
 //! | [`erasure`] | how a tenant is erased, and which messages may be missing afterwards |
+//! | [`members`] | the processes and consumers for which deployments and erasures wait |
 //! | [`batch`] | one action of an operator for many instances or effects |
 //! | [`runner`] | connects sagas, outbox, effects and schedules of one partition; retention |
 //! | [`journal`] | the turns of a partition in a replicated stream: owner, standbys, takeover |
@@ -62,6 +63,7 @@
 
 pub mod defaults;
 pub mod erasure;
+pub mod members;
 pub mod partitions;
 pub mod plan;
 pub mod registry;

@@ -21,7 +21,7 @@ use cloudlysis_core::backoff::full_jitter_ms;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{broadcast, watch};
 
 const RECONNECT_MS: u64 = 50;
 const RECONNECT_MS_MAX: u64 = 5_000;
@@ -32,6 +32,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same for a command. It may use a slow link, on which a ping waits behind the chunks of a backup.
 const PATIENT_PING_INTERVAL: Duration = Duration::from_secs(10);
 const PATIENT_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The denials that are kept for a request which has not looked at them yet.
+const DENIALS_MAX: usize = 16;
 
 /// The advice when the server refuses a connection without credentials.
 const LOGIN_ADVICE: &str = "put credentials into the address, nats://user:password@host or \
@@ -88,6 +91,9 @@ struct Statistics {
     /// No leader of the events responds through the connected server.
     lacks_leader: AtomicBool,
     choice: Mutex<Choice>,
+    /// The errors with which the server refuses subjects.
+    denials: broadcast::Sender<String>,
+    has_warned_of_registration: AtomicBool,
 }
 
 impl Statistics {
@@ -162,6 +168,8 @@ impl Connection {
             failed_acks: AtomicU64::new(0),
             lacks_leader: AtomicBool::new(false),
             choice: Mutex::new(choice),
+            denials: broadcast::Sender::new(DENIALS_MAX),
+            has_warned_of_registration: AtomicBool::new(false),
         };
         let (refuse, refused) = watch::channel(false);
         let recorder =
@@ -247,6 +255,27 @@ impl Connection {
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<bool> {
         self.connected.clone()
+    }
+
+    /// Is ready when the server next refuses a subject that contains this text, because our user lacks the permission.
+    pub(crate) fn denial_of(&self, text: &'static str) -> impl Future<Output = ()> + use<> {
+        let mut denials = self.statistics.denials.subscribe();
+        async move {
+            loop {
+                match denials.recv().await {
+                    Ok(denial) if denial.contains(text) => return,
+                    Ok(_) | Err(broadcast::error::RecvError::Lagged(_)) => {}
+                    Err(broadcast::error::RecvError::Closed) => std::future::pending().await,
+                }
+            }
+        }
+    }
+
+    /// Warns once. Each binding of a consumer meets the same refusal.
+    pub(crate) fn warn_of_missing_registration(&self, error: &dyn std::error::Error) {
+        if !self.statistics.has_warned_of_registration.swap(true, Ordering::Relaxed) {
+            tracing::warn!(%error, "this node cannot register as a member, so a deployment or an erasure may not wait for it");
+        }
     }
 
     /// The broker is about to be stopped, so the loss of the connection is not logged.
@@ -367,6 +396,13 @@ fn on_event(event: &async_nats::Event, recorder: &Recorder, broker: &Address) {
         }
         // The event does not contain the reason. The module `diagnosis` finds and logs it.
         async_nats::Event::ClientError(error) => tracing::debug!(%broker, %error, "connection error"),
+        async_nats::Event::ServerError(async_nats::ServerError::Other(text))
+            if text.contains("Permissions Violation") =>
+        {
+            tracing::warn!(%broker, %event, "connection event");
+            // An error means that no request waits.
+            drop(recorder.statistics.denials.send(text.clone()));
+        }
         async_nats::Event::LameDuckMode | async_nats::Event::Draining | async_nats::Event::ServerError(_) => {
             tracing::warn!(%broker, %event, "connection event")
         }

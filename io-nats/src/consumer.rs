@@ -1,7 +1,7 @@
 //! The adapter of one checkpointed consumer to a real NATS server: inspect, create, pull, acknowledge.
 //!
 //! ```text
-//! Position ─► subscribe <inbox>.* ─► replace the durable consumer (cloudlysis_core::consumer::requests)
+//! Position ─► subscribe <inbox>.* ─► register ─► replace the durable consumer (cloudlysis_core::consumer::requests)
 //! Fetch    ─► CONSUMER.MSG.NEXT with reply subject <inbox>.<pull> ─► deliveries, heartbeats, statuses ─► reports
 //! ```
 //!
@@ -11,10 +11,12 @@
 
 mod acks;
 mod cluster;
+mod membership;
 
 use crate::client::{
     ApiResponse, JetStreamClient, MessageSelector, REQUEST_TIMEOUT, StoredMessage, core_headers,
 };
+use crate::erasure::members::Members;
 use crate::{erasure, task};
 use acks::Acks;
 use async_nats::StatusCode;
@@ -46,6 +48,8 @@ const CREATE_WITHIN: Duration = Duration::from_secs(25);
 pub enum Report {
     /// A message.
     Delivered(Delivery),
+    /// The consumer is that of a view, and an erasure has passed it.
+    Retired,
     /// Anything else.
     Input(Input),
 }
@@ -110,8 +114,9 @@ impl<S: ReportSink> ConsumerAdapter<S> {
             Output::Remove { stream, consumer } => {
                 let broker = self.broker.clone();
                 task::spawn_on(&self.runtime, async move {
-                    let endpoint = broker.names().consumer_endpoint("DELETE", stream, consumer.as_str());
-                    let _: ApiResponse<Value> = broker.api(&endpoint, &Value::Null).await;
+                    // After a failure, the machine finds the consumer again. Its node also ends the registrations that it does not need.
+                    drop(Members::new(broker.clone()).remove(consumer.as_str()).await);
+                    drop(erasure::delete_consumer(&broker, stream, consumer.as_str()).await);
                 });
             }
 
@@ -184,7 +189,13 @@ impl<S: ReportSink> ConsumerAdapter<S> {
                 return;
             };
 
-            let outcome = create(&broker, stream, config, &location_for_task).await;
+            let applicant = membership::applicant(stream, &config);
+            let creation = create(&broker, stream, config, &location_for_task);
+            let Some(outcome) = membership::as_member(&broker, applicant, creation).await else {
+                sink.report(Report::Retired).await;
+                return;
+            };
+
             let created = matches!(outcome, Outcome::Done(_));
             let is_partition_running = sink.report(report(outcome)).await;
             if !is_partition_running || !created {

@@ -14,13 +14,17 @@
 //! Only one purge of a stream runs at a time. If the record of another purge does not change for a minute, that purge is
 //! considered finished: the missing messages are recorded, and a repeated erasure of that tenant purges the rest.
 //!
-//! Not here: how a node erases a tenant. The keys for single aggregates are in [`aggregates`] and [`records`].
+//! Not here: how a node erases a tenant. The keys for single aggregates are in [`aggregates`] and [`records`], and
+//! those of the [`members`] are in the same bucket.
 
 pub mod aggregates;
+pub mod members;
 pub mod records;
 mod streams;
 
-pub use streams::{TenantMessages, consumers, copies, forget_consumers, messages_of, readers, replicas};
+pub use streams::{
+    TenantMessages, consumers, copies, delete_consumer, forget_consumers, messages_of, readers, replicas,
+};
 pub(crate) use streams::{all_streams, purge};
 
 use crate::bucket::make_bucket;
@@ -63,6 +67,8 @@ pub enum ErasureError {
     Refused { what: String, error: ApiError },
     #[error("the broker does not respond; retry later")]
     NoResponse,
+    #[error("the NATS user lacks a permission for bucket {BUCKET}")]
+    Denied,
     /// The bucket or the disk is full.
     #[error("the broker has no space left for bucket {BUCKET}")]
     Full,
@@ -507,6 +513,25 @@ impl Bucket {
             ApiResponse::Error(error) => Err(refused("to read a record", error)),
             ApiResponse::NoResponse => Err(ErasureError::NoResponse),
         }
+    }
+
+    /// The last revision; `None` if the bucket does not exist.
+    async fn revision(&self) -> Result<Option<u64>, ErasureError> {
+        match stream_info(&self.broker, STREAM, &Value::Null).await {
+            Ok(info) => Ok(Some(info.state.last_seq)),
+            Err(ErasureError::Refused { error, .. }) if error.err_code == err_code::STREAM_NOT_FOUND => {
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Creates the bucket with the replicas of the events, unless it exists.
+    async fn ensure_exists(&self) -> Result<(), ErasureError> {
+        if self.revision().await?.is_none() {
+            self.create_if_missing(replicas(&self.broker).await?).await?;
+        }
+        Ok(())
     }
 
     pub(crate) async fn create_if_missing(&self, replicas: u8) -> Result<(), ErasureError> {

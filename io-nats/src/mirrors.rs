@@ -20,6 +20,7 @@ use crate::client::{ApiResponse, JetStreamClient, MessageSelector};
 use crate::clock::Clock;
 use crate::discovery::discover;
 use crate::erasure::aggregates::AggregateErasures;
+use crate::erasure::members::Members;
 use crate::erasure::records::{Copy, CopyKind};
 use crate::erasure::{self, ErasureError};
 use crate::names::Names;
@@ -279,6 +280,7 @@ pub async fn promote(broker: &JetStreamClient) -> Result<Vec<String>, MirrorErro
     let all = erasure::all_streams(broker).await?;
 
     let mut mirrors = Vec::new();
+    let mut has_mirror_of_events = false;
     for stream in PlatformStream::ALL {
         let mut configs = all.iter().map(|info| &info.config);
         let found =
@@ -290,11 +292,15 @@ pub async fn promote(broker: &JetStreamClient) -> Result<Vec<String>, MirrorErro
         {
             return Err(MirrorError::OriginResponds(config.name.clone()));
         }
+        has_mirror_of_events |= stream == PlatformStream::AggregateEvents && config.mirror.is_some();
         mirrors.push((stream, config.name.clone()));
     }
 
     for bucket in BUCKETS {
         promote_bucket(broker, bucket).await.map_err(of_stream(&stream_of_bucket(bucket)))?;
+    }
+    if has_mirror_of_events {
+        Members::new(broker.clone()).remove_all().await?;
     }
     for (stream, name) in &mirrors {
         promote_one(broker, *stream, name).await.map_err(of_stream(name))?;

@@ -20,6 +20,7 @@ mod generate;
 mod graph;
 mod import;
 mod installation;
+mod member;
 mod new;
 mod partition;
 mod query;
@@ -59,6 +60,7 @@ pub use import::{DateOrder, DecimalMark, ImportArguments};
 pub use installation::{
     BackupArguments, DoctorArguments, HealthArguments, NodeList, RestoreArguments, SetupArguments,
 };
+pub use member::Member;
 pub use new::{NewArguments, SchemaArguments, SchemaKind, Template};
 pub use partition::{NewPartition, Partition, StoppedReplica};
 pub use query::{QueryArguments, QueryFormat};
@@ -218,6 +220,9 @@ pub enum Verb {
     /// List running nodes, drain one, or reload its manifests.
     #[command(subcommand)]
     Node(NodeVerb),
+    /// List the members of the installation, or retire one that is gone.
+    #[command(subcommand)]
+    Member(Member),
     /// List the owners and standbys of the runners, split a partition, or detach or replace its journal.
     #[command(subcommand)]
     Partition(Partition),

@@ -84,6 +84,10 @@ pub struct Exemption {
 pub const EXEMPT_FAULTS: &[InjectedFault] = &[
     // The tests of the exemptions below catch these.
     faults::DEAD_LETTER_DECIDES_UNSEEN,
+    faults::MEMBER_CONTINUES_AFTER_RETIREMENT,
+    faults::MEMBER_KEEPS_REVISION,
+    faults::MEMBER_TIMES_OUT_EARLY,
+    faults::MEMBER_WITHOUT_CONSUMER_IS_PASSED,
     // Only the mutation tests of the outbox and of the runner catch these.
     faults::DEFERRED_TIMER_OVERTAKES,
     faults::MIGRATION_FORGETS_TIMERS,
@@ -96,7 +100,22 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
 const IN_ADAPTERS: &str = "The switch between versions is asynchronous code. The network simulation runs it, and has a fault for this invariant.";
 const NETWORK_SCENARIO: &str = "sim-tests/network/src/deployments.rs";
 
+const IN_MODEL_OF_MEMBERS: &str =
+    "The worlds have no list of members. A model runs its rules, and catches their faults.";
+
 pub const EXEMPT_INVARIANTS: &[Exemption] = &[
+    Exemption {
+        invariant: invariants::MBR_1,
+        reason: IN_MODEL_OF_MEMBERS,
+        file: "core/src/members/tests.rs",
+        test: "no_order_of_requests_lets_an_erasure_pass_a_store",
+    },
+    Exemption {
+        invariant: invariants::MBR_2,
+        reason: IN_MODEL_OF_MEMBERS,
+        file: "core/src/members/tests.rs",
+        test: "no_order_of_requests_lets_an_erasure_pass_a_store",
+    },
     Exemption {
         invariant: invariants::WIR_1,
         reason: "Subjects are built and parsed by plain functions that the oracles use too. They have no \

@@ -8,6 +8,7 @@ pub mod invariants {
     use cloudlysis_machine::Invariant;
 
     pub use super::system::invariants::*;
+    pub use crate::members::registry::invariants::*;
     pub use cloudlysis_aggregate::aggregate::registry::invariants::*;
     pub use cloudlysis_consumer::consumer::registry::invariants::*;
     pub use cloudlysis_consumer::dead_letters::registry::invariants::*;
@@ -48,6 +49,7 @@ pub mod invariants {
         cloudlysis_runner::batch::registry::invariants::ALL,
         cloudlysis_consumer::erasure::registry::invariants::ALL,
         super::system::invariants::ALL,
+        crate::members::registry::invariants::ALL,
     ];
 
     pub fn all() -> impl Iterator<Item = Invariant> {
@@ -96,6 +98,7 @@ pub mod faults {
     use cloudlysis_machine::InjectedFault;
 
     pub use super::system::faults::*;
+    pub use crate::members::registry::faults::*;
     pub use cloudlysis_aggregate::aggregate::registry::faults::*;
     pub use cloudlysis_consumer::consumer::registry::faults::*;
     pub use cloudlysis_consumer::dead_letters::registry::faults::*;
@@ -134,6 +137,7 @@ pub mod faults {
         cloudlysis_runner::batch::registry::faults::ALL,
         cloudlysis_consumer::erasure::registry::faults::ALL,
         super::system::faults::ALL,
+        crate::members::registry::faults::ALL,
     ];
 
     pub fn all() -> impl Iterator<Item = InjectedFault> {

@@ -173,7 +173,7 @@ class Drill:
         for erase, attempt in zip(erasures, first_attempts, strict=True):
             if ended(attempt)[0]:
                 note += ", an erasure is repeated"
-                cluster.succeed(*erase, "--wait", "20", seconds=240)
+                cluster.succeed(*erase, "--wait", "20", seconds=400)
         return note
 
     def start_batch(self, tenant: str, name: str) -> None:

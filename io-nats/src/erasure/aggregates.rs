@@ -1,7 +1,7 @@
 //! Deletes the earlier events of erased aggregates. Every aggregate node does this, and any of them can finish it.
 //!
 //! ```text
-//! request ─► `erased` is appended ─► all consumers have read it ─► plan ─► events deleted ─► announced ─► losses recorded
+//! request ─► `erased` is appended ─► all members have read it ─► plan ─► events deleted ─► announced ─► losses recorded
 //!
 //! $KV.TENANT_ERASURE.aggregate.request.<hash>   "SUBJECT"                    written before the event, so that it is found
 //! $KV.TENANT_ERASURE.aggregate.erased.<plan>    [{"subject": …, "seq": …}]   tells all nodes to clear their caches
@@ -16,10 +16,9 @@
 //!
 //! Limits: [`AT_ONCE_MAX`] aggregates in one plan. An announcement is kept for [`ANNOUNCED_FOR`], and until all mirrors have applied it.
 
+use super::members::Members;
 use super::records::{CopyKind, record_subject};
-use super::streams::{
-    Listed, REPLACED_WITHIN, delete, list_consumers, overwrite, purge, replicas, stream_info,
-};
+use super::streams::{REPLACED_WITHIN, delete, list_consumers, overwrite, purge, replicas, stream_info};
 use super::{
     Bucket, ErasureError, PREFIX, Pending, STREAM, StreamRecord, extent, read, result_of, stream_subject,
 };
@@ -27,11 +26,12 @@ use crate::client::{JetStreamClient, MessageSelector, StoredMessage};
 use crate::clock::Clock;
 use cloudlysis_core::erasure::losses::{Extent, Purge};
 use cloudlysis_core::manifest::CLAIMS;
+use cloudlysis_core::members::Verdict;
 use cloudlysis_core::wire::envelope::EventMessage;
 use cloudlysis_core::wire::headers::{self, Headers};
 use cloudlysis_core::wire::id::derive_hex;
-use cloudlysis_core::wire::jetstream::{ConsumerInfo, StreamInfo, err_code};
-use cloudlysis_core::wire::stream::{OWNER_METADATA, PlatformStream};
+use cloudlysis_core::wire::jetstream::StreamInfo;
+use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::wire::subject::Route;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -94,18 +94,6 @@ pub(super) fn age(message: &StoredMessage) -> Duration {
 
 fn is_older_than(message: &StoredMessage, limit: Duration) -> bool {
     age(message) > limit
-}
-
-/// Whether a consumer of a node still has to read an event up to this sequence.
-fn is_behind(consumer: &ConsumerInfo, seq: u64) -> bool {
-    let has_unread = consumer.num_pending + consumer.num_ack_pending > 0;
-    consumer.config.metadata.contains_key(OWNER_METADATA) && has_unread && consumer.ack_floor.stream_seq < seq
-}
-
-/// The names of our consumers that are behind, or may be.
-fn awaited(consumers: &Listed<ConsumerInfo>, seq: u64) -> impl Iterator<Item = &String> {
-    let behind = consumers.items.iter().filter(move |consumer| is_behind(consumer, seq));
-    behind.map(|consumer| &consumer.name).chain(consumers.silent())
 }
 
 pub(super) async fn event(
@@ -241,15 +229,6 @@ impl ErasedAggregate {
             stream_info(broker, broker.stream(EVENTS), &json!({ "subjects_filter": self.subject })).await?;
         Ok(info.state.subjects.values().sum::<u64>().saturating_sub(1))
     }
-
-    /// The names of the consumers for which the deletion waits.
-    ///
-    /// # Errors
-    /// If the broker refuses the request or does not answer.
-    pub async fn awaited_consumers(&self, broker: &JetStreamClient) -> Result<Vec<String>, ErasureError> {
-        let consumers = list_consumers(broker, EVENTS).await?;
-        Ok(awaited(&consumers, self.seq).cloned().collect())
-    }
 }
 
 /// Whether a server with a replica of the event stream is away. It would learn that events are deleted, but keep their bytes.
@@ -263,31 +242,25 @@ pub async fn is_replica_away(broker: &JetStreamClient) -> Result<bool, ErasureEr
     Ok(info.present_replicas(SILENT_MAX) < usize::from(info.config.num_replicas))
 }
 
-/// Whether the events before this sequence can still be deleted after a pause.
-///
-/// One look is not enough. A server that has just died counts as present for a while, and a consumer is missing while its node
-/// replaces it.
-async fn stays_deletable(broker: &JetStreamClient, seq: u64) -> Result<bool, ErasureError> {
-    let pause = if replicas(broker).await? > 1 { SILENT_MAX } else { REPLACED_WITHIN };
-    tokio::time::sleep(pause).await;
-
-    if is_replica_away(broker).await? {
-        return Ok(false);
-    }
-    let consumers = list_consumers(broker, EVENTS).await?;
-    Ok(awaited(&consumers, seq).next().is_none())
-}
-
 /// The erasures of aggregates in the bucket.
 #[derive(Debug)]
 pub struct AggregateErasures {
     pub(super) bucket: Bucket,
+    pub(super) members: Members,
 }
 
 impl AggregateErasures {
     #[must_use]
-    pub const fn new(broker: JetStreamClient) -> Self {
-        Self { bucket: Bucket::new(broker) }
+    pub fn new(broker: JetStreamClient) -> Self {
+        Self { members: Members::new(broker.clone()), bucket: Bucket::new(broker) }
+    }
+
+    /// The names of the consumers for which the deletion of an aggregate's events waits.
+    ///
+    /// # Errors
+    /// If the broker refuses a request or does not answer.
+    pub async fn awaited_consumers(&self, erased: &ErasedAggregate) -> Result<Vec<String>, ErasureError> {
+        Ok(self.members.readers().await?.awaited(erased.seq).cloned().collect())
     }
 
     /// The last revision of the bucket; `None` if it does not exist.
@@ -295,13 +268,7 @@ impl AggregateErasures {
     /// # Errors
     /// If the broker refuses the request or does not answer.
     pub async fn revision(&self) -> Result<Option<u64>, ErasureError> {
-        match stream_info(&self.bucket.broker, STREAM, &Value::Null).await {
-            Ok(info) => Ok(Some(info.state.last_seq)),
-            Err(ErasureError::Refused { error, .. }) if error.err_code == err_code::STREAM_NOT_FOUND => {
-                Ok(None)
-            }
-            Err(error) => Err(error),
-        }
+        self.bucket.revision().await
     }
 
     /// Requests that the events on a subject are deleted, as soon as it has the event `erased`.
@@ -318,10 +285,7 @@ impl AggregateErasures {
     /// # Errors
     /// If the broker refuses a request or does not answer.
     pub async fn create_bucket(&self) -> Result<(), ErasureError> {
-        if self.revision().await?.is_none() {
-            self.bucket.create_if_missing(replicas(&self.bucket.broker).await?).await?;
-        }
-        Ok(())
+        self.bucket.ensure_exists().await
     }
 
     /// The first announcement after a revision: its revision, and its aggregates.
@@ -374,7 +338,7 @@ impl AggregateErasures {
     pub async fn record_plan(&self, draft: Draft) -> Result<(), ErasureError> {
         let Draft { aggregates, events, before, mut record, revision } = draft;
         let last_seq = aggregates.iter().map(|erased| erased.seq).max().unwrap_or_default();
-        if !stays_deletable(&self.bucket.broker, last_seq).await? {
+        if !self.release_events(last_seq).await? {
             return Ok(());
         }
 
@@ -385,6 +349,32 @@ impl AggregateErasures {
         self.bucket.write(stream_subject(EVENTS), &record, Some(revision)).await.map(drop)
     }
 
+    /// Returns whether the events before this sequence may be deleted. For that, it retires the replicas that are absent.
+    ///
+    /// It pauses first. A server that has just died counts as present for a while. And a node of an earlier release is no member, so
+    /// nothing shows it while it replaces its consumer.
+    async fn release_events(&self, seq: u64) -> Result<bool, ErasureError> {
+        let broker = &self.bucket.broker;
+        let pause = if replicas(broker).await? > 1 { SILENT_MAX } else { REPLACED_WITHIN };
+        tokio::time::sleep(pause).await;
+
+        if is_replica_away(broker).await? {
+            return Ok(false);
+        }
+        let readers = self.members.readers().await?;
+        if readers.awaited(seq).next().is_some() {
+            return Ok(false);
+        }
+
+        for member in readers.with_verdict(Verdict::Retire) {
+            if !self.members.retire(member, "it was absent during an erasure").await? {
+                return Ok(false);
+            }
+            tracing::warn!(member = member.registration.name, "an erasure has retired an absent member");
+        }
+        Ok(true)
+    }
+
     /// The aggregates of the oldest requests, up to the first one that must wait, and the number of their messages.
     /// The stream had reached `last_seq` before this call: the consumers say nothing about later events.
     async fn deletable(
@@ -393,8 +383,8 @@ impl AggregateErasures {
         last_seq: u64,
     ) -> Result<(Vec<ErasedAggregate>, u64), ErasureError> {
         let broker = &self.bucket.broker;
-        let consumers = list_consumers(broker, EVENTS).await?;
-        let must_wait = |seq| seq > last_seq || awaited(&consumers, seq).next().is_some();
+        let readers = self.members.readers().await?;
+        let must_wait = |seq| seq > last_seq || readers.awaited(seq).next().is_some();
 
         let mut aggregates = Vec::new();
         let mut messages = 0;
@@ -458,7 +448,7 @@ impl AggregateErasures {
 
                 // The nodes at the mirror accept the missing events only with the plan and the event `erased`.
                 let is_copied = revision <= copied_revision && seq <= copied_seq;
-                if !is_copied || awaited(&consumers, seq).next().is_some() {
+                if !is_copied || consumers.behind(seq).next().is_some() {
                     return Ok(false);
                 }
 

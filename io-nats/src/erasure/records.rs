@@ -9,14 +9,15 @@
 //! A copy names the revision of the last record that it has applied.
 
 use super::aggregates::{AggregateErasures, age, event, find_erasure, is_erasure, request_subject};
-use super::streams::{Listed, REPLACED_WITHIN, list_consumers, stream_info};
+use super::streams::{Listed, stream_info};
 use super::{ErasureError, PREFIX, STREAM, read};
 use crate::client::{MessageSelector, StoredMessage};
 use crate::clock::Clock;
 use cloudlysis_core::Wall;
+use cloudlysis_core::members::Verdict;
 use cloudlysis_core::wire::id::derive_hex;
 use cloudlysis_core::wire::jetstream::ConsumerInfo;
-use cloudlysis_core::wire::stream::{ConsumerName, OWNER_METADATA, PlatformStream};
+use cloudlysis_core::wire::stream::{ConsumerName, OWNER_METADATA};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::time::Duration;
@@ -55,10 +56,12 @@ pub struct PossibleSinks {
     has_unknown: bool,
 }
 
+fn is_of_replica(consumer: &str) -> bool {
+    ConsumerName::node_of(consumer).is_some_and(|(_, replica)| !replica.is_empty())
+}
+
 impl PossibleSinks {
     fn add(&mut self, consumers: &Listed<ConsumerInfo>) {
-        let is_of_replica =
-            |name: &str| ConsumerName::node_of(name).is_some_and(|(_, replica)| !replica.is_empty());
         let of_replicas = consumers.items.iter().filter(|consumer| is_of_replica(&consumer.name));
         let nodes = of_replicas.filter_map(|consumer| consumer.config.metadata.get(OWNER_METADATA));
 
@@ -219,23 +222,23 @@ impl AggregateErasures {
         Ok(copies)
     }
 
-    /// Finds the sinks of these copies. If one is missing, it looks again, because that sink may be replacing its consumer.
+    /// Finds the nodes that may be sinks.
     ///
     /// # Errors
     /// If the broker refuses a request or does not answer.
-    pub async fn possible_sinks(&self, copies: &[(String, Copy)]) -> Result<PossibleSinks, ErasureError> {
-        let list = || list_consumers(&self.bucket.broker, PlatformStream::AggregateEvents);
+    pub async fn possible_sinks(&self) -> Result<PossibleSinks, ErasureError> {
+        let readers = self.members.readers().await?;
         let mut sinks = PossibleSinks::default();
-        sinks.add(&list().await?);
+        sinks.add(&readers.consumers);
 
-        if copies.iter().any(|(_, copy)| copy.kind == CopyKind::Table && !sinks.may_write(copy)) {
-            tokio::time::sleep(REPLACED_WITHIN).await;
-            sinks.add(&list().await?);
-        }
+        let absent = readers.with_verdict(Verdict::Wait).map(|member| &member.registration);
+        sinks
+            .nodes
+            .extend(absent.filter(|member| is_of_replica(&member.name)).map(|member| member.store.clone()));
         Ok(sinks)
     }
 
-    /// Whether the first erasure has only just created the bucket, so that a sink may not have found it yet.
+    /// Whether the bucket has only just been created, so that a sink may not have found it yet.
     ///
     /// # Errors
     /// If the broker refuses the request or does not answer.

@@ -1,8 +1,10 @@
 //! The messages of a tenant in streams: counting them, purging them, and finding consumers and copies of these streams.
 
+use super::members::Members;
 use super::{ErasureError, Report, extent, refused, result_of};
 use crate::client::{ApiResponse, JetStreamClient, MessageSelector};
 use cloudlysis_core::erasure::losses::Extent;
+use cloudlysis_core::members::Verdict;
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::wire::jetstream::{ConsumerInfo, StreamInfo, err_code};
 use cloudlysis_core::wire::stream::{
@@ -80,9 +82,16 @@ pub async fn messages_of(
 ///
 /// # Errors
 /// If the broker does not answer.
-pub async fn readers(broker: &JetStreamClient) -> Result<BTreeMap<String, Report>, ErasureError> {
-    let mut readers = BTreeMap::new();
-    for stream in PlatformStream::ALL {
+pub async fn readers(
+    broker: &JetStreamClient,
+    members: &Members,
+) -> Result<BTreeMap<String, Report>, ErasureError> {
+    let of_events = members.readers().await?;
+    let absent = of_events.with_verdict(Verdict::Wait).map(|member| &member.registration);
+
+    let mut readers = BTreeMap::from_iter(absent.map(|member| reader(&member.store, &member.name)));
+    readers.extend(readers_in(&of_events.consumers));
+    for stream in [PlatformStream::WorkflowCommands, PlatformStream::WorkflowEvents] {
         readers.extend(readers_in(&list_consumers(broker, stream).await?));
     }
     Ok(readers)
@@ -94,11 +103,14 @@ fn readers_in(consumers: &Listed<ConsumerInfo>) -> impl Iterator<Item = (String,
         consumers.items.iter().filter_map(|own| Some((own.config.metadata.get(OWNER_METADATA)?, &own.name)));
     let silent = consumers.silent().map(|name| (name, name));
 
-    owned.chain(silent).map(|(data, name)| {
-        let node = if name.starts_with("projection-") { "projection" } else { "runner" };
-        let partition = ConsumerName::node_of(name).map(|(partition, _)| partition);
-        (data.clone(), Report { node: node.to_owned(), partition, removed: None, counted: None })
-    })
+    owned.chain(silent).map(|(data, name)| reader(data, name))
+}
+
+/// The empty report of the node with this data directory and this consumer.
+fn reader(data: &str, consumer: &str) -> (String, Report) {
+    let node = if ConsumerRole::Projection.is_of(consumer) { "projection" } else { "runner" };
+    let partition = ConsumerName::node_of(consumer).map(|(partition, _)| partition);
+    (data.to_owned(), Report { node: node.to_owned(), partition, removed: None, counted: None })
 }
 
 /// Deletes the consumers whose metadata still contains the tenant, if their nodes have already erased it. Such a node either
@@ -123,18 +135,30 @@ pub async fn forget_consumers(
                 continue;
             }
 
-            match broker
-                .api::<Value>(&broker.names().consumer_endpoint("DELETE", stream, &name), &Value::Null)
-                .await
-            {
-                ApiResponse::Ok(_) => {}
-                ApiResponse::Error(error) if error.err_code == err_code::CONSUMER_NOT_FOUND => {}
-                ApiResponse::Error(error) => return Err(refused("to delete a consumer", error)),
-                ApiResponse::NoResponse => return Err(ErasureError::NoResponse),
+            if stream == PlatformStream::AggregateEvents {
+                Members::new(broker.clone()).remove(&name).await?;
             }
+            delete_consumer(broker, stream, &name).await?;
         }
     }
     Ok(())
+}
+
+/// Deletes one of our consumers, if it exists.
+///
+/// # Errors
+/// If the broker refuses the request or does not answer.
+pub async fn delete_consumer(
+    broker: &JetStreamClient,
+    stream: PlatformStream,
+    name: &str,
+) -> Result<(), ErasureError> {
+    match broker.api::<Value>(&broker.names().consumer_endpoint("DELETE", stream, name), &Value::Null).await {
+        ApiResponse::Error(error) if error.err_code == err_code::CONSUMER_NOT_FOUND => Ok(()),
+        ApiResponse::Ok(_) => Ok(()),
+        ApiResponse::Error(error) => Err(refused("to delete a consumer", error)),
+        ApiResponse::NoResponse => Err(ErasureError::NoResponse),
+    }
 }
 
 /// The streams of this account that mirror or source a platform stream: a purge does not remove their copies.
@@ -185,6 +209,17 @@ pub(super) struct Listed<T> {
 }
 
 impl Listed<ConsumerInfo> {
+    /// The names of our consumers that still have to read an event up to this sequence, or may have to.
+    pub(super) fn behind(&self, seq: u64) -> impl Iterator<Item = &String> {
+        let is_behind = move |consumer: &&ConsumerInfo| {
+            let has_unread = consumer.num_pending + consumer.num_ack_pending > 0;
+            consumer.config.metadata.contains_key(OWNER_METADATA)
+                && has_unread
+                && consumer.ack_floor.stream_seq < seq
+        };
+        self.items.iter().filter(is_behind).map(|consumer| &consumer.name).chain(self.silent())
+    }
+
     /// The names of our consumers that have not responded.
     pub(super) fn silent(&self) -> impl Iterator<Item = &String> {
         self.missing.iter().filter(|name| ConsumerRole::ALL.iter().any(|role| role.is_of(name)))

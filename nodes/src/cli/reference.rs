@@ -17,7 +17,7 @@ const EXIT_CODES: [(u8, &str); 7] = [
 ];
 
 /// The JSON that a command prints with `--json`. Lists print one object on each line.
-const JSON: [(&str, &str); 84] = [
+const JSON: [(&str, &str); 86] = [
     ("access check", "`allowed`, `tenant_id`, `rule`, `reason`, `row`, `steps`"),
     ("aggregate accept-gap", "`changed`"),
     ("aggregate claim", "on each line `tenant_id`, `id`, `problem`"),
@@ -104,6 +104,8 @@ const JSON: [(&str, &str); 84] = [
         "on each line `seq`, `stored_at`, `tenant_id`, `aggregate`, `id`, `caller`, `kind`, and as `kind` says: `events`: `version`, `command_id`, `events`; `refused`: `version`, `command_id`, `code`, `message`; `gaps_accepted`: `version`, `gaps`, `reason`; `unreadable`: `error`",
     ),
     ("event show", "as a line of `event ls`, and `subject`, `headers`, `payload_bytes`, `payload`"),
+    ("member ls", "on each line `kind`, `name`, `store`, `state`, `since`, `reason`"),
+    ("member retire", "on each line `kind`, `name`, `changed`"),
     ("node drain", "`clean`, `in_flight`, `waiting`, `nodes`"),
     (
         "node ls",
@@ -177,7 +179,7 @@ const JSON: [(&str, &str); 84] = [
     ("stream update", "as a line of `stream ls`"),
     (
         "tenant erase",
-        "`tenant_id`, `erasure`, `reason`, `began_at`, `finished`, `nodes`, `purged`, `was_placed`, `still_holds`, `copies`; with `--dry-run` `tenant_id`, `dry_run`, `nodes`, `streams`",
+        "`tenant_id`, `erasure`, `reason`, `began_at`, `finished`, `nodes`, `purged`, `was_placed`, `still_holds`, `copies`, `tables`; with `--dry-run` `tenant_id`, `dry_run`, `nodes`, `streams`",
     ),
     ("tenant ls", "`tenants` (tenant → partition)"),
     (

@@ -16,6 +16,8 @@ use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::clock::Clock;
+use cloudlysis_io_nats::erasure::aggregates::AggregateErasures;
+use cloudlysis_io_nats::erasure::members::Members;
 use cloudlysis_io_nats::erasure::{
     Bucket, Erasure, ErasureError, Report, Reports, copies, forget_consumers, messages_of, readers, replicas,
 };
@@ -189,6 +191,7 @@ impl Run {
             |data: &str| nodes.iter().any(|node| node.data == data && node.report.removed.is_some());
         forget_consumers(&self.broker, &self.tenant, has_removed).await?;
         let was_placed = placements.forget(&self.tenant).await?;
+        let tables = self.tables_with_rows(has_removed).await?;
 
         // If the user may not list streams, the copies are not reported.
         let copies = copies(&self.broker).await.unwrap_or_default();
@@ -206,6 +209,7 @@ impl Run {
                 "was_placed": was_placed,
                 "still_holds": REMAINING_DATA,
                 "copies": copies,
+                "tables": tables,
             });
             print(&response.to_string());
         } else {
@@ -216,17 +220,29 @@ impl Run {
             for (stream, count) in &streams {
                 print(&format!("{stream:<20} {count} message(s) purged"));
             }
-            print_remaining_data(&copies);
+            print_remaining_data(&copies, &tables);
         }
         if unfinished > 0 { Err(VerbError::Unfinished { nodes: unfinished }) } else { Ok(()) }
+    }
+
+    /// The tables whose sinks have not removed the rows. A sink that is absent for long is not awaited.
+    async fn tables_with_rows(
+        &self,
+        has_removed: impl Fn(&str) -> bool,
+    ) -> Result<Vec<String>, ErasureError> {
+        let copies = AggregateErasures::new(self.broker.clone()).copies().await?;
+        let copies = copies.into_iter().map(|(_, copy)| copy);
+        let tables = copies.filter(|copy| copy.node.as_deref().is_some_and(|sink| !has_removed(sink)));
+        Ok(tables.map(|table| table.name).collect())
     }
 
     /// Waits until all known nodes have sent their reports, or until the time limit.
     async fn wait_for_reports(&self, kind: Reports) -> Result<Vec<NodeReport>, ErasureError> {
         let started = Instant::now();
+        let members = Members::new(self.broker.clone());
         loop {
-            // A node with a consumer is expected to report. Its report replaces its empty entry.
-            let mut nodes = readers(&self.broker).await?;
+            // Each member, and each node with a consumer, is expected to report. Its report replaces its empty entry.
+            let mut nodes = readers(&self.broker, &members).await?;
             nodes.extend(self.bucket.reports(&self.erasure, kind).await?);
             let has_reported = |report: &Report| match kind {
                 Reports::Removed => report.removed.is_some(),
@@ -245,10 +261,13 @@ impl Run {
     }
 }
 
-fn print_remaining_data(copies: &[String]) {
+fn print_remaining_data(copies: &[String], tables: &[String]) {
     print("data of the tenant may remain in:");
     for place in REMAINING_DATA {
         print(&format!("  {place}"));
+    }
+    for table in tables {
+        print(&format!("  {table}, until its sink runs again"));
     }
     for stream in copies {
         print(&format!("  stream {stream}, which copies a platform stream"));

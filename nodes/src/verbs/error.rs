@@ -108,6 +108,10 @@ pub enum VerbError {
     Unhealthy(String),
     #[error("the state does not contain all events: {problem}")]
     IncompleteState { problem: String },
+    #[error(
+        "no member or store is named `{0}`: see `cloudlysis member ls`; for a consumer that is no member, use `nats consumer rm`"
+    )]
+    UnknownMember(String),
     /// `doctor` has printed the problems.
     #[error("problems were found")]
     Reported,
@@ -296,7 +300,7 @@ impl VerbError {
             Self::New(error) => error.exit_code(),
             Self::Import(error) => error.exit_code(),
             Self::Request(error) | Self::IncompleteExport(error) => error.exit_code(),
-            Self::UnknownTenant { .. } => exit::NOT_FOUND,
+            Self::UnknownTenant { .. } | Self::UnknownMember(_) => exit::NOT_FOUND,
             Self::InvalidTenant { .. } | Self::Reason(_) | Self::PayloadFile { .. } => exit::INVALID,
             Self::TenantErased { .. }
             | Self::Refused { .. }
@@ -309,6 +313,7 @@ impl VerbError {
             | Self::StillBuilding { .. } => exit::UNAVAILABLE,
             Self::Erasure(error) => match error {
                 ErasureError::NoResponse => exit::UNAVAILABLE,
+                ErasureError::Denied => exit::DENIED,
                 ErasureError::StillPublished(_) | ErasureError::TooMany => exit::CONFLICT,
                 ErasureError::Refused { .. } | ErasureError::Full | ErasureError::Unreadable { .. } => {
                     exit::FAILED

@@ -27,6 +27,7 @@ mod graph;
 mod health;
 mod import;
 mod installation;
+mod member;
 mod move_views;
 mod new;
 mod node_verbs;
@@ -119,6 +120,7 @@ async fn dispatch(verb: Verb) -> Result<(), VerbError> {
         Verb::Tenant(verb) => boxed(|| tenant::run(verb)).await,
         Verb::Dlq(verb) => boxed(|| dlq::run(verb)).await,
         Verb::Node(verb) => boxed(|| node_verbs::run(verb)).await,
+        Verb::Member(verb) => boxed(|| member::run(verb)).await,
         Verb::Partition(verb) => boxed(|| partition::run(verb)).await,
         Verb::Stream(verb) => boxed(|| stream::run(verb)).await,
         Verb::Store(verb) => store::run(&verb),
@@ -186,6 +188,7 @@ fn service_name(verb: &Verb) -> Option<String> {
         | Verb::Tenant(_)
         | Verb::Dlq(_)
         | Verb::Node(_)
+        | Verb::Member(_)
         | Verb::Partition(_)
         | Verb::Stream(_)
         | Verb::Store(_)

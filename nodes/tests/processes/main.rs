@@ -105,6 +105,7 @@ mod language_server;
 mod leaf_links;
 mod manual_action;
 mod many_items;
+mod members;
 mod metrics;
 mod names;
 mod nats_effects;

@@ -21,7 +21,7 @@ pub(crate) async fn streams_and_consumers_have_the_names_in_the_settings(mut wor
 
     let broker = world.broker().await;
     let streams = ask(&broker, "STREAM.NAMES").await.expect("names");
-    assert_eq!(streams["streams"], json!(["CALLS", "EVENTS", "RESULTS"]));
+    assert_eq!(streams["streams"], json!(["CALLS", "EVENTS", "KV_TENANT_ERASURE", "RESULTS"]));
     let mut consumers = 0;
     for (kind, node) in [("runner", &installation.runner), ("projection", &installation.fleet.projection)] {
         let (_, info) = node.shop().get("/info").await.expect("a response");

@@ -82,8 +82,8 @@ pub(crate) async fn any_process_serves_any_request_and_the_others_take_over(worl
     assert_eq!(lines(&world, &nodes[0], &["doctor"], 1).await[0]["nodes"].as_array().map(Vec::len), Some(3));
 
     let backup = ["backup", "--to", &path(&world, "backup"), "--broker", &world.broker_url()];
-    let saved = lines(&world, &nodes[1], &backup, 6).await;
-    for name in ["runner-p1", "KV_APPLICATION"] {
+    let saved = lines(&world, &nodes[1], &backup, 7).await;
+    for name in ["runner-p1", "KV_APPLICATION", "KV_TENANT_ERASURE"] {
         assert!(saved.iter().any(|part| part["name"] == name), "{saved:?}");
     }
 
@@ -189,7 +189,7 @@ pub(crate) async fn one_machine_is_restored_and_moves_to_several(world: World) {
     second.shop().order_becomes("acme", "o-2", "shipped").await;
     ship(&second, "acme", "o-3").await;
     let last = path(&world, "last");
-    lines(&world, &second, &["backup", "--to", &last, "--broker", &second.broker_url()], 4).await;
+    lines(&world, &second, &["backup", "--to", &last, "--broker", &second.broker_url()], 5).await;
     stop(&mut second).await;
 
     let broker = world.broker_url();

@@ -7,7 +7,6 @@ use crate::admin::aggregates::Aggregates;
 use claims::ClaimIndex;
 use cloudlysis_core::aggregate::{AggregateKey, Input, erasures_applied};
 use cloudlysis_core::wire::subject::Route;
-use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::erasure::ErasureError;
 use cloudlysis_io_nats::erasure::aggregates::{AggregateErasures, Draft, ErasedAggregate, Round};
 use cloudlysis_io_nats::task;
@@ -30,8 +29,7 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 /// Follows the bucket until the partition ends.
 pub async fn follow(aggregates: Aggregates, inputs: mpsc::WeakSender<Input>) {
     let broker = aggregates.broker.clone();
-    let mut delays =
-        Delays { broker: broker.clone(), measured_at: Instant::now(), warned_at: Instant::now() };
+    let mut delays = Delays { measured_at: Instant::now(), warned_at: Instant::now() };
     telemetry::unfinished_erasure(Duration::ZERO);
 
     let mut follower = Follower {
@@ -57,7 +55,6 @@ pub async fn follow(aggregates: Aggregates, inputs: mpsc::WeakSender<Input>) {
 
 /// Tells operators about deletions that wait. Nobody watches the erasures that an application begins.
 struct Delays {
-    broker: JetStreamClient,
     measured_at: Instant,
     warned_at: Instant,
 }
@@ -83,7 +80,7 @@ impl Delays {
             && age.min(self.warned_at.elapsed()) >= WARN_EVERY
         {
             self.warned_at = Instant::now();
-            let consumers = erased.awaited_consumers(&self.broker).await?.join(", ");
+            let consumers = erasures.awaited_consumers(&erased).await?.join(", ");
             tracing::warn!(
                 subject = erased.subject,
                 age_seconds = age.as_secs(),

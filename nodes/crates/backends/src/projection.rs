@@ -11,6 +11,7 @@ pub mod lag;
 mod leases;
 mod live;
 mod lookup;
+pub mod membership;
 mod observer;
 mod queries;
 mod responses;
@@ -161,6 +162,10 @@ impl ReportSink for ViewSink {
                 self.unsettled.delivered("projection", Some(&view), STREAM, &delivery);
                 self.redeliveries.delivered(delivery.stream_seq);
                 Input::Delivered { view, delivery }
+            }
+            ConsumerReport::Retired => {
+                tracing::warn!(%view, "the view is built again, because this node was retired while it was away");
+                Input::EventsMissed { view }
             }
             ConsumerReport::Input(input) => Input::Consumer { view, input },
         };

@@ -75,6 +75,8 @@ impl ReportSink for SourceSink {
                 self.redeliveries.delivered(delivery.stream_seq);
                 Input::Delivered { source, delivery }
             }
+            // Only views get this.
+            ConsumerReport::Retired => return true,
             ConsumerReport::Input(input) => Input::Consumer { source, input },
         };
         match self.inputs.upgrade() {

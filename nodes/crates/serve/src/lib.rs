@@ -13,6 +13,7 @@
 //! | [`listener`], `starting` | the socket, and the responses while a process waits for its broker |
 //! | [`built_in`] | the built-in NATS server |
 //! | `peers`, `address` | find the other processes that have all roles |
+//! | `membership` | registers a process, and detects absent members |
 
 mod address;
 pub mod built_in;
@@ -23,6 +24,7 @@ pub mod info;
 pub mod launch;
 pub mod lifecycle;
 pub mod listener;
+mod membership;
 pub mod node;
 pub mod node_store;
 mod partitions;

@@ -8,6 +8,7 @@
 //! nodes finish alone.
 
 pub(super) mod report;
+mod switch;
 pub(super) mod versions;
 
 use super::request::{RequestError, call_with, on_each_node};
@@ -15,7 +16,8 @@ use super::response::NodeResponse;
 use super::{VerbError, exit, print, progress};
 use crate::cli::{ChangeArguments, NodeArguments, PlanArguments, RollbackArguments};
 use cloudlysis_backends::admin::messages::versions::{
-    Candidate, CandidateBody, DeployBody, NodeVersion, NodeVersionBody, Planned, VersionsPage, VersionsQuery,
+    Awaited, Candidate, CandidateBody, DeployBody, NodeVersion, NodeVersionBody, Planned, VersionsPage,
+    VersionsQuery,
 };
 use cloudlysis_backends::admin::nodes::Nodes;
 use cloudlysis_backends::admin::verbs::Operation;
@@ -35,11 +37,6 @@ use tokio::time::{Instant, sleep};
 const RETRY_FOR: Duration = Duration::from_secs(45);
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 const RESPONSE_WITHIN: Duration = Duration::from_secs(90);
-/// A runner waits for its calls in flight before it switches.
-const SWITCH_WITHIN: Duration = Duration::from_secs(60);
-/// After its switch, a node binds its consumers again. One that needs longer has another problem.
-const READY_WITHIN: Duration = Duration::from_secs(3);
-const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Error)]
 pub enum DeployError {
@@ -123,7 +120,8 @@ async fn run(
     let work = open_work(node, &app).await?;
     let accept = accept.into_iter().collect_tree();
     let body = DeployBody { app, work, accept, strict, expect: expect.or(Some(from_version)), rollback_to };
-    let (plan, version) = send(node, operation, &body).await?;
+    let (plan, active) = send(node, operation, &body).await?;
+    let version = active.as_ref().map(|(version, _)| *version);
 
     for id in body.accept.iter().filter(|id| plan.findings.iter().all(|finding| finding.id != **id)) {
         progress(&format!("warning: --accept: the plan has no finding `{id}`"));
@@ -133,9 +131,9 @@ async fn run(
     let of_no_instance = |finding: &&Finding| finding.definition.is_some() && finding.count == Some(0);
     let hazards = Vec::from_iter(plan.with_severity(Severity::Warning).filter(of_no_instance).cloned());
     Report { ok: obstacles == 0, version, rollback_to, plan, absent }.print(node.json);
-    match version {
-        Some(version) => {
-            finish(node, version).await?;
+    match active {
+        Some((version, awaited)) => {
+            finish(node, version, awaited).await?;
             Ok(warn_of_late_instances(node, &body.app, &hazards).await?)
         }
         None if obstacles > 0 => Err(DeployError::Findings(obstacles).into()),
@@ -218,7 +216,7 @@ async fn send(
     node: &NodeArguments,
     operation: Operation,
     body: &DeployBody,
-) -> Result<(Plan, Option<u32>), RequestError> {
+) -> Result<(Plan, Option<(u32, Awaited)>), RequestError> {
     loop {
         let response = ask(node, operation, body).await;
         let is_undecided = response.as_ref().is_err_and(|error| error.exit_code() == exit::UNAVAILABLE);
@@ -233,13 +231,13 @@ async fn send(
                 progress(&format!("indexed {read} of {of} sequences in the stream of events"))
             }
             Planned::Planned(plan) => return Ok((plan, None)),
-            Planned::Active { version, plan } => return Ok((plan, Some(version))),
+            Planned::Active { version, plan, awaited } => return Ok((plan, Some((version, awaited)))),
         }
     }
 }
 
-async fn finish(node: &NodeArguments, version: u32) -> Result<(), VerbError> {
-    wait_for_nodes(node, version).await?;
+async fn finish(node: &NodeArguments, version: u32, awaited: Awaited) -> Result<(), VerbError> {
+    switch::wait_for_nodes(node, version, awaited).await?;
     wait_for_claims(node, version).await?;
     if !node.json {
         print(&format!("version {version} is active"));
@@ -270,29 +268,6 @@ async fn warn_of_late_instances(
         ));
     }
     Ok(())
-}
-
-/// A process that does not respond reads the active version before it serves again.
-async fn wait_for_nodes(node: &NodeArguments, version: u32) -> Result<(), VerbError> {
-    let deadline = Instant::now() + SWITCH_WITHIN;
-    let mut switched_at = None;
-    loop {
-        let Nodes::<NodeVersion> { mut nodes } =
-            ask(node, Operation::PlanNodes, &NodeVersionBody::default()).await?;
-        nodes.retain(|node| node.version.is_some());
-        let are_ready = nodes.iter().all(|node| node.is_ready);
-
-        match nodes.into_iter().find(|node| node.version < Some(version)) {
-            None if are_ready || switched_at.get_or_insert_with(Instant::now).elapsed() >= READY_WITHIN => {
-                return Ok(());
-            }
-            Some(NodeVersion { name, problem, .. }) if problem.is_some() || Instant::now() >= deadline => {
-                let why = problem.unwrap_or_else(|| "`cloudlysis node ls` shows its state".to_owned());
-                return Err(DeployError::Late { version, name, why }.into());
-            }
-            None | Some(_) => sleep(LOOK_EVERY).await,
-        }
-    }
 }
 
 async fn wait_for_claims(node: &NodeArguments, version: u32) -> Result<(), VerbError> {

@@ -445,7 +445,7 @@ fn consumers(facts: &Facts, out: &mut Findings) {
                     "Start its node. If its data directory was lost, NATS removes the consumer after two minutes."
                         .to_owned()
                 }
-                None => "Start its node. Delete the consumer only if it is of a projection node that you have removed."
+                None => "Start its node. If you have removed that projection node, use `cloudlysis member retire`."
                     .to_owned(),
             };
             out.add(Warning, subject, format!("no node reads it; {pending} message(s) wait"), advice);

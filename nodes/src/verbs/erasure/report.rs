@@ -303,7 +303,7 @@ fn print_deletion(progress: &ErasureProgress) {
     }
     for consumer in &progress.waits_for {
         print(&format!(
-            "  consumer {consumer} has not read the erasure: if that lasts, check its node and `cloudlysis view ls`"
+            "  consumer {consumer} has not read the erasure: if that lasts, check its node and `cloudlysis view ls`; if a separate node is gone for good, use `cloudlysis member retire`"
         ));
     }
     if progress.waits_for_replica {

@@ -143,6 +143,8 @@ pub enum Input {
     Delivered { view: Name, delivery: Delivery },
     /// An input for the consumer of a view.
     Consumer { view: Name, input: consumer::Input },
+    /// An erasure has not waited for this version, so it may never get some events.
+    EventsMissed { view: Name },
     /// The connection to the broker was lost or established.
     ConnectionChanged {
         /// Whether it is established now.
@@ -417,6 +419,7 @@ impl Machine for Projection {
                     Ok(())
                 }
             },
+            Input::EventsMissed { view } => self.on_events_missed(&view, cx),
             Input::ViewRequest { ticket, view, verb } => self.on_view_request(now, ticket, &view, verb, cx),
             Input::OperatorRequest { ticket, operation } => self.on_request(now, ticket, *operation, cx),
             Input::DeadLetterDue { remaining } => self.on_dead_letter_due(now, remaining, cx),

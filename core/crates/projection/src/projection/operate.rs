@@ -119,15 +119,26 @@ impl Projection {
             self.remove(&other.name, cx.txn())?;
         }
 
-        let manifest = self.config.definitions[view].clone();
         let omits_events = from_seq > 1;
-        let role = Role::Candidate { is_manual: is_manual || omits_events };
-        let name = self.add_candidate(&manifest, role, from_seq, cx.txn())?;
-        if omits_events && let Some(version) = self.versions.get_mut(&name) {
-            consumer_cx(&name, cx, |cx| version.consumer.begin_after(from_seq - 1, cx));
-        }
+        self.begin_build(view, Role::Candidate { is_manual: is_manual || omits_events }, from_seq, cx)?;
         self.save(view, cx);
         Ok(Some(Ok(self.catalogs[view].last_number)))
+    }
+
+    /// Adds a version of the current manifest, which reads from `from_seq` on. The caller saves the view.
+    pub(super) fn begin_build(
+        &mut self,
+        view: &Name,
+        role: Role,
+        from_seq: u64,
+        cx: &mut ProjectionCx<'_>,
+    ) -> Result<(), Halt> {
+        let manifest = self.config.definitions[view].clone();
+        let name = self.add_candidate(&manifest, role, from_seq, cx.txn())?;
+        if let Some(version) = self.versions.get_mut(&name).filter(|_| from_seq > 1) {
+            consumer_cx(&name, cx, |cx| version.consumer.begin_after(from_seq - 1, cx));
+        }
+        Ok(())
     }
 
     /// Checks a promotion or rollback, and records it. It is made and answered at the end of a turn, in `change_roles`.

@@ -2,6 +2,9 @@
 //!
 //! Each step is small and has its own commit, so other views continue. After a crash the removal continues.
 
+use super::catalog::{Role, VersionRecord};
+use super::operate::ViewReply;
+use super::promote::Switch;
 use super::registry::{faults, marks};
 use super::retire::Retirement;
 use super::walk::Walk;
@@ -11,6 +14,7 @@ use crate::projection::keys::ViewMeta;
 use cloudlysis_consumer::consumer;
 use cloudlysis_consumer::consumer::keys;
 use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::operator::Refusal;
 use cloudlysis_machine::store::{ReadTxn, Table};
 use cloudlysis_machine::time::{Mono, Now};
 use cloudlysis_machine::wire::id::Name;
@@ -46,6 +50,30 @@ impl Projection {
             walks.clear();
         }
         self.removals.entry(name.clone()).or_insert(Removal::Rows(walks));
+        Ok(())
+    }
+
+    /// Removes a version that an erasure has passed, and begins a new build in its place. Its rows can be wrong, so it does not
+    /// serve meanwhile.
+    pub(super) fn on_events_missed(&mut self, name: &Name, cx: &mut ProjectionCx<'_>) -> Result<(), Halt> {
+        let mut records = self.catalogs.values().flat_map(|catalog| &catalog.versions);
+        let Some(VersionRecord { role, from_seq, .. }) = records.find(|record| record.name == *name).cloned()
+        else {
+            return Ok(());
+        };
+        let view = self.versions[name].definition.name.clone();
+
+        if let Some(Switch { ticket, .. }) = self.switches.remove(&view) {
+            let detail = format!("a version of `{view}` is built again, because it may have missed events");
+            cx.emit(Output::ViewResponded(ViewReply { ticket, response: Err(Refusal::Conflict { detail }) }));
+        }
+        self.remove(name, cx.txn())?;
+
+        if !role.is_retired() && self.catalogs[&view].find(Role::is_candidate).is_none() {
+            let role = if role.is_candidate() { role } else { Role::Candidate { is_manual: false } };
+            self.begin_build(&view, role, from_seq, cx)?;
+        }
+        self.save(&view, cx);
         Ok(())
     }
 

@@ -8,8 +8,8 @@
 //! With a folder, an operator runs `aggregate claim`. A node only looks at the first aggregates, and warns.
 
 use super::aggregates::Aggregates;
-use crate::versions::VERSION_LEASE;
 use crate::versions::stored_events::{decode, extent, next_of, read_after};
+use crate::versions::{LEASE_MARGIN, VERSION_LEASE};
 use cloudlysis_core::aggregate::AggregateKey;
 use cloudlysis_core::manifest::{AggregateDef, App, CLAIMS};
 use cloudlysis_core::plan::StoredEvent;
@@ -27,8 +27,6 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const PAUSE: Duration = Duration::from_millis(500);
-/// For the commands that a late node has in flight.
-const MARGIN: Duration = Duration::from_secs(2);
 const TAKE_OVER_AFTER: Duration = Duration::from_secs(5);
 /// The aggregates after which the cursor is stored.
 const BATCH: usize = 128;
@@ -49,7 +47,7 @@ pub async fn follow(aggregates: Aggregates) {
                 warn_of_unclaimed(&aggregates, &app).await;
             }
 
-            let complete_at = Instant::now() + VERSION_LEASE + MARGIN;
+            let complete_at = Instant::now() + VERSION_LEASE + LEASE_MARGIN;
             while let Err(error) = claim_all(&aggregates, &app, own, complete_at).await {
                 tracing::warn!(%error, "the claims of new unique values continue soon");
                 sleep(PAUSE).await;

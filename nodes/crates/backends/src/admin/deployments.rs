@@ -9,16 +9,17 @@
 //! Limit: one request extends the index of shapes for `INDEX_WITHIN`.
 
 use super::messages::versions::{
-    Candidate, CandidateBody, DeployBody, ListedVersion, OpenInstances, Planned, VersionsPage,
+    Awaited, Candidate, CandidateBody, DeployBody, ListedVersion, OpenInstances, Planned, VersionsPage,
 };
 use super::rows;
 use super::verbs::Operation;
 use crate::runner::Application;
 use crate::upstream::{Call, Retry, Upstream, denial_of};
 use crate::versions::stored_events::{self, NoResponse, Sample};
-use crate::versions::{self, AskNode, Unanswered, Versions};
+use crate::versions::{self, AskNode, LEASE_MARGIN, LEASE_OF_ROLES, Unanswered, VERSION_LEASE, Versions};
 use cloudlysis_core::access::DEPLOYER_ROLE;
 use cloudlysis_core::manifest::{self, App, Deployment, EffectDef, Overrides, StoredApp};
+use cloudlysis_core::members::Registration;
 use cloudlysis_core::plan::shapes::Shapes;
 use cloudlysis_core::plan::{Finding, Plan, Planner, Severity, review_definitions, unfit_definitions};
 use cloudlysis_core::saga::queries::open_work::OpenWork;
@@ -26,6 +27,8 @@ use cloudlysis_core::wire::id::derive_hex;
 use cloudlysis_core::{CollectTree, json};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::clock::Clock;
+use cloudlysis_io_nats::erasure::ErasureError;
+use cloudlysis_io_nats::erasure::members::Members;
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_io_nats::store::Snapshots;
 use cloudlysis_io_nats::task;
@@ -51,6 +54,7 @@ const ASK_WITHIN: Duration = Duration::from_secs(2);
 pub struct Deployments {
     pub(super) versions: Versions,
     bucket: Bucket,
+    members: Members,
     /// The index, and its last sequence in the bucket.
     shapes: Arc<Mutex<(Shapes, u64)>>,
     /// The folder of this process if it has one, and the id of its store.
@@ -89,7 +93,8 @@ async fn load(stored: StoredApp, versions: &Versions) -> Result<App, AdminError>
 impl Deployments {
     #[must_use]
     pub fn new(versions: Versions, broker: JetStreamClient, folder: Option<(Source, String)>) -> Self {
-        Self { versions, bucket: Bucket(broker), shapes: Arc::default(), folder }
+        let members = Members::new(broker.clone());
+        Self { versions, bucket: Bucket(broker), members, shapes: Arc::default(), folder }
     }
 
     /// The active version, or else what this node runs.
@@ -328,6 +333,7 @@ impl Deployments {
             return Ok(Planned::Active {
                 version: from,
                 plan: Plan { from_version: from, ..Plan::default() },
+                awaited: self.awaited(!self.versions.latest().roles.is_empty()).await?,
             });
         }
         if let Some(expected) = expect.filter(|expected| *expected != from) {
@@ -354,7 +360,25 @@ impl Deployments {
         if !self.add(stored, app, &plan, origin).await? {
             return Err(conflict("somebody else has deployed meanwhile: plan again".to_owned()));
         }
-        Ok(Planned::Active { version, plan })
+        Ok(Planned::Active { version, plan, awaited: self.awaited(changes_rights(&active, &next)).await? })
+    }
+
+    /// Who must confirm the active version. A process that registers later reads that version first.
+    async fn awaited(&self, may_withdraw_rights: bool) -> Result<Awaited, AdminError> {
+        let members = match self.members.list().await {
+            Ok(members) => members,
+            // Such a user cannot register either.
+            Err(ErasureError::Denied) => Vec::new(),
+            Err(error) => return Err(AdminError::new(Kind::Unavailable, "broker_away", error.to_string())),
+        };
+        let processes =
+            members.into_iter().map(|member| member.registration).filter(Registration::may_decide);
+
+        let lease = if may_withdraw_rights { LEASE_OF_ROLES } else { VERSION_LEASE } + LEASE_MARGIN;
+        Ok(Awaited {
+            processes: processes.map(|process| process.name).collect_tree(),
+            lease_ms: lease.as_secs() * 1_000,
+        })
     }
 
     /// The highest number of a version. Numbers must rise, also after the loss of the bucket.
@@ -440,6 +464,14 @@ impl Deployments {
         }
         Ok(true)
     }
+}
+
+/// Whether a role is removed, or has other rights.
+fn changes_rights(active: &App, next: &App) -> bool {
+    active
+        .roles
+        .iter()
+        .any(|(name, role)| next.roles.get(name).is_none_or(|later| later.rights() != role.rights()))
 }
 
 /// The guards of a version do not count.

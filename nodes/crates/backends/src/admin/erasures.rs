@@ -40,7 +40,7 @@ impl Copies {
         // Before the copies, so that a sink which reports in between is not missed.
         let is_bucket_new = erasures.is_bucket_new().await?;
         let all = erasures.copies().await?;
-        let possible_sinks = erasures.possible_sinks(&all).await?;
+        let possible_sinks = erasures.possible_sinks().await?;
 
         let may_be_incomplete = is_bucket_new && !possible_sinks.is_empty();
         Ok(Self { all, possible_sinks, may_be_incomplete })
@@ -144,7 +144,7 @@ impl Aggregates {
             subject: subject.clone(),
             stream_seq: erased.seq,
             messages_left,
-            waits_for: if is_deleted { Vec::new() } else { erased.awaited_consumers(&self.broker).await? },
+            waits_for: if is_deleted { Vec::new() } else { erasures.awaited_consumers(erased).await? },
             waits_for_replica: !is_deleted && is_replica_away(&self.broker).await?,
             erasure: entry.and_then(|entry| copies.report(entry)),
         })

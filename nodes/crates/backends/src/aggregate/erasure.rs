@@ -19,6 +19,7 @@ pub(super) async fn request(
             }
             ErasureError::Full => Outcome::Refused(PublishRefused::Full),
             ErasureError::NoResponse
+            | ErasureError::Denied
             | ErasureError::Unreadable { .. }
             | ErasureError::TooMany
             | ErasureError::StillPublished(_) => Outcome::Unknown,

@@ -1,6 +1,6 @@
 //! Read leases: a replica whose consumers can expire serves a view only while erasures wait for that replica.
 //!
-//! An erasure waits for each consumer that exists. So it can finish without a process that was frozen, stopped or cut off.
+//! An erasure waits for a replica only until that has timed out. So it can finish without a process that was frozen, stopped or cut off.
 //!
 //! ```text
 //! none, or expired ─ the consumer is in use ─► catching up ─ it has read the stream as it was then ─► held
@@ -12,13 +12,13 @@
 
 use cloudlysis_core::consumer::EXPIRY_MS;
 use cloudlysis_core::erasure::Erased;
+use cloudlysis_core::members::READ_LEASE_MS;
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::{Mono, Now};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-const LEASE_MS: u64 = 90_000;
-const _: () = assert!(LEASE_MS < EXPIRY_MS);
+const _: () = assert!(READ_LEASE_MS < EXPIRY_MS);
 
 /// What the broker and the store say about a consumer that is bound.
 #[derive(Clone, Copy, Debug)]
@@ -53,7 +53,7 @@ struct ReadLease {
 impl ReadLease {
     /// The monotonic clock stands still while a machine is suspended, and the wall clock can be set back.
     fn has_expired(&self, now: Now) -> bool {
-        now.mono.ms_since(self.renewed_at.mono).max(now.wall.ms_since(self.renewed_at.wall)) > LEASE_MS
+        now.mono.ms_since(self.renewed_at.mono).max(now.wall.ms_since(self.renewed_at.wall)) > READ_LEASE_MS
     }
 }
 

@@ -45,6 +45,8 @@ const POLL_IN_VAIN_EVERY: Duration = Duration::from_secs(30);
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(25);
 /// An aggregate node decides nothing if it could not read the bucket for this time.
 pub const VERSION_LEASE: Duration = Duration::from_secs(10);
+/// For the commands that a node has in flight when its lease ends.
+pub const LEASE_MARGIN: Duration = Duration::from_secs(2);
 /// After this time it lets no caller in either, if the application has roles. That is longer than a failover of NATS.
 pub const LEASE_OF_ROLES: Duration = Duration::from_secs(60);
 

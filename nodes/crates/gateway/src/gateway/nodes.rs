@@ -9,7 +9,7 @@ use axum::Json;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use cloudlysis_backends::admin::http::BODY_BYTES_MAX;
-use cloudlysis_backends::admin::messages::versions::NodeVersion;
+use cloudlysis_backends::admin::messages::versions::{NodeVersion, NodeVersionBody};
 use cloudlysis_backends::admin::nodes::{Nodes, Report};
 use cloudlysis_backends::admin::verbs::Operation;
 use cloudlysis_backends::upstream::{Call, Retry, Upstream};
@@ -26,6 +26,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const RESPOND_WITHIN: Duration = Duration::from_secs(3);
+/// The same if a node must compile an application. One that is only slow must not be left unchecked.
+const CHECK_WITHIN: Duration = Duration::from_secs(10);
 const EARLIER_RELEASE: &str =
     "it is of an earlier release, which cannot follow a deployment: upgrade it first";
 
@@ -83,22 +85,27 @@ pub(super) async fn versions(
     let ids = Ids { id: Some(Operation::PlanNodes.route()), command_id: None };
     let permit = incoming.permit(None, Action::Admin(right), ids)?;
     let body = input::body(incoming.caller(), request.into_body(), BODY_BYTES_MAX, VERSION_BYTES_MAX).await?;
-    let parsed =
+    let parsed: NodeVersionBody =
         serde_json::from_slice(&body).map_err(|error| bad_request("invalid_body", error.to_string()))?;
 
     let target = Operation::PlanNodes.route().to_owned();
     let request = OperateRequest { changes: true, target, body: body.to_vec(), ..OperateRequest::default() };
-    let others =
-        stream::iter(other_processes(&permit)).map(|node| ask_for_version(node, &request, permit.call));
+    let within = if parsed.app.is_some() { CHECK_WITHIN } else { RESPOND_WITHIN };
+    let others = stream::iter(other_processes(&permit))
+        .map(|node| ask_for_version(node, &request, permit.call, within));
 
     let mut nodes = vec![NodeVersion::of(probes, permit.versions(), parsed).await];
     nodes.extend(others.buffered(FAN_OUT_MAX).concat().await);
     Ok(Json(Nodes { nodes }).into_response())
 }
 
-async fn ask_for_version(node: Upstream, request: &OperateRequest, call: Call<'_>) -> Vec<NodeVersion> {
-    let call =
-        Call { deadline: call.deadline.min(Instant::now() + RESPOND_WITHIN), is_shortened: true, ..call };
+async fn ask_for_version(
+    node: Upstream,
+    request: &OperateRequest,
+    call: Call<'_>,
+    within: Duration,
+) -> Vec<NodeVersion> {
+    let call = Call { deadline: call.deadline.min(Instant::now() + within), is_shortened: true, ..call };
     let response = node.call("/node.admin.v1.NodeAdmin/Operate", request, Retry::IfNotSent, call).await;
 
     let problem = match response {
@@ -107,9 +114,8 @@ async fn ask_for_version(node: Upstream, request: &OperateRequest, call: Call<'_
             Err(_) => Some(EARLIER_RELEASE.to_owned()),
         },
         Err(status) if status.code() == tonic::Code::Unimplemented => Some(EARLIER_RELEASE.to_owned()),
-        // It reads the active version before it serves again.
         Err(_) => None,
     };
     let name = node.process().or_else(|| node.name().map(str::to_owned)).unwrap_or_default();
-    vec![NodeVersion { name, version: None, is_ready: false, problem }]
+    vec![NodeVersion { name, url: None, version: None, is_ready: false, problem }]
 }

@@ -208,6 +208,12 @@ pub const CATALOGUE: &[Metric] = &[
         "How often a rare branch of the code was executed.",
     ),
     metric(
+        "cloudlysis_members_absent",
+        Kind::Gauge,
+        &[],
+        "Members for which deployments or erasures wait, and that have been missing for 15 s.",
+    ),
+    metric(
         "cloudlysis_mirror_differs",
         Kind::Gauge,
         &["stream"],

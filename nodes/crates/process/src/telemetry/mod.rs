@@ -416,6 +416,10 @@ pub fn unfinished_erasure(age: Duration) {
     gauge!("cloudlysis_erasure_oldest_age_seconds").set(age.as_secs_f64());
 }
 
+pub fn absent_members(count: usize) {
+    gauge!("cloudlysis_members_absent").set(count as f64);
+}
+
 pub fn held_erasure(age_ms: Option<u64>) {
     gauge!("cloudlysis_erasure_held_age_seconds").set(Duration::from_millis(age_ms.unwrap_or_default()));
 }

@@ -21,6 +21,7 @@ mod stores;
 use crate::folder::Folder;
 use crate::launch::Launch;
 use crate::listener::Listener;
+use crate::membership::Membership;
 use crate::peers::Peers;
 use crate::process::Process;
 use crate::starting::Starting;
@@ -43,7 +44,7 @@ use cloudlysis_process::settings::{Key, NodeKind, Settings};
 use cloudlysis_process::shutdown::{ShutdownSource, Signals};
 use cloudlysis_process::token::Guard;
 use cloudlysis_process::{application, erasure, telemetry};
-use roles::Roles;
+use roles::{Others, Roles};
 use std::sync::Arc;
 use stores::Stores;
 use tokio::sync::watch;
@@ -206,7 +207,9 @@ impl Opened {
     ) -> Result<(), ServeError> {
         let server = self.server.take();
         let connection = self.process.broker.connection().clone();
-        let result = Box::pin(self.serve(until)).await;
+        let mut membership = Membership::new(&self.process.broker);
+        let result = Box::pin(self.serve(&mut membership, until)).await;
+        membership.stop().await;
 
         if let Some(server) = server {
             built_in::stop(server, Some(&connection)).await?;
@@ -216,19 +219,25 @@ impl Opened {
 
     async fn serve(
         self,
+        membership: &mut Membership,
         until: impl AsyncFnOnce(Serving, &mut Signals) -> ShutdownSource,
     ) -> Result<(), ServeError> {
         let Self { mut process, mut stores, listener, mut starting, commands, mut signals, .. } = self;
 
         // The wait for the broker can be long.
         let erased = tokio::select! {
-            erased = prepare(&mut process, &mut stores) => erased?,
+            erased = prepare(&mut process, &mut stores, membership) => erased?,
             _ = signals.requested() => return Ok(()),
         };
 
         let peers = find_peers(&process).await?;
+        if stores.of_role(NodeKind::Aggregate).is_some() {
+            membership.detect_failures(peers.as_ref());
+        }
+
         let (drain, draining) = watch::channel(false);
-        let mut roles = Roles::start(&process, stores, &erased, commands, peers.as_ref(), draining)?;
+        let others = Others { gateway: commands, peers: peers.as_ref(), membership };
+        let mut roles = Roles::start(&process, stores, &erased, others, draining)?;
 
         let (warning, warned) = watch::channel(None);
         let findings =
@@ -283,12 +292,24 @@ impl Opened {
 }
 
 /// Waits for the streams, and chooses the version with which the roles start. Returns the erased tenants.
-async fn prepare(process: &mut Process, stores: &mut Stores) -> Result<Erased, ServeError> {
+async fn prepare(
+    process: &mut Process,
+    stores: &mut Stores,
+    membership: &mut Membership,
+) -> Result<Erased, ServeError> {
     stores.name_mirror(process).await?;
     refuse_renaming(process).await?;
     ensure_streams(&process.broker, &process.versions.latest(), &process.settings, stores.has_checkpoints())
         .await?;
     watch_links(&process.broker, process.settings.node()).await?;
+
+    if process.settings.node() == NodeKind::All
+        && process.settings.can_have_peers()
+        && let Some(store) = stores.of_role(NodeKind::Aggregate)
+    {
+        let url = address::advertised(&process.settings, process.address).await;
+        membership.register(&url, store.store_id()).await;
+    }
 
     if let Some(folder) = &process.folder {
         folder.before_start(stores.last_application()?).await?;

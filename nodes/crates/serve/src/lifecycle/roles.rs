@@ -1,6 +1,7 @@
 //! The roles of a process: how they call each other, what the probes say about them, and the order in which they stop.
 
 use super::stores::{Stored, Stores};
+use crate::membership::Membership;
 use crate::node::{self, Common, Node};
 use crate::partitions::Partitions;
 use crate::peers::Peers;
@@ -113,10 +114,12 @@ impl LocalRoles {
         let host = Host::new(settings, Some(directory));
         let of_nodes = info::of(versions, &nodes, launch, settings, host, Some(broker.names()));
 
-        let urls = peers.filter(|_| !settings.is_dev()).map(|peers| peers.urls());
+        let urls =
+            peers.filter(|_| !settings.is_dev()).map(|peers| (peers.own_url().to_owned(), peers.urls()));
         let info = Arc::new(move || {
             let mut info = of_nodes();
-            if let Some(urls) = &urls {
+            if let Some((own, urls)) = &urls {
+                info["url"] = json!(own);
                 info["peers"] = json!(*urls.borrow());
             }
             info
@@ -176,6 +179,15 @@ fn complete(
     }
 }
 
+/// What a process knows of the others.
+pub(super) struct Others<'o> {
+    /// Only for a separate runner.
+    pub(super) gateway: Option<Upstream>,
+    /// Only for a process with all roles.
+    pub(super) peers: Option<&'o Arc<Peers>>,
+    pub(super) membership: &'o Membership,
+}
+
 pub(super) struct Roles {
     local: LocalRoles,
     /// The runner that shares partitions with others, and the stores with which it begins.
@@ -187,13 +199,11 @@ pub(super) struct Roles {
 }
 
 impl Roles {
-    /// A process with all roles has `peers`, and a separate runner has a `gateway`.
     pub(super) fn start(
         process: &Process,
         stores: Stores,
         erased: &Erased,
-        gateway: Option<Upstream>,
-        peers: Option<&Arc<Peers>>,
+        Others { gateway, peers, membership }: Others<'_>,
         draining: watch::Receiver<bool>,
     ) -> Result<Self, ServeError> {
         let directory = stores.directory(&process.settings);
@@ -208,6 +218,7 @@ impl Roles {
             Some(partitions) => runner::probes_with(parts, partitions),
             None => Probes::new(parts),
         };
+        let probes = probes.with_findings(membership.findings());
         let probes = complete(probes, process, &local.all, partitions.as_ref(), peers);
 
         let routes = Vec::from_iter(local.all.iter().map(|role| role.routes(process, &probes)));

@@ -2,7 +2,7 @@
 
 use super::{Common, describe_consumer, names};
 use crate::node_store::seed;
-use cloudlysis_backends::projection::{Shared, lag};
+use cloudlysis_backends::projection::{Shared, lag, membership};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::manifest::App;
@@ -25,6 +25,11 @@ pub(super) fn shared(common: &Common, store: &HeedStore) -> Arc<Shared> {
     let shared = Shared::new(store.snapshots(), lag_ms_max, common.settings.is_on(Key::AutoReplica));
 
     task::spawn(lag::follow(Arc::downgrade(&shared), common.broker.clone(), store.store_id().to_owned()));
+    task::spawn(membership::follow(
+        Arc::downgrade(&shared),
+        common.broker.clone(),
+        store.store_id().to_owned(),
+    ));
     shared
 }
 

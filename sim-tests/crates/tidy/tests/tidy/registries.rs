@@ -146,6 +146,7 @@ fn every_list_is_collected() {
         let collector = if is_of_server { "sim-tests/src/lib.rs" } else { "core/src/registry/mod.rs" };
 
         let module = public_path(file).replace("cloudlysis_core::registry", "super");
+        let module = module.replace("cloudlysis_core::", "crate::");
         let wanted = format!("{module}::{list}::ALL");
         if !tokens(tree::text_of(collector)).concat().contains(&wanted) {
             problems.push(format!("{collector} lacks {wanted}"));

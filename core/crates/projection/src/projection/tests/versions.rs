@@ -1,7 +1,7 @@
 //! Tests of views that are new, changed, rebuilt, rolled back, or no longer defined.
 
 use super::node::{Node, view};
-use super::{Config, blocked_keys, config, config_with, name};
+use super::{Config, Input, blocked_keys, config, config_with, name};
 use crate::projection::Catalog;
 use crate::projection::diff::Diff;
 use crate::projection::operate::ViewVerb::{self, Drop, Promote, Rebuild, Rollback};
@@ -23,6 +23,33 @@ fn edition(number: u32, lines: &str) -> Config {
         &format!("{lines}\nindexes: {{ by_n: [n] }}"),
         &format!("{{ view: {{ n: '= view.?n.orValue(0) + 1', edition: {number} }} }}"),
     )
+}
+
+#[test]
+fn a_version_that_an_erasure_has_passed_is_replaced_and_serves_nothing_meanwhile() {
+    let mut node = Node::new(edition(1, MANUAL));
+    node.add("tea", json!({}));
+    node.settle();
+    let miss_events =
+        |node: &mut Node, version: &str| node.turn(vec![Input::EventsMissed { view: name(version) }]);
+
+    miss_events(&mut node, "odd");
+    assert!(node.view().is_none());
+    node.settle();
+    assert_eq!((node.roles(), &node.row("tea")["n"]), ([0, 2, 0], &json!(1)));
+
+    miss_events(&mut node, "odd");
+    assert_eq!(node.roles(), [0, 2, 0], "it is gone already");
+
+    node.deploy(edition(2, MANUAL));
+    node.settle();
+    miss_events(&mut node, "odd-v3");
+    node.settle();
+    assert_eq!(node.roles(), [0, 2, 4], "a candidate still waits for its promotion");
+
+    assert_eq!(node.ask(PROMOTE), Some(Ok(4)));
+    miss_events(&mut node, "odd-v2");
+    assert_eq!(node.roles(), [0, 4, 0], "an earlier version is not built again");
 }
 
 fn broken() -> Config {

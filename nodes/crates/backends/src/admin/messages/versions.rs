@@ -96,7 +96,21 @@ pub enum Planned {
     /// Nothing was deployed.
     Planned(Plan),
     /// This version has the application. If it had that before the request, the plan is empty.
-    Active { version: u32, plan: Plan },
+    Active {
+        version: u32,
+        plan: Plan,
+        #[serde(default)]
+        awaited: Awaited,
+    },
+}
+
+/// The processes that may still use an earlier version.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Awaited {
+    /// The URLs of those that are registered.
+    pub processes: BTreeSet<String>,
+    /// After this time, a silent process can no longer do that.
+    pub lease_ms: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -108,6 +122,9 @@ pub struct NodeVersionBody {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NodeVersion {
     pub name: String,
+    /// The address under which it is a member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub url: Option<String>,
     /// `None` if the process has not responded.
     pub version: Option<u32>,
     pub is_ready: bool,
@@ -127,6 +144,7 @@ impl NodeVersion {
         };
         Self {
             name: probes.name(),
+            url: probes.info()["url"].as_str().map(str::to_owned),
             version: Some(versions.running()),
             is_ready: probes.is_settled(),
             problem,
