@@ -114,9 +114,10 @@ impl<S: ReportSink> ConsumerAdapter<S> {
             Output::Remove { stream, consumer } => {
                 let broker = self.broker.clone();
                 task::spawn_on(&self.runtime, async move {
-                    // After a failure, the machine finds the consumer again. Its node also ends the registrations that it does not need.
-                    drop(Members::new(broker.clone()).remove(consumer.as_str()).await);
+                    // After a failure, the machine finds the consumer again. So the consumer must not wait for the list of members.
                     drop(erasure::delete_consumer(&broker, stream, consumer.as_str()).await);
+                    // After a failure, the node ends the registrations that it does not need.
+                    drop(Members::new(broker).remove(consumer.as_str()).await);
                 });
             }
 
