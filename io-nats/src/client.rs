@@ -158,7 +158,7 @@ impl JetStreamClient {
     /// Whether the connected server names a cluster. A single leaf node does that too.
     #[must_use]
     pub fn is_cluster(&self) -> bool {
-        self.connection.client().server_info().cluster.is_some()
+        self.connection.is_cluster()
     }
 
     pub(crate) const fn colocates_leaders(&self) -> bool {

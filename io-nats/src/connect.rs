@@ -94,6 +94,15 @@ struct Statistics {
     /// The errors with which the server refuses subjects.
     denials: broadcast::Sender<String>,
     has_warned_of_registration: AtomicBool,
+    server: Mutex<Option<ServerRun>>,
+}
+
+/// One run of a NATS server. Its id changes when it restarts.
+#[derive(Debug)]
+struct ServerRun {
+    id: String,
+    /// When we connected to it, if we were connected to another one before.
+    since: Option<Wall>,
 }
 
 impl Statistics {
@@ -170,6 +179,7 @@ impl Connection {
             choice: Mutex::new(choice),
             denials: broadcast::Sender::new(DENIALS_MAX),
             has_warned_of_registration: AtomicBool::new(false),
+            server: Mutex::new(None),
         };
         let (refuse, refused) = watch::channel(false);
         let recorder =
@@ -249,6 +259,25 @@ impl Connection {
     #[must_use]
     pub fn since(&self) -> Wall {
         Wall::from_ms(self.statistics.since_ms.load(Ordering::Relaxed))
+    }
+
+    /// Whether the last server that we were connected to is part of a cluster.
+    #[must_use]
+    pub fn is_cluster(&self) -> bool {
+        self.client.try_server_info().is_some_and(|info| info.cluster.is_some())
+    }
+
+    /// When we connected to the server after its restart, if we knew it before. It says nothing about a cluster.
+    pub(crate) fn server_restarted_at(&self) -> Option<Wall> {
+        let info =
+            self.client.try_server_info().filter(|info| info.cluster.is_none() && self.is_connected())?;
+
+        let mut known = self.statistics.server.lock().unwrap_or_else(PoisonError::into_inner);
+        if known.as_ref().is_none_or(|known| known.id != info.server_id) {
+            let since = known.is_some().then(|| self.since());
+            *known = Some(ServerRun { id: info.server_id, since });
+        }
+        known.as_ref()?.since
     }
 
     /// A channel with the state of the connection.

@@ -140,7 +140,12 @@ impl<S: ReportSink> ConsumerAdapter<S> {
             .find_map(|(generation, own)| Some((*generation, own.location.get()?.clone())));
 
         task::spawn_on(&self.runtime, async move {
-            let outcome = inspect_for_consumer(&broker, stream, wanted, may_repeat).await;
+            let mut outcome = inspect_for_consumer(&broker, stream, wanted, may_repeat).await;
+            // A single server has no elections, and does not say when it has started.
+            if let Outcome::Done(facts) = &mut outcome {
+                facts.leader_since = facts.leader_since.or_else(|| broker.connection.server_restarted_at());
+            }
+
             let outdated = current.filter(
                 |(_, location)| matches!(&outcome, Outcome::Done(facts) if location.is_outdated(facts)),
             );

@@ -182,6 +182,7 @@ mod tests {
             active: silent_ms * 1_000_000,
         };
         let group = |lag_of_b, silence_of_c| ClusterInfo {
+            leader_since: None,
             leader: "a".to_owned(),
             replicas: vec![follower("b", lag_of_b, 300), follower("c", 0, silence_of_c)],
         };

@@ -2,11 +2,13 @@
 //!
 //! Every request is one turn. A crash loses what the engine keeps only in memory: waiting pull requests, and the state of
 //! consumers since the last flush. After a restart the engine recovers from its rows like any other machine.
+//! It then describes its streams as a newly elected leader does.
 
 use crate::clock::Clock;
 use crate::store::{Committed, SimStore};
-use cloudlysis_core::{Checks, Driver, Halt, InjectedFaults, Mono};
-use cloudlysis_nats_core::jetstream::{Input, JetStream, Limits, Output, StoredMessage};
+use cloudlysis_core::wire::jetstream::ClusterInfo;
+use cloudlysis_core::{Checks, Driver, Halt, InjectedFaults, Mono, Wall};
+use cloudlysis_nats_core::jetstream::{Input, JetStream, Limits, Output, Response, StoredMessage};
 use std::ops::ControlFlow;
 
 /// Limits that no simulated world reaches.
@@ -36,6 +38,18 @@ pub struct SimulatedServer {
     /// The difference between its wall clock and the correct time, in milliseconds.
     wall_offset_ms: i64,
     checks: Checks,
+    /// A real server does not always say that it was away.
+    pub reports_outages: bool,
+    /// By its wall clock.
+    last_turn_at: Option<Wall>,
+    last_outage: Option<Outage>,
+}
+
+/// The time between the last turn before a crash and the restart, by the wall clock of the server.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Outage {
+    pub began_at: Wall,
+    pub ended_at: Wall,
 }
 
 impl SimulatedServer {
@@ -52,7 +66,15 @@ impl SimulatedServer {
     /// # Errors
     /// If the engine breaks one of its invariants.
     pub fn start_with(world_ns: u64, wall_offset_ms: i64, checks: Checks) -> Result<Self, Halt> {
-        let mut broker = Self { store: SimStore::default(), life: None, wall_offset_ms, checks };
+        let mut broker = Self {
+            store: SimStore::default(),
+            life: None,
+            wall_offset_ms,
+            checks,
+            reports_outages: true,
+            last_turn_at: None,
+            last_outage: None,
+        };
         broker.restart(world_ns)?;
         Ok(broker)
     }
@@ -74,7 +96,10 @@ impl SimulatedServer {
     /// If the engine breaks one of its invariants.
     pub fn restart(&mut self, world_ns: u64) -> Result<(), Halt> {
         let driver = Driver::recover(LIMITS, &mut self.store, self.checks, InjectedFaults::NONE)?;
-        self.life = Some((driver, Clock::started(world_ns, self.wall_offset_ms)));
+        let clock = Clock::started(world_ns, self.wall_offset_ms);
+        let ended_at = clock.now(world_ns).wall;
+        self.last_outage = self.last_turn_at.map(|began_at| Outage { began_at, ended_at });
+        self.life = Some((driver, clock));
 
         // Nobody reads the changes of the broker's store. They would only pile up.
         self.store.take_changes();
@@ -95,11 +120,30 @@ impl SimulatedServer {
     /// If the engine breaks one of its invariants.
     pub fn handle(&mut self, world_ns: u64, input: Input) -> Result<Vec<Output>, Halt> {
         let Some((driver, clock)) = &mut self.life else { return Ok(Vec::new()) };
-        let released = driver.turn(&mut self.store, clock.now(world_ns), [input])?;
+        let now = clock.now(world_ns);
+        let mut outputs = driver.turn(&mut self.store, now, [input])?.into_outputs();
+        self.last_turn_at = Some(now.wall);
 
         // Nobody reads the changes, as in `restart`.
         self.store.take_changes();
-        Ok(released.into_outputs())
+        outputs.iter_mut().for_each(|output| self.describe_leader(output));
+        Ok(outputs)
+    }
+
+    fn describe_leader(&self, output: &mut Output) {
+        if let Some(outage) = self.last_outage()
+            && let Output::Reply { response: Response::StreamDescribed { info, .. }, .. } = output
+        {
+            let leader_since = Some(outage.ended_at.rfc3339());
+            info.cluster =
+                Some(ClusterInfo { leader: "leader".to_owned(), leader_since, replicas: Vec::new() });
+        }
+    }
+
+    /// The last outage, if it reports them.
+    #[must_use]
+    pub fn last_outage(&self) -> Option<Outage> {
+        self.last_outage.filter(|_| self.reports_outages)
     }
 
     /// The world's time at which the engine needs the next tick.

@@ -120,6 +120,7 @@ impl World {
                     subjects: BTreeMap::new(),
                     consumer: None,
                     has_leader_lease: false,
+                    leader_since: None,
                     siblings: Siblings::default(),
                     losses: Losses::default(),
                 };

@@ -61,3 +61,9 @@ async fn a_process_leaves_a_server_that_has_lost_its_cluster() {
 async fn a_replaced_machine_carries_the_next_failure() {
     crate::three_machines::a_replaced_machine_carries_the_next_failure(World::on_cluster().await).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: it waits for elections; needs nats-server"]
+async fn an_election_postpones_a_timer() {
+    crate::three_machines::an_election_postpones_a_timer(World::on_cluster().await).await;
+}

@@ -105,6 +105,48 @@ pub(crate) async fn a_timer_survives_a_restart_and_a_signal_is_applied_once(worl
     }
 }
 
+/// A node whose instance has a timer with a long grace period. The caller has 20 seconds to begin an outage.
+pub(crate) async fn with_timer_before_outage(world: &World) -> Node {
+    let patient = ALARM.replace("after: 2s", "after: 20s, grace: 5m");
+    let app = world.application_with(&[("sagas/alarm.yaml", &patient)]);
+    let node = world.dev_of(&app, "data").await;
+
+    let shop = node.shop();
+    shop.accepted(&Command::add_stock("acme", "tea", 10)).await;
+    shop.accepted(&Command::place("acme", "o-1")).await;
+    eventually("the alarm is set", async || alarm(world, &node).await.map(drop)).await;
+    node
+}
+
+/// Sends a signal after the time of that timer, and checks that it comes first.
+pub(crate) async fn signal_in_grace_period(world: &World, node: &Node) {
+    eventually("the timer is postponed", async || {
+        let instance = alarm(world, node).await?;
+        if instance["timers"][0]["postponed"].is_object() { Ok(()) } else { Err(instance.to_string()) }
+    })
+    .await;
+
+    let stop = ["signal", "alarm", "o-1", "stop", "--payload", "{\"who\":\"me\"}", "--id", "s-1"];
+    let completed = eventually("the signal is applied", async || {
+        let (_, output) = saga(world, node, &stop).await;
+        let instance = alarm(world, node).await?;
+        if instance["status"] == "completed" { Ok(instance) } else { Err(output) }
+    })
+    .await;
+    assert_eq!(completed["state"]["rung"], 0, "{completed}");
+
+    let (_, history) = saga(world, node, &["show", "alarm", "o-1", "--history"]).await;
+    assert!(history.contains("timer `ring` is postponed"), "{history}");
+}
+
+pub(crate) async fn a_restart_of_the_broker_postpones_a_timer(mut world: World) {
+    let node = with_timer_before_outage(&world).await;
+    world.broker_process().kill();
+    world.broker_process().restart().await;
+
+    signal_in_grace_period(&world, &node).await;
+}
+
 pub(crate) async fn a_paused_saga_stores_its_messages_until_it_is_resumed(world: World) {
     // The instance must be paused before its timer fires.
     let patient = ALARM.replace("after: 2s", "after: 20s");

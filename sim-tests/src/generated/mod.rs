@@ -91,6 +91,8 @@ cloudlysis_machine::named_enum! {
         ErasedPrograms = "erased-programs",
         /// While the runner is down, signals are stored without a check.
         UncheckedSignals = "unchecked-signals",
+        /// The broker reports its outages, as a cluster does. Some timers have a `grace` of their own.
+        GracePeriods = "grace-periods",
     }
 }
 

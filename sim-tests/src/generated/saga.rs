@@ -307,7 +307,7 @@ impl<'s> Saga<'s> {
         case["set"]["edition"] = json!(edition);
 
         if let Some(after_ms) = self.deadline_ms {
-            push(&mut case["timers"], timer("deadline", after_ms));
+            push(&mut case["timers"], timer(self.shape, "deadline", after_ms));
         }
         case
     }
@@ -328,7 +328,7 @@ impl<'s> Saga<'s> {
         let mut case = json!({ "set": { "at": at } });
 
         match step.kind {
-            Kind::Wait(_) => push(&mut case["timers"], timer(&step.name, step.wait_ms)),
+            Kind::Wait(_) => push(&mut case["timers"], timer(self.shape, &step.name, step.wait_ms)),
             Kind::Work(work) if step.is_list => {
                 let mut item = self.work_item(&step.name, work, step, Inputs { part: "part", ..inputs });
                 item["for"] = json!({ "part": "= [0, 1, 2]" });
@@ -441,8 +441,12 @@ impl<'s> Saga<'s> {
     }
 }
 
-fn timer(name: &str, after_ms: u64) -> Value {
-    json!({ "name": name, "after": format!("{after_ms}ms") })
+fn timer(shape: &Shape, name: &str, after_ms: u64) -> Value {
+    let mut timer = json!({ "name": name, "after": format!("{after_ms}ms") });
+    if shape.has(Feature::GracePeriods) && after_ms < 2_000 {
+        timer["grace"] = json!(if after_ms < 500 { "2s" } else { "0s" });
+    }
+    timer
 }
 
 fn when(condition: &str, mut case: Value) -> Value {

@@ -369,7 +369,7 @@ fn difference_to_replay(
                 matches!(**trigger, Trigger::Event { .. }) && !definition.on_event.contains_key(trigger);
             is_unknown && editions.deployed.len() > 1
         }
-        Received::NextCompensation | Received::Discard => false,
+        Received::NextCompensation | Received::Discard | Received::Postponed { .. } => false,
     };
     // A history does not say which upcasts its events have had.
     let may_have_other_upcasts = is_of_bills(saga.as_str()) && editions.deployed.len() > 1;

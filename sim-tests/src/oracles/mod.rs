@@ -14,7 +14,7 @@
 //! | `upcast` | every state of an account | INV-AGG-9 |
 //! | [`calls`] | every call to a service | INV-EFF-6, INV-EFF-8 |
 //! | [`timers`] | every timer that a node sets, fires or cancels | INV-SCH-2, INV-SCH-3 |
-//! | `order` | every timer that fires, and every message that a runner applies | INV-TIME-1, INV-TIME-2 |
+//! | `order` | every timer that fires, and every message that a runner applies | INV-TIME-1 to 3 |
 //! | [`recurring`] | every occurrence of a schedule | INV-CRON-1 to 3, 5 to 7 |
 //! | `compensation` | every checkout that compensates | INV-SAGA-12 |
 //! | `open_instances` | every instance that a runner writes | INV-SAGA-16 |

@@ -233,7 +233,10 @@ impl Money {
                 self.on_message(turn, key, trigger, &payload, is_migrated(changes, key))?
             }
             Received::Operator { verb, .. } if verb == "migrate" => self.on_migrated(turn, changes, key),
-            Received::Operator { .. } | Received::NextCompensation | Received::Discard => {}
+            Received::Operator { .. }
+            | Received::NextCompensation
+            | Received::Discard
+            | Received::Postponed { .. } => {}
         }
 
         // A kill also drops the messages that wait.

@@ -2,20 +2,24 @@
 //!
 //! The timestamps say nothing about timers after a clock has jumped, so the checks end then.
 
+pub(super) mod grace;
+
 use super::progress::checkpoint_seq;
 use super::{Turn, Violation};
 use crate::node_id::NodeId;
 use crate::plan::{Application, WorldPlan};
 use cloudlysis_core::registry::invariants;
+use cloudlysis_core::saga::{Instance, keys};
 use cloudlysis_core::timers::Timer;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
 use cloudlysis_core::wire::subject::Route;
-use cloudlysis_core::{ReadTxn, Table, consumer};
+use cloudlysis_core::{ReadTxn, Table, Wall, consumer};
 use cloudlysis_io_sim::store::Change;
 use cloudlysis_nats_core::jetstream::StoredMessage;
+use grace::{Grace, has_entry_of_timer};
 
 /// How long after the time of a timer a message may be stored and still come first, in milliseconds.
-pub(super) const GRACE_MS: u64 = 1_000;
+pub(super) const TOLERANCE_MS: u64 = 1_000;
 
 const STREAMS: [(PlatformStream, ConsumerRole); 2] = [
     (PlatformStream::AggregateEvents, ConsumerRole::SagaEvents),
@@ -28,11 +32,16 @@ pub(super) struct Order {
     /// Single timers may wait for dead letters or for commands. The checkpoints then pass them, and only the history of an
     /// instance shows the order (`runs`).
     timers_may_wait: bool,
+    grace: Grace,
 }
 
 impl Order {
     pub(super) fn of(plan: &WorldPlan) -> Self {
-        Self { clock_has_jumped: false, timers_may_wait: plan.application != Application::Shop }
+        Self {
+            clock_has_jumped: false,
+            timers_may_wait: plan.application != Application::Shop,
+            grace: Grace::default(),
+        }
     }
 
     /// Whether the timestamps of the broker can be compared with the times of timers.
@@ -49,10 +58,12 @@ impl Order {
             return Ok(());
         }
 
+        self.grace.on_changes(turn, changes)?;
+
         let removed =
             changes.iter().filter(|change| change.table == Table::TimerDue && change.after.is_none());
         for timer in removed.filter_map(|change| timer(change.before.as_deref()?)) {
-            if has_fired(&timer, changes) {
+            if has_fired(timer.due, changes) || has_fired_late(&timer, changes) {
                 check_nothing_is_missing(turn, &timer)?;
             }
         }
@@ -75,10 +86,21 @@ fn log(turn: &Turn<'_>, stream: PlatformStream, from_seq: u64) -> Result<Vec<Sto
 }
 
 /// A timer that was not cancelled leaves its event in a history, or in a queue.
-fn has_fired(timer: &Timer, changes: &[Change]) -> bool {
-    let trace = format!("\"due_at\":\"{}\"", timer.due.rfc3339());
+fn has_fired(due: Wall, changes: &[Change]) -> bool {
+    let trace = format!("\"due_at\":\"{}\"", due.rfc3339());
     let mut rows = changes.iter().filter_map(|change| change.after.as_deref());
     rows.any(|row| row.windows(trace.len()).any(|part| part == trace.as_bytes()))
+}
+
+/// The event of a postponed timer has its first time.
+fn has_fired_late(timer: &Timer, changes: &[Change]) -> bool {
+    let key = keys::saga(&timer.tenant, &timer.saga, &timer.correlation);
+    let change = changes.iter().find(|change| change.table == Table::Saga && change.key == key);
+    let instance = change.and_then(|change| Instance::decode(change.before.as_ref()?).ok());
+
+    let mut pending = instance.into_iter().flat_map(|instance| instance.timers);
+    let postponed = pending.find(|pending| pending.id == timer.id).and_then(|pending| pending.postponed);
+    postponed.is_some() && has_entry_of_timer(changes, &key, &timer.name)
 }
 
 /// INV-TIME-1: the checkpoints have passed all events, results and signals of the tenant from before the timer was due.
@@ -123,7 +145,7 @@ fn check_no_timer_is_overtaken(turn: &Turn<'_>, changes: &[Change]) -> Result<()
         let Some(timer) = first_timer(turn) else { continue };
         let messages = log(turn, stream, applied)?;
         let Some(message) = messages.first().filter(|message| message.seq == applied) else { continue };
-        if message.stored_at.ms_since(timer.due) > GRACE_MS {
+        if message.stored_at.ms_since(timer.due) > TOLERANCE_MS {
             let detail = format!(
                 "{stream}:{applied} of {:?} is applied before timer {}, which was due at {:?}",
                 message.stored_at, timer.id, timer.due

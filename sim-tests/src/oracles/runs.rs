@@ -15,7 +15,8 @@
 
 use super::histories::entries;
 use super::logs::Logs;
-use super::order::GRACE_MS;
+use super::order::TOLERANCE_MS;
+use super::order::grace::fired_timer;
 use super::rows::{broken, unreadable};
 use super::sagas::start_of;
 use super::{End, Turn, Violation};
@@ -292,10 +293,15 @@ fn check_order(
 ) -> Result<(), Violation> {
     let mut last_fired: Option<Wall> = None;
     let mut first_pending: Option<Wall> = None;
+    let mut pending = &BTreeMap::new();
 
     for (Entry { received, decided, .. }, seen) in seen {
         match *seen {
-            Some(Seen::Timer { due }) => last_fired = last_fired.max(Some(due)),
+            Some(Seen::Timer { due }) => {
+                // The event of a postponed timer has its first time.
+                let postponed = fired_timer(received).and_then(|timer| pending.get(timer)).copied();
+                last_fired = last_fired.max(Some(due)).max(postponed);
+            }
             Some(Seen::Message { stored_at } | Seen::Response { stored_at })
                 if Some(stored_at) < last_fired =>
             {
@@ -304,7 +310,7 @@ fn check_order(
                 return Err(broken(invariants::TIME_1, turn, change, &detail));
             }
             Some(Seen::Message { stored_at })
-                if first_pending.is_some_and(|due| stored_at.ms_since(due) > GRACE_MS) =>
+                if first_pending.is_some_and(|due| stored_at.ms_since(due) > TOLERANCE_MS) =>
             {
                 let detail = format!(
                     "{received} of {stored_at:?} comes before a timer that was due at {first_pending:?}"
@@ -318,7 +324,8 @@ fn check_order(
         if ![Status::Running.as_str(), "compensating"].contains(&&*decided.status) {
             break;
         }
-        first_pending = decided.timers.values().min().copied();
+        pending = &decided.timers;
+        first_pending = pending.values().min().copied();
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use crate::generated::payments::is_of_bills;
 use cloudlysis_core::Table;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::history::{self, Received};
-use cloudlysis_core::saga::{Instance, Status, Work, WorkState, keys};
+use cloudlysis_core::saga::{Instance, PendingTimer, Status, Work, WorkState, keys};
 use cloudlysis_core::timers::Timer;
 use cloudlysis_core::wire::id::CommandId;
 use cloudlysis_io_sim::store::Change;
@@ -118,11 +118,13 @@ fn check_paused(
 ) -> Result<(), Violation> {
     // `for_rows` still counts the commands that it has sent.
     let without_rows = |work: &Work| Work { rows: None, ..work.clone() };
+    // An outage also postpones the timers of a paused instance, so that its inbox has the right order.
+    let as_set = |timer: &PendingTimer| (timer.id.clone(), timer.name.clone(), timer.first_due());
     let stays_paused = before.paused.is_some() && after.paused.is_some();
     let is_unchanged = before.status == after.status
         && (before.state == after.state || before.definition != after.definition)
         && before.works.iter().map(without_rows).eq(after.works.iter().map(without_rows))
-        && before.timers == after.timers;
+        && before.timers.iter().map(as_set).eq(after.timers.iter().map(as_set));
     if !stays_paused || is_unchanged {
         return Ok(());
     }

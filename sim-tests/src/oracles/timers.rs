@@ -38,6 +38,7 @@ impl Timers {
     pub(super) fn on_changes(&mut self, turn: &Turn<'_>, changes: &[Change]) -> Result<(), Violation> {
         for change in changes.iter().filter(|change| change.table == Table::TimerDue) {
             match (timer(change.before.as_ref()), timer(change.after.as_ref())) {
+                (None, Some(timer)) | (Some(timer), None) if is_postponed(changes, &timer) => {}
                 (None, Some(new)) if leaves_deferred(changes, &new) => {}
                 (None, Some(new)) => self.check_new(turn, &new)?,
                 (Some(removed), None) => {
@@ -75,6 +76,23 @@ impl Timers {
         let invariant = if is_restarted { invariants::SAGA_9 } else { invariants::SCH_2 };
         Err(broken(invariant, new, "is set after it has fired"))
     }
+}
+
+/// Whether the commit gives the timer a later time, both in the schedule and in its instance. `order::grace` checks that time.
+fn is_postponed(changes: &[Change], of: &Timer) -> bool {
+    let in_schedule = changes.iter().filter(|change| change.table == Table::TimerDue);
+    let due_in = |row| timer(row).filter(|timer| timer.id == of.id).map(|timer| timer.due);
+    let Some(from) = in_schedule.clone().find_map(|change| due_in(change.before.as_ref())) else {
+        return false;
+    };
+    let Some(to) = in_schedule.clone().find_map(|change| due_in(change.after.as_ref())) else { return false };
+
+    let key = keys::saga(&of.tenant, &of.saga, &of.correlation);
+    let change = changes.iter().find(|change| change.table == Table::Saga && change.key == key);
+    let instance = change.and_then(|change| Instance::decode(change.after.as_ref()?).ok());
+    let mut pending = instance.into_iter().flat_map(|instance| instance.timers);
+    from < to
+        && pending.any(|pending| pending.id == of.id && pending.due == to && pending.postponed.is_some())
 }
 
 /// Whether the commit takes the timer out of the deferred messages. Its instance has not received it then.

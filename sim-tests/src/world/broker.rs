@@ -5,13 +5,17 @@ use super::event::Event;
 use super::{MS, World};
 use crate::chance::Place;
 use crate::fault_kinds::FaultKind;
+use crate::generated::Feature;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
+use crate::plan::{Application, WorldPlan};
 use crate::trace::EventId;
+use cloudlysis_core::Checks;
 use cloudlysis_core::wire::jetstream::{ApiError, StreamConfig, err_code};
 use cloudlysis_core::wire::stream::{INCARNATION_METADATA, PlatformStream, StreamCapacity};
 use cloudlysis_io_sim::client::{Next, Outgoing, SimClient};
 use cloudlysis_io_sim::rng::Rng;
+use cloudlysis_io_sim::server::SimulatedServer;
 use cloudlysis_nats_core::jetstream::{Input, Output, Publish, Request, Response};
 
 /// The shortest and the longest time until a node reconnects.
@@ -67,6 +71,16 @@ fn without_reply(mut input: Input) -> Input {
         "nobody".clone_into(reply);
     }
     input
+}
+
+pub(super) fn start(plan: &WorldPlan) -> Result<SimulatedServer, Violation> {
+    let is_generated = plan.application == Application::Generated;
+    let checks = if is_generated { plan.checks } else { Checks::EveryTurn };
+
+    let mut broker =
+        SimulatedServer::start_with(0, 0, checks).map_err(|halt| Violation::of_broker(&halt, 0))?;
+    broker.reports_outages = !is_generated || plan.shape.has(Feature::GracePeriods);
+    Ok(broker)
 }
 
 impl World {

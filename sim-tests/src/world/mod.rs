@@ -58,14 +58,14 @@ use crate::findings::Finding;
 use crate::meetings::Meetings;
 use crate::node_id::NodeId;
 use crate::oracles::{Oracles, Violation};
-use crate::plan::{Application, WorldPlan};
+use crate::plan::WorldPlan;
 use crate::trace::{EventId, Keep, Trace};
 use clients::Clients;
 use cloudlysis_core::aggregate::{Aggregate, RequestId};
 use cloudlysis_core::projection::Projection;
 use cloudlysis_core::runner::{Runner, Source};
 use cloudlysis_core::wire::envelope::Command;
-use cloudlysis_core::{Checks, MarkCounts, Token};
+use cloudlysis_core::{MarkCounts, Token};
 use cloudlysis_io_sim::network::Network;
 use cloudlysis_io_sim::node::{Fate, SimNode};
 use cloudlysis_io_sim::replicas::Replicas;
@@ -301,9 +301,7 @@ impl World {
     /// # Errors
     /// If the broker cannot start.
     pub fn new(plan: WorldPlan, keep: Keep) -> Result<Self, Violation> {
-        let checks = if plan.application == Application::Generated { plan.checks } else { Checks::EveryTurn };
-        let broker =
-            SimulatedServer::start_with(0, 0, checks).map_err(|halt| Violation::of_broker(&halt, 0))?;
+        let broker = broker::start(&plan)?;
         let editions = Editions::of(&plan);
         let mut world = Self {
             faults: plan.faults,

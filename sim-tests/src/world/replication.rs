@@ -46,7 +46,7 @@ fn forget_from(delivery: &AckSubject, info: &mut StreamInfo) {
 
 fn cluster() -> ClusterInfo {
     let follower = PeerInfo { name: "follower".to_owned(), current: true, ..PeerInfo::default() };
-    ClusterInfo { leader: "leader".to_owned(), replicas: vec![follower] }
+    ClusterInfo { leader: "leader".to_owned(), leader_since: None, replicas: vec![follower] }
 }
 
 impl Replicating {
@@ -77,7 +77,8 @@ impl World {
 
     fn describe_replicas(&mut self, node: NodeId, response: &mut Response) {
         if let Response::StreamDescribed { info, .. } = response {
-            info.cluster = Some(cluster());
+            let leader_since = info.cluster.take().and_then(|cluster| cluster.leader_since);
+            info.cluster = Some(ClusterInfo { leader_since, ..cluster() });
             if let Some(waiting) = self.replicating.as_mut().filter(|_| node == NodeId::Runner)
                 && let Some(delivery) = &waiting.unknown_to_leader
                 && *delivery.stream == *info.config.name

@@ -58,6 +58,7 @@ pub struct Upstream {
     pub messages: BTreeMap<u64, Stored>,
     last_seq: u64,
     pub restored_seq: Option<u64>,
+    pub leader_since: Option<Wall>,
     clock_ns: u64,
     /// The consumers of other partitions.
     pub siblings: Siblings,
@@ -82,6 +83,7 @@ impl Upstream {
             first_seq: 1,
             messages: BTreeMap::new(),
             restored_seq: None,
+            leader_since: None,
             last_seq: 0,
             clock_ns: 0,
             consumer: None,
@@ -182,6 +184,7 @@ impl Upstream {
             subjects: BTreeMap::new(),
             consumer,
             has_leader_lease: false,
+            leader_since: self.leader_since,
             siblings: self.siblings.clone(),
             losses: self.losses.clone(),
         }

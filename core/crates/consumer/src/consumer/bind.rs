@@ -161,6 +161,10 @@ impl CheckpointedConsumer {
         outcome: Outcome<StreamFacts, NoStream>,
         cx: &mut Cx<'_, I, Output>,
     ) -> Result<(), Halt> {
+        if let Outcome::Done(facts) = &outcome {
+            self.note_outage(now, facts);
+        }
+
         let (attempt, seen) = match &self.phase {
             Phase::Unbound(Unbound::Inspecting { token: current, attempt, seen, .. })
                 if *current == token =>

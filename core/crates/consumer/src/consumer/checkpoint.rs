@@ -17,6 +17,7 @@
 use super::StreamFacts;
 use cloudlysis_machine::halt::{Fence, Halt};
 use cloudlysis_machine::store::Table;
+use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::restores::{self, without_history};
 use cloudlysis_machine::wire::stream::{PlatformStream, have_same_id};
 use sha2::{Digest, Sha256};
@@ -60,6 +61,12 @@ impl MessageFingerprint {
     #[must_use]
     pub fn of_id(id: &str) -> Self {
         Self { content: None, id: Some(hash([id.as_bytes(), b""])), stored_at_ns: None }
+    }
+
+    /// When the broker stored the message, if that is known.
+    #[must_use]
+    pub fn stored_at(&self) -> Option<Wall> {
+        self.stored_at_ns.map(|ns| Wall::from_ms(ns / 1_000_000))
     }
 
     /// Adds the message id, if the message has one.

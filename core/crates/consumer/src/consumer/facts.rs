@@ -6,6 +6,7 @@
 use super::ObservedMessage;
 use crate::erasure::losses::{Extent, Losses};
 use crate::placement::Tenants;
+use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::jetstream::ClusterInfo;
 use cloudlysis_machine::wire::stream::{ConsumerName, OWNER_METADATA, TENANTS_METADATA};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +28,8 @@ pub struct StreamFacts {
     pub replicas: Option<Box<ClusterInfo>>,
     /// A [`LeaderLease`](super::LeaderLease) of the process shows that their leader had all committed messages at the request.
     pub has_leader_lease: bool,
+    /// When its leader was elected, or when its only server restarted, if that is known. It could store nothing just before.
+    pub leader_since: Option<Wall>,
     /// The messages at the inspected sequences.
     pub found: Vec<ObservedMessage>,
     /// The subjects of these messages.

@@ -77,8 +77,11 @@ mod tests {
         let mut lease = LeaderLease::default();
         let mut confirm = |&(at, leader, silences): &(u64, &str, &[u64])| {
             let follower = |ms: &u64| PeerInfo { active: ms * 1_000_000, ..PeerInfo::default() };
-            let cluster =
-                ClusterInfo { leader: leader.to_owned(), replicas: silences.iter().map(follower).collect() };
+            let cluster = ClusterInfo {
+                leader: leader.to_owned(),
+                leader_since: None,
+                replicas: silences.iter().map(follower).collect(),
+            };
             lease.confirm(&cluster, Mono::ZERO.plus_ms(at), Mono::ZERO.plus_ms(at + 1))
         };
         Some(Vec::from_iter(audits.iter().map(&mut confirm)).pop()??.ms_since(Mono::ZERO))

@@ -36,7 +36,7 @@
 //!
 //! Module [`requests`]: the requests behind `Inspect` and `Position`. Module `tenants`: whose messages are applied, and how
 //! tenants are added. Module `previous_owner`: what the owner of a lost store had seen. Module `watermark`: up to which
-//! moment nothing is missing. Module `delivery_count`: `max_deliver`.
+//! moment nothing is missing. Module `outage`: since when the stream can store. Module `delivery_count`: `max_deliver`.
 //!
 //! Not here: the meaning of messages, dead letters, the number of partitions.
 
@@ -49,6 +49,7 @@ pub mod erase;
 mod facts;
 pub mod keys;
 mod lease;
+mod outage;
 mod previous_owner;
 mod pull;
 pub mod registry;
@@ -339,6 +340,7 @@ pub struct CheckpointedConsumer {
     /// `None` until the owner requests one. Not persisted.
     watermark: Option<Watermark>,
     lease: lease::LeaderLease,
+    outage: Option<outage::Outage>,
 }
 
 impl CheckpointedConsumer {
@@ -384,6 +386,7 @@ impl CheckpointedConsumer {
             unstaged: None,
             watermark: None,
             lease: lease::LeaderLease::default(),
+            outage: None,
         })
     }
 

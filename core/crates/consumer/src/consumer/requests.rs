@@ -20,6 +20,7 @@ use super::{
 use crate::erasure::losses::Losses;
 use crate::placement::Tenants;
 use cloudlysis_machine::outcome::Outcome;
+use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::jetstream::{ApiError, ConsumerConfig, ConsumerInfo, StreamInfo, err_code};
 use cloudlysis_machine::wire::stream::{
     ConsumerName, OWNER_METADATA, PlatformStream, RESTORED_METADATA, TENANTS_METADATA, incarnation,
@@ -213,6 +214,7 @@ impl Inspection {
             subjects: BTreeMap::new(),
             consumer: None,
             has_leader_lease: false,
+            leader_since: None,
             siblings: Siblings::default(),
             losses: Losses::default(),
         };
@@ -281,6 +283,8 @@ impl Inspection {
         self.facts.messages = info.state.messages;
         self.facts.restored_seq =
             info.config.metadata.get(RESTORED_METADATA).and_then(|seq| seq.parse().ok());
+        self.facts.leader_since =
+            info.cluster.as_ref().and_then(|cluster| Wall::of_rfc3339(cluster.leader_since.as_ref()?));
         self.facts.replicas = info.cluster.filter(|cluster| !cluster.replicas.is_empty()).map(Box::new);
 
         if self.wanted.losses || (self.wanted.losses_if_missing && self.are_events_missing()) {

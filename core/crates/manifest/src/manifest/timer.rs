@@ -5,6 +5,7 @@
 //!   order.order_placed:
 //!     timers:                              # a timer fires once, even if nodes restart; its name is a literal
 //!       - { name: payment, after: 15m }    # or `at: = event.payload.pay_until`, RFC 3339
+//!       - { name: auction, after: 1h, grace: 0s }   # an outage of the broker does not postpone it
 //!   charge.succeeded: { cancel: [payment] }
 //!   payment.fired: { compensate: true }    # the timer fired
 //!   signal.hurry: { set: { fast: true } }  # `cloudlysis saga signal`; `event.payload` is the data of the signal
@@ -13,7 +14,7 @@
 //! An instance has at most one pending timer with the same name: setting it again changes the time. When an instance
 //! finishes or starts to compensate, its pending timers are cancelled.
 
-use crate::program::contract::after_ms;
+use crate::program::contract::{after_ms, grace_ms};
 use crate::program::reader::{Fields, Reader};
 use crate::source::yaml::{Node, Span, Yaml};
 use cloudlysis_machine::time::Wall;
@@ -34,13 +35,17 @@ pub(super) fn collect(program: &Node, out: &mut BTreeMap<Name, Span>, reader: &m
             let name = fields.required("name", reader).and_then(|node| reader.name(node));
             let after = fields.optional("after");
             let at = fields.optional("at");
+            let grace = fields.optional("grace");
             fields.finish(reader);
 
             if after.is_some() == at.is_some() {
                 reader.error(item.span, "a timer must have either `after` or `at`".into(), None);
             }
             if let Some(node) = after {
-                check_after(node, reader);
+                check_duration("after", after_ms, node, reader);
+            }
+            if let Some(node) = grace {
+                check_duration("grace", grace_ms, node, reader);
             }
             if let Some(node) = at {
                 check_at(node, reader);
@@ -52,23 +57,23 @@ pub(super) fn collect(program: &Node, out: &mut BTreeMap<Name, Span>, reader: &m
     }
 }
 
-/// Checks the waiting time of a timer: an expression or a duration.
-fn check_after(node: &Node, reader: &mut Reader<'_>) {
+/// Checks a field of a timer that has an expression or a duration.
+fn check_duration(field: &str, parse: fn(&str) -> Result<u64, String>, node: &Node, reader: &mut Reader<'_>) {
     let help = || Some("for example `500ms`, `90s`, `15m` or `2h 30m`".to_owned());
     match &node.value {
         Yaml::Text(text) if text.starts_with('=') => {}
         Yaml::Text(text) => {
-            if let Err(error) = after_ms(text) {
+            if let Err(error) = parse(text) {
                 reader.error(node.span, error, help());
             }
         }
         Yaml::Int(_) | Yaml::Float(_) => {
             let number = node.to_json();
             let help = format!("write `{number}s` for seconds; the units are `ms`, `s`, `m`, `h` and `d`");
-            reader.error_if_new(node.span, format!("`after: {number}` has no unit"), Some(help));
+            reader.error_if_new(node.span, format!("`{field}: {number}` has no unit"), Some(help));
         }
         Yaml::Null | Yaml::Bool(_) | Yaml::List(_) | Yaml::Map(_) => {
-            let message = format!("`after` must be a duration, but this is {}", node.kind());
+            let message = format!("`{field}` must be a duration, but this is {}", node.kind());
             reader.error_if_new(node.span, message, help());
         }
     }

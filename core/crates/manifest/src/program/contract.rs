@@ -30,6 +30,10 @@ pub const ITEM_BYTES_MAX: usize = 4 << 10;
 pub const TIMERS_MAX: usize = 16;
 /// The longest time a timer may wait: ten years, in milliseconds.
 pub const TIMER_MS_MAX: u64 = 10 * 366 * 24 * 3_600_000;
+/// How long a timer waits after an outage of the broker, in milliseconds. A client has time for two attempts.
+pub const GRACE_MS_DEFAULT: u64 = 10_000;
+/// The longest `grace` of a timer, in milliseconds.
+pub const GRACE_MS_MAX: u64 = 300_000;
 /// The largest state or view row, in bytes of JSON.
 pub const STATE_BYTES_MAX: usize = 256 << 10;
 /// The largest reply of a command or result of a saga, in bytes of JSON.
@@ -181,6 +185,8 @@ pub struct TimerItem {
     /// Its name in the manifest.
     pub name: Name,
     pub due: TimerDue,
+    /// Its `grace`, if it has one of its own.
+    pub grace_ms: Option<u64>,
 }
 
 /// When a timer is due.
@@ -431,6 +437,15 @@ pub fn after_ms(text: &str) -> Result<u64, String> {
         .ok_or_else(|| format!("{text:?} is negative, or longer than ten years"))
 }
 
+/// Parses the `grace` of a timer. Returns milliseconds.
+pub(crate) fn grace_ms(text: &str) -> Result<u64, String> {
+    let ms = after_ms(text).map_err(|error| format!("`grace`: {error}"))?;
+    if ms > GRACE_MS_MAX {
+        return Err(format!("`grace`: {text:?} is longer than {} minutes", GRACE_MS_MAX / 60_000));
+    }
+    Ok(ms)
+}
+
 fn timer_items(sections: &mut Map<String, Value>) -> Result<Vec<TimerItem>, ProgramError> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
@@ -440,6 +455,8 @@ fn timer_items(sections: &mut Map<String, Value>) -> Result<Vec<TimerItem>, Prog
         after: Option<String>,
         #[serde(default)]
         at: Option<String>,
+        #[serde(default)]
+        grace: Option<String>,
     }
 
     let Some(timers) = sections.remove("timers") else { return Ok(Vec::new()) };
@@ -456,7 +473,11 @@ fn timer_items(sections: &mut Map<String, Value>) -> Result<Vec<TimerItem>, Prog
         }),
         (None, None) | (Some(_), Some(_)) => Err(invalid_output("`timers`: use either `after` or `at`")),
     };
-    timers.into_iter().map(|timer| Ok(TimerItem { due: due(&timer)?, name: timer.name })).collect()
+    let item = |timer: RawTimer| {
+        let grace_ms = timer.grace.as_deref().map(grace_ms).transpose().map_err(invalid_output)?;
+        Ok(TimerItem { due: due(&timer)?, name: timer.name, grace_ms })
+    };
+    timers.into_iter().map(item).collect()
 }
 
 fn cancelled(sections: &mut Map<String, Value>) -> Result<Vec<Name>, ProgramError> {

@@ -54,12 +54,13 @@ pub const STEPS_MAX: usize = 64;
 pub const CASES_MAX: usize = 64;
 
 /// The fields of sections that need a certain type: the section, the path in it or in its items, and the type.
-const TYPED_FIELDS: [(&str, &[&str], Expected); 8] = [
+const TYPED_FIELDS: [(&str, &[&str], Expected); 9] = [
     ("events", &["type"], Expected::Message),
     ("refusal", &["code"], Expected::Message),
     ("refusal", &["message"], Expected::Message),
     ("timers", &["after"], Expected::Duration),
     ("timers", &["at"], Expected::Time),
+    ("timers", &["grace"], Expected::Duration),
     ("work", &["command", "id"], Expected::Id),
     ("work", &["read", "id"], Expected::Id),
     ("work", &["saga", "id"], Expected::Id),

@@ -4,6 +4,7 @@
 
 use super::compression::{CURSOR, REWRITE_CURSOR};
 use super::stored_app;
+use crate::saga::history::{Entry, Received};
 use crate::saga::inbox::{self, NEXT_RUN_MAX, Queue};
 use crate::saga::instance::INSTANCES;
 use crate::saga::instance::compressed::decompress;
@@ -17,8 +18,8 @@ use cloudlysis_machine::{ReadTxn, Result, Table, WriteBatch, json};
 use serde_json::{Value, json};
 
 /// The tables with rows that [`expand_row`] changes, in the order in which they must be converted.
-pub const EXPANDED_TABLES: [Table; 5] =
-    [Table::Meta, Table::Saga, Table::SagaDone, Table::Effect, Table::SagaDefinition];
+pub const EXPANDED_TABLES: [Table; 6] =
+    [Table::Meta, Table::Saga, Table::SagaHistory, Table::SagaDone, Table::Effect, Table::SagaDefinition];
 
 /// Why an earlier release would lose work of this store, if it would.
 pub fn downgrade_obstacle(txn: &dyn ReadTxn) -> Result<Option<String>> {
@@ -90,6 +91,8 @@ pub fn expand_row(
     let is_unused = table == Table::SagaDefinition && txn.get(Table::SagaPinned, key)?.is_none();
     if table == Table::Saga {
         expand_instance(txn, key, value, out)?;
+    } else if table == Table::SagaHistory && value.starts_with(b"{") {
+        convert_entry(key, Entry::decode(value)?, out);
     } else if table == Table::Effect && !value.starts_with(b"{") {
         out.put(table, key, &json::encode(&LedgerRow::decode(value)?));
     } else if is_progress
@@ -99,6 +102,15 @@ pub fn expand_row(
         out.delete(table, key);
     }
     Ok(())
+}
+
+/// An earlier release does not know postponed timers. It shows the verb of an operator, and a replay ignores an unknown one.
+fn convert_entry(key: &[u8], entry: Entry<'_>, out: &mut WriteBatch) {
+    if let Received::Postponed { .. } = entry.received {
+        let reason = Some(entry.received.to_string().into());
+        let received = Received::Operator { verb: "postpone".into(), reason };
+        out.put(Table::SagaHistory, key, &json::encode(&Entry { received, ..entry }));
+    }
 }
 
 fn expand_instance(txn: &dyn ReadTxn, key: &[u8], row: &[u8], out: &mut WriteBatch) -> Result<()> {

@@ -73,7 +73,7 @@ use crate::saga::queries::Delays;
 use crate::saga::recovery::Recovery;
 use crate::saga::{Finished, IgnoredStart, Incoming, SagaConfig, Sagas, Settings, TimerChange, WorkRequest};
 use crate::schedules::{self, Schedules};
-use crate::timers::Timers;
+use crate::timers::{self, Timers};
 use cloudlysis_consumer::consumer::{self, AdmittedDelivery, Checkpoint, Delivery};
 use cloudlysis_consumer::dead_letters::{self, Cause, DeadLetters};
 use cloudlysis_consumer::fairness::{self, Due, Fairness, Flow};
@@ -85,7 +85,7 @@ use cloudlysis_machine::cx::ChangedRows;
 use cloudlysis_machine::drain::{Drain, Report};
 use cloudlysis_machine::wire::envelope::JobCancellation;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
-use cloudlysis_machine::{CollectTree, Machine, Mono, Now, ReadTxn, Result, Tick, WriteBatch};
+use cloudlysis_machine::{CollectTree, Machine, Mono, Now, ReadTxn, Result, Tick, Wall, WriteBatch};
 use cloudlysis_manifest::program::contract::{TIMERS_MAX, WORK_MAX};
 use erased_aggregates::Erasures;
 use migrations::Migrations;
@@ -196,6 +196,11 @@ pub enum Input {
     },
     /// A saga sets or cancels a timer.
     TimerChanged(Box<TimerChange>),
+    /// A timer has left the schedule, and gets its grace period instead of firing.
+    TimerPostponed {
+        timer: Box<timers::Timer>,
+        outage_end: Wall,
+    },
     /// Work for the outbox or for the ledger.
     Work(Box<WorkRequest>),
     /// An effect can move from the outbox to the ledger.
@@ -574,6 +579,10 @@ impl Runner {
                 TimerChange::Set(timer) => self.timers.set(now, &timer, cx),
                 TimerChange::Cancelled { tenant, id } => self.timers.cancel(&tenant, &id, cx),
             },
+            Input::TimerPostponed { timer, outage_end } => {
+                let postponed = self.sagas.postpone_timer(now, *timer, outage_end, cx)?;
+                postponed.map_or(Ok(()), |timer| self.timers.set(now, &timer, cx))
+            }
             Input::TenantsListed(tenants) => {
                 self.schedules.on_tenants_listed(now, &tenants, cx);
                 Ok(())

@@ -9,6 +9,7 @@ cloudlysis_machine::register! {
         CUT_1 = "INV-CUT-1", "the streams of an exact backup have no work that its stores have not requested, so its restore holds no command";
         TIME_1 = "INV-TIME-1", "a timer fires only after its instance has got every message that was stored before the timer was due";
         TIME_2 = "INV-TIME-2", "a message that was stored more than a second after a timer was due does not overtake the timer";
+        TIME_3 = "INV-TIME-3", "a timer that falls due in an outage of the broker, or within its grace period, fires when that period ends";
     }
 
     faults: InjectedFault {
@@ -27,6 +28,7 @@ cloudlysis_machine::register! {
         TIMER_OVERTAKES_DEAD_LETTER = "TimerOvertakesDeadLetter", "a timer fires although an event for its instance is a dead letter";
         DEFERRED_TIMER_OVERTAKES = "DeferredTimerOvertakes", "a deferred timer fires although the event before it has become a dead letter";
         TIMER_WAITS_FOR_OLDER_EVENT = "TimerWaitsForOlderEvent", "a timer waits for a dead letter that is older than its instance";
+        TIMER_IGNORES_OUTAGE = "TimerIgnoresOutage", "a timer fires as soon as the broker is back";
         MESSAGE_OVERTAKES_TIMER = "MessageOvertakesTimer", "a late message is applied before a timer that is overdue";
     }
 

@@ -109,8 +109,8 @@ pub use instance::rows::RowsProgress;
 pub use instance::starts::IgnoredStart;
 pub use instance::work::{Undoes, WORKS_MAX, Work, WorkState};
 pub use instance::{
-    BeganWith, ForcedEnd, Inbox, Instance, Intervention, Paused, PendingTimer, Rebuild, Status, StatusKind,
-    TIMERS_MAX,
+    BeganWith, ForcedEnd, Inbox, Instance, Intervention, POSTPONEMENTS_MAX, Paused, PendingTimer, Postponed,
+    Rebuild, Status, StatusKind, TIMERS_MAX,
 };
 pub use keys::InstanceKey;
 pub use message::{

@@ -71,6 +71,7 @@ cloudlysis_machine::register! {
         SAGA_STATE_ONLY_CACHED = "SagaStateOnlyCached", "the work of a running instance is committed, but its new state is only cached";
         SAGA_ANY_RESTORE_IS_EXACT = "SagaAnyRestoreIsExact", "a restored runner sends the commands of old input, although its streams are newer than its store";
         SAGA_OLD_OUTCOME_IS_NEW = "SagaOldOutcomeIsNew", "a rebuilt instance reacts to an old outcome at the present time";
+        TIMER_IGNORES_OWN_GRACE = "TimerIgnoresOwnGrace", "an outage postpones a timer with `grace: 0s`";
         SAGA_LATE_COMES_FIRST = "SagaLateComesFirst", "a late message does not wait for a timer that was delayed";
         SAGA_IGNORES_NEXT_RUN = "SagaIgnoresNextRun", "in a rebuild, a command of the next run does not end the open one";
         SAGA_ERASURE_KEEPS_HISTORY = "SagaErasureKeepsHistory", "a compressed instance keeps the events of an erased aggregate in its row";
@@ -114,6 +115,7 @@ cloudlysis_machine::register! {
         SAGA_RESTARTED = "saga_restarted", "an operator restarted a finished instance";
         SAGA_MIGRATED = "saga_migrated", "an operator migrated an instance to the current definition";
         SAGA_WAITED_IN_PAUSE = "saga_held", "a message waited for a paused instance";
+        TIMER_POSTPONED = "timer_postponed", "an outage of the broker postponed a timer";
         SAGA_LATE = "saga_late", "a message waited in the inbox of its instance";
         SAGA_COMMAND_HELD = "saga_command_held", "work of a rebuilt instance was held";
         SAGA_NOT_REBUILT = "saga_not_rebuilt", "an instance could not be rebuilt, and was listed";

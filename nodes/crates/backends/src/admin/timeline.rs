@@ -96,6 +96,10 @@ impl Step {
                 ..Self::new(at, "operator", format!("saga {verb}"))
             },
             Received::Discard => Self::new(at, "operator", "dlq discard".to_owned()),
+            Received::Postponed { timer, .. } => Self {
+                detail: Some(format!("timer `{timer}` is postponed")),
+                ..Self::new(at, "outage", "NATS could store no message".to_owned())
+            },
         }
     }
 }

@@ -206,6 +206,7 @@ impl EventLog {
             subjects,
             consumer: None,
             has_leader_lease: false,
+            leader_since: None,
             siblings: Siblings::default(),
             losses: self.losses.clone(),
         }

@@ -182,7 +182,8 @@ fn a_catch_up_ends_although_the_message_at_the_checkpoint_is_gone() {
     if let Sent::Fact(crate::consumer::Input::Inspected { outcome: Outcome::Done(facts), .. }) = &mut cut_off
     {
         let silent = PeerInfo { active: 60_000_000_000, ..PeerInfo::default() };
-        facts.replicas = Some(Box::new(ClusterInfo { leader: "a".into(), replicas: vec![silent; 2] }));
+        facts.replicas =
+            Some(Box::new(ClusterInfo { leader: "a".into(), leader_since: None, replicas: vec![silent; 2] }));
     }
     let mut misled = harness.clone();
     misled.turn([super::Input::from(cut_off)]);

@@ -75,7 +75,8 @@ pub(super) fn a_leader_that_is_cut_off_does_not_move_the_watermark() {
     let (mut harness, mut upstream) = current_consumer();
     let mut audit_with_silence = |silence_ms: u64| {
         let follower = PeerInfo { active: silence_ms * 1_000_000, ..PeerInfo::default() };
-        let replicas = ClusterInfo { leader: "a".to_owned(), replicas: vec![follower; 2] };
+        let replicas =
+            ClusterInfo { leader: "a".to_owned(), leader_since: None, replicas: vec![follower; 2] };
 
         harness.now.mono = harness.now.mono.plus_ms(500);
         let watermark = audit(&mut harness, &mut upstream, |facts| facts.replicas = Some(Box::new(replicas)));
@@ -91,6 +92,7 @@ fn a_new_consumer_uses_the_lease_of_its_process() {
     let first_audit_counts = |has_leader_lease: bool| {
         let (mut harness, mut upstream) = current_consumer();
         let replicas = ClusterInfo {
+            leader_since: None,
             leader: "a".to_owned(),
             replicas: vec![PeerInfo { active: 1, ..PeerInfo::default() }; 2],
         };

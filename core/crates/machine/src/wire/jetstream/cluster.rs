@@ -14,6 +14,9 @@ const HEARD_WITHIN_NS: u64 = 2_000_000_000;
 pub struct ClusterInfo {
     /// The name of the server that leads. It is empty during an election.
     pub leader: String,
+    /// When it became the leader, RFC 3339.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub leader_since: Option<String>,
     /// The followers.
     pub replicas: Vec<PeerInfo>,
 }
@@ -94,7 +97,7 @@ mod tests {
     fn with_follower(current: bool, lag: u64, active_ms: u64) -> ClusterInfo {
         let follower =
             PeerInfo { name: "b".to_owned(), current, offline: false, lag, active: active_ms * 1_000_000 };
-        ClusterInfo { leader: "a".to_owned(), replicas: vec![follower] }
+        ClusterInfo { leader: "a".to_owned(), leader_since: None, replicas: vec![follower] }
     }
 
     #[test]
@@ -123,7 +126,7 @@ mod tests {
     fn a_leader_that_hears_no_majority_does_not_count() {
         let has_leader = |leader: &str, silences_ms: &[u64]| {
             let replicas = silences_ms.iter().flat_map(|ms| with_follower(true, 0, *ms).replicas).collect();
-            ClusterInfo { leader: leader.to_owned(), replicas }.has_leader()
+            ClusterInfo { leader: leader.to_owned(), leader_since: None, replicas }.has_leader()
         };
 
         assert!(has_leader("a", &[]));

@@ -177,6 +177,12 @@ fn react() -> Vec<Field> {
                 "a time instead. A timer whose time has passed fires at once",
                 such_as(text(), [json!("= event.payload.pay_until")]),
             ),
+            field(
+                "grace",
+                "`10s`",
+                "how long it waits for clients after an outage of NATS, at most `5m`. With `0s`, it does not wait",
+                such_as(text(), [json!("0s"), json!("30s")]),
+            ),
             item_if(),
         ],
     );

@@ -9,17 +9,19 @@
 //! The first wait delays nothing outside: the work of an instance leaves in order, so it would wait behind that command.
 //! Messages that are stored meanwhile wait for the timer (`saga::inbox`). A later timer of the instance takes it along.
 //!
+//! After an outage of the broker, a timer does not wait here. It gets a later time (`saga::receive::grace`).
+//!
 //! No timer waits for an instance that is blocked, paused or deferred. It joins the same queue as the earlier messages.
 //! But a deferred event can still become a dead letter without an instance. A timer behind it then returns to the schedule.
 
 use crate::runner::registry::faults;
+use crate::runner::streams::Streams;
 use crate::runner::{Cx, Input, Runner, Source};
 use crate::saga::keys::InstanceKey;
 use crate::saga::recovery::Recovery;
 use crate::saga::{self, Incoming, Instance, Owned, Sagas, TimerFired, Work, WorkEnded, WorkState, keys};
 use crate::timers::registry::invariants;
 use crate::timers::{self, Timer, Timers};
-use cloudlysis_consumer::consumer::CheckpointedConsumer;
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters, Newest};
 use cloudlysis_delivery::outbox::{Outbox, lane_of_instance};
 use cloudlysis_machine::wire::envelope::SagaRef;
@@ -36,7 +38,7 @@ struct Obstacles<'r> {
     outbox: &'r Outbox,
     dead_letters: &'r DeadLetters,
     recovery: &'r Recovery,
-    events: Option<&'r CheckpointedConsumer>,
+    streams: &'r Streams,
     txn: &'r dyn ReadTxn,
     /// The newest dead letter for each prefix of keys, so that one step reads them once.
     newest: RefCell<BTreeMap<DeadLetterKey, Option<Newest>>>,
@@ -49,6 +51,15 @@ impl Obstacles<'_> {
         // Work leaves in order. So the next command of the instance was not sent before this one ended.
         let awaits_command = ended.is_none() && self.awaits_command(timer)?;
         Ok(awaits_command || self.awaits_dead_letter(timer)? || self.awaits_old_outcome(timer, ended)?)
+    }
+
+    /// The end of the outage that postpones a timer, if one does.
+    fn outage_of(&self, now: Now, timer: &Timer) -> Result<Option<Wall>> {
+        let Some(end) = self.streams.outage_end(now, timer.due) else { return Ok(None) };
+
+        let instance = saga::queries::row(self.txn, &timer.tenant, &timer.saga, &timer.correlation)?;
+        let due = instance.and_then(|instance| self.sagas.postponed_due(&instance, timer, end));
+        Ok(due.map(|_| end))
     }
 
     /// Whether the timer was due before the store was lost, and the outcome of a step from that time may still cancel it.
@@ -158,8 +169,9 @@ impl Obstacles<'_> {
         subject: &str,
         test: &dyn Fn(&DeadLetterKey) -> Result<bool>,
     ) -> Result<bool> {
+        let events = self.streams.consumers.get(&Source::Events);
         let of_consumer =
-            self.events.and_then(|consumer| DeadLetterKey::source(consumer.name().as_str(), subject));
+            events.and_then(|consumer| DeadLetterKey::source(consumer.name().as_str(), subject));
         for key in DeadLetterKey::events(saga, subject).into_iter().chain(of_consumer) {
             if test(&key)? {
                 return Ok(true);
@@ -207,26 +219,36 @@ impl Runner {
             dead_letters: &self.dead_letters,
             recovery: &self.recovery,
             newest: RefCell::default(),
-            events: self.streams.consumers.get(&Source::Events),
+            streams: &self.streams,
             txn,
             faults: self.config.faults,
         };
         (&mut self.timers, obstacles)
     }
 
-    /// Fires the timers that are due and need not wait.
+    /// Fires the timers that are due and need not wait, or postpones them.
     pub(crate) fn fire_timers(&mut self, now: Now, cx: &mut Cx<'_>) -> Result<()> {
         let until = self.timers_until(now);
         let (schedule, obstacles) = self.timers_and_obstacles(cx.txn());
 
-        let fired = schedule.tick(now, until, &|timer| obstacles.must_wait(timer, None), cx)?;
+        // A timer is postponed even if it must wait, because the messages behind it are applied next.
+        let must_wait = |timer: &Timer| {
+            Ok(obstacles.outage_of(now, timer)?.is_none() && obstacles.must_wait(timer, None)?)
+        };
+        let mut fired = Vec::new();
+        for timer in schedule.tick(now, until, &must_wait, cx)? {
+            match obstacles.outage_of(now, &timer)? {
+                Some(outage_end) => cx.then(Input::TimerPostponed { timer: Box::new(timer), outage_end }),
+                None => fired.push(timer),
+            }
+        }
 
-        let skipped = self.take_timers_before(&fired, cx)?;
+        let skipped = self.take_timers_before(now, &fired, cx)?;
         skipped.into_iter().chain(fired).try_for_each(|timer| on_timer_due(now, timer, cx))
     }
 
     /// Removes the timers that were skipped and need not wait any more, if a later one of their instance fires now.
-    fn take_timers_before(&mut self, fired: &[Timer], cx: &mut Cx<'_>) -> Result<Vec<Timer>> {
+    fn take_timers_before(&mut self, now: Now, fired: &[Timer], cx: &mut Cx<'_>) -> Result<Vec<Timer>> {
         let mut instances = BTreeSet::new();
         let mut timers = Vec::new();
         for Timer { tenant, saga, correlation, due, .. } in fired {
@@ -234,6 +256,7 @@ impl Runner {
             if instances.insert((tenant, saga, correlation)) {
                 let just_before = Wall::from_ms(due.as_ms().saturating_sub(1));
                 timers.extend(self.take_skipped_timers(
+                    now,
                     (tenant, saga, correlation),
                     just_before,
                     None,
@@ -273,7 +296,8 @@ impl Runner {
     ) -> Result<()> {
         let WorkEnded { tenant, saga: SagaRef { saga, correlation, .. }, work_id, .. } = &ended;
         let until = self.timers_until(now).min(now.wall);
-        let mut timers = self.take_skipped_timers((tenant, saga, correlation), until, Some(work_id), cx)?;
+        let mut timers =
+            self.take_skipped_timers(now, (tenant, saga, correlation), until, Some(work_id), cx)?;
         let stored_after = self.stored_after(now, stream_seq);
 
         // If `stored_after` is `None`, this takes no timer, so all of them follow the end of the work item.
@@ -294,6 +318,7 @@ impl Runner {
     /// `ended` is the work item of the instance that ends in this step, if there is one.
     fn take_skipped_timers(
         &mut self,
+        now: Now,
         (tenant, saga, correlation): InstanceKey<'_>,
         until: Wall,
         ended: Option<&CommandId>,
@@ -312,6 +337,7 @@ impl Runner {
         for pending in instance.timers.iter().filter(|pending| pending.due <= until) {
             if let Some(timer) = timers::find(cx.txn(), tenant, &pending.id)?
                 && !obstacles.must_wait(&timer, ended)?
+                && obstacles.outage_of(now, &timer)?.is_none()
             {
                 schedule.cancel(tenant, &timer.id, cx)?;
                 timers.push(timer);

@@ -11,7 +11,7 @@
 //! fired, or while the other stream may have an earlier message. The earliest of all never waits for the others: at most for an
 //! audit, which is requested here.
 //!
-//! The time of a message is its timestamp on the broker, less a grace period ([`place_of`]).
+//! The time of a message is its timestamp on the broker, less a tolerance for clocks ([`place_of`]).
 //!
 //! On a healthy system nothing is buffered: a new message does not wait for an audit of a stream that has no backlog.
 //!
@@ -32,10 +32,15 @@ use crate::runner::registry::faults;
 use crate::saga::{is_long_ago, place_of};
 use cloudlysis_consumer::consumer::{ConsumerStatus, Delivery};
 use cloudlysis_machine::{Mono, Now, Wall};
+use cloudlysis_manifest::program::contract::GRACE_MS_MAX;
 use std::collections::VecDeque;
 
 /// Most buffered deliveries that are applied in one turn.
 pub(crate) const APPLIED_AT_ONCE_MAX: u32 = 512;
+
+/// How long before its last election an outage can have begun, in milliseconds. It can have several elections, and some
+/// messages are stored between them.
+const ELECTIONS_MS_MAX: u64 = 20_000;
 
 /// A stream with messages for sagas.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -253,6 +258,26 @@ impl Streams {
         let audited = Wall::from_ms(audited.as_ms().saturating_sub(self.settle_ms));
         let first_buffered = self.first_buffered_at(now, stream).unwrap_or_default();
         audited.max(first_buffered).max(self.order.of(stream).applied_at)
+    }
+
+    /// When the last outage of the streams has ended, if it can have kept a client from meeting this deadline.
+    pub(crate) fn outage_end(&self, now: Now, due: Wall) -> Option<Wall> {
+        let consumers = || Stream::ALL.iter().filter_map(|stream| self.consumers.get(&stream.source()));
+        let end = consumers().filter_map(|consumer| consumer.outage_ended_at(now)).max()?;
+        // Injected fault: the outage is ignored.
+        if due.ms_since(end) > GRACE_MS_MAX || self.faults.has(faults::TIMER_IGNORES_OUTAGE) {
+            return None;
+        }
+
+        // Later messages already wait for the timer.
+        let mut last_applied = consumers().filter_map(|consumer| consumer.checkpoint().applied?.stored_at());
+        let is_passed = last_applied.any(|stored_at| place_of(stored_at) >= due);
+
+        // The runner is behind, and the broker has stored messages between the deadline and the outage.
+        let mut next = Stream::ALL.into_iter().filter_map(|stream| self.first_buffered_at(now, stream));
+        let is_unrelated = next.any(|at| end.ms_since(at) > ELECTIONS_MS_MAX);
+
+        (!is_passed && !is_unrelated).then_some(end)
     }
 
     /// Asks for the audit that moves the watermark of a stream to `needed`, if nothing else moves it.

@@ -122,7 +122,10 @@ fn a_long_history_keeps_its_first_and_its_newest_entries() {
     let versions = |entries: &[history::Entry<'_>]| {
         let version = |entry: &history::Entry<'_>| match &entry.received {
             Received::Message { event, .. } => event["version"].as_u64(),
-            Received::NextCompensation | Received::Operator { .. } | Received::Discard => None,
+            Received::NextCompensation
+            | Received::Operator { .. }
+            | Received::Discard
+            | Received::Postponed { .. } => None,
         };
         Vec::from_iter(entries.iter().filter_map(version))
     };

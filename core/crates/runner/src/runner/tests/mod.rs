@@ -12,6 +12,7 @@ mod erased_aggregates;
 mod erasing;
 mod explain;
 mod for_rows;
+mod grace;
 mod holds;
 mod index;
 mod local_effects;

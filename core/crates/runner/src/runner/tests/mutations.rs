@@ -44,6 +44,8 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (SAGA_RUN_TAKES_COPY, runs::a_copy_of_a_message_that_overtook_a_start_event_is_not_applied_to_its_run),
     (SAGA_RUN_TAKES_ALL, runs::a_message_that_the_open_run_ignores_is_kept_for_the_next_run),
     (faults::TIMER_OVERTAKES_STREAM, order::a_payment_in_time_comes_first_after_an_outage),
+    (faults::TIMER_IGNORES_OUTAGE, grace::messages_of_the_grace_period_come_first_and_later_ones_do_not),
+    (TIMER_IGNORES_OWN_GRACE, grace::a_timer_has_its_own_grace_period_or_none),
     (faults::MESSAGE_OVERTAKES_TIMER, order::a_late_payment_comes_second_after_an_outage),
     (faults::TIMER_OVERTAKES_OUTCOME, order::an_outcome_without_a_response_comes_first),
     (faults::TIMER_OVERTAKES_DEAD_LETTER, order::a_timer_waits_for_events_that_cannot_be_correlated),

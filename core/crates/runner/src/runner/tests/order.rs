@@ -17,10 +17,10 @@ use cloudlysis_machine::wire::envelope::{Occurrence, WorkflowEvent};
 use proptest::prelude::*;
 use serde_json::Value;
 
-const DEADLINE_MS: u64 = 8_000;
+pub(super) const DEADLINE_MS: u64 = 8_000;
 
 /// It lists what it sees after its start.
-const PAYMENT: &str = "
+pub(super) const PAYMENT: &str = "
 saga: payment
 correlate:
   order.order_placed: event.aggregate_id
@@ -36,7 +36,7 @@ on_event:
   deadline.fired: { set: { seen: \"= state.seen + ['deadline']\" } }
 ";
 
-fn config_with(manifest: &str) -> Config {
+pub(super) fn config_with(manifest: &str) -> Config {
     let mut sagas = shop_with(&[("sagas/payment.yaml", manifest)]).sagas;
     sagas.retain(|name, _| name.as_str() == "payment");
     Config { sagas, mode: Mode::Combined(Dispatch::Commit), ..config() }
@@ -112,7 +112,7 @@ impl World {
         self.live(1_000);
     }
 
-    fn seen(&self, order: &str) -> Value {
+    pub(super) fn seen(&self, order: &str) -> Value {
         self.instance("payment", "acme", order).expect("an instance").state["seen"].clone()
     }
 }

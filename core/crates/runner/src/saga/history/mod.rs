@@ -67,6 +67,8 @@ pub enum Received<'a> {
     Operator { verb: Cow<'a, str>, reason: Option<Cow<'a, str>> },
     /// An operator discarded a dead letter of the instance, or a command that a recovery held.
     Discard,
+    /// An outage of the broker has postponed a timer.
+    Postponed { timer: Name, until: Wall },
 }
 
 /// The result of a transition. The state is not recorded: it follows from the messages.
@@ -139,6 +141,7 @@ impl fmt::Display for Received<'_> {
             Self::NextCompensation => f.write_str("the next step of the compensation"),
             Self::Operator { verb, .. } => write!(f, "`saga {verb}`"),
             Self::Discard => f.write_str("a discarded message"),
+            Self::Postponed { timer, .. } => write!(f, "more time for timer `{timer}` after an outage"),
         }
     }
 }

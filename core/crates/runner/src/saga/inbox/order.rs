@@ -54,18 +54,18 @@ impl InboxWait {
 
 /// How long after the time of a timer a message may be stored and still come first, in milliseconds. So the clocks of the
 /// runner and the broker need not agree exactly.
-const GRACE_MS: u64 = 500;
+const SKEW_MS: u64 = 500;
 
 /// The place of a message among the timers: it comes after those that are due by this time.
 #[must_use]
 pub const fn place_of(stored_at: Wall) -> Wall {
-    Wall::from_ms(stored_at.as_ms().saturating_sub(GRACE_MS))
+    Wall::from_ms(stored_at.as_ms().saturating_sub(SKEW_MS))
 }
 
 /// Whether a timer or a message with this place is part of a backlog.
 #[must_use]
 pub const fn is_long_ago(now: Now, place: Wall) -> bool {
-    now.wall.ms_since(place) > 2 * GRACE_MS
+    now.wall.ms_since(place) > 2 * SKEW_MS
 }
 
 impl Incoming {

@@ -32,6 +32,8 @@ pub(crate) const INSTANCES: TypedTable<Instance> =
 
 /// Maximum number of pending timers of one instance.
 pub const TIMERS_MAX: usize = 64;
+/// How often outages of the broker may postpone one timer.
+pub const POSTPONEMENTS_MAX: u8 = 3;
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Instance {
@@ -224,7 +226,29 @@ pub struct PendingTimer {
     pub id: CommandId,
     /// The name in the manifest.
     pub name: Name,
+    /// When it fires.
     pub due: Wall,
+    /// Its `grace`, if it has one of its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grace_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub postponed: Option<Postponed>,
+}
+
+/// What outages of the broker have done to a timer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Postponed {
+    /// When the timer was first due.
+    pub from: Wall,
+    pub times: u8,
+}
+
+impl PendingTimer {
+    /// The time that its saga has set.
+    #[must_use]
+    pub fn first_due(&self) -> Wall {
+        self.postponed.map_or(self.due, |postponed| postponed.from)
+    }
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]

@@ -111,6 +111,10 @@ fn rerun(
             Received::Operator { verb, .. } if verb == "retry" => break,
             Received::Message { trigger, event } => rerun.receive(now, nth, trigger, event, cx)?,
             Received::NextCompensation => Some(rerun.continue_compensation(now, cx)?),
+            Received::Postponed { timer, until } => {
+                rerun.postpone_timer(now, timer, *until, cx)?;
+                None
+            }
             Received::Operator { verb, reason } => {
                 if !rerun.operate(now, verb, reason.as_deref(), cx)? {
                     comparison.compared += 1;
@@ -341,10 +345,16 @@ impl Rerun<'_> {
         let saga = saga.clone();
         let correlation = correlation.clone();
 
-        let PendingTimer { id, name, due } = timer;
+        let PendingTimer { id, name, due, .. } = timer;
         let due_at = event["due_at"].as_str().map_or_else(|| due.rfc3339(), str::to_owned);
         let fired = TimerFired { tenant, saga, correlation, timer: name, id, due_at, dropped: false };
         self.apply(now, Incoming::TimerFired(Box::new(fired)), cx).map(Some)
+    }
+
+    fn postpone_timer(&mut self, now: Now, name: &Name, until: Wall, cx: &mut StoreCx<'_>) -> Result<()> {
+        let Some(instance) = self.instance(cx)? else { return Ok(()) };
+        let key = keys::saga(&self.history.tenant_id, &self.history.saga, &self.history.correlation);
+        self.sagas.move_timer(now, &key, instance, (name, until), cx)
     }
 
     /// Runs the next compensation step. The instance knows which one that is, so the message needs no position.

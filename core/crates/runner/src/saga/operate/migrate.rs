@@ -160,8 +160,8 @@ impl Transition<'_> {
         instance: &mut Instance,
     ) -> Result<Vec<TimerChange>, String> {
         let moved = |timer: &PendingTimer| {
-            let due = Wall::from_ms((timer.due.as_ms() + after_ms).saturating_sub(before_ms));
-            TimerItem { name: timer.name.clone(), due: TimerDue::At(due) }
+            let due = Wall::from_ms((timer.first_due().as_ms() + after_ms).saturating_sub(before_ms));
+            TimerItem { name: timer.name.clone(), due: TimerDue::At(due), grace_ms: timer.grace_ms }
         };
         let timers = instance.timers.iter().filter(|_| before_ms != after_ms).map(moved).collect();
         instance.change_timers(self, &[], timers).map_err(|cause| cause.detail)

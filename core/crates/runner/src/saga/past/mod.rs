@@ -126,6 +126,11 @@ impl Past {
         (start.trigger == Trigger::PARENT_STARTED).then(|| start.first_sent_after.or_else(in_backup))?
     }
 
+    /// Whether the lost runner may have fired a timer of this instance that is due at this time.
+    pub(crate) fn may_have_fired(&self, instance: &Instance, due: Wall) -> bool {
+        self.before.is_some_and(|before| due <= before.at || instance.may_have_fired(due, before))
+    }
+
     /// The time up to which timers come before a message.
     pub(crate) fn place_of(&self, instance: &Instance, message: &Incoming) -> Option<Wall> {
         // The result of a parked call comes late, but the lost runner may have had it before any timer.

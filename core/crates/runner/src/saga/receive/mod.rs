@@ -11,6 +11,7 @@
 //! view.
 
 pub(crate) mod for_rows;
+mod grace;
 pub(crate) mod placeholders;
 pub(crate) mod runs;
 mod waiting;
@@ -296,7 +297,8 @@ impl Sagas {
         let pending = instance.timers.iter().position(|timer| timer.id == *id);
         // Injected fault: the instance reacts to a timer that was cancelled, moved or already handled.
         let reacts_anyway = self.settings.faults.has(faults::SAGA_SKIP_DEDUPE) && !instance.status.is_final();
-        if pending.map(|at| instance.timers.remove(at)).is_none() && !reacts_anyway {
+        let pending = pending.map(|at| instance.timers.remove(at));
+        if pending.is_none() && !reacts_anyway {
             return ignore(marks::TIMER_STALE, cx);
         }
 
@@ -313,7 +315,10 @@ impl Sagas {
         }
 
         let trigger = Trigger::Timer { timer: timer.clone() };
-        let event = timer_event(tenant, timer, due_at);
+        // The saga sees the time that it has set, so a timer that is computed from it does not drift.
+        let first_due_at =
+            pending.and_then(|timer| timer.postponed).map(|postponed| postponed.from.rfc3339());
+        let event = timer_event(tenant, timer, first_due_at.as_ref().unwrap_or(due_at));
         let requests = transition.react(&mut instance, &trigger, &event, cx)?;
         if due.is_some_and(|due| is_long_ago(now, due)) {
             await_commands(&mut instance, &requests);

@@ -40,7 +40,13 @@ impl Instance {
                 TimerDue::AfterMs(ms) => Wall::from_ms(transition.now.wall.as_ms().saturating_add(ms)),
                 TimerDue::At(at) => at,
             };
-            self.timers.push(PendingTimer { id: id.clone(), name: item.name.clone(), due });
+            self.timers.push(PendingTimer {
+                id: id.clone(),
+                name: item.name.clone(),
+                due,
+                grace_ms: item.grace_ms,
+                postponed: None,
+            });
             changes.push(TimerChange::Set(Timer {
                 id,
                 tenant: transition.tenant.clone(),

@@ -182,7 +182,7 @@ fn work(work: Work) -> wire::Work {
     }
 }
 
-fn timer(PendingTimer { id, name, due }: PendingTimer) -> wire::PendingTimer {
+fn timer(PendingTimer { id, name, due, .. }: PendingTimer) -> wire::PendingTimer {
     wire::PendingTimer { id: id.to_string(), name: name.to_string(), due_ms: due.as_ms() }
 }
 

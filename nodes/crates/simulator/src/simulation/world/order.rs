@@ -124,9 +124,10 @@ impl World<'_> {
         }
 
         let name = format!("{saga}/{id}");
+        let due = timeline.due_of(&entry);
         timeline.follow(&name, &entry, stored_at)?;
 
-        let Some(due) = Timeline::due_of(&entry) else { return Ok(()) };
+        let Some(due) = due else { return Ok(()) };
         let missing = self.unread_before(due).or_else(|| self.outcome_before(due, tenant, instance));
         let Some(missing) = missing else { return Ok(()) };
         let detail = format!(

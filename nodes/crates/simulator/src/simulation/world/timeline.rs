@@ -1,7 +1,7 @@
 //! The order of timers and stored messages in the history of one instance, as `docs/concepts/guarantees.md` states it.
 //!
 //! - A message that was stored before a timer was due does not come after the timer.
-//! - A message that was stored more than [`GRACE_MS`] after it does not come first, unless the timer had to wait.
+//! - A message that was stored more than [`TOLERANCE_MS`] after it does not come first, unless the timer had to wait.
 
 use super::CheckResult;
 use crate::simulation::story::Violation;
@@ -13,7 +13,7 @@ use cloudlysis_core::wire::id::Name;
 use std::collections::BTreeMap;
 
 /// How long after the time of a timer a message may be stored and still come first, in milliseconds.
-const GRACE_MS: u64 = 1_000;
+const TOLERANCE_MS: u64 = 1_000;
 
 /// What the entries of a history have shown so far.
 #[derive(Clone, Debug, Default)]
@@ -37,11 +37,11 @@ impl Timeline {
         Self { may_wait_for_earlier_run: has_earlier_run, ..Self::default() }
     }
 
-    /// When the timer of an entry was due. `None` if the entry is not for a timer.
-    pub(super) fn due_of(entry: &Entry<'_>) -> Option<Wall> {
+    /// When the timer of the next entry was due, after any outage has postponed it. `None` if the entry is not for a timer.
+    pub(super) fn due_of(&self, entry: &Entry<'_>) -> Option<Wall> {
         let Received::Message { trigger, event } = &entry.received else { return None };
-        let Trigger::Timer { .. } = &**trigger else { return None };
-        Wall::of_rfc3339(event["due_at"].as_str()?)
+        let Trigger::Timer { timer } = &**trigger else { return None };
+        Wall::of_rfc3339(event["due_at"].as_str()?).max(self.pending.get(timer).copied())
     }
 
     /// Checks and applies the next entry. `stored_at` is the time of its message, if that was stored.
@@ -72,7 +72,7 @@ impl Timeline {
             return Err(Violation::of_platform(Self::TIMER_OVERTAKES, detail));
         }
 
-        let is_overtaken = |due: Wall| due > self.excused_until && stored_at.ms_since(due) > GRACE_MS;
+        let is_overtaken = |due: Wall| due > self.excused_until && stored_at.ms_since(due) > TOLERANCE_MS;
         let Some((timer, due)) = self.pending.iter().find(|(_, due)| is_overtaken(**due)) else {
             return Ok(());
         };
@@ -81,7 +81,7 @@ impl Timeline {
     }
 
     fn follow_timers(&mut self, entry: &Entry<'_>) {
-        if let Some(due) = Self::due_of(entry) {
+        if let Some(due) = self.due_of(entry) {
             self.fired_until = self.fired_until.max(due);
         }
 
@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn a_late_message_comes_first_only_if_the_timer_had_to_wait() {
-        let late_ms = DUE_MS + GRACE_MS + 1;
+        let late_ms = DUE_MS + TOLERANCE_MS + 1;
         assert_eq!(failure(&with_timer(0), late_ms - 1), None);
         assert_eq!(failure(&with_timer(0), late_ms).as_deref(), Some(Timeline::MESSAGE_OVERTAKES));
 
