@@ -7,7 +7,8 @@
 //! | `/metrics`, `/info` | always | – |
 //!
 //! A node that is ready may still be unable to do a part of its work, such as queries of a view that is being built:
-//! `catching_up` in `/ready` lists these parts. `warnings` lists problems that will soon make the node not ready.
+//! `catching_up` in `/ready` lists these parts. `warnings` lists problems that will soon make the node not ready,
+//! such as an election of NATS (`election`).
 //!
 //! The bodies of `/health` and `/ready` also contain:
 //!
@@ -16,6 +17,8 @@
 //! - `uptime_s` and `version`
 //!
 //! The health does not depend on the broker. `/livez`, `/readyz` and `/healthz` are aliases.
+
+mod election;
 
 use crate::shutdown::stopped;
 use crate::status::Status;
@@ -31,6 +34,7 @@ use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::connect::Connection;
 use cloudlysis_io_nats::task;
+use election::Elections;
 use futures_util::future::select;
 use metrics_exporter_prometheus::PrometheusHandle;
 use serde_json::{Value, json};
@@ -66,9 +70,16 @@ struct Inner {
     draining: watch::Receiver<bool>,
     metrics: PrometheusHandle,
     info: Info,
+    elections: Elections,
 }
 
 impl Inner {
+    /// Whether the process has work that goes on during an election.
+    fn serves_queries_of_cluster(&self) -> bool {
+        let has_views = self.partitions.iter().any(|(name, _)| *name == "projection");
+        has_views && self.broker.as_ref().is_some_and(Connection::is_cluster)
+    }
+
     fn is_connected(&self) -> bool {
         self.broker.as_ref().is_none_or(Connection::is_connected)
     }
@@ -129,8 +140,18 @@ impl Probes {
             // Without a broker there are no streams, so this value never changes.
             None => watch::channel(StreamUsage::default()).1,
         };
+        let elections = Elections::default();
         Self {
-            inner: Arc::new(Inner { started, broker, partitions, streams, draining, metrics, info }),
+            inner: Arc::new(Inner {
+                started,
+                broker,
+                partitions,
+                streams,
+                draining,
+                metrics,
+                info,
+                elections,
+            }),
             findings: Vec::new(),
             name: Arc::new(String::new),
             metrics_filter: None,
@@ -162,11 +183,25 @@ impl Probes {
             }
         };
 
+        self.until_shutdown(sample);
+        self.until_shutdown(self.clone().note_when_ready());
+        Self { name: Arc::new(name), ..self }
+    }
+
+    fn until_shutdown(&self, work: impl Future<Output = ()> + Send + 'static) {
         let mut draining = self.draining();
         task::spawn(async move {
-            select(pin!(sample), pin!(stopped(&mut draining))).await;
+            select(pin!(work), pin!(stopped(&mut draining))).await;
         });
-        Self { name: Arc::new(name), ..self }
+    }
+
+    async fn note_when_ready(self) {
+        loop {
+            tokio::time::sleep(election::LOOK_EVERY).await;
+            if self.inner.serves_queries_of_cluster() {
+                self.inner.elections.excuse(&self.problems(), Instant::now());
+            }
+        }
     }
 
     pub fn name(&self) -> String {
@@ -202,6 +237,19 @@ impl Probes {
     /// The reasons why the process is not ready; empty if it is.
     #[must_use]
     pub fn not_ready(&self) -> Vec<String> {
+        self.reasons_and_excused().0
+    }
+
+    /// The problems of the process, either as reasons why it is not ready, or as warnings of an election.
+    fn reasons_and_excused(&self) -> (Vec<String>, Vec<String>) {
+        let problems = self.problems();
+        let is_excused =
+            self.inner.serves_queries_of_cluster() && self.inner.elections.excuse(&problems, Instant::now());
+        if is_excused { (Vec::new(), problems) } else { (problems, Vec::new()) }
+    }
+
+    /// Why the process cannot do all its work.
+    fn problems(&self) -> Vec<String> {
         let mut reasons = self.findings().not_ready;
         if *self.inner.draining.borrow() {
             reasons.push("draining".to_owned());
@@ -242,7 +290,7 @@ impl Probes {
     #[must_use]
     pub fn is_settled(&self) -> bool {
         let are_ready = self.inner.partitions.iter().all(|(_, status)| status.borrow().not_ready.is_empty());
-        are_ready && self.not_ready().is_empty()
+        are_ready && self.problems().is_empty()
     }
 
     /// Whether the process is shutting down, and later changes.
@@ -277,9 +325,10 @@ impl Probes {
     /// The body of `/ready`.
     pub fn readiness(&self) -> Value {
         let mut body = self.inner.state();
-        let mut reasons = self.not_ready();
+        let (mut reasons, excused) = self.reasons_and_excused();
         let of_streams = self.inner.streams.borrow().warnings.clone();
-        let mut warnings = [self.findings().warnings, crate::watched::warnings(), of_streams].concat();
+        let mut warnings =
+            [excused, self.findings().warnings, crate::watched::warnings(), of_streams].concat();
 
         // A missing leader is the likely cause of other reasons. Alone it is none, because queries need no leader.
         if let Some(problem) = self.inner.broker.as_ref().and_then(Connection::missing_leader) {
