@@ -60,6 +60,11 @@ fn finding(severity: Severity, subject: &str, problem: &str, advice: &str) -> Fi
 }
 
 fn different_manifests(facts: &Facts) -> Option<Finding> {
+    // Runners follow a deployment by themselves, and one that lacks the version says so.
+    if facts.nodes.iter().any(|node| node.info.application_version > 0) {
+        return None;
+    }
+
     let fingerprints =
         |node: &Node| Vec::from_iter(node.info.runner_manifests().into_iter().map(str::to_owned));
     let problem = format!("they have different manifests: {}", disagreement(facts, fingerprints)?);

@@ -50,6 +50,22 @@ fn a_sound_installation_has_no_findings() {
 }
 
 #[test]
+fn runners_need_no_reload_while_they_switch_to_a_deployed_version() {
+    let has_warning = |application_version| {
+        let with_manifests = |name: &str| {
+            let runner = json!({ "runner": { "store": name, "mode": "combined", "manifests": name } });
+            let mut node = node(name, &runner, None);
+            node.info.application_version = application_version;
+            node
+        };
+        let found = findings(|nodes| nodes.extend(["a", "b"].map(with_manifests)));
+        found.iter().any(|finding| finding.contains("they have different manifests"))
+    };
+    assert!(has_warning(0));
+    assert!(!has_warning(1));
+}
+
+#[test]
 fn errors_come_first_and_causes_before_their_consequences() {
     let found = findings(|nodes| {
         nodes[0].info.version = "2".to_owned();
