@@ -7,7 +7,7 @@
 //! `cargo bench -p cloudlysis-io-nats --bench turns` takes half a minute. Without `--bench` it runs everything once with few
 //! sagas, as a test.
 
-use cloudlysis_core::consumer::{self, Delivery, Siblings, StreamFacts};
+use cloudlysis_core::consumer::{self, Delivery, StreamFacts};
 use cloudlysis_core::effect::{self, Responded};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::erasure::losses::Losses;
@@ -121,7 +121,7 @@ impl World {
                     consumer: None,
                     has_leader_lease: false,
                     leader_since: None,
-                    siblings: Siblings::default(),
+                    siblings: Box::default(),
                     losses: Losses::default(),
                 };
                 let input = consumer::Input::Inspected { token, outcome: Outcome::Done(facts) };

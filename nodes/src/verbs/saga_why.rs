@@ -158,13 +158,15 @@ fn waits_for_text(item: &WaitsFor) -> String {
         WaitsFor::Work { name, command_id, effect, child: None, compensates: _ } => {
             format!("waits for work item `{name}` ({command_id}){}", effect_text(effect.as_ref(), command_id))
         }
-        WaitsFor::Timer { name, due, overdue, blocked_by } => {
+        WaitsFor::Timer { name, due, overdue, blocked_by, postponed_from } => {
             let delay = match blocked_by {
                 Some(key) => format!("; overdue: it waits for a dead letter, see `dlq show '{key}'`"),
                 None if *overdue => "; overdue: it waits for earlier messages and responses".to_owned(),
                 None => String::new(),
             };
-            format!("waits for timer `{name}`, due {}{delay}", due.rfc3339())
+            let outage = postponed_from
+                .map(|from| format!("; an outage of NATS has postponed it from {}", from.rfc3339()));
+            format!("waits for timer `{name}`, due {}{}{delay}", due.rfc3339(), outage.unwrap_or_default())
         }
         WaitsFor::Event { aggregate, event } => format!("reacts to event {aggregate}.{event}"),
         WaitsFor::Signal { signal } => format!("reacts to signal `{signal}`"),

@@ -126,6 +126,9 @@ pub(crate) async fn signal_in_grace_period(world: &World, node: &Node) {
     })
     .await;
 
+    let (_, why) = saga(world, node, &["why", "alarm", "o-1"]).await;
+    assert!(why.contains("an outage of NATS has postponed it from"), "{why}");
+
     let stop = ["signal", "alarm", "o-1", "stop", "--payload", "{\"who\":\"me\"}", "--id", "s-1"];
     let completed = eventually("the signal is applied", async || {
         let (_, output) = saga(world, node, &stop).await;

@@ -185,7 +185,7 @@ impl Upstream {
             consumer,
             has_leader_lease: false,
             leader_since: self.leader_since,
-            siblings: self.siblings.clone(),
+            siblings: Box::new(self.siblings.clone()),
             losses: self.losses.clone(),
         }
     }

@@ -9,7 +9,6 @@ use crate::oracles::histories::entries;
 use crate::oracles::rows::broken;
 use crate::oracles::{Turn, Violation};
 use cloudlysis_core::manifest::Trigger;
-use cloudlysis_core::program::contract::GRACE_MS_DEFAULT;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::history::Received;
 use cloudlysis_core::saga::{Instance, POSTPONEMENTS_MAX, PendingTimer, TIMERS_MAX};
@@ -41,7 +40,7 @@ impl Grace {
                 if timer.due <= now {
                     self.set_in_past.insert(timer.id.clone());
                 }
-                if timer.postponed.is_some() && !may_be_postponed(timer, &timers, outage) {
+                if timer.postponed.is_some() && !may_be_postponed(timer, outage) {
                     return Err(broken(
                         invariants::TIME_3,
                         turn,
@@ -69,26 +68,22 @@ impl Grace {
     }
 
     fn needs_grace(&self, instance: &Instance, timer: &PendingTimer, outage: Outage) -> bool {
-        let end = Wall::from_ms(outage.ended_at.as_ms() + grace_ms(timer));
+        let end = Wall::from_ms(outage.ended_at.as_ms() + timer.grace_period_ms());
         let is_affected = outage.began_at < timer.due && timer.due < end;
 
         is_affected
-            && grace_ms(timer) > 0
+            && timer.grace_period_ms() > 0
             && timer.postponed.is_none_or(|postponed| postponed.times < POSTPONEMENTS_MAX)
             && instance.started_at() < Some(outage.ended_at)
             && !self.set_in_past.contains(&timer.id)
     }
 }
 
-fn grace_ms(timer: &PendingTimer) -> u64 {
-    timer.grace_ms.unwrap_or(GRACE_MS_DEFAULT)
-}
-
 /// A timer can follow the other timers of its instance, each by a millisecond.
-fn may_be_postponed(timer: &PendingTimer, all: &[PendingTimer], outage: Option<Outage>) -> bool {
-    let longest_ms = all.iter().map(grace_ms).fold(GRACE_MS_DEFAULT, u64::max) + TIMERS_MAX as u64;
+fn may_be_postponed(timer: &PendingTimer, outage: Option<Outage>) -> bool {
+    let longest_ms = timer.grace_period_ms() + TIMERS_MAX as u64;
 
-    grace_ms(timer) > 0
+    timer.grace_period_ms() > 0
         && timer.postponed.is_some_and(|postponed| postponed.times <= POSTPONEMENTS_MAX)
         && outage.is_some_and(|outage| timer.due.ms_since(outage.ended_at) <= longest_ms)
 }

@@ -37,7 +37,7 @@ pub struct StreamFacts {
     /// Our durable consumer, if it exists.
     pub consumer: Option<Box<ConsumerFacts>>,
     /// Consumers of other partitions, if they were requested.
-    pub siblings: Siblings,
+    pub siblings: Box<Siblings>,
     /// The messages that erasures removed, if they were requested.
     pub losses: Losses,
 }

@@ -215,7 +215,7 @@ impl Inspection {
             consumer: None,
             has_leader_lease: false,
             leader_since: None,
-            siblings: Siblings::default(),
+            siblings: Box::default(),
             losses: Losses::default(),
         };
         (Self { stream, wanted, facts, reading: InspectionStep::Stream }, Request::StreamInfo(stream))
@@ -250,7 +250,7 @@ impl Inspection {
             (InspectionStep::Siblings(search), reply) => match search.on_reply(reply) {
                 Some(Next::Send(request)) => Next::Send(request),
                 Some(Next::Done(siblings)) => {
-                    self.facts.siblings = siblings;
+                    *self.facts.siblings = siblings;
                     self.read_messages()
                 }
                 None => Next::Done(Outcome::Unknown),

@@ -42,10 +42,10 @@ pub(super) fn collect(program: &Node, out: &mut BTreeMap<Name, Span>, reader: &m
                 reader.error(item.span, "a timer must have either `after` or `at`".into(), None);
             }
             if let Some(node) = after {
-                check_duration("after", after_ms, node, reader);
+                check_duration(&AFTER, node, reader);
             }
             if let Some(node) = grace {
-                check_duration("grace", grace_ms, node, reader);
+                check_duration(&GRACE, node, reader);
             }
             if let Some(node) = at {
                 check_at(node, reader);
@@ -57,9 +57,20 @@ pub(super) fn collect(program: &Node, out: &mut BTreeMap<Name, Span>, reader: &m
     }
 }
 
-/// Checks a field of a timer that has an expression or a duration.
-fn check_duration(field: &str, parse: fn(&str) -> Result<u64, String>, node: &Node, reader: &mut Reader<'_>) {
-    let help = || Some("for example `500ms`, `90s`, `15m` or `2h 30m`".to_owned());
+/// A field of a timer that has an expression or a duration.
+struct DurationField {
+    name: &'static str,
+    parse: fn(&str) -> Result<u64, String>,
+    examples: &'static str,
+}
+
+const AFTER: DurationField =
+    DurationField { name: "after", parse: after_ms, examples: "`500ms`, `90s`, `15m` or `2h 30m`" };
+const GRACE: DurationField = DurationField { name: "grace", parse: grace_ms, examples: "`0s` or `30s`" };
+
+fn check_duration(field: &DurationField, node: &Node, reader: &mut Reader<'_>) {
+    let DurationField { name, parse, examples } = field;
+    let help = || Some(format!("for example {examples}"));
     match &node.value {
         Yaml::Text(text) if text.starts_with('=') => {}
         Yaml::Text(text) => {
@@ -70,10 +81,10 @@ fn check_duration(field: &str, parse: fn(&str) -> Result<u64, String>, node: &No
         Yaml::Int(_) | Yaml::Float(_) => {
             let number = node.to_json();
             let help = format!("write `{number}s` for seconds; the units are `ms`, `s`, `m`, `h` and `d`");
-            reader.error_if_new(node.span, format!("`{field}: {number}` has no unit"), Some(help));
+            reader.error_if_new(node.span, format!("`{name}: {number}` has no unit"), Some(help));
         }
         Yaml::Null | Yaml::Bool(_) | Yaml::List(_) | Yaml::Map(_) => {
-            let message = format!("`{field}` must be a duration, but this is {}", node.kind());
+            let message = format!("`{name}` must be a duration, but this is {}", node.kind());
             reader.error_if_new(node.span, message, help());
         }
     }

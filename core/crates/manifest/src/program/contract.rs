@@ -439,11 +439,8 @@ pub fn after_ms(text: &str) -> Result<u64, String> {
 
 /// Parses the `grace` of a timer. Returns milliseconds.
 pub(crate) fn grace_ms(text: &str) -> Result<u64, String> {
-    let ms = after_ms(text).map_err(|error| format!("`grace`: {error}"))?;
-    if ms > GRACE_MS_MAX {
-        return Err(format!("`grace`: {text:?} is longer than {} minutes", GRACE_MS_MAX / 60_000));
-    }
-    Ok(ms)
+    let invalid = || format!("`grace`: {text:?} is not a duration from `0s` to `{}m`", GRACE_MS_MAX / 60_000);
+    after_ms(text).ok().filter(|ms| *ms <= GRACE_MS_MAX).ok_or_else(invalid)
 }
 
 fn timer_items(sections: &mut Map<String, Value>) -> Result<Vec<TimerItem>, ProgramError> {

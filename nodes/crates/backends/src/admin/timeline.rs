@@ -98,7 +98,7 @@ impl Step {
             Received::Discard => Self::new(at, "operator", "dlq discard".to_owned()),
             Received::Postponed { timer, .. } => Self {
                 detail: Some(format!("timer `{timer}` is postponed")),
-                ..Self::new(at, "outage", "NATS could store no message".to_owned())
+                ..Self::new(at, "outage", "NATS had an election or a restart".to_owned())
             },
         }
     }

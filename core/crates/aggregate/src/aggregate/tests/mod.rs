@@ -24,7 +24,7 @@ use super::{
 use crate::aggregate::keys;
 use crate::aggregate::registry::faults;
 use crate::shop::shop_with;
-use cloudlysis_consumer::consumer::{MessageFingerprint, ObservedMessage, Siblings, StreamFacts};
+use cloudlysis_consumer::consumer::{MessageFingerprint, ObservedMessage, StreamFacts};
 use cloudlysis_consumer::erasure::Erased;
 use cloudlysis_consumer::erasure::losses::Losses;
 use cloudlysis_machine::outcome::{Outcome, Token};
@@ -207,7 +207,7 @@ impl EventLog {
             consumer: None,
             has_leader_lease: false,
             leader_since: None,
-            siblings: Siblings::default(),
+            siblings: Box::default(),
             losses: self.losses.clone(),
         }
     }

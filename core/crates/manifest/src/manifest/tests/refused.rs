@@ -276,6 +276,9 @@ fn a_duration_without_a_unit_is_an_error() {
     for (timer, error) in [
         ("after: 30", "sagas/s.yaml@30: `after: 30` has no unit (write `30s` for seconds"),
         ("after: 1.5", "`after: 1.5` has no unit"),
+        ("after: 1h, grace: 10", "`grace: 10` has no unit"),
+        ("after: 1h, grace: 6m", "`grace`: \"6m\" is not a duration from `0s` to `5m`"),
+        ("after: 1h, grace: -5s", "`grace`: \"-5s\" is not a duration from `0s` to `5m`"),
         ("after: \"30\"", "\"30\" is not a duration"),
         ("after: [1s]", "`after` must be a duration, but this is a list"),
         ("at: 5m", "`at` is not an RFC 3339 time"),

@@ -66,6 +66,16 @@ pub(super) fn a_timer_has_its_own_grace_period_or_none() {
 }
 
 #[test]
+fn a_timer_does_not_inherit_the_grace_period_of_an_earlier_one() {
+    let manifest = PAYMENT.replace("timers: [", "timers: [{ name: remind, after: 7s, grace: 30s }, ");
+    let mut world = placed(&format!("{manifest}  remind.fired: {{}}\n"), &["o-1"]);
+    world.outage(DEADLINE_MS);
+
+    world.live(GRACE_MS_DEFAULT + 1_000);
+    assert_eq!(world.seen("o-1"), json!(["deadline"]));
+}
+
+#[test]
 fn an_instance_that_starts_after_the_outage_gets_no_grace_period() {
     let mut world = placed(PAYMENT, &[]);
     world.outage(5_000);
@@ -155,6 +165,11 @@ fn the_history_of_a_postponed_timer_can_be_replayed_and_downgraded() {
     let comparison =
         compare::compare(&history, &config.sagas[&history.saga], &config.natives).expect("compared");
     assert_eq!((comparison.compared, comparison.differences), (4, Vec::new()));
+
+    let strict = config_with(&PAYMENT.replace("after: 8s", "after: 8s, grace: 0s"));
+    let comparison =
+        compare::compare(&history, &strict.sagas[&history.saga], &strict.natives).expect("compared");
+    assert_eq!(Vec::from_iter(comparison.differences.iter().map(|difference| difference.entry)), [1]);
 
     let mut batch = WriteBatch::default();
     for (key, row) in world.harness.store.table(Table::SagaHistory) {

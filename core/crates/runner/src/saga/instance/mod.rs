@@ -18,6 +18,7 @@ use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::id::{CommandId, Name};
 use cloudlysis_machine::{Result, Table, Wall};
 use cloudlysis_manifest::manifest::SagaDef;
+use cloudlysis_manifest::program::contract::GRACE_MS_DEFAULT;
 use compressed::InlineHistory;
 use extent::{Extent, RequestedWork};
 use ids::Steps;
@@ -244,6 +245,12 @@ pub struct Postponed {
 }
 
 impl PendingTimer {
+    /// How long it waits after an outage.
+    #[must_use]
+    pub fn grace_period_ms(&self) -> u64 {
+        self.grace_ms.unwrap_or(GRACE_MS_DEFAULT)
+    }
+
     /// The time that its saga has set.
     #[must_use]
     pub fn first_due(&self) -> Wall {

@@ -351,8 +351,12 @@ impl Rerun<'_> {
         self.apply(now, Incoming::TimerFired(Box::new(fired)), cx).map(Some)
     }
 
+    /// Repeats a postponement. A timer without a grace period would not have had it.
     fn postpone_timer(&mut self, now: Now, name: &Name, until: Wall, cx: &mut StoreCx<'_>) -> Result<()> {
-        let Some(instance) = self.instance(cx)? else { return Ok(()) };
+        let has_grace = |timer: &PendingTimer| timer.name == *name && timer.grace_period_ms() > 0;
+        let instance = self.instance(cx)?.filter(|instance| instance.timers.iter().any(has_grace));
+        let Some(instance) = instance else { return Ok(()) };
+
         let key = keys::saga(&self.history.tenant_id, &self.history.saga, &self.history.correlation);
         self.sagas.move_timer(now, &key, instance, (name, until), cx)
     }

@@ -91,6 +91,9 @@ pub enum WaitsFor {
         /// The name in the manifest.
         name: Name,
         due: Wall,
+        /// When it was first due, if an outage of the broker has postponed it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        postponed_from: Option<Wall>,
         /// It should have fired, but waits for earlier messages. Only [`explain()`] sets it.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         overdue: bool,
@@ -217,6 +220,7 @@ pub fn waits_for(
     out.extend(timers.map(|timer| WaitsFor::Timer {
         name: timer.name.clone(),
         due: timer.due,
+        postponed_from: timer.postponed.map(|postponed| postponed.from),
         overdue: false,
         blocked_by: None,
     }));

@@ -188,7 +188,7 @@ fn wait_of(
             Wait { step: Some(name.clone()), command_id: Some(command_id.clone()), ..wait }
         }
 
-        WaitsFor::Timer { name, due, blocked_by, overdue: _ } => {
+        WaitsFor::Timer { name, due, blocked_by, overdue: _, postponed_from: _ } => {
             let is_overdue = now.ms_since(*due) > OVERDUE_MS;
             Wait {
                 step: Some(name.clone()),

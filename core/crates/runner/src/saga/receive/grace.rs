@@ -30,9 +30,8 @@ impl Sagas {
         let timer = instance.timers.iter().find(|pending| pending.id == timer.id)?;
 
         // Injected fault: `grace: 0s` is ignored.
-        let own_grace_ms =
-            timer.grace_ms.filter(|_| !self.settings.faults.has(faults::TIMER_IGNORES_OWN_GRACE));
-        let grace_ms = own_grace_ms.unwrap_or(GRACE_MS_DEFAULT);
+        let ignores_own = self.settings.faults.has(faults::TIMER_IGNORES_OWN_GRACE);
+        let grace_ms = if ignores_own { GRACE_MS_DEFAULT } else { timer.grace_period_ms() };
         let may_move =
             grace_ms > 0 && timer.postponed.is_none_or(|postponed| postponed.times < POSTPONEMENTS_MAX);
 
@@ -42,9 +41,12 @@ impl Sagas {
             return None;
         }
 
-        // The timers of an instance keep their order.
-        let is_earlier =
-            |other: &&PendingTimer| other.postponed.is_some() && other.first_due() < timer.first_due();
+        // Timers that get the same time keep their order.
+        let is_earlier = |other: &&PendingTimer| {
+            other.postponed.is_some()
+                && other.grace_period_ms() == timer.grace_period_ms()
+                && other.first_due() < timer.first_due()
+        };
         let behind_earlier = instance.timers.iter().filter(is_earlier).map(|other| other.due.as_ms() + 1);
 
         let due = Wall::from_ms(behind_earlier.fold(outage_end.as_ms() + grace_ms, u64::max));

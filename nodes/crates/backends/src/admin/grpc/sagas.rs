@@ -224,7 +224,7 @@ fn wire_waits_for(what: WaitsFor) -> wire::WaitsFor {
             compensates,
             effect: effect.map(wire_effect_waited),
         }),
-        WaitsFor::Timer { name, due, overdue, blocked_by } => {
+        WaitsFor::Timer { name, due, overdue, blocked_by, postponed_from: _ } => {
             What::Timer(waits_for::Timer { name: name.to_string(), due_ms: due.as_ms(), overdue, blocked_by })
         }
         WaitsFor::Event { aggregate, event } => {
