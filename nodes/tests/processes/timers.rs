@@ -1,6 +1,8 @@
 //! Timers and signals of sagas: a timer survives a restart and fires once. Operators pause, resume, cancel and kill
 //! instances.
 
+use crate::serve_all::WITHOUT_DELAY;
+use crate::world::fleet::STREAM_SIZES;
 use crate::world::{Node, World};
 use cloudlysis_testkit::shop::Command;
 use cloudlysis_testkit::{eventually, note};
@@ -109,7 +111,9 @@ pub(crate) async fn a_timer_survives_a_restart_and_a_signal_is_applied_once(worl
 pub(crate) async fn with_timer_before_outage(world: &World) -> Node {
     let patient = ALARM.replace("after: 2s", "after: 20s, grace: 5m");
     let app = world.application_with(&[("sagas/alarm.yaml", &patient)]);
-    let node = world.dev_of(&app, "data").await;
+    let flags = [&STREAM_SIZES[..], &WITHOUT_DELAY].concat();
+    let mut node = world.serve_of(app.to_str().expect("a path that is text"), "all", "data", &flags).await;
+    node.ready().await;
 
     let shop = node.shop();
     shop.accepted(&Command::add_stock("acme", "tea", 10)).await;
