@@ -20,6 +20,7 @@
 //! | [`views`] | views that are changed, removed and added again |
 //! | [`postgres`] | sinks, which keep tables in PostgreSQL equal to views |
 //! | [`timers`] | timers and signals of sagas; operators pause, cancel and kill instances |
+//! | [`grace_periods`] | timers after an outage of the broker |
 //! | [`restarts`] | restarts of compensated sagas, and replays of old events |
 //! | [`batches`] | one action for many saga instances or effects |
 //! | [`schedules`] | recurring schedules |
@@ -96,6 +97,7 @@ mod erasure_list;
 mod failover;
 mod foreign_data;
 mod gated;
+mod grace_periods;
 mod hashed_views;
 mod ids;
 mod import_export;

@@ -46,7 +46,7 @@ tests_with_broker!(
     crashes::killed_during_redelivery,
     broker_outage::a_node_waits_quietly_for_its_broker_and_continues,
     broker_outage::a_node_answers_probes_before_it_has_a_broker,
-    timers::a_restart_of_the_broker_postpones_a_timer,
+    grace_periods::a_restart_of_the_broker_postpones_a_timer,
     dead_letters::an_unanswered_command_is_a_dead_letter_until_it_is_replayed,
     dead_letters::discarded_dead_letters_are_deleted_and_the_operation_is_recorded,
     dead_letters::a_replay_continues_after_its_process_was_killed,

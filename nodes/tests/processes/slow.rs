@@ -65,5 +65,5 @@ async fn a_replaced_machine_carries_the_next_failure() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: it waits for elections; needs nats-server"]
 async fn an_election_postpones_a_timer() {
-    crate::three_machines::an_election_postpones_a_timer(World::on_cluster().await).await;
+    crate::grace_periods::an_election_postpones_a_timer(World::on_cluster().await).await;
 }

@@ -1,7 +1,6 @@
 //! `serve all` on a cluster that loses a NATS server, or a whole machine.
 
 use crate::serve_all::{each_order_was_charged_once, lines, ship, with_peers};
-use crate::timers::{signal_in_grace_period, with_timer_before_outage};
 use crate::world::cluster::SERVERS;
 use crate::world::{Node, World};
 use cloudlysis_core::wire::stream::PlatformStream;
@@ -64,15 +63,6 @@ pub(crate) async fn a_process_leaves_a_server_that_has_lost_its_cluster(mut worl
         if warnings.contains(&format!("shop-{lost} is away")) { Ok(()) } else { Err(warnings) }
     })
     .await;
-}
-
-pub(crate) async fn an_election_postpones_a_timer(mut world: World) {
-    let broker = world.broker().await;
-    let node = with_timer_before_outage(&world).await;
-    let leader = world.cluster().leader(&broker, PlatformStream::WorkflowEvents).await;
-    world.cluster().kill(leader);
-
-    signal_in_grace_period(&world, &node).await;
 }
 
 /// Follows "Replace a machine" in `docs/operations/failover.md`.
