@@ -42,11 +42,9 @@ impl Plan {
 #[must_use]
 pub fn with_guards_after(before: &StoredApp, next: &App, work: &OpenWork) -> (App, Vec<Finding>) {
     let mut deployment = next.deployment.clone();
-    for (hash, programs) in &before.deployment.unfit {
-        if work.definitions.contains_key(hash) && next.sagas.values().all(|saga| saga.hash != *hash) {
-            deployment.unfit.entry(hash.clone()).or_default().add_all(programs);
-        }
-    }
+    deployment.keep_guards(&before.deployment, |hash| {
+        work.definitions.contains_key(hash) && next.sagas.values().all(|saga| saga.hash != hash)
+    });
 
     let is_changed = before.fingerprint() != next.fingerprint;
     if !is_changed {

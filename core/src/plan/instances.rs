@@ -52,7 +52,11 @@ pub(super) fn check(
 }
 
 /// By hash, the definitions that open work has, and those that it can still get before the switch.
-fn possible_definitions(active: &App, next: &App, work: &OpenWork) -> BTreeMap<String, OpenDefinition> {
+pub(super) fn possible_definitions(
+    active: &App,
+    next: &App,
+    work: &OpenWork,
+) -> BTreeMap<String, OpenDefinition> {
     let mut definitions = work.definitions.clone();
     for saga in active
         .sagas

@@ -21,6 +21,7 @@ mod instances;
 mod moves;
 mod parts;
 mod places;
+mod rebuild;
 mod review;
 pub mod shapes;
 mod shared;
@@ -33,6 +34,7 @@ pub use folders::with_guards_after;
 pub use histories::{History, StoredEvent, why_unreadable};
 pub use instances::unfit_definitions;
 pub use parts::changed_parts;
+pub use rebuild::guards_for_rebuild;
 pub use review::review_definitions;
 
 use crate::InjectedFaults;
@@ -198,7 +200,7 @@ impl Plan {
     /// What was accepted for a definition ends with its instances, and when it becomes current again.
     fn set_guards(&self, deployment: &mut Deployment) {
         deployment.unfit.clone_from(&self.earlier);
-        deployment.unfit.retain(|_, programs| programs.first().is_some());
+        deployment.unfit_since.retain(|hash, _| self.earlier.contains_key(hash));
 
         deployment.accepted_definitions.retain(|hash| self.earlier.contains_key(hash));
         deployment.accepted_fields.retain(|hash, _| self.earlier.contains_key(hash));

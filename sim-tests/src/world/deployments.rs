@@ -20,7 +20,7 @@ use crate::plan::Application;
 use cloudlysis_core::Halt;
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::plan::shapes::Shapes;
-use cloudlysis_core::plan::{History, Plan, Planner, Severity, StoredEvent};
+use cloudlysis_core::plan::{History, Plan, Planner, Severity, StoredEvent, guards_for_rebuild};
 use cloudlysis_core::saga::queries::InstanceFilter;
 use cloudlysis_core::saga::queries::open_work::OpenWork;
 use cloudlysis_core::saga::{Verb, keys};
@@ -167,11 +167,12 @@ impl World {
             node.config.definitions.clone_from(&next.app.aggregates);
         }
         self.nodes.projection.config.definitions.clone_from(&next.app.projections);
+        self.editions.deployed.push(next);
+        let app = self.application_of_runners();
         for id in Vec::from_iter(self.nodes.runner_ids()) {
-            runner::set_application(&mut self.nodes.runner_of_mut(id).config, &next.app);
+            runner::set_application(&mut self.nodes.runner_of_mut(id).config, &app);
         }
 
-        self.editions.deployed.push(next);
         self.oracles.on_switched(self.now_ns, &self.editions, &self.nodes.runner.store.committed());
         for id in self.node_ids() {
             if self.is_up(id) {
@@ -185,6 +186,17 @@ impl World {
             self.begin_claims();
         }
         Ok(())
+    }
+
+    /// The active version. If a store gets lost, it always has the guards of a rebuild, which must not disturb other instances.
+    fn application_of_runners(&self) -> App {
+        let active = self.editions.active();
+        if self.plan.loss.is_none() {
+            return App::clone(active);
+        }
+
+        let versions = Vec::from_iter(self.editions.deployed.iter().map(|deployed| &*deployed.app));
+        active.with_unfit_since(guards_for_rebuild(&versions))
     }
 
     /// Called when nothing else is left to do. An operator kills the instances that a deployment has blocked, or that wait for an

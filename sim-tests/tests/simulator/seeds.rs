@@ -69,6 +69,8 @@ fn worlds_that_have_found_rare_faults_hold() {
         (Scenario::Owners, 616_317),
         // The copy of an earlier claim arrives while the last one is read.
         (Scenario::Operators, 625_009),
+        // A rebuilt instance reads an event whose field was renamed when its definition had no instances.
+        (Scenario::Disaster, 3_006_160),
     ];
     hold(&worlds.map(|(scenario, seed)| Job {
         application: Application::Generated,

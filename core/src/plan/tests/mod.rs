@@ -1,5 +1,6 @@
 //! Tests of plans for one small application. The simulator tests generated pairs.
 
+mod rebuild;
 mod shared_fields;
 mod waiting_work;
 
@@ -125,13 +126,20 @@ fn messages(plan: &Plan, severity: Severity) -> String {
 
 /// Why a runner with this application does not give `job.released` to an instance of the first definition.
 fn why_refused(app: &App) -> Option<String> {
+    why_refused_in(app, None)
+}
+
+/// The same for an event that a rebuild reads, and that was stored under this version.
+fn why_refused_in(app: &App, version: Option<u32>) -> Option<String> {
     let first = app_with(&[]);
     let SagaDef { canonical, types, .. } = hold(&first);
     let mut earlier = SagaDef::of_canonical(canonical, types.as_deref(), &app.natives).expect("readable");
     earlier.continue_beside(&app.sagas);
 
     let (aggregate, event) = ("job".parse().expect("a name"), "released".parse().expect("a name"));
-    earlier.why_unfit(|| ProgramName::Reaction(Trigger::Event { aggregate, event })).map(|unfit| unfit.detail)
+    earlier
+        .why_unfit(version, || ProgramName::Reaction(Trigger::Event { aggregate, event }))
+        .map(|unfit| unfit.detail)
 }
 
 #[test]

@@ -109,6 +109,6 @@ pub use types::{LostField, Misfit, MisfitCause, ProgramName, Scope, Subject, Typ
 pub use unique::{CLAIMS, UNIQUE_MAX, UniqueValue, taken_code};
 pub use variables::Overrides;
 pub use verify::{HmacAlgorithm, HmacScheme, Scheme, SignatureEncoding, Verify};
-pub use version::{Deployment, RenamedField, StoredApp, UnfitPrograms};
+pub use version::{Deployment, RenamedField, StoredApp, UnfitHistory, UnfitPrograms};
 pub use webhook::{MessageKind, WebhookCase, WebhookDef, WebhookDelivery, WebhookMessage};
 pub use worker::WorkerOptions;

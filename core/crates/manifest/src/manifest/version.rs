@@ -25,8 +25,11 @@ pub struct Deployment {
     #[serde(rename = "accepted")]
     pub accepted_definitions: BTreeSet<String>,
     /// By the hash of an earlier definition, what its instances must not do. No plan has counted these instances: they began
-    /// after it, or it expected their migration.
+    /// after it, or it expected their migration. An empty entry records that the plan has reviewed the definition.
     pub unfit: BTreeMap<String, UnfitPrograms>,
+    /// The same for the definitions that a rebuild has brought back. Only a runner adds these, and keeps them in its store.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unfit_since: BTreeMap<String, UnfitHistory>,
     /// By aggregate type, the names of the new unique values, which the stored aggregates must claim first.
     pub unclaimed: BTreeMap<Name, BTreeSet<Name>>,
     /// By the hash of the definition of a saga, the version that has brought it.
@@ -37,6 +40,28 @@ pub struct Deployment {
     /// Only earlier releases add these. Their calls had no pins, so those that have not begun are parked.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub renamed_fields: BTreeSet<RenamedField>,
+}
+
+impl Deployment {
+    /// Adds the guards of an earlier deployment for the definitions that still need them.
+    pub fn keep_guards(&mut self, before: &Self, is_needed: impl Fn(&str) -> bool) {
+        for (hash, programs) in before.unfit.iter().filter(|(hash, _)| is_needed(hash)) {
+            self.unfit.entry(hash.clone()).or_default().add_all(programs);
+        }
+        for (hash, history) in before.unfit_since.iter().filter(|(hash, _)| is_needed(hash)) {
+            self.unfit_since.entry(hash.clone()).or_insert_with(|| history.clone());
+        }
+    }
+
+    /// The unfit programs of a definition, for a message of this version. `None` stands for a new message.
+    pub(super) fn unfit_programs(
+        &self,
+        hash: &str,
+        version: Option<u32>,
+    ) -> impl Iterator<Item = &UnfitPrograms> {
+        let of_rebuild = self.unfit_since.get(hash).and_then(|history| history.at(version));
+        self.unfit.get(hash).into_iter().chain(of_rebuild).filter(|programs| programs.first().is_some())
+    }
 }
 
 /// A field of the payload that an effect has replaced by an optional one.
@@ -80,6 +105,44 @@ impl UnfitPrograms {
     #[must_use]
     pub fn first(&self) -> Option<&str> {
         self.0.values().next().map(String::as_str)
+    }
+}
+
+/// The unfit programs of one definition, each set with the version from which it applies. The versions ascend.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct UnfitHistory(Vec<(u32, UnfitPrograms)>);
+
+impl UnfitHistory {
+    /// Adds programs to those that were unfit before this version.
+    pub fn add(&mut self, version: u32, programs: &UnfitPrograms) {
+        let mut all = programs.clone();
+        all.add_all(&self.latest());
+        self.set(version, all);
+    }
+
+    /// Records that the definition is current again in this version.
+    pub fn clear_from(&mut self, version: u32) {
+        self.set(version, UnfitPrograms::default());
+    }
+
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn set(&mut self, version: u32, programs: UnfitPrograms) {
+        if programs != self.latest() {
+            self.0.push((version, programs));
+        }
+    }
+
+    fn latest(&self) -> UnfitPrograms {
+        self.at(None).cloned().unwrap_or_default()
+    }
+
+    fn at(&self, version: Option<u32>) -> Option<&UnfitPrograms> {
+        let found = self.0.iter().rfind(|(since, _)| version.is_none_or(|version| *since <= version));
+        found.map(|(_, programs)| programs)
     }
 }
 
@@ -138,6 +201,14 @@ impl App {
         views
             .filter(|view| self.roles.values().any(|role| role.hides_beyond(&view.name, &view.nested_row)))
             .map(|view| &view.name)
+    }
+
+    /// The same with the guards of a rebuild.
+    #[must_use]
+    pub fn with_unfit_since(&self, guards: BTreeMap<String, UnfitHistory>) -> Self {
+        let mut deployment = self.deployment.clone();
+        deployment.unfit_since.extend(guards);
+        self.clone().deployed(deployment)
     }
 
     /// The same as a deployed version.

@@ -88,7 +88,7 @@ pub(crate) fn is_start(definition: &SagaDef, stored: &Trigger) -> bool {
 
 /// Refuses a program of an earlier definition that a deployment has made wrong.
 pub(crate) fn check_fit(definition: &SagaDef, program: impl FnOnce() -> ProgramName) -> Result<(), Cause> {
-    refuse(definition.why_unfit(program))
+    refuse(definition.why_unfit(None, program))
 }
 
 pub(crate) fn refuse(unfit: Option<Unfit>) -> Result<(), Cause> {

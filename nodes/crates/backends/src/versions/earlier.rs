@@ -4,12 +4,14 @@
 //! rebuilt with the current one, and its parked calls need `--may-repeat`.
 
 use super::Versions;
+use cloudlysis_core::manifest::{App, UnfitHistory};
+use cloudlysis_core::plan::guards_for_rebuild;
 use cloudlysis_core::saga::SagaDefs;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::versions::Bucket;
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
-use std::sync::{Mutex, PoisonError, mpsc};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 
@@ -21,8 +23,17 @@ pub struct EarlierSagas {
     versions: Versions,
     bucket: Bucket,
     runtime: Handle,
-    /// `None` for a version that the bucket lacks, or that this release cannot compile.
-    known: Mutex<BTreeMap<u32, Option<SagaDefs>>>,
+    /// The last complete result, with the number of the version for which it was made.
+    known: Mutex<Option<(u32, Earlier)>>,
+}
+
+/// What a rebuild needs of the versions before the current one.
+#[derive(Clone, Default)]
+pub struct Earlier {
+    /// By version.
+    pub sagas: BTreeMap<u32, SagaDefs>,
+    /// By the hash of a definition.
+    pub unfit_since: BTreeMap<String, UnfitHistory>,
 }
 
 impl EarlierSagas {
@@ -31,47 +42,59 @@ impl EarlierSagas {
         Self { versions, bucket: Bucket(broker), runtime: Handle::current(), known: Mutex::default() }
     }
 
-    /// The sagas of the versions before this one. It blocks while it reads them, so only the thread of a partition may call it.
-    pub fn before(&self, current: u32) -> BTreeMap<u32, SagaDefs> {
-        let deadline = Instant::now() + READ_WITHIN;
+    /// Reads and reviews the versions before this one. It blocks meanwhile, so only the thread of a partition may call it.
+    pub fn before(&self, current: &App) -> Earlier {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut found = BTreeMap::new();
-
-        for number in (1..current).rev().take(VERSIONS_MAX) {
-            if let Entry::Vacant(entry) = known.entry(number) {
-                let Some(sagas) = self.read(number, deadline) else {
-                    tracing::warn!(
-                        "cannot read version {number} of the application, so its instances are rebuilt with version {current}"
-                    );
-                    break;
-                };
-                entry.insert(sagas);
-            }
-            found.extend(known[&number].clone().map(|sagas| (number, sagas)));
+        if let Some((_, earlier)) = known.as_ref().filter(|(version, _)| *version == current.version()) {
+            return earlier.clone();
         }
-        found
+
+        let (newest_first, is_complete) = self.read_before(current.version());
+        let ascending = Vec::from_iter(newest_first.iter().rev().chain([current]));
+        let unfit_since = guards_for_rebuild(&ascending);
+        let sagas = newest_first.into_iter().map(|app| (app.version(), app.sagas)).collect();
+
+        let earlier = Earlier { sagas, unfit_since };
+        *known = is_complete.then(|| (current.version(), earlier.clone()));
+        earlier
     }
 
-    /// `None` if NATS does not respond in time.
-    #[expect(clippy::option_option, reason = "the inner one is an entry of `known`")]
-    fn read(&self, number: u32, deadline: Instant) -> Option<Option<SagaDefs>> {
+    /// The earlier versions, the newest first, and whether there was time for all.
+    fn read_before(&self, current: u32) -> (Vec<App>, bool) {
+        let deadline = Instant::now() + READ_WITHIN;
+
+        let mut found = Vec::new();
+        for number in (1..current).rev().take(VERSIONS_MAX) {
+            let Ok(app) = self.read(number, deadline) else {
+                tracing::warn!(
+                    "cannot read version {number} of the application, so its instances are rebuilt with version {current}"
+                );
+                return (found, false);
+            };
+            found.extend(app);
+        }
+        (found, true)
+    }
+
+    /// `None` for a version that the bucket lacks, or that this release cannot compile.
+    fn read(&self, number: u32, deadline: Instant) -> Result<Option<App>, RecvTimeoutError> {
         let (sender, receiver) = mpsc::channel();
         let versions = self.versions.clone();
         let bucket = Bucket(self.bucket.0.clone());
         let task = self
             .runtime
-            .spawn(async move { sender.send(read_sagas(&versions, &bucket, number).await).is_ok() });
+            .spawn(async move { sender.send(read_app(&versions, &bucket, number).await).is_ok() });
 
-        let sagas = receiver.recv_timeout(deadline.saturating_duration_since(Instant::now())).ok();
+        let app = receiver.recv_timeout(deadline.saturating_duration_since(Instant::now()));
         task.abort();
-        sagas
+        app
     }
 }
 
-async fn read_sagas(versions: &Versions, bucket: &Bucket, number: u32) -> Option<SagaDefs> {
+async fn read_app(versions: &Versions, bucket: &Bucket, number: u32) -> Option<App> {
     loop {
         match bucket.version(number).await {
-            Ok(version) => return versions.compile(version?.app).await.ok().map(|app| app.sagas),
+            Ok(version) => return versions.compile(version?.app).await.ok(),
             Err(error) => tracing::debug!("cannot read version {number} yet: {error}"),
         }
         tokio::time::sleep(RETRY_AFTER).await;

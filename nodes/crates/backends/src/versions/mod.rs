@@ -18,7 +18,7 @@ mod folder;
 mod gate;
 pub mod stored_events;
 
-pub use earlier::EarlierSagas;
+pub use earlier::{Earlier, EarlierSagas};
 pub use fault::Fault;
 pub use folder::{FolderState, older_than};
 pub use gate::{Gate, VERSION_HEADER, admit};

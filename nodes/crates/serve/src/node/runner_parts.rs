@@ -14,7 +14,7 @@ use cloudlysis_backends::admin::schedules::Schedules;
 use cloudlysis_backends::admin::signal_service::{Quota, Signals};
 use cloudlysis_backends::jobs::{JobClient, Jobs};
 use cloudlysis_backends::runner::{Application, RunnerAdapter, gauges};
-use cloudlysis_backends::versions::{EarlierSagas, Gate};
+use cloudlysis_backends::versions::{Earlier, EarlierSagas, Gate};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::fairness;
 use cloudlysis_core::faults::InjectedFaults;
@@ -203,6 +203,14 @@ pub(super) fn config(
 
     move || {
         let app = Arc::clone(&application.borrow().app);
+        let is_rebuilding =
+            || snapshots.read_last_checkpoint(runner::needs_versions).is_ok_and(|needs| needs == Ok(true));
+        let needs_earlier =
+            runs_sagas(mode) && app.version() > 1 && (settings.is_on(Key::Adopt) || is_rebuilding());
+        let Earlier { sagas: mut saga_versions, unfit_since } =
+            if needs_earlier { earlier.before(&app) } else { Earlier::default() };
+
+        let app = if unfit_since.is_empty() { app } else { Arc::new(app.with_unfit_since(unfit_since)) };
         let app = with_guards(&app, &snapshots).map_or(app, Arc::new);
         let sagas = definitions_if(runs_sagas(mode), &app.sagas);
         let mut effects = definitions_if(runs_effects(mode), &app.effects);
@@ -217,12 +225,6 @@ pub(super) fn config(
             effects.extend(app.jobs().map(|job| (job.name.clone(), Arc::new(job.clone()))));
         }
 
-        let is_rebuilding =
-            || snapshots.read_last_checkpoint(runner::needs_versions).is_ok_and(|needs| needs == Ok(true));
-        let mut saga_versions = BTreeMap::new();
-        if runs_sagas(mode) && app.version() > 1 && (settings.is_on(Key::Adopt) || is_rebuilding()) {
-            saga_versions = earlier.before(app.version());
-        }
         saga_versions.extend((app.version() > 0).then(|| (app.version(), sagas.clone())));
 
         Config {

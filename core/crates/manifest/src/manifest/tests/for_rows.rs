@@ -114,5 +114,5 @@ fn a_later_version_must_keep_the_view_its_fields_and_the_command() {
 
     let mut earlier = stored();
     earlier.continue_beside(&load("day", "week").expect("it is valid").sagas);
-    assert!(earlier.why_unfit(|| ProgramName::ForRows("for_rows".parse().expect("a name"))).is_some());
+    assert!(earlier.why_unfit(None, || ProgramName::ForRows("for_rows".parse().expect("a name"))).is_some());
 }

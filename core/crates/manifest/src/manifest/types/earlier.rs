@@ -264,10 +264,11 @@ impl SagaDef {
     }
 
     /// Why a program must not run. It would take a removed field for absent, or do what the plan of a deployment has found.
+    /// `version` is that of its message, if a rebuild repeats the past.
     #[must_use]
-    pub fn why_unfit(&self, program: impl FnOnce() -> ProgramName) -> Option<Unfit> {
-        let of_plan = self.today.deployment.unfit.get(&self.hash);
-        if self.lost_fields.is_empty() && of_plan.is_none() {
+    pub fn why_unfit(&self, version: Option<u32>, program: impl FnOnce() -> ProgramName) -> Option<Unfit> {
+        let mut of_plans = self.today.deployment.unfit_programs(&self.hash, version).peekable();
+        if self.lost_fields.is_empty() && of_plans.peek().is_none() {
             return None;
         }
 
@@ -276,7 +277,7 @@ impl SagaDef {
             Some(path) => ("field_removed", lacks(path), "restore the field, or migrate the instance"),
             None => (
                 "program_unfit",
-                of_plan?.why(&program)?.to_owned(),
+                of_plans.find_map(|programs| programs.why(&program))?.to_owned(),
                 "migrate the instance, or finish its work by hand",
             ),
         };

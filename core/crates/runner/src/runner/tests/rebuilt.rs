@@ -64,14 +64,18 @@ compensation:
   hold: { work: [{ name: free, command: { aggregate: order, id: o-1, name: cancel } }] }
 ";
 
-pub(super) fn config_with(programs: &str) -> Config {
+pub(super) fn manifest_with(programs: &str) -> String {
     let reads_payments = programs.contains("order_confirmed");
     let start = if reads_payments {
         START.to_owned()
     } else {
         START.replace(", order.order_confirmed: event.aggregate_id", "")
     };
-    let mut sagas = shop_with(&[("sagas/timed.yaml", &[&start, programs].concat())]).sagas;
+    start + programs
+}
+
+pub(super) fn config_with(programs: &str) -> Config {
+    let mut sagas = shop_with(&[("sagas/timed.yaml", &manifest_with(programs))]).sagas;
     sagas.retain(|name, _| name.as_str() == "timed");
     Config { sagas, mode: Mode::Combined(Dispatch::Commit), ..config() }
 }

@@ -167,7 +167,13 @@ impl Past {
         instance.reaction_time(now, at.into_iter().chain(happened.stored_at).min())
     }
 
-    /// The same for a timer that was due at `due`.
+    /// The version of the last event of a rebuilt instance, if it reacts at a time before the loss of the store.
+    pub(crate) fn version_at(&self, time: Now, instance: &Instance) -> Option<u32> {
+        let is_past = self.before.is_some_and(|before| time.wall <= before.at);
+        instance.rebuild.filter(|_| is_past)?.app_version
+    }
+
+    /// When an instance reacts to a timer that was due at `due`.
     pub(crate) fn time_of_timer(&self, now: Now, due: Option<Wall>, instance: &mut Instance) -> Now {
         if let Some((before, due)) = self.before.zip(due)
             && !instance.may_have_fired(due, before)
@@ -177,7 +183,7 @@ impl Past {
         instance.reaction_time(now, due)
     }
 
-    /// The same for the end of a work item.
+    /// When an instance reacts to the end of a work item.
     pub(crate) fn time_of_outcome(&self, now: Now, ended: &WorkEnded, instance: &mut Instance) -> Now {
         let started_at = instance.started_at();
         let (Some(before), Some(rebuild)) = (self.before, &mut instance.rebuild) else { return now };

@@ -202,7 +202,8 @@ impl Sagas {
     ) -> Result<(Transition<'t>, Requests), NotApplied> {
         let time = self.past.time_of_event(now, happened, instance);
         let transition =
-            Transition::new(happened.subject(), key, definition, &happened.cause, time, self.settings);
+            Transition::new(happened.subject(), key, definition, &happened.cause, time, self.settings)
+                .in_version(happened.app_version.or_else(|| self.past.version_at(time, instance)));
 
         instance.reacted_to = instance.reacted_to.max(happened.stream_seq);
         let requests = transition.react(instance, &reading.trigger, &reading.event, cx)?;
@@ -258,7 +259,8 @@ impl Sagas {
         let definition = self.definitions.of(saga, &instance, cx)?;
         let time = self.past.time_of_outcome(now, ended, &mut instance);
         let transition =
-            Transition::new((tenant, saga, correlation), key, &definition, cause, time, self.settings);
+            Transition::new((tenant, saga, correlation), key, &definition, cause, time, self.settings)
+                .in_version(self.past.version_at(time, &instance));
 
         // Injected fault: the instance does not record where a result is from.
         if let Some(passed) =
@@ -308,7 +310,8 @@ impl Sagas {
         let definition = self.definitions.of(saga, &instance, cx)?;
         let time = self.past.time_of_timer(now, due, &mut instance);
         let transition =
-            Transition::new((tenant, saga, correlation), key, &definition, cause, time, self.settings);
+            Transition::new((tenant, saga, correlation), key, &definition, cause, time, self.settings)
+                .in_version(self.past.version_at(time, &instance));
         if *dropped {
             transition.record(&mut instance, Received::Discard, cx);
             return Ok(self.write(now, &transition, prior, instance, Requests::default(), cx)?);

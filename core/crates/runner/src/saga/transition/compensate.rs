@@ -26,7 +26,6 @@
 
 use super::requests::{Requests, TimerChange, WorkRequest};
 use super::{Applied, Transition};
-use crate::saga::correlate::check_fit;
 use crate::saga::instance::moved_work;
 use crate::saga::registry::{faults, marks};
 use crate::saga::{ByOperator, CompensationStep, Instance, Status, Undoes, Work};
@@ -152,7 +151,7 @@ impl Transition<'_> {
     ) -> Result<Vec<WorkItem>, Cause> {
         let Work { name, item, .. } = compensated;
         let Some(program) = self.definition.compensation.get(name) else { return Ok(Vec::new()) };
-        check_fit(self.definition, || ProgramName::Compensation(name.clone()))?;
+        self.check_fit(|| ProgramName::Compensation(name.clone()))?;
 
         // The program reads the `item` of the work item that it compensates.
         let mut event = event.clone();

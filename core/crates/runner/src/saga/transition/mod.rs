@@ -87,6 +87,8 @@ pub(crate) struct Transition<'s> {
     pub(crate) undoes: Option<&'s CommandId>,
     /// The time of the reaction. For a rebuilt instance, it can be in the past.
     pub(crate) now: Now,
+    /// The version of the application at that time, if a rebuild repeats the past.
+    pub(crate) app_version: Option<u32>,
     pub(crate) settings: Settings,
 }
 
@@ -99,7 +101,22 @@ impl<'s> Transition<'s> {
         now: Now,
         settings: Settings,
     ) -> Self {
-        Self { tenant, saga, correlation, key, definition, cause, undoes: None, now, settings }
+        Self {
+            tenant,
+            saga,
+            correlation,
+            key,
+            definition,
+            cause,
+            undoes: None,
+            now,
+            app_version: None,
+            settings,
+        }
+    }
+
+    pub(crate) const fn in_version(self, app_version: Option<u32>) -> Self {
+        Self { app_version, ..self }
     }
 
     pub(crate) const fn subject(&self) -> InstanceKey<'s> {

@@ -6,7 +6,7 @@
 use super::child::ToChild;
 use super::requests::{Requests, WorkRequest};
 use super::{NotApplied, Transition};
-use crate::saga::correlate::{check_fit, refuse};
+use crate::saga::correlate::refuse;
 use crate::saga::history::RequestedWork;
 use crate::saga::instance::ids::Step;
 use crate::saga::registry::{faults, marks};
@@ -52,6 +52,14 @@ struct Started {
 }
 
 impl Transition<'_> {
+    /// Refuses a program that a deployment up to the version of the message has made wrong.
+    pub(super) fn check_fit(&self, program: impl FnOnce() -> ProgramName) -> Result<(), Cause> {
+        // Injected fault: a rebuilt instance is checked as if no deployment had followed its start.
+        let is_unchecked = self.settings.faults.has(faults::REBUILD_IGNORES_DEPLOYMENTS);
+        let version = if is_unchecked { Some(0) } else { self.app_version };
+        refuse(self.definition.why_unfit(version, program))
+    }
+
     /// Runs the program for a trigger, if there is one, and stores the new state in the instance.
     pub(crate) fn run(
         &self,
@@ -61,7 +69,7 @@ impl Transition<'_> {
     ) -> Result<Option<Reaction>, Cause> {
         let Some(program) = self.definition.on_event.get(trigger) else { return Ok(None) };
         if !self.settings.faults.has(faults::UNFIT_PROGRAM_RUNS) {
-            check_fit(self.definition, || ProgramName::Reaction(trigger.clone()))?;
+            self.check_fit(|| ProgramName::Reaction(trigger.clone()))?;
         }
         refuse(self.definition.why_result_is_outdated(trigger, &event["payload"]))?;
 
