@@ -33,7 +33,6 @@ mod values;
 pub use folders::with_guards_after;
 pub use histories::{History, StoredEvent, why_unreadable};
 pub use instances::unfit_definitions;
-pub use parts::changed_parts;
 pub use rebuild::guards_for_rebuild;
 pub use review::review_definitions;
 
@@ -48,9 +47,6 @@ use review::Reviewer;
 use serde::{Deserialize, Serialize};
 use shapes::Shapes;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// A version remembers where this number of definitions came from, besides those in use.
-const DEFINITIONS_MAX: usize = 256;
 
 /// In the order in which a plan shows them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
@@ -142,7 +138,7 @@ impl Finding {
 pub struct Plan {
     /// The active version; 0 if the nodes run a folder.
     pub from_version: u32,
-    /// See [`changed_parts`].
+    /// See [`App::changed_parts`].
     pub changes: Vec<String>,
     pub findings: Vec<Finding>,
     /// The aggregate types that get a unique value.
@@ -183,17 +179,7 @@ impl Plan {
             !names.is_empty()
         });
 
-        let definitions = &mut deployment.definitions;
-        for saga in next.sagas.values() {
-            definitions.entry(saga.hash.clone()).or_insert(version);
-        }
-        let mut versions = Vec::from_iter(definitions.values().copied());
-        versions.sort_unstable();
-        let oldest = versions.iter().rev().take(DEFINITIONS_MAX).min().copied().unwrap_or_default();
-        let is_used = |hash: &String| {
-            self.earlier.contains_key(hash) || next.sagas.values().any(|saga| saga.hash == *hash)
-        };
-        definitions.retain(|hash, since| *since >= oldest || is_used(hash));
+        deployment.record_definitions(next, |hash| self.earlier.contains_key(hash));
         deployment
     }
 
@@ -289,7 +275,7 @@ impl<'a> Planner<'a> {
         findings.retain(|finding| seen.insert(finding.id.clone()));
         Plan {
             from_version: active.version(),
-            changes: changed_parts(active, next),
+            changes: active.changed_parts(next),
             findings,
             unclaimed,
             earlier,

@@ -39,26 +39,6 @@ pub(super) fn check(active: &App, next: &App, work: &OpenWork, unclaimed: &BTree
     findings
 }
 
-/// The files and variables that differ, such as `sagas/checkout.yaml changed`.
-#[must_use]
-pub fn changed_parts(active: &App, next: &App) -> Vec<String> {
-    let [before, after] = [active, next].map(|app| app.sources.texts());
-    let paths: BTreeSet<&String> = before.keys().chain(after.keys()).collect_tree();
-
-    let describe = |path: &String| match (before.get(path), after.get(path)) {
-        (None, _) => Some(format!("{path} added")),
-        (_, None) => Some(format!("{path} removed")),
-        (Some(before), Some(after)) => (!before.lines().eq(after.lines())).then(|| format!("{path} changed")),
-    };
-    let names: BTreeSet<&String> = active.variables.keys().chain(next.variables.keys()).collect_tree();
-    let variables = names.into_iter().filter(|name| active.variables.get(*name) != next.variables.get(*name));
-    paths
-        .into_iter()
-        .filter_map(describe)
-        .chain(variables.map(|name| format!("variable {name} changed")))
-        .collect()
-}
-
 /// The names of the unique values that an existing aggregate type gets, or that its stored events may give in another way.
 pub(super) fn new_unique_values<'a>(
     active: &'a App,

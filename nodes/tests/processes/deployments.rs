@@ -1,6 +1,7 @@
 //! `plan`, `deploy` and `rollback` with real processes.
 
 mod folders;
+mod rebuild;
 
 pub(crate) use folders::one_of_three_machines_takes_no_folder_back;
 

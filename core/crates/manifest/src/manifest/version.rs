@@ -7,11 +7,15 @@
 
 use super::{App, Diagnostic, Overrides, ProgramName, SagaDef, SourceFile};
 use crate::program::Natives;
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::calendar::Zones;
 use cloudlysis_machine::wire::id::Name;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// A version remembers where this number of definitions came from, besides those in use.
+const DEFINITIONS_MAX: usize = 256;
 
 /// What an application has because it was deployed. One from a folder has the default.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -43,6 +47,21 @@ pub struct Deployment {
 }
 
 impl Deployment {
+    /// Records the definitions that this version brings, and forgets the oldest ones that can have no instances.
+    pub fn record_definitions(&mut self, app: &App, can_have_instances: impl Fn(&str) -> bool) {
+        for saga in app.sagas.values() {
+            self.definitions.entry(saga.hash.clone()).or_insert(self.version);
+        }
+
+        let mut versions = Vec::from_iter(self.definitions.values().copied());
+        versions.sort_unstable();
+        let oldest = versions.iter().rev().take(DEFINITIONS_MAX).min().copied().unwrap_or_default();
+
+        let is_current = |hash: &str| app.sagas.values().any(|saga| saga.hash == hash);
+        self.definitions
+            .retain(|hash, since| *since >= oldest || can_have_instances(hash) || is_current(hash));
+    }
+
     /// Adds the guards of an earlier deployment for the definitions that still need them.
     pub fn keep_guards(&mut self, before: &Self, is_needed: impl Fn(&str) -> bool) {
         for (hash, programs) in before.unfit.iter().filter(|(hash, _)| is_needed(hash)) {
@@ -193,6 +212,25 @@ impl App {
     pub fn stored(&self) -> StoredApp {
         let files = self.sources.texts().clone();
         StoredApp { files, variables: self.variables.clone(), deployment: self.deployment.clone() }
+    }
+
+    /// The files and variables that differ in `next`, such as `sagas/checkout.yaml changed`.
+    #[must_use]
+    pub fn changed_parts(&self, next: &Self) -> Vec<String> {
+        let [before, after] = [self, next].map(|app| app.sources.texts());
+        let paths: BTreeSet<&String> = before.keys().chain(after.keys()).collect_tree();
+        let files = paths.into_iter().filter_map(|path| match (before.get(path), after.get(path)) {
+            (None, _) => Some(format!("{path} added")),
+            (_, None) => Some(format!("{path} removed")),
+            (Some(before), Some(after)) => {
+                (!before.lines().eq(after.lines())).then(|| format!("{path} changed"))
+            }
+        });
+
+        let names: BTreeSet<&String> = self.variables.keys().chain(next.variables.keys()).collect_tree();
+        let variables =
+            names.into_iter().filter(|name| self.variables.get(*name) != next.variables.get(*name));
+        files.chain(variables.map(|name| format!("variable {name} changed"))).collect()
     }
 
     /// The views in which a role of this version hides a field that `next` removes.

@@ -6,10 +6,10 @@
 use super::Versions;
 use cloudlysis_core::manifest::{App, UnfitHistory};
 use cloudlysis_core::plan::guards_for_rebuild;
-use cloudlysis_core::saga::SagaDefs;
+use cloudlysis_core::saga::{DEFINITIONS_MAX, SagaDefs};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::versions::Bucket;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -50,8 +50,7 @@ impl EarlierSagas {
         }
 
         let (newest_first, is_complete) = self.read_before(current.version());
-        let ascending = Vec::from_iter(newest_first.iter().rev().chain([current]));
-        let unfit_since = guards_for_rebuild(&ascending);
+        let unfit_since = guards_for_rebuild(&versions_to_review(&newest_first, current));
         let sagas = newest_first.into_iter().map(|app| (app.version(), app.sagas)).collect();
 
         let earlier = Earlier { sagas, unfit_since };
@@ -89,6 +88,19 @@ impl EarlierSagas {
         task.abort();
         app
     }
+}
+
+/// In ascending order, the newest versions whose definitions a runner has room for. The review of more would only take time.
+fn versions_to_review<'a>(newest_first: &'a [App], current: &'a App) -> Vec<&'a App> {
+    let mut hashes = BTreeSet::new();
+    let has_room = |app: &&'a App| {
+        hashes.extend(app.sagas.values().map(|saga| &saga.hash));
+        hashes.len() <= DEFINITIONS_MAX + current.sagas.len()
+    };
+
+    let mut versions = Vec::from_iter([current].into_iter().chain(newest_first).take_while(has_room));
+    versions.reverse();
+    versions
 }
 
 async fn read_app(versions: &Versions, bucket: &Bucket, number: u32) -> Option<App> {
