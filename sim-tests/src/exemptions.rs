@@ -14,7 +14,6 @@ pub type Expected = (Kind, Scenario, u64);
 pub const EXPECTED: &[Expected] = &[
     (Kind::RestoredCallsAgain, Scenario::Disaster, 483),
     (Kind::ResultChanges, Scenario::Cluster, 13_748),
-    (Kind::CopiedEvent, Scenario::Operators, 839),
     (Kind::ViewKeepsErased, Scenario::Everything, 1),
     (Kind::ErasedInLane, Scenario::Cluster, 10_568),
     (Kind::OrphanedConsumer, Scenario::Everything, 2_251),

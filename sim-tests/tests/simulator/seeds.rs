@@ -71,6 +71,8 @@ fn worlds_that_have_found_rare_faults_hold() {
         (Scenario::Operators, 625_009),
         // A rebuilt instance reads an event whose field was renamed when its definition had no instances.
         (Scenario::Disaster, 3_006_160),
+        // A start event is published again after its saga has got another name.
+        (Scenario::Operators, 4_004_569),
     ];
     hold(&worlds.map(|(scenario, seed)| Job {
         application: Application::Generated,

@@ -5,6 +5,7 @@ use crate::serve_all::path;
 use crate::world::{Node, World};
 use std::path::Path;
 
+const ANY_PORT: &str = "--set=built_in.listen=127.0.0.1:0";
 const TO_EUROS: &str =
     "released: { upcast: [{ when: event.payload.net > 99, payload: { net: = event.payload.net / 100 } }] }";
 
@@ -26,9 +27,8 @@ async fn stop(mut node: Node) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rebuilt_instance_does_not_take_euros_for_cents() {
-    let world = World::on_our_server().await;
-    let broker = world.broker_url();
-    let node = without_folder(&world, "escrow", "data", &["--broker", &broker]).await;
+    let world = World::without_broker();
+    let node = without_folder(&world, "escrow", "data", &[ANY_PORT]).await;
 
     // `j-1` finishes with the first version, and `j-2` stays open.
     deploy(&world, &node, JOB, HOLD).await;
@@ -52,13 +52,13 @@ async fn a_rebuilt_instance_does_not_take_euros_for_cents() {
 
     stop(node).await;
     std::fs::remove_dir_all(world.data("data").join("runner")).expect("the store of the runner");
-    let node = without_folder(&world, "escrow", "data", &["--broker", &broker, "--adopt"]).await;
+    let node = without_folder(&world, "escrow", "data", &[ANY_PORT, "--adopt"]).await;
     shows(&world, &node, &["saga", "show", "hold", "j-1", "--json"], r#""paid": 900"#).await;
     shows(&world, &node, &["saga", "ls", "--cause", "recovery"], "j-2").await;
     run(&world, &node, &["saga", "resume", "hold", "j-2"]).await;
 
     stop(node).await;
-    let node = without_folder(&world, "escrow", "data", &["--broker", &broker]).await;
+    let node = without_folder(&world, "escrow", "data", &[ANY_PORT]).await;
     run(&world, &node, &["command", "job", "j-2", "release"]).await;
     shows(&world, &node, &["dlq", "ls"], "program_unfit").await;
 

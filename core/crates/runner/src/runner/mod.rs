@@ -93,7 +93,7 @@ use operate::{Operation, Responded};
 use registry::faults;
 use retention::Retention;
 use route::occurrence;
-use route::versions::Lookup;
+use route::versions::{Compared, Lookup};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use streams::Streams;
@@ -322,6 +322,7 @@ pub struct Runner {
     compression: compression::Shortcut,
     recovery: Recovery,
     lookup: Option<Lookup>,
+    compared: Option<Compared>,
     /// How many more messages may leave their inboxes in this turn.
     inbox_steps: u32,
     erasures: Erasures,
@@ -410,6 +411,7 @@ impl Machine for Runner {
             compression: compression::Shortcut::default(),
             recovery: Recovery::recover(txn)?,
             lookup: None,
+            compared: None,
             inbox_steps: config.inbox_steps_max,
             delays_of_batch: None,
             erasures: Erasures::recover(txn)?,

@@ -18,6 +18,7 @@ cloudlysis_machine::register! {
         RUNNER_ERASURE_SKIPS_OUTBOX = "RunnerErasureSkipsOutbox", "an erasure counts as clean while the outbox repeats a message or awaits a read";
         RUNNER_ERASURE_KEEPS_DEAD_LETTERS = "RunnerErasureKeepsDeadLetters", "the events of an erased aggregate stay as dead letters";
         RUNNER_FORGETS_ERASURE = "RunnerForgetsErasure", "sagas get the events that another producer publishes for an erased aggregate";
+        RUNNER_TAKES_COPY = "RunnerTakesCopy", "sagas get a message of our own nodes that was published again";
         RUNNER_FORGETS_VERSIONS = "RunnerForgetsVersions", "sagas get a message of another producer whose version is taken";
         RESTORE_TRUSTS_BACKUP = "RestoreTrustsBackup", "a restored runner continues as if it had done nothing since the backup";
         RETENTION_TOO_SOON = "RetentionTooSoon", "finished instances and effects are removed after half of their retention";

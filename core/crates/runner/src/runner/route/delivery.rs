@@ -75,6 +75,11 @@ impl Runner {
             Admission::Apply(admitted) => PendingAck { source, admitted },
         };
 
+        if source == Source::Events && self.is_copy(delivery) {
+            cx.then(Input::DeliveryApplied(pending_ack));
+            return Ok(());
+        }
+
         let message = NewDeadLetter {
             stream: source.stream().name(),
             stream_seq: delivery.stream_seq,

@@ -4,17 +4,22 @@
 //! A saga can be newer than an aggregate. Then the first message of another producer finds no row, and waits while the earlier
 //! messages of its subject are read.
 //!
+//! A tool can publish a message of our own nodes again. Its version is then taken, but that is also so after a stream has lost its
+//! end. So it waits for one read, and is dropped only if the stream still has the message of the row.
+//!
 //! Durable: one row for each aggregate, in `saga_forgotten`. It stays as long as its events do.
 //!
 //! - INV-SAGA-26: no saga gets a message whose version an earlier message of its aggregate has.
 
+use crate::runner::registry::faults;
 use crate::runner::{Cx, Output, Runner};
 use cloudlysis_consumer::consumer::Delivery;
 use cloudlysis_machine::wire::envelope::EventMessage;
-use cloudlysis_machine::wire::headers::{COMMAND_FINGERPRINT, Headers};
+use cloudlysis_machine::wire::headers::{COMMAND_FINGERPRINT, Headers, NATS_EXPECTED_LAST_SUBJECT_SEQUENCE};
 use cloudlysis_machine::wire::keys::{compose, parse_position, position};
-use cloudlysis_machine::{Mono, Now, Outcome, Result, StoreCx, Table};
+use cloudlysis_machine::{Mono, Now, Outcome, ReadTxn, Result, StoreCx, Table};
 use std::convert::Infallible;
+use std::ops::RangeInclusive;
 
 /// The time after which a read without a response is repeated, in milliseconds.
 const READ_AGAIN_MS: u64 = 1_000;
@@ -36,16 +41,29 @@ pub struct SubjectRead {
     pub outcome: Outcome<Option<(u64, Vec<u8>)>, Infallible>,
 }
 
-/// The search for the last version of an aggregate, for which one delivery waits.
+/// The reads of earlier messages for which one delivery waits.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Lookup {
     request: ReadSubject,
-    /// The key of the row, and the sequence of the delivery.
-    row: Vec<u8>,
+    /// The sequence of the delivery.
     before_seq: u64,
-    /// The highest version so far.
-    version: u64,
+    question: Question,
     read_at: Mono,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Question {
+    /// The last version of the aggregate with this row. `version` is the highest so far.
+    LastVersion { row: Vec<u8>, version: u64 },
+    /// Whether this message of our own nodes is a copy.
+    IsCopy { body: Vec<u8>, last_version: u64 },
+}
+
+/// What a lookup has found about a message of our own nodes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Compared {
+    stream_seq: u64,
+    is_copy: bool,
 }
 
 impl Lookup {
@@ -57,23 +75,48 @@ impl Lookup {
 impl Runner {
     /// Begins a lookup, if a delivery needs one. Returns whether it did.
     pub(crate) fn look_up_version(&mut self, now: Now, delivery: &Delivery, cx: &mut Cx<'_>) -> Result<bool> {
+        let Some((question, from_seq)) = self.question_about(delivery, cx.txn())? else { return Ok(false) };
+
+        let request = ReadSubject { subject: delivery.subject.to_string(), from_seq };
+        self.lookup = Some(Lookup { request, before_seq: delivery.stream_seq, question, read_at: now.mono });
+        self.continue_lookup(now, cx);
+        Ok(true)
+    }
+
+    /// What only the stream can say about a delivery, and the sequence from which it must be read.
+    fn question_about(&self, delivery: &Delivery, txn: &dyn ReadTxn) -> Result<Option<(Question, u64)>> {
         let Delivery { subject, headers, payload, stream_seq, .. } = delivery;
-        let decode = || EventMessage::decode(subject, headers, payload, "").ok();
-        let of_other_producer = headers.get(COMMAND_FINGERPRINT).is_none().then(decode).flatten();
-        let Some(message) = of_other_producer.filter(|message| message.version > 0 && !message.is_erasure())
-        else {
-            return Ok(false);
+        let is_own = headers.get(COMMAND_FINGERPRINT).is_some();
+
+        // The broker refuses a copy that expects the same sequence as its original.
+        let is_original = headers.get(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE).is_some();
+        let is_compared = self.compared.is_some_and(|compared| compared.stream_seq == *stream_seq);
+        if is_own && (is_original || is_compared) {
+            return Ok(None);
+        }
+
+        let message = EventMessage::decode(subject, headers, payload, "").ok();
+        let Some(message) = message.filter(|message| message.version > 0 && !message.is_erasure()) else {
+            return Ok(None);
         };
 
         let row = key_of(&message);
-        if !self.read_types.has_unread_events(&message.aggregate) || cx.txn().get(TABLE, &row)?.is_some() {
-            return Ok(false);
-        }
+        Ok(match read(&row, txn)? {
+            Some((version, seq)) if is_own && message.version <= version && seq < *stream_seq => {
+                Some((Question::IsCopy { body: payload.to_vec(), last_version: message.last_version() }, seq))
+            }
+            None if !is_own && self.read_types.has_unread_events(&message.aggregate) => {
+                Some((Question::LastVersion { row, version: 0 }, 1))
+            }
+            Some(_) | None => None,
+        })
+    }
 
-        let request = ReadSubject { subject: subject.to_string(), from_seq: 1 };
-        self.lookup = Some(Lookup { request, row, before_seq: *stream_seq, version: 0, read_at: now.mono });
-        self.continue_lookup(now, cx);
-        Ok(true)
+    /// Whether a lookup has shown that this delivery of events repeats an earlier message.
+    pub(super) fn is_copy(&self, delivery: &Delivery) -> bool {
+        // Injected fault: sagas get the copy.
+        self.compared == Some(Compared { stream_seq: delivery.stream_seq, is_copy: true })
+            && !self.config.faults.has(faults::RUNNER_TAKES_COPY)
     }
 
     /// Requests the next message, or repeats that request, if it is due.
@@ -87,22 +130,42 @@ impl Runner {
     pub(crate) fn on_subject_read(&mut self, now: Now, read: &SubjectRead, cx: &mut Cx<'_>) {
         let Outcome::Done(message) = &read.outcome else { return };
         let Some(mut lookup) = self.lookup.take_if(|lookup| lookup.request == read.request) else { return };
-        let Some((seq, body)) = message.as_ref().filter(|(seq, _)| *seq < lookup.before_seq) else {
-            return write(&lookup.row, lookup.version, lookup.request.from_seq - 1, cx);
-        };
+        let earlier = message.as_ref().filter(|(seq, _)| *seq < lookup.before_seq);
+        let versions = earlier.and_then(|(_, body)| versions_in(&lookup.request.subject, body));
 
-        let earlier = EventMessage::decode(&lookup.request.subject, &Headers::default(), body, "").ok();
-        let version =
-            earlier.filter(|earlier| earlier.version > 0).map_or(0, |earlier| earlier.last_version());
-        lookup.version = lookup.version.max(version);
-        lookup.request.from_seq = seq + 1;
-        self.lookup = Some(Lookup { read_at: now.mono, ..lookup });
-        self.continue_lookup(now, cx);
+        match (&mut lookup.question, earlier) {
+            (Question::IsCopy { body, last_version }, _) => {
+                let is_same = earlier.is_some_and(|(_, earlier)| earlier == body);
+                let is_overtaken = versions.is_some_and(|versions| versions.start() > last_version);
+                self.compared =
+                    Some(Compared { stream_seq: lookup.before_seq, is_copy: is_same || is_overtaken });
+            }
+            (Question::LastVersion { row, version }, None) => {
+                write(row, *version, lookup.request.from_seq - 1, cx)
+            }
+            (Question::LastVersion { version, .. }, Some((seq, _))) => {
+                *version = versions.map_or(0, |versions| *versions.end()).max(*version);
+                lookup.request.from_seq = seq + 1;
+                self.lookup = Some(Lookup { read_at: now.mono, ..lookup });
+                self.continue_lookup(now, cx);
+            }
+        }
     }
+}
+
+fn versions_in(subject: &str, body: &[u8]) -> Option<RangeInclusive<u64>> {
+    let message = EventMessage::decode(subject, &Headers::default(), body, "").ok()?;
+    (message.version > 0).then(|| message.version..=message.last_version())
 }
 
 fn key_of(message: &EventMessage) -> Vec<u8> {
     compose("version", &[message.tenant.as_str(), message.aggregate.as_str(), message.id.as_str()])
+}
+
+/// The last version, and the sequence of its message.
+fn read(key: &[u8], txn: &dyn ReadTxn) -> Result<Option<(u64, u64)>> {
+    let row = txn.get(TABLE, key)?.and_then(|row| row.split_at_checked(size_of::<u64>()));
+    Ok(row.and_then(|(version, seq)| parse_position(version).zip(parse_position(seq))))
 }
 
 fn write(key: &[u8], version: u64, stream_seq: u64, cx: &mut StoreCx<'_>) {
@@ -121,14 +184,14 @@ pub(super) fn is_taken(message: &EventMessage, stream_seq: u64, cx: &mut StoreCx
     }
 
     let key = key_of(message);
-    let row = cx.txn().get(TABLE, &key)?.and_then(|row| row.split_at_checked(size_of::<u64>()));
-    let (version, seq) =
-        row.and_then(|(version, seq)| parse_position(version).zip(parse_position(seq))).unwrap_or_default();
+    let (version, seq) = read(&key, cx.txn())?.unwrap_or_default();
 
     // A dead letter that is replayed may have been recorded already.
     if seq >= stream_seq {
         return Ok(false);
     }
-    write(&key, version.max(message.last_version()), stream_seq, cx);
+    if message.last_version() > version {
+        write(&key, message.last_version(), stream_seq, cx);
+    }
     Ok(message.version <= version)
 }

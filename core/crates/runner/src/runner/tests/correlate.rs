@@ -2,6 +2,8 @@
 
 use super::{Config, KeyBlocked, Source, World, config, json, order_events, shop_with};
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, Subject};
+use cloudlysis_machine::wire::envelope::EventMessage;
+use cloudlysis_machine::wire::headers::COMMAND_FINGERPRINT;
 
 /// Correlates by the parcel, which not every order has.
 const PARCELS: &str = "
@@ -134,6 +136,54 @@ on_event: { order.order_placed: { complete: true } }
     assert!(!starts(1, &["order_noted", "order_placed"], "overlapping"), "INV-SAGA-26");
     assert!(starts(3, &["order_placed"], "next"));
     assert!(starts(0, &["order_placed"], "uncounted"));
+}
+
+/// Publishes a message of our own nodes without an expected sequence, as a tool does that copies messages.
+fn publish_unguarded(world: &mut World, message: &EventMessage) {
+    let mut headers = message.context.headers(&message.tenant);
+    headers.append(COMMAND_FINGERPRINT, "1");
+    world.stream(Source::Events).store(message.route().subject().as_str(), headers, message.encode());
+}
+
+/// The saga `odd`, which completes for each placed order, and has this suffix in its ids.
+fn with_id_suffix(suffix: &str) -> String {
+    format!(
+        "saga: odd
+correlate: {{ order.order_placed: event.aggregate_id + '{suffix}' }}
+starts_on: [order.order_placed]
+on_event: {{ order.order_placed: {{ complete: true }} }}
+"
+    )
+}
+
+#[test]
+pub(super) fn the_copy_of_an_own_message_starts_no_second_instance() {
+    let placed = ["o-1", "o-2"].map(|order| order_events("acme", order, 1, &["order_placed"]));
+    let mut world = World::with_odd_saga(&with_id_suffix("a"));
+    placed.iter().for_each(|message| world.publish_as_node(message));
+    world.publish_as_node(&order_events("acme", "o-2", 2, &["order_noted"]));
+    world.run();
+
+    // The first copy repeats the last message of its aggregate, and the second an earlier one.
+    let mut world = world.restarted_with(&with_id_suffix("b"));
+    placed.iter().for_each(|message| publish_unguarded(&mut world, message));
+    publish_unguarded(&mut world, &order_events("acme", "o-3", 1, &["order_placed"]));
+    world.live(2_000);
+
+    let has_started = ["o-1b", "o-2b", "o-3b"].map(|id| world.instance("odd", "acme", id).is_some());
+    assert_eq!(has_started, [false, false, true], "INV-SAGA-26");
+}
+
+#[test]
+fn an_own_message_is_no_copy_if_the_stream_has_lost_the_one_with_its_version() {
+    let mut world = World::with_odd_saga(&with_id_suffix("a"));
+    world.publish_as_node(&order_events("acme", "o-1", 2, &["order_noted"]));
+    world.run();
+    world.stream(Source::Events).messages.clear();
+
+    publish_unguarded(&mut world, &order_events("acme", "o-1", 1, &["order_placed"]));
+    world.live(2_000);
+    assert!(world.instance("odd", "acme", "o-1a").is_some());
 }
 
 #[test]

@@ -225,6 +225,7 @@ impl World {
     fn publish_as_node(&mut self, message: &EventMessage) {
         let mut headers = message.context.headers(&message.tenant);
         headers.append(headers::COMMAND_FINGERPRINT, "1");
+        headers.append(headers::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, "0");
         self.stream(Source::Events).store(message.route().subject().as_str(), headers, message.encode());
     }
 

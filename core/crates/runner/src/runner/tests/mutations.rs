@@ -83,6 +83,7 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
         order::a_dead_letter_from_before_an_instance_does_not_stop_its_timer,
     ),
     (faults::RUNNER_FORGETS_ERASURE, erased_aggregates::no_saga_gets_an_event_that_follows_the_erasure),
+    (faults::RUNNER_TAKES_COPY, correlate::the_copy_of_an_own_message_starts_no_second_instance),
     (faults::RUNNER_FORGETS_VERSIONS, correlate::a_message_whose_version_is_taken_reaches_no_saga),
     (SAGA_READ_LACKS_SOURCE, sources::an_instance_that_has_read_an_aggregate_loses_its_data),
     (SAGA_CHILD_LACKS_SOURCES, sources::a_child_loses_what_it_has_got_from_its_parent),
