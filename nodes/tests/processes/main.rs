@@ -20,6 +20,7 @@
 //! | [`views`] | views that are changed, removed and added again |
 //! | [`postgres`] | sinks, which keep tables in PostgreSQL equal to views |
 //! | [`timers`] | timers and signals of sagas; operators pause, cancel and kill instances |
+//! | [`webhook_outage`] | webhooks that arrive while the aggregate node is away |
 //! | [`grace_periods`] | timers after an outage of the broker |
 //! | [`restarts`] | restarts of compensated sagas, and replays of old events |
 //! | [`batches`] | one action for many saga instances or effects |
@@ -135,6 +136,7 @@ mod signals;
 mod slow;
 mod statistics;
 mod storage;
+mod supplier;
 mod tenant_shares;
 mod three_machines;
 mod timers;
@@ -144,6 +146,7 @@ mod traces;
 mod unique;
 mod upgrade;
 mod views;
+mod webhook_outage;
 mod world;
 
 use world::World;

@@ -25,6 +25,7 @@ mod schedules;
 mod secrets;
 mod separate_nodes;
 mod signals;
+mod supplier;
 mod timers;
 mod token;
 mod views;

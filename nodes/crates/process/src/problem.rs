@@ -75,6 +75,10 @@ impl Problem {
         self.0.retryable
     }
 
+    pub fn is_server_error(&self) -> bool {
+        self.0.status >= 500
+    }
+
     pub fn detail(&self) -> &str {
         &self.0.detail
     }

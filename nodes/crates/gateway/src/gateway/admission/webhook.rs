@@ -84,6 +84,11 @@ impl Incoming {
         Err(Problem::new(StatusCode::UNAUTHORIZED, CODE, shown.to_string()))
     }
 
+    /// The same request, as if it had arrived now.
+    pub(in crate::gateway) fn repeated(&self) -> Self {
+        Self { started: tokio::time::Instant::now(), ..self.clone() }
+    }
+
     /// Whether errors must not quote values, because the application has personal fields.
     pub(in crate::gateway) fn hides_values(&self) -> bool {
         (self.gateway.app)().aggregates.values().any(|aggregate| aggregate.hides_values)

@@ -36,6 +36,10 @@ impl FailedDeliveries {
         }
     }
 
+    pub(super) fn contains(&self, key: &DeliveryKey) -> bool {
+        self.locked().contains_key(key)
+    }
+
     pub(super) fn remove(&self, key: &DeliveryKey) {
         self.locked().remove(key);
     }

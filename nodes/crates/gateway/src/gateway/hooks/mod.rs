@@ -15,6 +15,7 @@
 mod body;
 mod failures;
 pub mod offline;
+mod repetition;
 mod signature;
 
 pub(super) use failures::FailedDeliveries;
@@ -38,6 +39,7 @@ use cloudlysis_proto::command::SubmitRequest;
 use cloudlysis_proto::command::submit_response::Outcome;
 use cloudlysis_proto::signal::SendRequest;
 use failures::DeliveryKey;
+use repetition::Repetition;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -119,14 +121,13 @@ pub(super) async fn receive(incoming: &Incoming, request: Request) -> Result<Res
     let sender = sender.inspect_err(|_| metrics::webhook(webhook.name.as_str(), "unauthenticated"))?;
 
     let (delivery_id, content) = read_whole(&sender, &webhook, &tenant, &request.headers, &body);
-    let ending = match content {
+    let (ending, sent) = match content {
         Ok(Content::Challenge(challenge)) => return Ok(challenge_response(challenge)),
-        Ok(Content::Message(message, payload)) => match message.kind {
-            MessageKind::Command => send_command(&sender, message, payload).await,
-            MessageKind::Signal => send_signal(&sender, message, payload).await,
-        },
-        Ok(Content::Nothing) => Ok(Ending::Ignored),
-        Err(problem) => Err(problem),
+        Ok(Content::Message(message, payload)) => {
+            (send(&sender, &message, &payload).await, Some((message, payload)))
+        }
+        Ok(Content::Nothing) => (Ok(Ending::Ignored), None),
+        Err(problem) => (Err(problem), None),
     };
 
     // A corrected manifest can find an id that the failed attempt did not have.
@@ -136,12 +137,15 @@ pub(super) async fn receive(incoming: &Incoming, request: Request) -> Result<Res
     if ending.is_ok() {
         incoming.failed_deliveries().remove(&by_body);
     }
-    report(
-        incoming,
-        by_id.unwrap_or(by_body),
-        delivery_id.as_ref().map(|(_, id)| id.as_str()),
-        ending.as_ref(),
-    );
+
+    let key = by_id.unwrap_or(by_body);
+    let is_first_failure = !incoming.failed_deliveries().contains(&key);
+    report(incoming, key.clone(), delivery_id.as_ref().map(|(_, id)| id.as_str()), ending.as_ref());
+
+    let is_repeated = is_first_failure && ending.as_ref().is_err_and(repetition::can_help);
+    if let Some((message, payload)) = sent.filter(|_| is_repeated) {
+        Repetition { sender, webhook, key, message, payload }.begin();
+    }
 
     let ending = ending?;
     let mut response = json!({ "outcome": ending.as_str() });
@@ -332,9 +336,16 @@ fn text_of(value: &[u8]) -> String {
     str::from_utf8(value).map_or_else(|_| value.iter().copied().map(char::from).collect(), str::to_owned)
 }
 
+async fn send(sender: &Incoming, message: &WebhookMessage, payload: &[u8]) -> Result<Ending, Problem> {
+    match message.kind {
+        MessageKind::Command => send_command(sender, message, payload.to_vec()).await,
+        MessageKind::Signal => send_signal(sender, message, payload.to_vec()).await,
+    }
+}
+
 async fn send_command(
     sender: &Incoming,
-    message: WebhookMessage,
+    message: &WebhookMessage,
     payload: Vec<u8>,
 ) -> Result<Ending, Problem> {
     let context = &sender.request.context;
@@ -350,7 +361,7 @@ async fn send_command(
         ..SubmitRequest::default()
     };
 
-    let outcome = commands::forward(sender, Some(message.tenant), request).await?;
+    let outcome = commands::forward(sender, Some(message.tenant.clone()), request).await?;
     match outcome.ok().and_then(|response| response.outcome) {
         Some(Outcome::Accepted(accepted)) => Ok(Ending::of_stored(accepted.duplicate)),
         Some(Outcome::Refused(refusal)) => Ok(Ending::Refused(refusal.code)),
@@ -365,7 +376,7 @@ async fn send_command(
 
 async fn send_signal(
     sender: &Incoming,
-    message: WebhookMessage,
+    message: &WebhookMessage,
     payload: Vec<u8>,
 ) -> Result<Ending, Problem> {
     let request = SendRequest {
@@ -377,7 +388,7 @@ async fn send_signal(
         signal_id: message.message_id.to_string(),
     };
 
-    match signals::forward(sender, Some(message.tenant), request).await {
+    match signals::forward(sender, Some(message.tenant.clone()), request).await {
         Ok(response) => Ok(Ending::of_stored(response.duplicate)),
         // The body of a repetition can differ, for example in the number of the attempt.
         Err(problem) if problem.code() == "signal_id_reused" => Ok(Ending::Duplicate),
