@@ -22,7 +22,7 @@ pub struct Child {
 
 /// The writes of the parent, and the split with those of the child. No machine may be running.
 ///
-/// `None` if the parent does not have the child's tenants, or is still busy with a recovery or an earlier split.
+/// `None` if the parent does not have the child's tenants, still reads what a lost runner has read, or has an unfinished split.
 ///
 /// # Errors
 /// If a row cannot be read.
@@ -30,7 +30,7 @@ pub fn divide(parent: u32, child: &Child, txn: &dyn ReadTxn) -> Result<Option<(W
     let tenants = Share::read(txn)?.tenants;
     let kept = tenants.after_giving(&child.tenants).filter(|_| child.tenants.lacking_in(&tenants).is_none());
     let Some(kept) = kept else { return Ok(None) };
-    if Split::unfinished(txn)?.is_some() || is_recovering(parent, txn)? {
+    if Split::unfinished(txn)?.is_some() || reads_the_past(parent, txn)? {
         return Ok(None);
     }
 
@@ -48,15 +48,15 @@ pub fn divide(parent: u32, child: &Child, txn: &dyn ReadTxn) -> Result<Option<(W
     Ok(Some((of_parent, Split::new(child.partition, child.journal.clone(), &of_child))))
 }
 
-/// The rows of a recovery cannot be removed by tenant.
-fn is_recovering(partition: u32, txn: &dyn ReadTxn) -> Result<bool, Halt> {
-    let mut is_recovering = Table::Recovery.has_any(txn, b"")?;
-
+/// Afterwards a recovery can last for weeks, because it waits for operators. Each side then continues it for its own tenants.
+fn reads_the_past(partition: u32, txn: &dyn ReadTxn) -> Result<bool, Halt> {
     for role in ROLES {
         let before = PreviousOwner::read(&ConsumerName::new(role, None, partition), txn)?;
-        is_recovering |= before.is_some_and(|before| !before.read);
+        if before.is_some_and(|before| !before.read) {
+            return Ok(true);
+        }
     }
-    Ok(is_recovering)
+    Ok(false)
 }
 
 fn stage_tenants(partition: u32, tenants: Tenants, batch: &mut WriteBatch) {
@@ -80,4 +80,86 @@ fn rename(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Layout, Origin, Partition};
+    use super::*;
+    use crate::erasure::Erased;
+    use crate::erasure::sweep::Sweep;
+    use crate::{Store, Txn, Wall};
+    use cloudlysis_machine::testkit::MemoryStore;
+
+    fn commit(store: &mut MemoryStore, batch: &WriteBatch) {
+        let mut txn = store.begin().expect("a transaction");
+        txn.apply(batch).expect("applied");
+        txn.commit().expect("committed");
+    }
+
+    fn events_of(partition: u32) -> ConsumerName {
+        ConsumerName::new(ConsumerRole::SagaEvents, None, partition)
+    }
+
+    /// A restored store, in which one instance of each tenant has not caught up with the lost runner.
+    fn restored(has_read_all: bool) -> MemoryStore {
+        let before =
+            PreviousOwner { seen: 9, stored: 9, at: Wall::from_ms(1), read: has_read_all, is_exact: true };
+
+        let mut batch = WriteBatch::default();
+        batch.put(
+            Table::Meta,
+            &keys::previous_owner(&events_of(0)),
+            &serde_json::to_vec(&before).expect("JSON"),
+        );
+        batch.put(Table::Recovery, b"behind:1", b"saga:acme:checkout:o-1");
+        batch.put(Table::Recovery, b"behind:2", b"saga:globex:checkout:o-1");
+
+        let mut store = MemoryStore::default();
+        commit(&mut store, &batch);
+        store
+    }
+
+    fn move_of_acme(store: &MemoryStore) -> Option<(WriteBatch, Split)> {
+        let whole = Partition { journal: "parent".to_owned(), origin: Origin::default(), is_purged: true };
+        let request =
+            Layout([(0, whole)].into()).separate(&"acme".parse().expect("a tenant")).expect("a request");
+        let child = Child { partition: 1, journal: "child".to_owned(), tenants: request.origin().tenants };
+        divide(0, &child, &store.committed()).expect("readable")
+    }
+
+    fn sweep(store: &mut MemoryStore) {
+        let mut sweep =
+            Sweep::of(&Erased::default(), &store.committed()).expect("readable").expect("foreign rows");
+        loop {
+            let mut batch = WriteBatch::default();
+            let has_more = sweep.step(Wall::from_ms(2), &store.committed(), &mut batch).expect("a step");
+            commit(store, &batch);
+            if !has_more {
+                return;
+            }
+        }
+    }
+
+    #[test]
+    fn a_split_waits_until_the_past_is_read() {
+        assert!(move_of_acme(&restored(false)).is_none());
+    }
+
+    #[test]
+    fn each_side_of_a_split_continues_the_recovery_of_its_tenants() {
+        for (partition, remaining) in [(0, b"behind:2"), (1, b"behind:1")] {
+            let mut store = restored(true);
+            let (mut batch, split) = move_of_acme(&store).expect("a split");
+            if partition == 1 {
+                split.stage_child(&mut batch);
+            }
+            commit(&mut store, &batch);
+            sweep(&mut store);
+
+            let txn = store.committed();
+            assert_eq!(Table::Recovery.keys(&txn, b"", 10).expect("readable"), [remaining]);
+            assert!(PreviousOwner::read(&events_of(partition), &txn).expect("readable").is_some());
+        }
+    }
 }
