@@ -152,7 +152,7 @@ impl BrokerLogin {
 
 fn add_nats_servers(machines: &[String], files: &mut Files) -> BrokerLogin {
     // A NATS server would take a password that begins with a digit for a number.
-    let [of_nodes, of_operator, of_routes] = [(); 3].map(|()| format!("p{}", random_hex()));
+    let [of_nodes, of_operator, of_routes, of_system] = [(); 4].map(|()| format!("p{}", random_hex()));
     let urls = |user: &str, password: &str, port: u16| {
         let host =
             |machine: &String| if machine.contains(':') { format!("[{machine}]") } else { machine.clone() };
@@ -186,6 +186,10 @@ authorization {{
     {{ user: node, password: "{of_nodes}" }}
     {{ user: operator, password: "{of_operator}" }}
   ]
+}}
+# Only the removal of a server from the cluster needs this user.
+accounts {{
+  "$SYS": {{ users: [{{ user: system, password: "{of_system}" }}] }}
 }}
 "#
         );

@@ -1,5 +1,6 @@
 //! Asks the nodes and the broker. A missing answer is a fact too.
 
+use super::servers::Server;
 use crate::cli::{BrokerAccess, Credentials, DEFAULT_NODE, DoctorArguments, NodeArguments};
 use crate::verbs::installation::{self, NodeInfo, StoreInfo};
 use crate::verbs::partition::Listed;
@@ -40,8 +41,8 @@ pub(super) struct Facts {
     /// Whether a gateway has named all other nodes.
     pub(super) has_gateway: bool,
     pub(super) broker: Result<Broker, BrokerProblem>,
-    /// The monitoring addresses of NATS servers, and whether each syncs every message.
-    pub(super) monitors: Vec<(Address, Result<bool, String>)>,
+    /// The monitoring addresses of NATS servers, and what each says.
+    pub(super) monitors: Vec<(Address, Result<Server, String>)>,
 }
 
 #[derive(Debug)]
@@ -307,7 +308,7 @@ async fn examine_broker(client: &JetStreamClient, has_journals: bool) -> Broker 
 }
 
 /// Asks a NATS server for its configuration. The JetStream API does not tell it.
-async fn examine_monitor(address: &Address) -> (Address, Result<bool, String>) {
+async fn examine_monitor(address: &Address) -> (Address, Result<Server, String>) {
     let server = NodeArguments {
         node: address.clone(),
         act_as: crate::cli::ActAs::default(),
@@ -318,12 +319,11 @@ async fn examine_monitor(address: &Address) -> (Address, Result<bool, String>) {
         json: false,
     };
     let server = server.without_token();
-    let syncs = match tokio::time::timeout(NODE_WITHIN, request::get::<Value>(&server, &["varz"], &())).await
-    {
+    let varz = match tokio::time::timeout(NODE_WITHIN, request::get::<Value>(&server, &["varz"], &())).await {
         Ok(response) => response.and_then(|response| response.read()).map_err(|error| error.to_string()),
         Err(_) => Err(format!("no response within {} s", NODE_WITHIN.as_secs())),
     };
-    (address.clone(), syncs.map(|varz| varz["jetstream"]["config"]["sync_always"] == true))
+    (address.clone(), varz.map(|varz| Server::of_varz(&varz)))
 }
 
 /// The addresses of the nodes to which the gateways among `nodes` forward requests.

@@ -2,16 +2,20 @@
 
 use super::checks::disagreement;
 use super::facts::{Facts, Node};
+use super::servers::{SYNC, Server};
 use super::{Finding, Severity};
 use crate::verbs::partition::Listed;
 use crate::verbs::partition::gaps::Gap;
 use cloudlysis_core::journal::presence::Role;
 use cloudlysis_io_nats::journal::partition_of;
 
-const SYNC: &str = "Set `sync_interval: always` in the `jetstream` block of every NATS server.";
-
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let mut findings = Vec::from_iter(different_manifests(facts));
+    for (address, server) in &facts.monitors {
+        let has_journals = facts.broker.as_ref().is_ok_and(|broker| !broker.journals.is_empty());
+        findings.extend(of_server(&format!("NATS server at {address}"), server, has_journals));
+    }
+
     let Ok(broker) = &facts.broker else { return findings };
     findings.extend(broker.journals.iter().flat_map(|journal| of_journal(facts, journal)));
     findings.extend(
@@ -27,26 +31,36 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             &format!("{SYNC} `setup` does. To check it, use --monitor with the `http_port` of each server."),
         ));
     }
-    for (address, syncs) in &facts.monitors {
-        let (severity, problem, advice) = match syncs {
-            Ok(true) => continue,
-            Ok(false) if broker.journals.is_empty() => {
-                (Severity::Warning, "it does not sync every message".to_owned(), SYNC)
-            }
-            Ok(false) => (
-                Severity::Error,
-                "it does not sync, so a power loss can take the end of a journal".to_owned(),
-                SYNC,
-            ),
-            Err(error) => (
-                Severity::Warning,
-                format!("it was not examined: {error}"),
-                "Name its `http_port` in --monitor.",
-            ),
-        };
-        findings.push(finding(severity, &format!("NATS server at {address}"), &problem, advice));
-    }
     findings
+}
+
+fn of_server(subject: &str, server: &Result<Server, String>, has_journals: bool) -> Vec<Finding> {
+    let error = |problem: &str, advice| finding(Severity::Error, subject, problem, advice);
+    let warning = |problem: &str, advice| finding(Severity::Warning, subject, problem, advice);
+    let server = match server {
+        Ok(server) => server,
+        Err(why) => {
+            return vec![warning(
+                &format!("it was not examined: {why}"),
+                "Name its `http_port` in --monitor.",
+            )];
+        }
+    };
+
+    let of_storage = match server.syncs {
+        Some(true) => None,
+        Some(false) if has_journals => {
+            Some(error("it does not sync, so a power loss can take the end of a journal", SYNC))
+        }
+        Some(false) => Some(warning("it does not sync every message", SYNC)),
+        None => Some(error(
+            "its JetStream is off",
+            "If its disk was full, free some space, and then restart the NATS server.",
+        )),
+    };
+    let advice = "Give each server its first `server_name`, and remove the other name: see \"Replace a machine\" in docs/operations/failover.md.";
+    let of_cluster = server.surplus_voters().map(|problem| error(&problem, advice));
+    of_storage.into_iter().chain(of_cluster).collect()
 }
 
 fn finding(severity: Severity, subject: &str, problem: &str, advice: &str) -> Finding {

@@ -15,6 +15,7 @@ mod gauges;
 mod manifests;
 mod parts;
 mod sagas;
+mod servers;
 mod stores;
 #[cfg(test)]
 mod tests;
