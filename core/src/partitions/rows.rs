@@ -97,6 +97,10 @@ mod tests {
         txn.commit().expect("committed");
     }
 
+    fn read(store: &mut MemoryStore) -> impl ReadTxn {
+        store.begin().expect("a transaction")
+    }
+
     fn events_of(partition: u32) -> ConsumerName {
         ConsumerName::new(ConsumerRole::SagaEvents, None, partition)
     }
@@ -120,20 +124,19 @@ mod tests {
         store
     }
 
-    fn move_of_acme(store: &MemoryStore) -> Option<(WriteBatch, Split)> {
+    fn move_of_acme(store: &mut MemoryStore) -> Option<(WriteBatch, Split)> {
         let whole = Partition { journal: "parent".to_owned(), origin: Origin::default(), is_purged: true };
         let request =
             Layout([(0, whole)].into()).separate(&"acme".parse().expect("a tenant")).expect("a request");
         let child = Child { partition: 1, journal: "child".to_owned(), tenants: request.origin().tenants };
-        divide(0, &child, &store.committed()).expect("readable")
+        divide(0, &child, &read(store)).expect("readable")
     }
 
     fn sweep(store: &mut MemoryStore) {
-        let mut sweep =
-            Sweep::of(&Erased::default(), &store.committed()).expect("readable").expect("foreign rows");
+        let mut sweep = Sweep::of(&Erased::default(), &read(store)).expect("readable").expect("foreign rows");
         loop {
             let mut batch = WriteBatch::default();
-            let has_more = sweep.step(Wall::from_ms(2), &store.committed(), &mut batch).expect("a step");
+            let has_more = sweep.step(Wall::from_ms(2), &read(store), &mut batch).expect("a step");
             commit(store, &batch);
             if !has_more {
                 return;
@@ -143,21 +146,21 @@ mod tests {
 
     #[test]
     fn a_split_waits_until_the_past_is_read() {
-        assert!(move_of_acme(&restored(false)).is_none());
+        assert!(move_of_acme(&mut restored(false)).is_none());
     }
 
     #[test]
     fn each_side_of_a_split_continues_the_recovery_of_its_tenants() {
         for (partition, remaining) in [(0, b"behind:2"), (1, b"behind:1")] {
             let mut store = restored(true);
-            let (mut batch, split) = move_of_acme(&store).expect("a split");
+            let (mut batch, split) = move_of_acme(&mut store).expect("a split");
             if partition == 1 {
                 split.stage_child(&mut batch);
             }
             commit(&mut store, &batch);
             sweep(&mut store);
 
-            let txn = store.committed();
+            let txn = read(&mut store);
             assert_eq!(Table::Recovery.keys(&txn, b"", 10).expect("readable"), [remaining]);
             assert!(PreviousOwner::read(&events_of(partition), &txn).expect("readable").is_some());
         }

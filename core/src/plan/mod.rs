@@ -33,7 +33,7 @@ mod values;
 pub use folders::with_guards_after;
 pub use histories::{History, StoredEvent, why_unreadable};
 pub use instances::unfit_definitions;
-pub use rebuild::guards_for_rebuild;
+pub use rebuild::RebuildGuards;
 pub use review::review_definitions;
 
 use crate::InjectedFaults;

@@ -9,28 +9,32 @@ use crate::manifest::{App, UnfitHistory};
 use crate::saga::queries::open_work::OpenWork;
 use std::collections::BTreeMap;
 
-/// Returns [`unfit_since`](crate::manifest::Deployment::unfit_since) for the last of these versions, which ascend.
-#[must_use]
-pub fn guards_for_rebuild(versions: &[&App]) -> BTreeMap<String, UnfitHistory> {
-    let mut guards = BTreeMap::<String, UnfitHistory>::new();
-    let mut work = OpenWork::default();
+#[derive(Debug, Default)]
+pub struct RebuildGuards {
+    work: OpenWork,
+    /// See [`Deployment::unfit_since`](crate::manifest::Deployment::unfit_since).
+    pub unfit_since: BTreeMap<String, UnfitHistory>,
+}
 
-    for (active, next) in versions.iter().zip(versions.iter().skip(1)) {
-        work.definitions = instances::possible_definitions(active, next, &work);
-        let (_, found) =
-            instances::check(&Reviewer { active, next, changed: &active.changed_fields(next) }, &work);
+impl RebuildGuards {
+    /// Reviews all definitions so far for the deployments between these versions, which ascend.
+    pub fn add(&mut self, versions: &[&App]) {
+        for (active, next) in versions.iter().zip(versions.iter().skip(1)) {
+            self.work.definitions = instances::possible_definitions(active, next, &self.work);
+            let reviewer = Reviewer { active, next, changed: &active.changed_fields(next) };
+            let (_, found) = instances::check(&reviewer, &self.work);
 
-        for hash in work.definitions.keys() {
-            // The plan has left out what its deployer has accepted.
-            let planned = next.deployment.unfit.get(hash).filter(|_| next.version() == active.version() + 1);
-            let history = guards.entry(hash.clone()).or_default();
-            match found.get(hash) {
-                Some(found) => history.add(next.version(), planned.unwrap_or(found)),
-                None => history.clear_from(next.version()),
+            for hash in self.work.definitions.keys() {
+                // The plan has left out what its deployer has accepted.
+                let planned =
+                    next.deployment.unfit.get(hash).filter(|_| next.version() == active.version() + 1);
+                let history = self.unfit_since.entry(hash.clone()).or_default();
+                match found.get(hash) {
+                    Some(found) => history.add(next.version(), planned.unwrap_or(found)),
+                    None => history.clear_from(next.version()),
+                }
             }
         }
+        self.unfit_since.retain(|_, history| !history.is_empty());
     }
-
-    guards.retain(|_, history| !history.is_empty());
-    guards
 }

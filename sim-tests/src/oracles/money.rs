@@ -7,6 +7,7 @@
 
 use super::histories::entries;
 use super::logs::Logs;
+use super::operations::repeated_migration;
 use super::sagas::start_of;
 use super::{End, Turn, Violation};
 use crate::app::{Deployed, Editions};
@@ -232,7 +233,9 @@ impl Money {
                 let payload = upcast_payload(turn, trigger, event);
                 self.on_message(turn, key, trigger, &payload, is_migrated(changes, key))?
             }
-            Received::Operator { verb, .. } if verb == "migrate" => self.on_migrated(turn, changes, key),
+            Received::Operator { verb, reason } if verb == "migrate" => {
+                self.on_migrated(turn, changes, key, repeated_migration(reason.as_deref()));
+            }
             Received::Operator { .. }
             | Received::NextCompensation
             | Received::Discard
@@ -334,10 +337,10 @@ impl Money {
         Ok(())
     }
 
-    fn on_migrated(&mut self, turn: &Turn<'_>, changes: &[Change], key: &[u8]) {
+    fn on_migrated(&mut self, turn: &Turn<'_>, changes: &[Change], key: &[u8], repeated: Option<usize>) {
         let Some((id, version)) = self.runs.get_mut(key) else { return };
         let Some(bill) = self.bills.get_mut(id) else { return };
-        *version = turn.editions.deployed.len() - 1;
+        *version = repeated.unwrap_or(turn.editions.deployed.len() - 1);
 
         let change = changes.iter().find(|change| change.table == Table::Saga && change.key == key);
         let decode = |row: &Option<Vec<u8>>| Instance::decode(row.as_ref()?).ok();
@@ -355,7 +358,13 @@ impl Money {
         let carrier = if is_child { Carrier::ChildState } else { Carrier::State };
         let will_be_read = self.route.has(carrier) && before.works.is_empty() && bill.priced_by.is_some();
         let is_misread_already = bill.readings.values().next_back().is_some_and(Option::is_some);
-        if !will_be_read || (is_misread_already && !bill.readings.contains_key(&carrier)) {
+        // The same commit can migrate the instance further.
+        let has_this_state =
+            turn.editions.deployed[*version].app.sagas.values().any(|saga| saga.hash == after.definition);
+        if !will_be_read
+            || (repeated.is_some() && !has_this_state)
+            || (is_misread_already && !bill.readings.contains_key(&carrier))
+        {
             return;
         }
 

@@ -97,8 +97,15 @@ pub(super) fn parent_of(rows: &dyn ReadTxn, key: &[u8]) -> Option<Vec<u8>> {
     Some(keys::saga(&tenant, &parent.saga, &parent.id))
 }
 
-fn has_auto_migrate(turn: &Turn<'_>, instance: &[u8]) -> bool {
-    let saga = keys::parse_saga(instance).and_then(|(_, saga, _)| turn.editions.active().sagas.get(&saga));
+/// The position among the deployed versions of the one whose migration a rebuild has repeated with this reason.
+pub(super) fn repeated_migration(reason: Option<&str>) -> Option<usize> {
+    reason?.strip_prefix("auto_migrate of version ")?.parse::<usize>().ok()?.checked_sub(1)
+}
+
+fn has_auto_migrate(turn: &Turn<'_>, instance: &[u8], reason: Option<&str>) -> bool {
+    let app = repeated_migration(reason)
+        .map_or(turn.editions.active(), |version| &turn.editions.deployed[version].app);
+    let saga = keys::parse_saga(instance).and_then(|(_, saga, _)| app.sagas.get(&saga));
     saga.is_some_and(|saga| saga.auto_migrate)
 }
 
@@ -151,12 +158,12 @@ impl Operations {
 
         for entry in entries(changes) {
             let (key, entry) = entry?;
-            let Received::Operator { verb, .. } = &entry.received else { continue };
+            let Received::Operator { verb, reason } = &entry.received else { continue };
 
             let mut family = iter::successors(Some(key.to_vec()), |key| parent_of(&turn.rows, key));
             // The replay of a dead letter can migrate its instance.
             let is_replay = verb == "migrate" && changes.iter().any(|change| change.table == Table::Redrive);
-            let is_automatic = verb == "migrate" && has_auto_migrate(turn, key);
+            let is_automatic = verb == "migrate" && has_auto_migrate(turn, key, reason.as_deref());
             if self.has_only_batches
                 && !is_replay
                 && !is_automatic

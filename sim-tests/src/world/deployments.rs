@@ -20,7 +20,7 @@ use crate::plan::Application;
 use cloudlysis_core::Halt;
 use cloudlysis_core::manifest::App;
 use cloudlysis_core::plan::shapes::Shapes;
-use cloudlysis_core::plan::{History, Plan, Planner, Severity, StoredEvent, guards_for_rebuild};
+use cloudlysis_core::plan::{History, Plan, Planner, RebuildGuards, Severity, StoredEvent};
 use cloudlysis_core::saga::queries::InstanceFilter;
 use cloudlysis_core::saga::queries::open_work::OpenWork;
 use cloudlysis_core::saga::{Verb, keys};
@@ -196,7 +196,9 @@ impl World {
         }
 
         let versions = Vec::from_iter(self.editions.deployed.iter().map(|deployed| &*deployed.app));
-        active.with_unfit_since(guards_for_rebuild(&versions))
+        let mut guards = RebuildGuards::default();
+        guards.add(&versions);
+        active.with_unfit_since(guards.unfit_since)
     }
 
     /// Called when nothing else is left to do. An operator kills the instances that a deployment has blocked, or that wait for an

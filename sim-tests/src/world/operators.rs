@@ -231,7 +231,9 @@ impl World {
             Verb::Cancel { .. } | Verb::Kill { .. } | Verb::KillEarlierRuns { .. } => {
                 self.oracles.on_ended(key.clone())
             }
-            Verb::Migrate { .. } | Verb::Retry { .. } => self.oracles.on_migration_requested(),
+            Verb::Migrate { .. } | Verb::RepeatMigrations { .. } | Verb::Retry { .. } => {
+                self.oracles.on_migration_requested()
+            }
             Verb::Pause { .. } => {}
         }
         self.send_verb(key, verb);

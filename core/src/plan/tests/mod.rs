@@ -6,7 +6,7 @@ mod waiting_work;
 
 use super::shapes::Shapes;
 use super::{History, Plan, Planner, Severity, StoredEvent};
-use crate::manifest::{App, ProgramName, SagaDef, SourceFile, Trigger};
+use crate::manifest::{App, PastVersion, ProgramName, SagaDef, SourceFile, Trigger};
 use crate::registry::faults;
 use crate::saga::queries::open_work::{OpenDefinition, OpenWork};
 use crate::wire::envelope::EventMessage;
@@ -137,6 +137,7 @@ fn why_refused_in(app: &App, version: Option<u32>) -> Option<String> {
     earlier.continue_beside(&app.sagas);
 
     let (aggregate, event) = ("job".parse().expect("a name"), "released".parse().expect("a name"));
+    let version = version.map(|number| PastVersion { number, is_own: false });
     earlier
         .why_unfit(version, || ProgramName::Reaction(Trigger::Event { aggregate, event }))
         .map(|unfit| unfit.detail)

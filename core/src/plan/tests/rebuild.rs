@@ -2,7 +2,7 @@
 
 use super::{MOVED_STEP, app_with, deploy, why_refused, why_refused_in, work_of};
 use crate::manifest::App;
-use crate::plan::{guards_for_rebuild, with_guards_after};
+use crate::plan::{RebuildGuards, with_guards_after};
 
 const NEW_STATE: (&str, &str) = ("job.funded: { state: {} }", "job.funded: { state: { is_new: true } }");
 
@@ -16,7 +16,9 @@ fn deployed(changes: &[&[(&str, &str)]], instances: u64) -> Vec<App> {
 }
 
 fn for_rebuild(versions: &[App]) -> App {
-    versions[versions.len() - 1].with_unfit_since(guards_for_rebuild(&Vec::from_iter(versions)))
+    let mut guards = RebuildGuards::default();
+    versions.windows(2).for_each(|pair| guards.add(&[&pair[0], &pair[1]]));
+    versions[versions.len() - 1].with_unfit_since(guards.unfit_since)
 }
 
 /// Whether a rebuilt instance of the first definition refuses an event of each version, and a new event.

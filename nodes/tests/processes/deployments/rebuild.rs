@@ -39,15 +39,13 @@ async fn a_rebuilt_instance_does_not_take_euros_for_cents() {
     run(&world, &node, &["command", "job", "j-1", "release"]).await;
     shows(&world, &node, &["saga", "show", "hold", "j-1"], "completed").await;
 
-    // It is migrated twice, so the plan that brings euros does not see the first definition.
+    // An operator kills it, which no stream records. So the plan that brings euros does not see the first definition.
     let in_cents = HOLD.replace("result: {", "result: { is_released: true,");
+    deploy(&world, &node, JOB, &in_cents).await;
+    run(&world, &node, &["saga", "kill", "hold", "j-2", "--reason", "test"]).await;
+
     let in_euros = in_cents.replace("orValue(0)", "orValue(0) * 100");
     let job_in_euros = JOB.replace("net: 900", "net: 9").replace("released: {}", TO_EUROS);
-    for (version, job, hold) in [(2, JOB, &in_cents), (3, job_in_euros.as_str(), &in_euros)] {
-        deploy(&world, &node, job, &format!("{hold}auto_migrate: true\n")).await;
-        shows(&world, &node, &["saga", "ls", "--saga", "hold", "--version", &version.to_string()], "j-2")
-            .await;
-    }
     deploy(&world, &node, &job_in_euros, &in_euros).await;
 
     stop(node).await;

@@ -105,7 +105,7 @@ pub use schedule::{CatchUp, Overlap, ROWS_MAX, ScheduleDef, ScheduleTarget};
 pub use schemas::{PayloadSchemas, SagaSchemas};
 pub use secret::{Credential, SecretHeader, SecretName, SecretPart};
 pub use trigger::{ParentEvent, Trigger, WorkKind, WorkOutcome};
-pub use types::{LostField, Misfit, MisfitCause, ProgramName, Scope, Subject, Types, Unfit};
+pub use types::{LostField, Misfit, MisfitCause, PastVersion, ProgramName, Scope, Subject, Types, Unfit};
 pub use unique::{CLAIMS, UNIQUE_MAX, UniqueValue, taken_code};
 pub use variables::Overrides;
 pub use verify::{HmacAlgorithm, HmacScheme, Scheme, SignatureEncoding, Verify};

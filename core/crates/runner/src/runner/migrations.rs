@@ -4,6 +4,8 @@
 //! timers. An instance that cannot be migrated keeps its definition, and is tried again at later messages. The instances of a
 //! `retention` that is removed are killed in the same way.
 //!
+//! A rebuild repeats the migrations of each version when the old events reach that version.
+//!
 //! Not persisted: the place of the scan, and the refusals.
 
 use super::{Cx, Input, Runner};
@@ -12,7 +14,7 @@ use crate::saga::queries::{self, InstanceFilter, Order};
 use crate::saga::{Incoming, InstanceKey, Operation, Sagas, Verb, keys};
 use cloudlysis_machine::operator::{Reason, response_of};
 use cloudlysis_machine::wire::id::Name;
-use cloudlysis_machine::{CollectTree, Mono, Now, Result};
+use cloudlysis_machine::{CollectTree, Mono, Now, ReadTxn, Result};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The instances that the scan migrates in one turn.
@@ -33,12 +35,23 @@ pub(super) struct Migrations {
     waiting: BTreeMap<Vec<u8>, usize>,
     /// By the key of an instance, its messages since the first refusal.
     refused: BTreeMap<Vec<u8>, u32>,
+    /// In a rebuild, the highest version of the old events so far.
+    reached: Option<u32>,
 }
 
 impl Migrations {
-    pub(super) fn of(sagas: &Sagas) -> Self {
-        let sagas: BTreeSet<Name> = sagas.definitions.to_migrate().map(|def| def.name.clone()).collect_tree();
+    pub(super) fn of(Sagas { definitions, .. }: &Sagas, may_rebuild: bool) -> Self {
+        let with_past_migrations = definitions
+            .in_use()
+            .filter(|def| may_rebuild && def.auto_migrate && !definitions.is_current(def));
+        let sagas: BTreeSet<Name> =
+            definitions.to_migrate().chain(with_past_migrations).map(|def| def.name.clone()).collect_tree();
         Self { to_scan: sagas.clone(), pass: Pass::new(!sagas.is_empty()), sagas, ..Self::default() }
+    }
+
+    /// Notes the version of an event, if a lost runner may have read it.
+    pub(super) fn on_event(&mut self, old_version: Option<u32>) {
+        self.reached = self.reached.max(old_version);
     }
 
     /// Counts a message of an instance, and returns whether its migration is tried now.
@@ -78,19 +91,9 @@ impl Runner {
             return self.on_received(now, &incoming, cx);
         }
 
-        // In a recovery, an instance keeps its definition until the first event that was stored under the current one.
-        let definitions = &self.sagas.definitions;
-        let is_of_current = |version| {
-            definitions.of_version(version).get(saga).is_some_and(|saga| definitions.is_current(saga))
-        };
-        let is_due = !self.streams.reads_past_events()
-            || incoming
-                .happened()
-                .is_some_and(|event| event.stream_seq.is_some() && is_of_current(event.app_version));
-
         let key = incoming.instance_key();
         let is_waiting = self.migrations.waiting.contains_key(&key);
-        if !(is_waiting || (is_due && self.auto_migrate(now, incoming.subject(), cx)?)) {
+        if !(is_waiting || self.migrate_before(now, &incoming, cx)?) {
             return self.on_received(now, &incoming, cx);
         }
 
@@ -138,26 +141,32 @@ impl Runner {
         Ok(())
     }
 
-    /// Returns whether the instance was migrated now.
-    pub(super) fn auto_migrate(&mut self, now: Now, key: InstanceKey<'_>, cx: &mut Cx<'_>) -> Result<bool> {
-        let (tenant, saga, correlation) = key;
-        let definitions = &self.sagas.definitions;
-        let instance =
-            queries::row(cx.txn(), tenant, saga, correlation)?.filter(|instance| !instance.status.is_final());
-        let is_earlier = instance.is_some_and(|instance| {
-            definitions.get(&instance).is_some_and(|own| !definitions.is_current(own))
-        });
+    /// In a rebuild, an instance keeps its definition until the old events have reached a version that migrates it.
+    fn migrate_before(&mut self, now: Now, incoming: &Incoming, cx: &mut Cx<'_>) -> Result<bool> {
+        let event = incoming.happened().filter(|event| event.stream_seq.is_some());
+        let until = match (event, self.migrations.reached) {
+            _ if !self.streams.reads_past_events() => None,
+            (Some(event), _) => event.app_version,
+            (None, Some(reached)) => Some(reached),
+            (None, None) => return Ok(false),
+        };
+        self.auto_migrate(now, incoming.subject(), until, cx)
+    }
 
+    /// Makes the migrations of the versions up to `until`, or of all. Returns whether the instance has changed.
+    pub(super) fn auto_migrate(
+        &mut self,
+        now: Now,
+        key @ (tenant, saga, correlation): InstanceKey<'_>,
+        until: Option<u32>,
+        cx: &mut Cx<'_>,
+    ) -> Result<bool> {
+        let Some(verb) = self.due_migration(key, until, cx.txn())? else { return Ok(false) };
         let row = keys::saga(tenant, saga, correlation);
-        if !is_earlier || !self.config.tenants.has(tenant) || !self.migrations.is_tried(&row) {
+        if !self.config.tenants.has(tenant) || !self.migrations.is_tried(&row) {
             return Ok(false);
         }
 
-        let reason = |text| Reason::parse(text).expect("a reason");
-        let verb = match definitions.current(saga) {
-            Some(_) => Verb::Migrate { reason: reason("auto_migrate"), force: false },
-            None => Verb::Kill { reason: reason("the retention is removed") },
-        };
         let operation =
             Operation { tenant: tenant.clone(), saga: saga.clone(), correlation: correlation.clone(), verb };
         let Ok(result) = response_of(self.sagas.operate(now, &operation, cx))? else {
@@ -168,5 +177,35 @@ impl Runner {
         self.migrations.refused.remove(&row);
         self.on_requested(now, result.asked, cx);
         Ok(result.operated.changed)
+    }
+
+    fn due_migration(
+        &self,
+        (tenant, saga, correlation): InstanceKey<'_>,
+        until: Option<u32>,
+        txn: &dyn ReadTxn,
+    ) -> Result<Option<Verb>> {
+        let definitions = &self.sagas.definitions;
+        let instance =
+            queries::row(txn, tenant, saga, correlation)?.filter(|instance| !instance.status.is_final());
+        let Some((instance, own)) = instance.as_ref().and_then(|open| Some((open, definitions.get(open)?)))
+        else {
+            return Ok(None);
+        };
+
+        let missed = definitions.missed_migrations(saga, instance, until);
+        if missed.iter().any(|(_, target)| !definitions.is_current(target)) {
+            return Ok(Some(Verb::RepeatMigrations { until }));
+        }
+
+        let reason = |text| Reason::parse(text).expect("a reason");
+        let is_reached =
+            definitions.of_version(until).get(saga).is_some_and(|def| definitions.is_current(def));
+        Ok(match definitions.current(saga) {
+            Some(current) => (current.auto_migrate && is_reached && !definitions.is_current(own))
+                .then(|| Verb::Migrate { reason: reason("auto_migrate"), force: false }),
+            None => (own.pin.keep_ms.is_some() && !self.streams.reads_past_events())
+                .then(|| Verb::Kill { reason: reason("the retention is removed") }),
+        })
     }
 }

@@ -396,7 +396,7 @@ impl Machine for Runner {
         stored_app::store(config.stored_app.as_deref(), txn, &mut new_rows)?;
 
         Ok(Self {
-            migrations: Migrations::of(&sagas),
+            migrations: Migrations::of(&sagas, config.adopt || needs_versions(txn)?),
             new_rows,
             streams,
             sagas,
@@ -562,7 +562,7 @@ impl Runner {
             // Sagas and schedules.
             Input::SagaReceived(incoming) => self.migrate_and_receive(now, incoming, cx),
             Input::ReceivedAfterMigration(incoming) => self.on_received_after_migration(now, &incoming, cx),
-            Input::MigrationDue(key) => self.auto_migrate(now, (&key.0, &key.1, &key.2), cx).map(drop),
+            Input::MigrationDue(key) => self.auto_migrate(now, (&key.0, &key.1, &key.2), None, cx).map(drop),
             Input::EarlySignalsDue(early) => self.on_early_signals_due(now, *early, cx),
             Input::DeferOrReceive(incoming) => self.defer_or_receive(now, incoming, cx),
             Input::InboxDue(row) => self.on_inbox_due(now, &row, cx),

@@ -26,7 +26,7 @@ use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::{
     CollectTree, Fence, Halt, InjectedFaults, ReadTxn, Result, StoreCx, Table, WriteBatch,
 };
-use cloudlysis_manifest::manifest::{SagaDef, Trigger};
+use cloudlysis_manifest::manifest::{PastVersion, SagaDef, Trigger};
 use cloudlysis_manifest::program::Natives;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -187,6 +187,23 @@ impl Definitions {
         version.and_then(|version| self.versions.get(&version)).unwrap_or(&self.current)
     }
 
+    /// The definitions of a saga in the known versions, in their order.
+    pub(crate) fn deployed<'d>(
+        &'d self,
+        saga: &Name,
+    ) -> impl DoubleEndedIterator<Item = (u32, &'d Arc<SagaDef>)> + use<'d> {
+        let saga = saga.clone();
+        self.versions
+            .iter()
+            .filter_map(move |(version, sagas)| Some((*version, self.by_hash.get(&sagas.get(&saga)?.hash)?)))
+    }
+
+    /// The version of a message, as the guards of a definition need it.
+    pub(crate) fn version_for(&self, definition: &SagaDef, number: u32) -> PastVersion {
+        let deployed = self.versions.get(&number).and_then(|sagas| sagas.get(&definition.name));
+        PastVersion { number, is_own: deployed.is_some_and(|deployed| deployed.hash == definition.hash) }
+    }
+
     /// The definition of the run that this message would begin.
     pub(crate) fn for_start(&self, start: &InstanceEvent) -> Option<&Arc<SagaDef>> {
         let is_child = matches!(start.trigger, Trigger::Parent { .. });
@@ -332,6 +349,13 @@ impl Definitions {
             Some(current) => current.auto_migrate && !earlier.is_same_as(current),
             None => earlier.pin.keep_ms.is_some(),
         })
+    }
+
+    /// The last definition with `auto_migrate` up to a version, or of all. Rebuilt instances may still have to change to it.
+    pub(crate) fn last_migration(&self, saga: &Name, until: Option<u32>) -> Option<&Arc<SagaDef>> {
+        let mut passed =
+            self.deployed(saga).filter(|(version, _)| until.is_none_or(|until| *version <= until));
+        passed.rfind(|(_, definition)| definition.auto_migrate).map(|(_, definition)| definition)
     }
 
     /// Whether an instance is found by this definition when an event arrives. An open instance is found by its own

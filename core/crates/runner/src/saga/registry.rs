@@ -38,7 +38,7 @@ cloudlysis_machine::register! {
 
     faults: InjectedFault {
         MIGRATION_FORGETS_TIMERS = "MigrationForgetsTimers", "the timers that `migrate` sets are only in the row of their instance";
-        REBUILD_IGNORES_DEPLOYMENTS = "RebuildIgnoresDeployments", "a rebuilt instance reads the events of later versions unchecked";
+        REBUILD_IGNORES_DEPLOYMENTS = "RebuildIgnoresDeployments", "a rebuilt instance misses the migrations and the checks of the versions that followed its start";
         UNFIT_PROGRAM_RUNS = "UnfitProgramRuns", "an instance that began after a plan reacts as if nothing had changed";
         CHILD_IGNORES_PIN = "ChildIgnoresPin", "a child starts with the current definition, whatever the pin of its parent is";
         START_IGNORES_PIN = "StartIgnoresPin", "an event that has waited through a deployment is read by the current definition";

@@ -5,7 +5,7 @@
 
 use super::Versions;
 use cloudlysis_core::manifest::{App, UnfitHistory};
-use cloudlysis_core::plan::guards_for_rebuild;
+use cloudlysis_core::plan::RebuildGuards;
 use cloudlysis_core::saga::{DEFINITIONS_MAX, SagaDefs};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::versions::Bucket;
@@ -23,12 +23,38 @@ pub struct EarlierSagas {
     versions: Versions,
     bucket: Bucket,
     runtime: Handle,
-    /// The last complete result, with the number of the version for which it was made.
-    known: Mutex<Option<(u32, Earlier)>>,
+    /// The last complete review. A deployment continues it.
+    known: Mutex<Option<Reviewed>>,
+}
+
+struct Reviewed {
+    last: App,
+    /// Those of the versions before the last one.
+    sagas: BTreeMap<u32, SagaDefs>,
+    guards: RebuildGuards,
+}
+
+impl Reviewed {
+    fn of(newest_first: Vec<App>, current: &App) -> Self {
+        let mut guards = RebuildGuards::default();
+        guards.add(&versions_to_review(&newest_first, current));
+        let sagas = newest_first.into_iter().map(|app| (app.version(), app.sagas)).collect();
+        Self { last: current.clone(), sagas, guards }
+    }
+
+    /// `None` if versions lie between.
+    fn continued(mut self, current: &App) -> Option<Self> {
+        if current.version() == self.last.version() + 1 && self.sagas.len() < 2 * VERSIONS_MAX {
+            self.guards.add(&[&self.last, current]);
+            let before = std::mem::replace(&mut self.last, current.clone());
+            self.sagas.insert(before.version(), before.sagas);
+        }
+        (current.version() == self.last.version()).then_some(self)
+    }
 }
 
 /// What a rebuild needs of the versions before the current one.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub struct Earlier {
     /// By version.
     pub sagas: BTreeMap<u32, SagaDefs>,
@@ -45,16 +71,17 @@ impl EarlierSagas {
     /// Reads and reviews the versions before this one. It blocks meanwhile, so only the thread of a partition may call it.
     pub fn before(&self, current: &App) -> Earlier {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, earlier)) = known.as_ref().filter(|(version, _)| *version == current.version()) {
-            return earlier.clone();
-        }
+        let (reviewed, is_complete) = match known.take().and_then(|known| known.continued(current)) {
+            Some(reviewed) => (reviewed, true),
+            None => {
+                let (newest_first, is_complete) = self.read_before(current.version());
+                (Reviewed::of(newest_first, current), is_complete)
+            }
+        };
 
-        let (newest_first, is_complete) = self.read_before(current.version());
-        let unfit_since = guards_for_rebuild(&versions_to_review(&newest_first, current));
-        let sagas = newest_first.into_iter().map(|app| (app.version(), app.sagas)).collect();
-
-        let earlier = Earlier { sagas, unfit_since };
-        *known = is_complete.then(|| (current.version(), earlier.clone()));
+        let earlier =
+            Earlier { sagas: reviewed.sagas.clone(), unfit_since: reviewed.guards.unfit_since.clone() };
+        *known = is_complete.then_some(reviewed);
         earlier
     }
 

@@ -51,6 +51,14 @@ pub struct Unfit {
     pub detail: String,
 }
 
+/// The version of a message that a rebuild reads again.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct PastVersion {
+    pub number: u32,
+    /// The message is an event, and the definition that reads it was current in this version.
+    pub is_own: bool,
+}
+
 /// What earlier definitions need of today's application. It is no part of what a definition does, so all values are equal.
 #[derive(Clone, Default)]
 pub(crate) struct Today {
@@ -266,14 +274,20 @@ impl SagaDef {
     /// Why a program must not run. It would take a removed field for absent, or do what the plan of a deployment has found.
     /// `version` is that of its message, if a rebuild repeats the past.
     #[must_use]
-    pub fn why_unfit(&self, version: Option<u32>, program: impl FnOnce() -> ProgramName) -> Option<Unfit> {
-        let mut of_plans = self.today.deployment.unfit_programs(&self.hash, version).peekable();
+    pub fn why_unfit(
+        &self,
+        version: Option<PastVersion>,
+        program: impl FnOnce() -> ProgramName,
+    ) -> Option<Unfit> {
+        let number = version.map(|version| version.number);
+        let mut of_plans = self.today.deployment.unfit_programs(&self.hash, number).peekable();
         if self.lost_fields.is_empty() && of_plans.peek().is_none() {
             return None;
         }
 
         let program = program();
-        let (kind, why, remedy) = match self.lost_fields.get(&program) {
+        let has_its_fields = version.is_some_and(|version| version.is_own);
+        let (kind, why, remedy) = match self.lost_fields.get(&program).filter(|_| !has_its_fields) {
             Some(path) => ("field_removed", lacks(path), "restore the field, or migrate the instance"),
             None => (
                 "program_unfit",

@@ -22,7 +22,7 @@ mod serving;
 pub(super) mod stored;
 mod writers;
 
-pub use earlier::{Misfit, MisfitCause, Unfit};
+pub use earlier::{Misfit, MisfitCause, PastVersion, Unfit};
 pub(super) use inference::infer;
 pub use sagas::ProgramName;
 pub(super) use sagas::returned_by;

@@ -182,7 +182,10 @@ impl Runner {
                 true
             }
             // These are the ways out: a kill waits for no message, and a migration brings the repaired program.
-            Verb::Kill { .. } | Verb::KillEarlierRuns { .. } | Verb::Migrate { .. } => false,
+            Verb::Kill { .. }
+            | Verb::KillEarlierRuns { .. }
+            | Verb::Migrate { .. }
+            | Verb::RepeatMigrations { .. } => false,
         };
         if is_refused_while_blocked {
             refuse_if_blocked((tenant, saga, correlation), cx.txn())?;

@@ -21,7 +21,7 @@
 use super::delivery::reason;
 use crate::runner::{Cx, Input, Runner};
 use crate::saga::correlate::correlated;
-use crate::saga::{Incoming, InstanceEvent, NotApplied, Sagas};
+use crate::saga::{Incoming, InstanceEvent, NotApplied, Sagas, queries};
 use cloudlysis_consumer::dead_letters::release::ReleasedMessage;
 use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, NewDeadLetter};
 use cloudlysis_machine::wire::envelope::EventMessage;
@@ -58,6 +58,8 @@ impl Runner {
         let mut all = Vec::new();
         let mut blocked = Vec::new();
         let app_version = old_version(&self.sagas, raw.stream_seq, raw.headers);
+        self.migrations.on_event(app_version);
+
         for saga in readers(&self.sagas, message) {
             if self.defer_event(&message.tenant, &saga, now, raw, cx) {
                 continue;
@@ -153,7 +155,14 @@ pub(crate) fn find_instances(
     // With `auto_migrate`, the current definition comes last. It also finds the instances whose own ignores the event.
     let migrates = |definition: &SagaDef| definition.auto_migrate && starts_instances(definition);
     let mut definitions = sagas.definitions.for_event(saga, starting, txn)?;
-    definitions.sort_by_key(|definition| migrates(definition));
+
+    // So does an earlier definition with `auto_migrate`, for the rebuilt instances that have not changed to it yet.
+    let missed = sagas.past.before.and_then(|_| sagas.definitions.last_migration(saga, app_version));
+    let is_missed = |definition: &SagaDef| missed.is_some_and(|missed| missed.hash == definition.hash);
+    if definitions.iter().all(|definition| !is_missed(definition)) {
+        definitions.extend(missed);
+    }
+    definitions.sort_by_key(|definition| (migrates(definition), is_missed(definition)));
 
     let mut all: Vec<InstanceEvent> = Vec::new();
     for nth in 0..message.events.len() {
@@ -168,8 +177,11 @@ pub(crate) fn find_instances(
 
         for (definition, happened) in addressed {
             // Several definitions may find the same instance. Only one of them counts, or it would react twice.
-            let is_found = if migrates(definition) {
-                all[first..].iter().all(|found| found.correlation != happened.correlation)
+            let is_first = all[first..].iter().all(|found| found.correlation != happened.correlation);
+            let is_found = if migrates(definition)
+                || (is_missed(definition) && awaits_migration(sagas, &happened, app_version, txn)?)
+            {
+                is_first
             } else {
                 sagas.definitions.is_found_by(
                     definition,
@@ -195,6 +207,18 @@ pub(crate) fn find_instances(
         }
     }
     Ok(all)
+}
+
+/// Whether the instance of an event is rebuilt, and has missed a migration up to the version of that event.
+fn awaits_migration(
+    sagas: &Sagas,
+    happened: &InstanceEvent,
+    app_version: Option<u32>,
+    txn: &dyn ReadTxn,
+) -> Result<bool> {
+    let (tenant, saga, correlation) = happened.subject();
+    let open = queries::row(txn, tenant, saga, correlation)?.filter(|instance| !instance.status.is_final());
+    Ok(open.is_some_and(|open| !sagas.definitions.missed_migrations(saga, &open, app_version).is_empty()))
 }
 
 /// Addresses one event of a message by each of these definitions that reads it.

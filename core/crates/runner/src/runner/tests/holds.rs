@@ -1,6 +1,6 @@
 //! What a recovery holds back for an operator, and what it lists.
 
-use super::rebuilt::{config_with, manifest_with, replaced, status};
+use super::rebuilt::{config_with, replaced, status};
 use super::recovery::{needs_attention, retry};
 use super::redrive::reason;
 use super::{Config, Input, Operation, Source, Status, Verb, World, order_events, shop_with, tenant};
@@ -9,7 +9,6 @@ use crate::saga;
 use crate::saga::queries::{self, InstanceFilter, Moment, WaitCause};
 use cloudlysis_machine::wire::envelope::{Event, EventMessage};
 use cloudlysis_machine::wire::headers::APP_VERSION;
-use cloudlysis_manifest::manifest::{UnfitHistory, UnfitPrograms};
 use cloudlysis_manifest::program::Natives;
 use std::sync::Arc;
 
@@ -41,11 +40,11 @@ impl World {
         self.request(|ticket| Input::OperatorRequest { ticket, operation }).expect("it is accepted");
     }
 
-    fn store_order_of_first_version(&mut self) {
+    pub(super) fn store_order_of_first_version(&mut self) {
         self.store_under("1", &order_events("acme", "o-1", 1, &["order_placed"]));
     }
 
-    fn store_under(&mut self, app_version: &str, message: &EventMessage) {
+    pub(super) fn store_under(&mut self, app_version: &str, message: &EventMessage) {
         let mut headers = message.context.headers(&message.tenant);
         headers.append(APP_VERSION, app_version);
         self.stream(Source::Events).store(message.route().subject().as_str(), headers, message.encode());
@@ -359,43 +358,6 @@ pub(super) fn an_instance_is_rebuilt_with_the_version_of_its_start() {
     let mut world = replaced(first, Config { saga_versions, ..with_fee(250) });
     world.live(8_000);
     assert_eq!(world.instance("timed", "acme", "o-1").expect("an instance").state["fee"], 100);
-}
-
-#[test]
-pub(super) fn a_rebuilt_instance_reads_events_until_a_version_makes_it_unfit() {
-    const CONFIRMS: &str = "
-  order.order_placed: { set: { is_confirmed: false } }
-  order.order_confirmed: { set: { is_confirmed: true } }
-";
-    let earlier = config_with(CONFIRMS).sagas;
-
-    let mut programs = UnfitPrograms::default();
-    programs.add(None, "a field has another meaning");
-    let mut history = UnfitHistory::default();
-    history.add(3, &programs);
-    let guards = earlier.values().map(|saga| (saga.hash.clone(), history.clone())).collect();
-    let mut sagas = shop_with(&[("sagas/timed.yaml", &manifest_with(SHIPS))]).with_unfit_since(guards).sagas;
-    sagas.retain(|name, _| name.as_str() == "timed");
-
-    for (app_version, is_applied) in [("2", true), ("3", false)] {
-        let mut first = World::new(config_with(CONFIRMS));
-        first.run();
-        first.store_order_of_first_version();
-        first.store_under(app_version, &order_events("acme", "o-1", 2, &["order_confirmed"]));
-        first.live(2_000);
-
-        let saga_versions = [(1, earlier.clone()), (2, sagas.clone()), (3, sagas.clone())].into();
-        let mut world = replaced(first, Config { saga_versions, sagas: sagas.clone(), ..config_with(SHIPS) });
-        world.live(8_000);
-
-        let instance = world.instance("timed", "acme", "o-1").expect("an instance");
-        let is_refused = world.blocked_keys().iter().any(|key| key.cause.kind == "program_unfit");
-        assert_eq!(
-            (instance.state["is_confirmed"] == true, is_refused),
-            (is_applied, !is_applied),
-            "INV-DEP-9"
-        );
-    }
 }
 
 /// The saga that sends a receipt, with this `correlate`.

@@ -25,6 +25,7 @@ mod order;
 mod properties;
 mod rebuilt;
 mod rebuilt_calls;
+mod rebuilt_versions;
 mod recovery;
 mod redrive;
 mod replay;

@@ -18,7 +18,10 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
         OUTBOX_GIVES_UP_FOR_GOOD,
         dead_letter::an_entry_without_a_response_becomes_a_dead_letter_and_can_be_replayed,
     ),
-    (REBUILD_IGNORES_DEPLOYMENTS, holds::a_rebuilt_instance_reads_events_until_a_version_makes_it_unfit),
+    (
+        REBUILD_IGNORES_DEPLOYMENTS,
+        rebuilt_versions::a_rebuilt_instance_has_the_fee_of_the_version_to_which_it_was_migrated,
+    ),
     (UNFIT_PROGRAM_RUNS, migrations::a_message_for_an_unfit_program_waits_for_the_migration),
     (MIGRATION_FORGETS_TIMERS, migrations::an_instance_is_migrated_once_and_gets_its_timer),
     (RESULT_FOLLOWS_MANIFEST, migrations::a_result_is_found_after_its_saga_has_got_another_correlate),

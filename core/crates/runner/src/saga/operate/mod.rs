@@ -7,6 +7,7 @@
 pub mod compare;
 mod meanings;
 pub(crate) mod migrate;
+mod past_migrations;
 pub(crate) mod replay;
 pub(crate) mod restart;
 mod retry;
@@ -50,6 +51,8 @@ pub enum Verb {
     /// Use the current definition instead of the one with which the instance started.
     /// `force` skips the checks of what its values mean.
     Migrate { reason: Reason, force: bool },
+    /// In a rebuild: repeat the automatic migrations of the versions up to this one, or of all. Only the runner requests it.
+    RepeatMigrations { until: Option<u32> },
     /// If it is stuck: migrate, and react again to the failure that it did not handle.
     Retry { reason: Reason },
 }
@@ -63,7 +66,7 @@ impl Verb {
             Self::Resume | Self::EndPause => "resume",
             Self::Cancel { .. } => "cancel",
             Self::Kill { .. } | Self::KillEarlierRuns { .. } => "kill",
-            Self::Migrate { .. } => "migrate",
+            Self::Migrate { .. } | Self::RepeatMigrations { .. } => "migrate",
             Self::Retry { .. } => "retry",
         }
     }
@@ -78,7 +81,7 @@ impl Verb {
             | Self::KillEarlierRuns { reason }
             | Self::Migrate { reason, .. }
             | Self::Retry { reason } => Some(reason),
-            Self::Resume | Self::EndPause => None,
+            Self::Resume | Self::EndPause | Self::RepeatMigrations { .. } => None,
         }
     }
 
@@ -89,7 +92,11 @@ impl Verb {
             Self::Cancel { reason } => Some(Verdict::Cancel(reason.as_str())),
             Self::Kill { reason } => Some(Verdict::Kill(reason.as_str())),
             Self::KillEarlierRuns { reason } => Some(Verdict::KillEarlierRuns(reason.as_str())),
-            Self::Pause { .. } | Self::EndPause | Self::Migrate { .. } | Self::Retry { .. } => None,
+            Self::Pause { .. }
+            | Self::EndPause
+            | Self::Migrate { .. }
+            | Self::RepeatMigrations { .. }
+            | Self::Retry { .. } => None,
         }
     }
 
@@ -103,6 +110,7 @@ impl Verb {
             | Self::EndPause
             | Self::KillEarlierRuns { .. }
             | Self::Migrate { .. }
+            | Self::RepeatMigrations { .. }
             | Self::Retry { .. } => None,
         })
     }
@@ -245,12 +253,19 @@ impl Sagas {
             Verb::Migrate { force, .. } => {
                 self.definitions.migrate(&transition, &mut instance, *force, cx)?
             }
+            Verb::RepeatMigrations { until } => {
+                self.definitions.repeat_migrations(&transition, &mut instance, *until, cx)?
+            }
             Verb::Retry { .. } => transition.retry(&self.definitions, &mut instance, cx)?,
         };
 
         let mut result = result.with(&instance, held);
         if result.operated.changed && !dry_run {
-            let reason = verb.reason().map(|reason| reason.as_str().into());
+            let reason = if let Verb::RepeatMigrations { .. } = verb {
+                past_migrations::reason(&instance).map(Into::into)
+            } else {
+                verb.reason().map(|reason| reason.as_str().into())
+            };
             transition.record(&mut instance, Received::Operator { verb: verb.as_str().into(), reason }, cx);
             result.asked = self.write(now, &transition, PriorState::Running, instance, result.asked, cx)?;
         }

@@ -201,9 +201,11 @@ impl Sagas {
         cx: &mut StoreCx<'_>,
     ) -> Result<(Transition<'t>, Requests), NotApplied> {
         let time = self.past.time_of_event(now, happened, instance);
+        let stored_under =
+            happened.app_version.map(|number| self.definitions.version_for(definition, number));
         let transition =
             Transition::new(happened.subject(), key, definition, &happened.cause, time, self.settings)
-                .in_version(happened.app_version.or_else(|| self.past.version_at(time, instance)));
+                .in_version(stored_under.or_else(|| self.past.version_at(time, instance)));
 
         instance.reacted_to = instance.reacted_to.max(happened.stream_seq);
         let requests = transition.react(instance, &reading.trigger, &reading.event, cx)?;

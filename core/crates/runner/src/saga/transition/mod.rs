@@ -24,7 +24,7 @@ use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_machine::wire::envelope::{DecodeError, SagaRef};
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_machine::{Halt, Now, Result, StoreCx, Table};
-use cloudlysis_manifest::manifest::SagaDef;
+use cloudlysis_manifest::manifest::{PastVersion, SagaDef};
 use cloudlysis_manifest::program::ProgramError;
 use requests::{Ending, Finished, Requests};
 
@@ -88,7 +88,7 @@ pub(crate) struct Transition<'s> {
     /// The time of the reaction. For a rebuilt instance, it can be in the past.
     pub(crate) now: Now,
     /// The version of the application at that time, if a rebuild repeats the past.
-    pub(crate) app_version: Option<u32>,
+    pub(crate) app_version: Option<PastVersion>,
     pub(crate) settings: Settings,
 }
 
@@ -115,7 +115,7 @@ impl<'s> Transition<'s> {
         }
     }
 
-    pub(crate) const fn in_version(self, app_version: Option<u32>) -> Self {
+    pub(crate) const fn in_version(self, app_version: Option<PastVersion>) -> Self {
         Self { app_version, ..self }
     }
 

@@ -20,7 +20,7 @@ use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::AGGREGATE_ERASED;
 use cloudlysis_machine::wire::envelope::{Command, EffectCommand, Read, SagaRef};
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
-use cloudlysis_manifest::manifest::{ParentEvent, ProgramName, SagaProgram, Trigger};
+use cloudlysis_manifest::manifest::{ParentEvent, PastVersion, ProgramName, SagaProgram, Trigger};
 use cloudlysis_manifest::program::contract::{
     self, CommandTarget, Reaction, ReadSource, ReadTarget, SagaTarget, Target, Then, WorkItem,
 };
@@ -56,7 +56,8 @@ impl Transition<'_> {
     pub(super) fn check_fit(&self, program: impl FnOnce() -> ProgramName) -> Result<(), Cause> {
         // Injected fault: a rebuilt instance is checked as if no deployment had followed its start.
         let is_unchecked = self.settings.faults.has(faults::REBUILD_IGNORES_DEPLOYMENTS);
-        let version = if is_unchecked { Some(0) } else { self.app_version };
+        let version =
+            if is_unchecked { Some(PastVersion { number: 0, is_own: false }) } else { self.app_version };
         refuse(self.definition.why_unfit(version, program))
     }
 
