@@ -46,7 +46,7 @@ impl Definitions {
 
         match of_last_event {
             Some(of_event) => Some(of_definition.find(|version| *version >= of_event).unwrap_or(of_event)),
-            None => of_definition.last(),
+            None => of_definition.next_back(),
         }
     }
 
