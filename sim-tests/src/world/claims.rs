@@ -1,15 +1,19 @@
 //! What the adapter of an aggregate node does after a deployment with new unique values: each stored aggregate claims its values.
 //! Until then no command takes one, and `deploy` waits.
+//!
+//! The broker can store an append of the earlier version late. The adapter follows the stream, so it then claims again.
 
 use super::clients::command;
 use super::event::Event;
 use super::{MS, World};
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
+use crate::oracles::logs::Timeline;
 use cloudlysis_core::aggregate::{Aggregate, AggregateKey, Input, Reply, RequestId};
-use cloudlysis_core::manifest::App;
+use cloudlysis_core::manifest::{App, UniqueValue};
+use cloudlysis_core::program::GAS_MAX_DEFAULT;
 use serde_json::Value;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The time until the aggregates without a definite response are asked again.
@@ -17,8 +21,9 @@ const PAUSE_NS: u64 = 2_000 * MS;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Claims {
-    requests: BTreeMap<RequestId, AggregateKey>,
-    done: BTreeSet<AggregateKey>,
+    /// Both have the values that the aggregate had at the request.
+    requests: BTreeMap<RequestId, (AggregateKey, Vec<UniqueValue>)>,
+    done: BTreeMap<AggregateKey, Vec<UniqueValue>>,
 }
 
 impl Claims {
@@ -29,6 +34,12 @@ impl Claims {
     }
 }
 
+fn values_of(app: &App, timeline: &Timeline) -> Vec<UniqueValue> {
+    let both = app.aggregates.get(&timeline.key.kind).zip(timeline.points.last());
+    both.and_then(|(definition, last)| definition.unique_values(&last.state, GAS_MAX_DEFAULT).ok())
+        .unwrap_or_default()
+}
+
 impl World {
     pub(super) fn begin_claims(&mut self) {
         self.claims = Claims::default();
@@ -37,23 +48,31 @@ impl World {
 
     pub(super) fn on_claims_due(&mut self) -> Result<(), Violation> {
         let unclaimed = &self.editions.active().deployment.unclaimed;
-        let stored = self.oracles.logs.timelines().map(|timeline| &timeline.key);
-        let is_open =
-            |key: &&AggregateKey| unclaimed.contains_key(&key.kind) && !self.claims.done.contains(key);
-        let open = Vec::from_iter(stored.filter(is_open).cloned());
+        let stored =
+            self.oracles.logs.timelines().filter(|timeline| unclaimed.contains_key(&timeline.key.kind));
+        let with_values =
+            stored.map(|timeline| (timeline.key.clone(), values_of(self.editions.active(), timeline)));
+
+        let is_open = |(key, values): &(AggregateKey, Vec<UniqueValue>)| {
+            self.claims
+                .done
+                .get(key)
+                .is_none_or(|claimed| values.iter().any(|value| !claimed.contains(value)))
+        };
+        let open = Vec::from_iter(with_values.filter(is_open));
         if open.is_empty() {
             return self.end_claims();
         }
 
         let node = (0..self.plan.owners).map(NodeId::Aggregate).find(|node| self.is_up(*node));
         if let Some(node) = node {
-            open.into_iter().for_each(|key| self.request_claim(node, key));
+            open.into_iter().for_each(|(key, values)| self.request_claim(node, key, values));
         }
         self.after(PAUSE_NS, Event::ClaimsDue);
         Ok(())
     }
 
-    fn request_claim(&mut self, node: NodeId, key: AggregateKey) {
+    fn request_claim(&mut self, node: NodeId, key: AggregateKey, values: Vec<UniqueValue>) {
         let request = RequestId(self.next_request);
         self.next_request += 1;
 
@@ -66,7 +85,7 @@ impl World {
             &format!("claim-{}", request.0),
             Value::Null,
         );
-        self.claims.requests.insert(request, key);
+        self.claims.requests.insert(request, (key, values));
         self.push::<Aggregate>(node, Input::ClaimRequested { request, command });
     }
 

@@ -73,6 +73,8 @@ fn worlds_that_have_found_rare_faults_hold() {
         (Scenario::Disaster, 3_006_160),
         // A start event is published again after its saga has got another name.
         (Scenario::Operators, 4_004_569),
+        // An append from before a new unique value is stored after the claims of its aggregate.
+        (Scenario::Cluster, 7_000_458),
     ];
     hold(&worlds.map(|(scenario, seed)| Job {
         application: Application::Generated,
