@@ -53,6 +53,8 @@ type Stored = (AggregateKey, u64);
 pub(super) struct Histories {
     /// By tenant and target, as JSON.
     demands: BTreeMap<(TenantId, String), Demand>,
+    /// The work that has been in the outbox. The replay of a dead letter puts it there again, and is no new request.
+    queued: BTreeSet<CommandId>,
     /// By row of an instance: the events that it knows.
     known: BTreeMap<Vec<u8>, Vec<Stored>>,
     /// The events in all histories: by row of an instance, aggregate and version.
@@ -112,6 +114,12 @@ fn undecided_work(change: &Change, rows: &dyn ReadTxn) -> Option<(TenantId, Saga
     Some((work.tenant.clone(), work.saga.clone(), target))
 }
 
+/// The id of the work that a change adds to the outbox.
+fn queued_work(change: &Change) -> Option<CommandId> {
+    let row = change.after.as_ref().filter(|_| change.table == Table::Outbox && change.before.is_none())?;
+    Some(Row::decode(row).ok()?.entry.origin.work()?.work_id.clone())
+}
+
 fn has_step(rows: &dyn ReadTxn, work: &outbox::WorkRef) -> bool {
     let row = rows.get(Table::Saga, &keys::saga(&work.tenant, &work.saga.saga, &work.saga.correlation));
     let instance = row.ok().flatten().and_then(|row| Instance::decode(row).ok());
@@ -165,6 +173,7 @@ impl Histories {
 
         self.add_requests_of_replaced_runs(changes, rows);
         self.add_requests_of_equal_entries(changes, rows)?;
+        self.queued.extend(changes.iter().filter_map(queued_work));
 
         for (_, row) in written(changes, Table::Outbox) {
             let Row { entry, .. } = Row::decode(row).map_err(|halt| unreadable(&halt))?;
@@ -210,7 +219,9 @@ impl Histories {
             change.is_some_and(|change| run_in(change.after.as_ref()) > run_in(change.before.as_ref()))
         };
 
-        for (tenant, step, target) in changes.iter().filter_map(|change| undecided_work(change, rows)) {
+        let is_replayed = |change: &Change| queued_work(change).is_some_and(|id| self.queued.contains(&id));
+        let new = changes.iter().filter(|change| !is_replayed(change));
+        for (tenant, step, target) in Vec::from_iter(new.filter_map(|change| undecided_work(change, rows))) {
             if is_replaced(&tenant, &step) {
                 self.demand_for(&tenant, &target).requests += 1;
             }
@@ -317,6 +328,7 @@ impl Histories {
     /// The new store applies old events again, and its children can end differently.
     pub(super) fn on_runner_lost(&mut self) {
         self.children.clear();
+        self.queued.clear();
         self.known.clear();
         self.promised.clear();
         self.applied.clear();

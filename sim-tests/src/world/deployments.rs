@@ -169,8 +169,9 @@ impl World {
         self.nodes.projection.config.definitions.clone_from(&next.app.projections);
         self.editions.deployed.push(next);
         let app = self.application_of_runners();
+        let now = self.hosts[NodeId::Runner].clock.now(self.now_ns).wall;
         for id in Vec::from_iter(self.nodes.runner_ids()) {
-            runner::set_application(&mut self.nodes.runner_of_mut(id).config, &app);
+            runner::set_application(&mut self.nodes.runner_of_mut(id).config, &app, now);
         }
 
         self.oracles.on_switched(self.now_ns, &self.editions, &self.nodes.runner.store.committed());

@@ -6,6 +6,7 @@ use crate::app::Editions;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use crate::plan::{DEAD_LETTERS_MAX, WorldPlan};
+use cloudlysis_core::Wall;
 use cloudlysis_core::consumer::{ConsumerStatus, Output as ConsumerOutput};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::manifest::App;
@@ -14,6 +15,7 @@ use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::program::GAS_MAX_DEFAULT;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::{Config, Input, Mode, Output, Runner, Source};
+use cloudlysis_core::saga::SagaVersion;
 use cloudlysis_io_sim::node::SimNode;
 use cloudlysis_io_sim::rng::Rng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,11 +39,12 @@ pub(super) fn duplicate(plan: &WorldPlan, editions: &Editions, partition: u32) -
 }
 
 /// Gives a runner the definitions that its mode needs.
-pub(super) fn set_application(config: &mut Config, app: &App) {
+pub(super) fn set_application(config: &mut Config, app: &App, deployed_at: Wall) {
     if config.mode != Mode::Effects {
         config.sagas.clone_from(&app.sagas);
         config.schedules.clone_from(&app.schedules);
-        config.saga_versions.extend((app.version() > 0).then(|| (app.version(), app.sagas.clone())));
+        let version = SagaVersion { deployed_at, sagas: app.sagas.clone() };
+        config.saga_versions.extend((app.version() > 0).then_some((app.version(), version)));
     }
     if config.mode != Mode::Sagas {
         config.effects = app.effects.clone();
@@ -89,7 +92,7 @@ fn runner_node(plan: &WorldPlan, editions: &Editions, id: NodeId, mode: Mode) ->
         seed: plan.seed,
         faults: plan.injected,
     };
-    set_application(&mut config, app);
+    set_application(&mut config, app, Wall::default());
     super::node::new(id, config, plan)
 }
 

@@ -75,6 +75,8 @@ fn worlds_that_have_found_rare_faults_hold() {
         (Scenario::Operators, 4_004_569),
         // An append from before a new unique value is stored after the claims of its aggregate.
         (Scenario::Cluster, 7_000_458),
+        // A command is replayed in the commit that replaces its run.
+        (Scenario::Network, 8_003_125),
     ];
     hold(&worlds.map(|(scenario, seed)| Job {
         application: Application::Generated,

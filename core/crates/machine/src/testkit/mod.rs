@@ -35,7 +35,8 @@ pub struct Harness<M: Machine> {
     pub store: MemoryStore,
     pub now: Now,
     driver: Driver<M>,
-    config: M::Config,
+    /// For the next start.
+    pub config: M::Config,
     /// The marks that were hit before the last restart.
     marks: MarkCounts,
     last_recovery: Option<Rc<Recovery<M>>>,

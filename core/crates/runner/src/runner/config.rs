@@ -1,7 +1,7 @@
 //! The configuration of a runner.
 
 use super::Mode;
-use crate::saga::{Definitions, SagaDefs};
+use crate::saga::{Definitions, SagaDefs, SagaVersion};
 use crate::timers;
 use cloudlysis_consumer::erasure::Erased;
 use cloudlysis_consumer::placement::Tenants;
@@ -22,7 +22,7 @@ pub const INBOX_STEPS_MAX: u32 = 512;
 pub struct Config {
     pub sagas: SagaDefs,
     /// The sagas of the deployed versions up to the current one, by number. Only a [recovery](super::needs_versions) needs earlier ones.
-    pub saga_versions: BTreeMap<u32, SagaDefs>,
+    pub saga_versions: BTreeMap<u32, SagaVersion>,
     /// Programs that are compiled into the binary.
     pub natives: Natives,
     pub effects: BTreeMap<Name, Arc<EffectDef>>,
@@ -74,7 +74,7 @@ impl Config {
         let of_versions = self
             .saga_versions
             .values()
-            .flat_map(|sagas| sagas.values())
+            .flat_map(|version| version.sagas.values())
             .flat_map(|saga| saga.stored_effects());
         effect::Pins {
             of_versions: of_versions.map(|(hash, stored)| (hash.clone(), stored.clone())).collect_tree(),

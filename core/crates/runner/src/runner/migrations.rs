@@ -4,14 +4,14 @@
 //! timers. An instance that cannot be migrated keeps its definition, and is tried again at later messages. The instances of a
 //! `retention` that is removed are killed in the same way.
 //!
-//! A rebuild repeats the migrations of each version when the old events reach that version.
+//! A rebuilt instance repeats the migration of a version before it applies its first message of that version.
 //!
 //! Not persisted: the place of the scan, and the refusals.
 
 use super::{Cx, Input, Runner};
 use crate::pass::Pass;
 use crate::saga::queries::{self, InstanceFilter, Order};
-use crate::saga::{Incoming, InstanceKey, Operation, Sagas, Verb, keys};
+use crate::saga::{DueMigrations, Incoming, Instance, InstanceKey, Operation, Sagas, Verb, keys};
 use cloudlysis_machine::operator::{Reason, response_of};
 use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::{CollectTree, Mono, Now, ReadTxn, Result};
@@ -35,8 +35,6 @@ pub(super) struct Migrations {
     waiting: BTreeMap<Vec<u8>, usize>,
     /// By the key of an instance, its messages since the first refusal.
     refused: BTreeMap<Vec<u8>, u32>,
-    /// In a rebuild, the highest version of the old events so far.
-    reached: Option<u32>,
 }
 
 impl Migrations {
@@ -47,11 +45,6 @@ impl Migrations {
         let sagas: BTreeSet<Name> =
             definitions.to_migrate().chain(with_past_migrations).map(|def| def.name.clone()).collect_tree();
         Self { to_scan: sagas.clone(), pass: Pass::new(!sagas.is_empty()), sagas, ..Self::default() }
-    }
-
-    /// Notes the version of an event, if a lost runner may have read it.
-    pub(super) fn on_event(&mut self, old_version: Option<u32>) {
-        self.reached = self.reached.max(old_version);
     }
 
     /// Counts a message of an instance, and returns whether its migration is tried now.
@@ -141,27 +134,55 @@ impl Runner {
         Ok(())
     }
 
-    /// In a rebuild, an instance keeps its definition until the old events have reached a version that migrates it.
+    /// Migrates the instance of a message that has just arrived. A rebuilt one only does so if it applies the message at once.
     fn migrate_before(&mut self, now: Now, incoming: &Incoming, cx: &mut Cx<'_>) -> Result<bool> {
-        let event = incoming.happened().filter(|event| event.stream_seq.is_some());
-        let until = match (event, self.migrations.reached) {
-            _ if !self.streams.reads_past_events() => None,
-            (Some(event), _) => event.app_version,
-            (None, Some(reached)) => Some(reached),
-            (None, None) => return Ok(false),
-        };
-        self.auto_migrate(now, incoming.subject(), until, cx)
+        let Some(instance) = open_instance(incoming.subject(), cx.txn())? else { return Ok(false) };
+        if instance.rebuild.is_some()
+            && self.sagas.must_wait(now, &incoming.instance_key(), &instance, incoming, cx.txn())?
+        {
+            return Ok(false);
+        }
+        self.auto_migrate(now, (incoming.subject(), &instance), Some(incoming), cx)
     }
 
-    /// Makes the migrations of the versions up to `until`, or of all. Returns whether the instance has changed.
-    pub(super) fn auto_migrate(
+    /// Migrates a rebuilt instance before the next message in its inbox. Returns whether it has changed.
+    pub(super) fn migrate_before_inbox(&mut self, now: Now, row: &[u8], cx: &mut Cx<'_>) -> Result<bool> {
+        if self.migrations.sagas.is_empty() || self.sagas.past.before.is_none() {
+            return Ok(false);
+        }
+        let Some(next) = self.sagas.next_of_rebuilt(row, cx.txn())? else { return Ok(false) };
+        let Some(instance) = open_instance(next.subject(), cx.txn())? else { return Ok(false) };
+        self.auto_migrate(now, (next.subject(), &instance), Some(&next), cx)
+    }
+
+    /// The scan leaves out an instance that has old messages to apply, so it is tried again after each of them.
+    pub(super) fn migrate_after(&self, message: &Incoming, cx: &mut Cx<'_>) {
+        let (tenant, saga, correlation) = message.subject();
+        let past = &self.sagas.past;
+        if past.is_recovering && !past.reads_past_events() && self.migrations.sagas.contains(saga) {
+            cx.then(Input::MigrationDue(Box::new((tenant.clone(), saga.clone(), correlation.clone()))));
+        }
+    }
+
+    pub(super) fn on_migration_due(&mut self, now: Now, key: InstanceKey<'_>, cx: &mut Cx<'_>) -> Result<()> {
+        let Some(instance) = open_instance(key, cx.txn())? else { return Ok(()) };
+        self.auto_migrate(now, (key, &instance), None, cx).map(drop)
+    }
+
+    /// Makes the migrations that come before a message. Returns whether the instance has changed.
+    fn auto_migrate(
         &mut self,
         now: Now,
-        key @ (tenant, saga, correlation): InstanceKey<'_>,
-        until: Option<u32>,
+        ((tenant, saga, correlation), instance): (InstanceKey<'_>, &Instance),
+        message: Option<&Incoming>,
         cx: &mut Cx<'_>,
     ) -> Result<bool> {
-        let Some(verb) = self.due_migration(key, until, cx.txn())? else { return Ok(false) };
+        let until = match self.sagas.due_migrations(instance, message) {
+            DueMigrations::None => return Ok(false),
+            DueMigrations::UpTo(version) => Some(version),
+            DueMigrations::All => None,
+        };
+        let Some(verb) = self.due_migration(saga, instance, until) else { return Ok(false) };
         let row = keys::saga(tenant, saga, correlation);
         if !self.config.tenants.has(tenant) || !self.migrations.is_tried(&row) {
             return Ok(false);
@@ -179,33 +200,30 @@ impl Runner {
         Ok(result.operated.changed)
     }
 
-    fn due_migration(
-        &self,
-        (tenant, saga, correlation): InstanceKey<'_>,
-        until: Option<u32>,
-        txn: &dyn ReadTxn,
-    ) -> Result<Option<Verb>> {
+    fn due_migration(&self, saga: &Name, instance: &Instance, until: Option<u32>) -> Option<Verb> {
         let definitions = &self.sagas.definitions;
-        let instance =
-            queries::row(txn, tenant, saga, correlation)?.filter(|instance| !instance.status.is_final());
-        let Some((instance, own)) = instance.as_ref().and_then(|open| Some((open, definitions.get(open)?)))
-        else {
-            return Ok(None);
-        };
+        let own = definitions.get(instance)?;
 
         let missed = definitions.missed_migrations(saga, instance, until);
         if missed.iter().any(|(_, target)| !definitions.is_current(target)) {
-            return Ok(Some(Verb::RepeatMigrations { until }));
+            return Some(Verb::RepeatMigrations { until });
         }
 
         let reason = |text| Reason::parse(text).expect("a reason");
         let is_reached =
             definitions.of_version(until).get(saga).is_some_and(|def| definitions.is_current(def));
-        Ok(match definitions.current(saga) {
+        match definitions.current(saga) {
             Some(current) => (current.auto_migrate && is_reached && !definitions.is_current(own))
                 .then(|| Verb::Migrate { reason: reason("auto_migrate"), force: false }),
             None => (own.pin.keep_ms.is_some() && !self.streams.reads_past_events())
                 .then(|| Verb::Kill { reason: reason("the retention is removed") }),
-        })
+        }
     }
+}
+
+fn open_instance(
+    (tenant, saga, correlation): InstanceKey<'_>,
+    txn: &dyn ReadTxn,
+) -> Result<Option<Instance>> {
+    Ok(queries::row(txn, tenant, saga, correlation)?.filter(|instance| !instance.status.is_final()))
 }

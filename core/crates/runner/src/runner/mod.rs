@@ -562,7 +562,7 @@ impl Runner {
             // Sagas and schedules.
             Input::SagaReceived(incoming) => self.migrate_and_receive(now, incoming, cx),
             Input::ReceivedAfterMigration(incoming) => self.on_received_after_migration(now, &incoming, cx),
-            Input::MigrationDue(key) => self.auto_migrate(now, (&key.0, &key.1, &key.2), None, cx).map(drop),
+            Input::MigrationDue(key) => self.on_migration_due(now, (&key.0, &key.1, &key.2), cx),
             Input::EarlySignalsDue(early) => self.on_early_signals_due(now, *early, cx),
             Input::DeferOrReceive(incoming) => self.defer_or_receive(now, incoming, cx),
             Input::InboxDue(row) => self.on_inbox_due(now, &row, cx),

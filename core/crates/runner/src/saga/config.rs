@@ -1,8 +1,8 @@
 //! What the sagas of a partition need besides their tables.
 
 use super::sources::LISTED_SOURCES_MAX;
-use cloudlysis_machine::InjectedFaults;
 use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::{InjectedFaults, Wall};
 use cloudlysis_manifest::manifest::SagaDef;
 use cloudlysis_manifest::program::{GAS_MAX_DEFAULT, Natives};
 use std::collections::BTreeMap;
@@ -11,11 +11,18 @@ use std::sync::Arc;
 /// The definitions of one version of the application, by name.
 pub type SagaDefs = BTreeMap<Name, Arc<SagaDef>>;
 
+/// A deployed version of the application.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct SagaVersion {
+    pub deployed_at: Wall,
+    pub sagas: SagaDefs,
+}
+
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SagaConfig {
     pub definitions: SagaDefs,
     /// The deployed versions with which a recovery rebuilds instances, by number.
-    pub versions: BTreeMap<u32, SagaDefs>,
+    pub versions: BTreeMap<u32, SagaVersion>,
     /// Programs that are compiled into the binary.
     pub natives: Natives,
     pub settings: Settings,

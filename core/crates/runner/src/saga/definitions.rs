@@ -13,7 +13,7 @@
 //! Limit: [`DEFINITIONS_MAX`] definitions with instances, besides the current ones. With more, the partition does not start. A
 //! recovery uses the newest versions that fit.
 
-use super::config::{SagaConfig, SagaDefs};
+use super::config::{SagaConfig, SagaDefs, SagaVersion};
 use super::correlate::{Reading, correlation_of, is_start};
 use super::instance::{INSTANCES, Instance};
 use super::keys::{self, InstanceKey};
@@ -24,7 +24,7 @@ use super::waiting_pins;
 use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::{
-    CollectTree, Fence, Halt, InjectedFaults, ReadTxn, Result, StoreCx, Table, WriteBatch,
+    CollectTree, Fence, Halt, InjectedFaults, ReadTxn, Result, StoreCx, Table, Wall, WriteBatch,
 };
 use cloudlysis_manifest::manifest::{PastVersion, SagaDef, Trigger};
 use cloudlysis_manifest::program::Natives;
@@ -43,7 +43,7 @@ pub struct Definitions {
     /// For new instances, by name.
     current: SagaDefs,
     /// For rebuilt instances. Each has the names and the upcasts of its own version.
-    versions: BTreeMap<u32, SagaDefs>,
+    versions: BTreeMap<u32, SagaVersion>,
     by_hash: BTreeMap<String, Arc<SagaDef>>,
     pub(crate) faults: InjectedFaults,
 }
@@ -109,14 +109,14 @@ impl Definitions {
             all.add_stored(waiting_pins::read(txn)?, &config.natives, txn)?;
         }
 
-        for (number, sagas) in config.versions.iter().rev() {
+        for (number, version @ SagaVersion { sagas, .. }) in config.versions.iter().rev() {
             let new = Vec::from_iter(sagas.values().filter(|saga| !all.by_hash.contains_key(&saga.hash)));
             if all.by_hash.len() + new.len() > DEFINITIONS_MAX + all.current.len() {
                 break;
             }
 
             new.into_iter().for_each(|saga| all.add_earlier(SagaDef::clone(saga)));
-            all.versions.insert(*number, sagas.clone());
+            all.versions.insert(*number, version.clone());
         }
         Ok(all)
     }
@@ -174,7 +174,7 @@ impl Definitions {
         }
 
         for current in self.all_current() {
-            let earlier = self.versions.values().filter_map(|sagas| sagas.get(&current.name));
+            let earlier = self.versions.values().filter_map(|version| version.sagas.get(&current.name));
             Lineage::store(earlier.map(AsRef::as_ref), current, txn, out)?;
         }
         Ok(())
@@ -184,7 +184,12 @@ impl Definitions {
     pub(crate) fn of_version(&self, version: Option<u32>) -> &SagaDefs {
         // Injected fault: a recovery uses the current version.
         let version = version.filter(|_| !self.faults.has(faults::SAGA_REBUILT_WITH_CURRENT));
-        version.and_then(|version| self.versions.get(&version)).unwrap_or(&self.current)
+        version.and_then(|version| self.versions.get(&version)).map_or(&self.current, |known| &known.sagas)
+    }
+
+    /// The known version that was active at this time.
+    pub(crate) fn version_at(&self, time: Wall) -> Option<u32> {
+        self.versions.iter().rfind(|(_, version)| version.deployed_at <= time).map(|(number, _)| *number)
     }
 
     /// The definitions of a saga in the known versions, in their order.
@@ -193,14 +198,14 @@ impl Definitions {
         saga: &Name,
     ) -> impl DoubleEndedIterator<Item = (u32, &'d Arc<SagaDef>)> + use<'d> {
         let saga = saga.clone();
-        self.versions
-            .iter()
-            .filter_map(move |(version, sagas)| Some((*version, self.by_hash.get(&sagas.get(&saga)?.hash)?)))
+        self.versions.iter().filter_map(move |(number, version)| {
+            Some((*number, self.by_hash.get(&version.sagas.get(&saga)?.hash)?))
+        })
     }
 
     /// The version of a message, as the guards of a definition need it.
     pub(crate) fn version_for(&self, definition: &SagaDef, number: u32) -> PastVersion {
-        let deployed = self.versions.get(&number).and_then(|sagas| sagas.get(&definition.name));
+        let deployed = self.versions.get(&number).and_then(|version| version.sagas.get(&definition.name));
         PastVersion { number, is_own: deployed.is_some_and(|deployed| deployed.hash == definition.hash) }
     }
 
@@ -278,7 +283,8 @@ impl Definitions {
     /// The definitions of a saga in this version and all later ones. `None` stands for versions without the saga.
     pub(crate) fn since(&self, saga: &Name, version: Option<u32>) -> Vec<Option<&SagaDef>> {
         let versions = self.versions.range(version.unwrap_or(0)..);
-        let mut all: Vec<_> = versions.map(|(_, sagas)| sagas.get(saga).map(AsRef::as_ref)).collect();
+        let mut all: Vec<_> =
+            versions.map(|(_, version)| version.sagas.get(saga).map(AsRef::as_ref)).collect();
         all.dedup_by_key(|definition| definition.map(|definition| &definition.hash));
         all
     }

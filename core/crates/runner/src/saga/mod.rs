@@ -99,7 +99,7 @@ pub(crate) mod tests;
 mod transition;
 pub(crate) mod waiting_pins;
 
-pub use config::{Dispatch, SagaConfig, SagaDefs, Settings};
+pub use config::{Dispatch, SagaConfig, SagaDefs, SagaVersion, Settings};
 pub use definitions::{DEFINITIONS_MAX, Definitions, definition_of};
 pub use inbox::{InboxWait, PAUSED_BYTES_MAX, PAUSED_MAX, is_long_ago, place_of};
 pub use index::Group;
@@ -122,6 +122,7 @@ pub use operate::replay::{ReplayCounts, ReplayResult};
 pub use operate::restart::Restart;
 pub use operate::{CommandResult, InstanceAfterCommand, Operation, Verb};
 pub use owned::Owned;
+pub(crate) use past::DueMigrations;
 pub use queries::abandoned::abandoned;
 pub use queries::signal::{SignalWithoutEffect, check_signal};
 pub use queries::{lost, result};

@@ -208,7 +208,7 @@ pub(super) fn config(
         let needs_earlier =
             runs_sagas(mode) && app.version() > 1 && (settings.is_on(Key::Adopt) || is_rebuilding());
         let Earlier { sagas: mut saga_versions, unfit_since } =
-            if needs_earlier { earlier.before(&app) } else { Earlier::default() };
+            if needs_earlier { earlier.up_to(&app) } else { Earlier::default() };
 
         let app = if unfit_since.is_empty() { app } else { Arc::new(app.with_unfit_since(unfit_since)) };
         let app = with_guards(&app, &snapshots).map_or(app, Arc::new);
@@ -225,7 +225,9 @@ pub(super) fn config(
             effects.extend(app.jobs().map(|job| (job.name.clone(), Arc::new(job.clone()))));
         }
 
-        saga_versions.extend((app.version() > 0).then(|| (app.version(), sagas.clone())));
+        if app.version() > 0 {
+            saga_versions.entry(app.version()).or_default().sagas.clone_from(&sagas);
+        }
 
         Config {
             sagas,

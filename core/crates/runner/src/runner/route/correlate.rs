@@ -58,7 +58,6 @@ impl Runner {
         let mut all = Vec::new();
         let mut blocked = Vec::new();
         let app_version = old_version(&self.sagas, raw.stream_seq, raw.headers);
-        self.migrations.on_event(app_version);
 
         for saga in readers(&self.sagas, message) {
             if self.defer_event(&message.tenant, &saga, now, raw, cx) {

@@ -60,6 +60,7 @@ impl Runner {
     ) -> Result<()> {
         self.on_requested(now, requests, cx);
         Recovery::after_reaction(&self.sagas, message.subject(), message.happened(), cx);
+        self.migrate_after(message, cx);
         message.happened().map_or(Ok(()), |start| self.request_early_signals(start, cx))
     }
 
@@ -82,6 +83,11 @@ impl Runner {
     /// Applies the next message in the inbox of the instance with this row. It is older than the dead letters of the instance, so
     /// it does not wait for them.
     pub(crate) fn on_inbox_due(&mut self, now: Now, row: &[u8], cx: &mut Cx<'_>) -> Result<()> {
+        // A migration writes the instance, so that is ready again in a later step.
+        if self.migrate_before_inbox(now, row, cx)? {
+            return Ok(());
+        }
+
         let Some(reaction) = self.sagas.receive_next(now, row, cx)? else { return Ok(()) };
         // A finished instance may have waited for its last messages, to lose its data.
         self.erasures.check_again(now);

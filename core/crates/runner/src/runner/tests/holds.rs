@@ -354,7 +354,7 @@ pub(super) fn an_instance_is_rebuilt_with_the_version_of_its_start() {
     first.store_order_of_first_version();
     first.live(2_000);
 
-    let saga_versions = [(1, with_fee(100).sagas), (2, with_fee(250).sagas)].into();
+    let saga_versions = first.deployed_now([with_fee(100).sagas, with_fee(250).sagas]);
     let mut world = replaced(first, Config { saga_versions, ..with_fee(250) });
     world.live(8_000);
     assert_eq!(world.instance("timed", "acme", "o-1").expect("an instance").state["fee"], 100);
@@ -385,7 +385,7 @@ fn read_late_and_lost(correlates: [&str; 3]) -> World {
     first.store_order_of_first_version();
     first.live(2_000);
 
-    let saga_versions = (1..).zip(correlates.map(|correlate| receipts_by(correlate).sagas)).collect();
+    let saga_versions = first.deployed_now(correlates.map(|correlate| receipts_by(correlate).sagas));
     let mut world = replaced(first, Config { saga_versions, ..receipts_by(correlates[2]) });
     world.live(8_000);
     world

@@ -1,9 +1,41 @@
 //! Instances that are rebuilt after several deployments.
 
 use super::rebuilt::{config_with, manifest_with, replaced};
-use super::{Config, World, json, order_events, shop_with};
+use super::{Config, Source, World, json, order_events, shop_with};
+use crate::saga::{SagaDefs, SagaVersion};
+use cloudlysis_machine::quick_or_full;
 use cloudlysis_manifest::manifest::{UnfitHistory, UnfitPrograms};
 use serde_json::Value;
+use std::collections::BTreeMap;
+
+impl World {
+    /// Versions from 1 on, for a test in which only the headers of events matter.
+    pub(super) fn deployed_now(
+        &self,
+        versions: impl IntoIterator<Item = SagaDefs>,
+    ) -> BTreeMap<u32, SagaVersion> {
+        let deployed_at = self.harness.now.wall;
+        (1..).zip(versions.into_iter().map(|sagas| SagaVersion { deployed_at, sagas })).collect()
+    }
+
+    fn store_under_active_version(&mut self, version: u64, kind: &str) {
+        let now = self.harness.now.wall;
+        let mut message = order_events("acme", "o-1", version, &[kind]);
+        message.timestamp = Some(now.rfc3339());
+
+        self.stream(Source::Events).set_clock(now);
+        self.store_under(&self.harness.config.saga_versions.len().to_string(), &message);
+    }
+
+    /// Restarts the runner with the sagas of a configuration as its next version.
+    fn deploy(&mut self, next: &Config) {
+        let config = &mut self.harness.config;
+        let version = SagaVersion { deployed_at: self.harness.now.wall, sagas: next.sagas.clone() };
+        config.saga_versions.insert(config.saga_versions.len() as u32 + 1, version);
+        config.sagas.clone_from(&next.sagas);
+        self.restart();
+    }
+}
 
 /// A version in which a confirmation sets this fee. `lines` follow the programs.
 fn with_fee(fee: u32, lines: &str) -> Config {
@@ -22,7 +54,7 @@ fn fee_after_rebuild(versions: &[Config], confirmed_under: Option<&str>) -> Valu
     }
     first.live(2_000);
 
-    let saga_versions = (1..).zip(versions.iter().map(|config| config.sagas.clone())).collect();
+    let saga_versions = first.deployed_now(versions.iter().map(|config| config.sagas.clone()));
     let mut world = replaced(first, Config { saga_versions, ..versions[versions.len() - 1].clone() });
     world.live(8_000);
     if confirmed_under.is_none() {
@@ -79,7 +111,7 @@ fn a_rebuilt_instance_reads_events_until_a_version_makes_it_unfit() {
         first.store_under(app_version, &order_events("acme", "o-1", 2, &["order_confirmed"]));
         first.live(2_000);
 
-        let saga_versions = [(1, earlier.clone()), (2, sagas.clone()), (3, sagas.clone())].into();
+        let saga_versions = first.deployed_now([earlier.clone(), sagas.clone(), sagas.clone()]);
         let mut world = replaced(first, Config { saga_versions, sagas: sagas.clone(), ..config_with(LATER) });
         world.live(8_000);
 
@@ -90,5 +122,60 @@ fn a_rebuilt_instance_reads_events_until_a_version_makes_it_unfit() {
             (is_applied, !is_applied),
             "INV-DEP-9"
         );
+    }
+}
+
+/// Two timers in a row, the reply to a command and an event each set a field to this fee.
+fn with_fee_for_each_message(fee: u32, auto_migrate: bool) -> Config {
+    config_with(&format!(
+        "  order.order_placed: {{ timers: [{{ name: first, after: 4s }}] }}
+  first.fired:
+    set: {{ first: {fee} }}
+    work: [{{ name: hold, command: {{ aggregate: stock, id: o-1, name: add }} }}]
+  hold.accepted: {{ set: {{ reply: {fee} }}, timers: [{{ name: second, after: 6s }}] }}
+  second.fired: {{ set: {{ second: {fee} }} }}
+  order.order_confirmed: {{ set: {{ event: {fee} }} }}
+auto_migrate: {auto_migrate}
+"
+    ))
+}
+
+/// The timers fire after 4 and 10 seconds. Two deployments and an event fall into each of the gaps, in each order.
+#[test]
+fn a_rebuilt_instance_has_the_state_of_the_lost_one_whenever_the_deployments_were() {
+    const SECONDS: [u64; 6] = [1, 2, 6, 8, 12, 14];
+    let ascending = SECONDS
+        .iter()
+        .flat_map(|one| SECONDS.iter().filter(move |other| one < other).map(move |other| (*one, *other)));
+
+    for (second_at, third_at) in ascending.step_by(quick_or_full(3, 1)) {
+        for (confirmed_at, migrates_again) in [3, 7, 13].into_iter().flat_map(|at| [(at, false), (at, true)])
+        {
+            let mut first = World::new(with_fee_for_each_message(100, false));
+            first.deploy(&with_fee_for_each_message(100, false));
+            first.store_under_active_version(1, "order_placed");
+
+            for second in 0..16 {
+                let now = first.harness.now.wall;
+                first.stream(Source::Events).set_clock(now);
+                if second == confirmed_at {
+                    first.store_under_active_version(2, "order_confirmed");
+                }
+                match second {
+                    _ if second == second_at => first.deploy(&with_fee_for_each_message(200, true)),
+                    _ if second == third_at => first.deploy(&with_fee_for_each_message(300, migrates_again)),
+                    _ => first.live(1_000),
+                }
+            }
+
+            let state_in = |world: &World| world.instance("timed", "acme", "o-1").expect("an instance").state;
+            let lost = state_in(&first);
+            assert_eq!(lost.as_object().map(serde_json::Map::len), Some(4), "{lost}");
+
+            let config = first.harness.config.clone();
+            let mut world = replaced(first, config);
+            world.live(8_000);
+            assert_eq!(state_in(&world), lost, "{second_at}, {third_at}, {confirmed_at}, {migrates_again}");
+        }
     }
 }

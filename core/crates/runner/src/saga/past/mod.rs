@@ -13,6 +13,9 @@
 //! from now. They may also be as old as their request, so the rebuild lasts longer by the difference.
 
 pub(crate) mod children;
+mod versions;
+
+pub(crate) use versions::DueMigrations;
 
 use super::definitions::Definitions;
 use super::instance::{Instance, Rebuild};
@@ -21,7 +24,7 @@ use super::registry::faults;
 use cloudlysis_consumer::consumer::PreviousOwner;
 use cloudlysis_machine::wire::id::derive_hex;
 use cloudlysis_machine::{InjectedFaults, Now, ReadTxn, Result, StoreCx, Table, Wall};
-use cloudlysis_manifest::manifest::{PastVersion, SagaDef, Trigger};
+use cloudlysis_manifest::manifest::{SagaDef, Trigger};
 
 /// A recovery ends after this time in any case.
 const RECOVERY_MS_MAX: u64 = 31 * 24 * 60 * 60 * 1_000;
@@ -165,12 +168,6 @@ impl Past {
         }
         // Another producer may give its event no time, or one in the future.
         instance.reaction_time(now, at.into_iter().chain(happened.stored_at).min())
-    }
-
-    /// The version of the last event of a rebuilt instance, if it reacts at a time before the loss of the store.
-    pub(crate) fn version_at(&self, time: Now, instance: &Instance) -> Option<PastVersion> {
-        let is_past = self.before.is_some_and(|before| time.wall <= before.at);
-        Some(PastVersion { number: instance.rebuild.filter(|_| is_past)?.app_version?, is_own: false })
     }
 
     /// When an instance reacts to a timer that was due at `due`.

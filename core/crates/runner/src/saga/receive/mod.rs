@@ -205,7 +205,7 @@ impl Sagas {
             happened.app_version.map(|number| self.definitions.version_for(definition, number));
         let transition =
             Transition::new(happened.subject(), key, definition, &happened.cause, time, self.settings)
-                .in_version(stored_under.or_else(|| self.past.version_at(time, instance)));
+                .in_version(stored_under.or_else(|| self.past_version(time, instance)));
 
         instance.reacted_to = instance.reacted_to.max(happened.stream_seq);
         let requests = transition.react(instance, &reading.trigger, &reading.event, cx)?;
@@ -262,7 +262,7 @@ impl Sagas {
         let time = self.past.time_of_outcome(now, ended, &mut instance);
         let transition =
             Transition::new((tenant, saga, correlation), key, &definition, cause, time, self.settings)
-                .in_version(self.past.version_at(time, &instance));
+                .in_version(self.past_version(time, &instance));
 
         // Injected fault: the instance does not record where a result is from.
         if let Some(passed) =
@@ -313,7 +313,7 @@ impl Sagas {
         let time = self.past.time_of_timer(now, due, &mut instance);
         let transition =
             Transition::new((tenant, saga, correlation), key, &definition, cause, time, self.settings)
-                .in_version(self.past.version_at(time, &instance));
+                .in_version(self.past_version(time, &instance));
         if *dropped {
             transition.record(&mut instance, Received::Discard, cx);
             return Ok(self.write(now, &transition, prior, instance, Requests::default(), cx)?);

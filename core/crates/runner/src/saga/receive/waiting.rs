@@ -19,7 +19,7 @@ pub enum InboxReaction {
 
 impl Sagas {
     /// Whether a message goes into the inbox.
-    pub(super) fn must_wait(
+    pub(crate) fn must_wait(
         &self,
         now: Now,
         key: &[u8],
