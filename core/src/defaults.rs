@@ -32,6 +32,7 @@ pub const CONSUMER: consumer::Limits = consumer::Limits {
     audit_ms: 2_000,
     rebind_ms: 100,
     rebind_ms_max: 5_000,
+    reuses_max: 2,
     max_deliver: 0,
 };
 

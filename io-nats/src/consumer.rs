@@ -1,7 +1,7 @@
 //! The adapter of one checkpointed consumer to a real NATS server: inspect, create, pull, acknowledge.
 //!
 //! ```text
-//! Position ─► subscribe <inbox>.* ─► register ─► replace the durable consumer (cloudlysis_core::consumer::requests)
+//! Position ─► subscribe <inbox>.* ─► register ─► reuse or replace the durable consumer (cloudlysis_core::consumer::requests)
 //! Fetch    ─► CONSUMER.MSG.NEXT with reply subject <inbox>.<pull> ─► deliveries, heartbeats, statuses ─► reports
 //! ```
 //!
@@ -23,7 +23,7 @@ use async_nats::StatusCode;
 use bytes::Bytes;
 use cloudlysis_core::consumer::requests::{Creation, Inspect, Inspection, Next, Reply, Request};
 use cloudlysis_core::consumer::{
-    Delivery, Input, MessageFingerprint, NoStream, Output, PositionRefused, PullEnd, StreamFacts,
+    Delivery, Input, MessageFingerprint, NoStream, Output, PositionRefused, Positioned, PullEnd, StreamFacts,
 };
 use cloudlysis_core::wire::headers::NATS_MSG_ID;
 use cloudlysis_core::wire::jetstream::{ConsumerConfig, ConsumerInfo};
@@ -110,7 +110,9 @@ impl<S: ReportSink> ConsumerAdapter<S> {
                     Inspect { consumer: Some(consumer), tenants, look_at, losses, losses_if_missing: true };
                 self.inspect(token, stream, wanted, may_repeat);
             }
-            Output::Position { token, stream, consumer } => self.position(token, stream, *consumer),
+            Output::Position { token, stream, consumer, may_reuse } => {
+                self.position(token, stream, *consumer, may_reuse)
+            }
             Output::Remove { stream, consumer } => {
                 let broker = self.broker.clone();
                 task::spawn_on(&self.runtime, async move {
@@ -172,8 +174,8 @@ impl<S: ReportSink> ConsumerAdapter<S> {
         );
     }
 
-    /// Starts the generation `token`: subscribes to a new inbox, replaces the durable consumer, and reports what arrives.
-    fn position(&mut self, token: Token, stream: PlatformStream, config: ConsumerConfig) {
+    /// Starts the generation `token`: subscribes to a new inbox, positions the durable consumer, and reports what arrives.
+    fn position(&mut self, token: Token, stream: PlatformStream, config: ConsumerConfig, may_reuse: bool) {
         // Messages for earlier generations are ignored from now on.
         self.subscriptions.clear();
         self.acks.configure(&config);
@@ -196,7 +198,7 @@ impl<S: ReportSink> ConsumerAdapter<S> {
             };
 
             let applicant = membership::applicant(stream, &config);
-            let creation = create(&broker, stream, config, &location_for_task);
+            let creation = create(&broker, stream, config, may_reuse, &location_for_task);
             let Some(outcome) = membership::as_member(&broker, applicant, creation).await else {
                 sink.report(Report::Retired).await;
                 return;
@@ -264,18 +266,20 @@ async fn inspect_for_consumer(
     outcome
 }
 
-/// Replaces the durable consumer, and records where it is.
+/// Reuses or replaces the durable consumer, and records where it is.
 async fn create(
     client: &JetStreamClient,
     stream: PlatformStream,
     config: ConsumerConfig,
+    may_reuse: bool,
     location: &OnceLock<Location>,
-) -> Outcome<u64, PositionRefused> {
+) -> Outcome<Positioned, PositionRefused> {
     let consumer = config.durable_name.clone();
-    let mut attempts = if client.is_cluster() { Some(Attempts::new(client, stream).await) } else { None };
-    let begin = || Creation::begin(stream, Box::new(config.clone()));
+    let mut attempts =
+        if client.is_cluster() { Some(Attempts::new(client, stream, &config).await) } else { None };
+    let begin = |may_reuse| Creation::begin(stream, Box::new(config.clone()), may_reuse);
 
-    let (mut creation, mut request) = begin();
+    let (mut creation, mut request) = begin(may_reuse);
     let outcome = loop {
         let reply = match &mut attempts {
             Some(attempts) => attempts.send(request).await,
@@ -283,7 +287,7 @@ async fn create(
         };
 
         match reply.map(|reply| creation.on_reply(reply)) {
-            None => (creation, request) = begin(),
+            None => (creation, request) = begin(false),
             Some(Next::Send(next)) => request = next,
             Some(Next::Done(outcome)) => break outcome,
         }

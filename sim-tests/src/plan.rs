@@ -307,6 +307,7 @@ impl WorldPlan {
             request_timeout_ms,
             consumer: consumer::Limits {
                 max_deliver: draw_max_deliver(seed, injected),
+                reuses_max: draw_reuses_max(seed, injected),
                 ..draw_consumer_limits(batch, response_timeout_ms, &mut rng)
             },
             fairness,
@@ -365,6 +366,16 @@ fn draw_max_deliver(seed: u64, injected: InjectedFaults) -> u64 {
     if injected == InjectedFaults::NONE && Rng::new(seed).fork("max_deliver").one_in(4) { 1_000 } else { 0 }
 }
 
+/// Half of the worlds replace a consumer at each binding, which must always be safe.
+fn draw_reuses_max(seed: u64, injected: InjectedFaults) -> u32 {
+    // The known seeds of injected faults were found without it.
+    if injected == InjectedFaults::NONE && Rng::new(seed).fork("keep a durable cursor").one_in(2) {
+        2
+    } else {
+        0
+    }
+}
+
 fn draw_consumer_limits(batch: u64, response_timeout_ms: u64, rng: &mut Rng) -> consumer::Limits {
     consumer::Limits {
         batch,
@@ -378,6 +389,7 @@ fn draw_consumer_limits(batch: u64, response_timeout_ms: u64, rng: &mut Rng) -> 
         rebind_ms: 20,
         rebind_ms_max: 2_000,
         max_deliver: 0,
+        reuses_max: 0,
     }
 }
 

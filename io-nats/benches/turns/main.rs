@@ -131,7 +131,10 @@ impl World {
                 if source == Source::Events {
                     self.generation = Some(token);
                 }
-                let input = consumer::Input::Positioned { token, outcome: Outcome::Done(0) };
+                let input = consumer::Input::Positioned {
+                    token,
+                    outcome: Outcome::Done(consumer::Positioned::default()),
+                };
                 Some(Input::Consumer { source, input })
             }
             Output::Effect(effect::Output::Execute { token, request, .. }) => {
@@ -233,6 +236,7 @@ fn config(app: &App) -> Config {
             audit_ms: 3_000_000_000,
             rebind_ms: 1,
             rebind_ms_max: 1,
+            reuses_max: 2,
             max_deliver: 0,
         },
         outbox_limits: outbox::Limits {

@@ -19,6 +19,7 @@ use crate::client::{JetStreamClient, REQUEST_TIMEOUT};
 use crate::leaders::{healthy_leader, replicas_of, step_down};
 use cloudlysis_core::consumer::StreamFacts;
 use cloudlysis_core::consumer::requests::{Reply, Request};
+use cloudlysis_core::consumer::reuse::is_reusable;
 use cloudlysis_core::wire::jetstream::{ApiError, ConsumerConfig, ConsumerInfo, err_code};
 use cloudlysis_core::wire::stream::{ConsumerName, PlatformStream};
 use futures_util::StreamExt;
@@ -61,6 +62,8 @@ impl Location {
 /// The attempts to create one consumer.
 pub(super) struct Attempts<'c> {
     client: &'c JetStreamClient,
+    stream: PlatformStream,
+    config: &'c ConsumerConfig,
     /// `None` without colocation.
     location: Option<Location>,
     timed_out: usize,
@@ -68,14 +71,18 @@ pub(super) struct Attempts<'c> {
 }
 
 impl<'c> Attempts<'c> {
-    pub(super) async fn new(client: &'c JetStreamClient, stream: PlatformStream) -> Self {
+    pub(super) async fn new(
+        client: &'c JetStreamClient,
+        stream: PlatformStream,
+        config: &'c ConsumerConfig,
+    ) -> Self {
         let replicas =
             if client.colocates_leaders() { replicas_of(client, client.stream(stream)).await } else { None };
         let location = replicas.map(|replicas| Location {
             wanted: healthy_leader(&replicas).map(str::to_owned),
             ..Location::default()
         });
-        Self { client, location, timed_out: 0, misplaced: 0 }
+        Self { client, stream, config, location, timed_out: 0, misplaced: 0 }
     }
 
     pub(super) fn into_location(self) -> Option<Location> {
@@ -84,16 +91,29 @@ impl<'c> Attempts<'c> {
 
     /// Sends a request of the creation. `None` if that must begin again.
     pub(super) async fn send(&mut self, request: Request) -> Option<Reply> {
-        let Request::CreateConsumer(stream, mut config) = request else {
-            return Some(send(self.client, request).await);
-        };
-        let is_cursor = self.location.is_some() && config.durable_name.as_deref().is_some_and(is_only_cursor);
-        if is_cursor {
-            config.num_replicas = 1;
-            config.mem_storage = true;
+        if let Request::CreateConsumer(stream, mut config) = request {
+            if self.is_cursor() {
+                config.num_replicas = 1;
+                config.mem_storage = true;
+            }
+            let reply = self.create(stream, config).await?;
+            return self.colocate(reply).await;
         }
 
-        let reply = self.create(stream, config).await?;
+        // The consumers of other partitions are read too.
+        let reply = send(self.client, request).await;
+        let is_reused = matches!(&reply, Reply::ConsumerInfo(info)
+            if self.config.durable_name.as_ref() == Some(&info.name) && is_reusable(info, self.config));
+        if is_reused { self.colocate(reply).await } else { Some(reply) }
+    }
+
+    fn is_cursor(&self) -> bool {
+        self.location.is_some() && self.config.durable_name.as_deref().is_some_and(is_only_cursor)
+    }
+
+    /// Moves the consumer that a reply describes to the leader of its stream. `None` if it must be created again for that.
+    async fn colocate(&mut self, reply: Reply) -> Option<Reply> {
+        let is_cursor = self.is_cursor();
         let (Reply::ConsumerInfo(info), Some(location)) = (&reply, &mut self.location) else {
             return Some(reply);
         };
@@ -106,7 +126,7 @@ impl<'c> Attempts<'c> {
             self.misplaced += 1;
             return (self.misplaced >= MISPLACED_MAX).then_some(reply);
         }
-        if let Some(server) = hand_over(self.client, stream, &info.name, wanted).await {
+        if let Some(server) = hand_over(self.client, self.stream, &info.name, wanted).await {
             location.server = server;
         }
         Some(reply)

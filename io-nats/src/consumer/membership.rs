@@ -5,7 +5,7 @@ use crate::erasure::ErasureError;
 use crate::erasure::members::{Admitted, Applicant, Members};
 use crate::task;
 use cloudlysis_core::Outcome;
-use cloudlysis_core::consumer::PositionRefused;
+use cloudlysis_core::consumer::{PositionRefused, Positioned};
 use cloudlysis_core::members::{Kind, State};
 use cloudlysis_core::wire::jetstream::ConsumerConfig;
 use cloudlysis_core::wire::stream::{ConsumerRole, OWNER_METADATA, PlatformStream};
@@ -18,7 +18,7 @@ const RUNNER_WAITS: Duration = Duration::from_millis(500);
 const RETRIES_MAX: usize = 60;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-type Creation = Outcome<u64, PositionRefused>;
+type Creation = Outcome<Positioned, PositionRefused>;
 
 /// `None` for the workflow streams, in which the erasure of an aggregate deletes nothing.
 pub(super) fn applicant(stream: PlatformStream, config: &ConsumerConfig) -> Option<Applicant> {
@@ -31,7 +31,7 @@ pub(super) fn applicant(stream: PlatformStream, config: &ConsumerConfig) -> Opti
     Some(Applicant { kind, name, store: config.metadata.get(OWNER_METADATA)?.clone() })
 }
 
-/// Replaces a consumer with `creation`. Returns `None` if it is that of a view that was retired.
+/// Positions a consumer with `creation`. Returns `None` if it is that of a view that was retired.
 pub(super) async fn as_member(
     broker: &JetStreamClient,
     applicant: Option<Applicant>,

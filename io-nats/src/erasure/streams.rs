@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A node replaces its consumer at each binding: it deletes it, and has usually created it again after this time.
+/// A node can replace its consumer at a binding: it deletes it, and has usually created it again after this time.
 pub(super) const REPLACED_WITHIN: Duration = Duration::from_millis(500);
 
 /// The filter for all subjects of a tenant. It matches no other tenant, because the token stands between two dots.

@@ -17,7 +17,8 @@ use bytes::Bytes;
 use cloudlysis_core::aggregate::{Tail, TailReader};
 use cloudlysis_core::consumer::requests::{self, Creation, Inspect, Inspection};
 use cloudlysis_core::consumer::{
-    Delivery, Input as ConsumerInput, NoStream, Output as ConsumerOutput, PositionRefused, StreamFacts,
+    Delivery, Input as ConsumerInput, NoStream, Output as ConsumerOutput, PositionRefused, Positioned,
+    StreamFacts,
 };
 use cloudlysis_core::erasure::losses::Losses;
 use cloudlysis_core::outbox::{Found, SubjectEnd};
@@ -290,7 +291,7 @@ impl SimClient {
                     Inspect { consumer: Some(consumer), tenants, look_at, losses, ..Inspect::default() };
                 Some(self.inspect(index, token, stream, inspect))
             }
-            ConsumerOutput::Position { token, stream, consumer } => {
+            ConsumerOutput::Position { token, stream, consumer, may_reuse } => {
                 let name = consumer.durable_name.clone().unwrap_or_default();
 
                 // A new generation begins: nobody listens to the inboxes of the old one.
@@ -298,7 +299,7 @@ impl SimClient {
                 self.inboxes.remove(&index);
                 self.consumers.insert(index, (stream, name));
 
-                let (creation, request) = Creation::begin(stream, consumer);
+                let (creation, request) = Creation::begin(stream, consumer, may_reuse);
                 Some(self.ask(
                     Conversation::Create { index, token, creation: Box::new(creation) },
                     broker_request(request),
@@ -376,7 +377,7 @@ fn inspected(index: ConsumerIndex, token: Token, outcome: Outcome<StreamFacts, N
     Fact::Consumer(index, ConsumerInput::Inspected { token, outcome })
 }
 
-fn created(index: ConsumerIndex, token: Token, outcome: Outcome<u64, PositionRefused>) -> Fact {
+fn created(index: ConsumerIndex, token: Token, outcome: Outcome<Positioned, PositionRefused>) -> Fact {
     Fact::Consumer(index, ConsumerInput::Positioned { token, outcome })
 }
 

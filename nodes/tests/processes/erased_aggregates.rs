@@ -229,7 +229,7 @@ pub(crate) async fn the_deletion_waits_for_a_stopped_view_and_reaches_every_cach
     assert_eq!(second.run_for_acme(&world, "aggregate", &typo[..5]).await.0, Some(2), "it needs --yes");
 }
 
-/// A node deletes and creates its consumer at each binding. Here a deletion is drafted just in between.
+/// A node can delete and create its consumer at a binding. Here a deletion is drafted just in between.
 pub(crate) async fn the_deletion_waits_for_a_view_that_replaces_its_consumer(world: World) {
     const LAGGING: &str = "projection-lagging-p0";
     let mut node = world.dev_of(Path::new(APP), "data").await;

@@ -208,7 +208,9 @@ impl Responses {
 
                 // `Invalid` is no decision of a program: the command does not exist, or its program has failed.
                 let is_refused_by_program = matches!(reply, Reply::Refused(_));
-                if is_refused_by_program {
+                // A rebuilt saga may repeat a step with another payload. It gets the first refusal, which was checked then.
+                let is_repeated_step = command.record_refusal && self.refused.get(&name) == Some(&refusal);
+                if is_refused_by_program && !is_repeated_step {
                     self.check_refusal(command, &refusal, logs)?;
                 }
 

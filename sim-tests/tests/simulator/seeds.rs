@@ -77,6 +77,8 @@ fn worlds_that_have_found_rare_faults_hold() {
         (Scenario::Cluster, 7_000_458),
         // A command is replayed in the commit that replaces its run.
         (Scenario::Network, 8_003_125),
+        // A rebuilt instance repeats a refused step with another payload.
+        (Scenario::Disaster, 9_500_687),
     ];
     hold(&worlds.map(|(scenario, seed)| Job {
         application: Application::Generated,

@@ -5,7 +5,7 @@
 
 use crate::consumer::{
     ConsumerFacts, Delivery, Input, MessageFingerprint, NoStream, ObservedMessage, Output, PositionRefused,
-    PullEnd, Siblings, StreamFacts,
+    Positioned, PullEnd, Siblings, StreamFacts,
 };
 use crate::erasure::losses::Losses;
 use crate::erasure::{Erased, ErasureId};
@@ -226,7 +226,7 @@ impl Upstream {
                         unacked: BTreeSet::new(),
                         ack_floor: start - 1,
                     });
-                    Outcome::Done(self.waiting())
+                    Outcome::Done(Positioned { pending: self.waiting(), reused_after: None })
                 } else {
                     Outcome::Refused(PositionRefused { detail: "no stream".into() })
                 };

@@ -64,6 +64,7 @@ impl CheckpointedConsumer {
 
         bound.next_consumer_seq = delivery.consumer_seq + 1;
         self.pending = delivery.pending;
+        self.silent_reuses = 0;
 
         // While deliveries are counted, a tick pulls the next message after this one was applied.
         if self.delivery_count.is_none() {

@@ -5,7 +5,8 @@ use super::audit::sequences_of;
 use super::checkpoint::{self, Checkpoint, ObservedMessage};
 use super::registry::{faults, marks};
 use super::{
-    CheckpointedConsumer, EXPIRY_MS, NoStream, Output, Overlap, Phase, PositionRefused, StreamFacts,
+    CheckpointedConsumer, EXPIRY_MS, NoStream, Output, Overlap, Phase, PositionRefused, Positioned,
+    StreamFacts,
 };
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::backoff::full_jitter_ms;
@@ -348,7 +349,7 @@ impl CheckpointedConsumer {
         checkpoint::compare(self.config.stream, seen, known_removed, facts)
     }
 
-    /// Requests a new durable consumer that starts after the checkpoint.
+    /// Requests a durable consumer that starts after the checkpoint.
     fn position<I>(&mut self, now: Now, attempt: u32, facts: &StreamFacts, cx: &mut Cx<'_, I, Output>) {
         let token = self.tokens.issue();
         let give_up_at = now.mono.plus_ms(self.config.limits.request_timeout_ms);
@@ -363,7 +364,9 @@ impl CheckpointedConsumer {
         }
 
         let consumer = Box::new(self.consumer_config(facts));
-        cx.emit(Output::Position { token, stream: self.config.stream, consumer });
+        // A consumer that looks right and stays silent may be broken.
+        let may_reuse = facts.consumer.is_some() && self.silent_reuses < self.config.limits.reuses_max;
+        cx.emit(Output::Position { token, stream: self.config.stream, consumer, may_reuse });
     }
 
     /// The configuration of the durable consumer.
@@ -399,12 +402,12 @@ impl CheckpointedConsumer {
         }
     }
 
-    /// The last step of a binding: begins to pull, or binds again. The number in `outcome` counts the pending messages.
+    /// The last step of a binding: begins to pull, or binds again.
     pub(super) fn on_positioned<I>(
         &mut self,
         now: Now,
         token: Token,
-        outcome: &Outcome<u64, PositionRefused>,
+        outcome: &Outcome<Positioned, PositionRefused>,
         cx: &mut Cx<'_, I, Output>,
     ) -> Result<(), Halt> {
         let attempt = match &self.phase {
@@ -416,9 +419,13 @@ impl CheckpointedConsumer {
 
         self.refusal = None;
         match outcome {
-            Outcome::Done(pending) => {
+            Outcome::Done(Positioned { pending, reused_after }) => {
                 self.pending = *pending;
-                self.begin_pulling(now, token, cx);
+                self.silent_reuses = reused_after.map_or(0, |_| self.silent_reuses + 1);
+                if reused_after.is_some() {
+                    cx.mark(marks::CONSUMER_REUSED);
+                }
+                self.begin_pulling(now, token, reused_after.unwrap_or(0) + 1, cx);
             }
             Outcome::Refused(PositionRefused { detail }) => {
                 self.refusal = Some(detail.clone());

@@ -5,7 +5,7 @@
 //!                        └─ n is above `max_deliver` ─► pull it ─► dead letter ─► Term
 //! ```
 //!
-//! The broker cannot count for us: each binding creates its consumer again. A crash also does not say which message of a turn
+//! The broker cannot count for us: a binding creates its consumer again if a message is unacknowledged. A crash also does not say which message of a turn
 //! caused it. So after each start, the messages that were waiting are pulled one at a time, and each
 //! is counted in the commit before its pull. A message counts once for each start, because a lost connection is not its fault.
 //!

@@ -80,6 +80,15 @@ impl ConsumerFacts {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NoStream;
 
+/// A durable consumer whose next delivery is the first message after the checkpoint.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Positioned {
+    /// How many messages it has for us.
+    pub pending: u64,
+    /// The consumer sequence of its last delivery, if it is reused. `None` if it is new.
+    pub reused_after: Option<u64>,
+}
+
 /// The consumer was definitely not created.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PositionRefused {

@@ -9,8 +9,8 @@
 //! ```
 //!
 //! The checkpoint `(stream incarnation, sequence)` is stored in our own table, in the same commit as the consequences
-//! of the message. The durable consumer on the broker is only a cursor. It is created again at `checkpoint + 1` at
-//! every start, and whenever a delivery was skipped. So it does not matter what the broker remembers: a crash may roll
+//! of the message. The durable consumer on the broker is only a cursor. Each binding creates it again at `checkpoint + 1`,
+//! unless it is exactly there already (module `reuse`). So it does not matter what the broker remembers: a crash may roll
 //! back its acks, ack floors and delivery counts. And nothing has to wait for an ack timeout.
 //!
 //! | input | reaction |
@@ -31,7 +31,7 @@
 //! - INV-CONSUMER-5: a delivery of an earlier generation changes nothing.
 //! - INV-CONSUMER-6: the stream still contains what was applied, or the partition stops (see `checkpoint`).
 //! - INV-CONSUMER-7: a consumer that finds another store's consumer in its place pulls nothing, and stops. It does so
-//!   even if that consumer is missing for a moment, because its owner deletes and creates it at every binding. If the
+//!   even if that consumer is missing for a moment, because its owner may delete and create it at a binding. If the
 //!   other store belongs to another partition, it first gets time to release the tenant.
 //!
 //! Module [`requests`]: the requests behind `Inspect` and `Position`. Module `tenants`: whose messages are applied, and how
@@ -54,6 +54,7 @@ mod previous_owner;
 mod pull;
 pub mod registry;
 pub mod requests;
+pub mod reuse;
 mod tenants;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -61,7 +62,7 @@ mod watermark;
 
 pub use admit::{Admission, AdmittedDelivery};
 pub use checkpoint::{Checkpoint, MessageFingerprint, ObservedMessage};
-pub use facts::{ConsumerFacts, NoStream, Overlap, PositionRefused, Siblings, StreamFacts};
+pub use facts::{ConsumerFacts, NoStream, Overlap, PositionRefused, Positioned, Siblings, StreamFacts};
 pub use lease::LeaderLease;
 pub use previous_owner::{PreviousOwner, by_cause_of, seen_by};
 pub use tenants::{CatchUp, Members};
@@ -120,6 +121,8 @@ pub struct Limits {
     pub rebind_ms: u64,
     /// Longest pause before binding again, in milliseconds.
     pub rebind_ms_max: u64,
+    /// How often in a row a durable consumer is reused although nothing has arrived from it. Then it is replaced.
+    pub reuses_max: u32,
 }
 
 /// The settings of one consumer.
@@ -189,8 +192,7 @@ pub enum Input {
     Positioned {
         /// The token of the positioning.
         token: Token,
-        /// If it was done: how many messages the consumer still has for us.
-        outcome: Outcome<u64, PositionRefused>,
+        outcome: Outcome<Positioned, PositionRefused>,
     },
     /// A pull ended.
     PullEnded {
@@ -232,13 +234,15 @@ pub enum Output {
         /// A request may be repeated while the broker elects a leader, because the consumer need not notice that.
         may_repeat: bool,
     },
-    /// Replace the consumer by one with this configuration, and receive its deliveries under a new generation.
+    /// Provide a consumer with this configuration, and receive its deliveries under a new generation.
     Position {
         /// Identifies the attempt, and the generation if it succeeds.
         token: Token,
         stream: PlatformStream,
         /// The configuration of the new consumer.
         consumer: Box<ConsumerConfig>,
+        /// The existing consumer need not be replaced if it is [reusable](reuse::is_reusable).
+        may_reuse: bool,
     },
     /// Delete our consumer, which nothing reads any more. There is no response: inspect again to see whether it is gone.
     Remove { stream: PlatformStream, consumer: ConsumerName },
@@ -329,6 +333,8 @@ pub struct CheckpointedConsumer {
     foreign_owner: Option<Fence>,
     /// Why the broker has not created the consumer. Not persisted.
     refusal: Option<String>,
+    /// The bindings that have reused the durable consumer since something last arrived from it. Not persisted.
+    silent_reuses: u32,
     delivery_count: Option<DeliveryCount>,
     tokens: Tokens,
     /// Messages that the broker still had for us at the positioning or the last delivery.
@@ -379,6 +385,7 @@ impl CheckpointedConsumer {
             reads_losses: false,
             foreign_owner: None,
             refusal: None,
+            silent_reuses: 0,
             delivery_count,
             tokens: Tokens::new(incarnation),
             pending: 0,

@@ -56,6 +56,8 @@ pub(super) struct Bound {
     pub(super) generation: Token,
     /// The consumer sequence of the next delivery, if none is skipped.
     pub(super) next_consumer_seq: u64,
+    /// That of the first delivery of this generation.
+    first_consumer_seq: u64,
     /// Open pulls, oldest first.
     pulls: Vec<Pull>,
     /// When the broker last sent anything.
@@ -95,10 +97,17 @@ impl Bound {
 
 impl CheckpointedConsumer {
     /// The consumer was positioned: it is bound from now on, and sends its first pull.
-    pub(super) fn begin_pulling<I>(&mut self, now: Now, generation: Token, cx: &mut Cx<'_, I, Output>) {
+    pub(super) fn begin_pulling<I>(
+        &mut self,
+        now: Now,
+        generation: Token,
+        first_consumer_seq: u64,
+        cx: &mut Cx<'_, I, Output>,
+    ) {
         self.phase = Phase::Bound(Bound {
             generation,
-            next_consumer_seq: 1,
+            next_consumer_seq: first_consumer_seq,
+            first_consumer_seq,
             pulls: Vec::new(),
             last_activity_at: now.mono,
             audit: Audit::Due { at: now.mono.plus_ms(self.config.limits.audit_ms) },
@@ -221,8 +230,10 @@ impl CheckpointedConsumer {
         }
 
         bound.record_activity(now);
+        self.silent_reuses = 0;
+
         // The broker has sent no message since the positioning, so there is none.
-        let is_idle = bound.next_consumer_seq == 1;
+        let is_idle = bound.next_consumer_seq == bound.first_consumer_seq;
         if is_idle || self.is_past_stored_by(0) {
             self.end_past_events(cx);
         }

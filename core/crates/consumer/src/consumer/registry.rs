@@ -42,6 +42,7 @@ cloudlysis_machine::register! {
         CONSUMER_STALE_GENERATION = "gate_stale_generation", "a delivery of an earlier consumer generation was dropped";
         CONSUMER_PULL_LOST = "gate_pull_lost", "no message and no heartbeat arrived for two heartbeats: the pull was given up";
         CONSUMER_LOST = "gate_consumer_lost", "the durable consumer was missing and was created again from the checkpoint";
+        CONSUMER_REUSED = "consumer_reused", "the durable consumer was at the checkpoint, and was not created again";
         CONSUMER_TAIL_GAP = "gate_tail_gap", "a heartbeat named a later delivery than the last one received";
         CONSUMER_BIND_UNKNOWN = "gate_bind_unknown", "a request to inspect or create a consumer had no response and was retried";
         CONSUMER_MOVED = "gate_moved", "the leader of the consumer changed: the consumer was bound again, and its stream was checked";

@@ -2,8 +2,9 @@
 //!
 //! ```text
 //! Inspection  STREAM.INFO ─► (erased messages) ─► CONSUMER.INFO ─► consumers of other partitions ─► messages ─► StreamFacts
-//! Creation    CONSUMER.DELETE ─► CONSUMER.CREATE ─► consumers of other partitions ─► number of pending messages
-//!                                                       └─ one has a tenant of ours ─► CONSUMER.DELETE ─► refused
+//!                    ┌─ it is reusable ──────────────────────────────────────┐
+//! Creation    CONSUMER.INFO ─► CONSUMER.DELETE ─► CONSUMER.CREATE ─► consumers of other partitions ─► Positioned
+//!                                                                       └─ one has a tenant of ours ─► CONSUMER.DELETE ─► refused
 //! ```
 //!
 //! An adapter sends one request at a time and reports its reply. So the simulator tests the same sequence that production
@@ -13,9 +14,10 @@
 //!
 //! Not here: what follows from the result (`bind`); how long to wait for a reply.
 
+use super::reuse::is_reusable;
 use super::{
-    ConsumerFacts, MessageFingerprint, NoStream, ObservedMessage, Overlap, PositionRefused, Siblings,
-    StreamFacts, by_cause_of, seen_by,
+    ConsumerFacts, MessageFingerprint, NoStream, ObservedMessage, Overlap, PositionRefused, Positioned,
+    Siblings, StreamFacts, by_cause_of, seen_by,
 };
 use crate::erasure::losses::Losses;
 use crate::placement::Tenants;
@@ -344,19 +346,20 @@ impl Inspection {
 
 #[derive(Clone, PartialEq, Debug)]
 enum CreationStep {
+    Reading(Box<ConsumerConfig>),
     Deleting(Box<ConsumerConfig>),
     Creating,
     Siblings {
         search: SiblingSearch,
-        pending: u64,
+        positioned: Positioned,
     },
     /// Our consumer is deleted again, because another one has a tenant of ours.
     Withdrawing(PositionRefused),
 }
 
-/// Replaces a durable consumer by one that starts after the checkpoint.
+/// Replaces a durable consumer by one that starts after the checkpoint, unless it can be reused.
 ///
-/// It ends with the number of messages that the consumer has for us. A consumer of another partition may have been created
+/// A consumer of another partition may have been created
 /// since the inspection. If it has a tenant of ours, our consumer is deleted again, so that it does not keep the other one
 /// from binding.
 #[derive(Clone, PartialEq, Debug)]
@@ -367,22 +370,35 @@ pub struct Creation {
     step: CreationStep,
 }
 
-type Created = Outcome<u64, PositionRefused>;
+type Created = Outcome<Positioned, PositionRefused>;
 
 impl Creation {
     /// Begins with the returned request.
     #[must_use]
-    pub fn begin(stream: PlatformStream, config: Box<ConsumerConfig>) -> (Self, Request) {
+    pub fn begin(stream: PlatformStream, config: Box<ConsumerConfig>, may_reuse: bool) -> (Self, Request) {
         let consumer = config.durable_name.clone().unwrap_or_default();
         let tenants = config.metadata.get(TENANTS_METADATA).and_then(|text| Tenants::decode(text));
-        let request = Request::DeleteConsumer(stream, consumer.clone());
-        let step = CreationStep::Deleting(config);
+        let (request, step) = if may_reuse {
+            (Request::ConsumerInfo(stream, consumer.clone()), CreationStep::Reading(config))
+        } else {
+            (Request::DeleteConsumer(stream, consumer.clone()), CreationStep::Deleting(config))
+        };
         (Self { stream, consumer, tenants: tenants.unwrap_or_default(), step }, request)
     }
 
     /// Takes in the reply to the last request.
     pub fn on_reply(&mut self, reply: Reply) -> Next<Created> {
         match (&mut self.step, reply) {
+            (CreationStep::Reading(config), Reply::ConsumerInfo(info)) if is_reusable(&info, config) => {
+                let reused_after = Some(info.delivered.consumer_seq);
+                self.read_siblings(Positioned { pending: info.num_pending, reused_after })
+            }
+            // Replacing is always safe, also if nothing is known of the consumer.
+            (CreationStep::Reading(config), _) => {
+                self.step = CreationStep::Deleting(config.clone());
+                Next::Send(Request::DeleteConsumer(self.stream, self.consumer.clone()))
+            }
+
             (CreationStep::Deleting(config), reply)
                 if reply == Reply::Deleted || is_error(&reply, err_code::CONSUMER_NOT_FOUND) =>
             {
@@ -392,20 +408,12 @@ impl Creation {
             }
 
             (CreationStep::Creating, Reply::ConsumerInfo(info)) => {
-                let tenants = std::mem::take(&mut self.tenants);
-                let mut search = SiblingSearch::new(self.stream, self.consumer.clone(), tenants);
-                let first = search.next();
-                let pending = info.num_pending;
-                self.step = CreationStep::Siblings { search, pending };
-                match first {
-                    Next::Send(request) => Next::Send(request),
-                    Next::Done(_) => Next::Done(Outcome::Done(pending)),
-                }
+                self.read_siblings(Positioned { pending: info.num_pending, reused_after: None })
             }
 
-            (CreationStep::Siblings { search, pending }, reply) => match search.on_reply(reply) {
+            (CreationStep::Siblings { search, positioned }, reply) => match search.on_reply(reply) {
                 Some(Next::Send(request)) => Next::Send(request),
-                Some(Next::Done(Siblings { overlap: None, .. })) => Next::Done(Outcome::Done(*pending)),
+                Some(Next::Done(Siblings { overlap: None, .. })) => Next::Done(Outcome::Done(*positioned)),
                 Some(Next::Done(Siblings { overlap: Some(overlap), .. })) => {
                     let Overlap { consumer, tenants } = *overlap;
                     let detail = format!("consumer {consumer} of another partition also has {tenants}");
@@ -420,6 +428,18 @@ impl Creation {
             }
 
             (CreationStep::Deleting(_) | CreationStep::Creating, _) => Next::Done(Outcome::Unknown),
+        }
+    }
+
+    fn read_siblings(&mut self, positioned: Positioned) -> Next<Created> {
+        let tenants = std::mem::take(&mut self.tenants);
+        let mut search = SiblingSearch::new(self.stream, self.consumer.clone(), tenants);
+        let first = search.next();
+
+        self.step = CreationStep::Siblings { search, positioned };
+        match first {
+            Next::Send(request) => Next::Send(request),
+            Next::Done(_) => Next::Done(Outcome::Done(positioned)),
         }
     }
 }

@@ -183,6 +183,7 @@ impl Settings {
             max_deliver: self.number(Key::ConsumerMaxDeliver),
             rebind_ms: self.number(Key::ConsumerRebindMs),
             rebind_ms_max: self.number(Key::ConsumerRebindMsMax),
+            ..defaults::CONSUMER
         }
     }
 

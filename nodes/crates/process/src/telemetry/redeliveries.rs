@@ -1,6 +1,6 @@
 //! Counts the messages that a consumer receives although this process has received them before.
 //!
-//! The broker's count cannot be used, because each binding creates the consumer again.
+//! The broker's count cannot be used, because a binding can create the consumer again.
 
 use metrics::{Counter, counter};
 use std::sync::Arc;

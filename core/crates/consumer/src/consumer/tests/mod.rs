@@ -69,6 +69,7 @@ const LIMITS: Limits = Limits {
     audit_ms: 3_600_000,
     rebind_ms: 100,
     rebind_ms_max: 1_000,
+    reuses_max: 2,
     max_deliver: 0,
 };
 

@@ -1,12 +1,12 @@
 //! The request sequences against a small model of the server.
 
 use crate::consumer::requests::{Creation, Inspect, Inspection, Next, Reply, Request};
-use crate::consumer::{MessageFingerprint, NoStream, PositionRefused, PullEnd};
+use crate::consumer::{MessageFingerprint, NoStream, PositionRefused, Positioned, PullEnd};
 use crate::placement::{Tenants, read_tenant};
 use cloudlysis_machine::outcome::Outcome;
 use cloudlysis_machine::wire::jetstream::{ApiError, ConsumerConfig, ConsumerInfo, StreamInfo, err_code};
 use cloudlysis_machine::wire::stream::{
-    ConsumerName, ConsumerRole, OWNER_METADATA, PlatformStream, TENANTS_METADATA,
+    ConsumerName, ConsumerRole, LAST_DELIVERED_METADATA, OWNER_METADATA, PlatformStream, TENANTS_METADATA,
 };
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -131,7 +131,7 @@ fn creation() -> (Creation, Request) {
         metadata: [(TENANTS_METADATA.to_owned(), "acme".to_owned())].into(),
         ..ConsumerConfig::default()
     };
-    Creation::begin(STREAM, Box::new(config))
+    Creation::begin(STREAM, Box::new(config), false)
 }
 
 const OTHERS: &[(&str, &str)] = &[
@@ -211,7 +211,10 @@ fn a_partition_with_a_range_of_hashes_waits_for_no_consumer_of_another_partition
 fn a_consumer_is_recreated_and_then_deleted_if_another_partition_has_its_tenants() {
     let mut server = Server::new(&OTHERS[..3]);
     let (mut sequence, first) = creation();
-    assert_eq!(server.run(first, None, |reply| sequence.on_reply(reply)), Outcome::Done(7));
+    assert_eq!(
+        server.run(first, None, |reply| sequence.on_reply(reply)),
+        Outcome::Done(Positioned { pending: 7, reused_after: None })
+    );
     assert!(server.consumers.contains_key("saga_events-p1"));
 
     server.arrives = Some(("saga_events-p2".into(), "acme".into()));
@@ -224,6 +227,62 @@ fn a_consumer_is_recreated_and_then_deleted_if_another_partition_has_its_tenants
         })
     );
     assert!(!server.consumers.contains_key("saga_events-p1"), "{:?}", server.requests);
+}
+
+#[test]
+fn a_consumer_is_reused_only_if_it_cannot_be_told_from_a_new_one() {
+    let config = |start: u64| {
+        let metadata = json!({
+            OWNER_METADATA: "store", TENANTS_METADATA: "acme", LAST_DELIVERED_METADATA: (start - 1).to_string(),
+        });
+        json!({
+            "durable_name": ours().as_str(), "opt_start_seq": start, "filter_subjects": ["a", "b"], "ack_wait": 30,
+            "headers_only": false, "metadata": metadata,
+        })
+    };
+    let existing = json!({
+        "stream_name": STREAM.name(), "name": ours().as_str(), "created": "2026-01-01T00:00:00Z", "config": config(1),
+        "delivered": { "consumer_seq": 5, "stream_seq": 9 }, "ack_floor": { "consumer_seq": 5, "stream_seq": 9 },
+        "num_pending": 2, "num_ack_pending": 0, "num_redelivered": 0, "num_waiting": 0, "paused": false,
+        "cluster": { "leader": "a" },
+    });
+    let position = |existing: &Value, wanted: &Value| {
+        let wanted = serde_json::from_value(wanted.clone()).expect("a configuration");
+        let mut existing =
+            Some(Reply::ConsumerInfo(serde_json::from_value(existing.clone()).expect("a consumer")));
+
+        let mut server = Server::new(&OTHERS[..3]);
+        let (mut sequence, first) = Creation::begin(STREAM, wanted, true);
+        let outcome = server.run(first, None, |reply| sequence.on_reply(existing.take().unwrap_or(reply)));
+        (outcome, server.requests.iter().any(|request| request.starts_with("delete")))
+    };
+
+    let reused = (Outcome::Done(Positioned { pending: 2, reused_after: Some(5) }), false);
+    let replaced = (Outcome::Done(Positioned { pending: 7, reused_after: None }), true);
+    assert_eq!(position(&existing, &config(10)), reused);
+
+    for (field, value) in [
+        ("/delivered/stream_seq", json!(8)),
+        ("/delivered/stream_seq", json!(10)),
+        ("/num_ack_pending", json!(1)),
+        ("/num_waiting", json!(1)),
+        ("/paused", json!(true)),
+        ("/cluster/leader", json!("")),
+        ("/config/filter_subjects", json!(["a"])),
+        ("/config/ack_wait", json!(31)),
+        ("/config/headers_only", json!(true)),
+        (&format!("/config/metadata/{OWNER_METADATA}"), json!("another store")),
+        (&format!("/config/metadata/{TENANTS_METADATA}"), json!("acme globex")),
+    ] {
+        let mut other = existing.clone();
+        *other.pointer_mut(field).expect("a field") = value;
+        assert_eq!(position(&other, &config(10)), replaced, "{field}");
+    }
+
+    // A lost store had read further, and only the metadata would tell that to the next one.
+    let mut after_loss = config(10);
+    after_loss["metadata"][LAST_DELIVERED_METADATA] = "12".into();
+    assert_eq!(position(&existing, &after_loss), replaced);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use super::{
     Upstream, bind, committed, consume, harness, log, positioned, standing, stream, words,
 };
 use crate::consumer::registry::{invariants, marks};
-use crate::consumer::{self, PositionRefused, PullEnd};
+use crate::consumer::{self, PositionRefused, Positioned, PullEnd};
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::outcome::{Outcome, Token};
 use cloudlysis_machine::store::Table;
@@ -88,6 +88,43 @@ pub(super) fn the_consumer_is_created_again_at_our_own_checkpoint() {
     assert_eq!(consumer.metadata.get(OWNER_METADATA).map(String::as_str), Some("store-a"));
     assert_eq!((consumer.max_deliver, consumer.max_ack_pending), (-1, 6));
     assert_eq!(consumer.ack_wait_ns, 30_000_000_000);
+}
+
+#[test]
+fn a_reused_consumer_continues_its_sequence_and_is_replaced_if_it_stays_silent() {
+    let (mut harness, mut upstream) = bound(3);
+    consume(&mut harness, &mut upstream);
+
+    // Binds again, and reuses the consumer if the machine allows that.
+    let mut reuse = |harness: &mut Harness<Consuming>| {
+        harness.turn(
+            [false, true].map(|connected| Input::Consumer(consumer::Input::ConnectionChanged { connected })),
+        );
+        let inspected = reply(&mut upstream, harness.run_due_timers());
+        let Output::Position { token, may_reuse, .. } = only(harness.turn([inspected])) else {
+            panic!("not positioned")
+        };
+
+        let outcome = Outcome::Done(Positioned { pending: 0, reused_after: may_reuse.then_some(3) });
+        harness.turn([Input::Consumer(consumer::Input::Positioned { token, outcome })]);
+        may_reuse.then_some(token)
+    };
+    let heartbeat = |generation, last_consumer_seq| {
+        Input::Consumer(consumer::Input::Heartbeat { generation, last_consumer_seq })
+    };
+
+    assert_eq!([(); 3].map(|()| reuse(&mut harness).is_some()), [true, true, false]);
+
+    for _ in 0..=LIMITS.reuses_max {
+        let generation = reuse(&mut harness).expect("it has shown a sign of life");
+        harness.turn([heartbeat(generation, 3)]);
+        assert_eq!(standing(&harness), ConsumerStatus::Bound);
+    }
+
+    // The report was outdated: another delivery was made.
+    let generation = reuse(&mut harness).expect("it is reused");
+    harness.turn([heartbeat(generation, 4)]);
+    assert_eq!(standing(&harness), ConsumerStatus::Unbound, "INV-CONSUMER-2");
 }
 
 #[test]
@@ -367,7 +404,7 @@ fn unexpected_responses_change_nothing() {
     );
     assert_ignored(
         &mut harness,
-        Input::Consumer(consumer::Input::Positioned { token, outcome: Outcome::Done(0) }),
+        Input::Consumer(consumer::Input::Positioned { token, outcome: Outcome::Done(Positioned::default()) }),
     );
 }
 

@@ -3,7 +3,7 @@
 use super::rebuilt::{config_with, manifest_with, replaced};
 use super::{Config, Source, World, json, order_events, shop_with};
 use crate::saga::{SagaDefs, SagaVersion};
-use cloudlysis_machine::quick_or_full;
+use cloudlysis_machine::testkit::quick_or_full;
 use cloudlysis_manifest::manifest::{UnfitHistory, UnfitPrograms};
 use serde_json::Value;
 use std::collections::BTreeMap;
