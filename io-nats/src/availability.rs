@@ -12,7 +12,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// An election takes up to nine seconds.
@@ -26,7 +26,7 @@ pub fn watch(broker: &JetStreamClient) {
 async fn check_until_dropped(connection: Weak<Connection>) {
     let mut failing_since = None;
     loop {
-        sleep(CHECK_EVERY).await;
+        task::tick(CHECK_EVERY).await;
         let Some(connection) = connection.upgrade() else { return };
         let broker = JetStreamClient { connection, leaders: None };
         if !broker.connection.is_connected() || !broker.is_cluster() {

@@ -5,9 +5,11 @@
 //! to what it proves: yes, no, or unknown ([`ApiResponse`]). A server without a leader gives "unknown", even if it responds.
 
 mod leaders;
+mod polls;
 mod response;
 
 pub(crate) use leaders::{Leaders, PROMPTLY};
+pub(crate) use polls::Polls;
 pub use response::ApiResponse;
 
 use crate::connect::Connection;
@@ -177,6 +179,14 @@ impl JetStreamClient {
             return ApiResponse::NoResponse;
         }
         response::read(endpoint, &reply)
+    }
+
+    /// Describes a stream for a periodic task. Those that ask at the same tick share one request, so the response may
+    /// lack a write that was made just before the call.
+    pub(crate) async fn poll_stream(&self, stream: &'static str) -> ApiResponse<StreamInfo> {
+        let poll = self.connection.polls().join(stream, tokio::time::Instant::now());
+        let endpoint = format!("{STREAM_INFO}{stream}");
+        poll.get_or_init(|| self.api(&endpoint, &Value::Null)).await.clone()
     }
 
     /// Describes a stream as any of its servers sees it, also without a leader. The caller must check `cluster` before it

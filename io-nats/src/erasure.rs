@@ -240,7 +240,24 @@ impl Bucket {
     /// # Errors
     /// If the broker does not answer. A missing bucket counts as empty.
     pub async fn read(&mut self) -> Result<ErasureRequests, ErasureError> {
-        let info = match self.broker.api::<StreamInfo>(&format!("STREAM.INFO.{STREAM}"), &Value::Null).await {
+        let description = self.broker.api(&format!("STREAM.INFO.{STREAM}"), &Value::Null).await;
+        self.read_up_to(description).await
+    }
+
+    /// Like [`read`](Self::read), for a periodic task. It may leave the revisions of the last moment to the next call.
+    ///
+    /// # Errors
+    /// If the broker does not answer.
+    pub async fn poll(&mut self) -> Result<ErasureRequests, ErasureError> {
+        let description = self.broker.poll_stream(STREAM).await;
+        self.read_up_to(description).await
+    }
+
+    async fn read_up_to(
+        &mut self,
+        description: ApiResponse<StreamInfo>,
+    ) -> Result<ErasureRequests, ErasureError> {
+        let info = match description {
             ApiResponse::Ok(info) => info,
             ApiResponse::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => {
                 return Ok(ErasureRequests::default());
@@ -523,6 +540,15 @@ impl Bucket {
                 Ok(None)
             }
             Err(error) => Err(error),
+        }
+    }
+
+    async fn poll_revision(&self) -> Result<Option<u64>, ErasureError> {
+        match self.broker.poll_stream(STREAM).await {
+            ApiResponse::Error(error) if error.err_code == err_code::STREAM_NOT_FOUND => Ok(None),
+            response @ (ApiResponse::Ok(_) | ApiResponse::Error(_) | ApiResponse::NoResponse) => {
+                result_of("to describe the bucket", response).map(|info| Some(info.state.last_seq))
+            }
         }
     }
 

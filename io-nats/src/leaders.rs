@@ -89,7 +89,7 @@ async fn watch(broker: JetStreamClient, leaders: Weak<Leaders>) {
             }
             Ok(true) => {}
         }
-        sleep(WATCH_EVERY).await;
+        task::tick(WATCH_EVERY).await;
     }
 }
 

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 /// The result of a request to the API.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum ApiResponse<T> {
     Ok(T),
     /// The API has refused the request, and would refuse it again.

@@ -271,6 +271,14 @@ impl AggregateErasures {
         self.bucket.revision().await
     }
 
+    /// Like [`revision`](Self::revision), for a periodic task. It may be that of a moment ago.
+    ///
+    /// # Errors
+    /// If the broker refuses the request or does not answer.
+    pub async fn poll_revision(&self) -> Result<Option<u64>, ErasureError> {
+        self.bucket.poll_revision().await
+    }
+
     /// Requests that the events on a subject are deleted, as soon as it has the event `erased`.
     ///
     /// # Errors

@@ -6,6 +6,9 @@
 //! A frozen owner is only silent. A killed one also loses its subscriptions, which shows much sooner. So standbys send probes to a
 //! subject of the owner, and the NATS server says if that has no subscriber. The owner need not respond, so it can be as busy as it likes.
 //!
+//! While the owner has nothing to do, a standby probes and reads only at the interval of presence. A takeover then begins up to a
+//! second later.
+//!
 //! Limit: `REPLICAS_MAX` replicas. Further ones are ignored.
 
 use crate::message::ProcessId;
@@ -17,6 +20,8 @@ pub const PRESENCE_MS: u64 = 500;
 /// An owner that is silent for this time is replaced.
 pub const SILENCE_MS: u64 = 3_000;
 pub const PROBE_MS: u64 = 100;
+/// An owner is idle after this time without work.
+const IDLE_AFTER_MS: u64 = 5_000;
 /// An owner is gone if probes find no subscriber for this time. It needs less to connect to another NATS server.
 pub const GONE_MS: u64 = 350;
 /// A replica that has not heard itself for this time knows nothing of the others.
@@ -83,6 +88,8 @@ pub struct Replicas {
     /// Since when, and until when, this replica has heard itself without a gap.
     listening: Option<(Mono, Mono)>,
     unreachable: Option<Unreachable>,
+    /// When an owner was last heard, and since when it has had no work.
+    idle: Option<(Mono, Mono)>,
 }
 
 /// The probes that have found no subscriber since a process was last heard.
@@ -96,12 +103,16 @@ struct Unreachable {
 impl Replicas {
     #[must_use]
     pub const fn new(own: ProcessId) -> Self {
-        Self { own, owned: 0, others: BTreeMap::new(), listening: None, unreachable: None }
+        Self { own, owned: 0, others: BTreeMap::new(), listening: None, unreachable: None, idle: None }
     }
 
     pub fn hear(&mut self, now: Mono, presence: Presence) {
         self.others.retain(|_, (at, _)| now.ms_since(*at) < SILENCE_MS);
         self.unreachable.take_if(|probes| probes.process == presence.process);
+
+        if presence.role == Role::Owner {
+            self.note_work(now, &presence);
+        }
 
         if presence.process == self.own {
             self.owned = presence.owned;
@@ -109,6 +120,25 @@ impl Replicas {
         } else if self.others.len() < REPLICAS_MAX || self.others.contains_key(&presence.process) {
             self.others.insert(presence.process, (now, presence));
         }
+    }
+
+    fn note_work(&mut self, now: Mono, owner: &Presence) {
+        // An owner without work still appends an empty turn now and then.
+        let before = self.others.get(&owner.process).filter(|(_, before)| before.role == Role::Owner);
+        let has_worked = before.is_none_or(|(_, before)| owner.seq > before.seq.saturating_add(1));
+
+        let since = self.idle.filter(|_| !has_worked).map_or(now, |(_, since)| since);
+        self.idle = Some((now, since));
+    }
+
+    /// Whether another process owns the journal, seems healthy, and has had no work for a while.
+    #[must_use]
+    pub fn is_owner_idle(&self, now: Mono) -> bool {
+        let is_idle = |(heard_at, since): (Mono, Mono)| {
+            now.ms_since(heard_at) < 2 * PRESENCE_MS && now.ms_since(since) >= IDLE_AFTER_MS
+        };
+        let has_missed = self.unreachable.is_some_and(|probes| now.ms_since(probes.last) < SILENCE_MS);
+        !has_missed && self.idle.is_some_and(is_idle)
     }
 
     /// The owner that gets the probes of this replica.

@@ -49,7 +49,7 @@ pub async fn follow(aggregates: Aggregates, inputs: mpsc::WeakSender<Input>) {
         if let Some(error) = failures.error_to_log(result.and(reported)) {
             tracing::error!(%error, "cannot delete the events of erased aggregates; will retry");
         }
-        tokio::time::sleep(pause).await;
+        task::tick(pause).await;
     }
 }
 
@@ -66,7 +66,7 @@ impl Delays {
         }
         self.measured_at = Instant::now();
 
-        if erasures.revision().await?.is_none() {
+        if erasures.poll_revision().await?.is_none() {
             telemetry::unfinished_erasure(Duration::ZERO);
             return Ok(());
         }
@@ -116,7 +116,7 @@ struct Follower {
 impl Follower {
     /// Returns whether there may be more to do.
     async fn update(&mut self) -> Result<bool, ErasureError> {
-        let revision = self.erasures.revision().await?;
+        let revision = self.erasures.poll_revision().await?;
         if revision.is_some() && self.cleaned_at.is_none_or(|at| at.elapsed() >= CLEAN_EVERY) {
             self.cleaned_at = Some(Instant::now());
             self.erasures.remove_old_announcements().await?;

@@ -56,10 +56,10 @@ pub fn follow_bucket(broker: &JetStreamClient) -> watch::Receiver<Option<Erased>
 
     task::spawn(async move {
         while !sender.is_closed() {
-            if let Ok(ErasureRequests { erased, .. }) = bucket.read().await {
+            if let Ok(ErasureRequests { erased, .. }) = bucket.poll().await {
                 sender.send_replace(Some(erased));
             }
-            tokio::time::sleep(READ_EVERY).await;
+            task::tick(READ_EVERY).await;
         }
     });
     receiver
@@ -169,14 +169,14 @@ impl ErasureTask {
 
             tokio::select! {
                 () = self.follower.reloads.closed() => return,
-                () = tokio::time::sleep(READ_EVERY) => {}
+                () = task::tick(READ_EVERY) => {}
             }
         }
     }
 
     /// Reads the bucket once: counts rows for dry runs, removes newly erased tenants, and reports the progress.
     async fn update(&mut self) -> Result<(), ErasureError> {
-        let ErasureRequests { erased, counts } = self.bucket.read().await?;
+        let ErasureRequests { erased, counts } = self.bucket.poll().await?;
         for erasure in counts {
             let only_this: Erased = [erasure.clone()].into_iter().collect();
             // If the node cannot count, it does not report. For the command this is the same as a node that is not running.

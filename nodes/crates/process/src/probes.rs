@@ -197,7 +197,7 @@ impl Probes {
 
     async fn note_when_ready(self) {
         loop {
-            tokio::time::sleep(election::LOOK_EVERY).await;
+            task::tick(election::LOOK_EVERY).await;
             if self.inner.serves_queries_of_cluster() {
                 self.inner.elections.excuse(&self.problems(), Instant::now());
             }

@@ -74,7 +74,7 @@ pub fn follow(
             });
 
             tokio::select! {
-                () = tokio::time::sleep(CHECK_EVERY) => {}
+                () = task::tick(CHECK_EVERY) => {}
                 () = sender.closed() => return,
             }
         }

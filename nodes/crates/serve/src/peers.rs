@@ -149,7 +149,7 @@ async fn announce(peers: Weak<Peers>, broker: JetStreamClient) {
         drop(peers);
 
         broker.send(SUBJECT.to_owned(), payload.into()).await;
-        tokio::time::sleep(ANNOUNCE_EVERY).await;
+        task::tick(ANNOUNCE_EVERY).await;
     }
 }
 

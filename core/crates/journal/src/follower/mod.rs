@@ -22,7 +22,7 @@ use crate::append::{Append, Decision};
 use crate::message::{Hash, Kind, Message, ProcessId};
 use crate::owner::Owner;
 use crate::position::{Entry, Link, Position};
-use crate::presence::{GONE_MS, Replicas, Role, SILENCE_MS};
+use crate::presence::{GONE_MS, PRESENCE_MS, Replicas, Role, SILENCE_MS};
 use crate::registry::faults;
 use crate::request::{READ_BYTES_MAX, READ_MESSAGES_MAX, Request, Response, Stored};
 use apply::Applier;
@@ -158,6 +158,11 @@ impl Follower {
             self.claim(now);
         }
 
+        let is_released = self.applier.position().is_some_and(|position| position.is_released);
+        let is_idle =
+            self.state == State::Reading && self.is_near_end && !is_released && replicas.is_owner_idle(now);
+        let read_at = self.read_at.plus_ms(if is_idle { PRESENCE_MS - READ_MS } else { 0 });
+
         let last = self.applier.head().map_or(0, |head| head.seq);
         match (&self.state, self.applier.position()) {
             (State::Claiming(claim), _) => claim.next(now).map_or_else(Step::WaitUntil, Step::Send),
@@ -165,7 +170,7 @@ impl Follower {
                 Step::Claimed(Box::new(Owner::new(self.config.clone(), position.clone(), *sent_at)))
             }
             (State::CheckingNext, _) => Step::Send(Request::Get { from: last + 1 }),
-            _ if now < self.read_at => Step::WaitUntil(self.read_at),
+            _ if now < read_at => Step::WaitUntil(read_at),
             (State::CheckingLast, _) => Step::Send(Request::Get { from: last.max(1) }),
             (State::Reading | State::Claimed(_), _) => Step::Send(Request::Read { from: last.max(1) }),
         }

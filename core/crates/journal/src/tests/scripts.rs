@@ -72,6 +72,29 @@ fn a_standby_takes_over_early_only_if_the_connection_of_the_owner_stays_closed()
 }
 
 #[test]
+fn an_owner_is_idle_until_it_works_or_may_be_gone() {
+    let mut world = World::default();
+    let owner = world.owner().process;
+    let mut replicas = world.standby(MemoryStore::default()).replicas;
+
+    let mut now = world.now;
+    for seq in 0..=10 {
+        assert!(!replicas.is_owner_idle(now));
+        now = now.plus_ms(crate::presence::PRESENCE_MS);
+        replicas.hear(now, presence(owner, Role::Owner, seq));
+    }
+    assert!(replicas.is_owner_idle(now));
+    assert!(!replicas.is_owner_idle(now.plus_ms(1_000)), "it is silent");
+
+    let mut unreachable = replicas.clone();
+    unreachable.miss(now, owner);
+    assert!(!unreachable.is_owner_idle(now));
+
+    replicas.hear(now, presence(owner, Role::Owner, 12));
+    assert!(!replicas.is_owner_idle(now));
+}
+
+#[test]
 fn a_standby_takes_over_at_once_after_a_release_and_so_does_a_restarted_owner() {
     let mut world = World::default();
     let mut first = world.owner();

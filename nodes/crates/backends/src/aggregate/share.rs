@@ -65,7 +65,7 @@ impl Shares {
             if let Some(over_share) = self.check().await {
                 publish(sender, over_share);
             }
-            tokio::time::sleep(CHECK_EVERY).await;
+            task::tick(CHECK_EVERY).await;
         }
     }
 

@@ -17,6 +17,7 @@ use cloudlysis_core::wire::subject::Filter;
 use cloudlysis_core::{Halt, Now, ReadTxn};
 use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient, MessageSelector};
 use cloudlysis_io_nats::erasure::Bucket;
+use cloudlysis_io_nats::task;
 use cloudlysis_process::telemetry::{self, views as metrics};
 use serde_json::{Value, json};
 use std::sync::{Arc, Weak};
@@ -89,7 +90,7 @@ pub async fn follow(shared: Weak<Shared>, broker: JetStreamClient, store_id: Str
         reported = versions;
 
         // A node that starts has no versions yet, and can be ready only after their first measurement.
-        tokio::time::sleep(if reported.is_empty() { PAUSE / 10 } else { PAUSE }).await;
+        task::tick(if reported.is_empty() { PAUSE / 10 } else { PAUSE }).await;
     }
 }
 

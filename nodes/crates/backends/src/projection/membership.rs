@@ -6,6 +6,7 @@ use super::{Shared, stored_versions};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::erasure::ErasureError;
 use cloudlysis_io_nats::erasure::members::Members;
+use cloudlysis_io_nats::task;
 use std::sync::Weak;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 pub async fn follow(shared: Weak<Shared>, broker: JetStreamClient, store_id: String) {
     let members = Members::new(broker);
     while shared.strong_count() > 0 {
-        tokio::time::sleep(LOOK_EVERY).await;
+        task::tick(LOOK_EVERY).await;
         if let Err(error) = remove_unused(&members, &shared, &store_id).await {
             tracing::debug!(%error, "the registrations of this store are unknown");
         }

@@ -34,11 +34,9 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
-const POLL_EVERY: Duration = Duration::from_millis(500);
-/// The same before the first deployment.
-const POLL_FOLDER_EVERY: Duration = Duration::from_secs(1);
+const POLL_EVERY: Duration = Duration::from_secs(1);
 /// The same if the aggregate node does not let this gateway ask.
 const POLL_IN_VAIN_EVERY: Duration = Duration::from_secs(30);
 /// The shortest pause between two polls.
@@ -295,7 +293,7 @@ impl Versions {
             if attempt > 1 && self.needs_no_bucket(broker).await {
                 break;
             }
-            sleep(POLL_FOLDER_EVERY).await;
+            sleep(POLL_EVERY).await;
         }
         self.state().polled_at = Some(Instant::now());
         self.state().reads_bucket = true;
@@ -322,7 +320,7 @@ impl Versions {
                 Err(_) if attempt > 1 && self.needs_no_bucket(&bucket.0).await => break,
                 Err(error) => tracing::warn!("waiting for the application: {error}"),
             }
-            sleep(POLL_FOLDER_EVERY).await;
+            sleep(POLL_EVERY).await;
         }
         None
     }
@@ -387,7 +385,7 @@ async fn has_events(broker: &JetStreamClient) -> bool {
             Ok(last) => return last.is_some(),
             Err(error) => tracing::warn!("waiting for the events: {error}"),
         }
-        sleep(POLL_FOLDER_EVERY).await;
+        sleep(POLL_EVERY).await;
     }
 }
 
@@ -395,11 +393,11 @@ async fn follow(shared: Weak<Shared>, mut source: Source) {
     while let Some(versions) = shared.upgrade().map(Versions) {
         let pause = match source {
             Source::Node { is_refused: true, .. } => POLL_IN_VAIN_EVERY,
-            Source::Node { .. } | Source::Bucket { .. } if versions.deployed().is_some() => POLL_EVERY,
-            Source::Node { .. } | Source::Bucket { .. } => POLL_FOLDER_EVERY,
+            Source::Node { .. } | Source::Bucket { .. } => POLL_EVERY,
         };
+        let due = task::tick(pause).deadline();
         sleep(POLL_PAUSE_MIN).await;
-        let is_woken = timeout(pause - POLL_PAUSE_MIN, versions.0.wake.notified()).await.is_ok();
+        let is_woken = timeout_at(due, versions.0.wake.notified()).await.is_ok();
         if !is_woken && Fault::PollsOnlyOnDemand.is_injected() {
             continue;
         }

@@ -33,7 +33,6 @@ use futures_util::StreamExt;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
-use tokio::time::MissedTickBehavior;
 
 /// A thread that has reported nothing for this time does not respond. An idle one reports every second.
 const RESPONDS_MS: u64 = 2_000;
@@ -285,39 +284,50 @@ impl Replica {
 async fn exchange_presence(journal: Journal, shared: Weak<Shared>) {
     let Some(others) = journal.listen().await else { return };
     let mut others = pin!(others);
-    let mut ticks = tokio::time::interval(Duration::from_millis(PRESENCE_MS));
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = pin!(tokio::time::sleep(Duration::ZERO));
 
     loop {
         let heard = tokio::select! {
-            _ = ticks.tick() => None,
+            () = &mut tick => None,
             Some(presence) = others.next() => Some(presence),
         };
 
         let Some(replica) = shared.upgrade().map(Replica) else { return };
         match heard {
             Some(presence) => replica.state().replicas.hear(replica.now(), presence),
-            None => journal.announce(&replica.presence()).await,
+            None => {
+                journal.announce(&replica.presence()).await;
+                tick.set(task::tick(Duration::from_millis(PRESENCE_MS)));
+            }
         }
     }
 }
 
 async fn probe_owner(journal: Journal, own: ProcessId, shared: Weak<Shared>) {
     let Some(mut probes) = Probes::subscribe(&journal, own).await else { return };
-    let mut ticks = tokio::time::interval(Duration::from_millis(PROBE_MS));
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let probe_every = Duration::from_millis(PROBE_MS);
+    let mut tick = pin!(task::tick(probe_every));
 
     loop {
         let missed = tokio::select! {
             biased;
             Some(owner) = probes.next_miss() => Some(owner),
-            _ = ticks.tick() => None,
+            () = &mut tick => None,
         };
 
         let Some(replica) = shared.upgrade().map(Replica) else { return };
         match missed {
-            Some(owner) => replica.state().replicas.miss(replica.now(), owner),
-            None => probes.send(replica.to_probe()).await,
+            Some(owner) => {
+                replica.state().replicas.miss(replica.now(), owner);
+                tick.set(task::tick(probe_every));
+            }
+            None => {
+                let owner = replica.to_probe();
+                probes.send(owner).await;
+
+                let is_idle = owner.is_none() || replica.state().replicas.is_owner_idle(replica.now());
+                tick.set(task::tick(if is_idle { Duration::from_millis(PRESENCE_MS) } else { probe_every }));
+            }
         }
     }
 }
@@ -334,6 +344,6 @@ async fn follow_usage(journal: Journal, shared: Weak<Shared>) {
         let Some(replica) = shared.upgrade().map(Replica) else { return };
         replica.state().warnings = usage.warnings;
         drop(replica);
-        tokio::time::sleep(USAGE_EVERY).await;
+        task::tick(USAGE_EVERY).await;
     }
 }

@@ -35,6 +35,7 @@ use cloudlysis_core::{CollectTree, Mono};
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::journal::{Journal, partition_of};
 use cloudlysis_io_nats::store::HeedStore;
+use cloudlysis_io_nats::task;
 use cloudlysis_process::erasure;
 use cloudlysis_process::partition::Stop;
 use cloudlysis_process::probes::{self, Probes};
@@ -55,8 +56,8 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
 /// The intervals at which it looks for new journals, and makes a plan.
-const LAYOUT_EVERY: Duration = Duration::from_millis(500);
-const PLAN_EVERY: Duration = Duration::from_millis(100);
+const LAYOUT_EVERY: Duration = Duration::from_secs(1);
+const PLAN_EVERY: Duration = Duration::from_millis(250);
 const PROBE_EVERY: Duration = Duration::from_secs(2);
 /// A runner cannot work if it has had no node for its commands for this time. A restart of a gateway is shorter.
 const WITHOUT_COMMANDS_MAX: Duration = Duration::from_secs(5);
@@ -251,13 +252,13 @@ impl Runner {
         let read = async {
             loop {
                 self.read_layout().await;
-                tokio::time::sleep(LAYOUT_EVERY).await;
+                task::tick(LAYOUT_EVERY).await;
             }
         };
         let announce = async {
             loop {
                 self.journal.announce_member(&self.member()).await;
-                tokio::time::sleep(Duration::from_millis(PRESENCE_MS)).await;
+                task::tick(Duration::from_millis(PRESENCE_MS)).await;
             }
         };
         let listen = async {
@@ -272,7 +273,7 @@ impl Runner {
     async fn watch_commands(&self) -> Infallible {
         let mut possible_at = self.now();
         loop {
-            tokio::time::sleep(PROBE_EVERY).await;
+            task::tick(PROBE_EVERY).await;
             if self.commands.are_possible().await {
                 possible_at = self.now();
             }

@@ -185,7 +185,7 @@ impl<'r> Partition<'r> {
         mut splitting: Splitting<'_>,
     ) -> Infallible {
         loop {
-            tokio::time::sleep(CHECK_EVERY).await;
+            task::tick(CHECK_EVERY).await;
             common.placed.set_count(self.runner.partitions.numbers().len());
             splitting.continue_requests().await;
 
