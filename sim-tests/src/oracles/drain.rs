@@ -20,7 +20,8 @@ impl Stops {
 
     /// Checks INV-DRN-3 and INV-DRN-4: there is one report, and it does not come early.
     pub(crate) fn on_report(&mut self, node: NodeId, now: Mono, report: Report) -> Result<(), Violation> {
-        let is_early = report.left != Remaining::default() && !self.is_due(now);
+        let Remaining { in_flight, waiting, is_suspended } = report.left;
+        let is_early = (in_flight > 0 || (waiting > 0 && !is_suspended)) && !self.is_due(now);
         let was_reported = std::mem::replace(&mut self.is_reported, true);
         if was_reported || is_early {
             // After a second stop, the likely cause is that it has started the drain again.

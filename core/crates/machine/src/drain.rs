@@ -31,6 +31,14 @@ pub struct Remaining {
     pub in_flight: usize,
     /// Durable entries that are not delivered yet.
     pub waiting: u64,
+    /// This machine will deliver none of them, so they are left for the next one at once.
+    pub is_suspended: bool,
+}
+
+impl Remaining {
+    const fn is_worth_waiting_for(self) -> bool {
+        self.in_flight > 0 || (self.waiting > 0 && !self.is_suspended)
+    }
 }
 
 /// The result of a drain.
@@ -109,7 +117,7 @@ impl Drain {
 
         // Injected faults: the drain ends at once and claims to be clean, or it ignores its deadline.
         let claims_clean = faults.has(faults::DRAIN_CLAIM_CLEAN);
-        let is_finished = left == Remaining::default() || claims_clean;
+        let is_finished = !left.is_worth_waiting_for() || claims_clean;
         let is_overdue = deadline <= now.mono && !faults.has(faults::DRAIN_IGNORE_DEADLINE);
         if !is_finished && !is_overdue {
             *self = if left.in_flight == 0 {
@@ -134,8 +142,7 @@ impl Drain {
         match self {
             Self::Running | Self::Drained(_) => None,
             Self::Stopping(Stopping { deadline }) | Self::Flushing(Flushing { deadline }) => {
-                // If nothing remains, the drain can end at once.
-                Some(if left == Remaining::default() { Mono::ZERO } else { *deadline })
+                Some(if left.is_worth_waiting_for() { *deadline } else { Mono::ZERO })
             }
         }
     }
@@ -180,7 +187,12 @@ pub(crate) mod tests {
         let mut marks = MarkCounts::default();
         let (mut follow_ups, mut outputs): (Vec<()>, Vec<()>) = (Vec::new(), Vec::new());
         let mut cx = Cx::new(&Empty, &mut writes, &mut marks, &mut follow_ups, &mut outputs);
-        drain.observe(at(ms), Remaining { in_flight, waiting }, injected_faults(), &mut cx)
+        drain.observe(
+            at(ms),
+            Remaining { in_flight, waiting, is_suspended: false },
+            injected_faults(),
+            &mut cx,
+        )
     }
 
     #[test]
@@ -207,7 +219,10 @@ pub(crate) mod tests {
         let mut drain = Drain::Running;
         drain.stop(at(0), 1_000, injected_faults());
         drain.stop(at(900), 5_000, injected_faults());
-        assert_eq!(drain.deadline(Remaining { in_flight: 1, waiting: 0 }), Some(Mono::ZERO.plus_ms(1_000)));
+        assert_eq!(
+            drain.deadline(Remaining { in_flight: 1, ..Remaining::default() }),
+            Some(Mono::ZERO.plus_ms(1_000))
+        );
         let report = observe(&mut drain, 1_000, 1, 0).expect("over");
         assert!(!report.clean);
 

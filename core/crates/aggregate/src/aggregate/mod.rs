@@ -496,7 +496,7 @@ impl Aggregate {
 
     /// What a drain still waits for.
     fn remaining_work(&self) -> Remaining {
-        Remaining { in_flight: self.commands(), waiting: 0 }
+        Remaining { in_flight: self.commands(), ..Remaining::default() }
     }
 }
 

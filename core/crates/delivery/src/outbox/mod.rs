@@ -405,6 +405,11 @@ impl Outbox {
         self.attempts.deadline().map(|at| (at, Timer::Retry))
     }
 
+    #[must_use]
+    pub const fn is_suspended(&self) -> bool {
+        self.is_suspended
+    }
+
     /// Suspends the relay, because the streams may not be the ones it knows, or ends that. It continues at its
     /// next tick.
     pub fn suspend(&mut self, is_suspended: bool) {

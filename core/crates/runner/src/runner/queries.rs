@@ -118,6 +118,8 @@ impl Runner {
         Remaining {
             in_flight: self.outbox.in_flight() + self.effects.in_flight(),
             waiting: self.outbox.depth(),
+            // A drain binds no consumer, so a suspension lasts.
+            is_suspended: self.outbox.is_suspended(),
         }
     }
 }

@@ -147,6 +147,22 @@ pub(super) fn nothing_is_sent_after_the_report_of_a_drain() {
     assert_eq!(sent, None, "INV-DRN-5");
 }
 
+/// Its standby, or the next version, would wait for the whole deadline.
+#[test]
+fn a_drain_does_not_wait_for_entries_that_it_can_never_send() {
+    let mut world = not_bound(&["adds"], Dispatch::Commit);
+    world.services.aggregates_are_down = true;
+    world.run();
+    world.wait(10_000);
+
+    let stop = [Input::ConnectionChanged { connected: false }, Input::Stopped { deadline_ms: 15_000 }];
+    let mut outputs = world.harness.turn(stop);
+    outputs.extend(world.harness.advance(1));
+
+    let is_reported = |output: &Output| matches!(output, Output::Drained(report) if report.clean && report.left.waiting > 0);
+    assert!(outputs.iter().any(is_reported), "{outputs:?}");
+}
+
 /// Otherwise the occurrence would never end.
 #[test]
 fn a_schedule_continues_when_its_dead_letter_is_discarded() {
