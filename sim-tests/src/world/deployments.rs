@@ -171,7 +171,7 @@ impl World {
         let app = self.application_of_runners();
         let now = self.hosts[NodeId::Runner].clock.now(self.now_ns).wall;
         for id in Vec::from_iter(self.nodes.runner_ids()) {
-            runner::set_application(&mut self.nodes.runner_of_mut(id).config, &app, now);
+            runner::set_application(&mut self.nodes.runner_of_mut(id).config, &app, Some(now));
         }
 
         self.oracles.on_switched(self.now_ns, &self.editions, &self.nodes.runner.store.committed());

@@ -39,7 +39,7 @@ pub(super) fn duplicate(plan: &WorldPlan, editions: &Editions, partition: u32) -
 }
 
 /// Gives a runner the definitions that its mode needs.
-pub(super) fn set_application(config: &mut Config, app: &App, deployed_at: Wall) {
+pub(super) fn set_application(config: &mut Config, app: &App, deployed_at: Option<Wall>) {
     if config.mode != Mode::Effects {
         config.sagas.clone_from(&app.sagas);
         config.schedules.clone_from(&app.schedules);
@@ -92,7 +92,7 @@ fn runner_node(plan: &WorldPlan, editions: &Editions, id: NodeId, mode: Mode) ->
         seed: plan.seed,
         faults: plan.injected,
     };
-    set_application(&mut config, app, Wall::default());
+    set_application(&mut config, app, None);
     super::node::new(id, config, plan)
 }
 

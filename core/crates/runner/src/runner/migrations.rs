@@ -35,6 +35,8 @@ pub(super) struct Migrations {
     waiting: BTreeMap<Vec<u8>, usize>,
     /// By the key of an instance, its messages since the first refusal.
     refused: BTreeMap<Vec<u8>, u32>,
+    /// The scan has left out an instance, because old signals or results were still unread.
+    pub(super) awaits_old_input: bool,
 }
 
 impl Migrations {
@@ -45,6 +47,13 @@ impl Migrations {
         let sagas: BTreeSet<Name> =
             definitions.to_migrate().chain(with_past_migrations).map(|def| def.name.clone()).collect_tree();
         Self { to_scan: sagas.clone(), pass: Pass::new(!sagas.is_empty()), sagas, ..Self::default() }
+    }
+
+    /// Begins the scan again, for the instances that have waited for a recovery.
+    pub(super) fn scan_again(&mut self) {
+        self.awaits_old_input = false;
+        self.to_scan.clone_from(&self.sagas);
+        self.pass = Pass::new(!self.sagas.is_empty());
     }
 
     /// Counts a message of an instance, and returns whether its migration is tried now.
@@ -166,6 +175,10 @@ impl Runner {
 
     pub(super) fn on_migration_due(&mut self, now: Now, key: InstanceKey<'_>, cx: &mut Cx<'_>) -> Result<()> {
         let Some(instance) = open_instance(key, cx.txn())? else { return Ok(()) };
+        if instance.rebuild.is_some() && self.sagas.past.is_recovering && !self.has_read_all_old_input(now) {
+            self.migrations.awaits_old_input = true;
+            return Ok(());
+        }
         self.auto_migrate(now, (key, &instance), None, cx).map(drop)
     }
 
@@ -205,7 +218,8 @@ impl Runner {
         let own = definitions.get(instance)?;
 
         let missed = definitions.missed_migrations(saga, instance, until);
-        if missed.iter().any(|(_, target)| !definitions.is_current(target)) {
+        let is_past = |version: u32| self.sagas.past_deployment(version).is_some();
+        if missed.iter().any(|(version, target)| is_past(*version) || !definitions.is_current(target)) {
             return Some(Verb::RepeatMigrations { until });
         }
 

@@ -52,19 +52,31 @@ impl Runner {
         Recovery::list_lost_occurrences(now, &mut self.sagas, schedules, cx)
     }
 
-    pub(super) fn on_recovery_due(&mut self, now: Now, cx: &mut Cx<'_>) -> Result<()> {
-        if self.awaits_previous_owner() {
-            return Ok(());
-        }
-
+    /// Whether the instances have got all messages of the streams from before the loss of the store.
+    pub(super) fn has_read_all_old_input(&self, now: Now) -> bool {
         let has_old_results = self
             .sagas
             .past
             .before
             .is_some_and(|before| self.streams.watermark(now, Stream::Results) < before.at);
-        let has_read_all =
-            !self.streams.reads_past_events() && !has_old_results && self.fairness.messages() == 0;
-        self.recovery.step(now, &mut self.sagas, has_read_all, &self.dead_letters, cx)
+
+        !self.streams.reads_past_events() && !has_old_results && self.fairness.messages() == 0
+    }
+
+    pub(super) fn on_recovery_due(&mut self, now: Now, cx: &mut Cx<'_>) -> Result<()> {
+        if self.awaits_previous_owner() {
+            return Ok(());
+        }
+
+        let has_read_all = self.has_read_all_old_input(now);
+        let was_recovering = self.sagas.past.is_recovering;
+        self.recovery.step(now, &mut self.sagas, has_read_all, &self.dead_letters, cx)?;
+
+        let has_ended = was_recovering && !self.sagas.past.is_recovering;
+        if has_ended || (has_read_all && self.migrations.awaits_old_input) {
+            self.migrations.scan_again();
+        }
+        Ok(())
     }
 
     /// Before the sagas get an event: it may show how a command ended, or that an instance had finished.

@@ -65,7 +65,7 @@ impl WaitCause {
                 "It may never have existed. If it was open, do its remaining work by hand, or with `schedule backfill` for a schedule with `for_rows`. For `step.NAME`, ask the service of that step whether calls are missing. Then `saga kill` clears the entry."
             }
             Self::Recovery => {
-                "Compare the instance with its aggregates. It lacks what operators have done: if one had migrated it, its amounts are those of the earlier version. Decide about its parked effects first. Then resume it to send its work, or kill it to drop that."
+                "Compare the instance with its aggregates. If its saga has changed since its start, check its amounts too: no stream says when it was migrated. Decide about its parked effects first. Then resume it to send its work, or kill it to drop that."
             }
             Self::Stuck => {
                 "Add a program for that end of the step, deploy it, and retry the instance. If you have discarded the step, cancel or kill the instance."

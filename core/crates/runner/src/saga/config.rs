@@ -14,7 +14,8 @@ pub type SagaDefs = BTreeMap<Name, Arc<SagaDef>>;
 /// A deployed version of the application.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SagaVersion {
-    pub deployed_at: Wall,
+    /// `None` if no rebuild needs it.
+    pub deployed_at: Option<Wall>,
     pub sagas: SagaDefs,
 }
 

@@ -189,7 +189,14 @@ impl Definitions {
 
     /// The known version that was active at this time.
     pub(crate) fn version_at(&self, time: Wall) -> Option<u32> {
-        self.versions.iter().rfind(|(_, version)| version.deployed_at <= time).map(|(number, _)| *number)
+        self.versions
+            .iter()
+            .rfind(|(_, version)| version.deployed_at.is_some_and(|at| at <= time))
+            .map(|(number, _)| *number)
+    }
+
+    pub(crate) fn deployed_at(&self, version: u32) -> Option<Wall> {
+        self.versions.get(&version)?.deployed_at
     }
 
     /// The definitions of a saga in the known versions, in their order.

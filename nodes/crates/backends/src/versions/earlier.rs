@@ -39,7 +39,7 @@ struct Reviewed {
 }
 
 fn sagas_of((app, deployed_at): Deployed) -> (u32, SagaVersion) {
-    (app.version(), SagaVersion { deployed_at, sagas: app.sagas })
+    (app.version(), SagaVersion { deployed_at: Some(deployed_at), sagas: app.sagas })
 }
 
 impl Reviewed {

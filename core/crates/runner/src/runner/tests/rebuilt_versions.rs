@@ -1,6 +1,7 @@
 //! Instances that are rebuilt after several deployments.
 
 use super::rebuilt::{config_with, manifest_with, replaced};
+use super::recovery::retry_all;
 use super::{Config, Source, World, json, order_events, shop_with};
 use crate::saga::{SagaDefs, SagaVersion};
 use cloudlysis_machine::testkit::quick_or_full;
@@ -14,7 +15,7 @@ impl World {
         &self,
         versions: impl IntoIterator<Item = SagaDefs>,
     ) -> BTreeMap<u32, SagaVersion> {
-        let deployed_at = self.harness.now.wall;
+        let deployed_at = Some(self.harness.now.wall);
         (1..).zip(versions.into_iter().map(|sagas| SagaVersion { deployed_at, sagas })).collect()
     }
 
@@ -30,7 +31,7 @@ impl World {
     /// Restarts the runner with the sagas of a configuration as its next version.
     fn deploy(&mut self, next: &Config) {
         let config = &mut self.harness.config;
-        let version = SagaVersion { deployed_at: self.harness.now.wall, sagas: next.sagas.clone() };
+        let version = SagaVersion { deployed_at: Some(self.harness.now.wall), sagas: next.sagas.clone() };
         config.saga_versions.insert(config.saga_versions.len() as u32 + 1, version);
         config.sagas.clone_from(&next.sagas);
         self.restart();
@@ -177,5 +178,96 @@ fn a_rebuilt_instance_has_the_state_of_the_lost_one_whenever_the_deployments_wer
             world.live(8_000);
             assert_eq!(state_in(&world), lost, "{second_at}, {third_at}, {confirmed_at}, {migrates_again}");
         }
+    }
+}
+
+/// Runs an order under the first version for 5 seconds, and then under the second one. Returns its state, and that after a rebuild.
+fn lost_and_rebuilt([first, second]: &[Config; 2], is_confirmed: bool) -> [Value; 2] {
+    let state_in = |world: &World| world.instance("timed", "acme", "o-1").expect("an instance").state;
+
+    let mut lost = World::new(first.clone());
+    lost.deploy(first);
+    lost.store_under_active_version(1, "order_placed");
+    lost.live(5_000);
+    lost.deploy(second);
+    lost.live(5_000);
+    if is_confirmed {
+        lost.store_under_active_version(2, "order_confirmed");
+    }
+    lost.live(2_000);
+
+    let state = state_in(&lost);
+    let config = lost.harness.config.clone();
+    let mut world = replaced(lost, config);
+    world.live(2_000);
+    retry_all(&mut world);
+    world.live(500);
+    [state, state_in(&world)]
+}
+
+#[test]
+fn the_result_of_a_parked_call_is_read_by_the_version_that_has_made_the_call() {
+    let version = |fee: u32| {
+        config_with(&format!(
+            "  order.order_placed: {{ work: [{{ name: pay, effect: {{ name: send_receipt, payload: {{ order: o-1, cents: 1 }} }} }}] }}
+  pay.succeeded: {{ set: {{ fee: {fee} }} }}
+  order.order_confirmed: {{ set: {{ later_fee: {fee} }} }}
+auto_migrate: true
+"
+        ))
+    };
+
+    for is_confirmed in [false, true] {
+        let [lost, rebuilt] = lost_and_rebuilt(&[100, 200].map(version), is_confirmed);
+        assert_eq!(lost["fee"], 100);
+        assert_eq!(rebuilt, lost);
+    }
+}
+
+#[test]
+fn the_result_of_a_child_is_read_by_the_version_of_its_time() {
+    let version = |fee: u32, wait: &str| {
+        let parent = manifest_with(&format!(
+            "  order.order_placed: {{ work: [{{ name: part, saga: {{ name: part, id: o-1 }} }}] }}
+  part.succeeded: {{ set: {{ fee: {fee} }} }}
+auto_migrate: true
+"
+        ));
+        let child = format!(
+            "saga: part
+starts_on: [parent.started]
+on_event:
+  parent.started: {{ timers: [{{ name: term, after: {wait} }}] }}
+  term.fired: {{ complete: true }}
+"
+        );
+
+        let mut sagas = shop_with(&[("sagas/timed.yaml", &parent), ("sagas/part.yaml", &child)]).sagas;
+        sagas.retain(|name, _| ["timed", "part"].contains(&name.as_str()));
+        Config { sagas, ..with_fee(fee, "") }
+    };
+
+    for (wait, fee) in [("2s", 100), ("8s", 200)] {
+        let [lost, rebuilt] = lost_and_rebuilt(&[version(100, wait), version(200, wait)], false);
+        assert_eq!(lost["fee"], fee);
+        assert_eq!(rebuilt, lost);
+    }
+}
+
+#[test]
+fn the_timer_of_a_repeated_migration_runs_from_its_deployment() {
+    const PROGRAMS: &str = "  order.order_placed: { set: { total: 1000 } }
+  order.order_confirmed: { set: { charged: = state.total } }
+";
+    const SURCHARGE: &str = "  late.fired: { set: { total: = state.total + 50 } }
+auto_migrate: true
+migrate: { timers: [{ name: late, after: 3s }] }
+";
+    let versions = [config_with(PROGRAMS), config_with(&[PROGRAMS, SURCHARGE].concat())];
+
+    for is_confirmed in [false, true] {
+        let [lost, rebuilt] = lost_and_rebuilt(&versions, is_confirmed);
+        assert_eq!(lost["total"], 1_050);
+        assert_eq!(rebuilt, lost);
     }
 }

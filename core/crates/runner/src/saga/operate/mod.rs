@@ -254,7 +254,7 @@ impl Sagas {
                 self.definitions.migrate(&transition, &mut instance, *force, cx)?
             }
             Verb::RepeatMigrations { until } => {
-                self.definitions.repeat_migrations(&transition, &mut instance, *until, cx)?
+                self.repeat_migrations(&transition, &mut instance, *until, cx)?
             }
             Verb::Retry { .. } => transition.retry(&self.definitions, &mut instance, cx)?,
         };

@@ -5,15 +5,15 @@
 //! instance:   starts with 1  is migrated to 2             stays at 2
 //! ```
 //!
-//! Each migration has the usual checks. If one is refused, the instance keeps its definition, and the next one is tried.
+//! The timers of a `migrate` run from the time of its deployment. Each migration has the usual checks. If one is refused, the instance keeps its definition, and the next one is tried.
 
 use super::CommandResult;
 use crate::saga::registry::faults;
 use crate::saga::transition::Transition;
-use crate::saga::{Definitions, Instance, Requests};
-use cloudlysis_machine::StoreCx;
+use crate::saga::{Definitions, Instance, Requests, Sagas, history};
 use cloudlysis_machine::operator::{Operated, conflict};
 use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::{Now, StoreCx, Wall};
 use cloudlysis_manifest::manifest::SagaDef;
 use std::sync::Arc;
 
@@ -49,8 +49,16 @@ impl Definitions {
             None => of_definition.next_back(),
         }
     }
+}
 
-    /// Migrates the instance to each of its [missed](Self::missed_migrations) definitions in turn.
+impl Sagas {
+    /// When a version was deployed, if that was before the loss of the store.
+    pub(crate) fn past_deployment(&self, version: u32) -> Option<Wall> {
+        let lost_at = self.past.before?.at;
+        self.definitions.deployed_at(version).filter(|at| *at <= lost_at)
+    }
+
+    /// Migrates the instance to each of its [missed](Definitions::missed_migrations) definitions in turn.
     pub(super) fn repeat_migrations(
         &self,
         transition: &Transition<'_>,
@@ -58,12 +66,25 @@ impl Definitions {
         until: Option<u32>,
         cx: &mut StoreCx<'_>,
     ) -> Operated<CommandResult> {
+        // A migration that was refused at its deployment was made after a later message.
+        let last_message = history::last_transition_at(cx.txn(), transition.subject(), instance)?
+            .filter(|at| self.past.before.is_some_and(|before| *at <= before.at));
+
         let mut definition = transition.definition;
         let mut reached = None;
         let mut timers = Vec::new();
 
-        for (version, target) in self.missed_migrations(transition.saga, instance, until) {
-            let from = Transition { definition, ..*transition };
+        for (version, target) in self.definitions.missed_migrations(transition.saga, instance, until) {
+            let deployed_at = self.past_deployment(version);
+            let wall =
+                deployed_at.map_or(transition.now.wall, |at| last_message.map_or(at, |last| last.max(at)));
+
+            // The timer of the last migration comes first.
+            if reached.is_some() && instance.timers.iter().any(|timer| timer.due < wall) {
+                break;
+            }
+
+            let from = Transition { definition, now: Now { wall, ..transition.now }, ..*transition };
             if let Ok(changes) = from.migrate_to(target, instance, false, cx.txn())? {
                 timers.extend(changes);
                 definition = target;
@@ -75,7 +96,7 @@ impl Definitions {
             return conflict("the instance cannot be migrated".to_owned());
         };
         rebuild.app_version = Some(version);
-        self.change_definition(instance, definition, cx)?;
+        self.definitions.change_definition(instance, definition, cx)?;
         Ok(CommandResult { asked: Requests { timers, ..Requests::default() }, ..CommandResult::new(true) })
     }
 }

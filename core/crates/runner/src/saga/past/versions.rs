@@ -7,16 +7,18 @@
 //! instance:   starts   timer (1)      timer (2)   event (2)                    timer (today)
 //! ```
 //!
+//! The result of a parked call has no time. It counts at the time of its request, so the definition that has made the call reads it.
+//!
 //! Limit: a runner switches a moment after the deployment. No stream says which version had handled a message of that moment.
 
 use crate::saga::inbox::{self, Next};
 use crate::saga::instance::INSTANCES;
-use crate::saga::{Incoming, Instance, Sagas};
+use crate::saga::{Incoming, Instance, Sagas, Work, WorkEnded};
 use cloudlysis_machine::{Now, ReadTxn, Result, Wall};
 use cloudlysis_manifest::manifest::PastVersion;
 
-/// The migrations that are due for an instance. Later variants include more.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+/// The migrations that are due for an instance.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum DueMigrations {
     /// Older messages may still come.
     None,
@@ -41,23 +43,55 @@ impl Sagas {
     /// The migrations that come before an instance applies this message. Without one, those that need not wait for any.
     pub(crate) fn due_migrations(&self, instance: &Instance, message: Option<&Incoming>) -> DueMigrations {
         let up_to = |version: Option<u32>| version.map_or(DueMigrations::All, DueMigrations::UpTo);
-        let at = |time: Wall| up_to(self.version_at(time, instance));
-        let first_timer = instance.timers.iter().map(|timer| timer.due).min().map_or(DueMigrations::All, at);
 
         if let Some(event) = message.and_then(Incoming::happened).filter(|event| event.stream_seq.is_some()) {
             return up_to(event.app_version);
         }
-        if instance.rebuild.is_none() {
+        if instance.rebuild.is_none() || self.past.is_exact() {
             return if self.past.reads_past_events() { DueMigrations::None } else { DueMigrations::All };
         }
 
-        // A message without an old time, such as the result of a parked call, can pass old messages.
-        let awaits_old_outcome = message.is_none() && instance.is_held && instance.has_work_in_flight();
-        let may_pass = self.past.reads_past_events() || instance.inbox.events > 0 || awaits_old_outcome;
-        match message.and_then(time_of).map_or(DueMigrations::All, at) {
-            DueMigrations::All if may_pass => DueMigrations::None,
-            due @ (DueMigrations::None | DueMigrations::UpTo(_) | DueMigrations::All) => due.min(first_timer),
+        let time = match message {
+            Some(message) => self.time_of(message, instance),
+            None if instance.inbox.has_current() => return DueMigrations::None,
+            None => self.first_request(instance),
+        };
+
+        // A reply without an old time can pass the events in the inbox, which may be old.
+        let is_past = time.is_some_and(|time| self.version_at(time, instance).is_some());
+        let passes_events = instance.inbox.events > 0 && message.and_then(Incoming::happened).is_none();
+        if !is_past && (self.past.reads_past_events() || passes_events) {
+            return DueMigrations::None;
         }
+
+        let timers = instance.timers.iter().map(|timer| timer.due);
+        up_to(timers.chain(time).min().and_then(|first| self.version_at(first, instance)))
+    }
+
+    /// When the lost runner would have got a message.
+    fn time_of(&self, message: &Incoming, instance: &Instance) -> Option<Wall> {
+        match message {
+            Incoming::Happened(happened) => happened.first_sent_after.or(happened.stored_at).or(happened.at),
+            Incoming::WorkEnded(ended) => self.time_of_outcome(ended, instance),
+            Incoming::TimerFired(fired) => Wall::of_rfc3339(&fired.due_at),
+            Incoming::Undoing(_) | Incoming::NextRows(_) => self.first_request(instance),
+        }
+    }
+
+    fn time_of_outcome(&self, ended: &WorkEnded, instance: &Instance) -> Option<Wall> {
+        let recorded = ended.stored_at.or_else(|| Wall::of_rfc3339(ended.timestamp.as_deref()?));
+        let is_old = |time: &Wall| self.past.before.is_some_and(|before| *time <= before.at);
+
+        // A child gives its result a time only while it is rebuilt. Without one, the result is new.
+        let work = instance.works.iter().find(|work| work.id == ended.work_id);
+        let may_be_old = work.filter(|work| work.child.is_none() || recorded.is_some());
+        recorded.filter(is_old).or_else(|| requested_at(may_be_old?, instance))
+    }
+
+    /// The earliest request whose outcome the lost runner may have had. After the recovery, no child has an old result any more.
+    fn first_request(&self, instance: &Instance) -> Option<Wall> {
+        let may_be_old = instance.in_flight().filter(|work| work.child.is_none() || self.past.is_recovering);
+        may_be_old.filter_map(|work| requested_at(work, instance)).min()
     }
 
     /// The message that a rebuilt instance takes from its inbox next, if that need not wait.
@@ -73,12 +107,7 @@ impl Sagas {
     }
 }
 
-/// When the lost runner would have got a message.
-fn time_of(message: &Incoming) -> Option<Wall> {
-    match message {
-        Incoming::Happened(happened) => happened.stored_at.or(happened.at).or_else(|| happened.timestamp()),
-        Incoming::WorkEnded(ended) => ended.stored_at,
-        Incoming::TimerFired(fired) => Wall::of_rfc3339(&fired.due_at),
-        Incoming::Undoing(_) | Incoming::NextRows(_) => None,
-    }
+/// The work in a backup does not record that.
+fn requested_at(work: &Work, instance: &Instance) -> Option<Wall> {
+    work.requested_after.or_else(|| instance.started_at())
 }
