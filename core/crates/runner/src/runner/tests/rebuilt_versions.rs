@@ -256,7 +256,9 @@ on_event:
 
 #[test]
 fn the_timer_of_a_repeated_migration_runs_from_its_deployment() {
-    const PROGRAMS: &str = "  order.order_placed: { set: { total: 1000 } }
+    const PROGRAMS: &str =
+        "  order.order_placed: { set: { total: 1000 }, timers: [{ name: term, after: 10s }] }
+  term.fired: { set: { at_term: = state.total } }
   order.order_confirmed: { set: { charged: = state.total } }
 ";
     const SURCHARGE: &str = "  late.fired: { set: { total: = state.total + 50 } }
@@ -267,7 +269,7 @@ migrate: { timers: [{ name: late, after: 3s }] }
 
     for is_confirmed in [false, true] {
         let [lost, rebuilt] = lost_and_rebuilt(&versions, is_confirmed);
-        assert_eq!(lost["total"], 1_050);
+        assert_eq!(lost["at_term"], 1_050);
         assert_eq!(rebuilt, lost);
     }
 }

@@ -140,7 +140,8 @@ impl Past {
         let is_late =
             |place: &Wall| self.before.is_some_and(|before| super::inbox::place_of(before.at) < *place);
         let may_be_late = instance.rebuild.is_some() && message.happened().is_none();
-        message.place().filter(|place| !(may_be_late && is_late(place)))
+        let place = message.place().or_else(|| place_in_rebuild(message).filter(|_| may_be_late));
+        place.filter(|place| !(may_be_late && is_late(place)))
     }
 
     /// When an instance reacts to an event, a signal or its parent. A new message may end the rebuild.
@@ -224,6 +225,16 @@ impl Past {
             cx.delete(Table::Recovery, &row)
         }
     }
+}
+
+/// Timers and the results of children usually arrive in order. But a repeated migration can set a timer that was due before them.
+fn place_in_rebuild(message: &Incoming) -> Option<Wall> {
+    let time = match message {
+        Incoming::TimerFired(fired) => &fired.due_at,
+        Incoming::WorkEnded(ended) => ended.timestamp.as_ref()?,
+        Incoming::Happened(_) | Incoming::Undoing(_) | Incoming::NextRows(_) => return None,
+    };
+    Some(Wall::from_ms(Wall::of_rfc3339(time)?.as_ms().saturating_sub(1)))
 }
 
 impl Instance {
