@@ -28,7 +28,7 @@ async fn check_until_dropped(connection: Weak<Connection>) {
     loop {
         task::tick(CHECK_EVERY).await;
         let Some(connection) = connection.upgrade() else { return };
-        let broker = JetStreamClient { connection, leaders: None };
+        let broker = JetStreamClient::of_shared(connection);
         if !broker.connection.is_connected() || !broker.is_cluster() {
             failing_since = None;
             continue;

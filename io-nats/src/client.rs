@@ -9,7 +9,6 @@ mod polls;
 mod response;
 
 pub(crate) use leaders::{Leaders, PROMPTLY};
-pub(crate) use polls::Polls;
 pub use response::ApiResponse;
 
 use crate::connect::Connection;
@@ -24,6 +23,7 @@ use cloudlysis_core::wire::jetstream::{ApiError, StreamInfo, err_code};
 use cloudlysis_core::wire::response::PublishResponse;
 use cloudlysis_core::wire::stream::PlatformStream;
 use futures_util::{Stream, StreamExt};
+use polls::Polls;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -54,6 +54,7 @@ pub struct JetStreamClient {
     pub(crate) connection: Arc<Connection>,
     /// Only if the process [colocates its leaders](crate::leaders::colocate).
     pub(crate) leaders: Option<Arc<Leaders>>,
+    polls: Arc<Polls>,
 }
 
 /// Selects the message to read.
@@ -70,7 +71,11 @@ pub enum MessageSelector<'s> {
 impl JetStreamClient {
     #[must_use]
     pub fn new(connection: Connection) -> Self {
-        Self { connection: Arc::new(connection), leaders: None }
+        Self::of_shared(Arc::new(connection))
+    }
+
+    pub(crate) fn of_shared(connection: Arc<Connection>) -> Self {
+        Self { connection, leaders: None, polls: Arc::default() }
     }
 
     #[must_use]
@@ -184,7 +189,7 @@ impl JetStreamClient {
     /// Describes a stream for a periodic task. Those that ask at the same tick share one request, so the response may
     /// lack a write that was made just before the call.
     pub(crate) async fn poll_stream(&self, stream: &'static str) -> ApiResponse<StreamInfo> {
-        let poll = self.connection.polls().join(stream, tokio::time::Instant::now());
+        let poll = self.polls.join(stream, tokio::time::Instant::now());
         let endpoint = format!("{STREAM_INFO}{stream}");
         poll.get_or_init(|| self.api(&endpoint, &Value::Null)).await.clone()
     }

@@ -10,7 +10,6 @@ pub use crate::connect_error::ConnectError;
 
 use crate::access::Access;
 use crate::address::Address;
-use crate::client::Polls;
 use crate::clock::Clock;
 use crate::names::Names;
 use crate::servers::Servers;
@@ -95,7 +94,6 @@ struct Statistics {
     /// The errors with which the server refuses subjects.
     denials: broadcast::Sender<String>,
     has_warned_of_registration: AtomicBool,
-    polls: Polls,
     server: Mutex<Option<ServerRun>>,
 }
 
@@ -181,7 +179,6 @@ impl Connection {
             choice: Mutex::new(choice),
             denials: broadcast::Sender::new(DENIALS_MAX),
             has_warned_of_registration: AtomicBool::new(false),
-            polls: Polls::default(),
             server: Mutex::new(None),
         };
         let (refuse, refused) = watch::channel(false);
@@ -318,10 +315,6 @@ impl Connection {
     #[must_use]
     pub fn names(&self) -> &Names {
         &self.names
-    }
-
-    pub(crate) fn polls(&self) -> &Polls {
-        &self.statistics.polls
     }
 
     /// The same connection, for streams with other names.

@@ -15,7 +15,7 @@ type Poll = Arc<OnceCell<ApiResponse<StreamInfo>>>;
 
 /// The last poll of each stream, with the time at which it began.
 #[derive(Debug, Default)]
-pub(crate) struct Polls(Mutex<BTreeMap<&'static str, (Instant, Poll)>>);
+pub(super) struct Polls(Mutex<BTreeMap<&'static str, (Instant, Poll)>>);
 
 impl Polls {
     /// The poll that has just begun, or a new one. Its first user sends the request.

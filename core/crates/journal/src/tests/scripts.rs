@@ -43,7 +43,8 @@ fn a_standby_takes_over_when_the_owner_is_silent() {
     assert!(world.follow(&mut standby, 20_000).is_none(), "INV-OWN-3");
     assert_eq!(standby.follower.role(world.now), Role::Standby);
 
-    world.present.clear();
+    // The silence begins now.
+    standby.replicas.hear(world.now, world.present.remove(0));
     assert!(world.follow(&mut standby, SILENCE_MS - 200).is_none());
     let second = world.follow(&mut standby, 400).expect("it takes over");
     assert_eq!((rows(&second.store), second.owner.position().term), (rows(&first.store), 2));

@@ -97,10 +97,11 @@ fn a_reused_consumer_continues_its_sequence_and_is_replaced_if_it_stays_silent()
 
     // Binds again, and reuses the consumer if the machine allows that.
     let mut reuse = |harness: &mut Harness<Consuming>| {
-        harness.turn(
+        let mut outputs = harness.turn(
             [false, true].map(|connected| Input::Consumer(consumer::Input::ConnectionChanged { connected })),
         );
-        let inspected = reply(&mut upstream, harness.run_due_timers());
+        outputs.extend(harness.run_due_timers());
+        let inspected = reply(&mut upstream, outputs);
         let Output::Position { token, may_reuse, .. } = only(harness.turn([inspected])) else {
             panic!("not positioned")
         };

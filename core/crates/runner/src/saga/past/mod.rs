@@ -13,9 +13,6 @@
 //! from now. They may also be as old as their request, so the rebuild lasts longer by the difference.
 
 pub(crate) mod children;
-mod versions;
-
-pub(crate) use versions::DueMigrations;
 
 use super::definitions::Definitions;
 use super::instance::{Instance, Rebuild};

@@ -12,10 +12,12 @@
 
 pub(crate) mod for_rows;
 mod grace;
+mod past_versions;
 pub(crate) mod placeholders;
 pub(crate) mod runs;
 mod waiting;
 
+pub(crate) use past_versions::DueMigrations;
 pub use waiting::InboxReaction;
 
 use super::config::{SagaConfig, Settings};
