@@ -52,6 +52,7 @@ pub const NARROWINGS: &[Narrowing] = &[
     ("world/random_faults.rs", "copies of erased events, and of events without a version", "each would be a new event"),
     ("world/random_faults.rs", "unreadable messages for an order with an open saga", "the saga would wait for ever"),
     ("world/random_faults.rs", "an old store of the views after events were deleted", "the oracle could not compute its rows"),
+    ("world/members.rs", "processes as members, and failed writes to the list", "the worlds have no `serve all` and no bucket; a model interleaves the requests"),
     ("world/calls.rs", "effects on NATS, and the HTTP client", "these are adapters, which the process tests run"),
     ("oracles/histories.rs", "the replay of migrated instances, and of bills after a deployment", "a history names no earlier definition or upcast"),
     ("oracles/histories.rs", "the replay after a compensation that a deployment has blocked", "a history does not record that failure"),
@@ -81,12 +82,10 @@ pub struct Exemption {
 
 /// The injected faults that no world of [`MUTANTS`](crate::mutants::MUTANTS) catches.
 pub const EXEMPT_FAULTS: &[InjectedFault] = &[
-    // The tests of the exemptions below catch these.
+    // The test of an exemption below catches it.
     faults::DEAD_LETTER_DECIDES_UNSEEN,
-    faults::MEMBER_CONTINUES_AFTER_RETIREMENT,
+    // It needs two replacements of a consumer between two looks. The model of the members catches it.
     faults::MEMBER_KEEPS_REVISION,
-    faults::MEMBER_TIMES_OUT_EARLY,
-    faults::MEMBER_WITHOUT_CONSUMER_IS_PASSED,
     // Only the mutation tests of the outbox and of the runner catch these.
     faults::DEFERRED_TIMER_OVERTAKES,
     faults::MIGRATION_FORGETS_TIMERS,
@@ -99,22 +98,7 @@ pub const EXEMPT_FAULTS: &[InjectedFault] = &[
 const IN_ADAPTERS: &str = "The switch between versions is asynchronous code. The network simulation runs it, and has a fault for this invariant.";
 const NETWORK_SCENARIO: &str = "sim-tests/network/src/deployments.rs";
 
-const IN_MODEL_OF_MEMBERS: &str =
-    "The worlds have no list of members. A model runs its rules, and catches their faults.";
-
 pub const EXEMPT_INVARIANTS: &[Exemption] = &[
-    Exemption {
-        invariant: invariants::MBR_1,
-        reason: IN_MODEL_OF_MEMBERS,
-        file: "core/src/members/tests.rs",
-        test: "no_order_of_requests_lets_an_erasure_pass_a_store",
-    },
-    Exemption {
-        invariant: invariants::MBR_2,
-        reason: IN_MODEL_OF_MEMBERS,
-        file: "core/src/members/tests.rs",
-        test: "no_order_of_requests_lets_an_erasure_pass_a_store",
-    },
     Exemption {
         invariant: invariants::WIR_1,
         reason: "Subjects are built and parsed by plain functions that the oracles use too. They have no \

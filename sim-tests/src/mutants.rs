@@ -65,6 +65,8 @@ pub fn run_mutant(mutant: &Mutant, first_seed: u64) -> MutantResult {
 /// change, worlds change too: then the search goes on, and `sim mutants` prints the new seed.
 const CAUGHT_BY_SEED: &[(InjectedFault, u64)] = &[
     (faults::CONSUMER_TRUST_STREAM_END, 184_455_985_533_052),
+    (faults::MEMBER_CONTINUES_AFTER_RETIREMENT, 889),
+    (faults::MEMBER_TIMES_OUT_EARLY, 889),
     (faults::PLAN_IGNORES_INSTANCES, 285),
     (faults::PLAN_KEEPS_CLAIMS, 42),
     (faults::JOB_FOLLOWS_MANIFEST, 179),
@@ -430,5 +432,12 @@ pub const MUTANTS: &[Mutant] = &[
     rare(faults::PIN_GETS_CURRENT_UPCASTS, Scenario::Cluster, &[invariants::CONS_1]),
     rare(faults::PLAN_KEEPS_CLAIMS, Scenario::Calm, &[invariants::AGG_13]),
     rare(faults::PLAN_IGNORES_SHARED_FIELDS, Scenario::Services, &[invariants::CONS_1]),
+    rare(
+        faults::MEMBER_WITHOUT_CONSUMER_IS_PASSED,
+        Scenario::Crashes,
+        &[invariants::MBR_1, invariants::MBR_2],
+    ),
+    rare(faults::MEMBER_CONTINUES_AFTER_RETIREMENT, Scenario::Calm, &[invariants::MBR_1]),
+    rare(faults::MEMBER_TIMES_OUT_EARLY, Scenario::Calm, &[invariants::MBR_2]),
     of_generated(faults::SWEEP_LEAVES_HISTORIES, Scenario::Calm, &[invariants::ERS_1]),
 ];

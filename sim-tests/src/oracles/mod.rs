@@ -67,7 +67,7 @@ pub(crate) mod operations;
 mod order;
 pub mod outbox;
 mod postponed;
-mod progress;
+pub(crate) mod progress;
 mod publishes;
 mod receivers;
 pub(crate) mod recovery;

@@ -10,7 +10,7 @@ use cloudlysis_core::{ReadTxn, Table};
 use cloudlysis_io_sim::store::Change;
 
 /// The sequence in a checkpoint row.
-pub(super) fn checkpoint_seq(row: Option<&[u8]>) -> u64 {
+pub(crate) fn checkpoint_seq(row: Option<&[u8]>) -> u64 {
     row.and_then(|row| row.first_chunk::<8>()).map_or(0, |seq| u64::from_be_bytes(*seq))
 }
 

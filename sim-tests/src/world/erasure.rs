@@ -1,5 +1,5 @@
 //! What the adapter of an aggregate node does after the event `erased`: it deletes the other messages and the claims of the
-//! aggregate when all consumers have read them, and announces that.
+//! aggregate when all members have read them, and announces that.
 
 use super::clients::Step;
 use super::{MS, World};
@@ -75,7 +75,9 @@ impl World {
             if is_overtaken {
                 self.repeat_erasure(erasure)?;
                 must_wait = true;
-            } else if self.broker.engine().is_some_and(|engine| have_all_read(engine, *erased_seq)) {
+            } else if self.broker.engine().is_some_and(|engine| have_all_read(engine, *erased_seq))
+                && self.pass_missing_members(*erased_seq)?
+            {
                 for message in log.iter().filter(|message| seqs.contains(&message.seq)) {
                     self.oracles.views.on_deleted(message);
                     self.delete_event(message.seq)?;
@@ -89,6 +91,7 @@ impl World {
         }
 
         if must_wait {
+            self.look_at_members();
             self.delete_orphaned_consumers()?;
             self.step_later(ANNOUNCE_NS, Step::DeleteErased);
         }

@@ -31,6 +31,7 @@ pub mod event;
 mod first_sagas;
 mod generated;
 mod loss;
+mod members;
 pub mod node;
 pub mod operators;
 mod outages;
@@ -276,6 +277,7 @@ pub struct World {
     departure: departure::Stage,
     deployments: deployments::Deployments,
     claims: claims::Claims,
+    members: members::Members,
     replicating: Option<replication::Replicating>,
     /// An outage keeps the broker down until then.
     broker_starts_after_ns: u64,
@@ -342,6 +344,7 @@ impl World {
             departure: departure::Stage::Over,
             deployments: deployments::Deployments::default(),
             claims: claims::Claims::default(),
+            members: members::Members::new(plan.injected),
             replicating: None,
             broker_starts_after_ns: 0,
             disaster_state: plan.disaster.map(|(disaster, stream)| DisasterState {

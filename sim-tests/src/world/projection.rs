@@ -1,6 +1,7 @@
 //! The projection node in the simulated world: its configuration, and what the oracles see of its outputs.
 
 use super::event::Event;
+use super::members::Reader;
 use super::shell::Shell;
 use super::{MS, Nodes, World};
 use crate::app::Editions;
@@ -68,7 +69,7 @@ impl World {
         names.filter(|name| ConsumerRole::Projection.is_of(name)).map(str::to_owned).collect()
     }
 
-    /// The consumers of the node expire at once, so that no erasure waits for it.
+    /// The consumers of the node expire at once, so that only the list of members shows it.
     pub(super) fn on_replica_failed(&mut self, fault: ReplicaFault) -> Result<(), Violation> {
         if !self.broker.is_up() {
             self.after(100 * MS, Event::ReplicaFailed(fault));
@@ -123,7 +124,20 @@ impl Shell for Projection {
         0
     }
 
+    fn before_turn(world: &mut World, _: NodeId, inputs: &mut [Input]) -> Result<(), Violation> {
+        for input in inputs {
+            if let Input::Consumer { view, input: of_consumer } = input
+                && !world.admits_input(Reader::View(view), of_consumer)?
+            {
+                *input = Input::EventsMissed { view: view.clone() };
+            }
+        }
+        Ok(())
+    }
+
     fn observe(world: &mut World, id: NodeId, output: &Output) -> Result<(), Violation> {
-        if let Output::Consumer { output, .. } = output { world.check_ack(id, output) } else { Ok(()) }
+        let Output::Consumer { view, output } = output else { return Ok(()) };
+        world.on_output_of_member(Reader::View(view), output);
+        world.check_ack(id, output)
     }
 }

@@ -1,5 +1,6 @@
 //! The runner in the simulated world: its configuration, and what the oracles see of its outputs.
 
+use super::members::Reader;
 use super::shell::Shell;
 use super::{Nodes, World};
 use crate::app::Editions;
@@ -128,9 +129,16 @@ impl Shell for Runner {
         self.outbox().in_flight() + self.effects().in_flight()
     }
 
-    fn before_turn(world: &mut World, id: NodeId, inputs: &[Input]) {
+    fn before_turn(world: &mut World, id: NodeId, inputs: &mut [Input]) -> Result<(), Violation> {
         world.record_foreign_consumers(id, inputs);
         world.record_stale_deliveries(id, inputs);
+
+        for input in inputs {
+            if let Input::Consumer { source: Source::Events, input } = input {
+                world.admits_input(Reader::Sagas, input)?;
+            }
+        }
+        Ok(())
     }
 
     fn observe(world: &mut World, id: NodeId, output: &Output) -> Result<(), Violation> {
@@ -140,7 +148,12 @@ impl Shell for Runner {
         }
 
         match output {
-            Output::Consumer { output, .. } => world.check_ack(id, output),
+            Output::Consumer { source, output } => {
+                if *source == Source::Events {
+                    world.on_output_of_member(Reader::Sagas, output);
+                }
+                world.check_ack(id, output)
+            }
             Output::Outbox(output) if world.hosts[id].drained => {
                 let detail = format!("{id} has reported its drain, and then asks for {output:?}");
                 Err(Violation::new(invariants::DRN_5, detail))

@@ -38,8 +38,10 @@ pub(super) trait Shell: NodeMachine<Input: Debug, Output: Debug> {
     fn apply_deployment(_config: &mut Self::Config, _editions: &Editions, _random: &mut Rng) {}
     /// Called before a process starts: sets the tenants of the partition.
     fn set_tenants(_config: &mut Self::Config, _tenants: &Tenants) {}
-    /// Called before inputs are handled.
-    fn before_turn(_world: &mut World, _id: NodeId, _inputs: &[Self::Input]) {}
+    /// Called before inputs are handled. It may replace one, as the adapter of a real node does.
+    fn before_turn(_world: &mut World, _id: NodeId, _inputs: &mut [Self::Input]) -> Result<(), Violation> {
+        Ok(())
+    }
     /// Called after a commit: may take the outputs, to release them later.
     fn delay_commit(_world: &mut World, _id: NodeId, _outputs: &mut Vec<Self::Output>) {}
     /// Adds what the adapter of a real node adds to an output.

@@ -28,7 +28,7 @@ impl World {
         }
         host.turn_at = None;
         let count = node.inbox.len().min(inputs_max);
-        let inputs: Vec<_> = node.inbox.drain(..count).collect();
+        let mut inputs: Vec<_> = node.inbox.drain(..count).collect();
         let was_draining = host.on_inputs_taken(count);
 
         let scripted = self.scripted_fates.remove(&id);
@@ -44,7 +44,7 @@ impl World {
             return self.kill(id);
         }
 
-        M::before_turn(self, id, &inputs);
+        M::before_turn(self, id, &mut inputs)?;
         let now = self.hosts[id].clock.now(self.now_ns);
         for deadline_ms in inputs.iter().filter_map(M::deadline_of_stop) {
             self.hosts[id].stops.on_stop(now.mono.plus_ms(deadline_ms));
