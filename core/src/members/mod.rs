@@ -174,6 +174,12 @@ impl Registration {
         self.kind == Kind::Process && matches!(self.state, State::Active | State::Absent)
     }
 
+    /// Whether this is the registration of an earlier process at this address, whose data directory is gone.
+    #[must_use]
+    pub fn is_replaced_by(&self, url: &str, store: &str) -> bool {
+        self.kind == Kind::Process && self.state != State::Retired && self.name == url && self.store != store
+    }
+
     /// Whether an operator must act if it stays away.
     fn is_needed(&self) -> bool {
         match self.state {

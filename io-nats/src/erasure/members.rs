@@ -238,6 +238,21 @@ impl Members {
         Ok(self.readers().await?.without_consumer)
     }
 
+    /// The members that may still read, although their consumers are not among these. List the consumers first.
+    ///
+    /// # Errors
+    /// If the broker refuses a request or does not respond.
+    pub async fn awaited_besides(
+        &self,
+        existing: &[ConsumerInfo],
+    ) -> Result<Vec<Registration>, ErasureError> {
+        let existing = BTreeSet::from_iter(existing.iter().map(|consumer| &consumer.name));
+        let members = self.list().await?.into_iter().map(|member| member.registration);
+
+        let is_awaited = |member: &Registration| member.verdict(InjectedFaults::NONE) == Verdict::Wait;
+        Ok(members.filter(|member| is_awaited(member) && !existing.contains(&member.name)).collect())
+    }
+
     pub(super) async fn readers(&self) -> Result<Readers, ErasureError> {
         // The members come second: a store that has just deleted its consumer has registered by then.
         let consumers = list_consumers(&self.bucket.broker, EVENTS).await?;

@@ -80,6 +80,10 @@ pub enum VerbError {
         "the projection nodes of partition {partition} have not built the views yet: check that they run, and repeat the command"
     )]
     StillBuilding { partition: u32 },
+    #[error(
+        "the member {0} is absent: start its node or use `cloudlysis member retire`, and repeat the command"
+    )]
+    MemberAbsent(String),
     /// A data directory or a journal is not in the state that the verb needs.
     #[error("{0}")]
     Conflict(String),
@@ -310,6 +314,7 @@ impl VerbError {
             | Self::StillErasing
             | Self::StillRunning { .. }
             | Self::StillSplitting(_)
+            | Self::MemberAbsent(_)
             | Self::StillBuilding { .. } => exit::UNAVAILABLE,
             Self::Erasure(error) => match error {
                 ErasureError::NoResponse => exit::UNAVAILABLE,

@@ -15,6 +15,7 @@ use cloudlysis_core::wire::jetstream::ConsumerInfo;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole};
 use cloudlysis_core::wire::subject::tenant_of;
 use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::erasure::members::Members;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -71,6 +72,8 @@ fn check_others_stay(
 }
 
 /// Waits until each view of the old partitions is in the new one, and each consumer there has applied all events of the tenant.
+///
+/// A member without a consumer counts too: a node replaces its consumers when it gets a tenant.
 async fn wait_until_built(
     broker: &JetStreamClient,
     tenant: &TenantId,
@@ -79,26 +82,28 @@ async fn wait_until_built(
     within: Duration,
 ) -> Result<(), VerbError> {
     let deadline = Instant::now() + within;
-    let partition_of =
-        |consumer: &ConsumerInfo| ConsumerName::node_of(&consumer.name).map(|(partition, _)| partition);
+    let members = Members::new(broker.clone());
     // By consumer: its last delivery when it first had all events of the tenant.
     let mut targets = BTreeMap::new();
 
     loop {
-        let mut consumers = cloudlysis_serve::streams::consumers(broker).await?;
-        consumers.retain(|consumer| ConsumerRole::Projection.is_of(&consumer.name));
-        let old = consumers
-            .iter()
-            .filter(|consumer| partition_of(consumer).is_some_and(|number| from.contains(&number)));
-        let new = Vec::from_iter(consumers.iter().filter(|consumer| partition_of(consumer) == Some(to)));
+        let consumers = cloudlysis_serve::streams::consumers(broker).await?;
+        let absent = members.awaited_besides(&consumers).await?;
+        let absent = absent.iter().map(|member| &member.name);
+        let awaited = absent.clone().find(|name| partition_of_view(name) == Some(to));
 
-        let mut views = old.map(|consumer| ConsumerName::role_of(&consumer.name));
+        let names = consumers.iter().map(|consumer| &consumer.name).chain(absent);
+        let old = names.filter(|name| partition_of_view(name).is_some_and(|number| from.contains(&number)));
+        let new =
+            Vec::from_iter(consumers.iter().filter(|consumer| partition_of_view(&consumer.name) == Some(to)));
+
+        let mut views = old.map(|name| ConsumerName::role_of(name));
         let has_views =
             views.all(|view| new.iter().any(|consumer| ConsumerName::role_of(&consumer.name) == view));
         let is_built = |consumer: &&ConsumerInfo| {
             targets.get(&consumer.name).is_some_and(|target| has_applied(consumer, *target))
         };
-        if has_views && !new.is_empty() && new.iter().all(is_built) {
+        if awaited.is_none() && has_views && !new.is_empty() && new.iter().all(is_built) {
             return Ok(());
         }
 
@@ -107,10 +112,17 @@ async fn wait_until_built(
         }
 
         if Instant::now() >= deadline {
-            return Err(VerbError::StillBuilding { partition: to });
+            let still_building = VerbError::StillBuilding { partition: to };
+            return Err(awaited.cloned().map_or(still_building, VerbError::MemberAbsent));
         }
         tokio::time::sleep(POLL_EVERY).await;
     }
+}
+
+/// `None` for the consumer of a runner.
+fn partition_of_view(consumer: &str) -> Option<u32> {
+    let (partition, _) = ConsumerName::node_of(consumer)?;
+    ConsumerRole::Projection.is_of(consumer).then_some(partition)
 }
 
 /// A node acknowledges an event after its commit. A consumer without events shows only by a pull request that its node is bound.

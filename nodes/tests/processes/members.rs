@@ -1,12 +1,13 @@
-//! Deployments and erasures wait for a member that is silent, until it returns or is retired.
+//! Deployments, erasures, backups and splits wait for a member that is silent, until it returns or is retired.
 
 use crate::backup::{expect, run};
 use crate::deployments::{says, without_folder};
 use crate::erased_aggregates::{ADDRESS, APP, erase, register, row_becomes, stop};
-use crate::world::fleet::STREAM_SIZES;
+use crate::failover::{IN_STREAM, runner};
+use crate::world::fleet::{Fleet, STREAM_SIZES};
 use crate::world::{Node, World, copy_folder};
 use cloudlysis_backends::versions::VERSION_LEASE;
-use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_core::wire::stream::{ConsumerRole, PlatformStream};
 use cloudlysis_io_nats::erasure::{consumers, delete_consumer};
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::process::Signal;
@@ -85,6 +86,9 @@ pub(crate) async fn an_erasure_waits_for_members_without_consumers_and_a_retired
     }
     until_erasure_waits_for(&world, &aggregate, &missing).await;
 
+    let folder = world.data("backup").display().to_string();
+    expect(&world, &["backup", "--to", &folder, "--broker", &world.broker_url()], 2, "saga_events-p0").await;
+
     runner.restart().await;
     missing.remove("saga_events-p0");
     until_erasure_waits_for(&world, &aggregate, &missing).await;
@@ -144,4 +148,46 @@ pub(crate) async fn a_deployment_waits_for_the_lease_of_a_frozen_process_and_ope
     assert_eq!(members(&world, "process").await.len(), 1);
     second.restart().await;
     assert_eq!(members(&world, "process").await.len(), 2);
+
+    // A new machine has the same address, and an empty disk.
+    second.keep_address();
+    let before = members(&world, "process").await;
+    second.kill();
+    std::fs::remove_dir_all(world.data("b")).expect("removed");
+    second.restart().await;
+    eventually("the earlier process is retired", async || {
+        let processes = members(&world, "process").await;
+        let is_replaced = processes.len() == 2 && processes.iter().any(|process| !before.contains(process));
+        if is_replaced { Ok(()) } else { Err(format!("{processes:?}")) }
+    })
+    .await;
+}
+
+pub(crate) async fn a_split_waits_for_a_runner_without_consumers(world: World) {
+    let fleet = Fleet::start(&world).await;
+    let mut runner = runner(&world, &fleet, "runner", &IN_STREAM).await;
+    runner.ready().await;
+    eventually("the runner has registered", async || {
+        members(&world, "runner").await.pop().ok_or(String::new())
+    })
+    .await;
+
+    stop(&mut runner).await;
+    delete_consumers(&world, |name| !ConsumerRole::Projection.is_of(name)).await;
+    let split = ["partition", "split", "0", "--broker", &world.broker_url()];
+    expect(&world, &[&split[..], &["--wait", "1"]].concat(), 6, "the member saga_events-p0 is absent").await;
+
+    runner.restart().await;
+    expect(&world, &split, 0, "partition 1 has").await;
+}
+
+/// Deletes consumers of all streams, as if their nodes were replacing them.
+pub(crate) async fn delete_consumers(world: &World, is_deleted: impl Fn(&str) -> bool) {
+    let broker = world.broker().await;
+    for stream in PlatformStream::ALL {
+        let existing = consumers(&broker, stream).await.expect("consumers");
+        for consumer in existing.iter().filter(|consumer| is_deleted(&consumer.name)) {
+            delete_consumer(&broker, stream, &consumer.name).await.expect("deleted");
+        }
+    }
 }

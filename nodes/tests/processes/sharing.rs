@@ -2,6 +2,7 @@
 
 use crate::backup::run;
 use crate::failover::{IN_STREAM, partition, runner, stop};
+use crate::members::delete_consumers;
 use crate::world::fleet::STREAM_SIZES;
 use crate::world::{Fleet, Node, World};
 use cloudlysis_core::wire::stream::{OWNER_METADATA, PlatformStream};
@@ -268,7 +269,8 @@ pub(crate) async fn the_views_of_a_tenant_move_to_replicas_without_names_and_bac
             .serve("projection", data, &[&STREAM_SIZES[..], &["--placement", "bucket"], flags].concat())
             .await
     };
-    let first = start("first", &[]).await;
+    let mut first = start("first", &[]).await;
+    first.keep_address();
     let unnamed = ["--partition", "1", "--auto-replica"];
     let mut replicas = [start("a", &unnamed).await, start("b", &unnamed).await];
     replicas[0].keep_address();
@@ -319,6 +321,14 @@ pub(crate) async fn the_views_of_a_tenant_move_to_replicas_without_names_and_bac
 
     shop.accepted(&Command::place("acme", "o-2")).await;
     assert_eq!(tenant(&["place", "initech", "--partition", "1"]).await.0, 0);
+
+    // The move waits for a node whose consumers are missing.
+    stop(&mut first).await;
+    delete_consumers(&world, |name| name.ends_with("-p0")).await;
+    let (code, output) = tenant(&["move", "acme", "--views-to", "0", "--wait", "1"]).await;
+    assert!(code == 6 && output.contains("-p0 is absent"), "{output}");
+
+    first.restart().await;
     let (code, output) = tenant(&["move", "acme", "--views-to", "0"]).await;
     assert_eq!(code, 0, "{output}");
 

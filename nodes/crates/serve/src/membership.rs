@@ -69,6 +69,7 @@ impl Membership {
             peers: peers.map(Arc::downgrade).unwrap_or_default(),
             detector: Detector::default(),
             clock: Clock::default(),
+            has_retired_replaced: false,
         };
         self.detection = Some(task::spawn(observer.run(self.absent.clone())));
     }
@@ -105,6 +106,7 @@ struct Observer {
     peers: Weak<Peers>,
     detector: Detector,
     clock: Clock,
+    has_retired_replaced: bool,
 }
 
 impl Observer {
@@ -124,6 +126,7 @@ impl Observer {
     async fn look(&mut self) -> Result<Vec<String>, ErasureError> {
         let mut missing = self.members.without_consumer().await?;
         self.register_again(&missing).await?;
+        self.retire_replaced(&missing).await?;
 
         missing.retain(|member| member.registration.kind != Kind::Process || self.is_unheard(member));
         let Detected { timeouts, absent } = self.detector.look(self.clock.now(), &missing);
@@ -149,7 +152,19 @@ impl Observer {
         Ok(())
     }
 
-    /// A process with an empty disk has another registration, but the same address. So the address counts.
+    /// Retires the earlier processes at this address. It does so only once, because two running ones would never stop.
+    async fn retire_replaced(&mut self, members: &[Member]) -> Result<(), ErasureError> {
+        let Some(own) = self.own.as_ref().filter(|_| !self.has_retired_replaced) else { return Ok(()) };
+
+        for member in
+            members.iter().filter(|member| member.registration.is_replaced_by(&own.name, &own.store))
+        {
+            self.members.retire(member, "another process has its address").await?;
+        }
+        self.has_retired_replaced = true;
+        Ok(())
+    }
+
     fn is_unheard(&self, process: &Member) -> bool {
         let url = &process.registration.name;
         let peers = self.peers.upgrade().filter(|_| self.own.is_some());

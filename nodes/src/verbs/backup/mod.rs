@@ -20,6 +20,7 @@ use cloudlysis_core::wire::stream::{APPLICATION_METADATA, ConsumerRole, OWNER_ME
 use cloudlysis_io_nats::archive::{self, ArchiveError};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::clock::Clock;
+use cloudlysis_io_nats::erasure::members::Members;
 use cloudlysis_io_nats::journal;
 use cloudlysis_io_nats::store::CopyError;
 use cloudlysis_process::settings::NodeKind;
@@ -217,7 +218,7 @@ async fn count_partitions(broker: &JetStreamClient) -> Result<usize, VerbError> 
     }
 }
 
-/// Checks that the backup has every runner that owns a consumer, unless it is partial. Projection nodes are optional.
+/// Checks that the backup has every runner that owns a consumer or is a member, unless it is partial. Projection nodes are optional.
 async fn check_runners(
     broker: &JetStreamClient,
     sources: &[Source],
@@ -231,13 +232,17 @@ async fn check_runners(
         return Err(BackupError::Gap(gap).into());
     }
 
+    let consumers = cloudlysis_serve::streams::consumers(broker).await?;
+    let absent = Members::new(broker.clone()).awaited_besides(&consumers).await?;
+    let owners =
+        consumers.iter().map(|consumer| (&consumer.name, consumer.config.metadata.get(OWNER_METADATA)));
+
     let mut missing = BTreeSet::new();
-    for consumer in cloudlysis_serve::streams::consumers(broker).await? {
-        let owner = consumer.config.metadata.get(OWNER_METADATA);
-        let is_of_runner = !ConsumerRole::Projection.is_of(&consumer.name);
+    for (consumer, owner) in owners.chain(absent.iter().map(|member| (&member.name, Some(&member.store)))) {
+        let is_of_runner = !ConsumerRole::Projection.is_of(consumer);
         let is_owner_saved = sources.iter().any(|source| Some(&source.store_id) == owner);
         if is_of_runner && !is_owner_saved {
-            missing.insert(consumer.name);
+            missing.insert(consumer.as_str());
         }
     }
 

@@ -10,7 +10,9 @@ use cloudlysis_core::partitions::{Layout, Request, SplitError};
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_io_nats::client::JetStreamClient;
+use cloudlysis_io_nats::erasure::members::Members;
 use cloudlysis_io_nats::journal::{self, Journal, JournalError, partition_of};
+use cloudlysis_serve::streams;
 use serde_json::json;
 use std::io::{self, BufRead, IsTerminal as _};
 use std::time::{Duration, Instant};
@@ -142,8 +144,7 @@ async fn create(
     arguments: &NewPartition,
 ) -> Result<u32, VerbError> {
     let parent = JournalName { partition: request.parent, part };
-    let recorded =
-        cloudlysis_serve::streams::tenants_of(&cloudlysis_serve::streams::consumers(broker).await?, parent);
+    let recorded = recorded_tenants(broker, parent, Duration::from_secs(arguments.wait)).await?;
     if let Some(tenants) =
         recorded.filter(|tenants| layout.tenants_of(request.parent).as_ref() != Some(tenants))
     {
@@ -170,6 +171,32 @@ async fn create(
         "warning: services can get more calls, unless the `limits` of their effects have `scope: installation`",
     );
     Ok(request.child)
+}
+
+/// The tenants in the consumers of a partition. If its runner is a member and has none, it waits for one.
+async fn recorded_tenants(
+    broker: &JetStreamClient,
+    journal: JournalName,
+    within: Duration,
+) -> Result<Option<Tenants>, VerbError> {
+    let deadline = Instant::now() + within;
+    let members = Members::new(broker.clone());
+
+    loop {
+        let consumers = streams::consumers(broker).await?;
+        if consumers.iter().any(|consumer| streams::is_of(journal, &consumer.name)) {
+            return Ok(streams::tenants_of(&consumers, journal));
+        }
+
+        let mut absent = members.awaited_besides(&consumers).await?.into_iter();
+        let Some(runner) = absent.find(|member| streams::is_of(journal, &member.name)) else {
+            return Ok(None);
+        };
+        if Instant::now() >= deadline {
+            return Err(VerbError::MemberAbsent(runner.name));
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+    }
 }
 
 /// Returns the tenants of the child, when it no longer needs its parent.
