@@ -1,4 +1,4 @@
-"""Runs a short drill: each failure of a machine once, a split, a deployment and a restore."""
+"""Runs a short drill: the failures of a machine with deployments, erasures and a backup, a split and a restore."""
 
 import subprocess
 import sys
@@ -6,7 +6,10 @@ import unittest
 
 from project import DEPLOY, ROOT, programs, run
 
-FAILURES = "split_and_kill,kill_machine,freeze_machine,cut_machine,cut_between,wipe_machine,overlap,deploy,restore"
+# An erasure would wait for minutes after a wiped machine.
+FAILURES = """kill_machine+deploy freeze_machine+erase cut_routes+rollback old_disk+erase full_disk+deploy cut_machine+backup
+    split_and_kill cut_between wipe_machine overlap rolling restore""".split()
+PLANTED = ["doubled call", "lost call", "extra event", "accepted command missing", "erased value served", "wrong edition"]
 
 
 class Drill(unittest.TestCase):
@@ -22,9 +25,9 @@ class Drill(unittest.TestCase):
         return done.stdout
 
     def test_no_order_is_lost_or_doubled(self):
-        self.assertIn("right:", self.drill("--only", FAILURES))
+        self.assertIn("right:", self.drill("--only", ",".join(FAILURES)))
 
     def test_the_check_finds_planted_faults(self):
         report = self.drill("--only", "kill", "--plant")
-        for fault in ["doubled call", "lost call", "extra event", "WRONG:"]:
+        for fault in [*PLANTED, "own write not read", "outdated process", "WRONG:"]:
             self.assertIn(fault, report)

@@ -6,7 +6,7 @@ import functools
 import itertools
 import time
 
-from cluster import PROCESSES, Broken, until
+from cluster import PROCESSES, SERVERS, Broken, until
 from load import TENANTS
 
 # As in the manifests.
@@ -59,14 +59,54 @@ def rows(cluster, process, view, tenant):
     return found
 
 
-def check(cluster, load):
+def missing_commands(load, tenant, messages, is_restored):
+    """The accepted commands that are not in the stream at the sequence of their response."""
+    stored = {(message["seq"], message["aggregate"], message["id"], message.get("command_id")) for message in messages}
+    return [
+        str(each)
+        for each in load.accepted
+        if each["tenant"] == tenant
+        and (tenant, each["id"]) not in load.erased
+        and not is_restored(each)
+        and (each["stream_seq"], each["aggregate"], each["id"], each["command_id"]) not in stored
+    ]
+
+
+def wrong_editions(operator, name, order, events):
+    """The events of an order that an edition has decided which was not active any more, or not yet."""
+    return [
+        f"{name} is {kind} by edition {payload['edition']} instead of {allowed}"
+        for kind, payload, stored_at in events
+        if "edition" in payload
+        and int(payload["edition"]) not in (allowed := operator.editions_between(order["sent"], stored_at))
+    ]
+
+
+def differing_replicas(cluster):
+    def extents():
+        states = [cluster.events_at(server).get("state", {}) for server in SERVERS]
+        return {(state.get("last_seq"), state.get("messages")) for state in states}
+
+    def are_equal():
+        found = extents()
+        return len(found) == 1 and (None, None) not in found
+
+    try:
+        until("", are_equal, 20)
+    except Broken:
+        return [f"the last sequences and the numbers of the events are {extents()}"]
+    return []
+
+
+def check(cluster, load, operator, readers):
     """Returns the faults by kind, and counts that are no faults."""
-    faults, counts, parked = collections.defaultdict(list), collections.Counter(), set()
     load.end()
+    faults, counts, parked = collections.defaultdict(list, readers.faults), collections.Counter(readers.counts), set()
 
     def is_quiet():
         decide(cluster, parked, faults, bool(load.restores))
-        return load.is_idle() and not open_instances(cluster)
+        is_building = any(cluster.probe(name)[1].get("catching_up") for name in PROCESSES)
+        return load.is_idle() and not is_building and not open_instances(cluster)
 
     try:
         until("", is_quiet, 150, 4)
@@ -92,7 +132,9 @@ def check(cluster, load):
     for tenant in load.tenants():
         events, read_at = collections.defaultdict(list), time.time()
         emails = {}
-        for message in cluster.lines("event", "ls", "--limit", "1000000", "--tenant", tenant):
+        messages = cluster.lines("event", "ls", "--limit", "1000000", "--tenant", tenant)
+        faults["accepted command missing"] += missing_commands(load, tenant, messages, is_restored)
+        for message in messages:
             kind, id = message["aggregate"], message["id"]
             if message["kind"] != "events" and (kind != "customer" or message["kind"] != "refused"):
                 faults["extra event"].append(f"{tenant}: {message}")
@@ -111,6 +153,7 @@ def check(cluster, load):
         for (owner, id), order in load.orders.items():
             if owner == tenant:
                 check_order(load, (tenant, id), order, events["order", id], numbers, parked, is_restored(order), faults, counts)
+                faults["wrong edition"] += wrong_editions(operator, f"{tenant}/{id}", order, events["order", id])
 
         dues = sorted(round(seconds(payload["due"])) for _, payload, _ in events["book", "ticks"])
         counts["ticks"] += len(dues)
@@ -142,6 +185,7 @@ def check(cluster, load):
             },
             "customers": {
                 id: {key: value for _, payload, _ in each for key, value in payload.items()}
+                | {"edition": str(operator.switches[-1].edition)}
                 for (kind, id), each in events.items()
                 if kind == "customer" and each[-1][0] != "erased"
             },
@@ -165,6 +209,8 @@ def check(cluster, load):
                 if found.get(id) != wanted[view].get(id)
             ]
 
+    faults["outdated process"] += operator.outdated_processes()
+    faults["replicas differ"] += differing_replicas(cluster)
     faults["dead letter"] += [str(each)[:300] for each in cluster.lines("dlq", "ls")]
     counts.update(
         {

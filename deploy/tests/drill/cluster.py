@@ -7,6 +7,7 @@ import contextlib
 import http.client
 import json
 import os
+import resource
 import shutil
 import signal
 import subprocess
@@ -22,6 +23,9 @@ SERVERS = [f"nats-{machine}" for machine in MACHINES]
 PROCESSES = [f"all-{machine}" for machine in MACHINES]
 # A follower in a NATS cluster hears from its leader every second.
 SILENCE_NS = 2_000_000_000
+ROUTE_PORT, HTTP_PORT = 6222, 8080
+# The exit code of a command that should be repeated later.
+UNAVAILABLE = 6
 
 
 class Broken(Exception):
@@ -63,7 +67,6 @@ class Cluster:
     def __init__(self, stack: contextlib.ExitStack, root: Path, program: Path, nats_server: Path) -> None:
         self.stack, self.root, self.program, self.nats_server = stack, root, program, nats_server
         self.children: dict[str, subprocess.Popen[bytes]] = {}
-        self.edition = 1
 
         machines = ",".join(map(address, SERVERS))
         subprocess.run(
@@ -104,18 +107,35 @@ class Cluster:
             change = "replace" if is_cut else "delete"
             ip(f"-n {self.namespace(name)} neighbour {change} {address(lost)} lladdr 02:00:00:00:00:99 dev eth0")
 
+    def cut_port(self, name: str, port: int, is_cut: bool) -> None:
+        """A machine loses the connections of one port to and from the other machines."""
+        rule = f"-n {self.namespace(name)} rule {'add' if is_cut else 'delete'}"
+        for other in {*map(address, SERVERS)} - {address(name)}:
+            for side in ["sport", "dport"]:
+                ip(f"{rule} to {other} ipproto tcp {side} {port} blackhole")
+
+    def limit_files(self, is_full: bool, *names: str) -> None:
+        """As on a full disk, every write to a file fails."""
+        limit = 0 if is_full else resource.RLIM_INFINITY
+        for name in names:
+            if self.children[name].poll() is None:
+                resource.prlimit(self.children[name].pid, resource.RLIMIT_FSIZE, (limit, resource.RLIM_INFINITY))
+
     def arguments(self, name: str) -> list[str | Path]:
         if name in SERVERS:
             return [self.nats_server, "--config", f"{name}.conf"]
         sizes = "--events-gib 1 --workflow-gib 1 --journal-gib 1"
-        flags = f"--config setup/node/cloudlysis.toml --data {name} {sizes} --var edition={self.edition}"
-        return [self.program, "serve", "all", APPLICATION, *flags.split()]
+        flags = f"--config setup/node/cloudlysis.toml --data {name} {sizes}"
+        return [self.program, "serve", "all", "--app", "drill", *flags.split()]
 
     def start(self, *names: str) -> None:
         for name in names:
             with open(self.root / f"{name}.log", "a") as log:
                 words = ["ip", "netns", "exec", self.namespace(name), *self.arguments(name)]
-                self.children[name] = subprocess.Popen(words, cwd=self.root, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+                # They inherit that Python ignores SIGXFSZ, so a write beyond `limit_files` fails like one to a full disk.
+                self.children[name] = subprocess.Popen(
+                    words, cwd=self.root, stdin=subprocess.DEVNULL, stdout=log, stderr=log, restore_signals=False
+                )
 
     def signal(self, number: int, *names: str) -> None:
         for name in names:
@@ -126,7 +146,11 @@ class Cluster:
         for name in names:
             self.children.pop(name).wait()
 
-    def stop(self, name: str) -> None:
+    def stop(self, *names: str) -> None:
+        for name in names:
+            self.stop_one(name)
+
+    def stop_one(self, name: str) -> None:
         self.signal(signal.SIGTERM, name)
         until(f"{name} has not ended after SIGTERM", lambda: self.children[name].poll() is not None, 60, 0.05)
         if code := self.children.pop(name).wait():
@@ -141,7 +165,7 @@ class Cluster:
 
     def ask(self, name: str, path: str, body: Any = None, headers: Any = None, seconds: float = 10) -> tuple[int, Any]:
         """Status and JSON. The status is 0 if there is no response."""
-        link = http.client.HTTPConnection(address(name), 8222 if name in SERVERS else 8080, timeout=seconds)
+        link = http.client.HTTPConnection(address(name), 8222 if name in SERVERS else HTTP_PORT, timeout=seconds)
         headers = {"authorization": f"Bearer {self.variables['CLOUDLYSIS_TOKEN']}", **(headers or {})}
         try:
             text = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
@@ -172,6 +196,12 @@ class Cluster:
     def owned(self, name: str) -> set[int]:
         return {number for number, role in self.roles(name).items() if role == "owner"}
 
+    def events_at(self, server: str) -> dict[str, Any]:
+        """What a NATS server says about its replica of the events."""
+        accounts = self.ask(server, "/jsz?streams=true")[1].get("account_details", [])
+        streams = [stream for account in accounts for stream in account.get("stream_detail", [])]
+        return next((stream for stream in streams if stream["name"] == "AGGREGATE_EVENTS"), {})
+
     def has_caught_up(self, server: str) -> bool:
         report = self.ask(server, "/jsz?streams=true&consumers=true")[1]
         streams = [stream for account in report.get("account_details", []) for stream in account.get("stream_detail", [])]
@@ -200,25 +230,25 @@ class Cluster:
 
     def command(self, *words: str, at: str = PROCESSES[0]) -> subprocess.Popen[str]:
         """`cloudlysis …` as an operator."""
-        variables = {**os.environ, **self.variables, "CLOUDLYSIS_NODE": f"http://{address(at)}:8080"}
+        variables = {**os.environ, **self.variables, "CLOUDLYSIS_NODE": f"http://{address(at)}:{HTTP_PORT}"}
         pipes: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
         child = subprocess.Popen([self.program, *words], cwd=self.root, env=variables, text=True, **pipes)
         self.stack.callback(child.kill)
         return child
 
-    def cli(self, *words: str) -> tuple[int, str, str]:
-        return ended(self.command(*words))
+    def cli(self, *words: str, at: str = PROCESSES[0]) -> tuple[int, str, str]:
+        return ended(self.command(*words, at=at))
 
-    def succeed(self, *words: str, seconds: float = 60) -> str:
+    def succeed(self, *words: str, seconds: float = 60, at: str = PROCESSES[0]) -> str:
         """Repeats a command until it succeeds, and returns its output."""
         results: list[tuple[int, str, str]] = []
 
         def attempt() -> bool:
-            results.append(self.cli(*words))
+            results.append(self.cli(*words, at=at))
             return results[-1][0] == 0
 
         until(lambda: f"{' '.join(words)} fails: {results[-1]}", attempt, seconds, 1)
         return results[-1][1]
 
-    def lines(self, *words: str) -> list[Any]:
-        return [json.loads(line) for line in self.succeed(*words, "--json").splitlines() if line.startswith("{")]
+    def lines(self, *words: str, at: str = PROCESSES[0]) -> list[Any]:
+        return [json.loads(line) for line in self.succeed(*words, "--json", at=at).splitlines() if line.startswith("{")]

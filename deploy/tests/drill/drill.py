@@ -2,14 +2,19 @@
 
     python3 deploy/tests/drill/drill.py PROGRAM NATS_SERVER --failures 50
 
+A failure can have an action of the operator at the same time, as in `--only kill_machine+deploy,cut_routes+erase`.
+
 It prints a line for each failure. The last line begins with `right:` or `WRONG:`, and the exit code is 0 or 1. The seed fixes the
 failures and the orders, but not their timing.
 """
 
 import argparse
+import concurrent.futures
 import contextlib
+import itertools
 import os
 import random
+import shutil
 import signal
 import statistics
 import sys
@@ -18,15 +23,19 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from actions import ACTIONS, Operator, Switch
 from check import check
-from cluster import PROCESSES, SERVERS, Broken, Cluster, ended, machine_of, until
+from cluster import HTTP_PORT, PROCESSES, ROUTE_PORT, SERVERS, UNAVAILABLE, Broken, Cluster, address, ended, machine_of, until
 from load import Load
+from readers import Readers
 
-FAILURES = """kill wipe freeze kill_machine wipe_machine freeze_machine cut_machine cut_between overlap rolling deploy split move
-    split_and_kill move_and_kill wipe_all_processes blackout""".split()
+# A drawn plan gives each of these an action.
+OF_ONE_MACHINE = """kill wipe freeze stop_machine kill_machine wipe_machine freeze_machine cut_machine cut_between cut_routes
+    cut_peers old_disk full_disk""".split()
+FAILURES = OF_ONE_MACHINE + "overlap rolling split move split_and_kill move_and_kill wipe_all_processes blackout".split()
 PARTITIONS_MAX = 4
-# The exit code of a command that should be repeated later.
-UNAVAILABLE = 6
+# How long a failure lasts if no takeover ends it.
+FAILURE_S = 15
 
 
 class Drill:
@@ -34,6 +43,7 @@ class Drill:
 
     def __init__(self, cluster: Cluster, load: Load, seed: int) -> None:
         self.cluster, self.load, self.chance = cluster, load, random.Random(seed)
+        self.operator = Operator(cluster, load, random.Random(f"operator {seed}"))
         self.partitions = {0}
         self.moved: list[str] = []
         self.takeovers: list[float] = []
@@ -43,9 +53,10 @@ class Drill:
         return str(self.chance.choice(owners))
 
     def machine(self) -> list[str]:
-        """An owner, and the NATS server beside it."""
-        owner = self.owner()
-        return [owner, SERVERS[machine_of(owner)]]
+        """The process and the NATS server of a machine that owns a partition, or that leads the events."""
+        leader = self.cluster.events_at(SERVERS[0]).get("cluster", {}).get("leader")
+        process = self.chance.choice([self.owner(), *(name for name in PROCESSES if address(name) == leader)])
+        return [process, SERVERS[machine_of(process)]]
 
     def takeover(self, gone: Sequence[str], fail: Callable[[], object]) -> str:
         """Waits until the other processes own all partitions, and are ready."""
@@ -83,6 +94,12 @@ class Drill:
     def freeze(self) -> str:
         return self.frozen([self.owner()])
 
+    def stop_machine(self) -> str:
+        names = self.machine()
+        note = self.takeover(names, lambda: self.cluster.stop(*names))
+        self.cluster.start(*names)
+        return note
+
     def kill_machine(self) -> str:
         return self.killed(self.machine())
 
@@ -102,9 +119,51 @@ class Drill:
         owner = self.owner()
         other = self.chance.choice([name for name in PROCESSES if name != owner])
         self.cluster.cut_between(owner, other, True)
-        time.sleep(15)
+        time.sleep(FAILURE_S)
         self.cluster.cut_between(owner, other, False)
         return f"{owner} and {other}"
+
+    def without_port(self, port: int) -> str:
+        process, _ = self.machine()
+        self.cluster.cut_port(process, port, True)
+        time.sleep(FAILURE_S)
+        self.cluster.cut_port(process, port, False)
+        return process
+
+    def cut_routes(self) -> str:
+        """A NATS server loses the others, and keeps its clients."""
+        return self.without_port(ROUTE_PORT)
+
+    def cut_peers(self) -> str:
+        return self.without_port(HTTP_PORT)
+
+    def old_disk(self) -> str:
+        """A machine returns with a snapshot of its disk."""
+        cluster, names = self.cluster, self.machine()
+        cluster.signal(signal.SIGSTOP, *names)
+        time.sleep(0.1)
+        for name in names:
+            shutil.copytree(cluster.root / name, cluster.root / f"{name}.old")
+        cluster.signal(signal.SIGCONT, *names)
+        time.sleep(FAILURE_S)
+
+        note = self.takeover(names, lambda: cluster.kill(*names))
+        cluster.wipe(*names)
+        for name in names:
+            (cluster.root / f"{name}.old").rename(cluster.root / name)
+        cluster.start(*names)
+        return note
+
+    def full_disk(self) -> str:
+        """The process continues by itself. The NATS server needs a restart."""
+        process, server = self.machine()
+        self.cluster.limit_files(True, process, server)
+        time.sleep(FAILURE_S)
+        self.cluster.limit_files(False, process, server)
+
+        self.cluster.kill(server)
+        self.cluster.start(server)
+        return process
 
     def overlap(self) -> str:
         """A machine is lost. Before it is back, another process is killed."""
@@ -136,15 +195,11 @@ class Drill:
 
     def rolling(self) -> str:
         began = time.time()
-        for name in PROCESSES:
-            self.cluster.stop(name)
-            self.cluster.start(name)
-            self.cluster.ready(name)
+        for names in zip(PROCESSES, SERVERS, strict=True):
+            self.cluster.stop(*names)
+            self.cluster.start(*names)
+            self.cluster.ready(*names)
         return f"{time.time() - began:.0f} s"
-
-    def deploy(self) -> str:
-        self.cluster.edition += 1
-        return self.rolling()
 
     def divide(self, is_move: bool, has_kill: bool = False) -> str:
         """A split or a move, during a batch and an erasure for each tenant concerned."""
@@ -226,8 +281,8 @@ class Drill:
         # A restore stops batches.
         for (tenant, _), batch in load.batches.items():
             cluster.cli("batch", "show", batch, "--wait", "--tenant", tenant)
-        began, folder = time.time(), f"backup-{time.time():.0f}"
-        cluster.succeed("backup", "--to", folder, "--token-file", "setup/node/admin-token", seconds=120)
+        began = time.time()
+        folder = self.operator.backup()
         time.sleep(3)
 
         load.is_allowed.clear()
@@ -239,6 +294,7 @@ class Drill:
         cluster.succeed("restore", "--from", folder, "--broker", cluster.variables["CLOUDLYSIS_BROKER"], "--data", PROCESSES[0])
         cluster.start(*PROCESSES)
         cluster.ready(*PROCESSES)
+        load.last_registration = None
         load.restores.append((began, time.time()))
         load.is_allowed.set()
 
@@ -248,43 +304,82 @@ class Drill:
                 load.call_back(*who)
         return f"ready {load.restores[-1][1] - lost:.0f} s after the loss"
 
+    def act(self, action: str, delay: float) -> str:
+        if not action:
+            return ""
+        time.sleep(delay)
+        began = time.time()
+        getattr(self.operator, action)()
+        return f", {action} in {time.time() - began:.0f} s"
+
     def run(self, failure: str) -> None:
         self.partitions, began = self.cluster.settle(), time.time()
-        note = getattr(self, failure)()
+        fault, _, action = failure.partition("+")
+
+        # The action begins up to a second before the fault, or after it.
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            acting = pool.submit(self.act, action, self.chance.uniform(0, 2))
+            time.sleep(1)
+            note = getattr(self, fault)() + acting.result()
         self.cluster.settle()
         time.sleep(2)
 
         waits = [(kind, end - start) for kind, start, end in list(self.load.waits) if end > began]
         longest = {kind: max((wait for each, wait in waits if each == kind), default=0) for kind in ["command", "signal", "job"]}
         waited = ", ".join(f"{kind} {wait:.1f} s" for kind, wait in longest.items())
-        print(f"{time.strftime('%T', time.gmtime(began))} {failure}: {note}; longest {waited}", flush=True)
+        calls = [began, *(at for at in list(self.load.called_at) if at > began), time.time()]
+        pause = max(later - earlier for earlier, later in itertools.pairwise(calls))
+        clock = time.strftime("%T", time.gmtime(began))
+        print(f"{clock} {failure}: {note}; longest {waited}; no call for {pause:.1f} s", flush=True)
 
 
-def plant(load: Load) -> None:
+def draw_plan(chance: random.Random, count: int) -> list[str]:
+    """Each failure occurs once before any is repeated. The last one is a restore."""
+    deck = [name for _ in range(count) for name in chance.sample(FAILURES, len(FAILURES))]
+    drawn = [f"{name}+{chance.choice(ACTIONS)}" if name in OF_ONE_MACHINE else name for name in deck[: count - 1]]
+    return [*drawn, "restore"]
+
+
+def plant(load: Load, operator: Operator, readers: Readers) -> None:
     """Spoils some records and events, which the check must find."""
     doubled, lost, extra = [key[1:] for key in list(load.calls) if key[0] == "notice"][:3]
     load.calls[("charge", *doubled)].append("another key")
     del load.calls[("render", *lost)]
     load.command(extra[0], "order", extra[1], "cancel", {"reason": "planted"}, "planted")
+    load.accepted.append({**load.accepted[-1], "command_id": "never sent"})
+
+    who, tier, position = load.last_registration
+    load.reported_erased.append(who)
+    readers.read_erased(PROCESSES[0])
+    load.reported_erased.remove(who)
+    load.last_registration = who, tier + 1, position
+    readers.read_own_write(PROCESSES[0])
+
+    operator.switches.append(Switch(edition=99, began=time.time(), ended=time.time()))
+    orders = len(load.orders)
+    until("no order follows the planted deployment", lambda: len(load.orders) > orders + 1)
 
 
 def run(cluster: Cluster, options: argparse.Namespace) -> tuple[bool, str]:
     load = Load(cluster, options.seed, options.rate)
     drill = Drill(cluster, load, options.seed)
-    deck = [name for _ in range(options.failures) for name in drill.chance.sample(FAILURES, len(FAILURES))]
-    plan = options.only.split(",") if options.only else [*deck[: options.failures - 1], "restore"]
+    readers = Readers(cluster, load)
+    plan = options.only.split(",") if options.only else draw_plan(drill.chance, options.failures)
 
     # The order of starting does not matter.
     cluster.start(*PROCESSES, *SERVERS)
-    cluster.settle()
+    cluster.ready(*PROCESSES, *SERVERS)
+    drill.operator.deploy()
+    until("no partition has an owner", cluster.settle)
     load.start()
+    readers.start()
     until("the first orders do not get through", lambda: sum(key[0] == "notice" for key in list(load.calls)) >= 10)
     for failure in plan:
         drill.run(failure)
 
     if options.plant:
-        plant(load)
-    faults, counts = check(cluster, load)
+        plant(load, drill.operator, readers)
+    faults, counts = check(cluster, load, drill.operator, readers)
     for kind, found in faults.items():
         print(f"{kind} ({len(found)}):", *found[:6], sep="\n  ")
 

@@ -49,6 +49,9 @@ class Load:
         self.results = collections.defaultdict(set)  # (tenant, order) -> results of its job that were accepted
         self.waits, self.surprises, self.lost_leases = [], [], 0
         self.batches, self.erased, self.restores = {}, set(), []
+        self.reported_erased = []  # the customers whose erasures have ended
+        self.last_registration = None  # (tenant, id), tier, position
+        self.accepted, self.called_at = [], []  # the responses to commands; the times of calls
         self.threads, self.turn = [], itertools.count()
         self.is_over, self.is_allowed = threading.Event(), threading.Event()
         self.is_allowed.set()
@@ -69,9 +72,13 @@ class Load:
             self.is_ready[name] = self.cluster.ask(name, "/ready", seconds=2)[0] == 200
             time.sleep(1)
 
+    def ready_processes(self):
+        """All of them if none is ready."""
+        return [name for name in PROCESSES if self.is_ready[name]] or PROCESSES
+
     def ask(self, *request):
-        """Like a load balancer, it uses the ready processes in turn, or all if none is ready."""
-        names = [name for name in PROCESSES if self.is_ready[name]] or PROCESSES
+        """Like a load balancer, it uses the ready processes in turn."""
+        names = self.ready_processes()
         return self.cluster.ask(names[next(self.turn) % len(names)], *request)
 
     def end(self):
@@ -103,8 +110,13 @@ class Load:
         return response[0] in (200, 202)
 
     def command(self, tenant, kind, id, name, payload, key, *codes):
+        """Returns the response if the command is accepted."""
+        began = time.time()
         response = self.send("command", f"/v1/commands/{kind}/{id}", tenant, {"command": name, "payload": payload}, key)
-        return self.expect(f"{name} {tenant}/{id}", response, *codes)
+        if not self.expect(f"{name} {tenant}/{id}", response, *codes):
+            return None
+        self.accepted.append({**response[1], "tenant": tenant, "aggregate": kind, "id": id, "began": began})
+        return response[1]
 
     def arrive(self):
         for number in itertools.count():
@@ -140,11 +152,13 @@ class Load:
             )
         for attempt in range(4):
             payload = {"email": "x" * attempt + email, "tier": order["tier"]}
-            if self.command(
+            if accepted := self.command(
                 tenant, "customer", customer, "register", payload, f"register-{attempt}", "email_taken", "claim_expired"
             ):
                 self.customers[tenant, customer] = time.time()
+                self.last_registration = (tenant, customer), order["tier"], accepted["position"]
                 break
+        order["sent"] = time.time()
         if self.command(tenant, "order", id, "place", {"customer": customer}, "place"):
             order["placed"] = time.time()
         if kind == "approved":
@@ -156,6 +170,7 @@ class Load:
     def serve(self, path, headers, body):
         who = body["tenant"], body["order"]
         self.calls[(path[1:], *who)].append(headers.get("idempotency-key"))
+        self.called_at.append(time.time())
         if path == "/charge" and self.orders[who]["kind"] == "declined":
             return 402
         if path == "/charge":

@@ -1,7 +1,7 @@
 aggregate: order
 initial_state: {}
 commands:
-  place: { events: [{ type: placed, payload: = command.payload }] }
+  place: { events: [{ type: placed, payload: { customer: = command.payload.customer, edition: "${var:edition}" } }] }
   record_payment: { events: [{ type: paid, payload: = command.payload }] }
   ship: { events: [{ type: shipped, payload: = command.payload }] }
   cancel: { events: [{ type: cancelled, payload: = command.payload }] }
