@@ -18,8 +18,11 @@ pub fn is_reusable(existing: &ConsumerInfo, wanted: &ConsumerConfig) -> bool {
     let is_at_start = existing.delivered.stream_seq.checked_add(1) == wanted.opt_start_seq;
     // An earlier pull would take our messages.
     let is_idle = existing.num_ack_pending == 0 && existing.num_waiting == 0 && !existing.paused;
+    // A restarted server may have lost deliveries. A store that replaces ours would then take all messages for read.
+    let is_certain = existing.delivered.consumer_seq == 0 || existing.delivered.last_active.is_some();
 
     is_from_leader
+        && is_certain
         && is_at_start
         && is_idle
         && has_settings(&existing.config, wanted)

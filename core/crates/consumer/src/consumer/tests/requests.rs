@@ -242,7 +242,8 @@ fn a_consumer_is_reused_only_if_it_cannot_be_told_from_a_new_one() {
     };
     let existing = json!({
         "stream_name": STREAM.name(), "name": ours().as_str(), "created": "2026-01-01T00:00:00Z", "config": config(1),
-        "delivered": { "consumer_seq": 5, "stream_seq": 9 }, "ack_floor": { "consumer_seq": 5, "stream_seq": 9 },
+        "delivered": { "consumer_seq": 5, "stream_seq": 9, "last_active": "2026-01-02T00:00:00Z" },
+        "ack_floor": { "consumer_seq": 5, "stream_seq": 9 },
         "num_pending": 2, "num_ack_pending": 0, "num_redelivered": 0, "num_waiting": 0, "paused": false,
         "cluster": { "leader": "a" },
     });
@@ -264,6 +265,7 @@ fn a_consumer_is_reused_only_if_it_cannot_be_told_from_a_new_one() {
     for (field, value) in [
         ("/delivered/stream_seq", json!(8)),
         ("/delivered/stream_seq", json!(10)),
+        ("/delivered/last_active", Value::Null),
         ("/num_ack_pending", json!(1)),
         ("/num_waiting", json!(1)),
         ("/paused", json!(true)),
