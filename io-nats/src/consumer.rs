@@ -68,6 +68,7 @@ pub struct ConsumerAdapter<S> {
     runtime: Handle,
     subscriptions: BTreeMap<Token, Subscription>,
     acks: Arc<Acks>,
+    is_member: bool,
 }
 
 #[derive(Debug)]
@@ -89,7 +90,14 @@ impl<S: ReportSink> ConsumerAdapter<S> {
     /// An adapter whose work runs on `runtime` and whose reports go to `sink`.
     pub fn new(broker: JetStreamClient, sink: S, runtime: Handle) -> Self {
         let acks = Acks::new(broker.clone(), runtime.clone());
-        Self { broker, sink, runtime, subscriptions: BTreeMap::new(), acks }
+        Self { broker, sink, runtime, subscriptions: BTreeMap::new(), acks, is_member: true }
+    }
+
+    /// Whether the consumer registers in the list of members. A runner registers only one of its consumers.
+    #[must_use]
+    pub const fn registered(mut self, is_member: bool) -> Self {
+        self.is_member = is_member;
+        self
     }
 
     /// Sends the acknowledgements that are delayed.
@@ -189,6 +197,7 @@ impl<S: ReportSink> ConsumerAdapter<S> {
         let subject = format!("{inbox}.*");
         let location = Arc::default();
         let location_for_task = Arc::clone(&location);
+        let applicant = membership::applicant(&config).filter(|_| self.is_member);
 
         let task = task::spawn_on(&self.runtime, async move {
             let report = |outcome| Report::Input(Input::Positioned { token, outcome });
@@ -197,7 +206,6 @@ impl<S: ReportSink> ConsumerAdapter<S> {
                 return;
             };
 
-            let applicant = membership::applicant(stream, &config);
             let creation = create(&broker, stream, config, may_reuse, &location_for_task);
             let Some(outcome) = membership::as_member(&broker, applicant, creation).await else {
                 sink.report(Report::Retired).await;

@@ -73,7 +73,7 @@ const CAUGHT_BY_SEED: &[(InjectedFault, u64)] = &[
     (faults::MIGRATION_SKIPS_CHECKS, 62),
     (faults::MIGRATE_RUNS_AGAIN, 7),
     (faults::UNFIT_PROGRAM_RUNS, 543),
-    (faults::RUNNER_TAKES_COPY, 839),
+    (faults::RUNNER_TAKES_COPY, 286),
     (faults::REBUILD_IGNORES_DEPLOYMENTS, 3_006_160),
     (faults::RESULT_FOLLOWS_MANIFEST, 28),
     (faults::EFFECT_IGNORES_PIN, 75),

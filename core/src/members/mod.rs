@@ -4,7 +4,7 @@
 //!            missing for a while             an erasure needs that, or a day has passed
 //! Active ───────────────────────► Absent ─────────────────────────────────────────────► Retired
 //!    ▲ └── a process stops ─────► Stopped                                                  ▲
-//!    └──────── it returns ───────────┘                              an operator, from any state
+//!    └──────── it returns ───────────┘                              an operator, or a new process
 //! ```
 //!
 //! A consumer is missing while its node replaces it, and after it has expired. So a store registers each consumer of the events
@@ -47,7 +47,7 @@ pub const PROCESS_RETIRED_AFTER_MS: u64 = 24 * 3_600_000;
 pub enum Kind {
     /// A process of `serve all` that can have peers.
     Process,
-    /// The consumer of the events for the sagas of one partition.
+    /// The consumer of the events for the sagas of one partition. A runner without sagas registers that of the effect commands.
     Runner,
     /// The consumer of one version of a view.
     View,
@@ -96,7 +96,7 @@ pub struct Registration {
     pub name: String,
     /// The id of its data directory.
     pub store: String,
-    /// Identifies the stream of events. It changes with a restore, which ends all registrations.
+    /// Identifies the stream of events. It changes with a restore, which ends all registrations but those of runners.
     pub stream: String,
     pub state: State,
     /// When it got this state.

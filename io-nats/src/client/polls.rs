@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
-/// It is shorter than the pause of any such task.
+/// It is short beside the interval of any such task.
 const SHARED_FOR: Duration = Duration::from_millis(50);
 
 type Poll = Arc<OnceCell<ApiResponse<StreamInfo>>>;

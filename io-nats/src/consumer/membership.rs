@@ -1,4 +1,4 @@
-//! Registers a consumer of the events while it is replaced, so that no erasure takes it for no reader.
+//! Registers a consumer before it is replaced, so that no erasure or backup takes it for no reader.
 
 use crate::client::JetStreamClient;
 use crate::erasure::ErasureError;
@@ -8,7 +8,7 @@ use cloudlysis_core::Outcome;
 use cloudlysis_core::consumer::{PositionRefused, Positioned};
 use cloudlysis_core::members::{Kind, State};
 use cloudlysis_core::wire::jetstream::ConsumerConfig;
-use cloudlysis_core::wire::stream::{ConsumerRole, OWNER_METADATA, PlatformStream};
+use cloudlysis_core::wire::stream::{ConsumerRole, OWNER_METADATA};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -20,9 +20,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 type Creation = Outcome<Positioned, PositionRefused>;
 
-/// `None` for the workflow streams, in which the erasure of an aggregate deletes nothing.
-pub(super) fn applicant(stream: PlatformStream, config: &ConsumerConfig) -> Option<Applicant> {
-    let name = config.durable_name.clone().filter(|_| stream == PlatformStream::AggregateEvents)?;
+pub(super) fn applicant(config: &ConsumerConfig) -> Option<Applicant> {
+    let name = config.durable_name.clone()?;
     let kind = match (ConsumerRole::Projection.is_of(&name), config.inactive_threshold_ns) {
         (false, _) => Kind::Runner,
         (true, 0) => Kind::View,

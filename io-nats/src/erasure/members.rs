@@ -17,7 +17,7 @@ use cloudlysis_core::members::{Admission, Kind, Member, Registration, State, Ver
 use cloudlysis_core::wire::id::derive_hex;
 use cloudlysis_core::wire::jetstream::{ConsumerInfo, StreamInfo, err_code};
 use cloudlysis_core::wire::restores::RESTORES_METADATA;
-use cloudlysis_core::wire::stream::{INCARNATION_METADATA, PlatformStream};
+use cloudlysis_core::wire::stream::{ConsumerRole, INCARNATION_METADATA, PlatformStream};
 use cloudlysis_core::{InjectedFaults, Wall};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -185,7 +185,7 @@ impl Members {
         .await
     }
 
-    /// All members of the present stream of events.
+    /// All members of the present stream of events, and the runners from before its restore.
     ///
     /// # Errors
     /// If the broker refuses a request or does not respond.
@@ -208,8 +208,9 @@ impl Members {
         }
         self.read_up_to(bucket.state.last_seq, &mut cache).await?;
 
-        let members = cache.by_subject.values().filter(|member| member.registration.stream == stream);
-        Ok(members.cloned().collect())
+        // A restore builds the views again, but the stores of the runners come from the same backup.
+        let is_current = |member: &Registration| member.stream == stream || member.kind == Kind::Runner;
+        Ok(cache.by_subject.values().filter(|member| is_current(&member.registration)).cloned().collect())
     }
 
     async fn read_up_to(&self, last_revision: u64, cache: &mut Cache) -> Result<(), ErasureError> {
@@ -230,7 +231,7 @@ impl Members {
         Ok(())
     }
 
-    /// The processes, and the members whose consumers do not exist.
+    /// The processes, and the members whose consumers of the events do not exist.
     ///
     /// # Errors
     /// If the broker refuses a request or does not respond.
@@ -242,12 +243,14 @@ impl Members {
     ///
     /// # Errors
     /// If the broker refuses a request or does not respond.
-    pub async fn awaited_besides(
-        &self,
-        existing: &[ConsumerInfo],
-    ) -> Result<Vec<Registration>, ErasureError> {
+    pub async fn missing_from(&self, existing: &[ConsumerInfo]) -> Result<Vec<Registration>, ErasureError> {
         let existing = BTreeSet::from_iter(existing.iter().map(|consumer| &consumer.name));
-        let members = self.list().await?.into_iter().map(|member| member.registration);
+        let members = match self.list().await {
+            // Such a user cannot register either.
+            Err(ErasureError::Denied) => Vec::new(),
+            members => members?,
+        };
+        let members = members.into_iter().map(|member| member.registration);
 
         let is_awaited = |member: &Registration| member.verdict(InjectedFaults::NONE) == Verdict::Wait;
         Ok(members.filter(|member| is_awaited(member) && !existing.contains(&member.name)).collect())
@@ -260,7 +263,10 @@ impl Members {
 
         let listed = consumers.items.iter().map(|consumer| &consumer.name);
         let existing = BTreeSet::from_iter(listed.chain(&consumers.missing));
-        members.retain(|member| !existing.contains(&member.registration.name));
+        members.retain(|member| {
+            let name = &member.registration.name;
+            !existing.contains(name) && !ConsumerRole::EffectCommands.is_of(name)
+        });
         Ok(Readers { without_consumer: members, consumers })
     }
 

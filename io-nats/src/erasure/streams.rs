@@ -4,7 +4,6 @@ use super::members::Members;
 use super::{ErasureError, Report, extent, refused, result_of};
 use crate::client::{ApiResponse, JetStreamClient, MessageSelector};
 use cloudlysis_core::erasure::losses::Extent;
-use cloudlysis_core::members::Verdict;
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::wire::jetstream::{ConsumerInfo, StreamInfo, err_code};
 use cloudlysis_core::wire::stream::{
@@ -86,14 +85,17 @@ pub async fn readers(
     broker: &JetStreamClient,
     members: &Members,
 ) -> Result<BTreeMap<String, Report>, ErasureError> {
-    let of_events = members.readers().await?;
-    let absent = of_events.with_verdict(Verdict::Wait).map(|member| &member.registration);
-
-    let mut readers = BTreeMap::from_iter(absent.map(|member| reader(&member.store, &member.name)));
-    readers.extend(readers_in(&of_events.consumers));
-    for stream in [PlatformStream::WorkflowCommands, PlatformStream::WorkflowEvents] {
-        readers.extend(readers_in(&list_consumers(broker, stream).await?));
+    let mut readers = BTreeMap::new();
+    let mut existing = Vec::new();
+    for stream in PlatformStream::ALL {
+        let consumers = list_consumers(broker, stream).await?;
+        readers.extend(readers_in(&consumers));
+        existing.extend(consumers.items);
     }
+
+    let mut missing = members.missing_from(&existing).await?;
+    missing.retain(|member| !readers.contains_key(&member.store));
+    readers.extend(missing.iter().map(|member| reader(&member.store, &member.name)));
     Ok(readers)
 }
 
@@ -135,9 +137,7 @@ pub async fn forget_consumers(
                 continue;
             }
 
-            if stream == PlatformStream::AggregateEvents {
-                Members::new(broker.clone()).remove(&name).await?;
-            }
+            Members::new(broker.clone()).remove(&name).await?;
             delete_consumer(broker, stream, &name).await?;
         }
     }

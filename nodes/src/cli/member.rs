@@ -13,7 +13,7 @@ pub enum Member {
         #[arg(long)]
         all: bool,
     },
-    /// Stop waiting for a member that is gone for good, and delete its consumer.
+    /// Stop waiting for a member that is gone for good, and delete its consumers.
     ///
     /// Stop its process first. If a retired view returns, it is built again. The sagas of a retired runner can miss erased events.
     Retire {

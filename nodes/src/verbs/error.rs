@@ -81,9 +81,10 @@ pub enum VerbError {
     )]
     StillBuilding { partition: u32 },
     #[error(
-        "the member {0} is absent: start its node or use `cloudlysis member retire`, and repeat the command"
+        "the consumer of the member {0} is missing: start its node, and repeat the command. For a node that is gone, see \
+         docs/operations/failover.md#absent-members"
     )]
-    MemberAbsent(String),
+    ConsumerMissing(String),
     /// A data directory or a journal is not in the state that the verb needs.
     #[error("{0}")]
     Conflict(String),
@@ -314,7 +315,7 @@ impl VerbError {
             | Self::StillErasing
             | Self::StillRunning { .. }
             | Self::StillSplitting(_)
-            | Self::MemberAbsent(_)
+            | Self::ConsumerMissing(_)
             | Self::StillBuilding { .. } => exit::UNAVAILABLE,
             Self::Erasure(error) => match error {
                 ErasureError::NoResponse => exit::UNAVAILABLE,

@@ -5,12 +5,12 @@ use super::{VerbError, installation, print};
 use crate::cli::{self, PlacementBroker};
 use cloudlysis_core::members::{Kind, Member, Registration, State};
 use cloudlysis_core::operator::Reason;
-use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_core::wire::jetstream::ConsumerInfo;
+use cloudlysis_core::wire::stream::{ConsumerName, OWNER_METADATA, PlatformStream};
+use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::erasure::members::Members;
 use cloudlysis_io_nats::erasure::{consumers, delete_consumer};
 use serde_json::json;
-
-const EVENTS: PlatformStream = PlatformStream::AggregateEvents;
 
 pub(super) async fn run(verb: cli::Member) -> Result<(), VerbError> {
     match verb {
@@ -59,22 +59,21 @@ async fn retire(at: &PlacementBroker, name: &str, reason: &Reason) -> Result<(),
         )));
     }
 
-    let is_named = |consumer: &str| named.iter().any(|member| member.registration.name == consumer);
-    let existing = consumers(&broker, EVENTS).await?;
-    if let Some(used) = existing.iter().find(|consumer| is_named(&consumer.name) && consumer.num_waiting > 0)
-    {
+    let existing = consumers_of(&broker, &named).await?;
+    if let Some((_, used)) = existing.iter().find(|(_, consumer)| consumer.num_waiting > 0) {
         return Err(VerbError::Conflict(format!("a node still reads {}: stop it first", used.name)));
     }
 
     for member in &named {
         let has_changed = retire_one(&members, member, reason).await?;
 
-        // The consumer goes second. A node that misses it then finds its retirement.
-        let Registration { kind, name, .. } = &member.registration;
-        if *kind != Kind::Process {
-            delete_consumer(&broker, EVENTS, name).await?;
+        // The consumers go second. A node that misses one then finds its retirement.
+        for (stream, consumer) in existing.iter().filter(|(_, consumer)| has(&member.registration, consumer))
+        {
+            delete_consumer(&broker, *stream, &consumer.name).await?;
         }
 
+        let Registration { kind, name, .. } = &member.registration;
         print(&if at.json {
             json!({ "kind": kind, "name": name, "changed": has_changed }).to_string()
         } else {
@@ -82,6 +81,27 @@ async fn retire(at: &PlacementBroker, name: &str, reason: &Reason) -> Result<(),
         });
     }
     Ok(())
+}
+
+/// The consumers of these members, with their streams.
+async fn consumers_of(
+    broker: &JetStreamClient,
+    members: &[Member],
+) -> Result<Vec<(PlatformStream, ConsumerInfo)>, VerbError> {
+    let mut found = Vec::new();
+    for stream in PlatformStream::ALL {
+        let mut existing = consumers(broker, stream).await?;
+        existing.retain(|consumer| members.iter().any(|member| has(&member.registration, consumer)));
+        found.extend(existing.into_iter().map(|consumer| (stream, consumer)));
+    }
+    Ok(found)
+}
+
+/// A runner is registered with one of its consumers, and has up to three.
+fn has(member: &Registration, consumer: &ConsumerInfo) -> bool {
+    let is_of_store = consumer.config.metadata.get(OWNER_METADATA) == Some(&member.store);
+    let is_of_partition = ConsumerName::node_of(&consumer.name) == ConsumerName::node_of(&member.name);
+    consumer.name == member.name || (member.kind == Kind::Runner && is_of_store && is_of_partition)
 }
 
 /// Whether it has not timed out yet. An operator cannot tell a frozen process from a dead one.

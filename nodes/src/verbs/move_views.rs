@@ -85,21 +85,25 @@ async fn wait_until_built(
     let members = Members::new(broker.clone());
     // By consumer: its last delivery when it first had all events of the tenant.
     let mut targets = BTreeMap::new();
+    let mut reported = BTreeSet::new();
 
     loop {
         let consumers = cloudlysis_serve::streams::consumers(broker).await?;
-        let absent = members.awaited_besides(&consumers).await?;
-        let absent = absent.iter().map(|member| &member.name);
-        let awaited = absent.clone().find(|name| partition_of_view(name) == Some(to));
+        let missing = members.missing_from(&consumers).await?;
 
-        let names = consumers.iter().map(|consumer| &consumer.name).chain(absent);
-        let old = names.filter(|name| partition_of_view(name).is_some_and(|number| from.contains(&number)));
         let new =
             Vec::from_iter(consumers.iter().filter(|consumer| partition_of_view(&consumer.name) == Some(to)));
+        let lacks_view = |name: &str| {
+            let is_old = partition_of_view(name).is_some_and(|number| from.contains(&number));
+            is_old
+                && new
+                    .iter()
+                    .all(|consumer| ConsumerName::role_of(&consumer.name) != ConsumerName::role_of(name))
+        };
+        let has_views = !consumers.iter().any(|consumer| lacks_view(&consumer.name));
+        let mut missing = missing.into_iter().map(|member| member.name);
+        let awaited = missing.find(|name| partition_of_view(name) == Some(to) || lacks_view(name));
 
-        let mut views = old.map(|name| ConsumerName::role_of(name));
-        let has_views =
-            views.all(|view| new.iter().any(|consumer| ConsumerName::role_of(&consumer.name) == view));
         let is_built = |consumer: &&ConsumerInfo| {
             targets.get(&consumer.name).is_some_and(|target| has_applied(consumer, *target))
         };
@@ -112,8 +116,13 @@ async fn wait_until_built(
         }
 
         if Instant::now() >= deadline {
-            let still_building = VerbError::StillBuilding { partition: to };
-            return Err(awaited.cloned().map_or(still_building, VerbError::MemberAbsent));
+            return Err(
+                awaited.map_or(VerbError::StillBuilding { partition: to }, VerbError::ConsumerMissing)
+            );
+        }
+
+        if let Some(name) = awaited.filter(|name| reported.insert(name.clone())) {
+            progress(&format!("waiting until its node has the consumer {name} again"));
         }
         tokio::time::sleep(POLL_EVERY).await;
     }

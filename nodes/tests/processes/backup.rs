@@ -135,7 +135,7 @@ async fn lose_everything_and_restore(mut world: World, finished: u64, modes: &[&
     std::fs::write(&archive, intact).expect("written");
     expect(&world, &restore[..5], 0, "restored  stream").await;
     let other = world.data("other").display().to_string();
-    expect(&world, &["backup", "--to", &other, "--broker", &world.broker_url()], 2, "names no runner").await;
+    expect(&world, &["backup", "--to", &other, "--broker", &world.broker_url()], 2, "saga_events-p0").await;
     let listing = world.data("backup/backup.json");
     let intact = std::fs::read_to_string(&listing).expect("a file");
     let mut shortened: serde_json::Value = serde_json::from_str(&intact).expect("JSON");

@@ -175,7 +175,7 @@ pub(crate) async fn a_split_waits_for_a_runner_without_consumers(world: World) {
     stop(&mut runner).await;
     delete_consumers(&world, |name| !ConsumerRole::Projection.is_of(name)).await;
     let split = ["partition", "split", "0", "--broker", &world.broker_url()];
-    expect(&world, &[&split[..], &["--wait", "1"]].concat(), 6, "the member saga_events-p0 is absent").await;
+    expect(&world, &[&split[..], &["--wait", "1"]].concat(), 6, "member saga_events-p0 is missing").await;
 
     runner.restart().await;
     expect(&world, &split, 0, "partition 1 has").await;

@@ -326,7 +326,7 @@ pub(crate) async fn the_views_of_a_tenant_move_to_replicas_without_names_and_bac
     stop(&mut first).await;
     delete_consumers(&world, |name| name.ends_with("-p0")).await;
     let (code, output) = tenant(&["move", "acme", "--views-to", "0", "--wait", "1"]).await;
-    assert!(code == 6 && output.contains("-p0 is absent"), "{output}");
+    assert!(code == 6 && output.contains("-p0 is missing"), "{output}");
 
     first.restart().await;
     let (code, output) = tenant(&["move", "acme", "--views-to", "0"]).await;

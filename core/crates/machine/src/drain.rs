@@ -8,7 +8,7 @@
 //!
 //! The parent machine stops its own intake. It tells this one how many requests are in flight and how many entries
 //! wait. Waiting entries are durable, so a drain that leaves them for the next start is clean. A drain that leaves
-//! requests in flight is not.
+//! requests in flight is not. While the outbox is suspended, no entry can be delivered, so the drain does not wait for any.
 //!
 //! Nothing is persisted here. A node that stopped during a drain is recovered like any other.
 //!

@@ -22,7 +22,7 @@ use cloudlysis_core::faults::InjectedFaults;
 use cloudlysis_core::manifest::{App, BuiltinRequest, Delivery, EffectRequest};
 use cloudlysis_core::outbox::{self, Found, SubjectEnd, Target};
 use cloudlysis_core::query::Position;
-use cloudlysis_core::runner::{Input, Output, Runner, Source};
+use cloudlysis_core::runner::{Input, Mode, Output, Runner, Source};
 use cloudlysis_core::saga::Finished;
 use cloudlysis_core::saga::queries::Delays;
 use cloudlysis_core::wire::headers::NATS_MSG_ID;
@@ -100,6 +100,7 @@ pub struct Targets {
     pub watcher: Watcher,
     pub hold: OutboxHold,
     pub gate: Gate,
+    pub mode: Mode,
 }
 
 /// An application, and the clients that perform its effects.
@@ -424,7 +425,9 @@ impl Adapter<Runner> for RunnerAdapter {
                         unsettled: unsettled.clone(),
                         gate: self.targets.gate.clone(),
                     };
-                    (ConsumerAdapter::new(self.targets.broker.clone(), sink, self.runtime.clone()), unsettled)
+                    let adapter =
+                        ConsumerAdapter::new(self.targets.broker.clone(), sink, self.runtime.clone());
+                    (adapter.registered(self.targets.mode.sources().first() == Some(&source)), unsettled)
                 });
 
                 unsettled.output_requested(&output);

@@ -152,7 +152,8 @@ impl Observer {
         Ok(())
     }
 
-    /// Retires the earlier processes at this address. It does so only once, because two running ones would never stop.
+    /// Retires the earlier processes at this address. Only once: two live processes with one address would retire each
+    /// other for ever.
     async fn retire_replaced(&mut self, members: &[Member]) -> Result<(), ErasureError> {
         let Some(own) = self.own.as_ref().filter(|_| !self.has_retired_replaced) else { return Ok(()) };
 

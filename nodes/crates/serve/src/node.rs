@@ -482,6 +482,7 @@ pub fn runner_with(
         watcher,
         hold: common.hold.clone(),
         gate: gate.clone(),
+        mode: common.settings.mode(),
     };
     let adapter = RunnerAdapter::new(targets, &sender, Handle::current());
     follow_connection(&common.broker, &sender, |connected| runner::Input::ConnectionChanged { connected });

@@ -57,7 +57,7 @@ pub enum BackupError {
     Twice { node: String, store: String, can_move: bool },
     #[error(
         "--node does not name the runners that own the consumers {0}; add their addresses, or use --partial to make a backup \
-         without them"
+         without them. If a runner is gone for good, use `cloudlysis member retire`"
     )]
     RunnersMissing(String),
     #[error(
@@ -233,12 +233,12 @@ async fn check_runners(
     }
 
     let consumers = cloudlysis_serve::streams::consumers(broker).await?;
-    let absent = Members::new(broker.clone()).awaited_besides(&consumers).await?;
+    let members = Members::new(broker.clone()).missing_from(&consumers).await?;
     let owners =
         consumers.iter().map(|consumer| (&consumer.name, consumer.config.metadata.get(OWNER_METADATA)));
 
     let mut missing = BTreeSet::new();
-    for (consumer, owner) in owners.chain(absent.iter().map(|member| (&member.name, Some(&member.store)))) {
+    for (consumer, owner) in owners.chain(members.iter().map(|member| (&member.name, Some(&member.store)))) {
         let is_of_runner = !ConsumerRole::Projection.is_of(consumer);
         let is_owner_saved = sources.iter().any(|source| Some(&source.store_id) == owner);
         if is_of_runner && !is_owner_saved {

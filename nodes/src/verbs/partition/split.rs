@@ -5,7 +5,7 @@
 
 use crate::cli::NewPartition;
 use crate::verbs::{VerbError, installation, print, progress};
-use cloudlysis_core::journal::stream::{JournalName, Part};
+use cloudlysis_core::journal::stream::JournalName;
 use cloudlysis_core::partitions::{Layout, Request, SplitError};
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::wire::id::TenantId;
@@ -91,16 +91,20 @@ pub(in crate::verbs) async fn run(wanted: &Wanted, arguments: &NewPartition) -> 
         confirm(&steps, io::stdin().lock())?;
     }
 
+    let deadline = Instant::now() + Duration::from_secs(arguments.wait);
     let mut children = Vec::new();
     for ((part, layout), step) in layouts.into_iter().zip(steps) {
         let (partition, is_new) = match step {
             Step::Exists(partition) => (partition, false),
-            Step::Request(request) => (create(&broker, part, &layout, &request, arguments).await?, true),
+            Step::Request(request) => {
+                let parent = JournalName { partition: request.parent, part };
+                check_tenants(&broker, parent, &layout, deadline).await?;
+                (create(&broker, parent, &request, arguments).await?, true)
+            }
         };
         children.push((Journal::new(broker.clone(), JournalName { partition, part }), is_new));
     }
 
-    let deadline = Instant::now() + Duration::from_secs(arguments.wait);
     for (child, is_new) in children {
         let tenants = wait_for(&child, deadline).await?;
         let name = child.name();
@@ -136,25 +140,32 @@ fn confirm(steps: &[Step], mut input: impl BufRead) -> Result<(), VerbError> {
     Err(VerbError::Argument("nothing was changed".to_owned()))
 }
 
+/// Checks that the parent has the tenants that the journals give it.
+async fn check_tenants(
+    broker: &JetStreamClient,
+    parent: JournalName,
+    layout: &Layout,
+    deadline: Instant,
+) -> Result<(), VerbError> {
+    let expected = layout.tenants_of(parent.partition);
+    let recorded = recorded_tenants(broker, parent, deadline).await?;
+
+    match recorded.filter(|tenants| expected.as_ref() != Some(tenants)) {
+        Some(tenants) => Err(VerbError::Conflict(format!(
+            "partition {} has {tenants}, which the journals do not explain: its runners have a --placement, or the journal of \
+             another partition is missing",
+            parent.partition
+        ))),
+        None => Ok(()),
+    }
+}
+
 async fn create(
     broker: &JetStreamClient,
-    part: Part,
-    layout: &Layout,
+    parent: JournalName,
     request: &Request,
     arguments: &NewPartition,
 ) -> Result<u32, VerbError> {
-    let parent = JournalName { partition: request.parent, part };
-    let recorded = recorded_tenants(broker, parent, Duration::from_secs(arguments.wait)).await?;
-    if let Some(tenants) =
-        recorded.filter(|tenants| layout.tenants_of(request.parent).as_ref() != Some(tenants))
-    {
-        return Err(VerbError::Conflict(format!(
-            "partition {} has {tenants}, which the journals do not explain: its runners have a --placement, or the journal of \
-             another partition is missing",
-            request.parent
-        )));
-    }
-
     let bytes_max = arguments.journal_gib.map(|gib| gib << 30);
     if !Journal::new(broker.clone(), parent).request_split(request, bytes_max).await? {
         return Err(VerbError::Conflict(format!(
@@ -177,10 +188,10 @@ async fn create(
 async fn recorded_tenants(
     broker: &JetStreamClient,
     journal: JournalName,
-    within: Duration,
+    deadline: Instant,
 ) -> Result<Option<Tenants>, VerbError> {
-    let deadline = Instant::now() + within;
     let members = Members::new(broker.clone());
+    let mut is_reported = false;
 
     loop {
         let consumers = streams::consumers(broker).await?;
@@ -188,12 +199,16 @@ async fn recorded_tenants(
             return Ok(streams::tenants_of(&consumers, journal));
         }
 
-        let mut absent = members.awaited_besides(&consumers).await?.into_iter();
-        let Some(runner) = absent.find(|member| streams::is_of(journal, &member.name)) else {
+        let mut missing = members.missing_from(&consumers).await?.into_iter();
+        let Some(runner) = missing.find(|member| streams::is_of(journal, &member.name)) else {
             return Ok(None);
         };
         if Instant::now() >= deadline {
-            return Err(VerbError::MemberAbsent(runner.name));
+            return Err(VerbError::ConsumerMissing(runner.name));
+        }
+
+        if !std::mem::replace(&mut is_reported, true) {
+            progress(&format!("waiting until the runner has the consumer {} again", runner.name));
         }
         tokio::time::sleep(POLL_EVERY).await;
     }

@@ -104,7 +104,7 @@ impl EarlierSagas {
         for number in (1..=current).rev().take(count) {
             let Ok(app) = self.read(number, deadline) else {
                 tracing::warn!(
-                    "cannot read version {number} of the application, so its instances are rebuilt with version {current}"
+                    "cannot read version {number} of the application, so a rebuild uses version {current} in place of it and of all earlier ones"
                 );
                 return (found, false);
             };

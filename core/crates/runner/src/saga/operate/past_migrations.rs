@@ -79,7 +79,7 @@ impl Sagas {
             let wall =
                 deployed_at.map_or(transition.now.wall, |at| last_message.map_or(at, |last| last.max(at)));
 
-            // The timer of the last migration comes first.
+            // A timer is due before this deployment, and must fire first.
             if reached.is_some() && instance.timers.iter().any(|timer| timer.due < wall) {
                 break;
             }

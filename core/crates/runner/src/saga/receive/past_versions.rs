@@ -7,7 +7,8 @@
 //! instance:   starts   timer (1)      timer (2)   event (2)                    timer (today)
 //! ```
 //!
-//! The result of a parked call has no time. It counts at the time of its request, so the definition that has made the call reads it.
+//! The result of a parked call has no time. It counts at the time of its request, so the definition that has made the call reads it,
+//! unless a later event has passed it.
 //!
 //! Limit: a runner switches a moment after the deployment. No stream says which version had handled a message of that moment.
 
@@ -40,7 +41,7 @@ impl Sagas {
         self.definitions.version_at(time).max(of_last_event)
     }
 
-    /// The migrations that come before an instance applies this message. Without one, those that need not wait for any.
+    /// The migrations that come before an instance applies this message. For a scan: those that no old message can precede.
     pub(crate) fn due_migrations(&self, instance: &Instance, message: Option<&Incoming>) -> DueMigrations {
         let up_to = |version: Option<u32>| version.map_or(DueMigrations::All, DueMigrations::UpTo);
 
@@ -72,13 +73,13 @@ impl Sagas {
     fn time_of(&self, message: &Incoming, instance: &Instance) -> Option<Wall> {
         match message {
             Incoming::Happened(happened) => happened.first_sent_after.or(happened.stored_at).or(happened.at),
-            Incoming::WorkEnded(ended) => self.time_of_outcome(ended, instance),
+            Incoming::WorkEnded(ended) => self.version_time_of_outcome(ended, instance),
             Incoming::TimerFired(fired) => Wall::of_rfc3339(&fired.due_at),
             Incoming::Undoing(_) | Incoming::NextRows(_) => self.first_request(instance),
         }
     }
 
-    fn time_of_outcome(&self, ended: &WorkEnded, instance: &Instance) -> Option<Wall> {
+    fn version_time_of_outcome(&self, ended: &WorkEnded, instance: &Instance) -> Option<Wall> {
         let recorded = ended.stored_at.or_else(|| Wall::of_rfc3339(ended.timestamp.as_deref()?));
         let is_old = |time: &Wall| self.past.before.is_some_and(|before| *time <= before.at);
 
@@ -107,7 +108,7 @@ impl Sagas {
     }
 }
 
-/// The work in a backup does not record that.
+/// Work from a backup has no request time, so the start of the instance counts.
 fn requested_at(work: &Work, instance: &Instance) -> Option<Wall> {
     work.requested_after.or_else(|| instance.started_at())
 }
