@@ -167,10 +167,7 @@ pub(crate) async fn a_split_waits_for_a_runner_without_consumers(world: World) {
     let fleet = Fleet::start(&world).await;
     let mut runner = runner(&world, &fleet, "runner", &IN_STREAM).await;
     runner.ready().await;
-    eventually("the runner has registered", async || {
-        members(&world, "runner").await.pop().ok_or(String::new())
-    })
-    .await;
+    until_runners_are_registered(&world, 1).await;
 
     stop(&mut runner).await;
     delete_consumers(&world, |name| !ConsumerRole::Projection.is_of(name)).await;
@@ -179,6 +176,35 @@ pub(crate) async fn a_split_waits_for_a_runner_without_consumers(world: World) {
 
     runner.restart().await;
     expect(&world, &split, 0, "partition 1 has").await;
+}
+
+pub(crate) async fn a_backup_needs_each_runner_until_it_is_retired(world: World) {
+    let fleet = Fleet::start(&world).await;
+    let mut sagas = fleet.runner(&world, &["--mode", "saga"]).await;
+    let mut effects = fleet.runner(&world, &["--mode", "effect"]).await;
+    until_runners_are_registered(&world, 2).await;
+
+    stop(&mut effects).await;
+    delete_consumers(&world, |name| name == "effect_commands-p0").await;
+    let folder = world.data("backup").display().to_string();
+    let broker = world.broker_url();
+    let backup = ["backup", "--to", &folder, "--broker", &broker, "--node", &sagas.url()];
+    expect(&world, &backup, 2, "effect_commands-p0").await;
+
+    // A retired runner loses all its consumers.
+    stop(&mut sagas).await;
+    for runner in ["saga_events-p0", "effect_commands-p0"] {
+        retire(&world, runner, 0, "is retired").await;
+    }
+    expect(&world, &backup[..5], 2, "names no runner").await;
+}
+
+async fn until_runners_are_registered(world: &World, count: usize) {
+    eventually("the runners have registered", async || {
+        let runners = members(world, "runner").await;
+        if runners.len() == count { Ok(()) } else { Err(format!("{runners:?}")) }
+    })
+    .await;
 }
 
 /// Deletes consumers of all streams, as if their nodes were replacing them.

@@ -141,6 +141,7 @@ tests_with_broker!(
     members::an_erasure_waits_for_members_without_consumers_and_a_retired_view_is_built_again,
     members::a_deployment_waits_for_the_lease_of_a_frozen_process_and_operators_are_warned,
     members::a_split_waits_for_a_runner_without_consumers,
+    members::a_backup_needs_each_runner_until_it_is_retired,
     erasing::erasing_a_tenant_removes_its_data_and_nothing_else,
     erasing::a_node_that_was_stopped_erases_the_tenant_when_it_starts,
     separate_nodes::sagas_and_effects_run_in_two_processes,

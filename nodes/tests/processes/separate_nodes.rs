@@ -1,8 +1,5 @@
 //! Each node as a separate process.
 
-use crate::backup::expect;
-use crate::failover::stop;
-use crate::members::delete_consumers;
 use crate::world::fleet::STREAM_SIZES;
 use crate::world::{Fleet, World, cloudlysis};
 use cloudlysis_testkit::audit::FinalState;
@@ -75,27 +72,6 @@ pub(crate) async fn sagas_and_effects_run_in_two_processes(world: World) {
         let metrics = metrics.as_str().expect("text");
         assert!(metrics.contains(expected) && !metrics.contains(unexpected), "{metrics}");
     }
-
-    // A backup does not forget the runner for effects while its consumer is missing.
-    stop(&mut effects).await;
-    delete_consumers(&world, |name| name == "effect_commands-p0").await;
-    let folder = world.data("backup").display().to_string();
-    let broker = world.broker_url();
-    let backup = ["backup", "--to", &folder, "--broker", &broker, "--node", &sagas.url()];
-    expect(&world, &backup, 2, "effect_commands-p0").await;
-
-    // A retired runner loses all its consumers.
-    stop(&mut sagas).await;
-    for runner in ["saga_events-p0", "effect_commands-p0"] {
-        expect(
-            &world,
-            &["member", "retire", runner, "--reason", "gone", "--broker", &broker],
-            0,
-            "is retired",
-        )
-        .await;
-    }
-    expect(&world, &backup[..5], 2, "names no runner").await;
 }
 
 pub(crate) async fn a_wrong_setting_is_refused_with_its_origin(world: World) {
