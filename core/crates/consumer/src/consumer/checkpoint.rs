@@ -164,6 +164,7 @@ impl Checkpoint {
     pub fn may_continue_on(&self, found: &str) -> bool {
         let Some(expected) = &self.incarnation else { return true };
         without_history(expected) == without_history(found)
+            || restores::are_of_same_restore(expected, found)
             || (have_same_id(expected, found) && (self.seq == 0 || self.applied.is_some()))
     }
 
@@ -310,6 +311,18 @@ mod tests {
         assert_eq!(Checkpoint::decode(&without_fingerprint), Ok(checkpoint.clone()));
         let row = checkpoint.encode();
         assert!((0..row.len() - 6).all(|len| len == 8 || Checkpoint::decode(&row[..len]).is_err()));
+    }
+
+    /// A view that has only skipped erased events knows no message.
+    #[test]
+    fn a_restored_stream_stays_the_same_when_another_server_leads_it() {
+        let checkpoint =
+            Checkpoint { incarnation: Some("10:00~@5 r1|a".into()), seq: 2, ..Checkpoint::default() };
+        assert!(checkpoint.may_continue_on("10:01~@5 r1|a"));
+
+        for other in ["10:01~@5 r2|a", "10:01~@5 r1@7 r2|a", "10:01~@5 r1|b", "10:01|a"] {
+            assert!(!checkpoint.may_continue_on(other), "{other}");
+        }
     }
 
     #[test]

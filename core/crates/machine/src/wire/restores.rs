@@ -50,6 +50,12 @@ pub fn without_history(incarnation: &str) -> Cow<'_, str> {
     }
 }
 
+/// Whether two incarnations come from the same restore. Their creation times can differ, because each server of a cluster has its own.
+#[must_use]
+pub fn are_of_same_restore(one: &str, other: &str) -> bool {
+    split(one).zip(split(other)).is_some_and(|([_, one @ ..], [_, other @ ..])| one == other)
+}
+
 /// The creation time, the history and the id of an incarnation that has a history.
 fn split(incarnation: &str) -> Option<[&str; 3]> {
     let (created, rest) = incarnation.split_once('~')?;
