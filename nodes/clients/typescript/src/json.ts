@@ -1,9 +1,8 @@
 // JSON in which no integer changes. An integer that a `number` cannot hold exactly is a `bigint`.
-//
-// Node 20 has neither `JSON.rawJSON` nor the source text in revivers. So such integers pass through `JSON` as strings
-// that begin with a random marker.
 
-const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+// The linter uses TypeScript 6, which does not know this function.
+const exact = JSON as typeof JSON & { rawJSON(text: string): unknown };
+
 const INTEGER = /^-?\d+$/;
 /** Every integer with fewer digits is safe. */
 const MANY_DIGITS = /\d{16}/;
@@ -19,20 +18,14 @@ export function randomId(): string {
 export function parse(text: string): unknown {
   if (!MANY_DIGITS.test(text)) return JSON.parse(text);
 
-  const marker = randomId();
-  const marked = text.replace(STRING_OR_NUMBER, (token) => {
-    const isUnsafe = INTEGER.test(token) && !Number.isSafeInteger(Number(token));
-    return isUnsafe ? `"${marker}${token}"` : token;
-  });
-
-  return JSON.parse(marked, (_key, value: unknown) => {
-    const isMarked = typeof value === "string" && value.startsWith(marker);
-    return isMarked ? BigInt(value.slice(marker.length)) : value;
+  return JSON.parse(text, (_key, value: unknown, context?: { source?: string }) => {
+    if (typeof value !== "number" || Math.abs(value) <= Number.MAX_SAFE_INTEGER) return value;
+    if (context?.source === undefined) throw new RangeError("this browser cannot read large integers exactly");
+    return INTEGER.test(context.source) ? BigInt(context.source) : value;
   });
 }
 
 export function stringify(value: unknown): string {
-  let marker: string | undefined;
   let lost: string | undefined;
   const text = JSON.stringify(value, function (this: Record<string, unknown>, key, item: unknown) {
     const kind = lostKind(item, this[key], this);
@@ -44,14 +37,11 @@ export function stringify(value: unknown): string {
     }
 
     if (typeof item === "number" || item instanceof Number) checkNumber(Number(item));
-    if (typeof item !== "bigint") return item;
-
-    marker ??= randomId();
-    return `${marker}${item}`;
+    return typeof item === "bigint" ? exact.rawJSON(item.toString()) : item;
   });
 
   if (lost !== undefined) throw new TypeError(lost);
-  return marker === undefined ? text : text.replace(new RegExp(`"${marker}(-?\\d+)"`, "g"), "$1");
+  return text;
 }
 
 /** What `JSON.stringify` would drop the content of. `item` is the result of `toJSON`, if `original` has that. */

@@ -34,10 +34,7 @@ export class Backoff {
   }
 }
 
-/**
- * A controller that is also aborted with its parent. `close` detaches it. `AbortSignal.any` would keep memory for each
- * request of a worker in Node 20.
- */
+/** A controller that is also aborted with its parent. `close` detaches it. */
 export class Scope {
   readonly #controller = new AbortController();
   readonly #parent: AbortSignal | undefined;
