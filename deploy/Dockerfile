@@ -6,6 +6,9 @@
 ARG PROGRAMS=compiled
 
 FROM rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1 AS compiled
+# The image provides the system and rustup. The compiler must be at least the `rust-version` of Cargo.toml.
+RUN rustup toolchain install 1.100.1 --profile minimal
+ENV RUSTUP_TOOLCHAIN=1.100.1
 ARG COMMIT
 WORKDIR /src
 COPY . .

@@ -344,7 +344,7 @@ impl Connection {
     /// The name of the connected server.
     #[must_use]
     pub fn server(&self) -> Option<String> {
-        Some(self.client.try_server_info()?.server_name).filter(|_| self.is_connected())
+        self.is_connected().then_some(self.client.try_server_info()?.server_name)
     }
 
     /// A message for operators, if the server is connected but no leader responds through it.

@@ -58,9 +58,26 @@ pub mod versions;
 
 pub use cloudlysis_local::{clock, pem, store, task, worker};
 
+use rustls::{ClientConfig, ConfigBuilder, WantsVerifier};
+use std::sync::Arc;
+
 /// Makes ring the TLS provider of the process. Every `main` calls this first: without an explicit choice rustls refuses to
 /// pick a provider, and the HTTP client panics. More calls change nothing.
 pub fn install_tls_provider() {
     // The only possible error is that a provider is already installed.
-    drop(rustls::crypto::ring::default_provider().install_default());
+    drop(tls_provider().install_default());
+}
+
+/// The beginning of the configuration of a TLS client.
+#[must_use]
+pub fn tls_client() -> ConfigBuilder<ClientConfig, WantsVerifier> {
+    let builder = ClientConfig::builder_with_provider(Arc::new(tls_provider()));
+    builder.with_safe_default_protocol_versions().expect("ring supports the default versions")
+}
+
+/// The cryptography of all TLS connections.
+#[must_use]
+#[expect(deprecated, reason = "only aws-lc-rs has post-quantum key exchange, and it is a large C library")]
+pub fn tls_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
 }

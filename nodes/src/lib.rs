@@ -22,7 +22,6 @@ use std::{panic, thread};
 
 /// Runs the command line, with native programs that manifests can refer to. An application with its own programs calls
 /// this in its `main`.
-#[must_use]
 pub fn run(natives: Natives) -> ExitCode {
     cloudlysis_process::application::install(natives);
     cloudlysis_io_nats::install_tls_provider();

@@ -13,7 +13,7 @@ use rustls::client::{
     ResolvesClientCert, Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name,
 };
 use rustls::crypto::ring::sign::any_supported_type;
-use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -53,20 +53,15 @@ pub(super) fn configure(
 }
 
 fn client_config(access: &Access, servers: &[ServerAddr]) -> ClientConfig {
-    let provider = ring::default_provider();
     let hosts = servers.iter().filter_map(|server| ServerName::try_from(server.host().to_owned()).ok());
     let verifier = ClusterVerifier {
         ca_file: access.ca_file.clone(),
         hosts: hosts.collect(),
-        algorithms: provider.signature_verification_algorithms,
+        algorithms: crate::tls_provider().signature_verification_algorithms,
         logged: Mutex::default(),
     };
 
-    let builder = ClientConfig::builder_with_provider(Arc::new(provider))
-        .with_safe_default_protocol_versions()
-        .expect("ring supports the default versions")
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier));
+    let builder = crate::tls_client().dangerous().with_custom_certificate_verifier(Arc::new(verifier));
     let mut config = match access.certificate.clone() {
         Some((certificate, key)) => {
             builder.with_client_cert_resolver(Arc::new(ClientCertificate { certificate, key }))

@@ -189,12 +189,12 @@ pub(super) fn tls_config(certificate: Option<&str>, ca: Option<&str>) -> Result<
             for certificate in certificates(pem)? {
                 trusted.add(certificate)?;
             }
-            ClientConfig::builder().with_root_certificates(trusted)
+            crate::tls_client().with_root_certificates(trusted)
         }
         // Small containers have no CA certificates. Calls without TLS must still work there.
-        None => ClientConfig::builder().with_platform_verifier().unwrap_or_else(|error| {
+        None => crate::tls_client().with_platform_verifier().unwrap_or_else(|error| {
             tracing::warn!(%error, "no CA certificates were found: calls to https:// will fail");
-            ClientConfig::builder().with_root_certificates(RootCertStore::empty())
+            crate::tls_client().with_root_certificates(RootCertStore::empty())
         }),
     };
 

@@ -30,14 +30,14 @@ impl Proxy {
             return Ok(None);
         }
 
-        // The library ignores a URL that it cannot read, and the calls would go around the proxy.
-        let proxy = Matcher::builder().all(url).build().intercept(&Uri::from_static("http://service"));
+        let matcher = Matcher::builder().all(url).build_strict().ok();
+        let proxy = matcher.and_then(|matcher| matcher.intercept(&Uri::from_static("http://service")));
         if proxy.is_none_or(|proxy| proxy.uri().scheme_str() != Some("http")) {
             let message = "`proxy.url` must have the form http://user:password@host:port, with special characters in percent-encoding";
             return Err(SetupError(message.into()));
         }
 
-        // It also ignores such an entry.
+        // The library ignores an entry that it cannot read.
         if let Some(entry) = bypass.split(',').map(str::trim).find(|entry| !is_host_or_range(entry)) {
             let message = format!(
                 "`proxy.bypass`: `{entry}` must be a host, a domain such as .internal, or a range such as 10.0.0.0/8, without a port"
@@ -45,7 +45,7 @@ impl Proxy {
             return Err(SetupError(message.into()));
         }
 
-        Ok(Some(Self(Arc::new(Matcher::builder().all(url).no(bypass).build()))))
+        Ok(Some(Self(Arc::new(Matcher::builder().all(url).no(bypass).build_lossy()))))
     }
 
     /// `None` if this origin is called directly.

@@ -9,6 +9,7 @@ mod bench;
 mod bench_cost;
 mod bench_nodes;
 mod bench_saga;
+mod checksum;
 mod clock;
 mod command;
 mod completions;

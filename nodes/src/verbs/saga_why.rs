@@ -177,7 +177,7 @@ fn waits_for_text(item: &WaitsFor) -> String {
 /// Prints the work items of a finished instance that are still carried out.
 pub(super) fn print_still_open(works: &[WaitsFor]) {
     for work in works {
-        let WaitsFor::Work { name, command_id, effect, compensates: _, .. } = work else { continue };
+        let WaitsFor::Work { name, command_id, effect, .. } = work else { continue };
         let note = match effect.as_ref().map(|effect| effect.stage) {
             // It needs manual action, or has ended: the state says so.
             Some(Stage::NeedsAttention | Stage::Settled) => "",

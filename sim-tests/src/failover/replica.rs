@@ -167,7 +167,7 @@ impl Replica {
     pub(super) fn announce(&self, environment: &mut Environment<'_>) -> Option<Presence> {
         let now = environment.now;
         environment.schedule(now.plus_ms(PRESENCE_MS), Event::Announce(self.index));
-        Some(self.process.as_ref()?.presence(now)).filter(|_| now >= self.frozen_until.max(self.cut_until))
+        (now >= self.frozen_until.max(self.cut_until)).then_some(self.process.as_ref()?.presence(now))
     }
 
     /// A frozen process keeps its subscriptions.

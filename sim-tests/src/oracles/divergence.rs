@@ -188,7 +188,7 @@ impl CurrentLogs {
 
         record.or_else(|| {
             first_problem(rows, Table::Command, |key, row| {
-                let CommandRow { seq, version, fingerprint: _, .. } = CommandRow::decode(row).ok()?;
+                let CommandRow { seq, version, .. } = CommandRow::decode(row).ok()?;
                 let place = self.command_of_row(key);
                 (place != Some((seq, version)))
                     .then(|| format!("the row says {seq}, version {version}; the log {place:?}"))

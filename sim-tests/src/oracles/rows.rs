@@ -375,8 +375,7 @@ fn check_aggregate(turn: &Turn<'_>, change: &Change, logs: &Logs) -> Result<(), 
 /// Checks INV-AGG-2: the row of a command has the correct position of its events.
 fn check_command(turn: &Turn<'_>, change: &Change, logs: &Logs) -> Result<(), Violation> {
     let Some(row) = &change.after else { return Ok(()) };
-    let CommandRow { seq, version, fingerprint: _, .. } =
-        CommandRow::decode(row).map_err(|halt| unreadable(&halt))?;
+    let CommandRow { seq, version, .. } = CommandRow::decode(row).map_err(|halt| unreadable(&halt))?;
     let stored = logs.command_of_row(&change.key);
     if stored == Some((seq, version)) {
         return Ok(());

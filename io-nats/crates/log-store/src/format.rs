@@ -276,8 +276,8 @@ impl Seal {
         let fields = [crc32fast::hash(body), to_u32(body.len()), first, synced.segment, synced.offset];
 
         // The first four bytes are for the crc of these fields.
-        for (field, bytes) in fields.iter().zip(record[4..].chunks_exact_mut(4)) {
-            bytes.copy_from_slice(&field.to_le_bytes());
+        for (field, bytes) in fields.iter().zip(record[4..].as_chunks_mut::<4>().0) {
+            *bytes = field.to_le_bytes();
         }
         let crc = self.crc(position, &record[4..RECORD_HEADER_BYTES]);
         record[..4].copy_from_slice(&crc.to_le_bytes());

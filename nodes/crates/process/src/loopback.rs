@@ -49,7 +49,6 @@ impl ListenerAccess {
 }
 
 /// Refuses a request that is not local, in the format of its protocol.
-#[expect(clippy::result_large_err, reason = "the layer needs this type")]
 fn check_headers(request: &mut Request) -> Result<(), Response> {
     let uri_host = request.uri().authority().map(Authority::host);
     let Some(detail) = refusal(uri_host, request.headers()) else { return Ok(()) };

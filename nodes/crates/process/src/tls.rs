@@ -6,6 +6,7 @@
 use crate::settings::{Key, Settings};
 use crate::watched::Watched;
 use cloudlysis_io_nats::pem::{TlsError, authorities, certificates, private_key};
+use cloudlysis_io_nats::{tls_client, tls_provider};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
@@ -70,10 +71,12 @@ fn watch<T: Send + Sync + 'static>(
 /// The TLS configuration of a listener. `None` if it has no certificate.
 pub fn server(settings: &Settings) -> Result<Option<ServerTls>, TlsFileError> {
     watch(settings, [Key::TlsCertFile, Key::TlsKeyFile, Key::TlsClientCaFile], |settings| {
+        let provider = Arc::new(tls_provider());
         let verifier = match settings.file(Key::TlsClientCaFile) {
             None => WebPkiClientVerifier::no_client_auth(),
             Some(_) => {
-                WebPkiClientVerifier::builder(read(settings, Key::TlsClientCaFile, authorities)?.into())
+                let trusted = read(settings, Key::TlsClientCaFile, authorities)?;
+                WebPkiClientVerifier::builder_with_provider(trusted.into(), Arc::clone(&provider))
                     .allow_unauthenticated()
                     .build()
                     .map_err(in_setting(Key::TlsClientCaFile))?
@@ -82,7 +85,10 @@ pub fn server(settings: &Settings) -> Result<Option<ServerTls>, TlsFileError> {
 
         let chain = read(settings, Key::TlsCertFile, certificates)?;
         let key = read(settings, Key::TlsKeyFile, private_key)?;
-        let builder = ServerConfig::builder().with_client_cert_verifier(Arc::clone(&verifier));
+        let builder = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .expect("ring supports the default versions")
+            .with_client_cert_verifier(Arc::clone(&verifier));
         let mut config = builder.with_single_cert(chain, key).map_err(in_setting(Key::TlsKeyFile))?;
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         if settings.file(Key::TlsClientCaFile).is_some() {
@@ -96,8 +102,7 @@ pub fn server(settings: &Settings) -> Result<Option<ServerTls>, TlsFileError> {
 /// The TLS configuration for connections to other nodes. `None` if no CA is set for them.
 pub fn client(settings: &Settings) -> Result<Option<ClientTls>, TlsFileError> {
     watch(settings, [Key::UpstreamCaFile, Key::UpstreamCertFile, Key::UpstreamKeyFile], |settings| {
-        let builder =
-            ClientConfig::builder().with_root_certificates(read(settings, Key::UpstreamCaFile, authorities)?);
+        let builder = tls_client().with_root_certificates(read(settings, Key::UpstreamCaFile, authorities)?);
         let mut config = match settings.file(Key::UpstreamCertFile) {
             None => builder.with_no_client_auth(),
             Some(_) => {

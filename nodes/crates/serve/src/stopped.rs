@@ -61,7 +61,7 @@ mod tests {
     fn node(clean: bool, in_flight: usize, halted: Option<&str>) -> Stopped {
         let report = Report { clean, left: Remaining { in_flight, waiting: 3, is_suspended: false } };
         let status = Status { halted: halted.map(str::to_owned), ..Status::default() };
-        Stopped::of("runner", Some(report).filter(|_| halted.is_none()), &status)
+        Stopped::of("runner", halted.is_none().then_some(report), &status)
     }
 
     fn error(stopped: Stopped) -> Option<String> {

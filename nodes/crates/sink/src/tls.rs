@@ -28,7 +28,7 @@ pub(crate) struct Certificates {
 
 /// `certificates` is `None` for a connection without TLS. Such a connector trusts nobody.
 pub(crate) fn connector(certificates: Option<&Certificates>) -> Result<MakeRustlsConnect, AccessError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(cloudlysis_io_nats::tls_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .map_err(TlsError::from)?;

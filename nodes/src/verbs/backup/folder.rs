@@ -7,10 +7,10 @@
 //! ```
 
 use super::BackupError;
+use crate::verbs::checksum::sha256;
 use cloudlysis_core::wire::stream::{INCARNATION_METADATA, PlatformStream};
 use cloudlysis_io_nats::archive::Description;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Seek, Write};
 use std::os::unix::fs::DirBuilderExt;
@@ -98,11 +98,10 @@ pub(super) fn sync(directory: &Path) -> Result<(), BackupError> {
 
 /// The size and the SHA-256 of a file. Afterwards it can be read from its start.
 fn checksum(file: &mut File) -> io::Result<(u64, String)> {
-    let mut hasher = Sha256::new();
     file.rewind()?;
-    let bytes = io::copy(file, &mut hasher)?;
+    let checksum = sha256(&*file)?;
     file.rewind()?;
-    Ok((bytes, format!("{:x}", hasher.finalize())))
+    Ok(checksum)
 }
 
 /// A file that is being written.

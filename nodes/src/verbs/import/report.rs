@@ -6,11 +6,11 @@
 use super::ImportError;
 use super::submit::Outcome;
 use crate::cli::ImportArguments;
+use crate::verbs::checksum::sha256;
 use crate::verbs::{print, progress};
 use cloudlysis_import::{Import, MAY_BE_SENT, Rejects, Row};
 use serde::Serialize;
 use serde_json::json;
-use sha2::{Digest, Sha256};
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, IsTerminal as _, Read as _, Seek as _, Write as _};
@@ -204,11 +204,7 @@ impl RejectsFile {
 
     /// Whether the file has these rows already.
     fn is_saved(&self) -> io::Result<bool> {
-        let digest = |mut file: &File| {
-            let mut hasher = Sha256::new();
-            io::copy(&mut file, &mut hasher).map(|_| hasher.finalize())
-        };
-        Ok(digest(self.pending.get_ref())? == digest(&File::open(&self.path)?)?)
+        Ok(sha256(self.pending.get_ref())? == sha256(File::open(&self.path)?)?)
     }
 
     /// Returns the path, if there are rows. It puts the file of an earlier run aside.

@@ -18,6 +18,7 @@ mod workers;
 
 use crate::world::fleet::STREAM_SIZES;
 use crate::world::{Node, World};
+use cloudlysis_core::wire::id::hex;
 use cloudlysis_testkit::shop::Response;
 use cloudlysis_testkit::{eventually, needs};
 use reqwest::{Client, RequestBuilder};
@@ -41,7 +42,7 @@ fn grants(world: &World, keys: &[(&str, &str, &str)]) -> String {
     let lines = keys.iter().map(|(name, role, tenants)| {
         (
             format!("- {{ key: {name}, roles: [{role}], tenants: {tenants} }}\n"),
-            format!("- {{ name: {name}, sha256: '{:x}' }}\n", Sha256::digest(key(name))),
+            format!("- {{ name: {name}, sha256: '{}' }}\n", hex(&Sha256::digest(key(name)))),
         )
     });
     let (grants, keys): (String, String) = lines.unzip();

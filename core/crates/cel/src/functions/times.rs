@@ -227,7 +227,7 @@ pub(super) fn strftime<'a>(call: &mut Call<'a, '_>) -> Outcome<Value<'a>> {
     call.meter.charge(PRINT_GAS + 3 * format.len())?;
 
     let parts = match time.to_jiff() {
-        Some(time) => BrokenDownTime::from(&time.to_zoned(zone)),
+        Some(time) => BrokenDownTime::from(&time.to_zoned_datetime(zone)),
         None => {
             let mut parts = BrokenDownTime::from(time.local(&zone)?);
             parts.set_offset(Some(time.offset(&zone)));

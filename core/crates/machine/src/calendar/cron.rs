@@ -21,7 +21,7 @@
 
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, ToSpan, Zoned};
+use jiff::{Timestamp, ToSpan, ZonedDateTime};
 use thiserror::Error;
 
 /// How many years ahead to search. 29 February is a given day of the week once in 28 years, or in 40 around 2100.
@@ -211,12 +211,12 @@ impl Cron {
     /// The first match after `second`. Both are in seconds since 1970.
     #[must_use]
     pub fn after(&self, second: i64, zone: &TimeZone) -> Option<i64> {
-        let mut at = Timestamp::from_second(second.checked_add(1)?).ok()?.to_zoned(zone.clone());
+        let mut at = Timestamp::from_second(second.checked_add(1)?).ok()?.to_zoned_datetime(zone.clone());
         let year_max = at.year() + YEARS_MAX;
 
         // Each round skips the rest of the largest unit that does not match: month, day, hour, minute or second.
         while at.year() <= year_max {
-            let seconds_in = |at: &Zoned| i64::from(at.minute()) * 60 + i64::from(at.second());
+            let seconds_in = |at: &ZonedDateTime| i64::from(at.minute()) * 60 + i64::from(at.second());
             at = if !self.months.has(at.month()) {
                 midnight(at.date().first_of_month().checked_add(1.month()).ok()?, zone)?
             } else if !self.has_day(at.date()) {
@@ -238,6 +238,6 @@ impl Cron {
 }
 
 /// The first moment of a day.
-fn midnight(date: Date, zone: &TimeZone) -> Option<Zoned> {
-    zone.to_zoned(DateTime::from_parts(date, jiff::civil::Time::midnight())).ok()
+fn midnight(date: Date, zone: &TimeZone) -> Option<ZonedDateTime> {
+    zone.to_zoned_datetime(DateTime::from_parts(date, jiff::civil::Time::midnight())).ok()
 }

@@ -138,7 +138,7 @@ impl Cadence {
             Self::Cron { zone, .. } => zone.clone(),
         };
         let at = i64::try_from(at.as_ms() / 1_000).ok().and_then(|s| Timestamp::from_second(s).ok());
-        at.unwrap_or(Timestamp::MAX).to_zoned(zone).strftime("%Y-%m-%dT%H:%M:%S%:z").to_string()
+        at.unwrap_or(Timestamp::MAX).to_zoned_datetime(zone).strftime("%Y-%m-%dT%H:%M:%S%:z").to_string()
     }
 }
 

@@ -183,7 +183,7 @@ proptest! {
             None => field.parse::<i8>().expect("a number") % if first == 0 { 7 } else { 100 } == number,
         };
         let fits = |second: i64| {
-            let date = Timestamp::from_second(second).expect("in range").to_zoned(TimeZone::UTC).date();
+            let date = Timestamp::from_second(second).expect("in range").to_zoned_datetime(TimeZone::UTC).date();
             let of_month = has(&day, date.day(), 1);
             let of_week = has(&weekday, date.weekday().to_sunday_zero_offset(), 0);
             if day.starts_with('*') || weekday.starts_with('*') { of_month && of_week } else { of_month || of_week }
@@ -211,10 +211,10 @@ proptest! {
         let zone = zone(name).expect("a zone");
         let change = i64::try_from(at(change).as_ms() / 1_000).expect("small");
         let from = change + 86_400 - seconds_before;
-        let date = Timestamp::from_second(from).expect("in range").to_zoned(zone.clone()).date();
+        let date = Timestamp::from_second(from).expect("in range").to_zoned_datetime(zone.clone()).date();
         let moments = (-2..4).map(|days| {
             let time = (date + days.days()).at(hour, minute, 0, 0);
-            zone.to_ambiguous_zoned(time).compatible().expect("in range").timestamp().as_second()
+            zone.to_ambiguous_zoned_datetime(time).compatible().expect("in range").timestamp().as_second()
         });
         let wanted = moments.filter(|moment| *moment > from).min();
         let daily = cron(&format!("0 {minute} {hour} * * *"), name);

@@ -336,7 +336,7 @@ impl Machine for UnsavedCounter {
     }
 
     fn deadline(&self) -> Option<(Mono, ())> {
-        Some((Mono::ZERO, ())).filter(|_| self.0 == 0)
+        (self.0 == 0).then_some((Mono::ZERO, ()))
     }
 
     fn durable(&self) -> u64 {

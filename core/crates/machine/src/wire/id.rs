@@ -308,9 +308,14 @@ impl TenantId {
 #[must_use]
 pub fn derive_hex(parts: &[&str]) -> String {
     let digest = hash_of_parts(parts.iter().map(|part| part.as_bytes()));
+    hex(&digest[..16])
+}
 
-    // The first 16 bytes as hex digits: for each byte the high four bits, then the low four.
-    let digits = (0..32).map(|at| b"0123456789abcdef"[usize::from(digest[at / 2] >> (4 - at % 2 * 4) & 15)]);
+/// Two lowercase hexadecimal digits for each byte.
+#[must_use]
+pub fn hex(bytes: &[u8]) -> String {
+    let digit = |value: u8| b"0123456789abcdef"[usize::from(value)];
+    let digits = bytes.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]);
     String::from_utf8(digits.collect()).expect("digits are ASCII")
 }
 

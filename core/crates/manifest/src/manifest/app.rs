@@ -38,7 +38,7 @@ use crate::source::yaml::{self, Node, Span, first_of};
 use crate::source::{SourceFile, SourceLines, bare_keys};
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::calendar::Zones;
-use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::wire::id::{Name, hex};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
@@ -106,7 +106,7 @@ pub fn fingerprint<'f>(files: impl IntoIterator<Item = &'f SourceFile>) -> Strin
         hasher.update(format!("\0{path}\0"));
         text.lines().for_each(|line| hasher.update(format!("{line}\n")));
     }
-    format!("{:.12x}", hasher.finalize())
+    hex(&hasher.finalize()[..6])
 }
 
 /// By part of an application: a folder such as `sagas`, or `app` and `definitions` for these two files.

@@ -195,8 +195,8 @@ fn parse_document(file: &str, source: &str) -> Result<Node, Error> {
     let mut tree = Tree { file, source, parser: Parser::new_from_str(source) };
     loop {
         match tree.next()? {
-            (Event::StreamStart | Event::DocumentStart(..), _) => {}
-            (Event::StreamEnd | Event::DocumentEnd, _) => {
+            (Event::StreamStart { .. } | Event::DocumentStart { .. }, _) => {}
+            (Event::StreamEnd { .. } | Event::DocumentEnd { .. }, _) => {
                 let message = "the file is empty".to_owned();
                 let span = Span { start: 0, end: source.len().min(1) };
                 return Err(Box::new(Diagnostic::new(file, span, message)));
@@ -236,7 +236,7 @@ impl<'s> Tree<'s> {
                 let span = Span { start: at.min(end), end };
                 Err(Box::new(Diagnostic { help, ..Diagnostic::new(self.file, span, message) }))
             }
-            None => Ok((Event::StreamEnd, Mark::default())),
+            None => Ok((Event::stream_end(), Mark::default())),
         }
     }
 
@@ -259,9 +259,9 @@ impl<'s> Tree<'s> {
     fn expect_end(&mut self) -> Result<(), Error> {
         loop {
             match self.next()? {
-                (Event::StreamEnd, _) => return Ok(()),
-                (Event::DocumentEnd, _) => {}
-                (Event::DocumentStart(..), mark) => {
+                (Event::StreamEnd { .. }, _) => return Ok(()),
+                (Event::DocumentEnd { .. }, _) => {}
+                (Event::DocumentStart { .. }, mark) => {
                     let span = self.span(mark);
                     return self.refuse(
                         span,
@@ -288,29 +288,29 @@ impl<'s> Tree<'s> {
         }
 
         match event {
-            Event::Scalar(text, style, anchor, tag) => {
-                if anchor != 0 || tag.is_some() {
+            Event::Scalar { value: text, style, anchor_id, tag, .. } => {
+                if anchor_id != 0 || tag.is_some() {
                     return self.refuse(span, NO_TAGS);
                 }
-                let plain = matches!(style, ScalarStyle::Plain);
+                let plain = matches!(style, ScalarStyle::Plain { .. });
                 let value = if plain { self.resolve(&text, span)? } else { Yaml::Text(text.into_owned()) };
 
                 // The text of a quoted scalar begins after its quote.
                 Ok(Node { span, text_offset: usize::from(!plain), value })
             }
-            Event::SequenceStart(_, anchor, tag) => {
-                if anchor != 0 || tag.is_some() {
+            Event::SequenceStart { anchor_id, tag, .. } => {
+                if anchor_id != 0 || tag.is_some() {
                     return self.refuse(span, NO_TAGS);
                 }
                 self.sequence(span, depth)
             }
-            Event::MappingStart(_, anchor, tag) => {
-                if anchor != 0 || tag.is_some() {
+            Event::MappingStart { anchor_id, tag, .. } => {
+                if anchor_id != 0 || tag.is_some() {
                     return self.refuse(span, NO_TAGS);
                 }
                 self.mapping(span, depth)
             }
-            Event::Alias(_) | Event::UnresolvedAlias(_) => {
+            Event::Alias { .. } | Event::UnresolvedAlias { .. } => {
                 self.refuse(span, "aliases are not supported in manifests")
             }
             _ => self.refuse(span, "expected a value"),
@@ -321,7 +321,7 @@ impl<'s> Tree<'s> {
         let mut items = Vec::new();
         loop {
             match self.next()? {
-                (Event::SequenceEnd, end) => {
+                (Event::SequenceEnd { .. }, end) => {
                     let end = self.span(end).end.max(span.start);
                     let span = Span { start: span.start, end };
                     return Ok(Node { span, text_offset: 0, value: Yaml::List(items) });
@@ -335,14 +335,14 @@ impl<'s> Tree<'s> {
         let mut entries: Vec<(Key, Node)> = Vec::new();
         loop {
             let (event, mark) = self.next()?;
-            if matches!(event, Event::MappingEnd) {
+            if matches!(event, Event::MappingEnd { .. }) {
                 let end = self.span(mark).end.max(span.start);
                 let span = Span { start: span.start, end };
                 return Ok(Node { span, text_offset: 0, value: Yaml::Map(entries) });
             }
 
             let key_span = self.span(mark);
-            let Event::Scalar(text, ..) = event else {
+            let Event::Scalar { value: text, .. } = event else {
                 return self.refuse(key_span, "a key must be a string");
             };
             let key = Key { span: key_span, text: text.into_owned() };

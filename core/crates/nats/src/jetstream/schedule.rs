@@ -119,7 +119,7 @@ impl Schedule {
         };
 
         let at = i64::try_from(at.as_ms() / 1_000).ok().and_then(|s| Timestamp::from_second(s).ok());
-        let at = at.unwrap_or(Timestamp::MAX).to_zoned(zone.clone());
+        let at = at.unwrap_or(Timestamp::MAX).to_zoned_datetime(zone.clone());
         let text = at.strftime("%Y-%m-%dT%H:%M:%S%:z").to_string();
         text.strip_suffix("+00:00").map_or(text.clone(), |local| format!("{local}Z"))
     }

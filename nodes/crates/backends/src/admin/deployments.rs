@@ -484,7 +484,6 @@ fn check_size(app: &StoredApp) -> Result<(), AdminError> {
 }
 
 /// How a gateway without a connection to NATS learns of deployments.
-#[must_use]
 pub fn ask_node(node: Upstream) -> AskNode {
     Box::new(move |after| Box::pin(active_at(node.clone(), after)))
 }

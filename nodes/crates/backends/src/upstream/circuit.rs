@@ -61,13 +61,13 @@ impl RetryBudget {
     /// Each call gives one unit of the budget back.
     pub(super) fn count_call(&self) {
         // An error means that nothing is used.
-        let _ = self.0.fetch_update(Relaxed, Relaxed, |used| used.checked_sub(1));
+        let _ = self.0.try_update(Relaxed, Relaxed, |used| used.checked_sub(1));
     }
 
     /// Pays for a retry. Returns false if the budget is used up.
     pub(super) fn take_retry(&self) -> bool {
         self.0
-            .fetch_update(Relaxed, Relaxed, |used| {
+            .try_update(Relaxed, Relaxed, |used| {
                 Some(used + RETRY_COST).filter(|used| *used <= RETRIES_MAX * RETRY_COST)
             })
             .is_ok()

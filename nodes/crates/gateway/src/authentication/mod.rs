@@ -30,7 +30,7 @@ use cloudlysis_core::CollectTree;
 use cloudlysis_core::access::grants::Grants;
 use cloudlysis_core::access::{Caller, Credential, Rights, Roles};
 use cloudlysis_core::manifest::{Diagnostic, SourceFile};
-use cloudlysis_core::wire::id::Name;
+use cloudlysis_core::wire::id::{Name, hex};
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_process::application::{ApplicationError, CurrentApp};
 use cloudlysis_process::client_names::ClientNames;
@@ -63,7 +63,7 @@ pub(crate) enum AuthenticationError {
 /// A new API key, and its SHA-256 for the grants file. It has 256 random bits, so it needs no slow hash.
 pub fn new_key(name: &Name) -> (String, String) {
     let key = format!("{KEY_PREFIX}{name}_{}", URL_SAFE_NO_PAD.encode(random::<32>()));
-    let sha256 = digest(&key).map(|byte| format!("{byte:02x}")).concat();
+    let sha256 = hex(&digest(&key));
     (key, sha256)
 }
 

@@ -27,7 +27,6 @@ use std::path::Path;
 use std::process::ExitCode;
 
 /// Runs the command with the arguments of this process.
-#[must_use]
 pub fn main() -> ExitCode {
     let mut arguments = std::env::args();
     let path = arguments.next().unwrap_or_default();

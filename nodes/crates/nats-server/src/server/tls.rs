@@ -50,6 +50,10 @@ impl RenewedAcceptor {
 /// # Errors
 /// [`TlsError`] with the file that cannot be used.
 pub fn acceptor(options: &TlsOptions) -> Result<TlsAcceptor, TlsError> {
+    #[expect(
+        deprecated,
+        reason = "only aws-lc-rs has post-quantum key exchange, and it is a large C library"
+    )]
     let provider = Arc::new(ring::default_provider());
     let chain = certificates(&options.certificates)?;
     let key = private_key(&options.key)?;

@@ -48,7 +48,6 @@ use manifests::Manifests;
 use replica::{Ended, Partition};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -201,7 +200,7 @@ impl Runner {
                 }
             }
         };
-        let failure: Option<Result<Infallible, ServeError>> = tokio::select! {
+        let failure: Option<Result<!, ServeError>> = tokio::select! {
             biased;
             _ = self.stop.requested() => None,
             failure = work => Some(failure),
@@ -244,9 +243,9 @@ impl Runner {
     }
 
     /// Keeps the layout and the members current.
-    async fn watch(&self) -> Infallible {
+    async fn watch(&self) -> ! {
         if !self.process.settings.shares_partitions() {
-            return std::future::pending().await;
+            std::future::pending::<!>().await;
         }
 
         let read = async {
@@ -270,7 +269,7 @@ impl Runner {
     }
 
     /// Finds out whether this runner can work.
-    async fn watch_commands(&self) -> Infallible {
+    async fn watch_commands(&self) -> ! {
         let mut possible_at = self.now();
         loop {
             task::tick(PROBE_EVERY).await;

@@ -30,7 +30,6 @@ use cloudlysis_process::placement::PartitionTenants;
 use cloudlysis_process::replica::{Claimed, Handback, Replica, Start};
 use cloudlysis_process::settings::{Key, Settings};
 use cloudlysis_process::status::Status;
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -178,12 +177,7 @@ impl<'r> Partition<'r> {
     }
 
     /// Drains the node for a handover or a split. Then its partition hands the store back.
-    async fn give_up_when_asked(
-        &self,
-        common: &Common,
-        node: &Node,
-        mut splitting: Splitting<'_>,
-    ) -> Infallible {
+    async fn give_up_when_asked(&self, common: &Common, node: &Node, mut splitting: Splitting<'_>) -> ! {
         loop {
             task::tick(CHECK_EVERY).await;
             common.placed.set_count(self.runner.partitions.numbers().len());
@@ -192,7 +186,7 @@ impl<'r> Partition<'r> {
             let is_ready = node.status.borrow().not_ready.is_empty();
             if is_ready && (self.replica.must_hand_over() || splitting.is_due().await) {
                 node.begin_drain(Instant::now() + self.settings.time(Key::DrainDeadlineMs));
-                return std::future::pending().await;
+                std::future::pending::<!>().await;
             }
         }
     }

@@ -118,9 +118,7 @@ fn as_caller<T>(
         claims: &json!({ "team": ["r1", "r2"] }),
         tenant: Value::Null,
     };
-    node.search(filter, sort, |search| {
-        read(Search { rules: Some(&own).filter(|_| !rules.is_empty()), ..search })
-    })
+    node.search(filter, sort, |search| read(Search { rules: (!rules.is_empty()).then_some(&own), ..search }))
 }
 
 /// The ids of all pages, each with the row that it includes, and the cursors.

@@ -148,20 +148,7 @@ fn intervention(Intervention { verb, at, reason }: Intervention) -> wire::Interv
 }
 
 fn work(work: Work) -> wire::Work {
-    let Work {
-        id,
-        name,
-        compensates,
-        state,
-        handed_over,
-        by_hand,
-        item,
-        nth: _,
-        undoes: _,
-        unhandled: _,
-        requested_after: _,
-        ..
-    } = work;
+    let Work { id, name, compensates, state, handed_over, by_hand, item, .. } = work;
 
     let state = match state {
         WorkState::InFlight => wire::work::State::InFlight,
