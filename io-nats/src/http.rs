@@ -370,7 +370,9 @@ fn add_secret_header(headers: &mut HeaderMap, name: &str, value: &str) -> Result
 }
 
 fn parse_header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), NotSent> {
-    let parsed = HeaderName::from_bytes(name.as_bytes()).ok().zip(HeaderValue::from_str(value).ok());
+    // `from_str` would refuse a value that is not ASCII, such as the name of a customer.
+    let parsed =
+        HeaderName::from_bytes(name.as_bytes()).ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok());
     parsed.ok_or_else(|| forbidden(format!("header `{name}` cannot be sent")))
 }
 

@@ -41,6 +41,13 @@ pub(super) fn configure(
         options = options.tls_first();
     }
 
+    // Our configuration alone must not demand TLS. Without a setting that does, the address and the server decide.
+    if access.ca_file.is_none() && access.certificate.is_none() && !access.is_tls_first {
+        options = options.tls_optional();
+    }
+    // `ClusterVerifier` also tries the configured host names.
+    options = options.verify_discovered_servers_by_ip();
+
     // With our configuration, async-nats reads the certificates of the system even if they are not used, and fails on any
     // error. Without it, async-nats uses the files above by itself.
     if access.ca_file.is_some()

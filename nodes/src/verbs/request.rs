@@ -241,7 +241,7 @@ fn prepare_call(
 /// Adds the header `Idempotency-Key`, if there is a key.
 pub(super) fn with_idempotency_key(request: RequestBuilder, key: Option<&str>) -> RequestBuilder {
     match key {
-        Some(key) => request.header("idempotency-key", key),
+        Some(key) => request.header("idempotency-key", key.as_bytes()),
         None => request,
     }
 }

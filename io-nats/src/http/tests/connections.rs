@@ -139,6 +139,13 @@ async fn a_request_has_the_parts_of_its_url_in_their_places() {
     }
 }
 
+#[test]
+fn the_value_of_a_header_can_be_any_line_of_text() {
+    let (_, value) = crate::http::parse_header("x-customer", "Zoë Müller").expect("a header");
+    assert_eq!(value.as_bytes(), "Zoë Müller".as_bytes());
+    assert!(crate::http::parse_header("x-customer", "two\r\nlines").is_err());
+}
+
 #[tokio::test]
 async fn a_connection_with_unread_bytes_is_not_reused() {
     let too_long =

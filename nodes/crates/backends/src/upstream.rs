@@ -178,7 +178,7 @@ impl Upstream {
 
     fn with_header(mut self, name: &'static str, value: &str) -> Self {
         if let Kind::Remote(_, route) = &mut self.0 {
-            route.header = value.parse().ok().map(|value| (name, value));
+            route.header = value.as_bytes().try_into().ok().map(|value| (name, value));
         }
         self
     }

@@ -133,8 +133,9 @@ impl<'a> Target<'a> {
         let mut is_repeated = false;
         loop {
             let with_body = |request: reqwest::RequestBuilder| {
-                let request =
-                    headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+                let request = headers
+                    .iter()
+                    .fold(request, |request, (name, value)| request.header(*name, value.as_bytes()));
                 request.timeout(RESPONSE_WITHIN).body(body.to_owned())
             };
             let result = exchange(self.node, Method::POST, &path, with_body).await;

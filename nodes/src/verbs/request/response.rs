@@ -61,10 +61,10 @@ fn request(node: &NodeArguments, method: Method, path: &[&str]) -> Result<Reques
     let mut request = client.request(method, url);
     if let Some(tenant) = &node.tenant {
         // A node of an earlier release would take `_` for another tenant.
-        request = request.header("x-tenant-id", if tenant == "_" { "" } else { tenant });
+        request = request.header("x-tenant-id", if tenant == "_" { &[] } else { tenant.as_bytes() });
     }
     if let Some(target) = &node.target {
-        request = request.header("x-node", target);
+        request = request.header("x-node", target.as_bytes());
     }
     if node.includes_sinks {
         request = request.header(WITH_SINKS_HEADER, "true");

@@ -82,7 +82,7 @@ pub(super) fn decode<A: Message + Default>(message: Bytes) -> Result<A, Status> 
 pub(super) fn head(uri: Uri, call: Call<'_>) -> Request<()> {
     let mut headers = HeaderMap::with_capacity(12);
     let mut add = |name: &'static str, value: &str| {
-        if let Ok(value) = HeaderValue::from_str(value) {
+        if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
             headers.insert(HeaderName::from_static(name), value);
         }
     };

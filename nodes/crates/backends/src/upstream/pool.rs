@@ -90,7 +90,7 @@ impl Pool {
             Bearer::Fixed(token) => format!("Bearer {}", token.as_str()),
             Bearer::File(token) => format!("Bearer {}", token.get().as_str()),
         };
-        let mut value = HeaderValue::try_from(text).ok()?;
+        let mut value = HeaderValue::try_from(text.into_bytes()).ok()?;
         value.set_sensitive(true);
         Some(value)
     }

@@ -13,7 +13,7 @@ const REPLAYED_HEADER: HeaderName = HeaderName::from_static("idempotency-replaye
 pub(super) fn accepted(body: impl Serialize, is_duplicate: bool, correlation_id: &str) -> Response {
     let status = if is_duplicate { StatusCode::OK } else { StatusCode::ACCEPTED };
     let mut response = (status, axum::Json(body)).into_response();
-    if let Ok(value) = HeaderValue::from_str(correlation_id) {
+    if let Ok(value) = HeaderValue::from_bytes(correlation_id.as_bytes()) {
         response.headers_mut().insert(CORRELATION_HEADER, value);
     }
     if is_duplicate {

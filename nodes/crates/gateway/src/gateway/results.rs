@@ -73,7 +73,7 @@ impl SagaResult {
     pub(super) fn mark(&self, response: &mut Response) {
         *response.status_mut() = if self.is_final { StatusCode::OK } else { StatusCode::ACCEPTED };
         if !self.is_final
-            && let Ok(url) = HeaderValue::from_str(&self.url)
+            && let Ok(url) = HeaderValue::from_bytes(self.url.as_bytes())
         {
             response.headers_mut().insert(header::LOCATION, url);
         }

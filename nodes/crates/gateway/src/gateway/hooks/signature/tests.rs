@@ -66,8 +66,9 @@ fn check(
     body: &str,
     now_s: u64,
 ) -> Result<(), SignatureError> {
-    let parse =
-        |(name, value): &(&str, &str)| (name.parse().expect("a name"), value.parse().expect("a value"));
+    let parse = |(name, value): &(&str, &str)| {
+        (name.parse().expect("a name"), value.as_bytes().try_into().expect("a value"))
+    };
     let mut headers = HeaderMap::from_iter(headers.iter().map(parse));
     let verification = verification(fields);
     rename_svix_headers(&verification.scheme, &mut headers);
