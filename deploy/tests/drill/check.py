@@ -82,6 +82,17 @@ def wrong_editions(operator, name, order, events):
     ]
 
 
+def wrong_dead_letters(cluster, load, lost_orders):
+    """Only one kind is right: a signal that was accepted unchecked, for an order that a restore has lost (INV-SIGNAL-1)."""
+    unchecked = {who for who in lost_orders if load.orders[who].get("is_unchecked")}
+
+    def is_right(letter):
+        named = any(letter["tenant_id"] == tenant and f'"{id}"' in letter["cause"]["detail"] for tenant, id in unchecked)
+        return named and letter["cause"]["kind"] == "instance_not_found"
+
+    return [str(letter)[:300] for letter in cluster.lines("dlq", "ls") if not is_right(letter)]
+
+
 def differing_replicas(cluster):
     def extents():
         states = [cluster.events_at(server).get("state", {}) for server in SERVERS]
@@ -129,6 +140,7 @@ def check(cluster, load, operator, readers):
     faults["doubled call"] += [
         f"{key} has the keys {keys}" for key, keys in list(load.calls.items()) if key[0] == "beat" and len(keys) > 1
     ]
+    lost_orders = set()
     for tenant in load.tenants():
         events, read_at = collections.defaultdict(list), time.time()
         emails = {}
@@ -153,6 +165,8 @@ def check(cluster, load, operator, readers):
         for (owner, id), order in load.orders.items():
             if owner == tenant:
                 check_order(load, (tenant, id), order, events["order", id], numbers, parked, is_restored(order), faults, counts)
+                if is_restored(order) and all(kind != "placed" for kind, _, _ in events["order", id]):
+                    lost_orders.add((tenant, id))
                 faults["wrong edition"] += wrong_editions(operator, f"{tenant}/{id}", order, events["order", id])
 
         dues = sorted(round(seconds(payload["due"])) for _, payload, _ in events["book", "ticks"])
@@ -211,7 +225,7 @@ def check(cluster, load, operator, readers):
 
     faults["outdated process"] += operator.outdated_processes()
     faults["replicas differ"] += differing_replicas(cluster)
-    faults["dead letter"] += [str(each)[:300] for each in cluster.lines("dlq", "ls")]
+    faults["dead letter"] += wrong_dead_letters(cluster, load, lost_orders)
     counts.update(
         {
             "repeated calls": sum(len(keys) - 1 for keys in load.calls.values() if keys),

@@ -166,6 +166,7 @@ class Load:
             response = self.send("signal", f"/v1/signal/fulfil/{id}/approve", tenant, {}, "approve", again=["instance_not_found"])
             if self.expect(f"approve {tenant}/{id}", response, "already_finished", "signal_without_effect"):
                 order["approved"] = time.time()
+                order["is_unchecked"] = response[1].get("unchecked", False)
 
     def serve(self, path, headers, body):
         who = body["tenant"], body["order"]
