@@ -1,7 +1,7 @@
 // Boxes with arrows between them. Each box is a link. While one has the focus or the pointer, its arrows are marked.
 
 import { useState } from "preact/hooks";
-import { showControls } from "../format";
+import { px, showControls } from "../format";
 
 /** A wide diagram shrinks down to this, and then scrolls. */
 const SCALE_MIN = 0.75;
@@ -38,7 +38,7 @@ export function Diagram({ label, width, height, boxes, edges }: DiagramProps) {
   edges.forEach(({ from, to }) => targets[from]?.push(`${boxes[to]?.caption} ${boxes[to]?.name}`));
   return (
     <div class="diagram" role="region" aria-label={label} tabIndex={0}>
-      <svg viewBox={`0 0 ${width} ${height}`} style={{ minWidth: width * SCALE_MIN, maxWidth: width }}>
+      <svg viewBox={`0 0 ${width} ${height}`} style={{ minWidth: px(width * SCALE_MIN), maxWidth: px(width) }}>
         <marker
           id="arrow"
           markerUnits="userSpaceOnUse"

@@ -4,6 +4,7 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { messageName } from "../api/deadLetters";
 import type { Instance, Step } from "../api/types";
 import { Icon } from "../components/Icon";
+import { px } from "../format";
 import {
   COMPENSATED,
   COMPLETED,
@@ -43,7 +44,7 @@ function Box({ part, progress, visits }: { part: Part; progress: Progress; visit
   return (
     <li
       class={classes.filter(Boolean).join(" ")}
-      style={{ left: x, top: y, ...BOX }}
+      style={{ left: px(x), top: px(y), width: px(BOX.width), height: px(BOX.height) }}
       title={[kind, name, caption && `(${caption})`].filter(Boolean).join(" ")}
       aria-current={progress.isOpen ? "step" : undefined}
     >
@@ -87,7 +88,7 @@ export function Position({ instance, steps }: { instance: Instance; steps: Step[
   if (isEmpty) return null;
   return (
     <div ref={panel} class="position" role="region" aria-label="Diagram of the saga" tabIndex={0}>
-      <div style={{ width, height }}>
+      <div style={{ width: px(width), height: px(height) }}>
         <svg width={width} height={height} aria-hidden="true">
           <marker
             id="tip"
