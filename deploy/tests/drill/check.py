@@ -199,7 +199,7 @@ def check(cluster, load, operator, readers):
             },
             "customers": {
                 id: {key: value for _, payload, _ in each for key, value in payload.items()}
-                | {"edition": str(operator.switches[-1].edition)}
+                | {"edition": str(operator.switches[-1].edition) for name, _, _ in each if name == "registered"}
                 for (kind, id), each in events.items()
                 if kind == "customer" and each[-1][0] != "erased"
             },
