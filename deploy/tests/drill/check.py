@@ -93,6 +93,14 @@ def wrong_dead_letters(cluster, load, lost_orders):
     return [str(letter)[:300] for letter in cluster.lines("dlq", "ls") if not is_right(letter)]
 
 
+def row_of_customer(events, edition):
+    """A restore can lose the registration of a customer whose address is changed later."""
+    row = {key: value for _, payload, _ in events for key, value in payload.items()}
+    if any(kind == "registered" for kind, _, _ in events):
+        row["edition"] = str(edition)
+    return row
+
+
 def differing_replicas(cluster):
     def extents():
         states = [cluster.events_at(server).get("state", {}) for server in SERVERS]
@@ -198,8 +206,7 @@ def check(cluster, load, operator, readers):
                 id: {"trail": [name for name, _, _ in each]} for (kind, id), each in events.items() if kind == "order" and each
             },
             "customers": {
-                id: {key: value for _, payload, _ in each for key, value in payload.items()}
-                | {"edition": str(operator.switches[-1].edition) for name, _, _ in each if name == "registered"}
+                id: row_of_customer(each, operator.switches[-1].edition)
                 for (kind, id), each in events.items()
                 if kind == "customer" and each[-1][0] != "erased"
             },
