@@ -1,5 +1,6 @@
 //! Random values from the operating system: keys and tokens that must not be guessed, and ids.
 
+use cloudlysis_core::wire::id::hex;
 use ring::rand::SystemRandom;
 use std::hash::{BuildHasher, RandomState};
 
@@ -13,7 +14,7 @@ pub fn random<const N: usize>() -> [u8; N] {
 /// A password or a token of 256 bits.
 #[must_use]
 pub fn random_hex() -> String {
-    random::<32>().map(|byte| format!("{byte:02x}")).concat()
+    hex(&random::<32>())
 }
 
 /// An id that differs between processes, and is no secret. Unlike [`random`], the network simulation can repeat it.

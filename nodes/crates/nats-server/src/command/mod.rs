@@ -21,6 +21,7 @@ pub mod signals;
 mod system;
 mod usage;
 
+use cloudlysis_machine::wire::id::hex;
 use flags::{FlagError, Flags, Task};
 use sha2::{Digest, Sha256};
 use std::path::Path;
@@ -82,8 +83,7 @@ fn serve(flags: &Flags, program: &str) -> Result<(), String> {
 /// The digest of a configuration file, for log output.
 fn digest(path: &Path) -> String {
     let contents = std::fs::read(path).unwrap_or_default();
-    let hex: String = Sha256::digest(contents).iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("sha256:{hex}")
+    format!("sha256:{}", hex(&Sha256::digest(contents)))
 }
 
 #[expect(clippy::print_stderr, reason = "output of the command line, not a log")]
