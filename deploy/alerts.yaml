@@ -123,7 +123,7 @@ groups:
         expr: max(cloudlysis_erasure_oldest_age_seconds) > 3600
         labels: { severity: warning }
         annotations:
-          summary: "The event stream, a sink or a mirror has data of an aggregate an hour after its erasure. See `cloudlysis erasure ls --unfinished`."
+          summary: "The event stream, a view, a sink or a mirror has data of an aggregate an hour after its erasure. See `cloudlysis erasure ls --unfinished`."
           dashboard: /d/cloudlysis?viewPanel=22
       - alert: CloudlysisErasedDataInSaga
         expr: max(cloudlysis_erasure_held_age_seconds) > 7 * 86400

@@ -267,6 +267,12 @@ impl Connection {
         self.client.try_server_info().is_some_and(|info| info.cluster.is_some())
     }
 
+    /// Whether the last server that we were connected to is our own. The original names its version of Go.
+    #[must_use]
+    pub fn is_built_in(&self) -> bool {
+        self.client.try_server_info().is_some_and(|info| info.go == "rust")
+    }
+
     /// When we connected to the server after its restart, if we knew it before. It says nothing about a cluster.
     pub(crate) fn server_restarted_at(&self) -> Option<Wall> {
         let info =

@@ -21,6 +21,7 @@ pub mod aggregates;
 pub mod members;
 pub mod records;
 mod streams;
+pub mod views;
 
 pub use streams::{
     TenantMessages, consumers, copies, delete_consumer, forget_consumers, messages_of, readers, replicas,

@@ -10,8 +10,8 @@ use cloudlysis_core::manifest::App;
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::jetstream::{ApiError, Compression, StreamConfig, StreamInfo, err_code};
 use cloudlysis_core::wire::stream::{
-    APPLICATION_METADATA, CONSUMER_PREFIX_METADATA, INCARNATION_METADATA, Mismatch, PlatformStream,
-    RESTORING_METADATA, StreamCapacity, validate, validate_mirror,
+    APPLICATION_METADATA, CONSUMER_PREFIX_METADATA, CREATED_BY_METADATA, INCARNATION_METADATA, Mismatch,
+    PlatformStream, RESTORING_METADATA, StreamCapacity, validate, validate_mirror,
 };
 use serde_json::Value;
 use std::fmt::Write;
@@ -257,6 +257,7 @@ async fn create(
 ) -> Result<bool, StreamsError> {
     let stream = config.name.clone();
     config.metadata.insert(INCARNATION_METADATA.into(), uuid::Uuid::now_v7().to_string());
+    config.metadata.insert(CREATED_BY_METADATA.into(), env!("CARGO_PKG_VERSION").into());
     config.metadata.extend(ownership(broker, application));
     if !may_compress(config.num_replicas.into()) {
         config.compression = Compression::None;

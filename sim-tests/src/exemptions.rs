@@ -14,10 +14,7 @@ pub type Expected = (Kind, Scenario, u64);
 pub const EXPECTED: &[Expected] = &[
     (Kind::RestoredCallsAgain, Scenario::Disaster, 483),
     (Kind::ResultChanges, Scenario::Cluster, 13_748),
-    (Kind::ViewKeepsErased, Scenario::Everything, 1),
     (Kind::ErasedInLane, Scenario::Cluster, 10_568),
-    (Kind::OrphanedConsumer, Scenario::Everything, 2_251),
-    (Kind::LoneErasure, Scenario::SimulatedServer, 4),
 ];
 
 impl Kind {

@@ -63,10 +63,7 @@ kinds! {
     CopiedEvent = "copied-event", SAGA_26, "an instance gets a copy of an event from before its start";
     TakenVersion = "taken-version", SAGA_26, "a saga that was deployed later starts with a message whose version was taken";
 
-    ViewKeepsErased = "view-keeps-erased", PRJ_2, "a view keeps the effect of erased events, which a new build lacks";
     ErasedInLane = "erased-in-lane", ERS_3, "an erasure is reported as clean, although a dead letter of the outbox has its data";
-    OrphanedConsumer = "orphaned-consumer", LIVE_1, "an erasure waits for the consumer of a version that a restored view does not have";
-    LoneErasure = "lone-erasure", PRJ_2, "a view runs its program for `erased` without the earlier events";
 }
 
 /// What has happened, each line with its time in nanoseconds.

@@ -373,6 +373,8 @@ pub const MUTANTS: &[Mutant] = &[
     of_generated(faults::RUNNER_ERASURE_KEEPS_DEAD_LETTERS, Scenario::Calm, &[invariants::ERS_3]),
     of_generated(faults::SAGA_ERASURE_KEEPS_INDEX, Scenario::Calm, &[invariants::SAGA_19]),
     of_generated(faults::PROJECTION_ERASURE_KEEPS_ROW, Scenario::Calm, &[invariants::PRJ_2]),
+    of_generated(faults::PROJECTION_KEEPS_ERASED_EVENTS, Scenario::Calm, &[invariants::PRJ_11]),
+    rare(faults::PROJECTION_RUNS_LONE_ERASURE, Scenario::Everything, &[invariants::PRJ_2]),
     of_generated(faults::SAGA_ERASURE_KEEPS_RESPONSES, Scenario::Calm, &[invariants::ERS_3]),
     of_generated(faults::SAGA_ERASURE_SKIPS_CALLS, Scenario::Calm, &[invariants::ERS_3]),
     of_generated(faults::SAGA_RUN_FORGETS_CALLS, Scenario::Calm, &[invariants::ERS_3]),

@@ -4,7 +4,7 @@ use super::places::Place;
 use super::{Finding, Section, Severity};
 use crate::CollectTree;
 use crate::cel::Type;
-use crate::manifest::{App, EffectDef, LostField, Subject, Trigger, WorkKind};
+use crate::manifest::{App, EffectDef, LostField, Subject, Trigger, WorkKind, how_to_keep_totals};
 use crate::program::payload::limits::Limit;
 use crate::saga::queries::open_work::{OpenEffects, OpenWork};
 use crate::wire::id::Name;
@@ -27,6 +27,7 @@ pub(super) fn check(active: &App, next: &App, work: &OpenWork, unclaimed: &BTree
     findings.extend(effects(active, next, work));
     findings.extend(unique);
     findings.extend(clients(active, next));
+    findings.extend(erasures_in_views(active, next));
     findings.extend(rights(active, next));
     findings.extend(new_limits(active, next));
     findings.extend(next.new_untyped_reads(active).into_iter().map(|(name, field)| {
@@ -120,6 +121,24 @@ fn views(active: &App, next: &App) -> Vec<Finding> {
         .filter_map(describe)
         .map(|message| Finding::note(Section::Views, message))
         .collect()
+}
+
+/// What an erasure does to each new or changed view.
+fn erasures_in_views(active: &App, next: &App) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (name, view) in &next.projections {
+        let before = active.projections.get(name);
+        let is_unchanged =
+            before.is_some_and(|before| before.hash == view.hash && before.keeps_erased == view.keeps_erased);
+        let Some(message) = view.effect_of_erasure().filter(|_| !is_unchanged) else { continue };
+
+        // What it has kept of earlier erasures is gone for good then.
+        let loses_events = before.is_some_and(|before| before.keeps_erased);
+        let severity = if loses_events { Severity::Warning } else { Severity::Note };
+        let finding = Finding::new(Section::Views, severity, message).with_remedy(how_to_keep_totals());
+        findings.push(finding.at(Place::of(next, "projection", name, &[""; 0])));
+    }
+    findings
 }
 
 /// The earlier version of a view responds until its successor is built, and gets the new events meanwhile.

@@ -16,8 +16,9 @@ use crate::clock::Clock;
 use cloudlysis_core::Wall;
 use cloudlysis_core::members::Verdict;
 use cloudlysis_core::wire::id::derive_hex;
-use cloudlysis_core::wire::jetstream::ConsumerInfo;
-use cloudlysis_core::wire::stream::{ConsumerName, OWNER_METADATA};
+use cloudlysis_core::wire::jetstream::{ConsumerInfo, StreamInfo};
+use cloudlysis_core::wire::stream::{ConsumerName, OWNER_METADATA, PlatformStream};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::time::Duration;
@@ -170,26 +171,34 @@ impl AggregateErasures {
         Ok(Some((key.seq, subject)))
     }
 
-    /// A revision up to which all keys belong to erasures that the stream and these copies have finished.
+    /// A revision up to which all keys belong to erasures that the stream has finished, and the copies with these revisions.
     ///
     /// # Errors
     /// If the broker refuses a request or does not answer.
-    pub async fn finished_up_to(&self, copies: &[(String, Copy)]) -> Result<u64, ErasureError> {
+    pub async fn finished_up_to(&self, copies: &[u64]) -> Result<u64, ErasureError> {
         let before_requests = self.request_after(0).await?.map(|request| request.seq - 1);
-        Ok(copies.iter().map(|(_, copy)| copy.revision).chain(before_requests).min().unwrap_or(u64::MAX))
+        Ok(copies.iter().copied().chain(before_requests).min().unwrap_or(u64::MAX))
     }
 
-    /// The copy that is furthest behind, and the age of the first record that it lacks.
+    /// The name of the copy or the store of views that is furthest behind, and the age of the first record that it lacks.
     ///
     /// # Errors
     /// If the broker refuses a request or does not answer.
-    pub async fn slowest_copy(&self) -> Result<Option<(Copy, Duration)>, ErasureError> {
-        let copies = self.copies().await?.into_iter().map(|(_, copy)| copy);
-        let Some(copy) = copies.min_by_key(|copy| copy.revision) else { return Ok(None) };
+    pub async fn slowest_copy(&self) -> Result<Option<(String, Duration)>, ErasureError> {
+        if self.last_record().await? == 0 {
+            return Ok(None);
+        }
+
+        let copies = self.copies().await?.into_iter().map(|(_, copy)| (copy.revision, copy.name));
+        // A new store reports in a moment. Until then, it would seem to lack the first erasure.
+        let stores = self.view_stores().await?.counted.into_iter();
+        let stores =
+            stores.filter_map(|store| Some((store.report?.revision, format!("views of {}", store.name))));
+        let Some((revision, name)) = copies.chain(stores).min() else { return Ok(None) };
 
         let filter = format!("{PREFIX}aggregate.record.*");
-        let lacking = self.bucket.message(MessageSelector::NextOn(&filter, copy.revision + 1)).await?;
-        Ok(lacking.map(|record| (copy, age(&record))))
+        let lacking = self.bucket.message(MessageSelector::NextOn(&filter, revision + 1)).await?;
+        Ok(lacking.map(|record| (name, age(&record))))
     }
 
     /// Stores how far a copy is. Without a bucket, nothing has ever been erased, and this fails.
@@ -208,18 +217,32 @@ impl AggregateErasures {
     /// # Errors
     /// If the broker refuses a request or does not answer.
     pub async fn copies(&self) -> Result<Vec<(String, Copy)>, ErasureError> {
-        let filter = format!("{PREFIX}node.copy.*");
-        let mut copies = Vec::new();
+        self.values_of(&format!("{PREFIX}node.copy.*")).await
+    }
+
+    /// The keys that match a filter, with their values.
+    pub(super) async fn values_of<T: DeserializeOwned>(
+        &self,
+        filter: &str,
+    ) -> Result<Vec<(String, T)>, ErasureError> {
+        let mut values = Vec::new();
         let mut next = 1;
-        while let Some(message) = self.bucket.message(MessageSelector::NextOn(&filter, next)).await? {
+        while let Some(message) = self.bucket.message(MessageSelector::NextOn(filter, next)).await? {
             next = message.seq + 1;
 
             // A key that an operator has deleted has no value.
             if !message.payload.is_empty() {
-                copies.push((message.subject[PREFIX.len()..].to_owned(), read(&message)?));
+                values.push((message.subject[PREFIX.len()..].to_owned(), read(&message)?));
             }
         }
-        Ok(copies)
+        Ok(values)
+    }
+
+    /// # Errors
+    /// If the broker refuses the request or does not answer.
+    pub async fn events(&self) -> Result<StreamInfo, ErasureError> {
+        let broker = &self.bucket.broker;
+        stream_info(broker, broker.stream(PlatformStream::AggregateEvents), &Value::Null).await
     }
 
     /// Finds the nodes that may be sinks.

@@ -186,24 +186,31 @@ fn route_outbox(output: outbox::Output, client: &mut SimClient) -> Action {
     }
 }
 
-/// Numbers the consumers of a projection node: the first versions of all views come first, then the second ones.
+/// Numbers the consumers of a projection node: the first versions of all views come first, then the second ones. Replacements
+/// follow in the same way, from [`REPLACEMENTS`] on.
 #[derive(Clone, Debug, Default)]
 pub struct Views(Arc<[Name]>);
+
+const REPLACEMENTS: ConsumerIndex = NO_CONSUMER / 2;
 
 impl Views {
     /// The version of a view that has this consumer.
     fn name(&self, index: ConsumerIndex) -> Option<Name> {
-        let index = usize::from(index);
-        let view = &self.0[index.checked_rem(self.0.len())?];
-        match index / self.0.len() {
-            0 => Some(view.clone()),
-            earlier_versions => format!("{view}-v{}", earlier_versions + 1).parse().ok(),
+        let position = usize::from(index % REPLACEMENTS);
+        let view = &self.0[position.checked_rem(self.0.len())?];
+        match position / self.0.len() + 1 {
+            number if index >= REPLACEMENTS => format!("{:.52}-v0{number}", view.as_str()).parse().ok(),
+            1 => Some(view.clone()),
+            number => format!("{view}-v{number}").parse().ok(),
         }
     }
 
     /// The consumer of this version of a view: the inverse of `name`.
     fn index(&self, version: &Name) -> ConsumerIndex {
-        (0..NO_CONSUMER).find(|index| self.name(*index).as_ref() == Some(version)).unwrap_or(NO_CONSUMER)
+        let first =
+            if version.as_str().contains("-v0") && !self.0.contains(version) { REPLACEMENTS } else { 0 };
+        let mut all = first..first + REPLACEMENTS;
+        all.find(|index| self.name(*index).as_ref() == Some(version)).unwrap_or(NO_CONSUMER)
     }
 }
 

@@ -8,6 +8,7 @@ aggregate: ${name}
 initial_state: {}
 commands:
   save: { events: [{ type: saved, payload: = command.payload }] }
+  forget: { erase: true }
 events:
   saved: {}
 `;
@@ -88,4 +89,22 @@ test("a view is searched and added up, and says when it is incomplete", async ({
     await page.getByRole("button", { name: "Download as CSV" }).click();
     await expect(page.getByRole("alert")).toContainText("dead letter");
   });
+});
+
+test("a view says when it includes erased events", async ({ page, system }) => {
+  system.write("app.yaml", "app: studio");
+  system.write("aggregates/user.yaml", aggregate("user"));
+  system.write(
+    "projections/users.yaml",
+    `on_erasure: keep${USERS.replace("event.aggregate_id", "event.payload.name")}`,
+  );
+  await system.dev();
+  await system.command("acme", "user.save", "u-1", { name: "Ann" });
+  await page.goto(`${system.url}/console/#/view?tenant=acme&view=users`);
+  const mark = page.getByText("This result still includes the events of an erased aggregate");
+  await expect(page.locator('td[data-title="Row id"]')).toHaveText(["Ann"]);
+  await expect(mark).toBeHidden();
+
+  await system.command("acme", "user.forget", "u-1", {});
+  await expect(mark).toBeVisible();
 });

@@ -66,6 +66,7 @@ pub(super) fn common(app: Arc<App>, broker: JetStreamClient) -> Result<Common, V
         secrets: Secrets::new(None),
         reloading: Reloading::Nothing,
         hold: OutboxHold::default(),
+        member_store: None,
         placed: PartitionTenants::all(),
         erased: Erased::default(),
     })

@@ -165,7 +165,7 @@ async fn ls(node: &NodeArguments, only_unfinished: bool) -> Result<(), VerbError
             } else {
                 table.row(&line(&erasure, report.is_clean()));
                 report.print_remedies();
-                report.unchecked_views().iter().for_each(|place| print(&format!("  may remain in {place}")));
+                report.keeping_views().iter().for_each(|place| print(&format!("  may remain in {place}")));
             }
         }
         next = page.next;

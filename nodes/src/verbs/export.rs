@@ -27,6 +27,9 @@ pub(super) async fn run(
     if download.has_header("cloudlysis-incomplete") {
         super::query::warn_of_incomplete_view();
     }
+    if download.has_header("cloudlysis-includes-erased") {
+        super::query::warn_of_erased_events();
+    }
 
     let is_terminal = io::stdout().is_terminal();
     let mut unprinted = Vec::new();

@@ -95,10 +95,17 @@ pub(super) fn warn_of_incomplete_view() {
     });
 }
 
-/// Prints a part of a page as JSON, with the mark of an incomplete view.
+pub(super) fn warn_of_erased_events() {
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| progress("warning: the view still includes erased events: see `cloudlysis view ls`"));
+}
+
+/// Prints a part of a page as JSON, with the marks of its view.
 fn print_marked(mut part: Value, page: &Value) {
-    if page["incomplete"] == true {
-        part["incomplete"] = true.into();
+    for mark in ["includes_erased", "incomplete"] {
+        if page[mark] == true {
+            part[mark] = true.into();
+        }
     }
     print(&part.to_string());
 }
@@ -136,6 +143,9 @@ async fn get(
         };
         if response.body["incomplete"] == true {
             warn_of_incomplete_view();
+        }
+        if response.body["includes_erased"] == true {
+            warn_of_erased_events();
         }
         if response.status.is_success() {
             return Ok(response);

@@ -112,7 +112,7 @@ fn json_report(valid: &ValidApplication, searched: Option<&Found>, ok: bool) -> 
     let mut report =
         json!({ "ok": ok, "faults": [], "warnings": valid.warnings.to_json(), "secrets": secrets });
     report["without_role"] = valid.app.without_role().into();
-    report["advice"] = valid.app.advice_for_queries().into_iter().collect();
+    report["advice"] = advice(&valid.app).collect();
 
     if let Some(Found { unknown, unreadable, read: Read { places, of } }) = searched {
         report["unknown_events"] = unknown.iter().map(unknown_event).collect();
@@ -121,6 +121,10 @@ fn json_report(valid: &ValidApplication, searched: Option<&Found>, ok: bool) -> 
         report["stream"] = json!({ "read": places, "of": of });
     }
     report
+}
+
+fn advice(app: &App) -> impl Iterator<Item = String> {
+    app.advice_for_queries().into_iter().chain(app.advice_for_erasures())
 }
 
 fn print_report(valid: &ValidApplication, searched: Option<&Found>) {
@@ -136,7 +140,7 @@ fn print_report(valid: &ValidApplication, searched: Option<&Found>) {
     for action in app.without_role() {
         print(&format!("  no role allows the {action}"));
     }
-    for advice in app.advice_for_queries() {
+    for advice in advice(app) {
         print(&format!("  {advice}"));
     }
     for RequiredSecret { user: (manifest, user), place: (kind, name), secret, is_per_tenant } in secrets(app)

@@ -268,7 +268,7 @@ pub(crate) async fn an_aggregate_node_leaves_the_plan_of_a_tenant_alone_and_a_fa
 ) {
     let app = world.data("app");
     crate::world::copy_folder(Path::new(APP), &app);
-    let failing = "projection: failing\non: { customer.erased: { view_id: event.payload.by, project: { delete: true } } }";
+    let failing = "projection: failing\non_erasure: keep\non: { customer.erased: { view_id: event.payload.by, project: { delete: true } } }";
     std::fs::write(app.join("projections/failing.yaml"), failing).expect("written");
     let node = world.dev_of(&app, "data").await;
     node.shop().accepted(&register("ben", "ben@example.com")).await;

@@ -48,6 +48,7 @@
 //! | [`tenant_shares`] | tenants that need much of the event stream or of the processor time |
 //! | [`erasing`] | erasing a tenant |
 //! | [`erased_aggregates`] | erasing one aggregate |
+//! | [`erased_summaries`] | views that are built again after an erasure |
 //! | [`access`] | the gateway: callers, roles, TLS, limits and the audit log |
 //! | [`token`] | the admin token |
 //! | [`credentials`] | credentials for the broker, which are never printed |
@@ -93,6 +94,7 @@ mod documentation;
 mod drain;
 mod effect_exchange;
 mod erased_aggregates;
+mod erased_summaries;
 mod erasing;
 mod erasure_list;
 mod failover;

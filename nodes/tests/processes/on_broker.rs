@@ -138,6 +138,7 @@ tests_with_broker!(
     erased_aggregates::the_deletion_waits_for_a_stopped_view_and_reaches_every_cache,
     erased_aggregates::the_deletion_waits_for_a_view_that_replaces_its_consumer,
     erased_aggregates::an_aggregate_node_leaves_the_plan_of_a_tenant_alone_and_a_failing_view_is_named,
+    erased_summaries::all_replicas_agree_after_an_erasure,
     members::an_erasure_waits_for_members_without_consumers_and_a_retired_view_is_built_again,
     members::a_deployment_waits_for_the_lease_of_a_frozen_process_and_operators_are_warned,
     members::a_split_waits_for_a_runner_without_consumers,

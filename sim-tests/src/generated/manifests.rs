@@ -21,6 +21,8 @@ pub(crate) const PEOPLE: &str = "people";
 
 /// The view whose program for `erased` needs the row.
 pub(crate) const PLACES: &str = "places";
+/// The view whose rows have the id of an item, and events of a tally too.
+pub(crate) const PROFILES: &str = "profiles";
 
 /// A part of the URL of each call that can meet the troubles of receivers.
 pub(crate) const INBOXES: &str = "/inboxes/";
@@ -88,6 +90,8 @@ fn paths_of_addresses(shape: &Shape) -> Vec<SourceFile> {
     if shape.has(Feature::ErasedPrograms) {
         files.push(fixed!("projections/visits.yaml"));
         files.push(fixed!("projections/places.yaml"));
+        files.push(fixed!("projections/profiles.yaml"));
+        files.push(fixed!("projections/kept.yaml"));
     }
     if shape.has(Feature::RowReads) {
         let work = "read: { view: people, id: = event.aggregate_id }";

@@ -11,7 +11,7 @@ use super::{End, Turn, Violation};
 use crate::findings::{Findings, Kind};
 use crate::generated::Feature;
 use crate::generated::changes::ID_SUFFIX;
-use crate::generated::manifests::{ITEM, PLACES};
+use crate::generated::manifests::ITEM;
 use crate::generated::requests::{self, Request};
 use crate::node_id::NodeId;
 use crate::plan::WorldPlan;
@@ -127,10 +127,6 @@ pub(super) fn check(end: &End<'_>, logs: &Logs, findings: &mut Findings) -> Resu
 
         for store in stores {
             match find(store, &email)? {
-                // The program for `erased` has failed without a row, and the event of another producer waits behind it.
-                Some(row) if row.contains("deadletter:") && row.contains(PLACES) => {
-                    findings.note(Kind::LoneErasure, format!("{email} is still in {row}"));
-                }
                 Some(row) if is_kept_for_recovery(&row, &end.runner) && is_pending(&key) => {}
                 Some(row) => return broken(row),
                 None => {}

@@ -6,6 +6,7 @@
 //! are checked (INV-PRJ-4).
 
 mod commits;
+mod erased;
 mod new_build;
 mod queries;
 mod reports;
@@ -15,7 +16,6 @@ pub use commits::Views;
 use super::postponed::deferred_for;
 use super::progress::Progress;
 use super::{Turn, Violation};
-use crate::generated::manifests::PEOPLE;
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_core::manifest::{EventNames, ProjectionDef};
 use cloudlysis_core::program::contract::{self, RowChange};
@@ -60,8 +60,12 @@ struct Fold {
     accepted: BTreeSet<String>,
     /// Sources whose aggregates are erased.
     erased: BTreeSet<String>,
-    /// Whether it has got `erased` without the earlier events of the aggregate, and has a program for it.
-    has_lone_erasure: bool,
+    /// Sources of which an event is applied.
+    applied: BTreeSet<String>,
+    /// Erased sources whose events are in the rows.
+    included: BTreeSet<String>,
+    /// Those of them whose record was not checked yet.
+    unchecked: Vec<String>,
     /// Rows that cannot be checked, because it is unknown which messages operators discarded.
     unknown: BTreeSet<Vec<u8>>,
 }
@@ -135,7 +139,9 @@ impl Fold {
             deleted: BTreeMap::new(),
             accepted: BTreeSet::new(),
             erased: BTreeSet::new(),
-            has_lone_erasure: false,
+            applied: BTreeSet::new(),
+            included: BTreeSet::new(),
+            unchecked: Vec::new(),
             unknown: BTreeSet::new(),
         }
     }
@@ -228,7 +234,7 @@ impl Fold {
         let (deferred, released): (_, BTreeMap<_, _>) =
             std::mem::take(&mut self.deferred).into_iter().partition(|(seq, _)| still_deferred.contains(seq));
         self.deferred = deferred;
-        released.values().try_for_each(|message| self.apply(message, touched))
+        released.values().try_for_each(|message| self.follow(message, turn, touched))
     }
 
     /// Applies or defers the messages that are new in `to`. `touched` collects the keys of the rows that they concern.
@@ -260,7 +266,7 @@ impl Fold {
             if deferred.contains(&message.seq) {
                 self.deferred.insert(message.seq, message);
             } else {
-                self.apply(&message, touched)?;
+                self.follow(&message, turn, touched)?;
             }
         }
         self.reach = to;
@@ -274,7 +280,7 @@ impl Fold {
             return Ok(());
         }
         // An erasure removes the dead letters of its aggregate.
-        if decode(message).is_some_and(|event| event.is_erasure()) && !self.erased.contains(&subject) {
+        if decode(message).is_some_and(|event| event.is_erasure()) {
             self.blocked.remove(&subject);
         }
         if self.blocked.contains_key(&subject) || !self.project(message, touched)? {
@@ -377,6 +383,16 @@ impl Fold {
         let Some(definition) = self.definition.clone() else { return Ok(true) };
         let Some(decoded) = decode(message) else { return Ok(false) };
 
+        if decoded.is_erasure() {
+            self.sources.insert(subject.clone(), Source { version: decoded.version, ..Source::default() });
+
+            // A version whose program fails is built again all the same. No generated view that keeps its rows fails.
+            if self.erase(&decoded, touched) {
+                self.run_programs(&definition, &decoded, message.seq, touched);
+            }
+            return Ok(true);
+        }
+
         let is_accepted = self.accepted.contains(&subject);
         let state = self.sources.entry(subject.clone()).or_default();
         let source_before = *state;
@@ -385,17 +401,11 @@ impl Fold {
         if is_repeated || self.erased.contains(&subject) {
             return Ok(true);
         }
-        if decoded.is_erasure() {
-            self.erased.insert(subject.clone());
-            let has_program =
-                definition.on.contains_key(&(decoded.aggregate.clone(), decoded.events[0].kind.clone()));
-            self.has_lone_erasure |= has_program && state.version == 0 && decoded.version > 1;
-        }
 
         // Events from other programs have no version.
         if decoded.version > 0 {
             // A gap blocks the source, unless an operator has discarded an unreadable message in it or accepted it.
-            if decoded.version > state.version + 1 && !state.open && !is_accepted && !decoded.is_erasure() {
+            if decoded.version > state.version + 1 && !state.open && !is_accepted {
                 return Ok(false);
             }
             let skipped = decoded.version - 1 - state.version;
@@ -403,14 +413,23 @@ impl Fold {
                 Source { version: decoded.last_version(), dropped: state.dropped + skipped, open: false };
         }
 
-        // This view has a row for each aggregate of one type.
-        let loses_row = decoded.is_erasure() && definition.name.as_str() == PEOPLE;
-        if let Some(key) = self.row_of(&subject).filter(|_| loses_row) {
-            self.rows.remove(&key);
-            touched.insert(key);
-            return Ok(true);
+        let is_applied = self.run_programs(&definition, &decoded, message.seq, touched);
+        if is_applied {
+            self.applied.insert(subject);
+        } else {
+            self.sources.insert(subject, source_before);
         }
+        Ok(is_applied)
+    }
 
+    /// Changes the rows for all events of a message, or none. Returns `false` if a program fails.
+    fn run_programs(
+        &mut self,
+        definition: &ProjectionDef,
+        decoded: &EventMessage,
+        seq: u64,
+        touched: &mut BTreeSet<Vec<u8>>,
+    ) -> bool {
         let mut rows_before = Vec::new();
         for (at, event) in decoded.events.iter().enumerate() {
             let has_program =
@@ -433,10 +452,12 @@ impl Fold {
             let mut gas = Gas::new(GAS_MAX_DEFAULT);
             let Ok(event) = definition.names.upcast(&trigger.0, &trigger.1, event, &mut gas) else {
                 self.restore(rows_before);
-                self.sources.insert(subject, source_before);
-                return Ok(false);
+                return false;
             };
-            let Ok(id) = source.view_id.run(&[("event", &event)], &mut gas) else { return Ok(false) };
+            let Ok(id) = source.view_id.run(&[("event", &event)], &mut gas) else {
+                self.restore(rows_before);
+                return false;
+            };
             let Some(id) = id.as_str().and_then(|id| EntityId::parse(id).ok()) else { continue };
             let key = keys::view(&decoded.tenant, &self.name, &id);
             touched.insert(key.clone());
@@ -445,21 +466,20 @@ impl Fold {
             let Ok(projected) = contract::project(&source.project, &row, (&event, None), &mut gas) else {
                 // The whole message is not applied. This happens, for example, if the first event of a row was lost.
                 self.restore(rows_before);
-                self.sources.insert(subject, source_before);
-                return Ok(false);
+                return false;
             };
 
             rows_before.push((key.clone(), self.rows.get(&key).cloned()));
             match projected {
                 RowChange::Row(row) => {
                     let last = self.rows.get(&key).map_or(0, |(seq, _)| *seq);
-                    self.rows.insert(key, (message.seq.max(last), row));
+                    self.rows.insert(key, (seq.max(last), row));
                 }
                 RowChange::Deleted => drop(self.rows.remove(&key)),
                 RowChange::Unchanged => {}
             }
         }
-        Ok(true)
+        true
     }
 
     /// Undoes changes of rows, the last one first.

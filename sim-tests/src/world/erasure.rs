@@ -3,7 +3,6 @@
 
 use super::clients::Step;
 use super::{MS, World};
-use crate::findings::Kind;
 use crate::node_id::NodeId;
 use crate::oracles::{Injected, Violation};
 use cloudlysis_core::aggregate::{Aggregate, AggregateKey, Input, erasures_applied};
@@ -11,14 +10,13 @@ use cloudlysis_core::erasure::losses::{Extent, Purge};
 use cloudlysis_core::manifest::CLAIMS;
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::EventMessage;
-use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
+use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_nats_core::jetstream::{self, JetStream, Publish, Request};
 use std::collections::BTreeMap;
 
 const EVENTS: PlatformStream = PlatformStream::AggregateEvents;
 /// The interval at which aggregate nodes look for work, and read the announcements.
 const ANNOUNCE_NS: u64 = 1_000 * MS;
-const ORPHANED_NS: u64 = 120_000 * MS;
 
 /// Whether a message is one of the erased aggregate, or one of its claims.
 fn is_deleted_by(erasure: &EventMessage, message: &EventMessage) -> bool {
@@ -92,23 +90,7 @@ impl World {
 
         if must_wait {
             self.look_at_members();
-            self.delete_orphaned_consumers()?;
             self.step_later(ANNOUNCE_NS, Step::DeleteErased);
-        }
-        Ok(())
-    }
-
-    /// Long after the faults, an operator deletes the consumers of views that the projection node neither reads nor deletes.
-    fn delete_orphaned_consumers(&mut self) -> Result<(), Violation> {
-        let is_late = self.faults_ended_at.is_some_and(|at_ns| self.now_ns > at_ns + ORPHANED_NS);
-        let Some(projection) = self.nodes.projection.running().filter(|_| is_late) else { return Ok(()) };
-
-        let name_of =
-            |(version, _)| ConsumerName::new(ConsumerRole::Projection, Some(version), 0).to_string();
-        let own = Vec::from_iter(projection.consumers().map(name_of));
-        for consumer in self.consumers_of_views().into_iter().filter(|consumer| !own.contains(consumer)) {
-            self.oracles.findings.note(Kind::OrphanedConsumer, format!("nobody reads or deletes {consumer}"));
-            self.delete_consumer(EVENTS, consumer)?;
         }
         Ok(())
     }

@@ -48,6 +48,12 @@ impl Tokens {
         Self { incarnation, seq: 0 }
     }
 
+    /// Issues tokens of this incarnation that no other range has. Range 0 is that of [`new`](Self::new).
+    #[must_use]
+    pub const fn of_range(incarnation: u64, range: u32) -> Self {
+        Self { incarnation, seq: (range as u64) << 32 }
+    }
+
     /// The token that was issued last.
     pub const fn last(&self) -> Token {
         Token { incarnation: self.incarnation, seq: self.seq }

@@ -98,6 +98,7 @@ tables! {
     /// Stream, run and part → the subjects and sizes of older messages (NATS server).
     JsIndex = "js_index",
     /// Erased aggregate → its events are still searched for; with a saga instance → that instance still has its data.
+    /// Views record here which erased aggregates they include, and what their replacements must repeat.
     Erasure = "erasure",
     /// Time, or queue and time → an open effect that is a job for workers.
     Job = "job",

@@ -61,10 +61,27 @@ fn a_view_keeps_the_strings_that_a_filter_looks_for() {
 #[test]
 fn a_copy_that_an_erasure_would_miss_is_an_error() {
     let personal = ("initial_state: {}", "initial_state: {}\npersonal: [net]");
-    let next = app_with(&[personal, ("view_id: event.aggregate_id", "view_id: string(event.payload.net)")]);
+    let keeps = ("projection: sums", "on_erasure: keep\nprojection: sums");
+    let next =
+        app_with(&[personal, keeps, ("view_id: event.aggregate_id", "view_id: string(event.payload.net)")]);
 
     let errors = messages(&plan_with(&app_with(&[personal]), &next, &OpenWork::default()), Severity::Error);
     assert!(errors.contains("view `sums` would keep the personal field `net`"), "{errors}");
+}
+
+#[test]
+fn a_plan_says_what_an_erasure_does_to_a_changed_summary() {
+    let total = ("view_id: event.aggregate_id", "view_id: \"'all'\"");
+    let keeps = ("projection: sums", "on_erasure: keep\nprojection: sums");
+    let said = |before: &[(&str, &str)], after: &[(&str, &str)], severity| {
+        messages(&plan_with(&app_with(before), &app_with(after), &OpenWork::default()), severity)
+    };
+
+    let is_built_again = "view `sums` is built again without the events of an erased";
+    assert!(said(&[], &[total], Severity::Note).contains(is_built_again));
+    assert!(said(&[total, keeps], &[total], Severity::Warning).contains(is_built_again));
+    assert!(said(&[total], &[total, keeps], Severity::Note).contains("view `sums` keeps the events"));
+    assert!(!said(&[total], &[], Severity::Note).contains("erased"));
 }
 
 #[test]

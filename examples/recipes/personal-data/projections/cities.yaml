@@ -1,4 +1,4 @@
-# It copies nothing personal, so it keeps its counts.
+# It is built again after an erasure, so it no longer counts that customer.
 projection: cities
 on:
   customer.registered:

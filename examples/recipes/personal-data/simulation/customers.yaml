@@ -8,4 +8,5 @@ clients:
       - { command: customer.reopen }
 eventually:
   only customers that are not erased have a row: views.customers.map(row, row.id).sort() == aggregates.customer.map(c, c.id).sort()
+  the cities count only them: views.cities.map(row, row.registered).sum() == size(aggregates.customer)
   no closed account is left: customer.status != 'closed'

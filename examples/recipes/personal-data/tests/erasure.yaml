@@ -8,7 +8,7 @@
     - wait: 1d
       then:
         events: [{ event: customer.erased, id: anna }]
-        views: { customers/anna: null, cities/Graz: { registered: 1 } }
+        views: { customers/anna: null, cities/Graz: null }
     - command: customer.reopen
       id: anna
       then: { refusal: { code: aggregate_erased } }

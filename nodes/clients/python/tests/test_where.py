@@ -131,3 +131,18 @@ def test_an_incomplete_view_says_so(client: Client) -> None:
         client.totals("tasks", at_least=False)
     with pytest.raises(ProblemError, match="view_blocked"):
         client.get("tasks", "missing", at_least=False, complete=True)
+
+
+def test_a_view_that_includes_erased_events_says_so(client: Client) -> None:
+    live = client.live("tasks")
+    assert not next(live).includes_erased
+
+    client.command("task", "b", "forget")
+    assert any(rows.includes_erased for rows in live)
+    live.close()
+
+    task = client.get("tasks", "a")
+    assert task and task.includes_erased
+    assert next(client.rows("tasks")).includes_erased
+    assert client.page("tasks").includes_erased
+    assert client.totals("tasks").includes_erased

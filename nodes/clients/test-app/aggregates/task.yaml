@@ -5,6 +5,8 @@ commands:
     events: [{ type: planned, payload: = command.payload }]
   divide:
     events: [{ type: divided, payload: = command.payload }]
+  forget:
+    erase: true
 events:
   planned: { set: { exists: true } }
   divided: { set: { exists: true } }

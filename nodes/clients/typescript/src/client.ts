@@ -88,6 +88,7 @@ interface AnyQuery extends Omit<RowsOptions, "sort"> {
 interface Marks {
   stale?: boolean;
   incomplete?: boolean;
+  includes_erased?: boolean;
 }
 
 interface PageBody<T> extends Marks {
@@ -235,7 +236,8 @@ export class Client<App extends Application = AnyApplication> {
     let after = options.after;
     do {
       const page = await this.page<View, Fields, Includes>(view, { ...options, after });
-      yield* page.incomplete ? page.rows.map((row) => ({ ...row, incomplete: true })) : page.rows;
+      const marks = { ...(page.incomplete && { incomplete: true }), ...(page.includesErased && { includesErased: true }) };
+      yield* page.rows.map((row) => ({ ...row, ...marks }));
       after = page.next ?? undefined;
     } while (after !== undefined);
   }
@@ -369,8 +371,9 @@ function joined(names: readonly string[] | string | undefined): string | undefin
   return (typeof names === "string" ? names : names?.join(",")) || undefined;
 }
 
-function marksOf({ stale = false, incomplete = false }: Marks): Required<Marks> {
-  return { stale, incomplete };
+function marksOf(body: Marks): Pick<Page<unknown>, "stale" | "incomplete" | "includesErased"> {
+  const { stale = false, incomplete = false, includes_erased: includesErased = false } = body;
+  return { stale, incomplete, includesErased };
 }
 
 /** A proxy that compresses the response makes the tag weak: `W/"7"`. */

@@ -59,9 +59,12 @@ export class LiveQuery<T> {
         if (event.event !== "up-to-date") continue;
 
         this.#backoff.reset();
-        const { incomplete = false } = parse(event.data || "{}") as { incomplete?: boolean };
-        // The property is not enumerable, so the result equals a plain `Map` of its rows.
-        yield Object.defineProperty(new Map(this.#rows), "incomplete", { value: incomplete }) as LiveRows<T>;
+        const marks = parse(event.data || "{}") as { incomplete?: boolean; includes_erased?: boolean };
+        // The properties are not enumerable, so the result equals a plain `Map` of its rows.
+        yield Object.defineProperties(new Map(this.#rows), {
+          incomplete: { value: marks.incomplete ?? false },
+          includesErased: { value: marks.includes_erased ?? false },
+        }) as LiveRows<T>;
       }
     } finally {
       scope.close();

@@ -145,6 +145,8 @@ export interface Row<T> {
   seq: number;
   /** `rows` sets it if the view lacks events, which are dead letters. */
   incomplete?: boolean;
+  /** `rows` sets it if the view still includes the events of an erased aggregate. */
+  includesErased?: boolean;
 }
 
 export interface VersionedRow<T> extends Row<T> {
@@ -153,6 +155,8 @@ export interface VersionedRow<T> extends Row<T> {
   stale: boolean;
   /** The view lacks events, which are dead letters. */
   incomplete: boolean;
+  /** The view still includes the events of an erased aggregate. */
+  includesErased: boolean;
 }
 
 export interface Page<T, Included = unknown> {
@@ -165,6 +169,8 @@ export interface Page<T, Included = unknown> {
   stale: boolean;
   /** The view lacks events, which are dead letters. */
   incomplete: boolean;
+  /** The view still includes the events of an erased aggregate. */
+  includesErased: boolean;
 }
 
 export interface Totals<Key, Values> {
@@ -175,12 +181,16 @@ export interface Totals<Key, Values> {
   stale: boolean;
   /** The view lacks events, which are dead letters. */
   incomplete: boolean;
+  /** The view still includes the events of an erased aggregate. */
+  includesErased: boolean;
 }
 
 /** All rows that match, by id. */
 export interface LiveRows<T> extends Map<string, T> {
   /** The view lacks events, which are dead letters. */
   readonly incomplete: boolean;
+  /** The view still includes the events of an erased aggregate. */
+  readonly includesErased: boolean;
 }
 
 export interface WorkOptions {

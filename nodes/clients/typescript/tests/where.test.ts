@@ -176,3 +176,18 @@ test("an incomplete view says so", async (context) => {
   await assert.rejects(client.totals("tasks", now), { code: "view_blocked" });
   await assert.rejects(client.get("tasks", "missing", { ...now, complete: true }), { code: "view_blocked" });
 });
+
+test("a view that includes erased events says so", async (context) => {
+  const client = await withTasks(context);
+  const live = client.live("tasks");
+  assert.equal((await first(live, () => true)).includesErased, false);
+
+  await client.command("task", "b", "forget");
+  await first(live, (rows) => rows.includesErased);
+  await live.return();
+
+  assert((await client.page("tasks")).includesErased);
+  assert((await client.rows("tasks").next()).value?.includesErased);
+  assert((await client.get("tasks", "a"))?.includesErased);
+  assert((await client.totals("tasks")).includesErased);
+});

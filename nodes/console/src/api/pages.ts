@@ -16,12 +16,15 @@ export interface Page<T> {
   next: Cursor;
   /** The items are rows of a view that lacks events. */
   isIncomplete: boolean;
+  /** They are rows of a view that still includes erased events. */
+  includesErased: boolean;
 }
 
 /** Loads a page. `field` is the field of the answer that has the items. */
 export async function loadPage<T>(path: string[], field: string, options: Options, cursor?: Cursor): Promise<Page<T>> {
   const limit = options.query?.limit === undefined ? PAGE_SIZE : Number(options.query.limit);
   let isIncomplete = false;
+  let includesErased = false;
   const fromNode = async ({ node, after }: Cursor[number]) => {
     const items: OnNode<T>[] = [];
     for (let sent = 0; sent < REQUESTS_MAX && items.length < limit; sent++) {
@@ -31,6 +34,7 @@ export async function loadPage<T>(path: string[], field: string, options: Option
       const answer = await get<Record<string, unknown>>(path, { ...options, node, query });
       items.push(...(answer[field] as T[]).map((item) => ({ ...item, node })));
       isIncomplete ||= answer.incomplete === true;
+      includesErased ||= answer.includes_erased === true;
       if (answer.next == null) return { items, next: [] };
       after = answer.next as string | number;
     }
@@ -38,7 +42,8 @@ export async function loadPage<T>(path: string[], field: string, options: Option
   };
   const start = cursor ?? (options.node === undefined ? undefined : [{ node: options.node }]);
   const pages = await (start ? Promise.all(start.map(fromNode)) : onEachNode((node) => fromNode({ node })));
-  return { items: pages.flatMap((page) => page.items), next: pages.flatMap((page) => page.next), isIncomplete };
+  const items = pages.flatMap((page) => page.items);
+  return { items, next: pages.flatMap((page) => page.next), isIncomplete, includesErased };
 }
 
 /** A list that has no pages, from each node. */

@@ -283,6 +283,7 @@ export interface ViewTotals {
   groups: TotalsGroup[];
   group_count: number;
   incomplete?: boolean;
+  includes_erased?: boolean;
 }
 
 export type EventRecord = {

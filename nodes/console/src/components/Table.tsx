@@ -6,7 +6,7 @@ import type { Options } from "../api/http";
 import { loadPage, type Cursor, type OnNode } from "../api/pages";
 import { useResource } from "../resource";
 import { setParameters, useRoute } from "../route";
-import { Incomplete, Loaded } from "./layout";
+import { IncludesErased, Incomplete, Loaded } from "./layout";
 import { Tenant } from "./values";
 
 /** A title, and the content of a cell. `false` leaves the column out, and so does a condition that no row meets. */
@@ -105,6 +105,7 @@ function Pages<T>({ path, field, options, columns, compare, empty, isInAddress, 
   return (
     <>
       {page.data?.isIncomplete && <Incomplete />}
+      {page.data?.includesErased && <IncludesErased />}
       {(cursors.length > 0 || next.length > 0) && (
         <nav class="pages" aria-label={`Pages of ${table.label}`}>
           {button("First", [], cursors.length > 0)}

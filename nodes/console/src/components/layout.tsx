@@ -60,6 +60,10 @@ export function ErrorNotice({ error, children }: { error: Error; children?: Comp
   );
 }
 
+export function IncludesErased() {
+  return <Notice tone="warning">This result still includes the events of an erased aggregate.</Notice>;
+}
+
 export function Incomplete() {
   const { may } = useSession();
   return (

@@ -38,7 +38,7 @@ function Places({ of }: { of: Place[] }) {
   return (
     <>
       {of.map(({ place, clean_at, remedy }) => (
-        <div key={place}>
+        <div key={`${place} ${remedy}`}>
           <Sign tone={clean_at ? "good" : "bad"} /> <bdi>{place}</bdi>:{" "}
           {clean_at ? <Time at={clean_at} /> : <Message text={remedy ?? ""} />}
         </div>
@@ -84,7 +84,9 @@ export function ErasuresPage({ parameters: { show } }: PageProps) {
         field="erasures"
         options={{ tenant, query: { unfinished } }}
         identify={({ stream_seq }) => stream_seq}
-        empty={unfinished ? "The event stream, the sinks and the mirrors have finished." : "Nothing was erased."}
+        empty={
+          unfinished ? "The event stream, the views, the sinks and the mirrors have finished." : "Nothing was erased."
+        }
         columns={[
           [
             "Aggregate",

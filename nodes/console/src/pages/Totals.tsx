@@ -3,7 +3,7 @@
 import { get, type Options } from "../api/http";
 import type { TotalsGroup, ViewTotals } from "../api/types";
 import { BarChart } from "../components/BarChart";
-import { Incomplete, Loaded, Notice } from "../components/layout";
+import { IncludesErased, Incomplete, Loaded, Notice } from "../components/layout";
 import { Table, type Column } from "../components/Table";
 import { Cell } from "../components/values";
 import { count } from "../format";
@@ -40,9 +40,10 @@ export function Totals({ view, options }: { view: string; options: Options }) {
   const totals = useResource([view, options], () => get<ViewTotals>(["query", view], { ...options, query }));
   return (
     <Loaded of={totals}>
-      {({ groups, group_count, incomplete }) => (
+      {({ groups, group_count, incomplete, includes_erased }) => (
         <>
           {incomplete && <Incomplete />}
+          {includes_erased && <IncludesErased />}
           {groups.length < group_count ? (
             <Notice tone="neutral">
               These are the first of {count(group_count, "group")}. The download has all of them.

@@ -87,12 +87,12 @@ impl Delays {
                 waits_for = consumers,
                 "the events of an erased aggregate are not deleted yet"
             );
-        } else if let Some((copy, age)) = slowest
+        } else if let Some((place, age)) = slowest
             && age.min(self.warned_at.elapsed()) >= WARN_EVERY
         {
             self.warned_at = Instant::now();
             tracing::warn!(
-                place = copy.name,
+                place,
                 age_seconds = age.as_secs(),
                 "a copy still has data of an erased aggregate"
             );

@@ -6,6 +6,7 @@
 //! ```
 
 mod changes;
+pub mod erasures;
 pub mod errors;
 pub mod lag;
 mod leases;
@@ -137,6 +138,15 @@ pub(crate) fn stored_versions(txn: &dyn ReadTxn) -> Result<Vec<(Name, VersionRec
         let catalog = Catalog::read(txn, &view)?.unwrap_or_default();
         all.extend(catalog.versions.into_iter().map(|version| (view.clone(), version)));
     }
+    Ok(all)
+}
+
+/// The same with the replacements. Each of these has a consumer.
+fn stored_readers(txn: &dyn ReadTxn) -> Result<Vec<(Name, VersionRecord)>, Halt> {
+    let mut all = stored_versions(txn)?;
+    let of_version =
+        |(view, version): &(Name, VersionRecord)| Some((view.clone(), version.of_replacement()?));
+    all.extend(Vec::from_iter(all.iter().filter_map(of_version)));
     Ok(all)
 }
 
@@ -310,6 +320,9 @@ impl Adapter<Projection> for ProjectionAdapter {
                 match progress {
                     Progress::Building { .. } => self.shared.leases.grant(&view, self.shared.clock.now()),
                     Progress::Removed => {
+                        // A later replacement gets the same name.
+                        self.shared.changes.remove_version(&view);
+                        self.shared.lags.send_modify(|lags| _ = lags.remove(&view));
                         self.shared.leases.remove(&view);
                         self.consumers.remove(&view);
                         self.redeliveries.remove(&view);
@@ -319,7 +332,7 @@ impl Adapter<Projection> for ProjectionAdapter {
                         self.changes.clear();
                         self.shared.changes.clear();
                     }
-                    Progress::Failed(_) | Progress::Complete | Progress::Promoted => {}
+                    Progress::Failed(_) | Progress::Complete | Progress::Promoted | Progress::Replaced => {}
                 }
             }
             Output::Drained(report) => self.drained = Some(report),
@@ -423,6 +436,7 @@ fn log_progress(version: &Name, progress: &Progress) {
         ),
         Progress::Complete => tracing::info!(view, "the view is complete"),
         Progress::Promoted => tracing::info!(view, "this version of the view now serves queries"),
+        Progress::Replaced => tracing::info!(view, "the view was built again without the erased events"),
         Progress::RebuildingTenant => tracing::info!(view, "rebuilding the rows of a tenant"),
         Progress::RebuiltTenant => tracing::info!(view, "the rows of the tenant are complete"),
         Progress::Removed => {

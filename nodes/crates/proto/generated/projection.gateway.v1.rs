@@ -50,6 +50,8 @@ pub struct GetResponse {
     pub incomplete: bool,
     #[prost(uint32, tag = "6")]
     pub revision: u32,
+    #[prost(bool, tag = "7")]
+    pub includes_erased: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListRequest {
@@ -160,9 +162,11 @@ pub struct WatchResponse {
     pub up_to_date: bool,
     #[prost(string, tag = "5")]
     pub resume: ::prost::alloc::string::String,
-    /// As in `ListResponse`.
+    /// These are as in `ListResponse`.
     #[prost(bool, tag = "6")]
     pub incomplete: bool,
+    #[prost(bool, tag = "7")]
+    pub includes_erased: bool,
 }
 /// All fields are JSON.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -213,6 +217,9 @@ pub struct ListResponse {
     /// Only with `current_version`: a hash for each way in which the view computes the id of a row.
     #[prost(string, repeated, tag = "13")]
     pub id_rules: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The view, or an included one, still has the effect of erased events of the tenant. Another replica may differ.
+    #[prost(bool, tag = "14")]
+    pub includes_erased: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Explanation {

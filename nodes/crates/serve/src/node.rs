@@ -76,6 +76,8 @@ pub struct Common {
     pub erased: Erased,
     /// With it, a backup holds back the outbox of a runner.
     pub hold: OutboxHold,
+    /// The store with which the process is in the list of members, if it is.
+    pub member_store: Option<String>,
 }
 
 /// What a reload of a runner does.

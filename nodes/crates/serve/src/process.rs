@@ -33,6 +33,8 @@ pub(crate) struct Process {
     pub(crate) guard: Guard,
     pub(crate) address: SocketAddr,
     pub(crate) has_built_in_server: bool,
+    /// The store with which it is in the list of members, if it is.
+    pub(crate) member_store: Option<String>,
 }
 
 impl Process {
@@ -56,6 +58,7 @@ impl Process {
                 None => Reloading::Runner(self.launch.source.clone(), Reloaders::default()),
             },
             hold: OutboxHold::default(),
+            member_store: self.member_store.clone(),
             settings,
             placed,
             erased,

@@ -64,10 +64,12 @@ impl Source {
         self.read_serving(view, |version, txn| Ok(version.checkpoint(txn)?.seq)).await
     }
 
-    /// Whether the serving version has applied all erasures up to this sequence.
+    /// Whether the serving version has applied all erasures up to this sequence, and was built again if they need that.
     pub(crate) async fn has_applied_erasures(&self, view: &Name, seq: u64) -> bool {
-        self.read_serving(view, move |version, txn| version.has_applied_erasures(txn, seq)).await
-            == Some(true)
+        let has_applied = move |version: &VersionRecord, txn: &dyn ReadTxn| {
+            Ok(version.has_applied_erasures(txn, seq)? && !version.awaits_replacement(txn, seq)?)
+        };
+        self.read_serving(view, has_applied).await == Some(true)
     }
 
     /// `None` if no version serves, or the store cannot be read.

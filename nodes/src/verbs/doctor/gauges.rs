@@ -17,7 +17,7 @@ pub(super) const GAUGES: [(&str, f64, &str, &str); 7] = [
     (
         "erasure_oldest_age_seconds",
         60.0,
-        "an aggregate was erased {} s ago, and the event stream, a sink or a mirror still has its data",
+        "an aggregate was erased {} s ago, and the event stream, a view, a sink or a mirror still has its data",
         "`cloudlysis erasure ls --unfinished` shows what it waits for.",
     ),
     (

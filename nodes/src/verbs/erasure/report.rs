@@ -7,31 +7,13 @@ use crate::verbs::clock::now_at;
 use crate::verbs::request::{RequestError, call, on_each_node};
 use crate::verbs::{VerbError, output, print};
 use cloudlysis_backends::admin::messages::erasures::{
-    AFTER_EVENTS, Erasure, ErasureProgress, ErasureRemains, InstanceWithData, Place, VersionRemains,
+    AFTER_EVENTS, Erasure, ErasureProgress, ErasureRemains, InstanceWithData, Place, VIEWS, VersionRemains,
     ViewRemains,
 };
 use cloudlysis_backends::admin::verbs::Operation;
 use cloudlysis_core::Wall;
 use serde_json::{Value, json};
-
-/// The places that no node can check.
-const UNCHECKED: [&str; 15] = [
-    "ids, and the views, tables, sagas and aggregates that have copied it under another id: `cloudlysis simulate` finds those of personal fields",
-    "the views in sinks, and in replicas that the gateway does not know, if they have lag, dead letters or versions that do not serve: `cloudlysis view ls` at each one",
-    "the files of a process that has been away for more than two minutes: it serves no view until it has caught up",
-    "tables and mirrors that only an earlier release has written",
-    "signals, effects and results in the workflow streams, and in runners with `--mode effect`, until they expire",
-    "parked effects of removed sagas that an earlier release had started: `cloudlysis effect ls --stage parked`",
-    "sagas that an earlier release has started, unless their history has one of its events",
-    "without `personal`: errors of programs, responses of earlier runs, and sagas that have only sent it commands",
-    "the names of computed upstreams, until two minutes after their last pause; without `personal`, until a call succeeds",
-    "free space in the files of nodes, and the files of stopped nodes: restart them, or run `cloudlysis store compact`",
-    "the files of the built-in NATS server, until it logs that its log contains no copies of deleted messages",
-    "the files of `nats-server`: its Raft log, the oldest block of a journal, and all of a server that stopped during the deletion",
-    "the WAL and old row versions of PostgreSQL: `VACUUM FULL` removes the versions",
-    "backups: keep `cloudlysis erasure ls --json` apart, and run `cloudlysis erasure apply` after a restore",
-    "the services that were called, and the errors of calls in logs",
-];
+use std::collections::BTreeSet;
 
 /// `None` if the node refuses the request, because it cannot serve it or the caller lacks the right.
 fn if_served<T>(result: Result<T, RequestError>) -> Result<Option<T>, RequestError> {
@@ -129,7 +111,10 @@ impl Report {
             Some(erasure) => erasure.places.clone(),
             None => vec![Place::awaited("events", self.deleted_at(), "the aggregate nodes delete them")],
         };
-        places.extend(self.views());
+        let has_unfinished_views = places.iter().any(|place| place.place == VIEWS);
+        places.extend(
+            self.views().into_iter().filter(|place| place.clean_at.is_none() || !has_unfinished_views),
+        );
         places.extend(self.sagas());
         places
     }
@@ -137,28 +122,33 @@ impl Report {
     fn views(&self) -> Vec<Place> {
         let Some(versions) = &self.views else {
             let remedy = "views were not checked: that needs a running projection node behind --node, and the right `dlq.list`";
-            return vec![Place::listed("views", None, remedy)];
+            return vec![Place::listed(VIEWS, None, remedy)];
         };
 
-        let unclean = Vec::from_iter(versions.iter().filter_map(|version| self.unclean_view(version)));
+        let mut unclean = Vec::from_iter(versions.iter().filter_map(|version| self.unclean_view(version)));
+        unclean.sort_by(|one, other| one.remedy.cmp(&other.remedy));
+        unclean.dedup();
         if unclean.is_empty() {
             // A view may have applied the erasure long after it has read it.
-            vec![Place::awaited("views", self.deleted_at().map(|_| self.made_at), AFTER_EVENTS)]
+            vec![Place::awaited(VIEWS, self.deleted_at().map(|_| self.made_at), AFTER_EVENTS)]
         } else {
             unclean
         }
     }
 
-    fn unclean_view(
-        &self,
-        VersionRemains { view, version, is_serving, remains }: &VersionRemains,
-    ) -> Option<Place> {
+    fn unclean_view(&self, of_version: &VersionRemains) -> Option<Place> {
+        let VersionRemains { view, version, is_serving, keeps_erased, remains } = of_version;
         if remains.first_deferred.is_some_and(|first| first <= self.stream_seq) {
             return Some(Place::awaited(
-                "views",
+                VIEWS,
                 None,
                 format!("view {view} has not applied its deferred events yet"),
             ));
+        }
+        if remains.is_included && !keeps_erased {
+            let remedy =
+                format!("view {view} still includes its events: `cloudlysis view ls` shows the next build");
+            return Some(Place::awaited(VIEWS, None, remedy));
         }
 
         let key = remains.blocked_key.as_ref()?;
@@ -169,7 +159,7 @@ impl Report {
                 "version {version} of view {view} cannot apply the erasure: remove it with `cloudlysis view drop`"
             )
         };
-        Some(Place::listed("views", None, remedy))
+        Some(Place::listed(VIEWS, None, remedy))
     }
 
     /// The keys under which its events are dead letters of views.
@@ -179,22 +169,16 @@ impl Report {
 
     /// The places that no node can check.
     fn unchecked(&self) -> Vec<String> {
-        self.unchecked_views().into_iter().chain(UNCHECKED.map(str::to_owned)).collect()
+        let of_installation = self.erasure.iter().flat_map(|erasure| erasure.still_holds.clone());
+        self.keeping_views().into_iter().chain(of_installation).collect()
     }
 
-    /// The nodes do not know whether a row with the id has personal data.
-    pub(super) fn unchecked_views(&self) -> Vec<String> {
-        let describe = |VersionRemains { view, version, is_serving, remains }: &VersionRemains| {
-            if *is_serving {
-                remains.has_row.then(|| format!("view {view}, which still has a row with its id"))
-            } else {
-                Some(format!(
-                    "version {version} of view {view}, which does not serve: `cloudlysis view drop` removes it"
-                ))
-            }
-        };
-
-        self.views.iter().flatten().filter_map(describe).collect()
+    /// The views that have declared that they keep its events.
+    pub(super) fn keeping_views(&self) -> Vec<String> {
+        let keeping =
+            self.views.iter().flatten().filter(|version| version.keeps_erased && version.remains.is_included);
+        let names = BTreeSet::from_iter(keeping.map(|version| &version.view));
+        names.into_iter().map(|view| format!("view {view}, because it has `on_erasure: keep`")).collect()
     }
 
     fn sagas(&self) -> Vec<Place> {
@@ -314,10 +298,10 @@ fn print_deletion(progress: &ErasureProgress) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cloudlysis_core::projection::erasure_report::Remains;
+    use cloudlysis_core::projection::erased::Remains;
 
     /// The report of an erasure at the sequence 7, whose events are deleted.
-    fn report_with(is_serving: bool, remains: Remains) -> Report {
+    fn report_with(keeps_erased: bool, remains: Remains) -> Report {
         let progress = ErasureProgress {
             changed: true,
             subject: String::new(),
@@ -334,7 +318,7 @@ mod tests {
             stream_seq: progress.stream_seq,
             progress: Some(progress),
             runner: Some(ErasureRemains::default()),
-            views: Some(vec![VersionRemains { view, version: 1, is_serving, remains }]),
+            views: Some(vec![VersionRemains { view, version: 1, is_serving: true, keeps_erased, remains }]),
             made_at: Wall::from_ms(0),
         }
     }
@@ -342,17 +326,20 @@ mod tests {
     #[test]
     fn a_view_that_has_deferred_the_erasure_is_awaited() {
         let is_finished = |first_deferred| {
-            report_with(true, Remains { first_deferred, ..Remains::default() }).is_finished()
+            report_with(false, Remains { first_deferred, ..Remains::default() }).is_finished()
         };
         assert_eq!([None, Some(3), Some(7), Some(8)].map(is_finished), [true, false, false, true]);
     }
 
     #[test]
-    fn a_remaining_row_and_a_retired_version_are_named() {
-        let is_named = |(is_serving, has_row)| {
-            report_with(is_serving, Remains { has_row, ..Remains::default() }).unchecked()[0]
-                .contains("view people")
+    fn a_view_that_includes_the_events_is_awaited_or_else_named() {
+        let report = |(keeps_erased, is_included)| {
+            let report = report_with(keeps_erased, Remains { is_included, ..Remains::default() });
+            (report.is_clean(), report.is_finished(), report.unchecked().len())
         };
-        assert_eq!([(true, false), (true, true), (false, false)].map(is_named), [false, true, true]);
+
+        assert_eq!(report((false, true)), (false, false, 0));
+        assert_eq!(report((true, true)), (true, true, 1));
+        assert_eq!([(false, false), (true, false)].map(report), [(true, true, 0); 2]);
     }
 }

@@ -189,7 +189,9 @@ async fn until_unclean(setup: &Setup, expected: &[&str]) {
 async fn a_table_is_not_clean_while_its_view_cannot_apply_the_erasure() {
     let setup = Setup::start().await;
     let on_erased = |project: &str| {
-        format!("{VIEW}  item.erased: {{ view_id: event.aggregate_id, project: {project} }}\n")
+        format!(
+            "on_erasure: keep\n{VIEW}  item.erased: {{ view_id: event.aggregate_id, project: {project} }}\n"
+        )
     };
     setup.set_view(&on_erased("{ set: { qty: = 1 / (view.qty - 3) } }"));
     setup.put("acme", "a", json!({})).await;

@@ -120,6 +120,7 @@ impl Views {
                 fold.advance(after, turn, &mut touched)?;
             }
             fold.check_blocked_sources(turn, is_new, seq_before, &mut touched)?;
+            fold.check_included(turn)?;
         }
 
         // Each changed row needs a reason: an event, or the end of its version.

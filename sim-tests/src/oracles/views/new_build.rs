@@ -1,12 +1,14 @@
 //! Checks that a view equals a new build: when a world is quiet, its rows are those that the stored events give.
 //!
-//! A new build has none of the events of an erased aggregate, so it does not run the program for `erased` either.
+//! A new build has no event of an erased aggregate but `erased`, also in a world that deletes none. A view that keeps its rows may
+//! differ if it includes such events.
 
 use super::{Fold, decode, text};
 use crate::findings::{Findings, Kind};
 use crate::oracles::{End, Violation};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::wire::stream::PlatformStream;
+use cloudlysis_nats_core::jetstream::StoredMessage;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -22,13 +24,17 @@ impl Fold {
         let log = end.broker.log(PlatformStream::AggregateEvents.name(), 1);
         let log = log.map_err(|halt| Violation::of_broker(&halt, 0))?;
 
+        if !self.included.is_empty() && self.definition.as_ref().is_some_and(|view| view.keeps_erased) {
+            return Ok(false);
+        }
+
+        let is_erasure = |message: &&StoredMessage| decode(message).is_some_and(|event| event.is_erasure());
+        let erased = BTreeSet::from_iter(log.iter().filter(is_erasure).map(|message| &message.subject));
+        let remaining =
+            log.iter().filter(|message| is_erasure(message) || !erased.contains(&message.subject));
+
         let mut new = Self::new(self.name.clone(), self.definition.clone());
-        for message in log.iter().filter(|message| self.reads(&message.subject)) {
-            let is_lone_erasure = !new.sources.contains_key(&*message.subject)
-                && decode(message).is_some_and(|event| event.is_erasure() && event.version > 1);
-            if is_lone_erasure {
-                new.erased.insert(message.subject.to_string());
-            }
+        for message in remaining {
             new.apply(message, &mut BTreeSet::new())?;
         }
         if !new.blocked.is_empty() {
@@ -48,14 +54,14 @@ impl Fold {
             .map(|subject| format!("view {} has a dead letter for {subject}", self.name));
         let Some(detail) = dead_letter.or(difference) else { return Ok(true) };
 
-        let kind = match self.erased.len() + new.erased.len() {
-            _ if self.has_lone_erasure => Kind::LoneErasure,
-            1.. => Kind::ViewKeepsErased,
-            // It has followed a renaming that was rolled back.
-            0 if self.names.len() > 1 => Kind::WrongSum,
-            0 => return Err(Violation::new(invariants::PRJ_2, detail)),
-        };
-        findings.add(kind, &findings.erasures.clone(), detail);
+        if !self.included.is_empty() {
+            return Err(Violation::new(invariants::PRJ_11, detail));
+        }
+        // Otherwise it has followed a renaming that was rolled back.
+        if self.names.len() == 1 {
+            return Err(Violation::new(invariants::PRJ_2, detail));
+        }
+        findings.add(Kind::WrongSum, &findings.erasures.clone(), detail);
         Ok(true)
     }
 }

@@ -1,5 +1,5 @@
 //! Checks what queries depend on, after a commit: indexes (INV-PRJ-5), promotions (INV-PRJ-6), positions (INV-PRJ-7) and
-//! the mark of an incomplete view (INV-PRJ-9).
+//! the marks of responses (INV-PRJ-9, INV-PRJ-11).
 
 use super::{Fold, is_of, reports};
 use crate::oracles::Turn;
@@ -138,12 +138,16 @@ fn check_position(fold: &Fold, message: &StoredMessage, turn: &Turn<'_>) -> Resu
     Ok(())
 }
 
-/// Checks INV-PRJ-9. A message with an invalid subject causes the mark too, but the fold does not have it.
+/// Checks INV-PRJ-9 and INV-PRJ-11. A message with an invalid subject causes the mark too, but the fold does not have it.
 fn check_mark(fold: &Fold, view: &View, turn: &Turn<'_>) -> Result<(), Halt> {
     let of_tenant = format!("tenant.{}.", view.tenant.token());
     let lacks_event = fold.blocked.keys().any(|subject| subject.starts_with(&of_tenant));
     let is_marked = view.is_incomplete(&turn.rows)?;
     invariant!(is_marked || !lacks_event, invariants::PRJ_9, "{} has no mark", fold.name);
+
+    let includes_erased = fold.included.iter().any(|subject| subject.starts_with(&of_tenant));
+    let says_so = view.includes_erased(&turn.rows)?;
+    invariant!(says_so || !includes_erased, invariants::PRJ_11, "{} has no mark", fold.name);
     Ok(())
 }
 

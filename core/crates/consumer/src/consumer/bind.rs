@@ -12,7 +12,7 @@ use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::backoff::full_jitter_ms;
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::{Fence, Halt};
-use cloudlysis_machine::outcome::{Outcome, Token};
+use cloudlysis_machine::outcome::{Outcome, Token, Tokens};
 use cloudlysis_machine::time::{Mono, Now};
 use cloudlysis_machine::wire::jetstream::{AckPolicy, ConsumerConfig, DeliverPolicy, ReplayPolicy};
 use cloudlysis_machine::wire::stream::{
@@ -106,6 +106,11 @@ impl CheckpointedConsumer {
     /// know whether the beginning is still there, or was removed by erasures only.
     pub const fn always_read_losses(&mut self) {
         self.reads_losses = true;
+    }
+
+    /// Gives a consumer that has not bound yet tokens that differ from those of an earlier one with its name.
+    pub const fn use_tokens(&mut self, tokens: Tokens) {
+        self.tokens = tokens;
     }
 
     /// Makes a new consumer skip the messages up to this sequence. The stream must have reached it.

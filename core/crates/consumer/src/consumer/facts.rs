@@ -7,6 +7,7 @@ use super::ObservedMessage;
 use crate::erasure::losses::{Extent, Losses};
 use crate::placement::Tenants;
 use cloudlysis_machine::time::Wall;
+use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::wire::jetstream::ClusterInfo;
 use cloudlysis_machine::wire::stream::{ConsumerName, OWNER_METADATA, TENANTS_METADATA};
 use std::collections::{BTreeMap, BTreeSet};
@@ -105,6 +106,8 @@ pub struct Siblings {
     pub without_our_tenants: BTreeSet<String>,
     /// The consumers of our partition and replica for other versions of the view, with their owners.
     pub versions: Vec<(ConsumerName, String)>,
+    /// The versions of all views that have a consumer of our partition and replica.
+    pub views: Vec<Name>,
 }
 
 impl Siblings {

@@ -145,6 +145,11 @@ impl SiblingSearch {
                 self.listed += names.len();
                 // An empty page ends the list, whatever the total says: consumers may have been deleted meanwhile.
                 self.total = Some(if names.is_empty() { 0 } else { total });
+
+                let node = ConsumerName::node_of(&self.consumer);
+                let of_node = names.iter().filter(|name| ConsumerName::node_of(name) == node);
+                self.found.views.extend(of_node.filter_map(|name| ConsumerName::view_of(name)));
+
                 let role = ConsumerName::role_of(&self.consumer);
                 let is_sibling =
                     |name: &String| *name != self.consumer && ConsumerName::role_of(name) == role;

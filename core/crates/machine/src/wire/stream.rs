@@ -14,6 +14,8 @@ use thiserror::Error;
 
 /// Metadata key of the id that we give to a stream when we create it. Id and creation time are its incarnation.
 pub const INCARNATION_METADATA: &str = "cloudlysis.incarnation";
+/// Metadata key of the release that has created a stream. Streams of 0.4.0 and earlier releases may lack it.
+pub const CREATED_BY_METADATA: &str = "cloudlysis.created_by";
 /// Metadata key of the application whose messages a stream holds.
 pub const APPLICATION_METADATA: &str = "cloudlysis.application";
 /// Metadata key of the prefix of our durable consumers on a stream, if they have one.
@@ -410,6 +412,14 @@ impl ConsumerName {
             Some((role, version)) if version.parse::<u32>().is_ok() => role,
             Some(_) | None => without_node,
         }
+    }
+
+    /// The version of a view in a consumer name, such as `orders-v2`. `None` for another role.
+    #[must_use]
+    pub fn view_of(name: &str) -> Option<Name> {
+        let (without_node, _) = name.rsplit_once("-p")?;
+        let (role, version) = without_node.split_once('-')?;
+        Name::parse(version).ok().filter(|_| role == ConsumerRole::Projection.name())
     }
 
     /// The partition and the replica in a consumer name. The replica can be empty.

@@ -148,6 +148,12 @@ pub struct EffectDef {
 }
 
 impl EffectDef {
+    /// Whether the name of its upstream depends on the payload.
+    #[must_use]
+    pub const fn has_computed_upstream(&self) -> bool {
+        matches!(self.upstream, Upstream::OfTarget | Upstream::Computed(_))
+    }
+
     pub(super) fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
         let mut fields = Fields::of(node, "effect", reader);
         let name = fields.required("effect", reader).and_then(|name| reader.name(name));

@@ -3,7 +3,7 @@
 //!
 //! | copied into | it is kept, unless |
 //! |---|---|
-//! | a row of a view | the erasure removes the row, or the program for `erased` can find the row and removes the field |
+//! | a row of a view | the erasure removes the row, or the view is built again, which is the default |
 //! | the state of a saga | the program for `erased` ends the instance or removes the field, or it waits only for its own steps |
 //! | the id of a saga instance | it is always kept |
 //! | a saga that reads a view | the row has the id of the aggregate |
@@ -16,6 +16,7 @@
 
 use super::aggregate::AggregateDef;
 use super::parts::Parts;
+use super::projection::ON_ERASURE;
 use super::types::{Subject, Types};
 use super::{ProjectionDef, ProjectionSource, RowsDef, SagaDef, SagaProgram, Trigger, WorkKind, WorkOutcome};
 use crate::program::contract::ReadSource;
@@ -120,12 +121,6 @@ impl PersonalField<'_> {
             || program.may_set(copied.part.unwrap_or(self.name))
     }
 
-    /// Whether the program of a view for `erased` takes the copy from the old row into the new one.
-    fn is_copied_again_by(&self, program: &DagProgram, copied: &Copied<'_>) -> bool {
-        let path = ["view", copied.part.unwrap_or(self.name)];
-        program.copies().iter().any(|again| again.section != "delete" && again.names(&path))
-    }
-
     fn warn(&self, span: Span, keeper: &str, help: String, reader: &mut Reader<'_>) {
         let Self { aggregate: AggregateDef { name: kind, .. }, name, .. } = self;
         let message = format!("{keeper} would keep the personal field `{name}` after a `{kind}` is erased");
@@ -146,29 +141,16 @@ impl PersonalField<'_> {
         copies
     }
 
+    /// Any other view is built again without the erased events.
     fn check_view(&self, view: &ProjectionDef, reader: &mut Reader<'_>) {
-        let on_erased = view.on.get(&self.erased());
-        for ((aggregate, event), source) in &view.on {
-            let can_be_found = is_found_without_payload(&source.view_id);
+        let may_keep = |((aggregate, event), source): &(&(Name, Name), &ProjectionSource)| {
             let loses_row = source.has_aggregate_id() && view.loses_row_of(aggregate);
-            if !self.is_in(aggregate, event) || loses_row {
-                continue;
-            }
+            view.keeps_erased && self.is_in(aggregate, event) && !loses_row
+        };
 
-            let is_kept = |copied: &&Copied<'_>| {
-                let removes = |erased: &ProjectionSource| {
-                    self.is_removed_by(&erased.project, &["delete", "view"], copied)
-                        && !self.is_copied_again_by(&erased.project, copied)
-                };
-                !(can_be_found && on_erased.is_some_and(removes))
-            };
-
-            if let Some(copied) = self.copies_in_row(source).iter().find(is_kept) {
-                let help = if can_be_found {
-                    format!("remove it in `{aggregate}.{ERASED}`")
-                } else {
-                    ONLY_ID.to_owned()
-                };
+        for (_, source) in view.on.iter().filter(may_keep) {
+            if let Some(copied) = self.copies_in_row(source).first() {
+                let help = format!("remove `{ON_ERASURE}: keep`, or store the field in another view");
                 self.warn(copied.span, &format!("view `{}`", view.name), help, reader);
             }
         }

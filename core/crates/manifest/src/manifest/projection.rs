@@ -38,6 +38,7 @@ use std::sync::Arc;
 const INDEXES_MAX: usize = 16;
 /// The name of the field, and of the index that finds expired rows.
 const EXPIRES: &str = "expires";
+pub(super) const ON_ERASURE: &str = "on_erasure";
 
 /// What earlier definitions of a view need from the application.
 #[derive(Clone, Debug)]
@@ -70,6 +71,8 @@ pub struct ProjectionDef {
     pub expires: Option<Field>,
     /// A new version answers queries only after `view promote`.
     pub is_promoted_manually: bool,
+    /// Its rows are not built again after an erasure.
+    pub keeps_erased: bool,
     /// The part of the manifest that makes rows.
     pub manifest: Value,
     environment: Environment,
@@ -120,6 +123,9 @@ impl ProjectionDef {
         let promote = fields
             .optional("promote")
             .and_then(|node| reader.one_of(node, "promotion", ["auto", "manual"].into_iter()));
+        let on_erasure = fields
+            .optional(ON_ERASURE)
+            .and_then(|node| reader.one_of(node, "reaction to erasures", ["rebuild", "keep"].into_iter()));
         let schema = schemas::read_only(fields.optional("schemas"), "row", reader);
         shared_definitions::accept(&mut fields);
         if reader.is_stored() {
@@ -154,7 +160,7 @@ impl ProjectionDef {
         let mut manifest = node.to_json();
         manifest
             .as_object_mut()?
-            .retain(|field, _| !["indexes", "references", "promote"].contains(&field.as_str()));
+            .retain(|field, _| !["indexes", "references", "promote", ON_ERASURE].contains(&field.as_str()));
         let hash = hash_of(&manifest);
         Some(Self {
             name: name?,
@@ -162,6 +168,7 @@ impl ProjectionDef {
             references,
             expires,
             is_promoted_manually: promote == Some("manual"),
+            keeps_erased: on_erasure == Some("keep"),
             manifest,
             environment: Environment(reader.zones().clone(), EventNames::default(), Arc::default()),
             on,
@@ -344,6 +351,15 @@ impl ProjectionDef {
             || self.on.iter().filter(|(_, source)| source.has_aggregate_id()).map(|((kind, _), _)| kind);
         let reacts = self.on.keys().any(|(kind, event)| kind == aggregate && event.as_str() == ERASED);
         !reacts && by_id().next().is_some() && by_id().all(|kind| kind == aggregate)
+    }
+
+    /// Whether each row has the events of exactly one aggregate, so that an erasure only has to delete that row.
+    #[must_use]
+    pub fn has_row_per_aggregate(&self) -> bool {
+        let Some((first, _)) = self.on.keys().next() else { return true };
+        self.on.iter().all(|((aggregate, event), source)| {
+            aggregate == first && event.as_str() != ERASED && source.has_aggregate_id()
+        })
     }
 
     /// The aggregate types whose events the view uses, without duplicates.

@@ -1,12 +1,12 @@
 //! Applies one event message to a view, or makes it a dead letter.
 //!
 //! The event that erases an aggregate waits for nothing: it replaces the dead letters of its source, and may follow a gap. What
-//! another producer publishes after it is left out.
+//! another producer publishes after it is left out. [`erased`](super::erased) says what it does to the rows.
 
 use super::registry::{faults, marks};
 use super::rows::{Failed, RowUpdate, Run};
 use super::version::{Failure, Version};
-use super::{Input, Output, Projection, Role, Source, ViewRow, consumer_cx, gap, keys};
+use super::{Input, Output, Projection, Repair, Role, Source, ViewRow, consumer_cx, gap, keys};
 use cloudlysis_consumer::consumer::{Admission, Delivery};
 use cloudlysis_consumer::dead_letters::release::ReleasedMessage;
 use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, KeyBlocked, NewDeadLetter};
@@ -140,7 +140,13 @@ impl Projection {
         exhausted: Option<Cause>,
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<Outcome, Halt> {
-        let NewDeadLetter { subject, payload, stream_seq, .. } = *message;
+        let NewDeadLetter { subject, stream_seq, .. } = *message;
+        let payload = match self.repeat_repair(view, message, cx)? {
+            None => message.payload,
+            Some(Repair::Edited(body)) => body,
+            Some(Repair::Dropped) => return Ok(Outcome::Done),
+        };
+        let message = &NewDeadLetter { payload, ..*message };
 
         // The key needs an allocation, so it is made only when there are dead letters or the message fails.
         let key = |this: &Self| DeadLetterKey::source(this.versions[view].consumer.name().as_str(), subject);
@@ -217,6 +223,8 @@ impl Projection {
             Ok(message) => {
                 if message.is_erasure() {
                     cx.remove_copies(now);
+                    Repair::remove_all(view, subject, cx)?;
+                    return self.apply_erasure(view, &message, seq, cx);
                 }
                 self.project(view, &message, seq, cx)
             }
@@ -224,7 +232,7 @@ impl Projection {
         }
     }
 
-    /// Runs the programs for every event of a message. Their changes are staged only if none fails.
+    /// Applies a message, if it is the next one of its aggregate.
     /// The inner error makes the message a dead letter; the outer one halts the node.
     fn project(
         &mut self,
@@ -234,7 +242,15 @@ impl Projection {
         cx: &mut Cx<'_, Input, Output>,
     ) -> Result<Result<(), Cause>, Halt> {
         let source_key = keys::view_source(&message.tenant, view, &message.aggregate, &message.id);
-        let mut source = Self::source(&source_key, cx.txn())?;
+        let stored = Source::read(&source_key, cx.txn())?;
+        if stored.is_none()
+            && let Some(erased) = self.erased_in_replaced(view, message, cx.txn())?
+        {
+            cx.put(Table::ViewSource, &source_key, &erased.encode());
+            return Ok(Ok(()));
+        }
+
+        let mut source = stored.unwrap_or_default();
         // Injected fault: events after an erasure are applied.
         if source.is_erased && !self.config.faults.has(faults::PROJECTION_FORGETS_ERASURE) {
             return Ok(Ok(()));
@@ -245,7 +261,7 @@ impl Projection {
 
         // A producer that does not count versions sends zero. Then neither repeats nor gaps can be noticed.
         let has_version = message.version > 0;
-        if has_version && !message.is_erasure() && !self.config.faults.has(faults::PROJECTION_SKIP_DEDUPE) {
+        if has_version && !self.config.faults.has(faults::PROJECTION_SKIP_DEDUPE) {
             if message.last_version() <= source.version {
                 cx.mark(marks::PROJECTION_REPEATED);
                 return Ok(Ok(()));
@@ -262,6 +278,75 @@ impl Projection {
             }
         }
 
+        if let Err(cause) = self.run_programs(view, message, seq, cx)? {
+            return Ok(Err(cause));
+        }
+
+        // Without a version, the row only shows an erasure that events were applied.
+        let applied =
+            if has_version { source.applied(message.version, message.last_version()) } else { source };
+        if has_version || stored.is_none() {
+            cx.put(Table::ViewSource, &source_key, &applied.encode());
+        }
+        Ok(Ok(()))
+    }
+
+    /// The progress of an aggregate in the version that this one replaces, if the aggregate is erased there.
+    fn erased_in_replaced(
+        &self,
+        view: &Name,
+        message: &EventMessage,
+        txn: &dyn ReadTxn,
+    ) -> Result<Option<Source>, Halt> {
+        let Some(replaced) = &self.versions[view].replaces else { return Ok(None) };
+        let key = keys::view_source(&message.tenant, replaced, &message.aggregate, &message.id);
+        Ok(Source::read(&key, txn)?.filter(|source| source.is_erased))
+    }
+
+    /// Applies the event `erased`, or a copy of it.
+    fn apply_erasure(
+        &mut self,
+        view: &Name,
+        message: &EventMessage,
+        seq: u64,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<Result<(), Cause>, Halt> {
+        let source_key = keys::view_source(&message.tenant, view, &message.aggregate, &message.id);
+        let source = Source::read(&source_key, cx.txn())?;
+        let is_left_out = source.is_none() && self.erased_in_replaced(view, message, cx.txn())?.is_some();
+        let Some(version) = self.versions.get_mut(view) else { return Ok(Ok(())) };
+
+        // Earlier releases kept no progress for events without a version. So only a build is sure that it has read none.
+        let may_be_included =
+            source.map_or(version.is_complete() && !is_left_out, |source| !source.is_erased);
+        if may_be_included && !version.definition.has_row_per_aggregate() {
+            version.record_erased(message, seq, cx);
+        }
+
+        // Injected fault: the program runs without an earlier event.
+        let is_wanted =
+            source.map_or(version.faults.has(faults::PROJECTION_RUNS_LONE_ERASURE), Source::has_applied);
+        let keeps_erased = version.keeps_erased;
+        if is_wanted || version.definition.loses_row_of(&message.aggregate) {
+            let result = self.run_programs(view, message, seq, cx)?;
+            // A replacement removes what the program has left, so the erasure need not wait for an operator.
+            if result.is_err() && keeps_erased {
+                return Ok(result);
+            }
+        }
+
+        cx.put(Table::ViewSource, &source_key, &Source::erased(message.version).encode());
+        Ok(Ok(()))
+    }
+
+    /// Runs the programs for every event of a message. Their changes are staged only if none fails.
+    fn run_programs(
+        &mut self,
+        view: &Name,
+        message: &EventMessage,
+        seq: u64,
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<Result<(), Cause>, Halt> {
         let Some(version) = self.versions.get_mut(view) else { return Ok(Ok(())) };
         let rows = match Run::all(version, message, &mut self.program_input, self.config.gas_max, cx.txn()) {
             Ok(rows) => rows,
@@ -294,13 +379,6 @@ impl Projection {
             };
             version.write(tenant, id, before.as_ref(), after.as_ref(), cx);
         }
-
-        if message.is_erasure() {
-            cx.put(Table::ViewSource, &source_key, &Source::erased(message.version).encode());
-        } else if has_version {
-            let applied = source.applied(message.version, message.last_version());
-            cx.put(Table::ViewSource, &source_key, &applied.encode());
-        }
         Ok(Ok(()))
     }
 
@@ -322,10 +400,5 @@ impl Projection {
             message.version, source.version
         );
         Ok(Some(Cause { kind: "version_gap".into(), detail }))
-    }
-
-    /// Reads the progress of a view for one aggregate.
-    pub(super) fn source(key: &[u8], rows: &dyn ReadTxn) -> Result<Source, Halt> {
-        rows.get(Table::ViewSource, key)?.map_or(Ok(Source::default()), Source::decode)
     }
 }

@@ -7,7 +7,7 @@
 //!
 //! A view has at most one version in each role, and all of them apply events. Each version has a name of its own for its
 //! rows, its consumer and its dead letters: `orders`, then `orders-v2`. So the first one is stored as release 0.1.0
-//! stored a view, and that release takes the others for removed views.
+//! stored a view, and that release takes the others for removed views. A [replacement](super::replacement) changes the name.
 
 use super::walk::Walk;
 use crate::projection::indexes;
@@ -77,9 +77,35 @@ pub struct VersionRecord {
     /// That has changed while its manifest was not the current one, so it may have wrong rows. It is dropped when it retires.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) may_misread: bool,
+    /// The current manifest says that it is not replaced after erasures.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_erased: bool,
+    /// Whether its rows may include erased events that an earlier release did not record. `None` in a record of such a release.
+    #[serde(default)]
+    pub(super) unrecorded_erasures: Option<bool>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) replacement: Option<Replacement>,
+}
+
+/// The copy of a version that is being built to take its place.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Replacement {
+    pub(super) name: Name,
+    pub(super) consumer: ConsumerName,
 }
 
 impl VersionRecord {
+    pub(super) fn with_replacement(&self, name: Name, consumer: ConsumerName) -> Self {
+        Self { replacement: Some(Replacement { name, consumer }), ..self.clone() }
+    }
+
+    /// The record of its replacement, if one is being built.
+    #[must_use]
+    pub fn of_replacement(&self) -> Option<Self> {
+        let Replacement { name, consumer } = self.replacement.clone()?;
+        Some(Self { name, consumer, unrecorded_erasures: Some(false), replacement: None, ..self.clone() })
+    }
+
     pub(crate) fn has_expired(&self, row: &Value, now: Wall) -> bool {
         self.expires.as_ref().and_then(|field| field.time_in(row)).is_some_and(|at| at <= now)
     }
@@ -152,6 +178,22 @@ impl Catalog {
     #[must_use]
     pub fn find(&self, has_role: fn(Role) -> bool) -> Option<&VersionRecord> {
         self.versions.iter().find(|version| has_role(version.role))
+    }
+
+    /// Replaces the record that has the same number.
+    pub(super) fn update(&mut self, record: VersionRecord) {
+        if let Some(version) = self.versions.iter_mut().find(|version| version.number == record.number) {
+            *version = record;
+        }
+    }
+
+    /// Removes a version or a replacement. Returns the name of the replacement of a removed version.
+    pub(super) fn remove(&mut self, name: &Name) -> Option<Name> {
+        for version in &mut self.versions {
+            version.replacement.take_if(|replacement| replacement.name == *name);
+        }
+        let at = self.versions.iter().position(|version| version.name == *name)?;
+        self.versions.remove(at).replacement.map(|replacement| replacement.name)
     }
 
     pub(super) fn set_role(&mut self, name: &Name, role: Role) {

@@ -30,7 +30,8 @@ use cloudlysis_consumer::placement::Tenants;
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::json;
-use cloudlysis_machine::store::{ReadTxn, Table};
+use cloudlysis_machine::outcome::Tokens;
+use cloudlysis_machine::store::{ERASED_AT, ReadTxn, Table};
 use cloudlysis_machine::wire::id::{Name, derive_hex};
 use cloudlysis_machine::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
 use cloudlysis_machine::wire::subject::Filter;
@@ -113,6 +114,10 @@ impl Projection {
         for mut record in std::mem::take(&mut catalog.versions) {
             let names = self.stored_event_names(&record.name, txn)?;
             let mut state = self.usable_state(&record.name, &record.hash, txn)?;
+            let state_of_replacement = match &record.replacement {
+                Some(replacement) => self.usable_state(&replacement.name, &record.hash, txn)?,
+                None => None,
+            };
 
             // The hash does not show that a version has followed a renaming, or which event an upcast belongs to.
             // Under another hash, such a version continues as an earlier one, and `deploy` builds a new one.
@@ -136,7 +141,16 @@ impl Projection {
                         record.inputs.replace(inputs.clone()).is_some_and(|before| before != inputs);
                     record.may_misread |= has_changed && record.hash != manifest.hash;
 
+                    record.keeps_erased = manifest.keeps_erased;
+                    record.unrecorded_erasures.get_or_insert(may_include_erased(&definition, txn)?);
                     self.start(&record, definition, state, txn)?;
+
+                    match state_of_replacement.filter(|_| !record.keeps_erased) {
+                        Some(state) => {
+                            self.start_replacement(&record, state.with_hash(record.hash.clone()), txn)?
+                        }
+                        None => record.replacement = None,
+                    }
                     catalog.versions.push(record);
                 }
                 // Release 0.1.0 has changed the store. The version is dropped, and `deploy` treats the manifest as new.
@@ -204,15 +218,25 @@ impl Projection {
                 number => Name::parse(&format!("{:.52}-v{number}", view.as_str())).expect("a name"),
             };
 
-            let is_stored = ViewState::read(txn, &name)?.is_some()
-                || txn.get(Table::Meta, &ViewMeta::Manifest.of(&name))?.is_some();
-            let is_other_view = name != *view && self.catalogs.contains_key(&name);
-            if !is_stored && !self.versions.contains_key(&name) && !is_other_view {
+            if self.is_free(view, &name, txn)? {
                 let state = ViewState::Building { hash: manifest.hash.clone(), until: None };
                 self.add(manifest, name.clone(), role, from_seq, state, txn)?;
                 return Ok(name);
             }
         }
+    }
+
+    /// Whether a new version of this view can have this name.
+    pub(super) fn is_free(&self, view: &Name, name: &Name, txn: &dyn ReadTxn) -> Result<bool, Halt> {
+        let is_other_view = name != view && self.catalogs.contains_key(name);
+        Ok(!is_other_view && !self.knows(name, txn)?)
+    }
+
+    /// Whether a version with this name is stored, runs, or is being removed.
+    pub(super) fn knows(&self, name: &Name, txn: &dyn ReadTxn) -> Result<bool, Halt> {
+        let is_stored = ViewState::read(txn, name)?.is_some()
+            || txn.get(Table::Meta, &ViewMeta::Manifest.of(name))?.is_some();
+        Ok(is_stored || self.versions.contains_key(name) || self.removals.contains_key(name))
     }
 
     /// Starts a new version, and adds it to the catalog under the last number.
@@ -236,11 +260,42 @@ impl Projection {
             expires: manifest.expires.clone(),
             inputs: Some(manifest.fingerprint_of_inputs(manifest)),
             may_misread: false,
+            keeps_erased: manifest.keeps_erased,
+            unrecorded_erasures: Some(false),
+            replacement: None,
         };
 
         self.start(&record, Arc::clone(manifest), state, txn)?;
         self.catalog(&manifest.name).versions.push(record);
         Ok(())
+    }
+
+    /// Starts the replacement of a version that runs.
+    pub(super) fn start_replacement(
+        &mut self,
+        replaced: &VersionRecord,
+        state: ViewState,
+        txn: &dyn ReadTxn,
+    ) -> Result<(), Halt> {
+        let Some(record) = replaced.of_replacement() else { return Ok(()) };
+        self.start(&record, Arc::clone(&self.versions[&replaced.name].definition), state, txn)?;
+
+        let tokens = self.next_tokens();
+        if let Some(version) = self.versions.get_mut(&record.name) {
+            version.replaces = Some(replaced.name.clone());
+            version.consumer.use_tokens(tokens);
+            // It reads the stream from its beginning, where an erasure may have removed events.
+            if version.consumer.checkpoint().incarnation.is_none() {
+                version.consumer.always_read_losses();
+            }
+        }
+        Ok(())
+    }
+
+    /// Tokens that no consumer has had. A name is used again, and a late response to its last consumer must be ignored.
+    pub(super) const fn next_tokens(&mut self) -> Tokens {
+        self.token_ranges += 1;
+        Tokens::of_range(self.incarnation, self.token_ranges)
     }
 
     /// Creates the running version for a record: recovers its consumer and its indexes.
@@ -301,6 +356,9 @@ impl Projection {
             expiry: Expiry::default(),
             last_events: record.aggregates.iter().map(last_event).collect(),
             is_worse: false,
+            keeps_erased: record.keeps_erased,
+            awaits_replacement: record.awaits_replacement(txn, u64::MAX)?,
+            replaces: None,
             faults: config.faults,
         };
 
@@ -354,4 +412,10 @@ impl Projection {
         views.into_iter().for_each(|view| self.save(view, cx));
         Ok(())
     }
+}
+
+/// Whether the rows that an earlier release has made with this definition may include erased events. That release has only recorded
+/// that some view has read an erasure.
+fn may_include_erased(definition: &ProjectionDef, txn: &dyn ReadTxn) -> Result<bool, Halt> {
+    Ok(!definition.has_row_per_aggregate() && txn.get(Table::Meta, ERASED_AT)?.is_some())
 }

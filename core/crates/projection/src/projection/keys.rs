@@ -74,6 +74,23 @@ pub fn view_sources(tenant: &TenantId, view: &Name) -> Vec<u8> {
     key
 }
 
+/// What the keys of [`erased`] begin with.
+pub const ERASED: &str = "included:";
+/// What the keys of [`repairs`] begin with. No key of their table is behind them.
+pub const REPAIRS: &str = "repair:";
+
+/// An erased aggregate whose events the rows of a view include.
+#[must_use]
+pub fn erased(tenant: &TenantId, view: &Name, kind: &Name, id: &EntityId) -> Vec<u8> {
+    compose("included", &[tenant.as_str(), view.as_str(), kind.as_str(), id.as_str()])
+}
+
+/// The common prefix of the repairs of an aggregate's events in a view; the sequence follows.
+#[must_use]
+pub fn repairs(tenant: &TenantId, view: &Name, kind: &Name, id: &EntityId) -> Vec<u8> {
+    compose("repair", &[tenant.as_str(), view.as_str(), kind.as_str(), id.as_str(), ""])
+}
+
 /// The common prefix of all rows of a view of one tenant.
 #[must_use]
 pub fn view_prefix(tenant: &TenantId, view: &Name) -> Vec<u8> {

@@ -17,6 +17,7 @@
 //! | `view` | sequence that last changed it, and the row |
 //! | `view_source` | view and aggregate → the last version applied, and how many versions were dropped |
 //! | `view_index` | the entries of the indexes |
+//! | `erasure` | the [erased] aggregates that the rows include, and the [repairs](Repair) of operators |
 //! | `meta` | see [`ViewMeta`](keys::ViewMeta) |
 //! | `checkpoint`, `parked`, `parked_key` | of the consumers and the dead letters |
 //!
@@ -38,7 +39,7 @@ mod apply;
 mod catalog;
 mod deploy;
 pub mod diff;
-pub mod erasure_report;
+pub mod erased;
 mod expiry;
 mod gap;
 pub(crate) mod indexes;
@@ -49,6 +50,8 @@ mod promote;
 pub mod redrive;
 pub mod registry;
 mod remove;
+mod repairs;
+pub mod replacement;
 mod retire;
 pub(crate) mod rows;
 mod source;
@@ -62,6 +65,7 @@ mod walk;
 
 pub use catalog::{Catalog, Role, VersionRecord};
 pub use indexes::{check_entry, check_indexes, check_row};
+pub use repairs::Repair;
 pub use rows::{ViewRow, project_in_memory};
 pub use source::Source;
 pub use status::VersionStatus;
@@ -79,6 +83,7 @@ use cloudlysis_machine::cx::{Cx, Machine, Tick};
 use cloudlysis_machine::drain::{Drain, Remaining, Report};
 use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::outcome::Outcome;
 use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::time::{Mono, Now};
 use cloudlysis_machine::wire::id::{EntityId, Name, ReplicaName, TenantId};
@@ -88,6 +93,7 @@ use operate::{ViewReply, ViewVerb};
 use promote::Switch;
 use redrive::OperatorReply;
 use remove::Removal;
+use replacement::Pause;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use version::Version;
@@ -107,6 +113,8 @@ pub struct Config {
     pub always_promotes: bool,
     /// How long a retired version is kept.
     pub retention_ms: u64,
+    /// [Replacements](replacement) take at most one part of the time in this many. With zero, there is no pause between them.
+    pub replacement_time_divisor: u64,
     /// The tenants of this partition.
     pub tenants: Tenants,
     /// Tenants whose views can move, so that another partition may have them too.
@@ -233,6 +241,8 @@ pub enum Progress {
     Complete,
     /// It answers queries in place of another version.
     Promoted,
+    /// It has taken the place of a copy that included erased events.
+    Replaced,
     /// The rows of a tenant are deleted, and built again.
     RebuildingTenant,
     RebuiltTenant,
@@ -245,7 +255,7 @@ pub enum Progress {
 pub enum Timer {
     /// A timer of a consumer.
     Consumer(consumer::Timer),
-    /// Continue with indexes, expired rows, promotions or removals.
+    /// Continue with indexes, expired rows, promotions, replacements or removals.
     Maintenance,
     /// Replay or discard more dead letters.
     DeadLetters,
@@ -264,9 +274,13 @@ pub struct Projection {
     catalogs: BTreeMap<Name, Catalog>,
     /// By view. Not persisted.
     switches: BTreeMap<Name, Switch>,
-    /// Exactly the versions of the catalogs, by their names.
+    /// Exactly the versions of the catalogs and their replacements, by their names.
     versions: BTreeMap<Name, Version>,
     removals: BTreeMap<Name, Removal>,
+    /// Not persisted.
+    pause: Pause,
+    /// The number of ranges of tokens that were given out.
+    token_ranges: u32,
     /// The store does not have the decisions of the recovery yet.
     is_unsaved: bool,
     maintenance_at: Option<Mono>,
@@ -310,13 +324,16 @@ impl Projection {
             }
         }
 
+        if self.replacements_due().is_some_and(|at| at <= now.mono) {
+            return self.begin_replacements(now, cx);
+        }
         match self.versions.values().find(|version| version.is_clearing_tenant()) {
             Some(version) => self.clear_tenant(now, &version.name.clone(), cx),
             None => self.continue_removal(now, cx),
         }
     }
 
-    /// The earliest time for work on indexes, retired versions, expired rows, switches or removals.
+    /// The earliest time for work on indexes, retired versions, expired rows, switches, replacements or removals.
     fn next_maintenance(&self, now: Now) -> Option<Mono> {
         if self.versions.values().any(|version| !version.indexes.are_ready() || version.is_clearing_tenant())
         {
@@ -331,12 +348,31 @@ impl Projection {
         let timed = retired.chain(expired).map(|at| now.mono.plus_ms(at.ms_since(now.wall)));
         timed
             .chain(self.switches.values().map(|switch| switch.give_up_at))
+            .chain(self.replacements_due())
             .chain(self.removals.values().map(Removal::deadline))
             .min()
     }
 }
 
 impl Projection {
+    fn on_consumer(
+        &mut self,
+        now: Now,
+        view: &Name,
+        input: consumer::Input,
+        cx: &mut ProjectionCx<'_>,
+    ) -> Result<(), Halt> {
+        if let consumer::Input::Inspected { outcome: Outcome::Done(facts), .. } = &input {
+            self.remove_unknown(&facts.siblings.views, cx)?;
+        }
+
+        let Some(version) = self.versions.get_mut(view) else {
+            self.on_removed_consumer(now, view, &input, cx);
+            return Ok(());
+        };
+        version.on_consumer(now, input, cx)
+    }
+
     fn on_tick(&mut self, now: Now, cx: &mut ProjectionCx<'_>) -> Result<(), Halt> {
         for (name, version) in self.versions.iter_mut().filter(|(_, version)| !version.is_clearing_tenant()) {
             consumer_cx(name, cx, |cx| version.consumer.tick(now, cx));
@@ -391,6 +427,8 @@ impl Machine for Projection {
             switches: BTreeMap::new(),
             versions: BTreeMap::new(),
             removals: BTreeMap::new(),
+            pause: Pause::new(config.replacement_time_divisor),
+            token_ranges: 0,
             is_unsaved: false,
             maintenance_at: Some(Mono::ZERO),
             dead_letters: DeadLetters::recover(config.dead_letters_max, config.faults, txn)?,
@@ -412,13 +450,7 @@ impl Machine for Projection {
 
         match input {
             Input::Delivered { view, delivery } => self.on_delivered(now, &view, &delivery, cx),
-            Input::Consumer { view, input } => match self.versions.get_mut(&view) {
-                Some(version) => version.on_consumer(now, input, cx),
-                None => {
-                    self.on_removed_consumer(now, &view, &input, cx);
-                    Ok(())
-                }
-            },
+            Input::Consumer { view, input } => self.on_consumer(now, &view, input, cx),
             Input::EventsMissed { view } => self.on_events_missed(&view, cx),
             Input::ViewRequest { ticket, view, verb } => self.on_view_request(now, ticket, &view, verb, cx),
             Input::OperatorRequest { ticket, operation } => self.on_request(now, ticket, *operation, cx),
@@ -458,6 +490,8 @@ impl Machine for Projection {
         for view in changing.map(|(view, _)| view.clone()).collect::<Vec<_>>() {
             self.change_roles(now, &view, cx)?;
         }
+
+        self.finish_replacements(now, cx)?;
 
         // Queries see the events of this turn only after its commit, so this comes after the promotions.
         for last in self.versions.values_mut().flat_map(|version| &mut version.last_events) {

@@ -30,12 +30,16 @@ pub(super) struct Switch {
 impl Projection {
     /// INV-PRJ-6: whether the version `name` has every event that queries of the view have seen.
     fn has_caught_up(&self, view: &Name, name: &Name) -> bool {
+        match self.catalogs[view].find(Role::is_serving) {
+            Some(serving) => self.has_events_of(name, &serving.name),
+            None => self.versions[name].is_complete(),
+        }
+    }
+
+    /// Whether the version `name` can take the place of the version `serving`.
+    pub(super) fn has_events_of(&self, name: &Name, serving: &Name) -> bool {
         let version = &self.versions[name];
-        let Some(serving) =
-            self.catalogs[view].find(Role::is_serving).map(|record| &self.versions[&record.name])
-        else {
-            return version.is_complete();
-        };
+        let serving = &self.versions[serving];
 
         let reads = |kind: &Name| version.last_events.iter().any(|last| last.aggregate == *kind);
 

@@ -11,13 +11,13 @@
 //!
 //! The event that erases an aggregate cannot be discarded or edited, because the view would keep the data. A discard replays it instead.
 //!
-//! INV-PRJ-3: a dropped event is recorded in the commit that removes it ([`Source`](super::Source)).
+//! INV-PRJ-3: a dropped event is recorded in the commit that removes it ([`Source`]).
 
 use super::registry::{faults, marks};
-use super::{Input, Output, Projection, keys};
+use super::{Input, Output, Projection, Repair, Source, keys};
 use cloudlysis_consumer::dead_letters::operate::{DeadLetterResult, Operation, Verb};
 use cloudlysis_consumer::dead_letters::release::{Due, ReleaseResult, ReleasedMessage};
-use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, DeadLetters, Subject};
+use cloudlysis_consumer::dead_letters::{Cause, DeadLetterKey, DeadLetters, NewDeadLetter, Subject};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::operator::Refusal;
@@ -59,10 +59,12 @@ impl Projection {
         };
 
         // A skipped event is recorded as dropped. This step does not see its own writes, so it still reads that event.
-        if let (Verb::Skip { .. }, Ok(DeadLetterResult::Key { key, changed: true, .. })) =
-            (&operation.verb, &response)
-        {
-            self.record_first_as_dropped(key, cx)?;
+        if let Ok(DeadLetterResult::Key { key, changed: true, .. }) = &response {
+            if let Verb::Skip { .. } = &operation.verb {
+                self.record_first_as_dropped(key, cx)?;
+            } else if let Verb::Edit { position, payload, .. } = &operation.verb {
+                self.record_as_edited(key, *position, payload, cx)?;
+            }
         }
         cx.emit(Output::Responded(Box::new(OperatorReply { ticket, operation, response })));
         Ok(())
@@ -151,20 +153,67 @@ impl Projection {
             return Ok(());
         }
 
-        let Some(Route::Aggregate { tenant, kind, id }) = Route::parse(&message.subject) else {
-            return Ok(());
-        };
-        let row = keys::view_source(&tenant, &view, &kind, &id);
-        let source = Self::source(&row, cx.txn())?;
+        Repair::Dropped.record(&view, &message.subject, message.stream_seq, cx);
+        record_as_dropped(&view, &message.subject, &message.payload, cx)
+    }
 
-        let decoded = EventMessage::decode(&message.subject, &message.headers, &message.payload, "");
-        let dropped = match decoded {
-            // This producer does not count versions, so none can be missing.
-            Ok(decoded) if decoded.version == 0 => return Ok(()),
-            Ok(decoded) => source.dropped(decoded.last_version()),
-            Err(_) => source.dropped_unreadable(),
-        };
-        cx.put(Table::ViewSource, &row, &dropped.encode());
+    /// Records the new body of a dead letter.
+    fn record_as_edited(
+        &self,
+        key: &DeadLetterKey,
+        position: u64,
+        body: &[u8],
+        cx: &mut Cx<'_, Input, Output>,
+    ) -> Result<(), Halt> {
+        let edited = DeadLetters::messages(cx.txn(), key, position, 1)?.pop();
+        if let Some((view, message)) = self.view_of(key).zip(edited) {
+            Repair::Edited(body).record(&view, &message.subject, message.stream_seq, cx);
+        }
         Ok(())
     }
+
+    /// Lets a replacement do to a message what an operator has done to it in the old copy. Returns that repair.
+    pub(super) fn repeat_repair<'c>(
+        &self,
+        view: &Name,
+        message: &NewDeadLetter<'_>,
+        cx: &mut Cx<'c, Input, Output>,
+    ) -> Result<Option<Repair<'c>>, Halt> {
+        let NewDeadLetter { subject, payload, stream_seq, .. } = *message;
+        let Some(replaced) = &self.versions[view].replaces else { return Ok(None) };
+        let Some(repair) = Repair::read(cx.txn(), replaced, subject, stream_seq)? else { return Ok(None) };
+
+        if repair == Repair::Dropped {
+            // Behind a dead letter, it keeps its place: to drop it now would also skip the versions before it.
+            let key = DeadLetterKey::source(self.versions[view].consumer.name().as_str(), subject);
+            if key.map(|key| self.dead_letters.is_blocked(&key, cx.txn())).transpose()? == Some(true) {
+                return Ok(None);
+            }
+            record_as_dropped(view, subject, payload, cx)?;
+        }
+
+        repair.record(view, subject, stream_seq, cx);
+        Ok(Some(repair))
+    }
+}
+
+/// Counts the versions of a message as dropped.
+fn record_as_dropped(
+    view: &Name,
+    subject: &str,
+    payload: &[u8],
+    cx: &mut Cx<'_, Input, Output>,
+) -> Result<(), Halt> {
+    let Some(Route::Aggregate { tenant, kind, id }) = Route::parse(subject) else { return Ok(()) };
+    let key = keys::view_source(&tenant, view, &kind, &id);
+    let source = Source::read(&key, cx.txn())?.unwrap_or_default();
+
+    let dropped = match EventMessage::decode_without_context(subject, payload) {
+        // This producer does not count versions, so none can be missing.
+        Ok(decoded) if decoded.version == 0 => return Ok(()),
+        Ok(decoded) => source.dropped(decoded.last_version()),
+        Err(_) => source.dropped_unreadable(),
+    };
+    cx.put(Table::ViewSource, &key, &dropped.encode());
+    Ok(())
 }

@@ -12,6 +12,7 @@ cloudlysis_machine::register! {
         PRJ_8 = "INV-PRJ-8", "a row that a saga reads has all events that its instance knows of, and passes no dead letter";
         PRJ_9 = "INV-PRJ-9", "a view is marked as incomplete if an event of its tenant is one of its dead letters";
         PRJ_10 = "INV-PRJ-10", "pages, counts and totals have exactly the rows that their caller can read by id";
+        PRJ_11 = "INV-PRJ-11", "a version equals a build without the erased aggregates, or else it has recorded them, and its responses say so";
     }
 
     faults: InjectedFault {
@@ -32,6 +33,8 @@ cloudlysis_machine::register! {
         PROJECTION_FORGETS_UPCASTS = "ProjectionForgetsUpcasts", "an earlier version of a view applies the upcasts of the current manifests";
         PROJECTION_ERASURE_KEEPS_ROW = "ProjectionErasureKeepsRow", "a view keeps the row of an erased aggregate";
         PROJECTION_FORGETS_ERASURE = "ProjectionForgetsErasure", "a view applies the events that another producer publishes for an erased aggregate";
+        PROJECTION_KEEPS_ERASED_EVENTS = "ProjectionKeepsErasedEvents", "a summary does not record that it includes an erased aggregate";
+        PROJECTION_RUNS_LONE_ERASURE = "ProjectionRunsLoneErasure", "a view runs its program for `erased` without an earlier event of the aggregate";
         DEAD_LETTER_NOT_STORED = "DeadLetterNotStored", "a view's checkpoint passes a failed message that is not stored as a dead letter";
     }
 
@@ -39,6 +42,7 @@ cloudlysis_machine::register! {
         PROJECTION_DELETED = "projection_deleted", "a row was removed by the program of its view";
         PROJECTION_REPEATED = "projection_repeated", "events that a view had already applied arrived under another sequence";
         PROJECTION_REBUILT = "projection_rebuilt", "another version of a view began to serve queries";
+        PROJECTION_REPLACED = "projection_replaced", "a version of a view was built again after an erasure";
         PROJECTION_REMOVED = "projection_removed", "a version of a view was removed, with its consumer";
         PROJECTION_DROPPED = "projection_dropped", "an operator dropped an event from a view";
         PROJECTION_GAP_ACCEPTED = "projection_gap_accepted", "an operator accepted missing events, and the events behind them were replayed";

@@ -27,6 +27,10 @@ pub(super) enum Removal {
 }
 
 impl Removal {
+    pub(super) const fn has_rows(&self) -> bool {
+        matches!(self, Self::Rows(_))
+    }
+
     pub(super) const fn deadline(&self) -> Mono {
         match self {
             Self::Rows(_) => Mono::ZERO,
@@ -36,12 +40,15 @@ impl Removal {
 }
 
 impl Projection {
-    /// Stops a version and schedules the removal of its data. This only changes memory: the caller saves the view.
+    /// Stops a version and its replacement, and schedules the removal of their data. This only changes memory: the caller saves
+    /// the view.
     pub(super) fn remove(&mut self, name: &Name, txn: &dyn ReadTxn) -> Result<(), Halt> {
         if let Some(version) = self.versions.remove(name) {
-            self.catalog(&version.definition.name).versions.retain(|record| record.name != *name);
+            let replacement = self.catalog(&version.definition.name).remove(name);
+            replacement.map(|replacement| self.remove(&replacement, txn)).transpose()?;
         }
-        let mut walks = vec![Walk::rows(name), Walk::sources(name)];
+
+        let mut walks = vec![Walk::erased(name), Walk::repairs(name), Walk::rows(name), Walk::sources(name)];
         walks.extend(indexes::stored(txn, name)?.iter().map(Walk::entries));
         // Injected fault: a removal that a crash interrupted leaves the remaining rows.
         if self.config.faults.has(faults::PROJECTION_CLEARS_HALF)
@@ -56,12 +63,16 @@ impl Projection {
     /// Removes a version that an erasure has passed, and begins a new build in its place. Its rows can be wrong, so it does not
     /// serve meanwhile.
     pub(super) fn on_events_missed(&mut self, name: &Name, cx: &mut ProjectionCx<'_>) -> Result<(), Halt> {
-        let mut records = self.catalogs.values().flat_map(|catalog| &catalog.versions);
-        let Some(VersionRecord { role, from_seq, .. }) = records.find(|record| record.name == *name).cloned()
-        else {
+        let Some(view) = self.versions.get(name).map(|version| version.definition.name.clone()) else {
             return Ok(());
         };
-        let view = self.versions[name].definition.name.clone();
+        let record = self.catalogs[&view].versions.iter().find(|record| record.name == *name);
+        let Some(VersionRecord { role, from_seq, .. }) = record.cloned() else {
+            // It is a replacement, so its version gets another one.
+            self.remove(name, cx.txn())?;
+            self.save(&view, cx);
+            return Ok(());
+        };
 
         if let Some(Switch { ticket, .. }) = self.switches.remove(&view) {
             let detail = format!("a version of `{view}` is built again, because it may have missed events");
@@ -74,6 +85,22 @@ impl Projection {
             self.begin_build(&view, role, from_seq, cx)?;
         }
         self.save(&view, cx);
+        Ok(())
+    }
+
+    /// Removes the consumers of versions that this store does not have. They are left when an older copy of the store is restored,
+    /// and erasures would wait for them.
+    pub(super) fn remove_unknown(
+        &mut self,
+        versions: &[Name],
+        cx: &mut ProjectionCx<'_>,
+    ) -> Result<(), Halt> {
+        for name in versions {
+            if !self.knows(name, cx.txn())? {
+                self.remove(name, cx.txn())?;
+                cx.put(Table::Meta, &ViewMeta::State.of(name), &ViewState::Clearing.encode());
+            }
+        }
         Ok(())
     }
 
@@ -121,7 +148,10 @@ impl Projection {
                     ] {
                         cx.delete(Table::Meta, &kind.of(&name));
                     }
-                    removal = Removal::Consumer(Retirement::new(self.incarnation));
+
+                    // An aggregate of these rows may be erased when no view reads its events any more.
+                    cx.remove_copies(now);
+                    removal = Removal::Consumer(Retirement::new(self.next_tokens()));
                 }
             }
         }

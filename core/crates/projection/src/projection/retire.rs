@@ -30,8 +30,8 @@ pub(super) struct Retirement {
 }
 
 impl Retirement {
-    pub(super) const fn new(incarnation: u64) -> Self {
-        Self { tokens: Tokens::new(incarnation), inspection: None, inspect_at: Mono::ZERO }
+    pub(super) const fn new(tokens: Tokens) -> Self {
+        Self { tokens, inspection: None, inspect_at: Mono::ZERO }
     }
 
     pub(super) const fn deadline(&self) -> Mono {

@@ -5,7 +5,7 @@
 //! shows how many versions it had.
 
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::Table;
+use cloudlysis_machine::store::{ReadTxn, Table};
 
 /// The progress of a view for one aggregate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -40,6 +40,16 @@ impl Source {
         }
     }
 
+    /// `None` if the view has read no event of the aggregate.
+    pub(super) fn read(key: &[u8], txn: &dyn ReadTxn) -> Result<Option<Self>, Halt> {
+        txn.get(Table::ViewSource, key)?.map(Self::decode).transpose()
+    }
+
+    /// Whether the rows have an event of the aggregate, and not its erasure. Events without a version leave the default.
+    pub(super) fn has_applied(self) -> bool {
+        !self.is_erased && (self.version > self.dropped || self == Self::default())
+    }
+
     pub(super) fn encode(self) -> Vec<u8> {
         let mut row = self.version.to_be_bytes().to_vec();
         if self.dropped > 0 || self.open || self.is_erased {
@@ -51,7 +61,7 @@ impl Source {
 
     /// The version, if the view shows all events up to it.
     pub(crate) fn complete_version(self) -> Option<u64> {
-        (self.dropped == 0 && !self.open && !self.is_erased).then_some(self.version)
+        (self.version > 0 && self.dropped == 0 && !self.open && !self.is_erased).then_some(self.version)
     }
 
     /// Whether a message with this first version is the next one.

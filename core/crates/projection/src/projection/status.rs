@@ -21,25 +21,39 @@ pub struct VersionStatus {
 }
 
 impl Projection {
-    fn records(&self) -> impl Iterator<Item = (&Name, &VersionRecord)> {
+    pub(super) fn records(&self) -> impl Iterator<Item = (&Name, &VersionRecord)> {
         self.catalogs
             .iter()
             .flat_map(|(view, catalog)| catalog.versions.iter().map(move |record| (view, record)))
     }
 
-    /// The status of each version, by its name.
+    /// The status of each version and each replacement, by its name.
     pub fn statuses(&self) -> impl Iterator<Item = (Name, VersionStatus)> {
-        self.records().map(|(view, record)| {
-            let version = &self.versions[&record.name];
+        self.versions.iter().map(|(name, version)| {
+            let record = self.records().find(|(_, record)| record.name == *name);
             let status = VersionStatus {
-                consumer: Some(record.consumer.clone()),
+                consumer: Some(version.consumer.name().clone()),
                 is_bound: version.consumer.status() == ConsumerStatus::Bound,
                 has_failed: !version.is_running(),
-                deferred: self.fairness.of_view(&record.name),
-                note: self.note(view, record),
+                deferred: self.fairness.of_view(name),
+                note: record.and_then(|(view, record)| self.note(view, record)),
             };
-            (record.name.clone(), status)
+            (name.clone(), status)
         })
+    }
+
+    /// How far the replacement of a version is; `None` if it needs none.
+    fn note_on_replacement(&self, record: &VersionRecord) -> Option<String> {
+        let progress = match record.replacement.as_ref().map(|replacement| &self.versions[&replacement.name])
+        {
+            None if !self.needs_replacement(record) => return None,
+            None => "it is built again after a pause".to_owned(),
+            Some(Version { failure: Some(failure), .. }) => format!("its new build has failed: {failure}"),
+            Some(Version { consumer, .. }) => {
+                format!("it is being built again: {} events are left", consumer.pending())
+            }
+        };
+        Some(format!("it includes erased events; {progress}"))
     }
 
     /// What a version waits for, as a text for operators; `None` if it waits for nothing.
@@ -59,6 +73,10 @@ impl Projection {
             version.indexes.all.iter().find(|index| matches!(index.stage, Stage::Clearing | Stage::Filling))
         {
             return Some(format!("its index {} is being filled", index.name));
+        }
+
+        if let Some(note) = self.note_on_replacement(record) {
+            return Some(note);
         }
 
         let note = match record.role {
@@ -93,6 +111,8 @@ impl Projection {
             let will_be_promoted =
                 record.role.is_candidate() && self.is_automatic(view, record.role) && !version.is_worse;
             will_be_promoted
+                || self.needs_replacement(record)
+                || record.replacement.is_some()
                 || version.tenant_rebuild.is_some()
                 || !version.is_complete()
                 || !version.indexes.are_ready()

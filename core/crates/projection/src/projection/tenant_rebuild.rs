@@ -157,13 +157,17 @@ impl Version {
             return Ok(true);
         }
 
-        let sources = (Table::ViewSource, keys::view_sources(tenant, &self.name));
+        let progress = [
+            (Table::ViewSource, keys::view_sources(tenant, &self.name)),
+            (Table::Erasure, keys::of_view(keys::ERASED, &token, &self.name)),
+            (Table::Erasure, keys::of_view(keys::REPAIRS, &token, &self.name)),
+        ];
         let entries = self
             .indexes
             .all
             .iter()
             .map(|index| (Table::ViewIndex, keys::of_view(index::SPACE, &token, &index.id)));
-        for (table, prefix) in std::iter::once(sources).chain(entries) {
+        for (table, prefix) in progress.into_iter().chain(entries) {
             let found = table.keys(cx.txn(), &prefix, rows_max)?;
             found.iter().for_each(|key| cx.delete(table, key));
             if !found.is_empty() {

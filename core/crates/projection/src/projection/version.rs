@@ -49,6 +49,12 @@ pub(super) struct Version {
     pub(super) last_events: Vec<LastEvent>,
     /// It is a candidate that is not promoted because of its dead letters.
     pub(super) is_worse: bool,
+    /// It is not replaced after erasures.
+    pub(super) keeps_erased: bool,
+    /// Its rows include erased events, and it must not keep them.
+    pub(super) awaits_replacement: bool,
+    /// The version whose place it will take.
+    pub(super) replaces: Option<Name>,
     pub(super) faults: InjectedFaults,
 }
 

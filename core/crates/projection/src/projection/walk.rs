@@ -42,6 +42,14 @@ impl Walk {
         Self::new(Table::ViewSource, "source:", version)
     }
 
+    pub(super) fn erased(version: &Name) -> Self {
+        Self::new(Table::Erasure, keys::ERASED, version)
+    }
+
+    pub(super) fn repairs(version: &Name) -> Self {
+        Self::new(Table::Erasure, keys::REPAIRS, version)
+    }
+
     pub(super) fn deferred(version: &Name) -> Self {
         Self::new(Table::Deferred, "deferred:", version)
     }

@@ -41,6 +41,14 @@ impl View {
         Ok(DeadLetters::search_all(txn, &of_tenant, |_, _| Some(()))?.is_some())
     }
 
+    /// Whether the rows of the tenant include the events of an erased aggregate.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn includes_erased(&self, txn: &dyn ReadTxn) -> Result<bool, Halt> {
+        self.version.includes_erased(txn, &self.tenant)
+    }
+
     /// Whether the rows of the tenant may lack an erasure that the view has read up to this sequence.
     ///
     /// # Errors

@@ -230,7 +230,7 @@ class Client:
         body = self._query(view, arguments | {"after": after, "count": count}, wait, timeout)
 
         return Page(
-            rows=[_row(row, incomplete=body.get("incomplete", False)) for row in body["rows"]],
+            rows=[_row(row, _marks(body)) for row in body["rows"]],
             next=body["next"],
             as_of=body["as_of"],
             count=body.get("count"),
@@ -435,13 +435,14 @@ def _joined(names: Sequence[str] | None) -> str | None:
     return (names if isinstance(names, str) else ",".join(names or [])) or None
 
 
-def _row(body: dict[str, Any], *, incomplete: bool = False) -> Row[Any]:
+def _row(body: dict[str, Any], marks: dict[str, Any] | None = None) -> Row[Any]:
+    of_view = {mark: is_set for mark, is_set in (marks or {}).items() if mark != "stale"}
     included = {name: other and _row(other) for name, other in body.get("included", {}).items()}
-    return Row(body["id"], body["row"], body["seq"], included=included, incomplete=incomplete)
+    return Row(body["id"], body["row"], body["seq"], included=included, **of_view)
 
 
 def _marks(body: dict[str, Any]) -> dict[str, Any]:
-    return {mark: body.get(mark, False) for mark in ("stale", "incomplete")}
+    return {mark: body.get(mark, False) for mark in ("stale", "incomplete", "includes_erased")}
 
 
 def _version_in(etag: str) -> int | None:

@@ -51,7 +51,9 @@ class LiveQuery:
                 if event.get("event") == "up-to-date":
                     self._backoff.reset()
                     rows = LiveRows(self._rows)
-                    rows.incomplete = json.loads(event.get("data", "{}")).get("incomplete", False)
+                    marks = json.loads(event.get("data", "{}"))
+                    rows.incomplete = marks.get("incomplete", False)
+                    rows.includes_erased = marks.get("includes_erased", False)
                     yield rows
 
                 if self._stop.is_set():

@@ -87,6 +87,8 @@ class Row(_IncludedIsOptional, Generic[T, Included]):
     """For each reference in `include`, its row or `None`."""
     incomplete: bool = field(default=False, kw_only=True)
     """The view lacks events, which are dead letters."""
+    includes_erased: bool = field(default=False, kw_only=True)
+    """The view still includes the events of an erased aggregate."""
 
 
 @dataclass(frozen=True)
@@ -107,6 +109,8 @@ class Page(_IncludedIsOptional, Generic[T, Included]):
     stale: bool
     incomplete: bool = False
     """The view lacks events, which are dead letters."""
+    includes_erased: bool = False
+    """The view still includes the events of an erased aggregate."""
 
 
 @dataclass(frozen=True)
@@ -124,6 +128,8 @@ class Totals(Generic[Key, T]):
     stale: bool
     incomplete: bool = False
     """The view lacks events, which are dead letters."""
+    includes_erased: bool = False
+    """The view still includes the events of an erased aggregate."""
 
 
 class LiveRows(dict[str, T]):
@@ -131,3 +137,5 @@ class LiveRows(dict[str, T]):
 
     incomplete: bool = False
     """The view lacks events, which are dead letters."""
+    includes_erased: bool = False
+    """The view still includes the events of an erased aggregate."""

@@ -4,10 +4,11 @@
 //! Limit: a page of erasures examines at most `PAGE.max` keys of the bucket. So it can be empty, and still have a next one.
 
 use super::aggregates::{Aggregates, error_of, placeholder_command};
+use super::caveats::{Installation, RETIRED_STORES};
 use super::messages::Rfc3339;
 use super::messages::erasures::{
     AFTER_EVENTS, Erasure, ErasureProgress, ErasureRemains, ErasuresPage, ErasuresQuery, InstanceWithData,
-    Place, UnerasedInstance, UnerasedPage, VersionRemains, ViewRemains,
+    Place, UnerasedInstance, UnerasedPage, VIEWS, VersionRemains, ViewRemains,
 };
 use super::rows::{self, PAGE, PageRequest};
 use super::sagas::Sagas;
@@ -23,27 +24,45 @@ use cloudlysis_core::wire::subject::Route;
 use cloudlysis_io_nats::erasure::ErasureError;
 use cloudlysis_io_nats::erasure::aggregates::{AggregateErasures, ErasedAggregate, is_replica_away};
 use cloudlysis_io_nats::erasure::records::{Copy, CopyKind, Deletion, Entry, PossibleSinks};
+use cloudlysis_io_nats::erasure::views::{ViewStore, ViewStores};
 use cloudlysis_process::admin_error::{AdminError, Kind};
 use cloudlysis_process::operator::caller;
 
-/// The tables and mirrors that follow the event stream.
+/// The views, tables and mirrors that follow the event stream.
 struct Copies {
     /// Each with its key in the bucket.
     all: Vec<(String, Copy)>,
     possible_sinks: PossibleSinks,
     /// A sink may not have reported its tables yet.
     may_be_incomplete: bool,
+    views: ViewStores,
+    caveats: Vec<String>,
 }
 
 impl Copies {
-    async fn read(erasures: &AggregateErasures) -> Result<Self, ErasureError> {
+    async fn read(erasures: &AggregateErasures, node: &Aggregates) -> Result<Self, ErasureError> {
         // Before the copies, so that a sink which reports in between is not missed.
         let is_bucket_new = erasures.is_bucket_new().await?;
         let all = erasures.copies().await?;
         let possible_sinks = erasures.possible_sinks().await?;
 
         let may_be_incomplete = is_bucket_new && !possible_sinks.is_empty();
-        Ok(Self { all, possible_sinks, may_be_incomplete })
+        let views = erasures.view_stores().await?;
+
+        let events = erasures.events().await?;
+        let installation = Installation {
+            app: &node.app.borrow(),
+            events: &events,
+            has_built_in_server: node.broker.connection().is_built_in(),
+            has_tables: all.iter().any(|(_, copy)| copy.kind == CopyKind::Table),
+        };
+        Ok(Self { caveats: installation.caveats(), all, possible_sinks, may_be_incomplete, views })
+    }
+
+    /// The revisions that they have reached.
+    fn revisions(&self) -> Vec<u64> {
+        let of_views = self.views.counted.iter().map(ViewStore::revision);
+        self.all.iter().map(|(_, copy)| copy.revision).chain(of_views).collect()
     }
 
     fn places(&self, deletion: Option<Deletion>) -> Vec<Place> {
@@ -51,11 +70,32 @@ impl Copies {
         let mut places =
             vec![Place::awaited("events and claims", deletion.map(|deletion| deletion.at), remedy)];
 
+        places.extend(deletion.into_iter().flat_map(|deletion| self.unfinished_views(deletion)));
         places.extend(self.all.iter().map(|(key, copy)| self.place_of(key, copy, deletion)));
         if self.may_be_incomplete {
             places.push(Place::awaited("tables of sinks", None, "the sinks report them in a moment"));
         }
         places
+    }
+
+    fn unfinished_views(&self, deletion: Deletion) -> impl Iterator<Item = Place> {
+        let behind = self.views.counted.iter().filter(move |store| store.revision() < deletion.revision);
+        behind.map(|ViewStore { name, is_away, .. }| {
+            if *is_away {
+                let remedy = format!(
+                    "{name} is away: start it; or delete its data directory, and use `cloudlysis member retire`"
+                );
+                Place::listed(VIEWS, None, remedy)
+            } else {
+                Place::awaited(VIEWS, None, format!("{name} has not finished: `cloudlysis view ls` shows its builds"))
+            }
+        })
+    }
+
+    fn still_holds(&self, deletion: Option<Deletion>) -> Vec<String> {
+        let lacks_erasure = |revision: &u64| deletion.is_none_or(|deletion| *revision < deletion.revision);
+        let retired = self.views.retired.iter().any(lacks_erasure).then(|| RETIRED_STORES.to_owned());
+        retired.into_iter().chain(self.caveats.iter().cloned()).collect()
     }
 
     fn place_of(&self, key: &str, copy: &Copy, deletion: Option<Deletion>) -> Place {
@@ -90,6 +130,7 @@ impl Copies {
             requested_by: message.caller,
             requested_at: Rfc3339(Wall::from_ms(event.stored_at_ns.unwrap_or_default() / 1_000_000)),
             places: self.places(deletion),
+            still_holds: self.still_holds(deletion),
         })
     }
 }
@@ -138,7 +179,7 @@ impl Aggregates {
             entry = erasures.entry(subject).await?;
         }
 
-        let copies = Copies::read(&erasures).await?;
+        let copies = Copies::read(&erasures, self).await?;
         Ok(ErasureProgress {
             changed: !is_repeated,
             subject: subject.clone(),
@@ -172,9 +213,9 @@ impl Aggregates {
         let mut page = ErasuresPage { erasures: Vec::new(), next: None };
         let Some(last) = erasures.revision().await? else { return Ok(page) };
 
-        let copies = Copies::read(&erasures).await?;
+        let copies = Copies::read(&erasures, self).await?;
         if query.unfinished {
-            after = after.max(erasures.finished_up_to(&copies.all).await?.min(last));
+            after = after.max(erasures.finished_up_to(&copies.revisions()).await?.min(last));
         }
         let is_wanted = |erasure: &Erasure| {
             let is_unfinished = erasure.places.iter().any(|place| place.clean_at.is_none());
@@ -211,6 +252,7 @@ impl ViewsHandle {
                     view,
                     version: version.number,
                     is_serving: version.role.is_serving(),
+                    keeps_erased: version.keeps_erased,
                     remains,
                 });
             }

@@ -28,6 +28,7 @@
 
 pub mod aggregates;
 pub mod batches;
+mod caveats;
 pub mod claims;
 pub mod clock;
 pub mod deployments;

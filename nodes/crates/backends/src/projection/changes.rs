@@ -198,9 +198,17 @@ impl ChangeLogs {
     }
 
     pub(super) fn remove_unused(&self) {
-        let Logs { all, bytes } = &mut *self.locked();
         let now = Instant::now();
-        all.retain(|_, log| now < log.read_at + IDLE_MAX);
+        self.retain(&|_, log| now < log.read_at + IDLE_MAX);
+    }
+
+    pub(super) fn remove_version(&self, removed: &Name) {
+        self.retain(&|version, _| version != removed);
+    }
+
+    fn retain(&self, is_kept: &dyn Fn(&Name, &Log) -> bool) {
+        let Logs { all, bytes } = &mut *self.locked();
+        all.retain(|(_, version), log| is_kept(version, log));
         *bytes = all.values().map(|log| log.bytes).sum();
     }
 

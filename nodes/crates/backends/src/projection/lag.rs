@@ -6,7 +6,7 @@
 //! A consumer counts only what its server has copied. So a count of zero proves nothing while that server is behind.
 
 use super::leases::{Missed, Observation};
-use super::{STREAM, Shared, stored_versions};
+use super::{STREAM, Shared, stored_readers};
 use cloudlysis_core::consumer::Members;
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::projection::VersionRecord;
@@ -71,14 +71,16 @@ pub async fn follow(shared: Weak<Shared>, broker: JetStreamClient, store_id: Str
             store_id: &store_id,
             erasures: &mut erasures,
         };
-        let versions = meter.read(stored_versions).unwrap_or_else(|| reported.clone());
+        let versions = meter.read(stored_readers).unwrap_or_else(|| reported.clone());
 
         meter.forget_removed(&reported, &versions);
         let stream = meter.stream().await;
         for (view, version) in &versions {
-            // The metrics of a view show the version that serves, or the first one while it is being built.
-            let is_only_version = versions.iter().filter(|(other, _)| other == view).count() == 1;
-            let is_shown = version.role.is_serving() || is_only_version;
+            // The metrics of a view show the version that serves, or the first one while it is being built. A replacement has the
+            // same role, but comes later.
+            let mut of_view = versions.iter().filter(|(other, _)| other == view).map(|(_, other)| other);
+            let shown = of_view.clone().find(|other| other.role.is_serving()).or_else(|| of_view.next());
+            let is_shown = shown == Some(version);
             meter.update(is_shown.then_some(view), version, stream.as_ref()).await;
         }
 

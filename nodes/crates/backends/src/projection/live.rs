@@ -11,7 +11,7 @@
 use super::changes::Signals;
 use super::errors::{DECLINED, OVERLOADED, invalid};
 use super::queries::{ParsedQuery, Queries, Service};
-use super::responses::{is_incomplete, row_message};
+use super::responses::{includes_erased, is_incomplete, row_message};
 use super::waiting::Freshness;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -190,9 +190,17 @@ impl Queries {
             // A reader that has just caught up must learn that, even without changes.
             let has_news = !was_live || !response.upserts.is_empty() || !response.removals.is_empty();
             if has_news || request.no_wait || Instant::now() >= deadline {
-                let incomplete =
-                    service.search(&parsed, |search| is_incomplete(search, &[], query.complete()))?;
-                return Ok(WatchResponse { refetch, incomplete, resume: next.encode(&scope), ..response });
+                let marks = service.search(&parsed, |search| {
+                    // After a switch, the marks are not those of these rows.
+                    let is_same_version = search.view.version.name == key.1;
+                    let marks =
+                        (is_incomplete(search, &[], query.complete())?, includes_erased(search, &[])?);
+                    Ok(is_same_version.then_some(marks))
+                })?;
+                let Some((incomplete, includes_erased)) = marks else { continue };
+
+                let resume = next.encode(&scope);
+                return Ok(WatchResponse { refetch, incomplete, includes_erased, resume, ..response });
             }
 
             if response.up_to_date {

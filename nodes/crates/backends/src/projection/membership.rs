@@ -2,7 +2,7 @@
 //!
 //! The deletion of a consumer usually does that. This task covers a crash, and a consumer that was gone already.
 
-use super::{Shared, stored_versions};
+use super::{Shared, stored_readers};
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::erasure::ErasureError;
 use cloudlysis_io_nats::erasure::members::Members;
@@ -26,7 +26,7 @@ pub async fn follow(shared: Weak<Shared>, broker: JetStreamClient, store_id: Str
 async fn remove_unused(members: &Members, shared: &Weak<Shared>, store_id: &str) -> Result<(), ErasureError> {
     // The store comes second: it has a new version before that registers.
     let registered = members.list().await?;
-    let Some(Ok(Ok(versions))) = shared.upgrade().map(|shared| shared.snapshots.read(stored_versions)) else {
+    let Some(Ok(Ok(versions))) = shared.upgrade().map(|shared| shared.snapshots.read(stored_readers)) else {
         return Ok(());
     };
 

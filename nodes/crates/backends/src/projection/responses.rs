@@ -37,6 +37,16 @@ pub(super) fn is_incomplete(
     Ok(false)
 }
 
+/// Whether one of the views includes the events of an erased aggregate.
+pub(super) fn includes_erased(search: &Search<'_>, others: &[IncludedView<'_>]) -> Result<bool, QueryError> {
+    for view in [search.view].into_iter().chain(others.iter().map(|other| &other.view)) {
+        if view.includes_erased(search.txn)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 fn included_views<'p>(
     search: &Search<'_>,
     parsed: &'p ParsedQuery,
@@ -88,6 +98,7 @@ impl Service {
             as_of: view.as_of(txn)?.to_string(),
             stale: false,
             incomplete,
+            includes_erased: includes_erased(search, &others)?,
             revision: REVISION,
         })
     }
@@ -123,6 +134,7 @@ impl Service {
             next: page.next.unwrap_or_default(),
             stale,
             incomplete,
+            includes_erased: includes_erased(search, &others)?,
             count: count.map(|count| count.rows as u64),
             count_exact: count.is_some_and(|count| count.is_exact),
             ..empty
@@ -145,6 +157,7 @@ impl Service {
             groups: groups.first.iter().map(json::encode).collect(),
             group_count: Some(groups.count as u32),
             incomplete,
+            includes_erased: includes_erased(search, &[])?,
             ..empty
         })
     }

@@ -9,6 +9,7 @@
 
 use super::admission::{Incoming, Permit};
 use super::input;
+use super::marks::Marks;
 use super::queries::{self, append, append_row};
 use super::replicas::{Target, Wait};
 use axum::body::Body;
@@ -147,7 +148,7 @@ async fn follow(
         last_id.map(|id| String::from_utf8_lossy(id.as_bytes()).into_owned()).unwrap_or_default();
     let mut incoming = first.continued(request).await?;
     let mut was_up_to_date = false;
-    let mut was_incomplete = false;
+    let mut marks = Marks::default();
     loop {
         let permit = queries::permit(&incoming, Some(tenant.clone()), &mut query)?;
         // A reader that is not up to date must learn at once when it is.
@@ -165,9 +166,9 @@ async fn follow(
         let (text, pause) = match response {
             Ok(_) if rules_of_response != query.row_rules => continue,
             Ok(response) => {
-                let has_same_mark = was_incomplete == response.incomplete;
-                let text = events_of(&response, resume.is_empty(), was_up_to_date && has_same_mark);
-                was_incomplete = response.incomplete;
+                let has_same_marks = marks == Marks::of_changes(&response);
+                let text = events_of(&response, resume.is_empty(), was_up_to_date && has_same_marks);
+                marks = Marks::of_changes(&response);
                 resume = response.resume;
                 was_up_to_date = response.up_to_date;
                 (text, if was_up_to_date { PAUSE } else { Duration::ZERO })
@@ -207,7 +208,7 @@ fn events_of(response: &WatchResponse, is_start: bool, was_up_to_date: bool) -> 
     // Without news this is no event, but it keeps proxies from closing the connection.
     text.extend(format!("id: {}\n", response.resume).bytes());
     text.extend(if response.up_to_date && is_news {
-        event("up-to-date", &if response.incomplete { json!({ "incomplete": true }) } else { json!({}) })
+        event("up-to-date", &Marks::of_changes(response).to_json())
     } else {
         b"\n".to_vec()
     });

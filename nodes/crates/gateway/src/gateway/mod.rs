@@ -30,6 +30,7 @@ pub mod hooks;
 mod input;
 mod jobs;
 mod live;
+mod marks;
 mod nodes;
 mod partitions;
 mod precondition;

@@ -7,8 +7,9 @@
 
 use super::admission::{Ids, Incoming, Permit};
 use super::commands::entity_tag;
+use super::marks::Marks;
 use super::replicas::{Target, Wait};
-use super::response::{INCOMPLETE_HEADER, POSITION_HEADER};
+use super::response::POSITION_HEADER;
 use super::{export, input, live, query_arguments};
 use axum::extract::Request;
 use axum::http::request::Parts;
@@ -87,26 +88,16 @@ fn open_page(page: &ListResponse) -> Vec<u8> {
 }
 
 /// Closes the open object in `json`, and makes it the body of a response.
-fn respond(mut json: Vec<u8>, as_of: String, is_stale: bool, is_incomplete: bool) -> Response {
-    if is_incomplete {
-        json.extend_from_slice(b",\"incomplete\":true");
-    }
-    if is_stale {
-        json.extend_from_slice(b",\"stale\":true");
+fn respond(mut json: Vec<u8>, as_of: String, marks: Marks) -> Response {
+    for name in marks.fields() {
+        json.extend(format!(",\"{name}\":true").bytes());
     }
     json.push(b'}');
 
     let mut response = Response::new(json.into());
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response.headers_mut().extend(HeaderValue::try_from(as_of).map(|as_of| (POSITION_HEADER, as_of)));
-    with_mark(response, is_incomplete)
-}
-
-pub(super) fn with_mark(mut response: Response, is_incomplete: bool) -> Response {
-    response
-        .headers_mut()
-        .extend(is_incomplete.then(|| (INCOMPLETE_HEADER, HeaderValue::from_static("true"))));
-    response
+    marks.add_headers(response)
 }
 
 /// The references that a query follows, each with the permission for its view.
@@ -295,22 +286,27 @@ pub(super) async fn one(incoming: &Incoming, mut request: Parts) -> Result<Respo
         ..GetRequest::default()
     };
 
-    let GetResponse { row, version, as_of, stale, incomplete, .. } =
-        get(incoming, context::tenant(&request.headers)?, &mut message).await?;
+    let found = get(incoming, context::tenant(&request.headers)?, &mut message).await?;
+    let marks = Marks::of_row(&found);
+    let GetResponse { row, version, as_of, .. } = found;
     let Some(row) = row else {
         let tenant = match message.tenant_id.as_str() {
             "" => format!("the default tenant (the request has no header {TENANT_HEADER})"),
             tenant => format!("tenant `{tenant}`"),
         };
-        let note = if stale { "; it does not have the position `at_least`" } else { "" };
+        let note = if marks.is_behind { "; it does not have the position `at_least`" } else { "" };
         let detail = format!("view `{}` has no row `{}` for {tenant}{note}", message.view, message.id);
         let problem = Problem::new(StatusCode::NOT_FOUND, "row_not_found", detail);
-        return if incomplete { Ok(with_mark(problem.into_response(), true)) } else { Err(problem) };
+        return if marks.has_header() {
+            Ok(marks.add_headers(problem.into_response()))
+        } else {
+            Err(problem)
+        };
     };
 
     let mut json = Vec::new();
     append_open_row(&mut json, &row);
-    let mut response = respond(json, as_of, stale, incomplete);
+    let mut response = respond(json, as_of, marks);
     response.headers_mut().extend(version.and_then(entity_tag));
     Ok(response)
 }
@@ -334,5 +330,6 @@ pub(super) async fn list(
         return Box::pin(export::serve(incoming.clone(), request, tenant, message)).await;
     }
     let page = page(incoming, tenant, message).await?;
-    Ok(respond(open_page(&page), page.as_of, page.stale, page.incomplete))
+    let marks = Marks::of_page(&page);
+    Ok(respond(open_page(&page), page.as_of, marks))
 }

@@ -6,7 +6,6 @@ use serde::Serialize;
 
 const CORRELATION_HEADER: HeaderName = HeaderName::from_static("x-correlation-id");
 pub(super) const POSITION_HEADER: HeaderName = HeaderName::from_static("cloudlysis-position");
-pub(super) const INCOMPLETE_HEADER: HeaderName = HeaderName::from_static("cloudlysis-incomplete");
 const REPLAYED_HEADER: HeaderName = HeaderName::from_static("idempotency-replayed");
 
 /// Status 202, or 200 for a duplicate.

@@ -234,6 +234,7 @@ fn cors(settings: &Settings) -> Option<CorsLayer> {
     }
 
     let exposed = [
+        "cloudlysis-includes-erased",
         "cloudlysis-incomplete",
         "cloudlysis-position",
         "etag",

@@ -35,6 +35,7 @@ fn result_schema(row: &str) -> Value {
             "row": schema(row),
             "stale": { "type": "boolean" },
             "incomplete": { "type": "boolean", "description": "An event is missing, because it is a dead letter." },
+            "includes_erased": { "type": "boolean", "description": "The view still has the effect of erased events." },
             "seq": {
                 "type": "integer",
                 "format": "int64",
@@ -69,6 +70,7 @@ fn page_schema(result: &str) -> Value {
             "explain": { "type": "object", "description": "`index`, `examined` and `version`." },
             "stale": { "type": "boolean" },
             "incomplete": { "type": "boolean", "description": "An event is missing, because it is a dead letter." },
+            "includes_erased": { "type": "boolean", "description": "The view still has the effect of erased events." },
             "group_count": { "type": "integer" },
             "groups": {
                 "type": "array",

@@ -144,7 +144,7 @@ pub const CATALOGUE: &[Metric] = &[
         "cloudlysis_erasure_oldest_age_seconds",
         Kind::Gauge,
         &[],
-        "Age of the oldest erasure of an aggregate that the event stream, a sink or a mirror has not finished; 0 if there is none.",
+        "Age of the oldest erasure of an aggregate that the event stream, a view, a sink or a mirror has not finished; 0 if there is none.",
     ),
     metric(
         "cloudlysis_folder_refused",

@@ -111,6 +111,7 @@ pub async fn open(settings: Settings, launch: Launch) -> Result<Opened, ServeErr
         launch: Arc::new(launch),
         address: listener.address,
         has_built_in_server: server.is_some(),
+        member_store: None,
         settings,
         versions,
         deployments,
@@ -309,6 +310,7 @@ async fn prepare(
     {
         let url = address::advertised(&process.settings, process.address).await;
         membership.register(&url, store.store_id()).await;
+        process.member_store = Some(store.store_id().to_owned());
     }
 
     if let Some(folder) = &process.folder {

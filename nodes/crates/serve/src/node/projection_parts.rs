@@ -2,6 +2,7 @@
 
 use super::{Common, describe_consumer, names};
 use crate::node_store::seed;
+use cloudlysis_backends::projection::erasures::Reporter;
 use cloudlysis_backends::projection::{Shared, lag, membership};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::faults::InjectedFaults;
@@ -19,7 +20,7 @@ use tokio::sync::watch;
 /// Rows of a changed view that are removed in one commit. It takes a few milliseconds, and other views wait for it.
 const ROWS_REMOVED_AT_ONCE_MAX: usize = 1_000;
 
-/// Creates the shared state, and starts to measure the lag.
+/// Creates the shared state, and starts the tasks that watch it.
 pub(super) fn shared(common: &Common, store: &HeedStore) -> Arc<Shared> {
     let lag_ms_max = common.settings.number(Key::ReadyLagMsMax);
     let shared = Shared::new(store.snapshots(), lag_ms_max, common.settings.is_on(Key::AutoReplica));
@@ -30,6 +31,11 @@ pub(super) fn shared(common: &Common, store: &HeedStore) -> Arc<Shared> {
         common.broker.clone(),
         store.store_id().to_owned(),
     ));
+
+    let store = store.store_id().to_owned();
+    let reporter =
+        Reporter::new(Arc::downgrade(&shared), common.broker.clone(), store, common.member_store.clone());
+    task::spawn(reporter.run());
     shared
 }
 
@@ -77,6 +83,7 @@ pub(super) fn config(
         replica: settings.text(Key::Replica).parse().ok(),
         always_promotes: settings.is_on(Key::ViewsAlwaysPromote),
         retention_ms: settings.number(Key::ViewsRetentionMs),
+        replacement_time_divisor: projection::replacement::TIME_DIVISOR,
         partition,
         tenants: tenants.borrow().clone(),
         erased: erased.borrow().clone(),

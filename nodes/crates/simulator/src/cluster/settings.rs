@@ -51,6 +51,8 @@ pub(super) fn projection(app: &App, faults: InjectedFaults) -> projection::Confi
         replica: None,
         always_promotes: false,
         retention_ms: defaults::VIEW_RETENTION_MS,
+        // A pause would move the clock of a test.
+        replacement_time_divisor: 0,
         partition: 0,
         tenants: Tenants::All,
         erased: Erased::default(),

@@ -167,6 +167,12 @@ pub(super) fn projection() -> Value {
                 "`manual`: a new version serves queries only after `view promote`",
                 choice(&["auto", "manual"]),
             ),
+            field(
+                "on_erasure",
+                "`rebuild`",
+                "`keep`: the view is not built again after an erasure, so its replicas may differ",
+                choice(&["rebuild", "keep"]),
+            ),
             schemas(
                 "the schema of a row",
                 vec![field(

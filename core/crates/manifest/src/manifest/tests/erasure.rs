@@ -44,7 +44,8 @@ fn a_view_that_would_keep_a_personal_field_is_named() {
         let text = format!(
             "projection: v\non:\n  customer.registered: {{ view_id: {id}, project: {project} }}\n{more}"
         );
-        findings(CUSTOMER, ("projections/v.yaml", &text))
+        assert_eq!(findings(CUSTOMER, ("projections/v.yaml", &text)), [""; 0], "it is built again");
+        findings(CUSTOMER, ("projections/v.yaml", &format!("on_erasure: keep\n{text}")))
     };
 
     let erased = "  customer.erased: { view_id: event.aggregate_id, project: { delete: true } }";
@@ -61,7 +62,7 @@ fn a_view_that_would_keep_a_personal_field_is_named() {
             kept_by("view `v`"),
             "it cannot find the row"
         );
-        assert_eq!(view("event.tenant_id", project, erased), [""; 0], "{project}");
+        assert_eq!(view("event.tenant_id", project, erased), kept_by("view `v`"), "it may not remove all");
         let only_marks = erased.replace("delete: true", "set: { gone: true }");
         assert_eq!(view("event.tenant_id", project, &only_marks), kept_by("view `v`"), "{project}");
         assert_eq!(
@@ -80,12 +81,6 @@ fn a_view_that_would_keep_a_personal_field_is_named() {
         "has(event.payload.email)",
     ] {
         assert_eq!(view("event.tenant_id", &format!("{{ set: {{ city: \"= {other}\" }} }}"), ""), [""; 0]);
-    }
-    let clears = erased.replace("delete: true", "set: { to: null }");
-    assert_eq!(view("event.tenant_id", "{ set: { to: = event.payload.email } }", &clears), [""; 0]);
-    for (new_row, expected) in [("{ gone: true }", vec![]), ("{ old: = view.to }", kept_by("view `v`"))] {
-        let replaces = erased.replace("delete: true", &format!("view: {new_row}"));
-        assert_eq!(view("event.tenant_id", "{ set: { to: = event.payload.email } }", &replaces), expected);
     }
     let as_id = view("event.payload.email", "{ set: { known: true } }", "");
     assert_eq!(as_id, kept_by("view `v`"));
@@ -207,7 +202,7 @@ fn a_copy_of_a_personal_field_under_another_name_is_personal_too() {
     let customer = CUSTOMER
         .replace("registered: {}", "registered: { set: { address: = event.payload.email } }")
         .replace("payload: {} }", "payload: { contact: { to: = state.address } } }");
-    let view = "projection: v\non: { customer.closed: { view_id: event.tenant_id, project: { set: { last: = event.payload.contact } } } }";
+    let view = "projection: v\non_erasure: keep\non: { customer.closed: { view_id: event.tenant_id, project: { set: { last: = event.payload.contact } } } }";
     assert_eq!(
         findings(&customer, ("projections/v.yaml", view)),
         [kept_by("view `v`")[0].replace("email", "contact")]

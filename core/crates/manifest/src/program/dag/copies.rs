@@ -23,11 +23,6 @@ impl Copied<'_> {
     pub(crate) fn reads(&self, path: &[&str]) -> bool {
         self.reads.touches(path)
     }
-
-    /// See [`Reads::names`].
-    pub(crate) fn names(&self, path: &[&str]) -> bool {
-        self.reads.names(path)
-    }
 }
 
 impl DagProgram {

@@ -58,12 +58,13 @@ pub(super) fn the_row_and_the_dead_letters_are_removed_whichever_events_were_rea
 }
 
 #[test]
-fn a_view_that_reacts_to_the_erasure_decides_itself() {
+fn a_view_reacts_to_the_erasure_if_it_has_applied_the_first_event() {
     let view = format!(
         "{ODD}  stock.erased: {{ view_id: event.aggregate_id, project: {{ view: {{ gone: true }} }} }}"
     );
     for remaining in 0..8 {
-        assert_eq!(value(&after_erasure(&view, remaining), "odd", "acme", "tea"), json!({ "gone": true }));
+        let expected = if remaining & 1 == 1 { json!({ "gone": true }) } else { Value::Null };
+        assert_eq!(value(&after_erasure(&view, remaining), "odd", "acme", "tea"), expected, "{remaining:b}");
     }
 }
 

@@ -7,6 +7,7 @@ mod one_by_one;
 mod properties;
 mod queries;
 mod redrive;
+mod replacements;
 mod reports;
 mod script;
 mod upcasts;
@@ -57,6 +58,11 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
         faults::PROJECTION_HIDES_DEAD_LETTER,
         queries::a_row_is_incomplete_while_an_event_for_it_is_a_dead_letter,
     ),
+    (
+        faults::PROJECTION_KEEPS_ERASED_EVENTS,
+        replacements::the_old_rows_serve_with_a_mark_until_the_replacement_has_caught_up,
+    ),
+    (faults::PROJECTION_RUNS_LONE_ERASURE, replacements::the_program_for_an_erasure_needs_an_earlier_event),
     (faults::PROJECTION_TOTALS_SEE_ALL, reports::totals_leave_out_invisible_rows),
     (faults::DEAD_LETTER_NOT_STORED, script::a_dead_letter_and_the_checkpoint_are_one_commit),
     (
@@ -115,6 +121,7 @@ fn config_with(view: &str, odd: &str) -> Config {
         replica: None,
         always_promotes: false,
         retention_ms: 600_000,
+        replacement_time_divisor: super::replacement::TIME_DIVISOR,
         tenants: Tenants::All,
         erased: Erased::default(),
         narrows: false,

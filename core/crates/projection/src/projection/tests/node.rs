@@ -8,7 +8,7 @@ use crate::projection::operate::ViewVerb;
 use crate::projection::{Catalog, Role, check_indexes};
 use crate::query::{Query, QueryError, Search, View};
 use cloudlysis_machine::operator::Refusal;
-use cloudlysis_machine::wire::envelope::EventMessage;
+use cloudlysis_machine::wire::envelope::{Event, EventMessage};
 use cloudlysis_machine::wire::id::Name;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -63,6 +63,13 @@ impl Node {
         self.store("acme", id, "stock_added", payload)
     }
 
+    pub(super) fn erase(&mut self, id: &str) {
+        let version = self.versions.get(&("acme".to_owned(), id.to_owned())).map_or(1, |last| last + 1);
+        self.change_stream(|stream| {
+            _ = store(stream, &message("acme", id, version, vec![Event::erasure(None)]))
+        });
+    }
+
     /// Runs turns until the broker has answered all requests.
     pub(super) fn turn(&mut self, mut inputs: Vec<Input>) {
         loop {
@@ -89,11 +96,22 @@ impl Node {
         delivery.map(|delivery| self.turn(vec![sent(version, Sent::Message(delivery))])).is_some()
     }
 
+    pub(super) fn deliver_all(&mut self) {
+        let versions: Vec<Name> = self.copies.keys().cloned().collect();
+        versions.iter().for_each(|version| while self.deliver(version.as_str()) {});
+    }
+
+    /// Runs the timers that are due, without deliveries.
+    pub(super) fn run_timers(&mut self) {
+        while self.harness.deadline().is_some_and(|(at, _)| at <= self.harness.now.mono) {
+            self.turn(Vec::new());
+        }
+    }
+
     /// Runs until nothing is left to do in the next second.
     pub(super) fn settle(&mut self) {
         for _ in 0..10_000 {
-            let versions: Vec<Name> = self.copies.keys().cloned().collect();
-            versions.iter().for_each(|version| while self.deliver(version.as_str()) {});
+            self.deliver_all();
             let Some(ms @ ..=1_000) =
                 self.harness.deadline().map(|(at, _)| at.ms_since(self.harness.now.mono))
             else {

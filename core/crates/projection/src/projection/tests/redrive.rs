@@ -4,7 +4,7 @@ use super::{
     Harness, Input, ODD, Output, Projection, Upstream, added, bind, blocked_keys, bound, config_with,
     consume, event, message, row, store, value,
 };
-use crate::projection::erasure_report::Remains;
+use crate::projection::erased::Remains;
 use crate::projection::{Catalog, Source};
 use cloudlysis_consumer::dead_letters::operate::{DeadLetterResult, Operation, Verb};
 use cloudlysis_consumer::dead_letters::selection::SelectionId;
@@ -46,9 +46,9 @@ fn replay_all(harness: &mut Harness<Projection>) {
 }
 
 #[test]
-fn an_erasure_that_a_view_cannot_apply_stays_until_the_view_is_corrected() {
+fn an_erasure_that_a_view_with_kept_rows_cannot_apply_stays_until_the_view_is_corrected() {
     let view = format!(
-        "{ODD}  stock.erased: {{ view_id: event.aggregate_id, project: {{ set: {{ qty: = 1 / (view.qty - 5) }} }} }}"
+        "on_erasure: keep{ODD}  stock.erased: {{ view_id: event.aggregate_id, project: {{ set: {{ qty: = 1 / (view.qty - 5) }} }} }}"
     );
     let mut upstream = Upstream::default();
     let mut harness = Harness::new(config_with(VIEW, &view));
@@ -78,7 +78,10 @@ fn an_erasure_that_a_view_cannot_apply_stays_until_the_view_is_corrected() {
         &kind.parse().expect("a name"),
         &id.parse().expect("an id"),
     );
-    assert_eq!(remains, Ok(Remains { first_deferred: None, blocked_key: Some(blocked), has_row: true }));
+    assert_eq!(
+        remains,
+        Ok(Remains { first_deferred: None, blocked_key: Some(blocked), has_row: true, is_included: true })
+    );
     assert_eq!(catalog.versions[0].has_applied_erasures(&harness.store, 2), Ok(false));
     assert_eq!(super::deferred::may_lack_erasures(&harness, 2), [true, false]);
 }

@@ -228,7 +228,7 @@ pub(super) fn an_interrupted_removal_continues() {
         node.settle();
         let keys: Vec<_> =
             node.harness.store.rows.keys().map(|(_, key)| String::from_utf8_lossy(key)).collect();
-        assert_eq!(keys, ["incarnation"]);
+        assert_eq!(keys, ["erased_at", "incarnation"]);
         assert!(
             node.copies
                 .values()

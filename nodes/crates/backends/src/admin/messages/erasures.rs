@@ -2,12 +2,15 @@
 
 use super::{Rfc3339, page};
 use cloudlysis_core::Wall;
-use cloudlysis_core::projection::erasure_report::Remains;
+use cloudlysis_core::projection::erased::Remains;
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use serde::{Deserialize, Serialize};
 
 /// The remedy for a place that cannot be checked before the events are deleted.
 pub const AFTER_EVENTS: &str = "it is checked when the events are deleted";
+
+/// The name of the places that are views.
+pub const VIEWS: &str = "views";
 
 /// A place that can have data of an erased aggregate.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -49,6 +52,9 @@ pub struct Erasure {
     pub requested_at: Rfc3339,
     /// The event stream, and then its copies.
     pub places: Vec<Place>,
+    /// The places of this installation that no node can check.
+    #[serde(default)]
+    pub still_holds: Vec<String>,
 }
 
 page!(ErasuresPage, erasures: Erasure);
@@ -118,6 +124,9 @@ pub struct VersionRemains {
     pub view: Name,
     pub version: u32,
     pub is_serving: bool,
+    /// It is not built again after erasures.
+    #[serde(default)]
+    pub keeps_erased: bool,
     #[serde(flatten)]
     pub remains: Remains,
 }

@@ -13,6 +13,7 @@ mod columns;
 mod spool;
 
 use super::admission::Incoming;
+use super::marks::Marks;
 use super::{input, queries, query_arguments};
 use axum::body::Body;
 use axum::http::request::Parts;
@@ -42,7 +43,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 struct Chunk {
     text: String,
     is_last: bool,
-    is_incomplete: bool,
+    marks: Marks,
 }
 
 type Sender = mpsc::Sender<Result<Chunk, Problem>>;
@@ -78,7 +79,7 @@ pub(super) async fn serve(
 
     // The first page decides about the HTTP status.
     let first = chunks.recv().await.unwrap_or_else(|| Err(incomplete("the gateway is stopping")))?;
-    let is_incomplete = first.is_incomplete;
+    let marks = first.marks;
     let headers = [
         (header::CONTENT_TYPE, "text/csv; charset=utf-8; header=present"),
         (header::CACHE_CONTROL, "no-store"),
@@ -91,7 +92,7 @@ pub(super) async fn serve(
         (headers, [(header::CONTENT_LENGTH, length)], body).into_response()
     };
     response.headers_mut().extend(file.map(|file| (header::CONTENT_DISPOSITION, file)));
-    Ok(queries::with_mark(response, is_incomplete))
+    Ok(marks.add_headers(response))
 }
 
 /// A body that ends behind the last chunk, and fails if that does not come.
@@ -155,8 +156,8 @@ async fn send_pages(
     let mut page = read_page(first, request, &tenant, &query).await?;
     columns.make_room_for(&page.rows)?;
 
-    // The headers are sent with the first page, so they cannot get the mark later.
-    let is_incomplete = page.incomplete;
+    // The headers are sent with the first page, so they cannot get a mark later. An erasure after that is like any later event.
+    let marks = Marks::of_page(&page);
 
     let mut text = match totals {
         Some(totals) => columns::of_groups(&totals, &page.groups)?,
@@ -165,7 +166,7 @@ async fn send_pages(
     loop {
         columns.append(&page.rows, &mut text)?;
         let is_last = page.next.is_empty();
-        let sent = sender.send_timeout(Ok(Chunk { text, is_last, is_incomplete }), SEND_WITHIN).await;
+        let sent = sender.send_timeout(Ok(Chunk { text, is_last, marks }), SEND_WITHIN).await;
         sent.map_err(|_| incomplete("the client does not read"))?;
         *has_begun = true;
         if is_last {
@@ -174,7 +175,7 @@ async fn send_pages(
 
         query.after = page.next;
         page = read_further_page(first, request, &tenant, &query).await?;
-        if page.incomplete && !is_incomplete {
+        if page.incomplete && !marks.is_incomplete {
             return Err(incomplete("the view has become incomplete"));
         }
         text = String::new();

@@ -34,6 +34,12 @@ fn people() -> Example {
     Example::named("recipes/personal-data")
 }
 
+/// Its view `cities` is not built again after an erasure.
+fn with_kept_cities() -> Example {
+    let counts = "views.cities.map(row, row.registered).sum() == size(aggregates.customer)";
+    people().with("projections/cities.yaml", "\non:", "\non_erasure: keep\non:").with(SIMULATION, counts, "'true'")
+}
+
 fn with_invoices() -> Example {
     let files = [
         ("aggregates/invoice.yaml", INVOICE),
@@ -64,11 +70,13 @@ fn a_copy_is_found_with_its_path_unless_it_is_allowed() {
 }
 
 #[test]
-fn a_generated_text_is_followed_too() {
+fn a_generated_text_is_followed_into_a_view_that_keeps_its_rows() {
     let mut example =
         people().with("projections/cities.yaml", "set: {", "set: { last: = event.payload.email,");
     example.simulations.clear();
+    passes(&example.simulation(), 5, Profile::Contract);
 
+    let example = example.with("projections/cities.yaml", "\non:", "\non_erasure: keep\non:");
     let violation = example.failure().story.violation.expect("a violation");
     assert_eq!(violation.title, "projection cities keeps customer.email after its erasure");
 }
@@ -76,13 +84,13 @@ fn a_generated_text_is_followed_too() {
 #[test]
 fn a_value_is_found_in_another_case_but_not_in_a_longer_word() {
     let upper =
-        people().with("projections/cities.yaml", "event.payload.city", "event.payload.email.upperAscii()");
+        with_kept_cities().with("projections/cities.yaml", "event.payload.city", "event.payload.email.upperAscii()");
     assert!(
         upper.failure().story.violation.expect("a violation").title.starts_with("projection cities keeps")
     );
 
     passes(
-        &people()
+        &with_kept_cities()
             .with(SIMULATION, "anna@example.com, city: Graz", "Graz1, city: Graz")
             .with("projections/cities.yaml", "event.payload.city", "event.payload.city + '12'")
             .simulation(),

@@ -4,6 +4,7 @@
 //! The mistakes of sagas are checked before `eventually`, because they name a cause where a rule only shows its result.
 
 use super::observe::{Key, Step};
+use super::views::served_rows;
 use super::{CheckResult, World};
 use crate::flow;
 use crate::named::Named as _;
@@ -12,13 +13,11 @@ use crate::simulation::story::Violation;
 use crate::sources::Location;
 use cloudlysis_core::aggregate::{Record, keys};
 use cloudlysis_core::dead_letters::{Cause, DeadLetter, DeadLetterKey, DeadLetters, KeyFilter, Subject};
-use cloudlysis_core::projection::{self, ViewRow};
+use cloudlysis_core::projection::ViewRow;
 use cloudlysis_core::saga::queries::{self, WaitsFor};
 use cloudlysis_core::saga::{Incoming, Instance, Status, WorkState};
 use cloudlysis_core::wire::id::{Name, TenantId};
 use cloudlysis_core::{Halt, ReadTxn as _, Table};
-use cloudlysis_io_sim::store::SimStore;
-use std::collections::BTreeSet;
 
 impl World<'_> {
     /// The checks at the end of a world.
@@ -80,23 +79,22 @@ impl World<'_> {
         let old = self.cluster.rebuild_views()?;
         // The new rows are no changes of the application, so no rule sees them.
         while self.cluster.step()? {}
-        let old = view_rows(&old)?;
-        let new = view_rows(&self.cluster.projection.store)?;
+        let old = served_rows(&old.committed())?;
+        let new = served_rows(&self.cluster.projection.store.committed())?;
 
         // An expired row is deleted at any later time.
-        let expired = |(key, row): &Row| {
-            let (_, view, _) = projection::keys::parse_view(key)?;
-            let field = self.simulation.app.projections.get(&view)?.expires.as_ref()?;
-            Some(field.time_in(&ViewRow::decode(row).ok()?.value)? <= self.cluster.now().wall)
+        let has_expired = |(_, view, _): &Key, row: &ViewRow| {
+            let field = self.simulation.app.projections.get(view).and_then(|view| view.expires.as_ref());
+            field.and_then(|field| field.time_in(&row.value)).is_some_and(|at| at <= self.cluster.now().wall)
         };
-        let has_expired = |row: &Row| expired(row).unwrap_or(false);
 
-        let Some((key, _)) = old.symmetric_difference(&new).find(|row| !has_expired(row)) else {
+        let mut rows = old.iter().chain(&new).filter(|(key, row)| !has_expired(key, row));
+        let Some(((tenant, view, id), _)) = rows.find(|(key, _)| old.get(key) != new.get(key)) else {
             return Ok(());
         };
         Err(Violation::of_platform(
             "a view does not match its events",
-            String::from_utf8_lossy(key).into_owned(),
+            format!("{view}/{id} of tenant {tenant}"),
         ))
     }
 
@@ -254,7 +252,10 @@ impl World<'_> {
         match subject {
             Subject::Source { .. } => {
                 let mut views = self.simulation.app.projections.keys();
-                let view = views.find(|view| detail.starts_with(&format!("view {view}:")))?;
+                let is_named = |view: &&Name| {
+                    [":", "-v0"].iter().any(|end| detail.starts_with(&format!("view {view}{end}")))
+                };
+                let view = views.find(is_named)?;
                 Some((format!("an event for view {view}"), self.projected_by(view, letter.stream_seq)))
             }
             Subject::Events { saga, .. } => {
@@ -286,11 +287,4 @@ impl World<'_> {
             sources.program("saga", saga, section, &program, None).or_else(|| sources.step(saga, &step?));
         Some((format!("`{program}` of saga {saga}"), location))
     }
-}
-
-/// A key and its row.
-type Row = (Vec<u8>, Vec<u8>);
-
-fn view_rows(store: &SimStore) -> Result<BTreeSet<Row>, Halt> {
-    Table::View.rows(&store.committed(), b"").collect()
 }

@@ -48,6 +48,9 @@ impl<'s> World<'s> {
         }
 
         self.data.prepare_for(next, has_new_views);
+        if has_new_views {
+            self.observed.replaced_views.clear();
+        }
         self.fold_again()
     }
 

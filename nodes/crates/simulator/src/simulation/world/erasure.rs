@@ -7,18 +7,19 @@
 //! that is written in a manifest, is an id, or was also sent to something else.
 
 use super::observe::Key;
+use super::views::served_rows;
 use super::{CheckResult, World};
 use crate::simulation::scenario::Message;
 use crate::simulation::story::Violation;
 use cloudlysis_core::manifest::WorkKind;
 use cloudlysis_core::program::contract::ReadSource;
-use cloudlysis_core::projection::{self, ViewRow};
+use cloudlysis_core::projection::ViewRow;
 use cloudlysis_core::runner::erasure_report::{remains, unerased};
 use cloudlysis_core::saga::keys;
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::{Event, EventMessage};
 use cloudlysis_core::wire::id::Name;
-use cloudlysis_core::{Halt, ReadTxn as _, Table};
+use cloudlysis_core::{CollectTree, Halt, ReadTxn as _, Table};
 use cloudlysis_io_sim::search::rows_with;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -214,21 +215,15 @@ impl World<'_> {
         let title = format!("{kind} {name} keeps {field} after its erasure");
         Err(Violation::new(title, self.simulation.sources.head(kind, name))
             .with(format!("The path of {}: {}.", json!(value), self.path_to(place, &trace).join(" -> ")))
-            .with("Copy only the id, or remove the value in a program for `erased`.")
+            .with("Copy only the id, or let the saga end in a program for `erased`. A view must not have `on_erasure: keep`.")
             .with(format!("If it must stay there, add `allow: {{ kept: [{name}] }}` to the simulation.")))
     }
 
     fn view_rows_with(&self, value: &str) -> Result<BTreeMap<Key, u64>, Halt> {
-        let store = self.cluster.projection.store.committed();
-        let mut rows = BTreeMap::new();
-        for row in Table::View.rows(&store, b"") {
-            let (key, row) = row?;
-            let ViewRow { value: content, seq, .. } = ViewRow::decode(&row)?;
-
-            let has_value = |(_, _, id): &Key| mentions(id.as_str(), value) || has_text(&content, value);
-            rows.extend(projection::keys::parse_view(&key).filter(has_value).map(|key| (key, seq)));
-        }
-        Ok(rows)
+        let rows = served_rows(&self.cluster.projection.store.committed())?.into_iter();
+        let has_value =
+            |((_, _, id), row): &(Key, ViewRow)| mentions(id.as_str(), value) || has_text(&row.value, value);
+        Ok(rows.filter(has_value).map(|(key, row)| (key, row.seq)).collect_tree())
     }
 
     /// The instances that have a value, although no report names them.

@@ -33,6 +33,7 @@ mod recording;
 mod responses;
 mod timeline;
 mod timers;
+mod views;
 mod webhooks;
 
 use super::Simulation;

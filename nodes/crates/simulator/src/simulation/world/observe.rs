@@ -10,7 +10,7 @@ use crate::sources::Location;
 use cloudlysis_core::aggregate::Record;
 use cloudlysis_core::manifest::AggregateDef;
 use cloudlysis_core::program::{GAS_MAX_DEFAULT, Gas};
-use cloudlysis_core::projection::{self, ViewRow};
+use cloudlysis_core::projection::ViewRow;
 use cloudlysis_core::saga::history::{self, Entry, SagaHistory};
 use cloudlysis_core::saga::{Instance, Status, Work, keys};
 use cloudlysis_core::schedules::{Row, RowKey};
@@ -67,6 +67,8 @@ pub(super) struct Observations {
     pub(super) timers_set: u64,
     /// The steps that were requested since the last timer or occurrence. A list counts once, and compensations always end.
     pub(super) steps_in_a_row: u64,
+    /// The views that were built again after an erasure, with the name of the copy that serves.
+    pub(super) replaced_views: BTreeMap<Name, Name>,
 }
 
 impl World<'_> {
@@ -243,10 +245,7 @@ impl World<'_> {
                 Instance::decode(row)?.with_list_items(&self.cluster.runner.store.committed(), row_key)?;
             self.on_instance(key, instance)?;
         }
-        for change in changes_in(Table::View) {
-            let Some(key) = projection::keys::parse_view(&change.key) else { continue };
-            self.on_row(&key, change.after.as_deref().map(ViewRow::decode).transpose()?);
-        }
+        self.on_views_committed(changes)?;
 
         for (key, row) in
             written(Table::Recurring).filter_map(|(key, row)| RowKey::parse(key).zip(Row::decode(row)))
@@ -378,7 +377,7 @@ impl World<'_> {
     }
 
     /// A row of a view was written, or removed if it is `None`.
-    fn on_row(&mut self, key: &Key, row: Option<ViewRow>) {
+    pub(super) fn on_row(&mut self, key: &Key, row: Option<ViewRow>) {
         let (tenant, view, id) = key;
         self.tell_at(Some(tenant), |world| match &row {
             Some(row) => {

@@ -1,0 +1,2 @@
+app: lasting_total
+types: strict

@@ -1,0 +1,73 @@
+//! The places that may have data of an erased aggregate, and that no node can check. Only those that an installation has are named.
+
+use cloudlysis_core::manifest::App;
+use cloudlysis_core::wire::jetstream::StreamInfo;
+use cloudlysis_core::wire::stream::CREATED_BY_METADATA;
+
+/// What decides about the caveats.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Installation<'i> {
+    pub(super) app: &'i App,
+    pub(super) events: &'i StreamInfo,
+    pub(super) has_built_in_server: bool,
+    pub(super) has_tables: bool,
+}
+
+/// The caveat for a store that was retired before it had finished the erasure.
+pub(super) const RETIRED_STORES: &str =
+    "the data directories of retired members: delete them; `cloudlysis member ls --all` names them";
+
+impl Installation<'_> {
+    pub(super) fn caveats(self) -> Vec<String> {
+        let Self { app, events, has_built_in_server, has_tables } = self;
+        let has_sagas = !app.sagas.is_empty();
+        let has_personal = app.aggregates.values().any(|aggregate| !aggregate.personal.is_empty());
+        let has_computed_upstream = app.effects.values().any(|effect| effect.has_computed_upstream());
+        let is_replicated = events.config.num_replicas > 1;
+        let may_be_upgraded = !events.config.metadata.contains_key(CREATED_BY_METADATA);
+
+        let all = [
+            (
+                has_sagas,
+                "aggregates to which a saga has sent it: `cloudlysis simulate` finds the personal fields",
+            ),
+            (has_sagas, "signals, effects and results in the workflow streams, until they expire"),
+            (!has_personal, "errors of programs, because no aggregate names `personal` fields"),
+            (
+                has_sagas && !has_personal,
+                "responses of earlier runs, and sagas that have only sent it commands, for the same reason",
+            ),
+            (
+                has_computed_upstream,
+                "the names of computed upstreams, until two minutes after their last pause; without `personal`, until a call succeeds",
+            ),
+            (!app.effects.is_empty(), "the services that were called, and the errors of calls in logs"),
+            (
+                may_be_upgraded,
+                "sagas, parked effects, tables and mirrors of a release before 0.4.0, if this installation has run one",
+            ),
+            (
+                true,
+                "free space in data directories: restart the processes; above 1 GiB, run `cloudlysis store compact`",
+            ),
+            (
+                has_built_in_server,
+                "the files of the built-in NATS server, until it logs that its log contains no copies of deleted messages",
+            ),
+            (
+                !has_built_in_server && has_sagas,
+                "the oldest block of a journal in the files of `nats-server`",
+            ),
+            (
+                is_replicated,
+                "the Raft log of `nats-server`, and the files of a server that stopped during the deletion",
+            ),
+            (has_tables, "the WAL and old row versions of PostgreSQL: `VACUUM FULL` removes the versions"),
+            (
+                true,
+                "backups: keep `cloudlysis erasure ls --json` apart, and run `cloudlysis erasure apply` after a restore",
+            ),
+        ];
+        all.into_iter().filter(|(applies, _)| *applies).map(|(_, place)| place.to_owned()).collect()
+    }
+}
