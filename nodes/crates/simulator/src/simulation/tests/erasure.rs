@@ -37,7 +37,9 @@ fn people() -> Example {
 /// Its view `cities` is not built again after an erasure.
 fn with_kept_cities() -> Example {
     let counts = "views.cities.map(row, row.registered).sum() == size(aggregates.customer)";
-    people().with("projections/cities.yaml", "\non:", "\non_erasure: keep\non:").with(SIMULATION, counts, "'true'")
+    people()
+        .with("projections/cities.yaml", "\non:", "\non_erasure: keep\non:")
+        .with(SIMULATION, counts, "'true'")
 }
 
 fn with_invoices() -> Example {
@@ -83,8 +85,11 @@ fn a_generated_text_is_followed_into_a_view_that_keeps_its_rows() {
 
 #[test]
 fn a_value_is_found_in_another_case_but_not_in_a_longer_word() {
-    let upper =
-        with_kept_cities().with("projections/cities.yaml", "event.payload.city", "event.payload.email.upperAscii()");
+    let upper = with_kept_cities().with(
+        "projections/cities.yaml",
+        "event.payload.city",
+        "event.payload.email.upperAscii()",
+    );
     assert!(
         upper.failure().story.violation.expect("a violation").title.starts_with("projection cities keeps")
     );
