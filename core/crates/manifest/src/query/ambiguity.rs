@@ -9,6 +9,7 @@
 //!
 //! Only a row shows that, so a query fails when it meets one. A field with a type or a function has one reading.
 
+use super::dates::{self, is_date};
 use super::field::{Field, RowRef, SortField};
 use super::filter::{Comparison, Condition, keys_in, typed_key};
 use super::key;
@@ -29,10 +30,14 @@ impl Condition {
             Self::OneOf(field, keys) => keys
                 .iter()
                 .any(|key| is_ambiguous(field, Comparison::EQUAL, key, row, shape))
-                .then_some(field),
+                .then_some(field)
+                .filter(|_| self.test(row) != Some(true)),
             Self::CompareFields(left, comparison, right) => {
                 let bounds = if right.function.is_none() { keys_in(right, row) } else { Vec::new() };
-                bounds.iter().any(|bound| is_ambiguous(left, *comparison, bound, row, shape)).then_some(left)
+
+                // A date is compared with a time of another field by value.
+                let mut bounds = bounds.iter().filter(|bound| !is_date(bound));
+                bounds.any(|bound| is_ambiguous(left, *comparison, bound, row, shape)).then_some(left)
             }
             Self::HasItem(field, wanted) => {
                 let list =
@@ -54,7 +59,7 @@ pub enum Reading {
     Digits,
     /// A string that has a place by its value too.
     Amount,
-    /// The same for a time.
+    /// The same for a time or a date.
     Time,
     /// Any other string that is not empty.
     Text,
@@ -77,7 +82,7 @@ impl SortField {
 
         // A hash such as `12345e67` is no amount.
         let is_hexadecimal = text.contains(['e', 'E']) && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-        if typed_key(key) == key || is_date(key) || is_hexadecimal {
+        if typed_key(key) == key || is_hexadecimal {
             Reading::Text
         } else if text.bytes().all(|byte| byte.is_ascii_digit()) {
             Reading::Digits
@@ -111,7 +116,7 @@ fn ambiguous_part<'c>(
 }
 
 fn is_ambiguous(field: &Field, comparison: Comparison, bound: &[u8], row: RowRef<'_>, shape: &Shape) -> bool {
-    if field.function.is_some() || field.path().is_none() || !may_be_number_or_time(bound) {
+    if !field.is_plain() || !may_be_number_or_time(bound) {
         return false;
     }
 
@@ -125,17 +130,20 @@ fn has_two_readings(value: &[u8], comparison: Comparison, bound: &[u8], is_untyp
         return false;
     }
 
-    // The characters of a time begin with its date, so a date is not equal to any time.
-    let [typed_value, typed_bound] = [value, bound].map(typed_key);
-    let has_date = is_date(value) || is_date(bound);
-    if has_date && (typed_value == typed_bound || !is_untyped) {
+    // A date is compared with a time by value. A declared string is compared with a date as it is written.
+    if dates::order(value, bound).is_some() || (is_date(bound) && !is_untyped) {
         return false;
     }
 
+    let [typed_value, typed_bound] = [value, bound].map(typed_key);
+
     // Strings of digits are codes, unless nothing is known of them and they are ordered.
     let is_ordered_or_time = comparison != Comparison::EQUAL || typed_value[0] == key::TIME;
-    let may_be_meant_by_value =
-        !has_same_type || (is_untyped && is_ordered_or_time) || has_point(value) || has_point(bound);
+    let may_be_meant_by_value = !has_same_type
+        || (is_untyped && is_ordered_or_time)
+        || has_point(value)
+        || has_point(bound)
+        || is_date(value);
 
     let Some(by_value) = comparison.holds(&typed_value, &typed_bound) else { return false };
     let as_written = comparison.holds(value, bound).or((comparison == Comparison::EQUAL).then_some(false));
@@ -148,10 +156,6 @@ fn may_be_number_or_time(key: &[u8]) -> bool {
 
 fn has_point(key: &[u8]) -> bool {
     key::as_text(key).is_some_and(|text| text.contains('.'))
-}
-
-fn is_date(key: &[u8]) -> bool {
-    typed_key(key)[0] == key::TIME && key::as_text(key).is_some_and(|text| text.len() == "2026-06-01".len())
 }
 
 /// Whether an index would hide rows that are ambiguous for this bound. They can be anywhere among the strings.

@@ -77,7 +77,7 @@ fn encode_typed(text: &str, out: &mut Vec<u8>) -> Option<()> {
 }
 
 /// A date stands for its beginning in UTC, as in expressions.
-fn with_time(text: &str) -> Cow<'_, str> {
+pub(super) fn with_time(text: &str) -> Cow<'_, str> {
     if text.len() == "2026-06-01".len() { format!("{text}T00:00:00Z").into() } else { text.into() }
 }
 
@@ -105,9 +105,16 @@ impl Field {
         }
     }
 
+    /// Whether it is a value of the row without a function.
+    #[must_use]
+    pub fn is_plain(&self) -> bool {
+        self.function.is_none() && self.path().is_some()
+    }
+
     /// Rows store times and decimals as text. So a field is converted like the value with which it is compared.
     pub fn convert_like(&mut self, other: Option<Function>) {
-        let other = other.filter(|function| matches!(function, Function::Decimal | Function::Timestamp));
+        let other = other
+            .filter(|function| matches!(function, Function::Decimal | Function::Timestamp | Function::Typed));
         self.function = self.function.or(other);
     }
 

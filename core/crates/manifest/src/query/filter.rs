@@ -6,7 +6,8 @@
 //! A path through a list, such as `lines.sku`, has a value for each item. A test holds if it holds for any of them.
 
 use super::ambiguity;
-use super::field::{Field, Function, RowRef};
+use super::dates;
+use super::field::{Field, Function, RowRef, with_time};
 use super::key::{self, COLLECTION, MISSING, NULL};
 use super::words::WordMatch;
 use crate::cel::Shape;
@@ -27,14 +28,34 @@ impl Comparison {
 
     /// Compares two keys; `None` for unknown. The first byte of a key is its type.
     pub(super) fn holds(self, left: &[u8], right: &[u8]) -> Option<bool> {
-        let order = left.cmp(right);
         // Every value can be compared with null. The key of a list or an object does not have its content.
         let left_type = left[0];
         let right_type = right[0];
         let is_comparable = left_type != MISSING
             && (right_type == left_type || right_type == NULL)
             && right_type != COLLECTION;
-        is_comparable.then_some(order == self.order || (self.or_equal && order.is_eq()))
+        is_comparable.then(|| self.accepts(left.cmp(right)))
+    }
+
+    fn accepts(self, order: Ordering) -> bool {
+        order == self.order || (self.or_equal && order.is_eq())
+    }
+
+    /// Compares a value of a field with a constant. A date is compared with a time by value.
+    fn holds_in(self, field: &Field, value: &[u8], bound: &[u8]) -> Option<bool> {
+        let of_date = if field.is_plain() { dates::order(value, bound) } else { None };
+        of_date.map(|order| self.accepts(order)).or_else(|| self.holds(value, bound))
+    }
+
+    /// Compares the values of two fields. They must have the same type: `holds` would accept null on the right with any.
+    fn holds_between(self, fields: [&Field; 2], left: &[u8], right: &[u8]) -> Option<bool> {
+        if fields.into_iter().all(Field::is_plain)
+            && let Some(order) =
+                dates::order(left, right).or_else(|| Some(dates::order(right, left)?.reverse()))
+        {
+            return Some(self.accepts(order));
+        }
+        if left[0] == right[0] { self.holds(left, right) } else { None }
     }
 }
 
@@ -62,6 +83,14 @@ pub enum Condition {
     Words(WordMatch),
 }
 
+impl Field {
+    /// The key of the only date that an index of this field can have on the wrong side of a time.
+    #[must_use]
+    pub fn date_nearest_to(&self, time: &[u8]) -> Option<Vec<u8>> {
+        if self.is_plain() { dates::nearest(time) } else { None }
+    }
+}
+
 impl TextTest {
     fn holds(self, text: &str, part: &str) -> bool {
         match self {
@@ -80,14 +109,12 @@ impl Condition {
             Self::Any(parts) => until(true, parts.iter().map(|part| part.test(row))),
             Self::Not(inner) => inner.test(row).map(|value| !value),
             Self::Compare(field, comparison, key) => {
-                test_values(field, row, |value| comparison.holds(&field.key_of(value), key))
+                test_values(field, row, |value| comparison.holds_in(field, &field.key_of(value), key))
             }
             Self::CompareFields(left, comparison, right) => test_values(left, row, |value| {
-                let left = left.key_of(value);
+                let key = left.key_of(value);
                 test_values(right, row, |value| {
-                    // `holds` would accept null on the right with any type. Between two fields, the types must be the same.
-                    let right = right.key_of(value);
-                    if left[0] == right[0] { comparison.holds(&left, &right) } else { None }
+                    comparison.holds_between([left, right], &key, &right.key_of(value))
                 })
             }),
             Self::OneOf(field, keys) => {
@@ -110,7 +137,7 @@ impl Condition {
             Self::Compare(field, comparison, key) => {
                 // Clients write their own offsets, so a bound with a part of a time of day must be compared by value.
                 let has_offsets = field.shape_in(row) == Some(&Shape::DateTime) && field.function.is_none();
-                if has_offsets && let Some(complete) = completed_time(key) {
+                if has_offsets && let Some(complete) = dates::completed_time(key) {
                     *key = complete;
                 }
 
@@ -134,9 +161,15 @@ impl Condition {
                     *key = typed;
                 }
 
-                // The planner does not look into an `||` of one part.
                 if ambiguity::needs_all_rows(field, *comparison, key, row) {
+                    // The planner does not look into an `||` of one part.
                     *self = Self::Any(vec![self.clone()]);
+                } else if *comparison == Comparison::EQUAL
+                    && let Some(date) = equal_date(field, key, row)
+                {
+                    let mut keys = vec![date, key.clone()];
+                    keys.sort_unstable();
+                    *self = Self::OneOf(field.clone(), keys);
                 }
             }
             Self::CompareFields(left, _, right) => {
@@ -149,14 +182,22 @@ impl Condition {
             Self::OneOf(field, keys) => {
                 if field.apply_shape(row) {
                     *keys = keys.iter().map(|key| typed_key(key)).collect();
-                    keys.sort_unstable();
-                    keys.dedup();
+                } else if field.is_plain() && field.shape_in(row) == Some(&Shape::PlatformTime) {
+                    *keys =
+                        keys.iter().map(|key| as_platform_time(key).unwrap_or_else(|| key.clone())).collect();
                 }
+
+                let dates = Vec::from_iter(keys.iter().filter_map(|key| equal_date(field, key, row)));
+                keys.extend(dates);
+                keys.sort_unstable();
+                keys.dedup();
             }
             Self::HasItem(field, key) => {
                 if field.shape_in(row).is_some_and(|list| list.item().is_typed_string()) {
                     field.function = Some(Function::Typed);
                     *key = typed_key(key);
+                } else if let Some(date) = equal_date(field, key, row) {
+                    *self = Self::Any(vec![Self::HasItem(field.clone(), date), self.clone()]);
                 }
             }
             Self::Has(_) | Self::Text(..) | Self::Words(_) => {}
@@ -194,7 +235,7 @@ impl Condition {
         if field.is_time_in(row) {
             return (!is_time()).then_some((field, "a timestamp"));
         }
-        if *shape == Shape::String && bound[0] == key::NUMBER {
+        if *shape == Shape::String && field.is_plain() && bound[0] == key::NUMBER {
             return Some((field, "a string"));
         }
         if *shape == Shape::Integer && bound[0] == key::TEXT {
@@ -203,6 +244,22 @@ impl Condition {
 
         let expected = if *shape == Shape::Decimal { "a decimal" } else { "a duration" };
         (shape.is_typed_string() && bound[0] != key::NUMBER).then_some((field, expected))
+    }
+
+    /// The date that an index can have on the wrong side of the time in this comparison, and whether that date matches.
+    pub fn nearest_date(&self) -> Option<(Vec<u8>, bool)> {
+        let Self::Compare(field, comparison, bound) = self else { return None };
+        let date = field.date_nearest_to(bound)?;
+        let matches = comparison.holds_in(field, &date, bound)?;
+        Some((date, matches))
+    }
+
+    /// Its conditions without `&&`, `||` and `!`, in the order of its text.
+    pub fn leaves(&self) -> Vec<&Self> {
+        if let Self::All(parts) | Self::Any(parts) = self {
+            return parts.iter().flat_map(Self::leaves).collect();
+        }
+        if let Self::Not(inner) = self { inner.leaves() } else { vec![self] }
     }
 
     /// The conditions that `&&` joins.
@@ -304,19 +361,15 @@ fn has_item(field: &Field, value: &Value, wanted: &[u8]) -> Option<bool> {
     }
 }
 
-/// The key of a bound such as `2026-06-01T10:30`, as a string with the whole timestamp in UTC.
-fn completed_time(bound: &[u8]) -> Option<Vec<u8>> {
-    const MIDNIGHT: &str = "0000-00-00T00:00:00Z";
-    let start = key::as_text(bound).filter(|text| is_start_of_timestamp(text) && text.contains('T'))?;
-
-    let mut complete = Vec::new();
-    key::text(&[&start, &MIDNIGHT[start.len()..]].concat(), &mut complete);
-    Some(complete)
+/// The date that equals a time, if the field or its list can have dates and is compared as it is written.
+fn equal_date(field: &Field, time: &[u8], row: &Shape) -> Option<Vec<u8>> {
+    let is_typed = field.shape_in(row)?.contains(Shape::is_typed_string);
+    if field.is_plain() && !is_typed { dates::beginning_at(time) } else { None }
 }
 
 /// The key of a time as the platform writes it. `None` if that would round it.
 fn as_platform_time(bound: &[u8]) -> Option<Vec<u8>> {
-    let text = key::as_text(bound)?;
+    let text = with_time(&key::as_text(bound)?).into_owned();
     let time = Wall::of_rfc3339(&text).filter(|time| Wall::not_before(&text) == Some(*time))?;
 
     let mut written = Vec::new();

@@ -1,6 +1,7 @@
 //! The syntax of queries, which manifests use too: fields, filters, sort orders and indexes.
 
 mod ambiguity;
+mod dates;
 pub mod field;
 pub mod filter;
 pub mod index;

@@ -327,21 +327,26 @@ impl<'t> Parser<'t> {
         if key[0] == key::NULL && comparison != Comparison::EQUAL {
             return Err(self.error("`null` can only be compared with `==` or `!=`"));
         }
-        self.match_types(&mut field, &key, function)?;
+        let key = self.match_types(&mut field, key, function)?;
         Ok(Condition::Compare(field, comparison, key))
     }
 
-    /// Converts a field like the constant `key`, which `function` made. Checks that the two can have the same type.
-    fn match_types(&self, field: &mut Field, key: &[u8], function: Option<Function>) -> Parsed<()> {
+    /// Converts a field like the constant `key`, which `function` made, and a string like the field. Checks that the two can
+    /// have the same type, and returns the key.
+    fn match_types(&self, field: &mut Field, key: Vec<u8>, function: Option<Function>) -> Parsed<Vec<u8>> {
         field.convert_like(function);
         let (tag, what) = match (field.function, &field.place) {
-            (None, Place::Path(_)) | (Some(Function::Typed), _) => return Ok(()),
+            (None, Place::Path(_)) | (Some(Function::Typed), _) => return Ok(key),
             (None, Place::Id) | (Some(Function::LowerAscii), _) => (key::TEXT, "a string"),
             (None, Place::Seq) | (Some(Function::Decimal | Function::Size), _) => (key::NUMBER, "a number"),
             (Some(Function::Timestamp), _) => (key::TIME, "`timestamp(\"…\")`"),
         };
+
+        let converts = matches!(field.function, Some(Function::Decimal | Function::Timestamp));
+        let key =
+            key::as_text(&key).filter(|_| converts).map_or(key, |text| field.key_of(Some(&text.into())));
         if key[0] == tag {
-            Ok(())
+            Ok(key)
         } else {
             Err(self.error(&format!("`{field}` can only be compared with {what}")))
         }
@@ -351,7 +356,7 @@ impl<'t> Parser<'t> {
     fn one_of(&mut self, mut field: Field) -> Parsed<Condition> {
         self.close("[", ())?;
         let mut keys = self.items(|parser| match parser.operand()? {
-            Operand::Constant(key, function) => parser.match_types(&mut field, &key, function).map(|()| key),
+            Operand::Constant(key, function) => parser.match_types(&mut field, key, function),
             Operand::Field(_) => Err(parser.error("a list can only have constants; a string needs quotes")),
         })?;
         keys.sort_unstable();

@@ -6,7 +6,7 @@
 //!
 //! Limit: [`COMPARED_MAX`] entries for the filter, and as many for the order. With more, the query is refused.
 
-use super::plan::{Mark, QueryPlan, keys_under};
+use super::plan::{Mark, QueryPlan, Range, keys_under, without};
 use super::{QueryError, Row, Search, SortField};
 use crate::projection::ViewRow;
 use cloudlysis_machine::time::ns_since_1970;
@@ -43,12 +43,17 @@ impl Mark<'_> {
         key::first_text(&rest).filter(|key| key::starts_like_number(key)).map(<[u8]>::to_vec)
     }
 
+    /// The entries that have this key in the field.
+    fn entries_with(&self, key: &[u8]) -> Range {
+        let mut start = self.prefix.clone();
+        self.field.append(key, &mut start);
+        keys_under(start)
+    }
+
     /// The plan that reads the entries on one side of it, the nearest first.
     fn side<'p>(&self, plan: &QueryPlan<'p>, is_backwards: bool) -> QueryPlan<'p> {
-        let mut own = self.prefix.clone();
-        self.field.append(&self.key, &mut own);
-
-        let [all, own] = [self.prefix.clone(), own].map(keys_under);
+        let all = keys_under(self.prefix.clone());
+        let own = self.entries_with(&self.key);
         let range = if is_backwards { all.start..own.start } else { own.end..all.end };
         plan.of_ranges(vec![range], is_backwards)
     }
@@ -59,8 +64,15 @@ impl Search<'_> {
     pub(super) fn check_time_bounds(&self, plan: &QueryPlan<'_>) -> Result<(), QueryError> {
         let mut scan = Scan { argument: "filter", compared: 0 };
         for bound in &plan.time_bounds {
+            let date = bound.field.field.date_nearest_to(&bound.key).map(|date| bound.entries_with(&date));
+
             for is_backwards in [false, true] {
-                self.visit_misplaced(&bound.side(plan, is_backwards), bound, &mut scan, &mut |_| Ok(()))?;
+                // A date is compared by value, so its rows need no test.
+                let mut side = bound.side(plan, is_backwards);
+                if let Some(date) = &date {
+                    side.ranges = without(&side.ranges[0], date);
+                }
+                self.visit_misplaced(&side, bound, &mut scan, &mut |_| Ok(()))?;
             }
         }
         Ok(())

@@ -293,8 +293,8 @@ impl<'i> QueryPlan<'i> {
         let next = index.leading_fields().get(equalities);
         for (narrower, is_exact) in parts.iter().filter_map(|part| ranges_of(part, next?, &prefix, bytes_max))
         {
-            // The second list of values is tested on the rows.
-            if ranges.len() <= 1 || narrower.len() <= 1 {
+            // The second list of values is tested on the rows. A bound has at most two ranges.
+            if ranges.len() <= 2 || narrower.len() <= 2 {
                 ranges = intersection(&ranges, &narrower);
                 score = 2 * equalities + 1;
                 exact += usize::from(is_exact);
@@ -375,6 +375,12 @@ fn intersection(left: &[Range], right: &[Range]) -> Vec<Range> {
     common
 }
 
+/// The keys of a range that are not in `hole`.
+pub(super) fn without(range: &Range, hole: &Range) -> Vec<Range> {
+    let around = [range.start.clone()..hole.start.clone(), hole.end.clone()..range.end.clone()];
+    intersection(std::slice::from_ref(range), &around)
+}
+
 /// The keys for which a condition on this field can be true, and whether it is true for all of them.
 fn ranges_of(
     condition: &Condition,
@@ -407,7 +413,14 @@ fn ranges_of(
                 (false, true) => of_type.start..equal.end,
                 (false, false) => of_type.start..equal.start,
             };
-            Some((vec![range], part.is_none()))
+
+            let ranges = match condition.nearest_date().map(|(date, matches)| (starting_with(&date), matches))
+            {
+                Some((date, true)) if !range.contains(&date.start) => vec![range, date],
+                Some((date, false)) => without(&range, &date),
+                Some(_) | None => vec![range],
+            };
+            Some((ranges, part.is_none()))
         }
         Condition::OneOf(_, keys) => {
             let mut stored = keys.clone();

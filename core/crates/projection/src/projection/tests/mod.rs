@@ -1,5 +1,6 @@
 //! Test setup for projections: a projection node with a simulated event stream.
 
+mod dates;
 mod deferred;
 mod erased;
 mod node;
