@@ -210,7 +210,11 @@ impl SagaDef {
         });
 
         let of_rows = self.for_rows.iter_mut().flat_map(|(work, rows)| {
-            [(format!("{work}/id"), &mut rows.id.reads), (format!("{work}/payload"), &mut rows.payload.reads)]
+            [
+                (format!("{work}/id"), &mut rows.id.reads),
+                (format!("{work}/payload"), &mut rows.payload.reads),
+                (format!("{work}/filter"), &mut rows.filter.reads),
+            ]
         });
 
         let correlations = self.correlate.iter_mut();

@@ -15,6 +15,7 @@
 
 mod filter;
 pub(super) mod schedule;
+mod types;
 
 use crate::program::contract::{CommandTarget, ON_EVENT, row_command};
 use crate::program::dag::ValueTemplate;

@@ -3,8 +3,9 @@
 use super::file;
 use crate::manifest::{App, Diagnostic, ProgramName, SagaDef};
 use crate::program::{Gas, Natives};
+use crate::query::field::RowRef;
 use crate::query::parse;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 const WALLET: &str = "
@@ -74,6 +75,94 @@ fn no_value_changes_the_conditions_of_a_filter() {
         assert_eq!(filter.fields().len(), 2, "{day}");
     }
     assert!(with(json!({ "a": 1 })).is_err());
+}
+
+/// A schedule with this filter and this value of `$x`, for a view with fields of several types.
+fn comparing(filter: &str, value: &str) -> App {
+    let row = "{ due: = decimal('1.5'), count: = event.version, counts: '= [event.version]', at: = event.timestamp, \
+               day: = event.name, any: = dyn(event.name) }";
+    let wallets = WALLETS.replace("{ due: = decimal('1.5'), day: = event.name }", row);
+    let payouts = PAYOUTS
+        .replace("day == $day && day != '$x'", &format!("\"{filter}\""))
+        .replace("day: = occurrence.date", &format!("x: \"= {value}\""));
+
+    let files = [
+        file("app.yaml", "app: bank"),
+        file("aggregates/wallet.yaml", WALLET),
+        file("projections/wallets.yaml", &wallets),
+        file("schedules/payouts.yaml", &payouts),
+    ];
+    App::load(&files, &BTreeMap::new()).expect(filter)
+}
+
+#[test]
+fn the_values_of_a_stored_filter_keep_their_types() {
+    const TIME: &str = "2027-03-01T12:00:00.000Z";
+    for (filter, value, computed, field) in [
+        ("count < $x", "decimal('2.5')", json!("2.5"), json!(2)),
+        ("count in $x", "[decimal('2.0')]", json!(["2.0"]), json!(2)),
+        ("seq < $x", "decimal('2.5')", json!("2.5"), json!(0)),
+        ("any < $x", "decimal('10.00')", json!("10.00"), json!("9.00")),
+        ("any < $x", "duration('2h')", json!("2h"), json!("90m")),
+        ("day < $x", "duration('2h')", json!("2h"), json!("90m")),
+        ("any < $x", "occurrence.due_at", json!(TIME), json!("2027-03-01T13:00:00+02:00")),
+        ("day < $x", "occurrence.due_at", json!(TIME), json!("2027-03-01T13:00:00+02:00")),
+        ("timestamp(any) < $x", "occurrence.due_at", json!(TIME), json!("2027-03-01")),
+        ("any < timestamp($x)", "occurrence.due_at", json!(TIME), json!("2027-03-01")),
+        ("day.startsWith($x)", "decimal('2.5')", json!("2.5"), json!("2.5 kg")),
+        ("any == $x", "occurrence.by == 'trigger' ? decimal('1') : null", Value::Null, Value::Null),
+    ] {
+        let app = comparing(filter, value);
+        assert_eq!(app.warnings, [], "{filter}");
+        let def = app.sagas.values().next().expect("a saga");
+        let stored = SagaDef::of_canonical(&def.canonical, def.types.as_deref(), &Natives::default());
+        let (_, rows) = stored.expect("it is valid").for_rows.pop_first().expect("a step");
+
+        let text = rows.filter.with(json!({ "x": computed }).as_object().expect("an object")).expect(filter);
+        let shape = &app.projections.values().next().expect("a view").row_shape;
+        let mut condition = parse::filter(&text).expect(filter);
+        condition.apply_shape(shape);
+
+        let row = RowRef { id: "w-1", seq: 1, value: &json!({ "count": field, "day": field, "any": field }) };
+        assert_eq!(condition.mistyped_bound(shape), None, "{text}");
+        assert_eq!(
+            (condition.test(row), condition.ambiguous_field(row, shape)),
+            (Some(true), None),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn a_field_with_the_type_of_its_value_keeps_its_index() {
+    for (filter, value, computed) in
+        [("due == $x", "decimal('1')", "1"), ("at < $x", "occurrence.due_at", "2027-03-01T12:00:00.000Z")]
+    {
+        let app = comparing(filter, value);
+        let rows = app.sagas.values().flat_map(|def| def.for_rows.values()).next().expect("a step");
+        let text = rows.filter.with(json!({ "x": computed }).as_object().expect("an object")).expect(filter);
+        assert!(parse::filter(&text).expect(filter).fields()[0].is_plain(), "{text}");
+    }
+}
+
+#[test]
+fn a_value_that_can_never_be_compared_is_a_finding() {
+    for (filter, value, message) in [
+        ("count > $x", "occurrence.date", "`$x` is a string, but `count` is an integer"),
+        ("count > $x", "occurrence.due_at", "`$x` is a timestamp, but `count` is an integer"),
+        ("!(day == 'a' || at < $x)", "decimal('1')", "`at` is a timestamp"),
+        ("day == $x", "1", "`day` is a string"),
+        ("due == $x", "true", "`due` is a decimal"),
+        ("count in $x", "[occurrence.date]", "`count` is an integer"),
+        ("$x in counts", "decimal('1')", "each item of `counts` is an integer"),
+        ("count in $x", "1", "expected `[`"),
+        ("count == $x", "[1]", "`$x` is a list"),
+        ("id == $x", "1", "can only be compared with a string"),
+    ] {
+        let found = comparing(filter, value).warnings;
+        let is_reported = |one: &Diagnostic| one.finding.is_some() && one.message.contains(message);
+        assert!(found.iter().any(is_reported), "{filter} with {value}: {found:?}");
+    }
 }
 
 #[test]

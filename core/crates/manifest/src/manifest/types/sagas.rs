@@ -153,9 +153,11 @@ impl Inference {
     /// Checks a work item with `for_rows`. `item` is what its program gives, if that was checked.
     fn rows(&mut self, def: &mut RowsDef, item: Option<&Written>, reader: &mut Reader<'_>) {
         let row = self.types.of(&Subject::Row(def.view.clone()));
+        let target = item.map_or_else(Type::dynamic, |item| item.value.field(for_rows::FIELD));
         check_filter(def, &row, reader);
+        def.filter.infer(&target.field("with"), &row, reader);
 
-        let given = item.map_or_else(Type::dynamic, |item| item.value.field(for_rows::FIELD).field("inputs"));
+        let given = target.field("inputs");
         let mut known = variables([(def.variable.as_str(), inputs::row(row))]);
         known.extend(def.inputs.iter().map(|input| (input.clone(), given.field(input))));
 
