@@ -1,6 +1,7 @@
 //! `include`: a left join by id with other views, in the same snapshot.
 //!
 //! An included row is what the caller would get from a query for its id. So a missing row and an invisible one are both `null`.
+//! A reference that is no id, such as a list, is an error.
 //!
 //! Limits: [`INCLUDES_MAX`] references, one level, and the size of a page.
 
@@ -8,9 +9,11 @@ use super::{Field, PAGE_BYTES_MAX, Query, QueryError, Row, Search, View};
 use crate::projection::ViewRow;
 use cloudlysis_machine::wire::id::{EntityId, Name};
 use cloudlysis_manifest::access::RowRules;
+use cloudlysis_manifest::cel::{self, Meter, Shape};
 use cloudlysis_manifest::manifest::ProjectionDef;
 use cloudlysis_manifest::query::parse;
 use serde::Serialize;
+use serde_json::Value;
 
 pub const INCLUDES_MAX: usize = 4;
 
@@ -87,7 +90,7 @@ impl Search<'_> {
     /// For each row, the JSON object with the rows that it refers to. The list ends early if a page has no room for more.
     ///
     /// # Errors
-    /// If a reference is hidden, or a field is unknown.
+    /// If a reference is hidden or is no id, or a field is unknown.
     pub fn included(&self, rows: &[Row], others: &[IncludedView<'_>]) -> Result<Vec<Vec<u8>>, QueryError> {
         if others.is_empty() {
             return Ok(vec![Vec::new(); rows.len()]);
@@ -95,6 +98,7 @@ impl Search<'_> {
 
         let searches = others.iter().map(|other| self.search_in(other)).collect::<Result<Vec<_>, _>>()?;
         let names = Vec::from_iter(others.iter().map(|other| other.include.field.as_str()));
+        let catalog = self.catalog()?;
 
         let mut all = Vec::with_capacity(rows.len());
         let mut bytes = 0;
@@ -105,7 +109,8 @@ impl Search<'_> {
             for (name, search) in names.iter().zip(&searches) {
                 let separator = if json.is_empty() { "{" } else { "," };
                 append(&mut json, separator, name);
-                search.append_row(&references[name], &mut json)?;
+                let ids = ids_in(name, &references[name], catalog.shape.field(name))?;
+                search.append_row(ids, &mut json)?;
             }
             json.push(b'}');
 
@@ -135,7 +140,7 @@ impl Search<'_> {
     }
 
     /// These fields of a row. `fields` can have left them out of what the caller gets.
-    fn references_of(&self, row: &Row, names: &[&str]) -> Result<serde_json::Value, QueryError> {
+    fn references_of(&self, row: &Row, names: &[&str]) -> Result<Value, QueryError> {
         if self.query.fields.is_empty()
             && let Some(found) = crate::projection::partial::decode(&row.json, names)
         {
@@ -145,21 +150,45 @@ impl Search<'_> {
         Ok(stored.transpose()?.map(|stored| stored.value).unwrap_or_default())
     }
 
-    /// Appends a colon and the row with this id. As in `view_id`, an integer stands for its digits.
-    fn append_row(&self, id: &serde_json::Value, json: &mut Vec<u8>) -> Result<(), QueryError> {
-        let digits = id.as_i64().map(|number| number.to_string());
-        if let Some(Ok(id)) = id.as_str().or(digits.as_deref()).map(EntityId::parse)
-            && let Some(stored) = self.view.stored(self.txn, &id)?
-            && let Some(row) = self.show(id, stored, true, &mut 0)?
-        {
-            append(json, ":{\"id\":", &row.id);
-            json.extend_from_slice(b",\"row\":");
-            json.extend_from_slice(&row.json);
-            append(json, ",\"seq\":", &row.seq);
-            json.push(b'}');
-        } else {
-            json.extend_from_slice(b":null");
+    /// Appends a colon, and the first row that the caller can see under one of these ids.
+    fn append_row(&self, ids: Vec<String>, json: &mut Vec<u8>) -> Result<(), QueryError> {
+        for id in ids.iter().filter_map(|id| EntityId::parse(id).ok()) {
+            if let Some(stored) = self.view.stored(self.txn, &id)?
+                && let Some(row) = self.show(id, stored, true, &mut 0)?
+            {
+                append(json, ":{\"id\":", &row.id);
+                json.extend_from_slice(b",\"row\":");
+                json.extend_from_slice(&row.json);
+                append(json, ",\"seq\":", &row.seq);
+                json.push(b'}');
+                return Ok(());
+            }
         }
+
+        json.extend_from_slice(b":null");
         Ok(())
     }
+}
+
+/// The ids that a reference can stand for: a string as it is, and the id that a program would make of the value. So an integer
+/// stands for its digits, and a stored timestamp also for its form without trailing zeros.
+fn ids_in(field: &str, reference: &Value, shape: &Shape) -> Result<Vec<String>, QueryError> {
+    let unfit = |detail| QueryError::UnfitValue { column: field.to_owned(), detail };
+    if reference.is_array() {
+        return Err(unfit(
+            "a row has a list there, but a reference is one id; make a row of each item with `for_each`",
+        ));
+    }
+
+    let mut ids = Vec::from_iter(reference.as_str().map(str::to_owned));
+    match cel::Value::of_json(reference, shape).to_id(&mut Meter::new(u64::MAX)) {
+        Ok(Value::Null) => {}
+        Ok(Value::String(id)) => ids.push(id),
+        Ok(Value::Number(id)) if !id.is_f64() => ids.push(id.to_string()),
+        Ok(_) | Err(_) => {
+            return Err(unfit("a row has a value there that is no string and no integer, so it is no id"));
+        }
+    }
+    ids.dedup();
+    Ok(ids)
 }
