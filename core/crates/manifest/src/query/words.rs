@@ -5,14 +5,19 @@
 //! | `Crème-Brûlée`, `STRAẞE` | `creme`, `brulee`, `strasse` |
 //! | `東京都`, in a script without spaces | the bigrams `東京` and `京都`, and the last character `都` |
 //!
+//! Texts are equal if Unicode's `NFKC_Casefold` makes them equal, or if they differ only in accents. A symbol or a fraction joins
+//! no word.
+//!
 //! A rank depends on its row alone, so it shows nothing of rows that a caller may not see.
 //!
 //! Limits: [`QUERY_WORDS_MAX`] words in a query. Only the first [`WORD_BYTES_MAX`] bytes of a word count.
 
 use super::field::{Field, RowRef};
+use regex_syntax::hir::{Class, HirKind};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeInclusive};
+use std::sync::LazyLock;
 use unicode_normalization::UnicodeNormalization;
 use unicode_normalization::char::is_combining_mark;
 
@@ -22,7 +27,7 @@ pub const FIELDS_MAX: usize = 8;
 /// Bounds the bigrams of a query.
 const TERMS_MAX: usize = 64;
 /// Changes with the rules of this module.
-const TOKENIZER: u32 = 1;
+const TOKENIZER: u32 = 2;
 
 /// Thai and Lao, Burmese, Khmer, Kana, Han and Hangul.
 const WITHOUT_SPACES: [RangeInclusive<char>; 7] = [
@@ -35,10 +40,20 @@ const WITHOUT_SPACES: [RangeInclusive<char>; 7] = [
     '\u{20000}'..='\u{3ffff}',
 ];
 
+/// The characters that have no form of their own, in order: joiners, soft hyphens, marks of direction, variation selectors.
+static INVISIBLE: LazyLock<Vec<RangeInclusive<char>>> = LazyLock::new(|| {
+    let property = regex_syntax::parse(r"\p{Default_Ignorable_Code_Point}").expect("a property of Unicode");
+    let HirKind::Class(Class::Unicode(class)) = property.kind() else {
+        unreachable!("a property is a class")
+    };
+    class.iter().map(|range| range.start()..=range.end()).collect()
+});
+
 /// Everything that decides which tokens a text has. An index with another version is filled again.
 #[must_use]
 pub fn version() -> String {
-    format!("{TOKENIZER} {:?} {:?}", char::UNICODE_VERSION, unicode_normalization::UNICODE_VERSION)
+    let unicode = [char::UNICODE_VERSION, unicode_normalization::UNICODE_VERSION];
+    format!("{TOKENIZER} {unicode:?} {:?}", *INVISIBLE)
 }
 
 /// Where a row has a token. A smaller one is a better match.
@@ -184,26 +199,30 @@ fn strings_in<'r>(field: &Field, row: RowRef<'r>) -> impl Iterator<Item = &'r st
         .filter_map(Value::as_str)
 }
 
-/// A text without case and accents.
+/// A text without case, accents and invisible characters.
 fn folded(text: &str) -> String {
     if text.is_ascii() {
         return text.to_ascii_lowercase();
     }
 
-    // A symbol such as `™` must not become letters of the word before it. A soft hyphen is inside a word.
-    let spaced = text.chars().filter(|c| *c != '\u{ad}').map(|c| if is_in_word(c) { c } else { ' ' });
+    let mut spaced = String::with_capacity(text.len());
+    for c in text.chars().filter(|c| !is_invisible(*c)) {
+        if stands_alone(c) { spaced.extend([' ', c, ' ']) } else { spaced.push(c) }
+    }
 
-    // The way through upper case makes `ß` equal to `ss`, and `ς` to `σ`.
+    // The way through upper case folds the case: it makes `ß` equal to `ss`, and `ς` to `σ`.
     let lower =
         spaced.nfkd().flat_map(char::to_lowercase).flat_map(char::to_uppercase).flat_map(char::to_lowercase);
 
     let mut plain = String::with_capacity(text.len());
     for c in lower {
         match c {
-            // Accents and variation selectors.
-            '\u{300}'..='\u{36f}' | '\u{fe00}'..='\u{fe0f}' | '\u{e0100}'..='\u{e01ef}' => {}
+            // Accents.
+            '\u{300}'..='\u{36f}' => {}
             // The optional vowels of Hebrew and Arabic.
             '\u{591}'..='\u{5c7}' | '\u{640}' | '\u{64b}'..='\u{65f}' | '\u{670}' => {}
+            // The apostrophes that count as letters, as in Ukrainian and Uzbek. People type `'` for them.
+            '\u{2b9}'..='\u{2bf}' | '\u{a78c}' => plain.push('\''),
             'ø' => plain.push('o'),
             'ł' => plain.push('l'),
             'đ' => plain.push('d'),
@@ -213,6 +232,21 @@ fn folded(text: &str) -> String {
         }
     }
     plain.nfc().collect()
+}
+
+fn is_invisible(c: char) -> bool {
+    let next = INVISIBLE.partition_point(|range| *range.end() < c);
+    INVISIBLE.get(next).is_some_and(|range| range.contains(&c))
+}
+
+/// Whether its letters or digits must not join its neighbours, as those of `™` and `½`. A radical such as `⼤` is an ideograph.
+fn stands_alone(c: char) -> bool {
+    const FRACTION_SLASH: char = '\u{2044}';
+    if is_in_word(c) {
+        c.is_numeric() && c.nfkd().any(|part| part == FRACTION_SLASH)
+    } else {
+        !c.nfkd().all(|part| lacks_spaces(part) && part.is_alphanumeric())
+    }
 }
 
 fn is_in_word(c: char) -> bool {
@@ -271,10 +305,41 @@ mod tests {
             ("ガス", "カス", false),
             ("서울특별시", "서울", true),
             ("ภาษาไทยง่าย", "ไทย", true),
+            ("東\u{2f27}學", "\u{6771}\u{5b80}\u{5b78}", true),
+            ("м\u{2bc}ята, G\u{2bb}ijduvon", "м'ята g’ijduvon", true),
+            ("5㎏ 2¼", "5 kg 2", true),
+            ("2¼", "21", false),
+            ("ıslak", "ISLAK", true),
         ] {
             let search = WordMatch::new(vec![parse::field("a").expect("a field")], query).expect("few words");
             let row = RowRef { id: "", seq: 0, value: &json!({ "a": [text, 1] }) };
             assert_eq!(search.test(row), is_found, "{query} in {text}");
+        }
+    }
+
+    fn words_of(text: &str) -> Vec<String> {
+        words_in(&folded(text)).map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn an_invisible_character_changes_no_word() {
+        assert!(
+            ['\u{200b}', '\u{200c}', '\u{200d}', '\u{200e}', '\u{2060}', '\u{feff}']
+                .into_iter()
+                .all(is_invisible)
+        );
+
+        for c in INVISIBLE.iter().cloned().flatten() {
+            for [start, end] in [["Tee", "Löffel"], ["می", "روم"], ["か", "\u{3099}す"]] {
+                assert_eq!(words_of(&format!("{start}{c}{end}")), words_of(&[start, end].concat()), "{c:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_character_has_the_words_of_its_compatible_form() {
+        for c in ('\0'..='\u{2ffff}').filter(|c| !c.nfkc().eq([*c])) {
+            assert_eq!(words_of(&c.to_string()), words_of(&String::from_iter(c.nfkc())), "{c:?}");
         }
     }
 }

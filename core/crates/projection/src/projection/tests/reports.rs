@@ -3,6 +3,7 @@
 use super::node::{Node, view};
 use super::{Config, name};
 use crate::projection::ViewRow;
+use crate::projection::keys::ViewMeta;
 use crate::query::{Include, IncludedView, QueryError, Search, Totals};
 use cloudlysis_machine::calendar::Zones;
 use cloudlysis_machine::{Table, Wall};
@@ -299,6 +300,83 @@ fn a_search_finds_long_rows_and_rare_words_beside_frequent_ones() {
             );
         }
     }
+}
+
+/// The id of the row that the row `from` includes.
+fn included_id(node: &Node) -> Result<Value, QueryError> {
+    let includes = Include::parse_all("b", &CONFIGS[0].definitions[&name("odd")]).expect("a reference");
+    node.search("id == 'from'", "", |search| {
+        let others = [IncludedView { include: &includes[0], view: search.view.clone(), rules: None }];
+        let json = search.included(&search.page("", 1)?.rows, &others)?;
+        Ok(serde_json::from_slice::<Value>(&json[0]).expect("JSON")["b"]["id"].take())
+    })
+}
+
+#[test]
+fn an_include_is_null_only_if_there_is_no_such_row() {
+    let largest = u64::MAX.to_string();
+    let mut node = node_with(&["1", "-1", &largest].map(|id| (id.to_owned(), json!({}))), 0);
+    let mut include = |reference: &Value| {
+        node.add("from", json!({ "b": reference }));
+        node.settle();
+        included_id(&node)
+    };
+
+    for (reference, id) in [(json!("1"), "1"), (json!(-1), "-1"), (json!(u64::MAX), &largest)] {
+        assert_eq!(include(&reference), Ok(json!(id)));
+    }
+    for reference in [json!(null), json!(""), json!(2)] {
+        assert_eq!(include(&reference), Ok(Value::Null));
+    }
+    for reference in [json!(["1"]), json!([]), json!({ "id": "1" }), json!(true), json!(1.0), json!(1e30)] {
+        assert!(matches!(include(&reference), Err(QueryError::UnfitValue { .. })), "{reference}");
+    }
+}
+
+#[test]
+fn a_stored_timestamp_refers_to_the_id_that_a_program_makes_of_it() {
+    const TIME: &str = "2027-03-01T12:00:00Z";
+    let mut node = Node::new(view("references: { b: odd }", "{ view: { b: = timestamp(event.payload) } }"));
+    node.add(TIME, json!(TIME));
+    node.add("from", json!(TIME));
+    node.settle();
+
+    assert_ne!(node.row("from")["b"], TIME);
+    assert_eq!(included_id(&node), Ok(json!(TIME)));
+}
+
+#[test]
+fn a_word_index_of_another_tokenizer_is_built_again() {
+    let mut node = node_with(&[("r".to_owned(), json!({ "t": "tea\u{200c}pot" }))], 1);
+    let entries = |node: &Node| node.harness.store.table(Table::ViewIndex).count();
+    let entries_of_today = entries(&node);
+
+    // The index gets another id, and the entries of a text with two words.
+    let store = &mut node.harness.store;
+    let mut indexes = crate::projection::indexes::stored(store, &name("odd")).expect("reads");
+    let index = indexes.iter_mut().find(|index| index.has_words()).expect("a word index");
+    let row = |text: &str| ViewRow { seq: 1, value: json!({ "t": text }) };
+    let id = "r".parse().expect("an id");
+    for (key, _) in index.entries("acme", row("teapot").with_id(&id)) {
+        store.rows.remove(&(Table::ViewIndex, key)).expect("an entry");
+    }
+    index.id = name("i0123456789a");
+    let earlier = index.entries("acme", row("tea pot").with_id(&id));
+    store.rows.extend(earlier.into_iter().map(|(key, value)| ((Table::ViewIndex, key), value)));
+    store.rows.insert(
+        (Table::Meta, ViewMeta::Indexes.of(&name("odd"))),
+        cloudlysis_machine::json::encode(&indexes),
+    );
+
+    node.deploy(CONFIGS[1].clone());
+    let search = |node: &Node| {
+        node.search("words(t, u).match('teapot')", "", |search| search.page("", 9)).expect("a page")
+    };
+    assert_eq!(search(&node).rows.len(), 1, "while it is built");
+
+    node.settle();
+    let page = search(&node);
+    assert_eq!((page.rows.len(), page.index.as_deref(), entries(&node)), (1, Some("w"), entries_of_today));
 }
 
 #[test]
