@@ -275,6 +275,12 @@ impl Node {
         if is_condition { Vec::new() } else { self.children() }
     }
 
+    /// The body, if it is `list.map(x, body)`.
+    pub fn body_of_map(&self) -> Option<&Self> {
+        let ExprKind::Loop(parts) = &self.form else { return None };
+        (parts.kind == LoopKind::Map).then_some(&parts.body)
+    }
+
     /// The body and the arguments, if it calls a function of the application.
     pub fn as_call_of_definition(&self) -> Option<(&Self, &[Self])> {
         let ExprKind::Definition(definition, arguments) = &self.form else { return None };

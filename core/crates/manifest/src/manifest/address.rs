@@ -5,10 +5,13 @@
 //! No computed URL has a segment `.` or `..`, and a value that is a part of a host stays within that host.
 //! The value of a query parameter adds no other parameter.
 //!
-//! An id at the end of a URL cannot be told from the rest of a path. So a field without `urlEncode` gets a warning.
+//! At run time, an id at the end of an address cannot be told from the rest of a path. So the manifest must say which it is. A
+//! field that is neither encoded nor in `string(…)` is a finding: no deployment can add it, and a node still loads it.
 //!
 //! Errors do not repeat the value. Not here: which hosts and subjects may be called ([`Egress`](super::Egress)).
 
+use crate::cel::Node;
+use crate::program::dag::ValueTemplate;
 use crate::program::{Piece, ProgramError};
 use cloudlysis_machine::wire::subject::Subject;
 
@@ -20,6 +23,12 @@ const PATH_ENDS: [char; 2] = ['?', '#'];
 
 /// The characters that end a host, or turn it into the name of a user.
 const HOST_ENDS: [char; 5] = ['/', '\\', '?', '#', '@'];
+
+/// The functions whose results have no character that ends a segment or a token, and `string`, which says that several are meant.
+const SAFE_FUNCTIONS: [&str; 7] = ["bool", "date", "int", "sha256", "size", "string", "uint"];
+
+/// Stands for a value in a URL that is not computed yet.
+const ANY_VALUE: char = '\0';
 
 /// The URL or the subject of one call, not checked yet. It is empty for `builtin`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -79,26 +88,61 @@ fn leaves_parameter(before: &str, value: &str) -> bool {
     value.contains('&') && !is_own_parameter
 }
 
-/// The first field of the payload that the outline of a URL puts into a segment or a query as it is.
-pub(super) fn unencoded_field(outline: &[Piece]) -> Option<&str> {
+/// The message and the help if a field of the payload is joined to the path or the query of a URL as it is.
+pub(super) fn unencoded_in_url(url: &ValueTemplate) -> Option<(String, String)> {
+    let is_encoded = |node: &Node| {
+        let mut functions = SAFE_FUNCTIONS.iter().chain(&["urlEncode", "decimal", "timestamp"]);
+        functions.any(|name| node.arguments_of(name).is_some())
+    };
+
     let mut before = String::new();
-    for piece in outline {
-        let text = match piece {
-            Piece::Written(text) => text.as_str(),
-            Piece::Inserted(field) if field.starts_with("command.payload.") && expects_id(&before) => {
-                return Some(field);
+    for piece in url.outline(is_encoded) {
+        match piece {
+            Piece::Written(text) => before.push_str(&text),
+            Piece::Inserted(field) if is_in_payload(&field) && !may_be_host(&before) => {
+                let message = format!("`{field}` is joined to the URL without `urlEncode`");
+                let help = format!(
+                    "write `urlEncode({field})`, or `string({field})` if it is a path, a number or encoded already"
+                );
+                return Some((message, help));
             }
-            Piece::Inserted(_) => "value",
-        };
-        before.push_str(text);
+            Piece::Inserted(_) => before.push(ANY_VALUE),
+        }
     }
     None
 }
 
-/// Whether the next value is in a path or a query. Directly after a word, it is a path or a query of its own.
-fn expects_id(before: &str) -> bool {
-    let from_host = before.split_once("://").map_or(before, |(_, rest)| rest);
-    from_host.contains(['/', '?']) && !before.ends_with(char::is_alphanumeric)
+/// The message and the help if a field of the payload is joined to a subject with its dots. Other characters that a token cannot
+/// have are refused at run time.
+pub(super) fn unencoded_in_subject(subject: &ValueTemplate) -> Option<(String, String)> {
+    let is_encoded = |node: &Node| {
+        if let Some([_, old, new]) = node.arguments_of("replace") {
+            return old.as_string_literal() == Some(".")
+                && new.as_string_literal().is_some_and(|new| !new.contains('.'));
+        }
+        SAFE_FUNCTIONS.iter().any(|name| node.arguments_of(name).is_some())
+    };
+
+    // A single piece is the whole subject.
+    let outline = Some(subject.outline(is_encoded)).filter(|outline| outline.len() > 1)?;
+    let field =
+        outline.iter().find(|piece| matches!(piece, Piece::Inserted(field) if is_in_payload(field)))?.text();
+
+    let message = format!("`{field}` is joined to the subject with its dots, which begin further tokens");
+    let help = format!(
+        "write `urlEncode({field}).replace('.', '%2E')`, or `string({field})` if it is a number or several tokens"
+    );
+    Some((message, help))
+}
+
+fn is_in_payload(field: &str) -> bool {
+    field.split('.').take(2).eq(["command", "payload"])
+}
+
+/// Whether the next value is the base URL, or follows the scheme or a written part of the host.
+fn may_be_host(before: &str) -> bool {
+    let is_in_host = |(_, host): (&str, &str)| !host.contains(['/', '?']) && !host.ends_with(ANY_VALUE);
+    before.is_empty() || before.split_once("://").is_some_and(is_in_host)
 }
 
 /// Checks a subject and the pieces from which it was built.

@@ -136,8 +136,7 @@ impl Provider {
 
     fn read_nats(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
         let mut fields = Fields::of(node, "nats request", reader);
-        let subject =
-            fields.required("subject", reader).and_then(|node| read_target(node, check_subject, reader));
+        let subject = fields.required("subject", reader).and_then(|node| read_subject(node, reader));
         let message = Message::read(&mut fields, Protocol::Nats, reader);
         fields.finish(reader);
         Some(Self::Nats { subject: subject?, message })
@@ -411,16 +410,20 @@ fn check_header(node: &Node, protocol: Protocol, reader: &mut Reader<'_>) -> boo
     false
 }
 
-/// Reads the URL, and warns if it joins a field of the payload without `urlEncode`.
 fn read_url(node: &Node, reader: &mut Reader<'_>) -> Option<ValueTemplate> {
     let url = read_target(node, check_url, reader)?;
-    if let Some(field) = address::unencoded_field(&url.outline()) {
-        let message = format!("`{field}` is joined to the URL without `urlEncode`");
-        let help =
-            format!("write `urlEncode({field})`, or `string({field})` if it is a path or is encoded already");
-        reader.warning(node.span, message, Some(help));
+    if let Some((message, help)) = address::unencoded_in_url(&url) {
+        reader.type_warning(node.span, message, Some(help));
     }
     Some(url)
+}
+
+fn read_subject(node: &Node, reader: &mut Reader<'_>) -> Option<ValueTemplate> {
+    let subject = read_target(node, check_subject, reader)?;
+    if let Some((message, help)) = address::unencoded_in_subject(&subject) {
+        reader.type_warning(node.span, message, Some(help));
+    }
+    Some(subject)
 }
 
 /// Reads the URL or the subject. A literal is checked.

@@ -3,6 +3,7 @@
 //! Every finding of the type checker and every failure at run time names that place.
 
 mod callers;
+mod outline;
 mod pieces;
 
 pub(crate) use pieces::Piece;

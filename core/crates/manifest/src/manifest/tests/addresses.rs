@@ -165,9 +165,14 @@ fn a_value_at_the_end_of_a_url_is_not_cut_off_or_changed() {
     }
 }
 
+/// The number of warnings that stop a deployment.
+fn findings_in(app: &App) -> usize {
+    app.warnings.iter().filter(|warning| warning.finding.is_some()).count()
+}
+
 #[test]
-fn a_field_in_a_url_without_url_encode_gets_a_warning() {
-    for (url, warnings) in [
+fn a_field_in_a_url_without_url_encode_is_a_finding() {
+    for (url, findings) in [
         ("'http://h/orders/' + ID", 1),
         ("'http://h/orders/o-' + ID + '/cancel'", 1),
         ("ID + '/orders?id=' + ID", 1),
@@ -176,14 +181,59 @@ fn a_field_in_a_url_without_url_encode_gets_a_warning() {
         ("'http://h/orders/' + (ID == '' ? 'all' : ID)", 1),
         ("ID != '' ? 'http://h/orders/' + ID : 'http://h/orders'", 1),
         ("['http://h', 'orders', ID].join('/')", 1),
-        ("'http://h/orders/' + ID.replace('/', '%2F')", 0),
-        ("'http://h/orders/' + urlEncode(ID) + ID", 0),
+        ("'http://h/orders/' + ID.replace('/', '%2F')", 1),
+        ("'http://h/orders/' + urlEncode(ID) + ID", 1),
+        ("'http://h/orders/o' + ID", 1),
+        ("command.payload.base + ID", 1),
+        ("'http://h' + command.payload.path + ID", 1),
+        ("ID == '' ? ID : 'http://h/orders/' + ID", 1),
+        ("'http://h/orders/' + ID.trim().lowerAscii()", 1),
+        ("('http://h/orders/' + ID).lowerAscii()", 1),
+        ("'http://h/orders/' + command.payload.?id.orValue('all')", 1),
+        ("'http://h/orders/' + command.payload['id']", 1),
+        ("'http://h/orders/' + command['payload'].ids[0]", 1),
+        ("'http://h/orders/' + ID.join('/')", 1),
+        ("cel.bind(id, ID, 'http://h/orders/' + id)", 1),
+        ("cel.bind(id, ID, 'http://h/orders/' + urlEncode(id))", 0),
+        ("'http://h/orders/' + ID.map(id, urlEncode(id)).join('/')", 0),
+        ("'http://h/orders/%d'.format([ID])", 0),
+        ("'http://h/' + {'a': 'orders'}[ID]", 0),
         ("'http://h/files/' + string(ID)", 0),
         ("'http://h/' + command.tenant_id", 0),
-        ("'http://h/v1' + ID", 0),
+        ("'http://h' + ID", 0),
         ("'http://' + ID + '/hook'", 0),
+        ("ID + '/hook'", 0),
         ("ID", 0),
     ] {
-        assert_eq!(app_with(url).warnings.len(), warnings, "{url}");
+        assert_eq!(findings_in(&app_with(url)), findings, "{url}");
+    }
+}
+
+#[test]
+fn a_field_in_a_subject_with_its_dots_is_a_finding() {
+    for (subject, findings) in [
+        ("'orders.' + ID", 1),
+        ("ID + '.cancel'", 1),
+        ("'orders.' + urlEncode(ID)", 1),
+        ("'orders.{id}'.replace('{id}', ID.lowerAscii())", 1),
+        ("'orders.' + ID.replace('.', '_')", 0),
+        ("'orders.' + string(ID)", 0),
+        ("'orders.' + command.tenant_id", 0),
+        ("'' + ID", 0),
+    ] {
+        let subject = subject.replace("ID", "command.payload.order");
+        let app = app_with_effect(&format!("nats: {{ subject: \"= {subject}\" }}"));
+        assert_eq!(findings_in(&app), findings, "{subject}");
+    }
+}
+
+#[test]
+fn the_remedy_for_a_subject_keeps_every_id_in_one_token() {
+    let subject = "'orders.' + urlEncode(ID).replace('.', '%2E')";
+    for (id, token) in [("o-1", "o-1"), ("a.b", "a%2Eb"), ("a%2Eb", "a%252Eb"), ("* >", "%2A%20%3E")] {
+        assert!(nats(subject, id).contains(&format!("subject: \"orders.{token}\"")), "{id}");
+    }
+    for id in ["", "*", ">", "a b"] {
+        assert_refused(&nats("'orders.' + ID", id));
     }
 }

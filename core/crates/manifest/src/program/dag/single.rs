@@ -148,8 +148,8 @@ impl ValueTemplate {
     }
 
     /// The strings and the names of the fields that an expression joins; none for other templates.
-    pub(crate) fn outline(&self) -> Vec<Piece> {
+    pub(crate) fn outline(&self, is_safe: fn(&cel::Node) -> bool) -> Vec<Piece> {
         let Template::Expr(expr) = &self.template else { return Vec::new() };
-        expr.outline()
+        expr.outline(is_safe)
     }
 }

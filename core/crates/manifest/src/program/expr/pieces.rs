@@ -5,7 +5,7 @@
 //! The result of anything else is one value. The pieces are for checks only: a number in `format` may have other
 //! digits than in the real string.
 
-use super::{Expr, Run, plain_path};
+use super::{Expr, Run};
 use crate::cel::{Evaluator, ExprKind, Node, Operator, Outcome, Value};
 use serde_json::Value as Json;
 
@@ -40,93 +40,37 @@ impl Expr {
         self.locate(splitter.split(self.root()))?;
         Ok((result, splitter.pieces))
     }
-
-    /// The pieces, not evaluated. A field is inserted as its name, such as `command.payload.id`, and any other
-    /// value as an empty string. Of the branches of `?:`, it has the one with more fields.
-    pub(in crate::program) fn outline(&self) -> Vec<Piece> {
-        outline_of(self.root(), &[])
-    }
 }
 
 /// The operands, if the node is a chain of `+`.
-fn summands(node: &Node) -> Option<Vec<&Node>> {
+pub(super) fn summands(node: &Node) -> Option<Vec<&Node>> {
     let ExprKind::Arithmetic(_, terms) = &node.form else { return None };
     terms.iter().all(|term| term.operator == Operator::Add).then(|| node.children())
 }
 
-/// `arguments` are the outlines of the arguments of the function in whose body the node is.
-fn outline_of(node: &Node, arguments: &[Vec<Piece>]) -> Vec<Piece> {
-    if let Some(summands) = summands(node) {
-        return summands.into_iter().flat_map(|summand| outline_of(summand, arguments)).collect();
-    }
-    if let Some(text) = node.as_string_literal() {
-        return vec![Piece::Written(text.to_owned())];
-    }
-    if let Some((body, own)) = node.as_call_of_definition() {
-        return outline_of(
-            body,
-            &own.iter().map(|argument| outline_of(argument, arguments)).collect::<Vec<_>>(),
-        );
-    }
-    if let ExprKind::Local(position) = node.form
-        && let Some(argument) = arguments.get(position)
-    {
-        return argument.clone();
-    }
-    if let ExprKind::Conditional(parts) = &node.form {
-        let [_, then, otherwise] = &**parts;
-        let [then, otherwise] = [then, otherwise].map(|branch| outline_of(branch, arguments));
-        return std::cmp::max_by_key(otherwise, then, |pieces| count_fields(pieces));
-    }
-    outline_of_call(node, arguments)
-        .unwrap_or_else(|| vec![Piece::Inserted(plain_path(node).unwrap_or_default().join("."))])
+/// A part of a pattern of `format`.
+pub(super) enum FormatPart<'p> {
+    Text(&'p str),
+    /// The letter of a clause such as `%s` or `%.2f`.
+    Clause(Option<char>),
 }
 
-fn count_fields(outline: &[Piece]) -> usize {
-    outline.iter().filter(|piece| matches!(piece, Piece::Inserted(field) if !field.is_empty())).count()
-}
-
-fn outline_of_call(node: &Node, arguments: &[Vec<Piece>]) -> Option<Vec<Piece>> {
-    let ExprKind::Call(function, own) = &node.form else { return None };
-    let outline = |node: &Node| outline_of(node, arguments);
-
-    match (function.name, &own[..]) {
-        ("format", [pattern, list]) => {
-            let mut items = written_list(list)?.into_iter();
-            let parts =
-                parts_of_format(pattern.as_string_literal()?).into_iter().flat_map(|part| match part {
-                    Some(text) => vec![Piece::Written(text.to_owned())],
-                    None => items.next().map(outline).unwrap_or_default(),
-                });
-            Some(parts.collect())
-        }
-        ("join", [list, separator]) => {
-            let items = Vec::from_iter(written_list(list)?.into_iter().map(outline));
-            Some(items.join(&Piece::Written(separator.as_string_literal()?.to_owned())))
-        }
-        ("replace", [text, placeholder, value]) => {
-            replaced(outline(text), placeholder.as_string_literal()?, &outline(value))
-        }
-        _ => None,
-    }
-}
-
-/// The written parts of a pattern, and `None` for each clause, such as `%s` or `%.2f`.
-fn parts_of_format(pattern: &str) -> Vec<Option<&str>> {
+pub(super) fn parts_of_format(pattern: &str) -> Vec<FormatPart<'_>> {
     let mut parts = Vec::new();
     let mut rest = pattern;
     while let Some((text, clause)) = rest.split_once('%') {
         let mut characters = clause.trim_start_matches(|c: char| c == '.' || c.is_ascii_digit()).chars();
-        parts.push(Some(text));
-        parts.push((characters.next() == Some('%')).then_some("%"));
+        let letter = characters.next();
+        parts.push(FormatPart::Text(text));
+        parts.push(if letter == Some('%') { FormatPart::Text("%") } else { FormatPart::Clause(letter) });
         rest = characters.as_str();
     }
-    parts.push(Some(rest));
+    parts.push(FormatPart::Text(rest));
     parts
 }
 
 /// Puts a value in the place of a placeholder. `None` if none is written, or if the pieces would be too many.
-fn replaced(pieces: Vec<Piece>, placeholder: &str, value: &[Piece]) -> Option<Vec<Piece>> {
+pub(super) fn replaced(pieces: Vec<Piece>, placeholder: &str, value: &[Piece]) -> Option<Vec<Piece>> {
     let count_in = |piece: &Piece| match piece {
         Piece::Written(text) => text.matches(placeholder).count(),
         Piece::Inserted(_) => 0,
@@ -236,7 +180,7 @@ impl<'a> Splitter<'a, '_> {
     fn split_format(&mut self, pattern: &str, items: &[&'a Node]) -> Outcome<()> {
         let mut items = items.iter();
         for part in parts_of_format(pattern) {
-            if let Some(text) = part {
+            if let FormatPart::Text(text) = part {
                 self.push_written(text)?;
             } else if let Some(item) = items.next() {
                 self.split(item)?;
@@ -288,7 +232,7 @@ impl<'a> Splitter<'a, '_> {
     }
 }
 
-fn written_list(node: &Node) -> Option<Vec<&Node>> {
+pub(super) fn written_list(node: &Node) -> Option<Vec<&Node>> {
     let ExprKind::List(elements) = &node.form else { return None };
     elements.iter().all(|element| !element.is_unwrapped).then(|| node.children())
 }
