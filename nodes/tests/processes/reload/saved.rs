@@ -135,6 +135,24 @@ async fn saved_commands_and_views_are_used() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_decimal_as_an_id_gets_a_warning_and_is_used() {
+    let school = School::start(&[]).await;
+    school.replace(
+        "projections/bookings.yaml",
+        "requested: { view_id: event.aggregate_id",
+        "requested: { view_id: decimal(event.payload.course)",
+    );
+    school.prints("changed: projection bookings in ", 1).await;
+
+    let warning = "10 and 10.00 would be different ids";
+    assert!(
+        school.node.out().contains(warning) && school.node.log().contains(warning),
+        "{}",
+        school.node.log()
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn invalid_manifests_are_reported_and_change_nothing() {
     let school = School::start(&[]).await;
     let unchanged = "not changed: the application continues with the previous manifests";
