@@ -153,10 +153,11 @@ pub(crate) async fn no_file_has_an_erased_address(world: World) {
 
     let response = shop.command(&register("anna", "again@example.com").with_command_id("again")).await;
     assert_eq!((response.status, response.problem()), (422, "aggregate_erased"), "{response:?}");
-    row_becomes(&shop, "cities", "Graz", Some(json!({ "registered": others + 1 }))).await;
+    let remaining = others - others.div_ceil(3);
+    row_becomes(&shop, "cities", "Graz", (remaining > 0).then(|| json!({ "registered": remaining }))).await;
     eventually("the other customers have their rows", async || {
         let rows = shop.rows("acme", "customers").await?.len();
-        if rows == others - others.div_ceil(3) { Ok(()) } else { Err(format!("{rows} of {others}")) }
+        if rows == remaining { Ok(()) } else { Err(format!("{rows} of {others}")) }
     })
     .await;
 

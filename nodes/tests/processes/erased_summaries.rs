@@ -101,6 +101,7 @@ pub(crate) async fn all_replicas_agree_after_an_erasure(world: World) {
     stop(&mut first).await;
     first.restart().await;
     for data in ["a", "b"] {
-        assert_eq!(files_with_address(&world.data(data).join("projection")), [] as [std::path::PathBuf; 0]);
+        let files = files_with_address(&world.data(data));
+        assert!(!files.iter().any(|file| file.to_string_lossy().contains("projection_")), "{files:?}");
     }
 }

@@ -132,7 +132,10 @@ impl Version {
         {
             let until = *until.insert(self.consumer.known_end());
             self.save_state(cx);
-            self.report(Progress::Building { until, missing: self.consumer.checkpoint().removed }, cx);
+
+            // A replacement is built in order to leave events out, so that is no reason for a warning.
+            let missing = if self.replaces.is_some() { 0 } else { self.consumer.checkpoint().removed };
+            self.report(Progress::Building { until, missing }, cx);
         }
         Ok(())
     }
